@@ -17,6 +17,7 @@ from torch import Tensor, nn
 from aiprod_components.diffusion.conditioning import GuideTokens
 from aiprod_components.kernels.attention import attention
 from aiprod_components.kernels.blocks import Rotation, ended, modulated, rms_norm, rotated
+from aiprod_components.kernels.convolution import Conv3d
 from aiprod_components.models.configs import BackboneConfig
 
 READ_AT_ONCE = ["cpu"]  # types of devices where reading a number does not wait for all that was computed before
@@ -180,7 +181,7 @@ class ConvolutionBlock(nn.Module):
         super().__init__()
         self.skip = config.skip
         self.modulation = Modulation(config.width)
-        self.convolution = nn.Conv3d(config.width, config.width, 3, padding=1)
+        self.convolution = Conv3d(config.width, config.width, 3, padding=1)
         self.feed_forward = FeedForward(config.width, config.feed_forward)
 
     def forward(self, x: Tensor, time: Tensor, grid: tuple[int, int, int]) -> Tensor:

@@ -8,14 +8,15 @@ from einops import rearrange, repeat
 from jaxtyping import Float
 from torch import Tensor, nn
 
+from aiprod_components.kernels.convolution import Conv3d
 from aiprod_components.models.configs import UpsamplerConfig
 
 
 class ResidualBlock(nn.Module):
     def __init__(self, width: int) -> None:
         super().__init__()
-        self.norm1, self.conv1 = nn.GroupNorm(1, width), nn.Conv3d(width, width, 3, padding=1)
-        self.norm2, self.conv2 = nn.GroupNorm(1, width), nn.Conv3d(width, width, 3, padding=1)
+        self.norm1, self.conv1 = nn.GroupNorm(1, width), Conv3d(width, width, 3, padding=1)
+        self.norm2, self.conv2 = nn.GroupNorm(1, width), Conv3d(width, width, 3, padding=1)
         nn.init.zeros_(self.conv2.weight)
 
     def forward(self, x: Tensor) -> Tensor:
@@ -30,11 +31,11 @@ class LatentUpsampler(nn.Module):
         self.config = config
         self.steps = (2 if config.temporal else 1, config.numerator, config.numerator)
         copies = self.steps[0] * self.steps[1] * self.steps[2]
-        self.enter = nn.Conv3d(config.latent_channels, config.width, 3, padding=1)
+        self.enter = Conv3d(config.latent_channels, config.width, 3, padding=1)
         self.before = nn.Sequential(*(ResidualBlock(config.width) for _ in range(config.blocks)))
-        self.expand = nn.Conv3d(config.width, copies * config.width, 1)
+        self.expand = Conv3d(config.width, copies * config.width, 1)
         self.after = nn.Sequential(*(ResidualBlock(config.width) for _ in range(config.blocks)))
-        self.leave = nn.Conv3d(config.width, config.latent_channels, 3, padding=1)
+        self.leave = Conv3d(config.width, config.latent_channels, 3, padding=1)
         nn.init.zeros_(self.leave.weight)
 
     def forward(self, latents: Float[Tensor, "B C T H W"]) -> Float[Tensor, "B C T2 H2 W2"]:

@@ -9,10 +9,11 @@ from typing import NamedTuple
 
 import torch
 import torch.nn.functional as F
-from einops import rearrange, reduce, repeat
+from einops import rearrange, reduce
 from jaxtyping import Float
 from torch import Tensor, nn
 
+from aiprod_components.kernels.convolution import Conv3d
 from aiprod_components.models.configs import Stride, VideoVAEConfig
 
 
@@ -50,7 +51,7 @@ class History:
         return first
 
 
-class CausalConv3d(nn.Conv3d):
+class CausalConv3d(Conv3d):
     """A convolution that sees no later frames. Before the first frame it sees copies of that frame."""
 
     bias: Tensor  # pyright: ignore[reportIncompatibleVariableOverride]  # never None here
@@ -118,8 +119,11 @@ class Upsample(nn.Module):
 
     def forward(self, x: Tensor, history: History) -> Tensor:
         st, sh, sw = self.stride
-        x = self.expand(x, history) + repeat(x, "b c t h w -> b (c n) t h w", n=self.copies)
-        x = rearrange(x, "b (c st sh sw) t h w -> b c (t st) (h sh) (w sw)", st=st, sh=sh, sw=sw)
+        # Channels stay last in memory, where the norms and convolutions that follow need them.
+        expanded = rearrange(self.expand(x, history), "b (c n) t h w -> b t h w c n", n=self.copies)
+        x = (expanded + rearrange(x, "b c t h w -> b t h w c 1")).flatten(start_dim=4)
+        x = rearrange(x, "b t h w (c st sh sw) -> b (t st) (h sh) (w sw) c", st=st, sh=sh, sw=sw)
+        x = rearrange(x, "b t h w c -> b c t h w")
         return x[:, :, st - 1 :] if history.is_first(self, x) else x
 
 

@@ -14,6 +14,7 @@ from torch.utils._pytree import tree_leaves
 from aiprod_components.families import make_family
 from aiprod_components.families.base import Family
 from aiprod_components.kernels import attention
+from aiprod_components.kernels.convolution import WITH_ONEDNN
 from aiprod_components.local import LocalStages, NoProgress
 from aiprod_components.media.decode import decode_video
 from aiprod_components.media.encode import encode_chunks
@@ -32,6 +33,8 @@ from tests.pretend_device import CPU, PRETEND, PretendTensor
 # It computes as the CPU does, also where the product chooses by the kind of device.
 attention.BACKENDS[PRETEND.type] = attention.BACKENDS["cpu"]
 READ_AT_ONCE.append(PRETEND.type)
+if WITH_ONEDNN:
+    WITH_ONEDNN.append(PRETEND.type)
 text_encoder.MAX_TOKENS = 128  # an eighth of LTX-2's padding, which takes as long as words do
 
 PICTURE_SIDE, RATE, SAMPLE_RATE = 64, 16.0, 16_000

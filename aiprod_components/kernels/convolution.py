@@ -1,0 +1,21 @@
+"""Convolve volumes without unfolding them.
+
+For a single small volume PyTorch's CPU path copies the input once for each place of the kernel. oneDNN, which it takes for batches and for
+large volumes, needs neither that memory nor that time.
+"""
+
+import torch
+from torch import Tensor, nn
+
+# Types of devices. oneDNN has fast kernels for volumes on x86 only.
+WITH_ONEDNN = ["cpu"] if torch.backends.mkldnn.is_available() and torch.backends.cpu.get_cpu_capability().startswith("AVX") else []
+
+
+class Conv3d(nn.Conv3d):
+    """A convolution padded with zeros. Training, other precisions and the compiler keep PyTorch's choice of kernel."""
+
+    def forward(self, input: Tensor) -> Tensor:
+        is_plain = not (torch.is_grad_enabled() or torch.is_autocast_enabled("cpu") or torch.compiler.is_compiling())
+        if is_plain and input.device.type in WITH_ONEDNN and input.dtype == torch.float32 and not isinstance(self.padding, str):
+            return torch.mkldnn_convolution(input, self.weight, self.bias, self.padding, self.stride, self.dilation, self.groups)
+        return super().forward(input)
