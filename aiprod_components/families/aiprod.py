@@ -6,7 +6,7 @@ from pathlib import Path
 from aiprod_components.calls import Guidance
 from aiprod_components.diffusion.schedulers import TokenShift
 from aiprod_components.errors import CheckpointError
-from aiprod_components.families.base import Chaining, Component, Family, Limits, SamplingDefaults
+from aiprod_components.families.base import BackboneOptions, Chaining, Component, Family, Limits, SamplingDefaults
 from aiprod_components.models.configs import (
     RAFT_LARGE,
     AudioVAEConfig,
@@ -56,7 +56,7 @@ COMPONENTS = {
 }
 
 
-def make_aiprod(*, weights: str | None) -> Family:
+def make_aiprod(*, weights: str | None, precision: str = "float32", compile: bool = False) -> Family:
     """Make the family. Raises CheckpointError without `weights`, so that random ones are never served by accident."""
     if weights is None:
         raise CheckpointError(f"family aiprod ships no weights: name a folder of trained ones, or {RANDOM!r} for random ones")
@@ -78,4 +78,5 @@ def make_aiprod(*, weights: str | None) -> Family:
         video=VideoShape(num_frames=97, height=512, width=768, frame_rate=24.0),
         components=COMPONENTS,
         weights=None if weights == RANDOM else Path(weights),
+        backbone=BackboneOptions(precision, compile),
     )

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple
 
 from aiprod_components.calls import Guidance
 from aiprod_components.diffusion.schedulers import TokenShift
-from aiprod_components.errors import CheckpointError, InvalidRequestError
+from aiprod_components.errors import CheckpointError, ConfigError, InvalidRequestError
 from aiprod_components.families.fingerprint import files_below, files_in, fingerprint_of, sample_of_file
 from aiprod_components.families.loras import COMPONENTS, LoraFile, Shapes, by_control, describe_lora, layers_in
 from aiprod_components.families.trained_loras import published, version_named
@@ -126,6 +126,18 @@ class Component:
     config: Any = None
 
 
+@dataclass(frozen=True)
+class BackboneOptions:
+    """How the denoiser and the refiner of AIPROD v2 compute their blocks. Raises ConfigError for an unknown precision."""
+
+    precision: str = "float32"
+    compile: bool = False
+
+    def __post_init__(self) -> None:
+        if self.precision not in ("float32", "bfloat16"):
+            raise ConfigError(f"precision {self.precision!r} is unknown to this family; it is float32 or bfloat16")
+
+
 class Description(NamedTuple):
     """A network's config and the shapes of its weights, which are empty for random weights."""
 
@@ -186,6 +198,7 @@ class Family:
     is_distilled: bool = False  # whether the denoiser samples in a few predefined steps without a LoRA
     warning: str | None = None  # what the operator should know at start
     replaced: Mapping[str, Path] = field(default_factory=dict[str, Path])  # network -> its folder, where that is not `weights`
+    backbone: BackboneOptions = field(default_factory=BackboneOptions)  # of architecture aiprod; the others have `options`
 
     @property
     def absent_stages(self) -> frozenset[str]:
@@ -295,7 +308,7 @@ class Family:
     @cached_property
     def fingerprint(self) -> str:
         """Hash everything that results depend on: weights, LoRAs, the prompt enhancer, these tables, the code and its packages."""
-        tables = {name: getattr(self, name) for name in ("limits", "sampling", "chaining", "grid", "video")}
+        tables = {name: getattr(self, name) for name in ("limits", "sampling", "chaining", "grid", "video", "backbone")}
         networks = {name: (part.config_class.__name__, _as_table(part.config)) for name, part in self.components.items()}
         weights = dict(files_in("weights", self.weights, "*.safetensors", "*.json", "loras/*.safetensors", "loras/*.json"))
         for name, folder in self.replaced.items():  # by content: the same files in another folder are the same weights

@@ -5,13 +5,13 @@ from pathlib import Path
 from aiprod_components.calls import Guidance
 from aiprod_components.diffusion.schedulers import TokenShift, shifted_flow
 from aiprod_components.families.aiprod import COMPONENTS
-from aiprod_components.families.base import Chaining, Component, Family, Limits, SamplingDefaults
+from aiprod_components.families.base import BackboneOptions, Chaining, Component, Family, Limits, SamplingDefaults
 from aiprod_components.values import LatentGrid, VideoShape
 
 SHIPPED_WEIGHTS = Path(__file__).parents[1] / "miniature" / "weights"
 
 
-def make_miniature(*, weights: str | None) -> Family:
+def make_miniature(*, weights: str | None, precision: str = "float32", compile: bool = False) -> Family:
     return Family(
         name="miniature",
         title="AIPROD v2 miniature: a procedural world, 128x128, two seconds",
@@ -30,4 +30,5 @@ def make_miniature(*, weights: str | None) -> Family:
         video=VideoShape(num_frames=33, height=128, width=128, frame_rate=16.0),
         components={name: Component(part.config_class) for name, part in COMPONENTS.items()},
         weights=SHIPPED_WEIGHTS if weights is None else Path(weights),
+        backbone=BackboneOptions(precision, compile),
     )

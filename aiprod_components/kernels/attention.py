@@ -40,7 +40,7 @@ def attention(
 ) -> Float[Tensor, "B Q N D"]:
     """Compute scaled dot-product attention over B x tokens x heads x width. Keys where `mask` is False are ignored."""
     q, k = q.to(v.dtype), k.to(v.dtype)  # autocast leaves them in float32 after their norms
-    backend = backend_for(v.device, v.dtype)
+    backend = "sdpa" if torch.compiler.is_compiling() else backend_for(v.device, v.dtype)  # the compiler would trace the probe
     # Only its forward pass has been tried.
     if backend == "xformers" and mask is None and not torch.is_grad_enabled():
         return _xformers_attention(q, k, v)

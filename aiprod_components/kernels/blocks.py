@@ -68,6 +68,8 @@ PLAIN: dict[str, Form] = {"modulated": _plain_modulated, "rotated": _plain_rotat
 
 def _fused(name: str, x: Tensor) -> Form:
     """Return the kernel of this name if it can be used, or else the plain form."""
+    if torch.compiler.is_compiling():  # which fuses the plain form itself
+        return PLAIN[name]
     is_used = x.device.type in WITH_TRITON and not torch.is_grad_enabled() and works(name, x.device, x.dtype)
     return kernel(name) if is_used else PLAIN[name]
 

@@ -5,11 +5,14 @@
 
 import json
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import torch
+import torch.nn.functional as F
 from einops import rearrange
 from jaxtyping import Float
 from safetensors.torch import save
@@ -33,9 +36,12 @@ class LowRank:
         """Shape of the weight that the factors change."""
         return (len(self.up), *self.down.shape[1:])
 
+    def to(self, device: torch.device, dtype: torch.dtype) -> "LowRank":
+        return LowRank(self.down.to(device, dtype), self.up.to(device, dtype), self.strength)
+
     def delta(self) -> Float[Tensor, "o *rest"]:
         up, down = self.up.float().flatten(start_dim=1), self.down.float()
-        return self.strength * (up @ down.flatten(start_dim=1)).unflatten(1, down.shape[1:])
+        return ((self.strength * up) @ down.flatten(start_dim=1)).unflatten(1, down.shape[1:])
 
 
 @dataclass(frozen=True)
@@ -103,6 +109,7 @@ class LoraFuser:
         self._shapes = weight_shapes(model)
         self._originals: dict[str, Tensor] = {}
         self._fused: tuple[tuple[str, float], ...] | None = ()
+        self._placed: dict[str, dict[str, LowRank]] = {}  # factors on the weights' device, of the LoRAs that were last beside them
 
     @torch.no_grad()
     def fuse(self, loras: Sequence[tuple[Lora, float]]) -> None:
@@ -114,17 +121,55 @@ class LoraFuser:
         if chosen == self._fused:
             return
         for lora, _ in loras:
-            if fault := misfit({name: pair.shape for name, pair in lora.factors.items()}, self._shapes):
-                raise CheckpointError(f"lora {lora.name} does not fit this network: {fault}")
+            self._check(lora)
         self._fused = None  # until all weights are written: after an error, the next call starts from the original ones
         for name, original in self._originals.items():
             self._modules[name].weight.copy_(original)
         for lora, scale in loras:
             for name, pair in lora.factors.items():
                 weight = self._modules[name].weight
-                self._originals.setdefault(name, weight.clone())
-                weight.add_((scale * pair.delta()).to(weight.device, weight.dtype))
+                if name not in self._originals:
+                    self._originals[name] = weight.clone()
+                weight.add_(pair.to(weight.device, torch.float32).delta(), alpha=scale)
         self._fused = chosen
+
+    @contextmanager
+    def beside(self, loras: Sequence[tuple[Lora, Sequence[float]]]) -> Iterator[None]:
+        """Apply more LoRAs without changing the weights, each with a scale for every row of the batch. Rows with 0 do not compute it.
+
+        Raises CheckpointError when a LoRA does not fit the network.
+        """
+        self._placed = {lora.name: self._placed.get(lora.name) or self._place(lora) for lora, _ in loras}
+        device = next(iter(self._modules.values())).weight.device
+        with ExitStack() as hooks:
+            for lora, scales in loras:
+                if not any(scales):
+                    continue
+                rows = torch.tensor([row for row, scale in enumerate(scales) if scale], device=device)
+                used = torch.tensor([scale for scale in scales if scale], device=device)
+                for name, pair in self._placed[lora.name].items():
+                    hooks.enter_context(self._modules[name].register_forward_hook(partial(_add_to_rows, pair, rows, used)))
+            yield
+
+    def _place(self, lora: Lora) -> dict[str, LowRank]:
+        self._check(lora)
+        weights = {name: self._modules[name].weight for name in lora.factors}
+        return {name: lora.factors[name].to(weight.device, weight.dtype) for name, weight in weights.items()}
+
+    def _check(self, lora: Lora) -> None:
+        if fault := misfit({name: pair.shape for name, pair in lora.factors.items()}, self._shapes):
+            raise CheckpointError(f"lora {lora.name} does not fit this network: {fault}")
+
+
+def _add_to_rows(pair: LowRank, rows: Tensor, scales: Tensor, layer: nn.Module, given: tuple[Tensor, ...], made: Tensor) -> Tensor:
+    """Add what the factors change to these rows of a layer's result."""
+    x, up = given[0][rows], pair.up.flatten(start_dim=1)
+    scales = (pair.strength * scales).to(x.dtype).reshape(-1, *[1] * (x.ndim - 1))
+    if isinstance(layer, nn.Conv3d):
+        change = F.conv3d(scales * F.conv3d(x, pair.down, None, layer.stride, layer.padding), rearrange(up, "o r -> o r 1 1 1"))
+    else:
+        change = F.linear(scales * F.linear(x, pair.down), up)
+    return made.index_add_(0, rows, change)
 
 
 class LowRankParametrization(nn.Module):

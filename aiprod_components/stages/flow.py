@@ -1,7 +1,8 @@
 """The denoiser and the refiner of AIPROD v2: sampler steps with the backbone.
 
 In a step the samplers of pictures and sound ask for velocities. Each question becomes one row per guidance pass, all rows go through the
-networks together, and guidance combines the answers. Requests of one shape can take their steps together.
+networks together, and guidance combines the answers. Requests of one shape can take their steps together: the LoRAs that all of
+them have are fused into the weights, and the others are computed beside the weights for their own rows.
 """
 
 from collections.abc import Hashable, Sequence
@@ -12,7 +13,7 @@ import torch
 from jaxtyping import UInt8
 from torch import Tensor
 
-from aiprod_components.calls import ChooseDraft, Denoise, DenoiseSound, Refine
+from aiprod_components.calls import ChooseDraft, Denoise, DenoiseSound, LoraUse, Refine
 from aiprod_components.errors import NumericalError
 from aiprod_components.families.base import Family
 from aiprod_components.media.frames import to_bytes
@@ -21,11 +22,13 @@ from aiprod_components.models.lora import Lora, LoraFuser, read_lora
 from aiprod_components.models.sound_stream import SoundStream
 from aiprod_components.stages.base import Progress, run_steps
 from aiprod_components.stages.draft_scores import choose_draft
-from aiprod_components.stages.flow_network import FlowNetwork
+from aiprod_components.stages.flow_network import FlowNetwork, Predicted, Row
+from aiprod_components.stages.flow_options import prepare_backbone
 from aiprod_components.stages.flow_state import FlowState, start_flow
 from aiprod_components.stages.flow_step import RunningStep, take_steps
 from aiprod_components.stages.kept_state import keep, resume
 from aiprod_components.tensors import AudioLatents, Latents, TensorTree
+from aiprod_components.values import VideoShape
 
 PREVIEW_FRAMES = 9
 
@@ -36,11 +39,13 @@ class FlowStage:
     def __init__(self, family: Family, *, component: str, sound: str | None = None, device: torch.device) -> None:
         if device.type == "cuda":
             torch.set_float32_matmul_precision("high")  # tensor cores multiply the float32 weights as TF32, many times faster
-        backbone = cast(HybridBackbone, family.load(component)).to(device)
+        backbone = prepare_backbone(cast(HybridBackbone, family.load(component)), family.backbone).to(device)
         # In the order of tokens, in which the volumes come: else every call copies the convolutions' weights.
         backbone.to(memory_format=torch.channels_last_3d)  # pyright: ignore[reportCallIssue]  # missing in torch's stubs
         self._family, self._device = family, device
         self._sound = None if sound is None or not family.makes_sound else cast(SoundStream, family.load(sound)).to(device)
+        if self._sound is not None:
+            prepare_backbone(self._sound.sound, family.backbone)
         self._network = FlowNetwork(backbone, self._sound, grid=family.grid, device=device)
         self._fuser = LoraFuser(backbone)
         self._loras: dict[str, Lora] = {}
@@ -54,17 +59,29 @@ class FlowStage:
         return start_flow(call, grid=self._family.grid, sound=sound, device=self._device)
 
     def kind(self, state: FlowState) -> Hashable:
-        return state.video, state.pictures is None, state.follows_sound, state.guides.values.shape, state.loras
+        loras = state.loras if self._family.backbone.compile else ()  # compiled blocks do not see LoRAs beside the weights
+        return state.video, state.pictures is None, state.follows_sound, state.guides.values.shape, loras
 
     @torch.inference_mode()
     def step(self, states: Sequence[FlowState]) -> list[FlowState]:
         """Take one sampler step for each state. Raises ValueError unless all are of one kind."""
         if len({self.kind(state) for state in states}) != 1:
             raise ValueError(
-                "states of one step must have one video shape, as many guide tokens, the same LoRAs, and all or none a given sound"
+                "states of one step need one video shape, as many guide tokens, all or none a given sound, and if compiled the same LoRAs"
             )
-        self._fuser.fuse([(self._lora(use.name), use.scale) for use in states[0].loras])
-        return take_steps([RunningStep(state) for state in states], partial(self._network.predict, video=states[0].video))
+        first = states[0]
+        fused = [use for use in first.loras if all(state.loras.count(use) == first.loras.count(use) for state in states)]
+        self._fuser.fuse([(self._lora(use.name), use.scale) for use in fused])
+        return take_steps([RunningStep(state) for state in states], partial(self._predict, fused=fused, video=first.video))
+
+    def _predict(self, rows: Sequence[Row], *, fused: Sequence[LoraUse], video: VideoShape) -> list[Predicted]:
+        scales: dict[str, list[float]] = {}
+        for number, row in enumerate(rows):
+            for use in row.loras:
+                if use not in fused:
+                    scales.setdefault(use.name, [0.0] * len(rows))[number] += use.scale
+        with self._fuser.beside([(self._lora(name), by_row) for name, by_row in scales.items()]):
+            return self._network.predict(rows, video=video)
 
     def finish(self, state: FlowState) -> Latents | AudioLatents:
         """Return the latents. Raises NumericalError when numbers overflowed, which would show as a black video."""

@@ -9,6 +9,7 @@ from einops import rearrange
 from jaxtyping import Bool, Float
 from torch import Tensor
 
+from aiprod_components.calls import LoraUse
 from aiprod_components.diffusion.conditioning import GuideTokens
 from aiprod_components.diffusion.positions import grid_positions
 from aiprod_components.diffusion.samplers import Query
@@ -29,6 +30,7 @@ class Row(NamedTuple):
     mask: Bool[Tensor, "1 S"]
     skipped_blocks: tuple[int, ...] = ()  # attention blocks whose self-attention is skipped
     is_joined: bool = True  # whether pictures and sound take notice of each other
+    loras: tuple[LoraUse, ...] = ()
 
 
 class Predicted(NamedTuple):

@@ -42,7 +42,7 @@ class RunningStep:
         """Return one row for each pass that the samplers' question needs."""
         pictures, sound = (None if stream is None else stream.at() for stream in (self._pictures, self._sound))
         guides = self._state.guides if pictures is None else self._state.noisy_guides(pictures.sigma)
-        return [self._row(kind, Row(pictures, sound, guides, *self._prompt(kind))) for kind in self.passes]
+        return [self._row(kind, Row(pictures, sound, guides, *self._prompt(kind), loras=self._state.loras)) for kind in self.passes]
 
     def _row(self, kind: Pass, row: Row) -> Row:
         if kind == "perturbed":

@@ -42,6 +42,8 @@ class FamilyArgs(_Strict):
     float8, float8_products), `compile` (false, true), `attention` (auto, flash3, xformers, native), `offload` (none, group), `tiling` of
     the VAE (auto, always, never) and `cache` (0: off; otherwise a threshold).
 
+    Options of aiprod and the miniature: `precision` (float32, bfloat16) and `compile` (false, true).
+
     Options of a model on other servers:
 
     url              address of its server up to /v1, or a list of several, each of one server

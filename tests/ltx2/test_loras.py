@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, cast
 
@@ -12,14 +13,16 @@ from diffusers.pipelines.ltx2.pipeline_ltx2 import LTX2Pipeline
 from safetensors.torch import save_file
 from torch import Tensor
 
-from aiprod_components.calls import LoraUse
+from aiprod_components.calls import LoraUse, Pin
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families import make_family
 from aiprod_components.families.ltx2 import LTX2Family
 from aiprod_components.families.ltx2_loras import lora_factors
 from aiprod_components.stages.ltx2.network import JointNetwork
+from aiprod_components.tensors import Latents
 from tests.ltx2.conftest import FolderOf
 from tests.ltx2.folders import LORA_STRENGTH, VERSIONS, seeded, sized
+from tests.ltx2.test_cache import Counting
 from tests.ltx2.test_options import answers
 
 RANK = 4
@@ -193,3 +196,19 @@ def test_an_alpha_beside_a_lora_is_part_of_the_fingerprint(folder_of: FolderOf, 
     before = family_of(folder_of("2.3"), tmp_path).fingerprint
     (tmp_path / "style.json").write_text(json.dumps({"lora_alpha": 2}))
     assert family_of(folder_of("2.3"), tmp_path).fingerprint != before
+
+
+@pytest.mark.filterwarnings("ignore:Already found a `peft_config`")
+def test_requests_with_different_loras_share_a_step_and_get_what_each_gets_alone(folder_of: FolderOf, tmp_path: Path):
+    factors = factors_for(folder_of("2.3"))
+    for name, by in {"one": 1.0, "other.1": -0.7, "huge": 1e30}.items():
+        scaled = {layer: (down * abs(by), up * by) for layer, (down, up) in factors.items()}
+        save_file(named(scaled, prefix="transformer."), tmp_path / f"{name}.safetensors")
+    here = Counting(family_of(folder_of("2.3"), tmp_path))
+    pin = Pin(Latents(torch.ones(1, here.family.grid.channels, 1, 2, 2)), 0, 1.0)  # gives each token a noise level of its own
+    loras = [(LoraUse("one", 1.0),), (), (LoraUse("other.1", 1.0), LoraUse("one", 0.3)), (LoraUse("huge", 1.0),)]
+    states = [here.stage.start(replace(here.call(steps=2), loras=own, pins=(pin,))) for own in loras]
+    *together, overflowed = [(state.pictures.x, state.sound.x) for state in here.step(*states)]
+    alone = [(state.pictures.x, state.sound.x) for each in states[:-1] for state in here.step(each)]
+    torch.testing.assert_close(together, alone, rtol=1e-4, atol=1e-4)  # float32, summed in another order
+    assert not torch.allclose(alone[0][0], alone[1][0], atol=0.01) and not overflowed[0].isfinite().all()

@@ -414,6 +414,6 @@ def test_where_a_distilled_transformer_is_no_lora_is_needed(version: str, varian
     assert isinstance(family, LTX2Family) and family.refiner_lora is None
 
 
-def test_other_families_have_neither_variants_nor_precisions():
-    with pytest.raises(CheckpointError, match="family miniature has one form only: leave out variant, precision"):
+def test_other_families_have_no_variants():
+    with pytest.raises(CheckpointError, match="family miniature has the options precision and compile only: leave out variant"):
         make_family("miniature", variant="dev", precision="float32")

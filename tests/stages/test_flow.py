@@ -2,13 +2,15 @@
 
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import partialmethod
 from pathlib import Path
 
+import jaxtyping
 import pytest
 import torch
 
 from aiprod_components.calls import EVALUATIONS, Denoise, Guidance, Guide, LoraUse, Pin, Projection, Refine, Sampling
-from aiprod_components.errors import CancelledError, NumericalError
+from aiprod_components.errors import CancelledError, ConfigError, NumericalError
 from aiprod_components.families import make_family
 from aiprod_components.local import NoProgress
 from aiprod_components.media.frames import to_bytes
@@ -136,9 +138,48 @@ def test_a_faint_guide_is_as_noisy_as_the_latents_at_every_question(
 
 
 def test_states_that_cannot_share_a_step_are_refused(denoiser: Denoiser):
-    states = [denoiser.start(call) for call in (some_call(), replace(some_call(), loras=(LoraUse("distilled", 1.0),)))]
-    with pytest.raises(ValueError, match="the same LoRAs"):
+    states = [denoiser.start(call) for call in (some_call(), replace(some_call(), video=replace(VIDEO, width=32)))]
+    with pytest.raises(ValueError, match="one video shape"):
         denoiser.step(states)
+
+
+DISTILLED, CANNY = LoraUse("distilled", 1.0), LoraUse("canny", 0.7)
+
+
+@pytest.mark.parametrize("loras", [[(DISTILLED,), (), (CANNY, replace(DISTILLED, scale=-0.5))], [(DISTILLED,), (DISTILLED, CANNY)]])
+def test_requests_with_different_loras_share_a_step_and_get_what_each_gets_alone(loras: list[tuple[LoraUse, ...]], denoiser: Denoiser):
+    states = [denoiser.start(replace(some_call(scale=1.0 + number), loras=own)) for number, own in enumerate(loras)]
+    alone = [denoiser.finish(denoiser.step([state])[0]).video for state in states]
+    together = [denoiser.finish(state).video for state in denoiser.step(states)]
+    torch.testing.assert_close(together, alone, rtol=1e-4, atol=1e-4)  # float32, summed in another order
+    assert torch.equal(denoiser.finish(denoiser.step(states[:1])[0]).video, alone[0])
+
+
+def test_bfloat16_stays_near_float32_also_with_loras(denoiser: Denoiser):
+    narrow = Denoiser(make_family("miniature", precision="bfloat16"), device=torch.device("cpu"))
+    states = [denoiser.start(replace(some_call(scale=1.0), loras=own)) for own in ((DISTILLED,), (DISTILLED, CANNY))]
+    for rounded, exact in zip(narrow.step(states), denoiser.step(states), strict=True):
+        apart = (rounded.pictures.velocity - exact.pictures.velocity).norm() / exact.pictures.velocity.norm()
+        assert 0 < apart < 4 * torch.finfo(torch.bfloat16).eps
+
+
+def test_results_of_another_precision_are_not_reused_and_an_unknown_one_is_refused():
+    assert make_family("miniature", precision="bfloat16").fingerprint != make_family("miniature").fingerprint
+    with pytest.raises(ConfigError, match="it is float32 or bfloat16"):
+        make_family("aiprod", weights="random", precision="float8")
+
+
+@pytest.mark.slow
+def test_compiled_blocks_are_captured_whole_and_follow_each_request_s_loras(denoiser: Denoiser, monkeypatch: pytest.MonkeyPatch):
+    # What is captured runs as it is: a C++ compiler takes minutes.
+    monkeypatch.setattr(torch.nn.Module, "compile", partialmethod(torch.nn.Module.compile, backend="eager", fullgraph=True))
+    monkeypatch.setattr(jaxtyping.config, "jaxtyping_disable", True)  # the tests' checks of shapes cannot be captured
+    compiled = Denoiser(make_family("miniature", compile=True), device=torch.device("cpu"))
+    states = [denoiser.start(replace(some_call(), loras=own)) for own in ((), (DISTILLED,))]
+    for state in states:
+        torch.testing.assert_close(compiled.step([state])[0].pictures.x, denoiser.step([state])[0].pictures.x, rtol=1e-4, atol=1e-4)
+    with pytest.raises(ValueError, match="if compiled the same LoRAs"):
+        compiled.step(states)
 
 
 @pytest.mark.parametrize("sampler", EVALUATIONS)

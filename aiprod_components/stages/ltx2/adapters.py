@@ -1,6 +1,12 @@
 """LoRAs beside the weights of a transformer of diffusers. The weights stay as they are, so nothing is left of a LoRA that is taken out."""
 
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from functools import partial
 from typing import Any
+
+import torch
+from torch import Tensor, nn
 
 from aiprod_components.calls import LoraUse
 from aiprod_components.errors import InvalidRequestError
@@ -36,6 +42,20 @@ class Adapters:
             self._loaded = names
         self._used = uses
 
+    @contextmanager
+    def by_row(self, rows: Sequence[tuple[LoraUse, ...]], *, device: torch.device) -> Iterator[None]:
+        """Give each row of a batch its own LoRAs and scales, while those of `uses_of_batch` are in use."""
+        with ExitStack() as hooks:
+            for use in self._used or ():
+                if all(use in row for row in rows):
+                    continue
+                scales = torch.tensor([next((own.scale for own in row if own.name == use.name), 0.0) for row in rows], device=device)
+                ending = f".lora_B.{_adapter_of(use.name)}"
+                for name, layer in self._transformer.named_modules():
+                    if name.endswith(ending):
+                        hooks.enter_context(layer.register_forward_hook(partial(_scale_rows, scales)))
+            yield
+
     def fuse(self, name: str) -> None:
         """Add a LoRA to the weights for good."""
         self._load(name)
@@ -51,6 +71,19 @@ class Adapters:
         except (ValueError, KeyError, RuntimeError) as error:
             raise InvalidRequestError(f"lora {name!r} does not belong to {self._family.title}: {error}", field="loras") from error
         self._loaded.append(name)
+
+
+def uses_of_batch(requests: Sequence[tuple[LoraUse, ...]]) -> tuple[LoraUse, ...]:
+    """Return the LoRAs of all requests. One that not all use alike has scale 1, and gets each row's own from `Adapters.by_row`."""
+    uses = (use if all(use in other for other in requests) else LoraUse(use.name, 1.0) for request in requests for use in request)
+    return tuple(dict.fromkeys(uses))
+
+
+def _scale_rows(scales: Tensor, layer: nn.Module, given: tuple[Tensor, ...], change: Tensor) -> Tensor:
+    """Scale what a LoRA adds to each row. Layers of noise levels have rows and tokens in one dimension."""
+    by = scales[:, None].to(change.dtype)
+    # Filled, since 0 times infinity would let one request's damaged LoRA spoil the others.
+    return (change.reshape(len(scales), -1) * by).masked_fill_(by == 0, 0.0).reshape(change.shape)
 
 
 def _adapter_of(lora: str) -> str:

@@ -20,6 +20,7 @@ from aiprod_components.stages.base import Progress, run_steps
 from aiprod_components.stages.draft_scores import choose_draft
 from aiprod_components.stages.flow_step import take_steps
 from aiprod_components.stages.kept_state import keep, resume
+from aiprod_components.stages.ltx2.adapters import uses_of_batch
 from aiprod_components.stages.ltx2.cache import BlockCache
 from aiprod_components.stages.ltx2.flow_state import AUDIO_CHANNELS, JointState, Stream, placeholder_video, start_joint, start_sound
 from aiprod_components.stages.ltx2.latents import Normalization, audio_grid_of, grid_of
@@ -57,15 +58,16 @@ class LTX2FlowStage:
         return start_joint(call, grid=grid, normalization=self._normalization, positions=positions, audio_positions=audio_positions)
 
     def kind(self, state: JointState) -> Hashable:
+        loras = state.loras if self._family.options.compile else ()  # compiled blocks do not see the scales of rows
         lengths = state.positions.shape, state.sound.x.shape
-        return state.video, *lengths, state.is_sound_alone, state.pinned is None, state.pinned_sound is None, state.loras
+        return state.video, *lengths, state.is_sound_alone, state.pinned is None, state.pinned_sound is None, loras
 
     @torch.inference_mode()
     def step(self, states: Sequence[JointState]) -> list[JointState]:
-        """Take one sampler step for each state. Raises ValueError unless all have equal shapes, kinds of pins, and LoRAs."""
+        """Take one sampler step for each state. Raises ValueError unless all are of one kind."""
         if len({self.kind(state) for state in states}) != 1:
-            raise ValueError("states of one step must have one video shape, as many guide tokens, and the same LoRAs")
-        self._network.use_loras(states[0].loras)
+            raise ValueError("states of one step must have one video shape, as many guide tokens, and if compiled the same LoRAs")
+        self._network.use_loras(uses_of_batch([state.loras for state in states]))
         return take_steps([_RunningStep(state) for state in states], partial(self._network.predict, video=states[0].video))
 
     @torch.inference_mode()
@@ -151,6 +153,7 @@ class _RunningStep:
                 skipped_blocks=self._state.sampling.guidance.stg_blocks if kind == "perturbed" else (),
                 computed=self._computed.get(kind),
                 is_sound_alone=self._state.is_sound_alone,
+                loras=self._state.loras,
             )
             for kind in self.passes
         ]

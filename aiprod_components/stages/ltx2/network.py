@@ -48,6 +48,7 @@ class Row:
     skipped_blocks: tuple[int, ...]
     computed: Computed | None
     is_sound_alone: bool
+    loras: tuple[LoraUse, ...]
 
 
 # Passes that share a batch, in the order of diffusers' pipelines: another size or order of the batch changes the last bits of results.
@@ -121,7 +122,10 @@ class JointNetwork:
             use_cross_timestep=self._family.version.cross_timestep,
             return_dict=False,
         )
-        with cached_pass(self._transformer, [row.computed for row in rows]) as cached:
+        with (
+            self._loras.by_row([row.loras for row in rows], device=self._device),
+            cached_pass(self._transformer, [row.computed for row in rows]) as cached,
+        ):
             pictures, sound = self._transformer(**arguments)
         velocities = zip(pictures.float().split(1), sound.float().split(1), strict=True)
         return [Predicted(*each) for each in zip(velocities, cached.computed, strict=True)]
