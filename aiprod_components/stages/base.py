@@ -39,6 +39,11 @@ class StepState(Protocol):
     @property
     def total(self) -> int: ...
 
+    @property
+    def rows(self) -> int:
+        """How many rows of a batch the next step takes: one for each pass of guidance."""
+        ...
+
 
 S = TypeVar("S", bound=StepState)
 

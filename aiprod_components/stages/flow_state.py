@@ -76,6 +76,10 @@ class FlowState:
         """The noise level at which the next step starts."""
         return self.sampling.sigmas[self.done]
 
+    @property
+    def rows(self) -> int:
+        return len(self.sampling.passes_at(self.sigma))
+
     def noisy_guides(self, levels: Float[Tensor, "1 1 T H W"]) -> GuideTokens:
         """Return the guides with the noise that they have when the pictures are at these levels."""
         assert self.pictures is not None, "guides are for pictures"

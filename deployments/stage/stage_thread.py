@@ -1,8 +1,9 @@
 """calls -> the one thread of a replica that computes -> answers
 
 The calls of a stepped stage share the thread: between two steps it chooses anew who goes on (`Turn.urgency`), and requests of one kind take
-a step together where that pays (`batch_sizes.py`). What the others have on the device waits in main memory. The calls of other stages run
-alone, the one first that has waited longest; a choice between drafts too. The head start of a priority counts as waiting in both.
+a step together where that pays (`batch_sizes.py`) and fits (`step_memory.py`). What the others have on the device waits in main memory.
+The calls of other stages run alone, the one first that has waited longest; a choice between drafts too.
+The head start of a priority counts as waiting in both.
 """
 
 import contextvars
@@ -25,6 +26,7 @@ from deployments.stage.batch_sizes import BatchSizes
 from deployments.stage.kept_state import KeptState
 from deployments.stage.parked_state import ParkedState
 from deployments.stage.progress import CallProgress
+from deployments.stage.step_memory import StepMemory
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)
@@ -89,6 +91,11 @@ class Turn:
         """What calls have in common that take a step together."""
         return self.stage.kind(self.state)
 
+    @property
+    def workload(self) -> tuple[Any, int]:
+        """What calls have in common whose steps take equally long."""
+        return self.kind, self.state.rows
+
     def urgency(self, now: float, *, step_seconds: float) -> float:
         """How long the call has waited, measured by what is left of it: short ones overtake long ones, and no one waits for ever.
 
@@ -110,8 +117,8 @@ class Turn:
         return self.state
 
     def advance(self, state: Any, *, seconds: float, together: int) -> None:
-        """Take the state after a step, which so many requests took together."""
-        self.seconds += seconds / together
+        """Take the state after a step, which so many requests took together. `seconds` is this call's part of it."""
+        self.seconds += seconds
         self._work(partial(self._note, self.state, state, together))
 
     def _note(self, before: Any, state: Any, together: int) -> Any:
@@ -148,6 +155,7 @@ class StageThread:
         self._arrived = deque[Turn | Work]()
         self._stepped: list[Turn] = []
         self._is_awake = False
+        self._memory = StepMemory()
         self.sizes = BatchSizes()
 
     def submit(self, function: Callable[..., T], *arguments: Any) -> Future[T]:
@@ -221,19 +229,22 @@ class StageThread:
         self._drop_answered()
         if self._stepped:
             now = time.monotonic()
-            self._stepped.sort(key=lambda turn: turn.urgency(now, step_seconds=self.sizes.seconds(turn.kind)), reverse=True)
-            kind = self._stepped[0].kind
-            alike = [turn for turn in self._stepped if turn.kind == kind]
-            self._advance(alike[: self.sizes.choose(kind, len(alike))], kind)
+            self._stepped.sort(key=lambda turn: turn.urgency(now, step_seconds=self.sizes.seconds(turn.workload)), reverse=True)
+            first = self._stepped[0]
+            alike = [turn for turn in self._stepped if turn.kind == first.kind]
+            admitted = self._memory.admit(first.kind, [turn.state.rows for turn in alike])
+            self._advance(alike[: self.sizes.choose(first.workload, admitted)])
             self._drop_answered()
 
-    def _advance(self, turns: list[Turn], kind: Any) -> None:
+    def _advance(self, turns: list[Turn]) -> None:
+        first, rows = turns[0], sum(turn.state.rows for turn in turns)
         for turn in self._stepped:
             if turn not in turns and not turn.answer.done():
                 turn.park()
         started, is_full = time.perf_counter(), False
         try:
-            states = turns[0].stage.step([turn.unpark() for turn in turns])
+            with self._memory.measure(first.kind, rows=rows):
+                states = first.stage.step([turn.unpark() for turn in turns])
             if torch.cuda.is_initialized():
                 torch.cuda.synchronize()  # else steps would count that have only been sent to the device
         except Exception as error:  # noqa: BLE001 - the others' requests go on
@@ -244,15 +255,15 @@ class StageThread:
             states, is_full = None, isinstance(error, torch.OutOfMemoryError)
         if states is None:  # outside of the `except`: until its end the error holds what the step had on the device
             if is_full:
-                self.sizes.limit(kind, len(turns) // 2)
+                self.sizes.limit(first.workload, len(turns) // 2)
                 torch.cuda.empty_cache()
             for turn in turns:  # their states are as before the step: only a faulty one fails
-                self._advance([turn], kind)
+                self._advance([turn])
             return
-        seconds = time.perf_counter() - started
-        self.sizes.note(kind, len(turns), seconds)
+        row_seconds = (time.perf_counter() - started) / rows
+        self.sizes.note(first.workload, len(turns), row_seconds * first.state.rows * len(turns))  # as if all were like the first
         for turn, state in zip(turns, states, strict=True):
-            turn.advance(state, seconds=seconds, together=len(turns))
+            turn.advance(state, seconds=row_seconds * turn.state.rows, together=len(turns))
 
     def _drop_answered(self) -> None:
         self._stepped = [turn for turn in self._stepped if not turn.answer.done()]

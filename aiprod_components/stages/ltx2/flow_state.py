@@ -99,6 +99,10 @@ class JointState:
         return self.sampling.sigmas[self.done]
 
     @property
+    def rows(self) -> int:
+        return len(self.sampling.passes_at(self.sigma))
+
+    @property
     def generator(self) -> torch.Generator:
         generator = torch.Generator()
         generator.set_state(self.noise_state)

@@ -29,6 +29,7 @@ class Counting:
     total: int
     size: str = "small"
     done: int = 0
+    rows: int = 1
 
 
 class Counter:
@@ -111,7 +112,7 @@ def test_calls_of_one_kind_take_steps_together_where_that_pays():
     stage, thread = Counter(), StageThread("counter")
     thread.sizes.most = 4
     for size in (1, 2, 4) * 2:  # known before, since steps take longer beside other tests
-        thread.sizes.note("small", size, STEP)
+        thread.sizes.note(("small", 1), size, STEP)
     turns = [turn_of(stage, Counting(name, 20)) for name in "abcd"]
     large = turn_of(stage, Counting("l", 20, "large"))
     answered(thread, *turns, large)
@@ -130,6 +131,28 @@ def test_sizes_that_do_not_pay_are_given_up():
     assert chosen == [1, 1, 2, 2, 4, 4, 2, 2]
     sizes.limit("small", 1)
     assert sizes.choose("small", 8) == 1 == sizes.choose("unknown", 8)
+
+
+@pytest.mark.parametrize(("free", "rows", "together"), [(50, 1, 1), (450, 1, 4), (450, 2, 2)])
+def test_a_batch_admits_as_many_requests_as_the_free_memory_holds(free, rows, together, monkeypatch):
+    stage, thread = Counter(), StageThread("counter")
+    stand_in_card = {  # with weights of 1000 bytes, where a row takes 100
+        "is_initialized": lambda: True,
+        "synchronize": lambda: None,
+        "reset_peak_memory_stats": lambda: None,
+        "memory_allocated": lambda: 1000,
+        "memory_reserved": lambda: 1050,
+        "mem_get_info": lambda: (free - 50, 2000),
+        "max_memory_allocated": lambda: 1000 + 100 * rows * len(stage.steps[-1]),
+    }
+    for name, function in stand_in_card.items():
+        monkeypatch.setattr(torch.cuda, name, function)
+    thread.sizes.most = 8
+    for size in (1, 2, 4, 8) * 2:
+        thread.sizes.note(("small", rows), size, STEP)
+    answered(thread, turn_of(stage, Counting("a", 1, rows=rows)))
+    answers = answered(thread, *(turn_of(stage, Counting(name, 2, rows=rows)) for name in "abcdefgh"))
+    assert answers == [f"{name} took 2" for name in "abcdefgh"] and max(map(len, stage.steps)) == together
 
 
 def test_a_batch_without_memory_is_halved_and_a_faulty_call_fails_alone():
