@@ -209,6 +209,8 @@ def _stage_faults(application: Mapping[str, Any], family: Family) -> Iterator[st
                 with_weights(family, stage, Path(weights))
             except AiprodError as error:
                 yield f"{at}.user_config.weights: {error.message}"
+        if stage != "text_encoder" and (deployment.get("user_config") or {}).get("prompts"):
+            yield f"{at}.user_config.prompts: this stage encodes no prompts; move them to text_encoder"
         if len(deployment.get("placement_group_bundles") or []) > 1 and (fault := family.sharing_fault(stage)):
             yield f"{at}: {fault}"
 

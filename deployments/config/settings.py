@@ -216,11 +216,13 @@ class StageConfig(_Strict):
     `weights` is a folder laid out like the family's, with other weights for this stage. A replica that cannot load them keeps its own.
     `batch` is how many requests may take a sampler step together; default: 8 on a GPU where that pays, 1 otherwise. The last bits of a
     video depend on its batch, so with 1 the same request gives the same frames, whatever else is going on.
+    `prompts` are encoded by each replica of `text_encoder` before it serves.
     """
 
     threads: int = Field(default=1, ge=1, le=1024)
     batch: int | None = Field(default=None, ge=1, le=64)
     weights: str | None = Field(default=None, min_length=1)
+    prompts: list[Annotated[str, Field(min_length=1)]] = Field(default=[], max_length=256)
 
 
 class NoConfig(_Strict):

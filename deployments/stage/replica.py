@@ -20,6 +20,7 @@ from ray.serve.context import ReplicaContext
 from ray.serve.exceptions import RayServeException
 from ray.serve.handle import DeploymentHandle
 
+from aiprod_components.calls import EncodePrompt
 from aiprod_components.errors import CancelledError, UnavailableError, WeightsChangedError
 from aiprod_components.families.base import Family
 from aiprod_components.local import best_device
@@ -35,6 +36,7 @@ from deployments.messages.threads import await_thread
 from deployments.messages.weights import StageWeights, publish_weights
 from deployments.stage.kept_state import KeptState
 from deployments.stage.notes import StepNotes
+from deployments.stage.preset_prompts import PresetPrompts
 from deployments.stage.progress import CallProgress
 from deployments.stage.publish import publish
 from deployments.stage.rank_actors import ranks_here
@@ -79,7 +81,7 @@ class StageReplica:
         loaded = self._thread.submit(self._stage.load, prepared, weights)
         _ = prepared.fingerprint  # which takes as long
         loaded.result()
-        self._cache = StepCache()
+        self._cache, self._presets = StepCache(), PresetPrompts(self._stage)
         self._dispatcher: DeploymentHandle | None = None
         self._steps = 0
         self._answers = set[asyncio.Future[None]]()  # one for each call that is not answered yet
@@ -144,12 +146,14 @@ class StageReplica:
         )
         if job is not None and reporter is not None:
             turn.notes = StepNotes(partial(self._cache.store, job.artifacts), note_key(job.claim.id, order.step), is_over=reporter.is_over)
+        preset = self._presets.find(call, fingerprint=None if job is None else job.fingerprint)
         with spans.phase(RUN):
-            value = await await_thread(self._take(turn), on_cancel=progress.stop)
+            value = await await_thread(self._take(turn), on_cancel=progress.stop) if preset is None else preset
         if job is not None and job.publish is not None and isinstance(value, Video):
             with spans.phase(PUBLISH):
                 value = await self._beside(self._publish, value, job.artifacts, job.publish)
         receipt = self._receipt(order, value, ready_at=ready_at, run_seconds=spans.seconds(FETCH) + turn.seconds + spans.seconds(PUBLISH))
+        receipt["cache_hit"] = preset is not None
         sealed = await self._beside(Sealed.of, value, receipts=(*merge_receipts(opened.values()), receipt))
         if job is not None and reporter is not None and state is not None:
             published = value if isinstance(value, Published) else None
@@ -249,6 +253,8 @@ class StageReplica:
         self._thread.sizes.most = config.batch or self._usual_batch
         # Each thread has its own count: it must be set in the one that runs the stage.
         await asyncio.wrap_future(self._thread.submit(torch.set_num_threads, config.threads))
+        if self._name == EncodePrompt.stage:
+            await asyncio.wrap_future(self._thread.submit(self._presets.encode, config.prompts))
 
     def _prepare(self, weights: str | None) -> Family:
         family = self._stage.prepare(weights)

@@ -1,0 +1,29 @@
+"""Encode an operator's prompts before any request asks for them, and keep their embeds in a replica's main memory."""
+
+from collections.abc import Sequence
+from typing import Any
+
+from aiprod_components.calls import EncodePrompt
+from aiprod_components.local import NoProgress
+from aiprod_components.plan import Call
+from deployments.stage.weight_swap import SwappableStage
+
+
+class PresetPrompts:
+    """The embeds of preset prompts, by the fingerprint of the weights that made them."""
+
+    def __init__(self, stage: SwappableStage) -> None:
+        self._stage = stage
+        self._embeds: dict[tuple[str, EncodePrompt], Any] = {}
+
+    def encode(self, prompts: Sequence[str]) -> None:
+        """Keep these prompts alone, each without guidance and with the family's negative prompt. Call it in the stage's thread."""
+        stage, family = self._stage, self._stage.family
+        is_guided = family.sampling.guidance.scale != 1 and "negative_prompt" not in family.absent_fields
+        negatives = (None, family.sampling.negative_prompt) if is_guided else (None,)
+        calls = [EncodePrompt(prompt, negative) for prompt in prompts for negative in negatives]
+        self._embeds = {(stage.fingerprint, call): self.find(call) or stage.stage.run(call, NoProgress()) for call in calls}
+
+    def find(self, call: Call[Any], *, fingerprint: str | None = None) -> Any:
+        """Return the answer to a call by the weights of this fingerprint (default: the stage's), or None."""
+        return self._embeds.get((fingerprint or self._stage.fingerprint, call)) if isinstance(call, EncodePrompt) else None
