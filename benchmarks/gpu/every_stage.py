@@ -1,11 +1,14 @@
 """Time every stage on a GPU at true size with random weights, beside diffusers and beside what `aiprod fit` computes.
 
-python -m benchmarks.gpu.every_stage [--repeats 3] [--size 1280x704] [--frames 121]
+python -m benchmarks.gpu.every_stage [--model ltx2] [--repeats 3] [--size 1280x704] [--frames 121]
 
 Writes results/every_stage.json. The distilled LTX-2 2.3 is run stage by stage, in bfloat16, in float8 and compiled, and then by diffusers'
 own pipeline with networks of the same size. Last come the small kernels and the products in float8, beside PyTorch's own and compiled ones.
 A stage is loaded, timed and dropped, so a GPU of 80 GB is enough; what does not fit is reported. Nothing is downloaded. `--tiny` runs the
-miniature and small tensors on the CPU, as a trial.
+miniature and small tensors on the CPU, as a trial. `--model aiprod` runs AIPROD v2 instead, in float32, in bfloat16 and compiled.
+
+The denoiser and the refiner also take a step for batches of 1 to 8 requests. `utilisation` is the share of the card's peak: of its
+arithmetic in bfloat16 for stages and products, and of its memory's bandwidth for the small kernels.
 """
 
 import argparse
@@ -13,6 +16,7 @@ import gc
 import json
 import sys
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import fields, replace
 from functools import partial
 from pathlib import Path
@@ -21,23 +25,32 @@ from typing import Any, ClassVar
 import torch
 from torch import nn
 
-from aiprod_capacity.cards import CARDS
+from aiprod_capacity.cards import CardKind, find_card
 from aiprod_capacity.outlines import OutlinedLTX2
 from aiprod_capacity.rehearsal import Rehearsal
+from aiprod_cli.inprocess import family_named, understand
 from aiprod_client.settings import VideoSettings
-from aiprod_components.calls import DecodeVideo
-from aiprod_components.families import make_family
-from aiprod_components.families.base import Family
+from aiprod_components.calls import DecodeVideo, Denoise, Refine
+from aiprod_components.errors import ConfigError, InvalidRequestError
+from aiprod_components.families.base import BackboneOptions, Family
 from aiprod_components.families.ltx2 import ComputeOptions, LTX2Family, ltx2_without_weights
 from aiprod_components.kernels.blocks import PLAIN, kernel, trial_of
 from aiprod_components.kernels.float8 import Float8Linear
 from aiprod_components.local import NoProgress
 from aiprod_components.plan import Plan, fill
 from aiprod_components.stages import make_stage
+from benchmarks.gpu.ltx2_step import peak_of
 from benchmarks.measuring import RESULTS, circumstances, medians
 
 PROMPT = "waves break on black rocks"
-OPTIONS = {"bfloat16": ComputeOptions(), "float8": ComputeOptions(precision="float8"), "compiled": ComputeOptions(compile=True)}
+OPTIONS = {
+    "bfloat16": ComputeOptions(),
+    "float8": ComputeOptions(precision="float8"),
+    "compiled": ComputeOptions(compile=True),
+    "float8_products": ComputeOptions(precision="float8_products", compile=True),
+}
+OWN_OPTIONS = {"bfloat16": BackboneOptions("bfloat16"), "compiled": BackboneOptions("bfloat16", compile=True)}
+BATCHES = (1, 2, 4, 8)
 OPTIONAL = ("text_encoder", "denoiser", "refiner")  # the stages that the options change
 TOKENS, HEADS, WIDTH = 14_080, 32, 128  # of a refined video of 1280x704 and 121 frames
 
@@ -50,6 +63,7 @@ class DrawnLTX2(OutlinedLTX2):
 
 def main(arguments: list[str] | None = None) -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--model", choices=("ltx2", "aiprod"), default="ltx2")
     parser.add_argument("--repeats", type=int, default=3)
     parser.add_argument("--size", default="1280x704")
     parser.add_argument("--frames", type=int, default=121)
@@ -61,14 +75,21 @@ def main(arguments: list[str] | None = None) -> int:
         return 2
     device = torch.device("cpu" if options.tiny else "cuda")
     settings = VideoSettings(size="64x64" if options.tiny else options.size, num_frames=9 if options.tiny else options.frames, seed=0)
+    model = "miniature" if options.tiny else options.model
     rows: list[dict[str, Any]] = []
-    for row in measure(settings, device, tiny=options.tiny, repeats=options.repeats):
+    for row in measure(settings, device, model=model, repeats=options.repeats):
         rows.append(row)
-        sys.stdout.write(f"{row['what']:34} {row['how']:12} {_shown(row)}\n")
+        sys.stdout.write(f"{row['what']:34} {row['how']:16} {_shown(row)}\n")
         sys.stdout.flush()
     card = None if options.tiny else torch.cuda.get_device_name()
     options.out.parent.mkdir(parents=True, exist_ok=True)
-    result = {**circumstances("torch", "diffusers"), "card": card, "video": f"{settings.size}x{settings.num_frames}", "rows": rows}
+    result = {
+        **circumstances("torch", "diffusers"),
+        "card": card,
+        "model": model,
+        "video": f"{settings.size}x{settings.num_frames}",
+        "rows": rows,
+    }
     options.out.write_text(json.dumps(result, indent=2) + "\n")
     return 0
 
@@ -77,64 +98,91 @@ def _shown(row: Mapping[str, Any]) -> str:
     if row.get("seconds") is None:
         return str(row["fault"])
     computed = f"  (computed {row['computed_seconds']:.4f} s)" if row.get("computed_seconds") else ""
-    return f"{row['seconds']:.4f} s{computed}"
+    used = f"  {row['utilisation']:.0%} of the peak" if row.get("utilisation") else ""
+    batches = "".join(f"  batch {size}: {rate:.2f} steps/s" for size, rate in row.get("steps_a_second_by_batch", {}).items())
+    return f"{row['seconds']:.4f} s{computed}{used}{batches}"
 
 
-def measure(settings: VideoSettings, device: torch.device, *, tiny: bool, repeats: int) -> Iterator[dict[str, Any]]:
-    family = make_family("miniature") if tiny else ltx2_without_weights("2.3", "distilled")
-    plan = plan_for(family, replace(settings, model="miniature/distilled" if tiny else "ltx2/distilled"))
+def measure(settings: VideoSettings, device: torch.device, *, model: str, repeats: int) -> Iterator[dict[str, Any]]:
+    family = ltx2_without_weights("2.3", "distilled") if model == "ltx2" else family_named(model)
+    plan = plan_for(family, replace(settings, model="aiprod/ti2vid_two_stages" if model == "aiprod" else f"{model}/distilled"))
     yield from stages(family, plan, device, repeats=repeats)
     if isinstance(family, LTX2Family):
         try:
             yield from by_diffusers(drawn(family, ComputeOptions()), settings, device, repeats=repeats)
         except torch.OutOfMemoryError as error:
             yield {"what": "the rest", "how": "diffusers", "seconds": None, "fault": str(error).partition(". ")[0]}
-    yield from kernels(device, tokens=64 if tiny else TOKENS, repeats=repeats)
+    yield from kernels(device, tokens=4 if device.type == "cpu" else TOKENS, repeats=repeats)
 
 
 def plan_for(family: Family, settings: VideoSettings) -> Plan:
-    from aiprod_cli.inprocess import understand
-
     return understand(PROMPT, settings, family=family).plan
 
 
 def stages(family: Family, plan: Plan, device: torch.device, *, repeats: int) -> Iterator[dict[str, Any]]:
-    """Time each step of a plan in each precision; its result in the first one is the input of the next step."""
-    card = next((each for each in CARDS if device.type == "cuda" and each.name in torch.cuda.get_device_name()), None)
+    """Time each step of a plan with each of the options, then add them up. A step's last result is the input of the next."""
+    card = card_of(device)
+    forms = forms_of(family, device)
+    plain = next(iter(forms))
     computed, results = Rehearsal(family, plan).steps, dict[str, Any]()
+    seconds: dict[str, list[Any]] = {how: [] for how in forms}
     for step in plan.steps:
-        call = fill(step.call, results)
-        for how, options in OPTIONS.items():
-            if how != "bfloat16" and (step.call.stage not in OPTIONAL or not isinstance(family, LTX2Family)):
+        call, needs = fill(step.call, results), computed[step.name]
+        for how, form in forms.items():
+            if how != plain and call.stage not in OPTIONAL:
+                seconds[how].append(seconds[plain][-1])
                 continue
-            row: dict[str, Any] = {
-                "what": f"{step.call.stage}: {step.name}",
-                "how": how,
-                "network_calls": call.work(family.grid).network_calls,
-            }
-            made = drawn(family, options) if isinstance(family, LTX2Family) else family
+            row: dict[str, Any] = {"what": f"{call.stage}: {step.name}", "how": how, "network_calls": call.work(family.grid).network_calls}
             try:
-                results[step.name], row["seconds"], row["peak_gb"] = run(made, call, device, repeats=repeats)
-            except torch.OutOfMemoryError as error:
+                results[step.name], measured = run(form, call, device, repeats=repeats)
+                row |= measured | {"utilisation": share(needs.flops / 1e12 / measured["seconds"], peak_of(device))}
+            except (torch.OutOfMemoryError, ConfigError) as error:
                 row |= {"seconds": None, "fault": str(error).partition(". ")[0]}
-            if how == "bfloat16":
-                needs = computed[step.name]
+            if how == plain:
                 row |= {"computed_peak_gb": needs.peak / 1e9, "computed_seconds": None if card is None else needs.seconds(card)}
+            seconds[how].append(row["seconds"])
             gc.collect()
             torch.cuda.empty_cache()
             yield row
-            if step.name not in results:
-                return
+        if step.name not in results:
+            return
+    yield from ({"what": "all stages", "how": how, "seconds": sum(each)} for how, each in seconds.items() if None not in each)
 
 
-def run(family: Family, call: Any, device: torch.device, *, repeats: int) -> tuple[Any, float, float | None]:
-    """Load the stage of a call and time it, as `timed` does. Frames are decoded, and not encoded."""
+def forms_of(family: Family, device: torch.device) -> dict[str, Family]:
+    """Return the family with each of the options that are measured, its default first. A trial on the CPU has that alone."""
+    if isinstance(family, LTX2Family):
+        return {how: drawn(family, options) for how, options in OPTIONS.items()}
+    others = {} if device.type == "cpu" else OWN_OPTIONS
+    return {"float32": family} | {how: replace(family, backbone=options) for how, options in others.items()}
+
+
+def card_of(device: torch.device) -> CardKind | None:
+    """Return the known card that the device is, or None."""
+    try:
+        return find_card(torch.cuda.get_device_name(device)) if device.type == "cuda" else None
+    except InvalidRequestError:
+        return None
+
+
+def share(reached: float, peak: float | None) -> float | None:
+    return None if peak is None else reached / peak
+
+
+def run(family: Family, call: Any, device: torch.device, *, repeats: int) -> tuple[Any, dict[str, Any]]:
+    """Load the stage of a call, and return its result and what was measured. Frames are decoded, and not encoded."""
     stage = make_stage(call.stage, family, device=device)
 
     def work() -> Any:
         return [None for _ in stage.frames(call, NoProgress())] if isinstance(call, DecodeVideo) else stage.run(call, NoProgress())
 
-    return timed(work, device, repeats=repeats)
+    made, seconds, peak = timed(work, device, repeats=repeats)
+    rates: dict[int, float] = {}
+    if isinstance(call, Denoise | Refine):
+        with suppress(torch.OutOfMemoryError):  # larger batches are left out
+            for size in BATCHES:
+                rates[size] = size / timed(partial(stage.step, [stage.start(call)] * size), device, repeats=repeats)[1]
+    return made, {"seconds": seconds, "peak_gb": peak, "steps_a_second_by_batch": rates}
 
 
 def drawn(family: LTX2Family, options: ComputeOptions) -> DrawnLTX2:
@@ -203,19 +251,26 @@ class _Connected(nn.Module):
 def kernels(device: torch.device, *, tokens: int, repeats: int) -> Iterator[dict[str, Any]]:
     """Time each fused kernel and the layer in float8 beside PyTorch's own, and beside those compiled."""
     dtype, is_cpu = (torch.float32, True) if device.type == "cpu" else (torch.bfloat16, False)
-    x = torch.randn(2, 1, HEADS, tokens, WIDTH, device=device, dtype=dtype)
-    layer = nn.Linear(HEADS * WIDTH, 4 * HEADS * WIDTH, device=device, dtype=dtype)
+    heads = 2 if is_cpu else HEADS
+    x = torch.randn(2, 1, heads, tokens, WIDTH, device=device, dtype=dtype)
+    layer = nn.Linear(heads * WIDTH, 4 * heads * WIDTH, device=device, dtype=dtype)
     row = x[0].transpose(1, 2).flatten(2)
-    plain: dict[str, Callable[[], Any]] = {name: partial(form, *trial_of(name, x)) for name, form in PLAIN.items()}
+    card = card_of(device)
+    plain: dict[str, partial[Any]] = {name: partial(form, *trial_of(name, x)) for name, form in PLAIN.items()}
     plain["linear"] = partial(layer, row)
     for name, work in plain.items():
-        forms = {"plain": work}
+        forms: dict[str, Callable[[], Any]] = {"plain": work}
         if not is_cpu:
             ours = partial(Float8Linear(layer), row) if name == "linear" else partial(kernel(name), *trial_of(name, x))
             forms |= {"ours": ours, "compiled": torch.compile(work)}
         for how, form in forms.items():
-            _, seconds, _ = timed(form, device, repeats=10 * repeats)
-            yield {"what": f"kernel: {name}", "how": how, "seconds": seconds}
+            made, seconds, _ = timed(form, device, repeats=10 * repeats)
+            if name == "linear":
+                used = share(2 * tokens * layer.weight.numel() / 1e12 / seconds, peak_of(device))
+            else:
+                moved = sum(each.nbytes for each in (made, *work.args) if isinstance(each, torch.Tensor))
+                used = share(moved / 1e9 / seconds, None if card is None else card.bandwidth)
+            yield {"what": f"kernel: {name}", "how": how, "seconds": seconds, "utilisation": used}
 
 
 def timed(work: Callable[[], Any], device: torch.device, *, repeats: int) -> tuple[Any, float, float | None]:

@@ -1,4 +1,4 @@
-"""The benchmark of LTX-2's steps runs with a tiny network on a CPU, and counts operations correctly."""
+"""The benchmarks for GPUs run with tiny networks on a CPU, and count operations correctly."""
 
 import json
 from pathlib import Path
@@ -9,10 +9,13 @@ from torch import nn
 from torch.nn.attention import SDPBackend, sdpa_kernel
 from torch.utils.flop_counter import FlopCounterMode
 
+from aiprod_client.settings import VideoSettings
 from aiprod_components.families.ltx2 import ComputeOptions
 from aiprod_components.stages.ltx2.flow import LTX2FlowStage
-from benchmarks.gpu import ltx2_step
+from benchmarks.gpu import block_cache, every_stage, ltx2_step
 from benchmarks.gpu.ltx2_step import MODEL_23, TINY, blank, cases_of, drawn, family_of, main, step_of
+from tests.ltx2 import desk
+from tests.ltx2.conftest import FolderOf
 
 CPU = torch.device("cpu")
 
@@ -64,3 +67,18 @@ def test_without_a_card_it_says_so(capsys: pytest.CaptureFixture[str], monkeypat
 def test_a_card_is_known_by_its_name(card: str, peak: float | None, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(torch.cuda, "get_device_name", lambda device: card)
     assert ltx2_step.peak_of(torch.device("cuda")) == peak
+
+
+@pytest.mark.slow
+def test_every_stage_is_timed_alone_in_batches_and_in_all(tmp_path: Path):
+    assert every_stage.main(["--tiny", "--repeats", "1", "--out", str(tmp_path / "stages.json")]) == 0
+    rows = {row["what"]: row for row in json.loads((tmp_path / "stages.json").read_text())["rows"]}
+    assert list(rows["denoiser: draft"]["steps_a_second_by_batch"]) == ["1", "2", "4", "8"]
+    assert rows["all stages"]["seconds"] == pytest.approx(sum(row["seconds"] for row in rows.values() if "network_calls" in row))
+
+
+@pytest.mark.slow
+def test_a_threshold_of_the_cache_costs_quality_only_where_it_skips_blocks(folder_of: FolderOf):
+    family = desk.family_of(folder_of("2.3"), variant="dev", precision="float32")
+    _, careful, every = block_cache.compare(family, "rain", VideoSettings(size="64x64", num_frames=9, num_inference_steps=2), [1e-9, 1e9])
+    assert (careful["psnr"], careful["sound_error"]) == (None, 0) and every["psnr"] > 0 and every["sound_error"] > 0
