@@ -2,7 +2,7 @@
 
 import io
 from collections.abc import Iterator, Mapping
-from dataclasses import fields, is_dataclass
+from dataclasses import fields, is_dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -11,6 +11,7 @@ import torch
 from PIL import Image
 from torch.utils._pytree import tree_leaves
 
+from aiprod_components.calls import LoraUse
 from aiprod_components.families import make_family
 from aiprod_components.families.base import Family
 from aiprod_components.kernels import attention
@@ -88,6 +89,19 @@ def differing_steps(model: str, requests: list[dict[str, Any]], folder: str) -> 
         exactly = family.architecture != "diffusers"
         found["differ"] += [step for step in made[0] if not are_alike(made[0][step], made[1][step], exactly=exactly)]
     return found
+
+
+def is_mixed_batch_alike(model: str, folder: str) -> bool:
+    """Return whether a step of one request with a LoRA and one without is the same on both devices; the miniature's in bfloat16."""
+    torch.set_num_threads(1)
+    family = make_family(model, precision="bfloat16") if model == "miniature" else family_for(model, Path(folder))
+    calls = {step.name: step.call for step in parse_request(SMALL, family=family).plan(family).steps}
+    stages: Any = [LocalStages(family, device=device) for device in (CPU, PRETEND)]
+    call = fill(calls["draft"], {"prompt": stages[0]["text_encoder"].run(calls["prompt"], NoProgress())})
+    batch, made = [call, replace(call, loras=(LoraUse("distilled", 0.5),))], list[list[torch.Tensor]]()
+    for denoiser in (each["denoiser"] for each in stages):
+        made.append([denoiser.finish(state).video for state in denoiser.step([denoiser.start(each) for each in batch])])
+    return are_alike(made[0], made[1], exactly=True)
 
 
 def results_of(asked: Mapping[str, Any], family: Family, stages: LocalStages) -> Iterator[tuple[str, list[torch.Tensor]]]:

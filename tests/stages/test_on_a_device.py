@@ -66,6 +66,17 @@ def test_a_request_that_waits_for_its_turn_leaves_the_device_s_memory_to_the_oth
     assert process.submit(_take_turns, "ltx2-2.3", str(tmp_path)).result() == ([True, True], 0)
 
 
+@pytest.mark.parametrize("model", ["miniature", "ltx2-2.3"])
+def test_a_batch_with_different_loras_gives_the_cpu_s_results(model: str, process: ProcessPoolExecutor, tmp_path: Path) -> None:
+    assert process.submit(_is_mixed_batch_alike, model, str(tmp_path)).result()
+
+
+def _is_mixed_batch_alike(model: str, folder: str) -> bool:
+    from tests.stages.on_a_device import is_mixed_batch_alike  # which only the other process may import
+
+    return is_mixed_batch_alike(model, folder)
+
+
 def _take_turns(model: str, folder: str) -> tuple[list[bool], int]:
     from tests.stages.taking_turns import take_turns  # which only the other process may import
 
