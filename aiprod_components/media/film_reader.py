@@ -4,11 +4,12 @@ Films are files that the user of a command named. They may be longer and larger 
 """
 
 import io
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from fractions import Fraction
 from typing import Any
 
+from av.audio.frame import AudioFrame
 from av.container import InputContainer
 from av.video.frame import VideoFrame
 from av.video.stream import VideoStream
@@ -19,6 +20,7 @@ from aiprod_components.media.colour_tags import HDR_LIGHT
 from aiprod_components.media.colours import as_shown
 from aiprod_components.media.frame_picker import as_picture, pick_nearest, turn_upright
 from aiprod_components.media.sandbox_child import Answer
+from aiprod_components.media.sound_probe import PCM_CODECS, SOUND_CODECS, find_sound, timed_frames
 from aiprod_components.media.video_probe import (
     DECODERS,
     READERS,
@@ -73,12 +75,20 @@ def pick_film_frames(
         yield from pick_nearest(frames, stream, field=field, num_frames=num_frames, period=period, size=size)
 
 
+def decode_film_sound(descriptor: int, *, field: str) -> Iterator[tuple[AudioFrame, float]]:
+    """Do what `decode_sound` does with an upload."""
+    with _open_film(descriptor, field=field, codecs=(*DECODERS, *SOUND_CODECS, *PCM_CODECS)) as (container, _):
+        if (stream := find_sound(container)) is None:
+            raise InvalidMediaError(f"{field} has no sound in AAC, MP3, Opus, Vorbis, FLAC, ALAC or PCM; save it with AAC", field=field)
+        yield from timed_frames(container, stream, field=field)
+
+
 @contextmanager
-def _open_film(descriptor: int, *, field: str) -> Iterator[tuple[InputContainer, VideoStream]]:
+def _open_film(descriptor: int, *, field: str, codecs: Iterable[str] = DECODERS) -> Iterator[tuple[InputContainer, VideoStream]]:
     file = io.BufferedReader(io.FileIO(descriptor, closefd=False), BUFFER)
     if not (beginning := file.peek(16)[:16]):
         raise InvalidMediaError(f"{field} is empty", field=field)
-    with open_container(file, field=field, reader=reader_of(beginning, field=field), readers=READERS, codecs=DECODERS) as container:
+    with open_container(file, field=field, reader=reader_of(beginning, field=field), readers=READERS, codecs=codecs) as container:
         yield container, find_video(container, field=field)
 
 

@@ -1,22 +1,23 @@
-"""Watch and read files of any length, which the sandbox decodes (`film_reader`); this process sees only numbers and pixels.
+"""Watch and read files of any length, which the sandbox decodes (`film_reader`); this process sees only numbers, pixels and samples.
 
 Pictures are films of one frame.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from math import isfinite
 from pathlib import Path
 
 import numpy as np
-from jaxtyping import UInt8
+from jaxtyping import Float, UInt8
 from PIL import Image
 
 from aiprod_components.errors import InvalidMediaError
 from aiprod_components.media.footage import receive_frames
 from aiprod_components.media.pictures import read_picture, read_whole_picture
 from aiprod_components.media.sandbox import Answers, Limits, Task, read_in_sandbox, unreadable
+from aiprod_components.media.sounds import Block, cut_sound, receive_blocks
 from aiprod_components.values import Picture, VideoShape, exact_rate
 
 REMEDY = "save it again as mp4"
@@ -25,6 +26,7 @@ PATIENT = Limits(cpu_seconds=DAY, wall_seconds=float(DAY))
 MAX_SIDE = 65_536  # of a size that the sandbox reports
 PICTURE_ENDINGS = (".png", ".jpg", ".jpeg", ".webp", ".avif")
 UNEVEN = 1.9  # how much longer some frames stay than others where the rate is variable
+SAMPLE_RATE = 48_000
 
 See = Callable[[float, UInt8[np.ndarray, "h w 3"]], None]
 
@@ -104,6 +106,26 @@ def stream_film(path: Path, shape: VideoShape) -> Iterator[tuple[UInt8[np.ndarra
     asked = {"num_frames": shape.num_frames, "height": shape.height, "width": shape.width, "period": str(1 / exact_rate(shape.frame_rate))}
     with _reading(path, "read_film", **asked) as (task, answers):
         yield from receive_frames(task, answers, num_frames=shape.num_frames, height=shape.height, width=shape.width)
+
+
+def read_film_sound(path: Path, *, seconds: float) -> Float[np.ndarray, "2 N"]:
+    """Return stereo samples at SAMPLE_RATE from the first frame on, with silence where the sound track has none.
+
+    Raises InvalidMediaError when the file has no sound that can be decoded.
+    """
+    (samples,) = stream_film_sound(path, [(0.0, seconds)])
+    return samples
+
+
+def stream_film_sound(path: Path, spans: Iterable[tuple[float, float]]) -> Iterator[Float[np.ndarray, "2 N"]]:
+    """Yield what `read_film_sound` returns for each span of seconds, in rising order. One span is in memory at a time."""
+    with _reading(path, "read_film_sound") as (task, answers):
+        coming, held = receive_blocks(task, answers, any_length=True), list[Block]()
+        for begin, end in spans:
+            while (not held or held[-1].start < end) and (block := next(coming, None)) is not None:
+                held.append(block)
+            held = [block for block in held if block.start + block.samples.shape[1] / block.rate > begin]
+            yield cut_sound(held, sample_rate=SAMPLE_RATE, start=begin, seconds=end - begin, task=task)
 
 
 def _look_at(path: Path, *, side: int, see: See) -> Film:

@@ -3,7 +3,9 @@
 from collections.abc import Iterator
 from fractions import Fraction
 
-from aiprod_components.media.film_reader import pick_film_frames, watch_film
+from av.audio.frame import AudioFrame
+
+from aiprod_components.media.film_reader import decode_film_sound, pick_film_frames, watch_film
 from aiprod_components.media.frame_picker import pick_frames
 from aiprod_components.media.sandbox_child import Answer, PictureReaders, Upload
 from aiprod_components.media.sound_probe import SAMPLE_BYTES, decode_sound, measure_sound, measure_sound_of_video
@@ -35,12 +37,19 @@ class Readers(PictureReaders):
         yield {"seconds": measure_sound(upload.data, field=upload.field)}, b""
 
     def read_sound(self, upload: Upload) -> Iterator[Answer]:
-        """Yield blocks of raw samples, planar or interleaved as decoded. A block without samples marks the end."""
-        for frame, at in decode_sound(upload.data, field=upload.field):
-            kind, channels = frame.format.packed.name, frame.layout.nb_channels
-            interleaved = 1 if frame.format.is_planar else channels
-            size = frame.samples * interleaved * SAMPLE_BYTES[kind]
-            header = {"samples": frame.samples, "kind": kind, "planar": frame.format.is_planar, "rate": frame.sample_rate}
-            payload = b"".join(bytes(plane)[:size] for plane in frame.planes)
-            yield header | {"channels": channels, "layout": frame.layout.name, "at": at}, payload
-        yield {"samples": 0}, b""
+        yield from _as_blocks(decode_sound(upload.data, field=upload.field))
+
+    def read_film_sound(self, upload: Upload, *, descriptor: int) -> Iterator[Answer]:
+        yield from _as_blocks(decode_film_sound(descriptor, field=upload.field))
+
+
+def _as_blocks(frames: Iterator[tuple[AudioFrame, float]]) -> Iterator[Answer]:
+    """Yield blocks of raw samples, planar or interleaved as decoded. A block without samples marks the end."""
+    for frame, at in frames:
+        kind, channels = frame.format.packed.name, frame.layout.nb_channels
+        interleaved = 1 if frame.format.is_planar else channels
+        size = frame.samples * interleaved * SAMPLE_BYTES[kind]
+        header = {"samples": frame.samples, "kind": kind, "planar": frame.format.is_planar, "rate": frame.sample_rate}
+        payload = b"".join(bytes(plane)[:size] for plane in frame.planes)
+        yield header | {"channels": channels, "layout": frame.layout.name, "at": at}, payload
+    yield {"samples": 0}, b""

@@ -81,15 +81,21 @@ def decode_sound(data: bytes, *, field: str) -> Iterator[tuple[AudioFrame, float
     """
     left = MAX_SAMPLES
     with _open_sound(data, field=field) as (container, stream):
-        start = _start(container)
-        for frame in container.decode(stream):
-            _check_frame(frame, field=field)
+        for frame, at in timed_frames(container, stream, field=field):
             left -= frame.samples * frame.layout.nb_channels
             if left < 0:
                 raise InvalidMediaError(f"{field} must have at most {MAX_SAMPLES} samples; cut it, or lower its rate", field=field)
-            began = Fraction(frame.pts or 0) * (frame.time_base or Fraction(1))
-            start = began if start is None else start
-            yield frame, float(began - start)
+            yield frame, at
+
+
+def timed_frames(container: InputContainer, stream: AudioStream, *, field: str) -> Iterator[tuple[AudioFrame, float]]:
+    """Do what `decode_sound` does with an open file of any length."""
+    start = _start(container)
+    for frame in container.decode(stream):
+        _check_frame(frame, field=field)
+        began = Fraction(frame.pts or 0) * (frame.time_base or Fraction(1))
+        start = began if start is None else start
+        yield frame, float(began - start)
 
 
 def _start(container: InputContainer) -> Fraction | None:
@@ -111,11 +117,18 @@ def _open_sound(data: bytes, *, field: str) -> Iterator[tuple[InputContainer, Au
     with open_container(
         io.BytesIO(data), field=field, reader=reader, readers=[name for _, name in STARTS], codecs=[*SOUND_CODECS, *PCM_CODECS]
     ) as container:
-        stream = next((each for each in container.streams.audio if _is_known(each)), None)
+        stream = find_sound(container)
         if stream is None:
             raise InvalidMediaError(f"{field} has no sound in it; send {ACCEPTED_SOUND} with some", field=field)
-        stream.codec_context.thread_count = 1  # the sandbox allows no other threads
         yield container, stream
+
+
+def find_sound(container: InputContainer) -> AudioStream | None:
+    """Return the first sound stream with an accepted codec, ready to be decoded, or None."""
+    stream = next((each for each in container.streams.audio if _is_known(each)), None)
+    if stream is not None:
+        stream.codec_context.thread_count = 1  # the sandbox allows no other threads
+    return stream
 
 
 def _is_known(stream: AudioStream) -> bool:

@@ -80,7 +80,12 @@ def read_sound(
     field = FOOTAGE_FIELD if isinstance(sound, Footage) else FIELD
     task = Task("read_sound", field, sound.data, REMEDY, {})
     with read_in_sandbox([task], limits=READING) as answers:
-        blocks = list(_receive_blocks(task, answers, watch))
+        blocks = list(receive_blocks(task, answers, watch=watch))
+    return cut_sound(blocks, sample_rate=sample_rate, start=start, seconds=seconds, task=task)
+
+
+def cut_sound(blocks: list[Block], *, sample_rate: int, start: float, seconds: float, task: Task) -> Float[np.ndarray, "2 N"]:
+    """Do what `read_sound` does with decoded blocks."""
     _check_uniform(blocks, task=task)
     cut = np.zeros((STEREO, round(seconds * sample_rate)), np.float32)
     for run in _group_continuous(blocks):
@@ -95,7 +100,8 @@ def _copy_into(cut: Samples, sound: Samples, *, first: int) -> None:
         cut[:, begin:end] = sound[:, begin - first : end - first]
 
 
-def _receive_blocks(task: Task, answers: Answers, watch: Callable[[], None]) -> Iterator[Block]:
+def receive_blocks(task: Task, answers: Answers, *, watch: Callable[[], None] = lambda: None, any_length: bool = False) -> Iterator[Block]:
+    """Yield the blocks that the sandbox decodes. With `any_length` the limit of samples holds for each block, not for their sum."""
     left = MAX_SAMPLES
     while True:
         match answers.header(task):
@@ -110,7 +116,7 @@ def _receive_blocks(task: Task, answers: Answers, watch: Callable[[], None]) -> 
                 "rate": int(rate),
                 "at": float(at),
             } if kind in SAMPLE_FORMATS and 0 < channels <= MAX_CHANNELS and 0 < rate <= MAX_SAMPLE_RATE and 0 < count * channels <= left:
-                left -= count * channels
+                left -= 0 if any_length else count * channels
                 values = _receive_samples(task, answers, kind=kind, shape=(channels, count) if planar else (count, channels))
                 yield Block(values if planar else values.T, layout, rate, at)
             case _:
