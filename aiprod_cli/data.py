@@ -47,13 +47,13 @@ def check(
     with err.status("looking at the files"):
         from aiprod_cli.inprocess import family_named
         from aiprod_components.training.data.buckets import make_buckets
-        from aiprod_components.training.data.check import check_clips
+        from aiprod_components.training.data.check import check_clips, trains_sound
         from aiprod_components.training.data.rows import read_rows
         from aiprod_components.training.data.sheet import make_sheet
 
-        rows, buckets = read_rows(clips), make_buckets(family_named(model))
+        rows, family = read_rows(clips), family_named(model)
     with counted("checking", len(rows)) as watch:
-        checked = check_clips(rows, buckets, watch=watch)
+        checked = check_clips(rows, make_buckets(family), sound=trains_sound(family), watch=watch)
     used = sum(clip.bucket is not None for clip in checked)
     if as_json:
         print_json({"given": len(rows), "used": used, "left_out": len(checked) - used, "clips": [describe_clip(clip) for clip in checked]})
@@ -85,13 +85,13 @@ def cache(
         from aiprod_components.local import best_device
         from aiprod_components.training.data.buckets import make_buckets
         from aiprod_components.training.data.cache import Cache, default_cache
-        from aiprod_components.training.data.check import check_clips
+        from aiprod_components.training.data.check import check_clips, trains_sound
         from aiprod_components.training.data.rows import read_rows
 
         family, rows, folder = make_family(model, weights=weights), read_rows(clips), default_cache()
         kept = Cache(folder, family, device=best_device())
     with counted("checking", len(rows)) as watch:
-        checked = check_clips(rows, make_buckets(family), facts=folder / "facts", watch=watch)
+        checked = check_clips(rows, make_buckets(family), facts=folder / "facts", sound=trains_sound(family), watch=watch)
     used = [clip for clip in checked if clip.bucket is not None]
     with counted("encoding", len(used)) as watch:
         examples = kept.encode_clips(used, watch=watch)
@@ -108,14 +108,14 @@ def split(
     longest: Annotated[float, typer.Option(min=0.5, help="Seconds of a clip at most; longer scenes are divided.")] = 5.0,
     side: Annotated[int, typer.Option(min=16, help="Pixels of the shorter side at most.")] = 720,
 ) -> None:
-    """Divide a film at its cuts into clips without sound."""
+    """Divide a film at its cuts into clips, each with its sound."""
     with err.status("loading"):
         from aiprod_components.training.data.split import divide, find_scenes, write_clips
     with err.status("looking for cuts") as status:
         facts, scenes = find_scenes(film, watch=lambda at: status.update(f"looking for cuts: {at:.0f} s"))
     parts = divide(scenes, longest=longest)
     with counted("writing", len(parts)) as watch:
-        files = write_clips(film, facts, parts, output, side=side, watch=watch)
+        files = write_clips(film, facts, parts, output, side=side, watch=watch, warn=err.say)
     err.say(f"{output}: {len(files)} clips of {len(scenes)} scenes; next: aiprod data caption {output}")
 
 
@@ -176,6 +176,7 @@ def describe_clip(clip: "Clip") -> dict[str, Any]:
         "caption": clip.row.caption,
         "bucket": None if clip.bucket is None else asdict(clip.bucket),
         "seconds": [0.0, round(clip.seconds, 3)] if clip.bucket is not None else None,
+        "with_sound": clip.with_sound,
         "reason": clip.reason or None,
         "notes": list(clip.notes),
         "source": None if clip.film is None else asdict(clip.film),

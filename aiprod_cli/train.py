@@ -140,6 +140,7 @@ def _show(run: "Run") -> None:
     facts = [
         ("clips", f"{len(run.used)} of {len(run.clips)}; {'; '.join(f'{size}: {count}' for size, count in sizes.most_common(4))}"),
         *(("left out", f"{clip.row.name}: {clip.reason}") for clip in run.clips if clip.bucket is None),
+        *([("sound", f"of {sum(clip.with_sound for clip in run.used)} of {len(run.used)} clips")] if recipe.sound else []),
         ("trained", f"{trained}, for {recipe.model}"),
         ("steps", f"{recipe.steps} with {recipe.batch} clips, so each is seen about {laps:.0f} times"),
         ("memory", f"about {run.needs.memory / 1e9:.1f} GB on {recipe.device}"),

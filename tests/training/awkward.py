@@ -7,8 +7,9 @@ from typing import Any, cast
 
 import av
 import numpy as np
+from av.audio.stream import AudioStream
 from av.video.stream import VideoStream
-from jaxtyping import UInt8
+from jaxtyping import Float, UInt8
 from PIL import Image
 
 RATE = 16
@@ -23,6 +24,12 @@ def moving(num_frames: int = 33, *, height: int = 64, width: int = 64, colour: i
     return frames
 
 
+def tone(begin: float, end: float, *, pitch: float = 440.0) -> Float[np.ndarray, " N"]:
+    """Silence, then a tone between these seconds, in 48,000 samples a second."""
+    times = np.arange(round(end * 48_000)) / 48_000
+    return 0.5 * np.sin(2 * np.pi * pitch * times) * (times >= begin)
+
+
 def write(
     path: Path,
     frames: UInt8[np.ndarray, "T H W 3"],
@@ -33,8 +40,13 @@ def write(
     turned: int = 0,
     tags: dict[str, int] | None = None,
     heard: bool = True,
+    samples: Float[np.ndarray, " N"] | None = None,
+    sound_codec: str = "aac",
 ) -> Path:
-    """Write a clip with its caption beside it. `times` are those of the frames in hundredths of a second."""
+    """Write a clip with its caption beside it. `times` are those of the frames in hundredths of a second.
+
+    If `heard`, it has a sound track with these `samples`, or with a second of silence.
+    """
     path.parent.mkdir(parents=True, exist_ok=True)
     with av.open(str(path), "w", options={"movflags": "+faststart"}) as file:
         stream = cast(VideoStream, file.add_stream(codec, rate=RATE))
@@ -46,7 +58,7 @@ def write(
             coded.time_base = Fraction(1, 100)
         if turned:
             stream.set_display_rotation(turned, hflip=False)
-        sound = file.add_stream("aac", rate=48_000) if heard else None
+        sound = cast(AudioStream, file.add_stream(sound_codec, rate=48_000)) if heard else None
         for number, pixels in enumerate(frames):
             frame = av.VideoFrame.from_ndarray(pixels, format="rgb24")
             if times is not None:
@@ -54,9 +66,10 @@ def write(
             file.mux(stream.encode(frame))
         file.mux(stream.encode(None))
         if sound is not None:
-            silence = av.AudioFrame.from_ndarray(np.zeros((1, 48_000), np.float32), format="fltp", layout="mono")
-            silence.sample_rate = 48_000
-            file.mux(sound.encode(silence))
+            played = np.zeros(48_000) if samples is None else samples
+            track = av.AudioFrame.from_ndarray(played[None].astype(np.float32), format="fltp", layout="mono")
+            track.sample_rate, track.pts, track.time_base = 48_000, 0, Fraction(1, 48_000)
+            file.mux(sound.encode(track))
             file.mux(sound.encode(None))
     if caption is not None:
         path.with_suffix(".txt").write_text(caption, encoding="utf-8")

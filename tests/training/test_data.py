@@ -21,7 +21,7 @@ from aiprod_components.training.data.cache import Cache
 from aiprod_components.training.data.check import check_clips
 from aiprod_components.training.data.rows import Row, read_rows
 from aiprod_components.values import VideoShape
-from tests.training.awkward import moving, write, write_awkward
+from tests.training.awkward import moving, tone, write, write_awkward
 
 BUCKETS = make_buckets(make_family("miniature"))
 
@@ -167,3 +167,18 @@ def test_only_what_is_white_in_the_mask_counts(tmp_path: Path) -> None:
     assert example.mask is not None
     weights = load_file(example.mask)["weights"]
     assert weights.shape == (1, 1, 3, 4, 4) and weights[..., :2].max() == 0 and weights[..., 2:].min() == 1
+
+
+def test_where_sound_is_trained_each_clip_without_it_is_named_and_used(tmp_path: Path) -> None:
+    frames, folder = moving(16, height=256, width=384), tmp_path / "clips"
+    write(folder / "loud.mp4", frames, samples=tone(0, 1))
+    write(folder / "late.mp4", frames, samples=tone(1.5, 2))
+    write(folder / "trackless.mp4", frames, heard=False)
+    write(folder / "foreign.mp4", frames, samples=tone(0, 1), sound_codec="ac3")
+    report = json.loads(CliRunner().invoke(app, ["data", "check", str(folder), "--model", "ltx2", "--json"]).stdout)
+    assert report["used"] == 4
+    assert {clip["video"]: clip["notes"][-1] for clip in report["clips"] if not clip["with_sound"]} == {
+        "late.mp4": "is silent; its video is trained alone",
+        "trackless.mp4": "is silent: it has no sound track; its video is trained alone",
+        "foreign.mp4": "has no sound in AAC, MP3, Opus, Vorbis, FLAC, ALAC or PCM; save it with AAC; its video is trained alone",
+    }

@@ -12,11 +12,11 @@ import pytest
 from typer.testing import CliRunner
 
 from aiprod_cli.main import app
-from aiprod_components.media.films import watch_film
+from aiprod_components.media.films import SAMPLE_RATE, read_film_sound, watch_film
 from aiprod_components.training.data.captions import clean_caption
 from aiprod_components.training.data.cuts import CutFinder
 from aiprod_components.training.data.split import divide
-from tests.training.awkward import moving, write
+from tests.training.awkward import moving, tone, write
 
 
 def cuts_in(frames: np.ndarray) -> list[int]:
@@ -50,6 +50,23 @@ def test_a_film_is_divided_at_its_cuts(tmp_path: Path) -> None:
     assert [(clip.width, clip.height, clip.num_frames) for clip in clips] == [(32, 32, 32), (32, 32, 24), (32, 32, 24)]
     again = CliRunner().invoke(app, ["data", "split", str(film), "-o", str(tmp_path / "clips")])
     assert again.exit_code == 2 and "film-0001.mp4 exists already" in again.stderr
+
+
+def test_each_clip_keeps_the_sound_of_its_part_of_the_film(tmp_path: Path) -> None:
+    film = write(tmp_path / "film.mp4", moving(48), caption=None, samples=tone(1.25, 2.5))
+    CliRunner().invoke(app, ["data", "split", str(film), "-o", str(tmp_path / "clips"), "--longest", "1"])
+    first, second, third = (
+        np.flatnonzero(np.abs(read_film_sound(file, seconds=1.0)[0]) > 0.1) / SAMPLE_RATE for file in sorted((tmp_path / "clips").iterdir())
+    )
+    assert not first.size
+    assert [*second[[0, -1]], *third[[0, -1]]] == pytest.approx([0.25, 1.0, 0.0, 0.5], abs=0.005)  # a block of AAC lasts 0.021 s
+
+
+def test_a_film_whose_sound_cannot_be_decoded_is_divided_with_a_warning(tmp_path: Path) -> None:
+    film = write(tmp_path / "film.mp4", moving(32), caption=None, sound_codec="ac3")
+    result = CliRunner().invoke(app, ["data", "split", str(film), "-o", str(tmp_path / "clips"), "--longest", "1"])
+    assert "the clips from number 1 on are silent: film.mp4 has no sound in AAC" in result.stderr
+    assert len(list((tmp_path / "clips").iterdir())) == 2
 
 
 @pytest.mark.parametrize(

@@ -37,6 +37,7 @@ from aiprod_components.training.tuning.flow import Errors, Flow
 from aiprod_components.training.tuning.planning import Run, make_recipe, plan_run
 from aiprod_components.training.tuning.recipe import Stress, TuningRecipe
 from aiprod_components.training.tuning.run import carry_out, claim_run
+from aiprod_components.training.tuning.samples import Sampler
 from aiprod_components.values import VideoShape
 from tests.training.awkward import moving, write
 
@@ -195,6 +196,12 @@ def test_samples_are_made_before_the_first_step_and_along_the_way(clips: Path, t
     assert "zorb, a square, take 0" in page and page.count("<video") == 3
 
 
+def test_one_sample_is_of_the_largest_bucket(tmp_path: Path) -> None:
+    family = make_family("miniature")
+    examples = [Example("", f"{frames} frames", VideoShape(frames, 32, 32, 16.0), Path()) for frames in (9, 33, 17, 9)]
+    assert Sampler(make_recipe({"data": "clips"}, family), family, examples, folder=tmp_path).prompts == ("33 frames", "17 frames")
+
+
 def test_figures_go_to_the_trackers_that_are_named(clips: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     seen = list[tuple[int, dict[str, float]]]()
     library = ModuleType("trackio")  # a stand-in with its two functions
@@ -211,12 +218,10 @@ def test_figures_go_to_the_trackers_that_are_named(clips: Path, tmp_path: Path, 
 
 @pytest.mark.slow
 def test_a_killed_process_leaves_what_the_next_one_needs(clips: Path, trained: Path, tmp_path: Path) -> None:
-    settings = [f"{name}={json.dumps(value)}" for name, value in (QUICK | {"save_every_seconds": 0.1}).items()]
+    settings = [f"{name}={json.dumps(value)}" for name, value in (QUICK | {"save_every_seconds": 0.001}).items()]
     command = [sys.executable, "-c", "from aiprod_cli.main import app; app()", "train", str(clips), "--trigger", "zorb"]
-    rng = random.Random(0)
-    for _ in range(5):
+    for wanted in sorted(random.Random(0).sample(range(1, QUICK["steps"]), 5)):
         process = subprocess.Popen([*command, "--folder", str(tmp_path), *settings])
-        wanted = rng.randrange(1, 4)
         while process.poll() is None and saved_step(tmp_path) < wanted:
             time.sleep(0.01)
         process.kill()
@@ -274,6 +279,7 @@ def test_two_commands_do_not_train_in_one_folder(clips: Path, tmp_path: Path) ->
     ("setting", "said"),
     [
         ("steps=[", "'steps=[' has no value that can be read; close its brackets and quotes"),
+        ("sound=true", "sound is trained for ltx2 alone, not for miniature; leave it out"),
         ("precision=float12", "precision: Input should be 'float32' or 'bfloat16', got 'float12'"),
         ("samples.pipeline=draft", "samples.pipeline 'draft' is none of miniature; there are ti2vid_two_stages, "),
     ],

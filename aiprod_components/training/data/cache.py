@@ -10,25 +10,28 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from functools import cached_property
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import torch
 from jaxtyping import Float
 from safetensors.torch import load_file
 from torch import Tensor
 
-from aiprod_components.calls import DecodeVideo, EncodeFrames, EncodePrompt
+from aiprod_components.calls import DecodeAudio, DecodeVideo, EncodeFrames, EncodePrompt, EncodeSound
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.families.fingerprint import digest_of_file, files_below, files_in, fingerprint_of, sample_of_file
+from aiprod_components.families.ltx2 import LTX2Family
 from aiprod_components.local import LocalStages, NoProgress
 from aiprod_components.media.controls import CONTROLS
-from aiprod_components.media.films import read_film
-from aiprod_components.stages import make_stage
-from aiprod_components.tensors import Frames, Latents, PromptEmbeds
+from aiprod_components.media.encode import encode_sound
+from aiprod_components.media.films import SAMPLE_RATE, read_film, read_film_sound
+from aiprod_components.stages.ltx2.flow_state import AUDIO_CHANNELS
+from aiprod_components.stages.ltx2.latents import Normalization, audio_grid_of, audio_tokens_of
+from aiprod_components.tensors import Frames, Latents, PromptEmbeds, Waveform
 from aiprod_components.training.data.check import Clip
 from aiprod_components.training.latent_cache import save_whole
-from aiprod_components.values import LatentGrid, VideoShape
+from aiprod_components.values import LatentGrid, Sound, VideoShape
 
 Watch = Callable[[int], None]
 
@@ -50,7 +53,7 @@ class Control:
 class Example:
     """A clip as it is trained: the files of its latents, of its reference's, and of its mask; and what messages call it.
 
-    `follows` is the video that the reference was made of.
+    `follows` is the video that the reference was made of. `sound` has the normalized tokens of its sound, where that is trained.
     """
 
     name: str
@@ -60,9 +63,10 @@ class Example:
     reference: Path | None = None
     mask: Path | None = None
     follows: Path | None = None
+    sound: Path | None = None
 
 
-def read_latents(file: Path, *, name: str) -> Float[Tensor, "1 C T H W"]:
+def read_latents(file: Path, *, name: str) -> Float[Tensor, "1 ..."]:
     """Read what was cached. Raises InvalidRequestError, naming the clip, when it has numbers that are not finite."""
     latents = load_file(file)["latents"]
     if not latents.isfinite().all():
@@ -105,7 +109,26 @@ class Cache:
             reference = latents_of(follows, digest_of_file(follows), smaller, control.name)
         own = latents_of(row.video, clip.digest, video, None)
         mask = None if row.mask is None else self._mask(row.mask, video)
-        return Example(row.name, row.caption, video, own, reference, mask, follows)
+        sound = self._sound(clip, video, stages) if clip.with_sound else None
+        return Example(row.name, row.caption, video, own, reference, mask, follows, sound)
+
+    def _sound(self, clip: Clip, video: VideoShape, stages: LocalStages) -> Path:
+        """Keep the sound of the clip's span as the denoiser sees it."""
+        file = self._file("sound", [clip.digest, video.num_frames, video.frame_rate, self._fingerprints["audio_encoder"]])
+        if not file.is_file():
+            # The stage gets the span alone, since the clip may be longer and larger than an upload.
+            samples = torch.from_numpy(read_film_sound(clip.row.video, seconds=clip.seconds))
+            span = Sound(encode_sound(Waveform(samples[None], SAMPLE_RATE), container="wav"))
+            latents = stages["audio_encoder"].run(EncodeSound(span, 0.0, video), NoProgress()).audio
+            tokens = self._sound_normalization.normalize(audio_tokens_of(latents))
+            if not tokens.isfinite().all():
+                raise InvalidRequestError(f"the latents of the sound of {clip.row.name} are not finite; leave the clip out", field="data")
+            save_whole({"latents": tokens.contiguous()}, file)
+        return file
+
+    @cached_property
+    def _sound_normalization(self) -> Normalization:
+        return Normalization.of_audio(cast(LTX2Family, self._family), device=torch.device("cpu"))
 
     def _mask(self, path: Path, video: VideoShape) -> Path:
         """Keep how much each latent counts: the share of its pixels that are white in the mask."""
@@ -128,11 +151,16 @@ class Cache:
 
     def decode(self, examples: Sequence[Example], folder: Path, *, watch: Watch) -> None:
         """Write cached clips as videos, as the model will know them."""
-        decoder = make_stage("vae_decoder", self._family, device=self._device)
+        stages = LocalStages(self._family, device=self._device)
         folder.mkdir(parents=True, exist_ok=True)
         for done, example in enumerate(examples, 1):
             latents = Latents(read_latents(example.latents, name=example.name))
-            video = decoder.run(DecodeVideo((latents,), example.video), NoProgress())
+            sound = None
+            if example.sound is not None:
+                tokens = self._sound_normalization.denormalize(read_latents(example.sound, name=f"the sound of {example.name}"))
+                latents = Latents(latents.video, audio_grid_of(tokens, channels=AUDIO_CHANNELS))
+                sound = stages["audio_decoder"].run(DecodeAudio((latents,), example.video), NoProgress())
+            video = stages["vae_decoder"].run(DecodeVideo((latents,), example.video, sound=sound), NoProgress())
             (folder / f"{done:04}-{Path(example.name).stem}.mp4").write_bytes(video.data)
             watch(done)
 
@@ -142,7 +170,7 @@ class Cache:
     @cached_property
     def _fingerprints(self) -> Mapping[str, str]:
         """What the results of each encoder depend on: its weights, its options, and the code."""
-        return {stage: _fingerprint(self._family, stage) for stage in ("vae_encoder", "text_encoder")}
+        return {stage: _fingerprint(self._family, stage) for stage in ("vae_encoder", "audio_encoder", "text_encoder")}
 
 
 def read_embeds(file: Path) -> PromptEmbeds:

@@ -11,8 +11,9 @@ import numpy as np
 from jaxtyping import UInt8
 
 from aiprod_components.errors import InvalidMediaError
+from aiprod_components.families.base import Family
 from aiprod_components.families.fingerprint import digest_of_file
-from aiprod_components.media.films import Film, watch_film
+from aiprod_components.media.films import Film, read_film_sound, watch_film
 from aiprod_components.training.data.buckets import Misfit, choose_bucket, enlargement, frames_at
 from aiprod_components.training.data.cuts import CutFinder
 from aiprod_components.training.data.rows import Row
@@ -21,6 +22,7 @@ from aiprod_components.values import VideoShape
 SIDE = 160  # of the small pictures that are looked at
 SHEET_PICTURES = 4  # of each clip
 SAME_RATE = 0.01
+AUDIBLE = 1e-3  # of full scale, -60 dB: a track that stays below it was muted
 
 Pixels = UInt8[np.ndarray, "h w 3"]
 
@@ -30,7 +32,7 @@ class Clip:
     """A checked row. `bucket` is the size, length and rate that it is trained at, None where `reason` says why it is left out.
 
     `beside` has the digests of its reference and its mask, by these names. `notes` say what is unusual about a clip that is used;
-    `pictures` are evenly spaced over its span.
+    `pictures` are evenly spaced over its span. `with_sound` says that the sound of that span is trained too.
     """
 
     row: Row
@@ -41,11 +43,20 @@ class Clip:
     notes: tuple[str, ...] = ()
     pictures: tuple[Pixels, ...] = field(default=(), repr=False, compare=False)
     beside: Mapping[str, str] = field(default_factory=dict[str, str])
+    with_sound: bool = False
 
     @property
     def seconds(self) -> float:
         """How much of the clip is used, from its beginning."""
         return 0.0 if self.bucket is None else self.bucket.num_frames / self.bucket.frame_rate
+
+    def left_out(self, reason: str) -> "Clip":
+        return replace(self, bucket=None, reason=reason, notes=(), pictures=(), with_sound=False)
+
+
+def trains_sound(family: Family) -> bool:
+    """Return whether the family learns the sound of clips together with their video."""
+    return family.architecture == "ltx2"
 
 
 def check_clips(
@@ -54,15 +65,22 @@ def check_clips(
     *,
     facts: Path | None = None,
     needs_reference: bool = False,
+    sound: bool = False,
     watch: Callable[[int], None] = lambda done: None,
 ) -> list[Clip]:
     """Check all rows, as many at a time as there are processors. `watch` is told how many are done.
 
     The folder `facts` has what earlier checks found out, by content. Clips that are known there are not decoded, and have no pictures.
+    With `sound`, the sound of each clip is checked too.
     """
+
+    def check(row: Row) -> Clip:
+        clip = _check(row, buckets, facts=facts, needs_reference=needs_reference)
+        return _check_sound(clip, facts=facts) if sound else clip
+
     clips = list[Clip]()
     with ThreadPoolExecutor(os.cpu_count()) as threads:
-        for clip in threads.map(lambda row: _check(row, buckets, facts=facts, needs_reference=needs_reference), rows):
+        for clip in threads.map(check, rows):
             clips.append(clip)
             watch(len(clips))
     return list(_without_doubles(clips))
@@ -85,6 +103,30 @@ def _check(row: Row, buckets: Sequence[VideoShape], *, facts: Path | None, needs
     pictures = [picture for at, picture in looked.pictures if at <= clip.seconds]
     chosen = dict.fromkeys(np.linspace(0, len(pictures) - 1, SHEET_PICTURES).round().astype(int).tolist()) if pictures else ()
     return replace(clip, notes=tuple(_notes(looked, clip)), pictures=tuple(pictures[index] for index in chosen))
+
+
+def _check_sound(clip: Clip, *, facts: Path | None) -> Clip:
+    """Mark a clip whose span has sound, and note of the others why their video is trained alone."""
+    if clip.bucket is None or clip.film is None or clip.film.num_frames == 1:
+        return clip
+    try:
+        if clip.film.has_sound and _is_audible(clip, facts=facts):
+            return replace(clip, with_sound=True)
+        reason = "is silent" if clip.film.has_sound else "is silent: it has no sound track"
+    except InvalidMediaError as error:
+        reason = _for_a_person(error)
+    return replace(clip, notes=(*clip.notes, f"{reason}; its video is trained alone"))
+
+
+def _is_audible(clip: Clip, *, facts: Path | None) -> bool:
+    """Decode the sound of the clip's span, unless an earlier check has heard it."""
+    heard = None if facts is None else facts / f"{clip.digest}-{clip.seconds:.3f}.audible"
+    if heard is not None and heard.is_file():
+        return True
+    is_audible = bool(np.abs(read_film_sound(clip.row.video, seconds=clip.seconds)).max() > AUDIBLE)
+    if is_audible and heard is not None:
+        heard.touch()
+    return is_audible
 
 
 @dataclass(frozen=True)
@@ -164,7 +206,7 @@ def _without_doubles(clips: Sequence[Clip]) -> Iterator[Clip]:
             yield clip
             continue
         same = first.setdefault((clip.digest, clip.row.caption, *map(str, clip.beside.items())), clip)
-        yield clip if same is clip else replace(clip, bucket=None, reason=f"is the same as {same.row.name}", notes=(), pictures=())
+        yield clip if same is clip else clip.left_out(f"is the same as {same.row.name}")
 
 
 def _for_a_person(error: InvalidMediaError) -> str:

@@ -39,7 +39,7 @@ def estimate(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, wor
     blocks = {match[1] for name in shapes if (match := re.match(r"(\w+blocks\.\d+)\.", name))}
     width = max(shape[0] for name, shape in shapes.items() if re.search(r"attn1\.to_out\.0|attention\.out", name))
     block = sum(prod(shape) for name, shape in shapes.items() if re.match(r"\w+blocks\.\d+\.", name)) / max(len(blocks), 1)
-    tokens = [ceil(recipe.batch / workers) * family.grid.tokens_of(clip.bucket) for clip in clips if clip.bucket is not None]
+    tokens = [ceil(recipe.batch / workers) * _tokens_of(clip, recipe, family) for clip in clips if clip.bucket is not None]
     held = KEPT + len(blocks) if recipe.checkpointing else KEPT * len(blocks)
     number = 2 if recipe.precision == "bfloat16" else 4  # bytes
     stored = STORED_BYTES[recipe.stored_as or ("bfloat16" if family.architecture == "ltx2" else "float32")]
@@ -53,6 +53,14 @@ def estimate(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, wor
     passes += recipe.preservation.share  # asked once more, without the LoRA
     work = 2 * weights * passes * sum(tokens) / len(tokens) * recipe.steps
     return Estimate(kept + TRAINED_BYTES * trained + number * held * width * max(tokens), work / _speed(recipe.device, recipe.precision))
+
+
+def _tokens_of(clip: Clip, recipe: TuningRecipe, family: Family) -> int:
+    """Count the tokens of a clip's video, reference and sound."""
+    assert clip.bucket is not None
+    video = family.grid.tokens_of(clip.bucket)
+    reference = 0 if recipe.reference is None else video // recipe.reference.downscale**2
+    return video + reference + (family.grid.audio_tokens_of(clip.bucket) if clip.with_sound else 0)
 
 
 @cache

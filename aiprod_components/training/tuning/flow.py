@@ -3,6 +3,8 @@
 Some clips are shown with prompts that lack the trigger, and their error is the distance to what the network answers without the LoRA. So
 the trigger alone means what is new, and guidance, which steers away from the empty prompt, steers towards it.
 
+Where clips have sound, it gets the noise level of their video, and its mean error is added to the video's.
+
 A step depends on recipe, clips and its number alone.
 """
 
@@ -14,7 +16,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import torch
-from einops import rearrange
+from einops import rearrange, reduce
 from jaxtyping import Float
 from safetensors.torch import load_file
 from torch import Tensor
@@ -90,6 +92,7 @@ class Flow:
         generator = torch.Generator().manual_seed(rng.getrandbits(62))
         levels = self._levels(shape, examples, rng, generator)
         noise = torch.randn(shape, generator=generator)
+        sound_noise = self._sound_noise(examples, generator)
         prompts = [self._prompt_for(example.caption, rng) for example in examples]
         preserved = tuple(row for row, prompt in enumerate(prompts) if prompt.preserved)
         own = own_share(range(len(examples)))
@@ -99,9 +102,15 @@ class Flow:
             [prompts[row] for row in rows],
             levels=levels[rows],
             noise=noise[rows],
+            sound_noise=None if sound_noise is None else sound_noise[rows],
             compares=bool(preserved),
         )
         return Errors(tuple(example.name for example in examples), tuple(rows), each if own else each * 0, preserved)
+
+    def _sound_noise(self, examples: Sequence[Example], generator: torch.Generator) -> Float[Tensor, "B L C"] | None:
+        if examples[0].sound is None:
+            return None
+        return torch.randn(len(examples), self._grid.audio_tokens_of(examples[0].video), self._grid.channels, generator=generator)
 
     def _prompt_for(self, caption: str, rng: random.Random) -> Prompt:
         """Draw what a clip is shown with: its caption, or a prompt without the trigger."""
@@ -120,38 +129,54 @@ class Flow:
         *,
         levels: Float[Tensor, "R 1 T H W"],
         noise: Float[Tensor, "R C T H W"],
+        sound_noise: Float[Tensor, "R L C"] | None,
         compares: bool,
     ) -> Float[Tensor, "R"]:
         """Return the error of each clip. If `compares`, some rank has a clip that is compared with the network without the LoRA."""
         clean = torch.cat([read_latents(example.latents, name=example.name) for example in examples]).float()
         noisy, texts = add_noise(clean, noise=noise, sigma=levels), [prompt.text for prompt in prompts]
-        velocity = self._predict(noisy, levels, examples, texts)
-        target = rearrange(noise - clean, "b c t h w -> b (t h w) c").to(velocity.device)
+        target, sound = rearrange(noise - clean, "b c t h w -> b (t h w) c"), None
+        if sound_noise is not None:
+            clean_sound = _sounds(examples)
+            sound = clean_sound.lerp(sound_noise, reduce(levels, "b c t h w -> b 1 1", "max"))
+            target = torch.cat([target, sound_noise - clean_sound], dim=1)
+        velocity = self._predict(noisy, sound, levels, examples, texts)
+        target = target.to(velocity.device)
         weights = (levels > 0) * _masks(examples, like=levels) * _changes(clean, self._recipe.stress)
         if compares and self._adapters is not None:
             preserved = [row for row, prompt in enumerate(prompts) if prompt.preserved]
             rows = preserved or [0]  # a network that is divided among ranks is asked by all of them
             with torch.no_grad(), self._adapters.switched_off():
-                answers = self._predict(noisy[rows], levels[rows], [examples[row] for row in rows], [texts[row] for row in rows])
+                heard = None if sound is None else sound[rows]
+                answers = self._predict(noisy[rows], heard, levels[rows], [examples[row] for row in rows], [texts[row] for row in rows])
             target[preserved] = answers[: len(preserved)].float()
             weights[preserved] = (levels[preserved] > 0).float()
         counted = rearrange(weights, "b 1 t h w -> b (t h w)").to(velocity.device)
-        error = (velocity.float() - target).square().mean(dim=-1)
-        return (error * counted).sum(dim=1) / counted.sum(dim=1).clamp(min=1e-6)
+        of_video, of_sound = (velocity.float() - target).square().mean(dim=-1).tensor_split([counted.shape[1]], dim=1)
+        error = (of_video * counted).sum(dim=1) / counted.sum(dim=1).clamp(min=1e-6)
+        return error if sound is None else error + of_sound.mean(dim=1)
 
     def velocity_of(self, examples: Sequence[Example]) -> Float[Tensor, "B N C"]:
         """Return what the network answers halfway between these clips and noise: the same question every time."""
         clean = torch.cat([read_latents(example.latents, name=example.name) for example in examples]).float()
-        noise, levels = torch.randn(clean.shape, generator=torch.Generator().manual_seed(0)), torch.full_like(clean[:, :1], 0.5)
-        return self._predict(add_noise(clean, noise=noise, sigma=levels), levels, examples, [example.caption for example in examples])
+        generator = torch.Generator().manual_seed(0)
+        noise, levels = torch.randn(clean.shape, generator=generator), torch.full_like(clean[:, :1], 0.5)
+        sound_noise = self._sound_noise(examples, generator)
+        sound = None if sound_noise is None else _sounds(examples).lerp(sound_noise, 0.5)
+        return self._predict(
+            add_noise(clean, noise=noise, sigma=levels), sound, levels, examples, [example.caption for example in examples]
+        )
 
-    def _predict(self, noisy: Tensor, levels: Tensor, examples: Sequence[Example], captions: Sequence[str]) -> Float[Tensor, "B N C"]:
+    def _predict(
+        self, noisy: Tensor, sound: Tensor | None, levels: Tensor, examples: Sequence[Example], captions: Sequence[str]
+    ) -> Float[Tensor, "B N C"]:
         return self._network.predict(
             noisy,
             levels=levels,
             prompts=[read_embeds(self._prompts[caption]) for caption in captions],
             video=examples[0].video,
             reference=_references(examples),
+            sound=sound,
         )
 
     def _levels(
@@ -183,6 +208,10 @@ def without_trigger(caption: str, trigger: str | None) -> str:
 def _references(examples: Sequence[Example]) -> Tensor | None:
     files = [(example.reference, example.name) for example in examples if example.reference is not None]
     return torch.cat([read_latents(file, name=f"the reference of {name}") for file, name in files]).float() if files else None
+
+
+def _sounds(examples: Sequence[Example]) -> Float[Tensor, "B L C"]:
+    return torch.cat([read_latents(each.sound, name=f"the sound of {each.name}") for each in examples if each.sound is not None]).float()
 
 
 def _masks(examples: Sequence[Example], *, like: Float[Tensor, "B 1 T H W"]) -> Float[Tensor, "B 1 T H W"]:

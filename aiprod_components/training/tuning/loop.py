@@ -33,7 +33,7 @@ class Loop:
 
     def __init__(self, recipe: TuningRecipe, flow: Flow, trained: nn.Module, *, folder: Path) -> None:
         self._recipe, self._flow, self._trained, self._folder = recipe, flow, trained, folder
-        self._parameters = [parameter for parameter in trained.parameters() if parameter.requires_grad]
+        self._parameters = list(trained.parameters())  # frozen ones too: checkpoints know parameters by their place here
         self._averages = [parameter.detach().clone() for parameter in self._parameters]
         self._optimizer = _make_optimizer(recipe, self._parameters)
         self._schedule = Schedule(steps=recipe.steps, learning_rate=recipe.learning_rate, warmup=recipe.warmup)
@@ -105,6 +105,11 @@ class Loop:
         of_clips = errors.of_all_ranks()
         _check_finite(of_clips, of_clips, errors.clips, what="the error")
         errors.loss(of_clips, self._recipe.stress).backward()
+        if self._recipe.sound:
+            # Silent clips give the sound's layers no gradient, or zeros where weights are divided. The optimizer must treat both alike.
+            for parameter in self._parameters:
+                if parameter.requires_grad and parameter.grad is None:
+                    parameter.grad = torch.zeros_like(parameter)
         gradients = [parameter.grad for parameter in self._parameters if parameter.grad is not None]
         add_up(gradients)
         norm = gathered(nn.utils.get_total_norm(gradients))

@@ -1,4 +1,8 @@
-"""LTX-2's transformer in training. Only its video is trained: no pass lets it attend to the sound, which is one token of silence."""
+"""LTX-2's transformer in training.
+
+Video and sound have one noise level and attend to each other, as they do when they are served. Without sound the video attends to itself
+alone, so that a muted clip does not teach silence.
+"""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -22,16 +26,26 @@ from aiprod_components.tensors import Latents, PromptEmbeds
 from aiprod_components.training.tuning.networks import fetch_weights
 from aiprod_components.values import VideoShape
 
+PROJECTIONS, FEED_FORWARD = r"to_(q|k|v|out\.0)", r"ff\.net\.(0\.proj|2)"
+VIDEO = rf"(attn[12]\.{PROJECTIONS}|{FEED_FORWARD})"
+SOUND = f"audio_{VIDEO}"
+BETWEEN = rf"(audio_to_video|video_to_audio)_attn\.{PROJECTIONS}"
+# Group -> its layers in each block.
+GROUPS = {
+    "attention": rf"attn1\.{PROJECTIONS}",
+    "text": rf"attn2\.{PROJECTIONS}",
+    "feed_forward": FEED_FORWARD,
+    "video": VIDEO,
+    "sound": SOUND,
+    "both": f"{VIDEO}|{SOUND}|{BETWEEN}",
+}
+
 
 class LTX2Network:
     """The transformer of stage 1."""
 
-    # `to_gate_logits` belongs to no group: trained, it has turned to NaN.
-    layers: Mapping[str, str] = {
-        "attention": r"^transformer_blocks\.\d+\.attn1\.to_(q|k|v|out\.0)$",
-        "text": r"^transformer_blocks\.\d+\.attn2\.to_(q|k|v|out\.0)$",
-        "feed_forward": r"^transformer_blocks\.\d+\.ff\.net\.(0\.proj|2)$",
-    }
+    layers: Mapping[str, str] = {group: rf"^transformer_blocks\.\d+\.({inside})$" for group, inside in GROUPS.items()}
+    gates: str | None = ".to_gate_logits"  # trained, they have turned to NaN
     reader: str | None = None
 
     def __init__(self, family: Family, *, device: torch.device, checkpointing: bool, fetched: bool = False) -> None:
@@ -55,6 +69,7 @@ class LTX2Network:
         prompts: Sequence[PromptEmbeds],
         video: VideoShape,
         reference: Float[Tensor, "B C T h w"] | None,
+        sound: Float[Tensor, "B L C"] | None = None,
     ) -> Float[Tensor, "B N C"]:
         transformer: Any = self.module
         count, grid, dtype = len(noisy), self._family.grid, self._family.dtype
@@ -73,9 +88,10 @@ class LTX2Network:
         )
         timestep = (noise * TIMESTEPS).to(self._device)
         highest = timestep.amax(dim=1)
-        velocity, _ = transformer(
+        audio = torch.zeros(count, 1, transformer.config.audio_in_channels) if sound is None else sound
+        velocity, audio_velocity = transformer(
             hidden_states=tokens.to(self._device, dtype),
-            audio_hidden_states=torch.zeros(count, 1, transformer.config.audio_in_channels, device=self._device, dtype=dtype),
+            audio_hidden_states=audio.to(self._device, dtype),
             encoder_hidden_states=embeds,
             audio_encoder_hidden_states=audio_embeds,
             timestep=timestep,
@@ -88,14 +104,15 @@ class LTX2Network:
             height=height,
             width=width,
             fps=video.frame_rate,
-            audio_num_frames=1,
+            audio_num_frames=audio.shape[1],
             video_coords=positions,
-            audio_coords=transformer.audio_rope.prepare_audio_coords(count, 1, self._device),
-            isolate_modalities=True,
+            audio_coords=transformer.audio_rope.prepare_audio_coords(count, audio.shape[1], self._device),
+            isolate_modalities=sound is None,
             use_cross_timestep=self._family.version.cross_timestep,
             return_dict=False,
         )
-        return velocity[:, : frames * height * width]
+        own = velocity[:, : frames * height * width]
+        return own if sound is None else torch.cat([own, audio_velocity], dim=1)
 
 
 def check_in_diffusers(file: Path, family: Family) -> None:

@@ -24,11 +24,13 @@ from aiprod_components.values import VideoShape
 class TrainedNetwork(Protocol):
     """A denoiser. `layers` are patterns of the names of its layers, by what they do; the first three are trained by default.
 
-    `reader` is the layer through which all of the network sees a prompt's embeds (None: there is no such layer).
+    `reader` is the layer through which all of the network sees a prompt's embeds (None: there is no such layer). `gates` ends the
+    names of layers that are never trained (None: there are none).
     """
 
     layers: Mapping[str, str]
     reader: str | None
+    gates: str | None
 
     @property
     def module(self) -> nn.Module: ...
@@ -46,8 +48,12 @@ class TrainedNetwork(Protocol):
         prompts: Sequence[PromptEmbeds],
         video: VideoShape,
         reference: Float[Tensor, "B C T h w"] | None,
+        sound: Float[Tensor, "B L C"] | None = None,
     ) -> Float[Tensor, "B N C"]:
-        """Return the velocity of each token. The reference's tokens are clean, and nothing is predicted for them."""
+        """Return the velocity of each token. The reference's tokens are clean, and nothing is predicted for them.
+
+        `sound` are tokens at the highest of each clip's `levels`, for a network that trains sound. Their velocities follow the video's.
+        """
         ...
 
 
@@ -86,6 +92,7 @@ class AiprodNetwork:
         "convolution": r"^convolution_blocks\.\d+\.convolution$",
     }
     reader: str | None = "text"
+    gates: str | None = None
 
     def __init__(self, family: Family, *, device: torch.device, checkpointing: bool) -> None:
         backbone = cast(HybridBackbone, family.load("denoiser")).to(device)
@@ -102,7 +109,9 @@ class AiprodNetwork:
         prompts: Sequence[PromptEmbeds],
         video: VideoShape,
         reference: Float[Tensor, "B C T h w"] | None,
+        sound: Float[Tensor, "B L C"] | None = None,
     ) -> Float[Tensor, "B N C"]:
+        assert sound is None, "planning refuses sound for this network"
         tokens = tokens_of(
             noisy, levels=levels, positions=grid_positions(video, grid=self._grid), guides=self._guides(reference, video=video)
         )

@@ -18,7 +18,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.pipelines import pipelines_of
 from aiprod_components.training.data.buckets import make_buckets, trained_shape
 from aiprod_components.training.data.cache import default_cache
-from aiprod_components.training.data.check import Clip, check_clips
+from aiprod_components.training.data.check import Clip, check_clips, trains_sound
 from aiprod_components.training.data.rows import Row, read_rows
 from aiprod_components.training.precision import fastest_dtype
 from aiprod_components.training.tuning.estimate import Estimate, estimate, free_memory
@@ -32,6 +32,7 @@ ROWS = "data.jsonl"
 SAMPLINGS = 4  # of a run, beside the one before it begins
 # Of the clips, in a run that teaches a trigger. Where the first frame is given, it shows what the word means, and the word is not learnt.
 PRESERVED, FIRST_FRAMES = 0.2, 0.1
+SOUND_LAYERS = {"sound", "both"}  # groups with layers that learn from sound alone
 
 
 class Watcher(Protocol):
@@ -88,12 +89,14 @@ def plan_run(source: Path, wishes: Mapping[str, Any], *, folder: Path | None, wa
             field="name",
         )
     clips = _check_rows(recipe, family, watcher)
+    recipe = _with_sound(recipe, wishes, clips)
     recipe = _with_steps(recipe, wishes, clips=sum(clip.bucket is not None for clip in clips))
     folder = folder or Path("runs") / recipe.name
     if is_run(folder):
         begun = read_tuning(folder)
         check_same(recipe, begun, wishes, folder=folder)
         recipe = begun  # what depends on the machine stays as it was when the run began
+        clips = [replace(clip, with_sound=clip.with_sound and begun.sound) for clip in clips]
     return _check(recipe, family, clips, folder=folder, workers=workers)
 
 
@@ -112,6 +115,7 @@ def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> 
         "learning_rate": suited.learning_rate * (FULL_RATE if wishes.get("kind") == "full" else 1),
         "rank": suited.rank,
         "layers": list(layers_of(family.architecture))[:3],
+        "sound": trains_sound(family),  # until the clips are heard
         "checkpointing": family.name != "miniature",
         "optimizer": "muon" if suited.uses_muon and kind != "full" else "adamw8bit" if has_small_optimizer else "adamw",
         "precision": str(fastest_dtype(device)).removeprefix("torch."),
@@ -119,6 +123,8 @@ def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> 
         "device": device,
         **wishes,
     }
+    if isinstance(content["layers"], str):
+        content["layers"] = [content["layers"]]
     parts: dict[str, dict[str, Any]] = {"size": asdict(trained_shape(family)), "samples": {"every": 1}}
     if teaches_word:
         parts |= {
@@ -138,7 +144,23 @@ def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> 
         raise InvalidRequestError(
             f"samples.pipeline {recipe.samples.pipeline!r} is none of {family.name}; there are {', '.join(known)}", field="samples.pipeline"
         )
+    if recipe.sound and not trains_sound(family):
+        raise InvalidRequestError(f"sound is trained for ltx2 alone, not for {family.name}; leave it out", field="sound")
+    if trains_sound(family) and not recipe.sound and SOUND_LAYERS & set(recipe.layers):
+        raise InvalidRequestError("the layers of the sound learn nothing with sound=false; choose layers=video", field="layers")
     return recipe
+
+
+def _with_sound(recipe: TuningRecipe, wishes: Mapping[str, Any], clips: Sequence[Clip]) -> TuningRecipe:
+    """Train sound and its layers where clips have some. Raises InvalidRequestError when that was wished, and none has."""
+    if any(clip.with_sound for clip in clips):
+        return recipe if "layers" in wishes else recipe.model_copy(update={"layers": ("both",)})
+    if recipe.sound and ("sound" in wishes or SOUND_LAYERS & set(recipe.layers)):
+        raise InvalidRequestError(
+            f"{recipe.data}: no clip has sound to train; leave out sound and layers, or see why with `aiprod data check --model ltx2`",
+            field="sound",
+        )
+    return recipe.model_copy(update={"sound": False})
 
 
 def _as_name(text: object) -> str:
@@ -163,8 +185,12 @@ def _check_rows(recipe: TuningRecipe, family: Family, watcher: Watcher) -> list[
             make_buckets(family, largest=VideoShape(**recipe.size.model_dump())),
             facts=default_cache() / "facts",
             needs_reference=recipe.reference is not None and recipe.reference.control == "video",
+            sound=recipe.sound,
             watch=watch,
         )
+    if recipe.sound and recipe.kind != "full" and set(recipe.layers) == {"sound"}:
+        reason = "has no sound, and only the layers of the sound are trained"
+        clips = [clip if clip.with_sound or clip.bucket is None else clip.left_out(reason) for clip in clips]
     if wordless := [clip.row.name for clip in clips if clip.film is not None and not clip.row.caption]:
         raise InvalidRequestError(
             f"{len(wordless)} of {len(clips)} clips have no caption, such as {wordless[0]}; run `aiprod data caption`, give them one with "
@@ -190,7 +216,7 @@ def _check(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, folde
         then, now = (
             [json.loads(line) for line in text.splitlines()] for text in ((folder / ROWS).read_text(encoding="utf-8"), write_rows(clips))
         )
-        noted = {name for row in then for name in row}  # early runs did not note references and masks
+        noted = {name for row in then for name in row}  # early runs did not note references, masks and sound
         now = [{name: value for name, value in row.items() if name in noted} for row in now]
         if then != now:
             names = sorted({row["video"] for row in (*then, *now) if row not in then or row not in now})
@@ -234,6 +260,7 @@ def write_rows(clips: Sequence[Clip]) -> str:
             "caption": clip.row.caption,
             "bucket": None if clip.bucket is None else asdict(clip.bucket),
             "reason": clip.reason or None,
+            "with_sound": clip.with_sound,
             "reference": None,
             "mask": None,
             **clip.beside,

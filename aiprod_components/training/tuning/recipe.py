@@ -102,6 +102,7 @@ class TuningRecipe(Strict):
     weight_decay: float = Field(default=0.01, ge=0)
     rank: PositiveInt
     layers: tuple[str, ...]
+    sound: bool = False  # of ltx2: the sound of clips is trained together with their video
     caption_dropout: float = Field(default=0.1, ge=0, le=1)
     given: Given = Given()
     preservation: Preservation = Preservation()

@@ -150,6 +150,9 @@ class _Result:
     def __init__(self, run: Run, flow: Flow, network: TrainedNetwork, adapters: Adapters | None) -> None:
         self._run, self._flow, self._network, self._adapters = run, flow, network.module, adapters
         self.trained = network.module.requires_grad_(True) if adapters is None else adapters
+        for name, layer in network.module.named_modules():
+            if network.gates is not None and name.endswith(network.gates):
+                layer.requires_grad_(False)
         if run.recipe.divided and count_ranks() > 1:
             divide(network.module, network.blocks)
 

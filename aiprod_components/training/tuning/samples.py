@@ -44,6 +44,10 @@ class Sampler:
         if pipeline not in pipelines_of(family) or not examples:
             count = 0
         chosen = [examples[index * len(examples) // count] for index in range(count)]
+        if chosen:  # one is of the largest bucket, so that what does not fit fails before the first step
+            largest = max(examples, key=lambda example: example.video.pixels)
+            if all(example.video.pixels < largest.video.pixels for example in chosen):
+                chosen[0] = largest
         if recipe.samples.prompts and count:
             chosen = [replace(chosen[index % count], caption=prompt) for index, prompt in enumerate(recipe.samples.prompts)]
         self._examples = chosen
