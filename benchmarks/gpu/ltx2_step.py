@@ -25,6 +25,7 @@ from aiprod_components.diffusion.schedulers import TokenShift
 from aiprod_components.families.base import Chaining, Limits, SamplingDefaults
 from aiprod_components.families.ltx2 import AUDIO_RATE, AUTO, DISTILLED_SIGMAS, FLOAT8, REFINEMENT_SIGMAS, ComputeOptions, LTX2Family
 from aiprod_components.families.ltx2_folder import VERSIONS
+from aiprod_components.models.lora import weight_shapes
 from aiprod_components.stages.ltx2.flow import LTX2FlowStage
 from aiprod_components.stages.ltx2.prepare import attention_works, choose_attention, compile_blocks, use_attention
 from aiprod_components.tensors import Latents, PromptEmbeds
@@ -76,6 +77,9 @@ class RandomLTX2(LTX2Family):
 
     def load(self, name: str) -> nn.Module:
         return self.network
+
+    def changeable_shapes(self, name: str) -> dict[str, tuple[int, ...]]:
+        return weight_shapes(self.network)
 
     def statistics(self, name: str) -> tuple[Tensor, Tensor]:
         return torch.zeros(128), torch.ones(128)

@@ -1,5 +1,7 @@
 """LTX-2 learns from clips, and diffusers loads what it learnt and computes the same."""
 
+import json
+import re
 from functools import cache
 from pathlib import Path
 from typing import Any, cast
@@ -23,15 +25,16 @@ from aiprod_components.training.tuning.networks import pattern_of
 from aiprod_components.training.tuning.planning import fit_memory, make_recipe, plan_run
 from aiprod_components.training.tuning.run import carry_out
 from aiprod_components.values import VideoShape
+from benchmarks.gpu import ltx2_training
 from tests.ltx2.conftest import FolderOf
 from tests.ltx2.desk import family_of
 from tests.ltx2.folders import AUDIO_WIDTH, WIDTH
-from tests.training.awkward import moving, write
+from tests.training.awkward import moving, tone, write
 from tests.training.test_tuning import Quiet
 
 CPU = torch.device("cpu")
 VIDEO = VideoShape(17, 64, 64, 24.0)
-LAYERS = pattern_of(list(LTX2Network.layers), LTX2Network.layers)
+LAYERS = pattern_of(["video"], LTX2Network.layers)
 TINY: dict[str, Any] = {
     "model": "ltx2",
     "trigger": "zorb",
@@ -46,14 +49,17 @@ TINY: dict[str, Any] = {
 }
 
 
-def answer(network: LTX2Network, *, reference: torch.Tensor | None = None) -> torch.Tensor:
+def answer(network: LTX2Network, *, reference: torch.Tensor | None = None, with_sound: bool = False) -> torch.Tensor:
     """What it predicts for some noise."""
     generator = torch.Generator().manual_seed(0)
     noisy = torch.randn(1, 128, 3, 2, 2, generator=generator)
     embeds, audio_embeds = (torch.randn(1, 8, width, generator=generator) for width in (WIDTH, AUDIO_WIDTH))
     prompt = PromptEmbeds(embeds, torch.ones(1, 8, dtype=torch.bool), audio_embeds=audio_embeds)
+    sound = torch.randn(1, 18, 128, generator=generator) if with_sound else None
     with torch.no_grad():
-        return network.predict(noisy, levels=torch.full((1, 1, 3, 2, 2), 0.7), prompts=[prompt], video=VIDEO, reference=reference)
+        return network.predict(
+            noisy, levels=torch.full((1, 1, 3, 2, 2), 0.7), prompts=[prompt], video=VIDEO, reference=reference, sound=sound
+        )
 
 
 @pytest.mark.parametrize("control", [None, "canny"])
@@ -62,7 +68,7 @@ def test_diffusers_loads_the_whole_lora_and_computes_the_same(
 ) -> None:
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     monkeypatch.setenv("AIPROD_DATA", str(tmp_path / "data"))
-    write(tmp_path / "clips/a.mp4", moving(17), heard=False)
+    write(tmp_path / "clips/a.mp4", moving(17), samples=tone(0, 1))
     extra: dict[str, Any] = {"samples": {"count": 1, "every": 5}}
     if control is not None:
         extra = {"kind": "control", "reference": {"control": control, "downscale": 2}}
@@ -74,14 +80,15 @@ def test_diffusers_loads_the_whole_lora_and_computes_the_same(
     family = family_of(weights, precision="float32", loras=str(file.parent))
     assert (family.lora("zorb").control, family.lora("zorb").downscale) == (control, 1 if control is None else 2)
     ours, theirs = (LTX2Network(family, device=CPU, checkpointing=False) for _ in range(2))
-    before = answer(ours)
-    Adapters(ours.module, modules=LAYERS, rank=2).set_lora(read_lora(file))
+    before = answer(ours, with_sound=True)
+    Adapters(ours.module, modules=LTX2Network.layers["both"], rank=2).set_lora(read_lora(file))
     state = LTX2LoraLoaderMixin.lora_state_dict(cast(Any, load_file(file)))
     cast(Any, theirs.module).load_lora_adapter(state, prefix="transformer")
     loaded = [name for name, _ in theirs.module.named_parameters() if "lora_" in name]
     assert len(loaded) == len(state) == len(load_file(file))
-    torch.testing.assert_close(answer(ours), answer(theirs), rtol=1e-4, atol=1e-5)
-    assert (answer(ours) - before).abs().max() > 1e-3
+    assert all(re.fullmatch(r"diffusion_model\.transformer_blocks\.[\w.]+\.lora_[AB]\.weight", key) for key in load_file(file))
+    torch.testing.assert_close(answer(ours, with_sound=True), answer(theirs, with_sound=True), rtol=1e-4, atol=1e-5)
+    assert (answer(ours, with_sound=True) - before).abs().max() > 1e-3
 
 
 def test_a_reference_is_seen_and_nothing_is_predicted_for_it(folder_of: FolderOf) -> None:
@@ -123,7 +130,7 @@ def test_recomputing_blocks_and_keeping_weights_otherwise_leave_gradients_as_the
 
 
 @pytest.mark.parametrize(
-    ("memory", "way"), [(24, ("float8", True)), (32, ("float8", False)), (48, (None, False)), (80, (None, False)), (5, None)]
+    ("memory", "way"), [(24, ("float8", True)), (32, ("float8", False)), (48, ("float8", False)), (80, (None, False)), (5, None)]
 )
 def test_small_gpus_have_the_weights_in_float8_or_in_main_memory(
     memory: float, way: tuple[str | None, bool] | None, folder_of: FolderOf, monkeypatch: pytest.MonkeyPatch
@@ -131,8 +138,8 @@ def test_small_gpus_have_the_weights_in_float8_or_in_main_memory(
     """By the shapes of LTX-2 2.0, whose weights nobody needs for this."""
     monkeypatch.setattr(LTX2Family, "_transformer_shapes", full_shapes())
     family = family_of(folder_of("2.0"))
-    clips = [Clip(Row("a.mp4", Path("a.mp4")), bucket=family.video)]
-    recipe = make_recipe({"data": "clips", "model": "ltx2", "device": "cuda", "memory": memory}, family)
+    clips = [Clip(Row("a.mp4", Path("a.mp4")), bucket=family.video, with_sound=True)]
+    recipe = make_recipe({"data": "clips", "model": "ltx2", "device": "cuda", "memory": memory, "layers": "both"}, family)
     if way is None:
         with pytest.raises(AiprodError, match=r"the run needs about [\d.]+ GB on cuda, and may use 5 GB; lower size.num_frames"):
             fit_memory(recipe, family, clips)
@@ -145,3 +152,8 @@ def test_small_gpus_have_the_weights_in_float8_or_in_main_memory(
 def full_shapes() -> dict[str, tuple[int, ...]]:
     with torch.device("meta"):
         return weight_shapes(LTX2VideoTransformer3DModel())
+
+
+def test_the_benchmark_for_gpus_runs_with_a_tiny_network(tmp_path: Path) -> None:
+    assert ltx2_training.main(["--tiny", "--steps", "1", "--out", str(tmp_path / "found.json")]) == 0
+    assert json.loads((tmp_path / "found.json").read_text())["seconds_a_step"].keys() == {"measured", "planned", "off"}

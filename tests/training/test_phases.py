@@ -16,6 +16,7 @@ from aiprod_components.training.tuning.flow import _changes
 from aiprod_components.training.tuning.phases import plan_phases
 from aiprod_components.training.tuning.recipe import Stress, TuningRecipe
 from aiprod_components.training.tuning.run import carry_out
+from benchmarks import curriculum
 from tests.training.test_tuning import QUICK, Quiet
 
 SHIPPED = Path(__file__).parents[2] / "examples/training/curriculum.yaml"
@@ -61,6 +62,14 @@ def test_each_phase_begins_with_the_weights_of_the_one_before(
     assert all(recipe.stress != Stress() for recipe in recipes)
     assert "aiprod-v2" in make_family("miniature").loras
     assert not list(plan_phases(file, tiny, folder=tmp_path / "run", watcher=Quiet()))  # the same command has nothing left to do
+
+
+@pytest.mark.slow
+def test_the_benchmark_reports_every_phase_of_a_denoiser_that_learns(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(curriculum, "HELD_OUT", 1)
+    errors = {row["phase"]: row["errors"]["simple"] for row in curriculum.measure(tmp_path, steps=5, clips=1)}
+    assert list(errors) == ["untrained", *curriculum.SHOWN, "shipped"]
+    assert errors["untrained"] > errors["refinement"] > errors["shipped"]
 
 
 def test_what_moves_and_what_changes_the_light_can_count_more() -> None:
