@@ -125,7 +125,9 @@ def stream_film_sound(path: Path, spans: Iterable[tuple[float, float]]) -> Itera
             while (not held or held[-1].start < end) and (block := next(coming, None)) is not None:
                 held.append(block)
             held = [block for block in held if block.start + block.samples.shape[1] / block.rate > begin]
-            yield cut_sound(held, sample_rate=SAMPLE_RATE, start=begin, seconds=end - begin, task=task)
+            samples = cut_sound(held, sample_rate=SAMPLE_RATE, start=begin, seconds=end - begin, task=task)
+            # Surround channels can add up to more than full scale, which encoding would clip.
+            yield samples / np.abs(samples).max(initial=1.0)
 
 
 def _look_at(path: Path, *, side: int, see: See) -> Film:

@@ -42,10 +42,11 @@ def write(
     heard: bool = True,
     samples: Float[np.ndarray, " N"] | None = None,
     sound_codec: str = "aac",
+    layout: str = "mono",
 ) -> Path:
     """Write a clip with its caption beside it. `times` are those of the frames in hundredths of a second.
 
-    If `heard`, it has a sound track with these `samples`, or with a second of silence.
+    If `heard`, it has a sound track with these `samples` in each channel, or with a second of silence.
     """
     path.parent.mkdir(parents=True, exist_ok=True)
     with av.open(str(path), "w", options={"movflags": "+faststart"}) as file:
@@ -58,7 +59,7 @@ def write(
             coded.time_base = Fraction(1, 100)
         if turned:
             stream.set_display_rotation(turned, hflip=False)
-        sound = cast(AudioStream, file.add_stream(sound_codec, rate=48_000)) if heard else None
+        sound = cast(AudioStream, file.add_stream(sound_codec, rate=48_000, layout=layout)) if heard else None
         for number, pixels in enumerate(frames):
             frame = av.VideoFrame.from_ndarray(pixels, format="rgb24")
             if times is not None:
@@ -67,7 +68,8 @@ def write(
         file.mux(stream.encode(None))
         if sound is not None:
             played = np.zeros(48_000) if samples is None else samples
-            track = av.AudioFrame.from_ndarray(played[None].astype(np.float32), format="fltp", layout="mono")
+            channels = np.tile(played.astype(np.float32), (sound.layout.nb_channels, 1))
+            track = av.AudioFrame.from_ndarray(channels, format="fltp", layout=layout)
             track.sample_rate, track.pts, track.time_base = 48_000, 0, Fraction(1, 48_000)
             file.mux(sound.encode(track))
             file.mux(sound.encode(None))

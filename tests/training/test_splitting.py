@@ -62,6 +62,13 @@ def test_each_clip_keeps_the_sound_of_its_part_of_the_film(tmp_path: Path) -> No
     assert [*second[[0, -1]], *third[[0, -1]]] == pytest.approx([0.25, 1.0, 0.0, 0.5], abs=0.005)  # a block of AAC lasts 0.021 s
 
 
+def test_loud_surround_sound_is_not_clipped(tmp_path: Path) -> None:
+    film = write(tmp_path / "film.mp4", moving(16), caption=None, samples=1.8 * tone(0, 1), layout="5.1")
+    CliRunner().invoke(app, ["data", "split", str(film), "-o", str(tmp_path / "clips")])
+    (clip,) = (tmp_path / "clips").iterdir()
+    assert 0.5 < read_film_sound(clip, seconds=1.0).std() < 0.72  # a sine has 0.71 at full scale, and more when it is clipped
+
+
 def test_a_film_whose_sound_cannot_be_decoded_is_divided_with_a_warning(tmp_path: Path) -> None:
     film = write(tmp_path / "film.mp4", moving(32), caption=None, sound_codec="ac3")
     result = CliRunner().invoke(app, ["data", "split", str(film), "-o", str(tmp_path / "clips"), "--longest", "1"])
