@@ -124,7 +124,9 @@ def _add(wishes: dict[str, Any], setting: str) -> None:
     if not equals or not all(place.split(".")):
         raise InvalidRequestError(f"{setting!r} sets nothing; write KEY=VALUE, such as rank=64", field=place)
     for parent in parents:
-        wishes = wishes.setdefault(parent, {})
+        if not isinstance(wishes.setdefault(parent, {}), dict):
+            raise InvalidRequestError(f"{setting!r} sets a part of {parent}, which is {wishes[parent]!r}; leave one out", field=place)
+        wishes = wishes[parent]
     try:
         wishes[leaf] = yaml.safe_load(value)
     except yaml.YAMLError as error:

@@ -86,6 +86,23 @@ def test_a_run_on_all_weights_trains_the_sound_and_leaves_the_gates(plan: Planne
     assert "audio_proj_out.weight" not in same
 
 
+def test_a_run_on_all_weights_keeps_small_updates(plan: Planner, tmp_path: Path) -> None:
+    run = plan(tmp_path, kind="full", stored_as=None, precision="bfloat16", learning_rate=1e-5, steps=2)
+    folders = (Path(str(run.recipe.weights)), carry_out(run, watcher=Quiet()))
+    before, after = (load_file(next(folder.glob("transformer/*.safetensors")))["proj_out.weight"] for folder in folders)
+    assert (before.to(after.dtype) != after).float().mean() > 0.9
+
+
+def test_a_run_whose_recipe_does_not_name_trained_as_goes_on_in_bfloat16(plan: Planner, tmp_path: Path) -> None:
+    wishes: dict[str, Any] = {"kind": "full", "stored_as": None, "steps": 2}
+    with pytest.raises(Killed):
+        carry_out(plan(tmp_path, trained_as="bfloat16", **wishes), watcher=Quiet(1))
+    recipe = tmp_path / "recipe.yaml"
+    recipe.write_text(re.sub(r"trained_as: .*\n", "", recipe.read_text()))
+    (file,) = carry_out(plan(tmp_path, **wishes), watcher=Quiet()).glob("transformer/*.safetensors")
+    assert load_file(file)["proj_out.weight"].dtype == torch.bfloat16
+
+
 def test_cached_sound_is_what_a_server_encodes_of_the_same_clip(cached: Cached) -> None:
     run, (high, low, muted), _ = cached
     call = EncodeSound(Footage(run.used[0].row.video.read_bytes()), 0.0, VIDEO)

@@ -280,12 +280,17 @@ def test_two_commands_do_not_train_in_one_folder(clips: Path, tmp_path: Path) ->
     [
         ("steps=[", "'steps=[' has no value that can be read; close its brackets and quotes"),
         ("sound=true", "sound is trained for ltx2 alone, not for miniature; leave it out"),
+        ("stored_as=bfloat16", "stored_as is for ltx2 alone, not for miniature; leave it out"),
+        ("fetched=true", "fetched is for ltx2 alone, not for miniature; leave it out"),
+        ("size.num_frames=1", "fits none of the trained sizes; raise size.num_frames"),
+        ("layers=[]", "layers is empty; choose from attention, text, "),
+        ("size=64 size.width=64", "'size.width=64' sets a part of size, which is 64; leave one out"),
         ("precision=float12", "precision: Input should be 'float32' or 'bfloat16', got 'float12'"),
         ("samples.pipeline=draft", "samples.pipeline 'draft' is none of miniature; there are ti2vid_two_stages, "),
     ],
 )
 def test_a_setting_that_cannot_work_is_refused_before_the_run(setting: str, said: str, clips: Path, tmp_path: Path) -> None:
-    result = run_train(str(clips), "--plan", "--folder", str(tmp_path / "run"), setting)
+    result = run_train(str(clips), "--plan", "--folder", str(tmp_path / "run"), *setting.split())
     assert result.exit_code == 2 and said in result.stderr
 
 

@@ -53,6 +53,8 @@ def make_buckets(family: Family, *, largest: VideoShape | None = None) -> tuple[
 def choose_bucket(film: Film, buckets: Iterable[VideoShape]) -> VideoShape | Misfit:
     """Return the bucket that a clip is trained in. Pictures have their own."""
     buckets = tuple(bucket for bucket in buckets if (bucket.num_frames == 1) == (film.num_frames == 1))
+    if not buckets:
+        return Misfit("fits none of the trained sizes; raise size.num_frames, or choose another size.width and size.height")
     long_enough = [bucket for bucket in buckets if bucket.num_frames <= frames_at(film, bucket.frame_rate)]
     if not long_enough:
         shortest = min(buckets, key=lambda bucket: bucket.num_frames)

@@ -123,6 +123,8 @@ def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> 
         "device": device,
         **wishes,
     }
+    if kind == "full" and family.architecture == "ltx2":
+        content.setdefault("trained_as", "float32")  # bfloat16 rounds small updates away
     if isinstance(content["layers"], str):
         content["layers"] = [content["layers"]]
     parts: dict[str, dict[str, Any]] = {"size": asdict(trained_shape(family)), "samples": {"every": 1}}
@@ -140,6 +142,21 @@ def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> 
         field, message = describe(content, faults[0], TuningRecipe)
         raise InvalidRequestError(message, field=field)
     recipe = TuningRecipe.model_validate(content)
+    _check_options(recipe, family)
+    return recipe
+
+
+def _check_options(recipe: TuningRecipe, family: Family) -> None:
+    """Raise InvalidRequestError for options that the family lacks, or that contradict each other."""
+    for name in ("stored_as", "trained_as", "fetched"):
+        if getattr(recipe, name) and family.architecture != "ltx2":
+            raise InvalidRequestError(f"{name} is for ltx2 alone, not for {family.name}; leave it out", field=name)
+    if recipe.kind == "full" and recipe.fetched:
+        raise InvalidRequestError("fetched weights cannot be trained, and --full trains all; leave one of them out", field="fetched")
+    if recipe.kind != "full" and recipe.trained_as:
+        raise InvalidRequestError("trained_as is for --full, since a LoRA is always trained in float32; leave it out", field="trained_as")
+    if recipe.kind != "full" and not recipe.layers:
+        raise InvalidRequestError(f"layers is empty; choose from {', '.join(layers_of(family.architecture))}", field="layers")
     if "pipeline" in recipe.samples.model_fields_set and recipe.samples.pipeline not in (known := pipelines_of(family)):
         raise InvalidRequestError(
             f"samples.pipeline {recipe.samples.pipeline!r} is none of {family.name}; there are {', '.join(known)}", field="samples.pipeline"
@@ -148,7 +165,6 @@ def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> 
         raise InvalidRequestError(f"sound is trained for ltx2 alone, not for {family.name}; leave it out", field="sound")
     if trains_sound(family) and not recipe.sound and SOUND_LAYERS & set(recipe.layers):
         raise InvalidRequestError("the layers of the sound learn nothing with sound=false; choose layers=video", field="layers")
-    return recipe
 
 
 def _with_sound(recipe: TuningRecipe, wishes: Mapping[str, Any], clips: Sequence[Clip]) -> TuningRecipe:

@@ -11,6 +11,7 @@ from pydantic import Field, PositiveFloat, PositiveInt, model_validator
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families import make_family
 from aiprod_components.families.base import Family
+from aiprod_components.families.ltx2 import LTX2Family
 from aiprod_components.families.stage_weights import with_weights
 from aiprod_components.media.controls import CONTROLS
 from aiprod_components.training.config import Strict
@@ -88,6 +89,7 @@ class TuningRecipe(Strict):
     memory: PositiveFloat | None = None  # GB of each GPU that the run may use (None: what is free)
     stored_as: Literal["float32", "bfloat16", "float8"] | None = None  # of ltx2: the precision of weights that are not trained
     fetched: bool = False  # of ltx2: these weights stay in main memory, and each layer's are fetched when it computes
+    trained_as: Literal["float32", "bfloat16"] | None = None  # of ltx2 with kind full: the trained weights (None: as stored_as)
     divided: bool = False  # each of several workers keeps a part of the weights
     data: str
     kind: Literal["lora", "control", "full"] = "lora"
@@ -176,6 +178,13 @@ def open_family(recipe: TuningRecipe) -> Family:
         return family
     folder = Path(recipe.denoiser)
     return with_weights(family, "denoiser", folder) if family.has("denoiser") else replace(family, replaced={"denoiser": folder})
+
+
+def trained_family(recipe: TuningRecipe, family: Family) -> Family:
+    """Return the family that loads the trained network. Encoders and samples do not use it: float32 would double their memory."""
+    if recipe.trained_as is None or not isinstance(family, LTX2Family):
+        return family
+    return replace(family, options=replace(family.options, precision=recipe.trained_as))
 
 
 def write_recipe(recipe: TuningRecipe, folder: Path) -> None:

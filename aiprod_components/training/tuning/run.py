@@ -25,7 +25,7 @@ from aiprod_components.training.tuning.networks import TrainedNetwork, layers_of
 from aiprod_components.training.tuning.new_word import word_direction
 from aiprod_components.training.tuning.planning import ROWS, Run, Watcher, write_rows
 from aiprod_components.training.tuning.ranks import count_ranks, divide, is_first, own_share, wait_for_all
-from aiprod_components.training.tuning.recipe import TuningRecipe, write_recipe
+from aiprod_components.training.tuning.recipe import TuningRecipe, trained_family, write_recipe
 from aiprod_components.training.tuning.report import write_report
 from aiprod_components.training.tuning.samples import Sampler, Trained
 from aiprod_components.training.tuning.trackers import open_trackers
@@ -68,7 +68,7 @@ def carry_out(run: Run, *, watcher: Watcher) -> Path:
         watcher.say("making samples without the LoRA")
         sampler.make(0, None)
 
-    network = open_network(family, device=device, checkpointing=recipe.checkpointing, fetched=recipe.fetched)
+    network = open_network(trained_family(recipe, family), device=device, checkpointing=recipe.checkpointing, fetched=recipe.fetched)
     adapters = None if recipe.kind == "full" else _attach_adapters(run, network, prompts)
     flow = Flow(recipe, family, network, examples, prompts, adapters)
     result = _Result(run, flow, network, adapters)
