@@ -9,6 +9,8 @@ import torch
 import torch.distributed as dist
 from safetensors.torch import load_file
 
+from aiprod_components.families import make_family
+from aiprod_components.training.tuning.networks import open_network
 from aiprod_components.training.tuning.planning import Run, plan_run
 from aiprod_components.training.tuning.run import carry_out
 from tests.forked import forked_after
@@ -57,6 +59,8 @@ def test_two_ranks_do_what_one_process_does_with_all_clips_of_a_step(wishes: dic
     )
     result = carry_out(alone, watcher=Quiet())
     train_together(together, meeting=tmp_path / "meeting")
+    if together.recipe.kind == "full":  # once more, from the last checkpoint, which is divided anew
+        train_together(together, meeting=tmp_path / "again")
     assert losses(tmp_path / "two") == pytest.approx(losses(tmp_path / "one"), rel=1e-4)
     file = "denoiser.safetensors" if result.is_dir() else result.name
     ours, theirs = (load_file(tmp_path / name / file) for name in ("one", "two"))
@@ -64,3 +68,9 @@ def test_two_ranks_do_what_one_process_does_with_all_clips_of_a_step(wishes: dic
     # The sums of gradients are rounded in another order, and files are in float16.
     for name in ours:
         torch.testing.assert_close(theirs[name].float(), ours[name].float(), rtol=2e-2, atol=2e-3)
+
+
+@pytest.mark.parametrize(("divided", "place"), [(False, "meta"), (True, "cpu")])
+def test_weights_that_will_be_divided_are_not_moved_to_the_device_whole(divided: bool, place: str):
+    network = open_network(make_family("miniature"), device=torch.device("meta"), checkpointing=False, divided=divided)
+    assert {weight.device.type for weight in network.module.parameters()} == {place}

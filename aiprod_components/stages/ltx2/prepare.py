@@ -39,9 +39,12 @@ def check_device(options: ComputeOptions, device: torch.device) -> None:
         )
 
 
-def prepare_transformer(transformer: Any, options: ComputeOptions, *, device: torch.device) -> Any:
-    """Apply the options in place and return the transformer. LoRAs must be fused before. Raises ConfigError."""
-    place_transformer(transformer, options, device=device)
+def prepare_transformer(transformer: Any, options: ComputeOptions, *, device: torch.device, moved: bool = True) -> Any:
+    """Apply the options in place and return the transformer. LoRAs must be fused before. Raises ConfigError.
+
+    Unless `moved`, it stays in main memory, and the caller moves it to the device.
+    """
+    place_transformer(transformer, options, device=device if moved else torch.device("cpu"))
     use_attention(transformer, choose_attention(options.attention, works=lambda name: attention_works(name, device, dtype=options.dtype)))
     if options.compile:
         compile_blocks(transformer)

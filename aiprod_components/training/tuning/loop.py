@@ -43,11 +43,13 @@ class Loop:
         """Go on from the last checkpoint, if there is one."""
         if not (self._folder / CHECKPOINT).is_file():
             return
-        state = torch.load(self._folder / CHECKPOINT, map_location=self._recipe.device, weights_only=True)
+        state = torch.load(self._folder / CHECKPOINT, map_location="cpu", mmap=self._recipe.divided, weights_only=True)
         self.step = state["step"]
         parts = self._trained.state_dict()
         self._trained.load_state_dict({name: divided_like(whole, parts[name]) for name, whole in state["trained"].items()})
-        self._averages = [divided_like(whole, like) for whole, like in zip(state["averages"], self._parameters, strict=True)]
+        self._averages = [
+            divided_like(whole, like).to(like.device) for whole, like in zip(state["averages"], self._parameters, strict=True)
+        ]
         for index, moments in state["optimizer"]["state"].items():
             moments.update({name: divided_like(whole, self._parameters[index]) for name, whole in moments.items()})
         self._optimizer.load_state_dict(state["optimizer"])
@@ -131,10 +133,11 @@ class Loop:
         """Write everything that the next step needs; a crash while writing leaves the checkpoint before."""
         state = {
             "step": self.step,
-            "trained": gathered(self._trained.state_dict()),
-            "averages": gathered(self._averages),
-            "optimizer": gathered(self._optimizer.state_dict()),
+            "trained": self._trained.state_dict(),
+            "averages": self._averages,
+            "optimizer": self._optimizer.state_dict(),
         }
+        state = gathered(state, kept=is_first())
         if not is_first():
             return
         partial = self._folder / f"{CHECKPOINT}.partial"

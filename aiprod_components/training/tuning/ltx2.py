@@ -48,14 +48,14 @@ class LTX2Network:
     gates: str | None = ".to_gate_logits"  # trained, they have turned to NaN
     reader: str | None = None
 
-    def __init__(self, family: Family, *, device: torch.device, checkpointing: bool, fetched: bool = False) -> None:
+    def __init__(self, family: Family, *, device: torch.device, checkpointing: bool, fetched: bool = False, divided: bool = False) -> None:
         self._family, self._device = cast(LTX2Family, family), device
         transformer: Any = self._family.load(self._family.transformer)
         options = self._family.options
         if fetched:
             fetch_weights(transformer.transformer_blocks, stored_as=NARROW if options.precision == FLOAT8 else options.dtype)
             options = replace(options, precision="bfloat16" if options.precision == FLOAT8 else options.precision)
-        transformer = prepare_transformer(transformer, options, device=device)
+        transformer = prepare_transformer(transformer, options, device=device, moved=not divided)
         if checkpointing:
             transformer.enable_gradient_checkpointing()
         self.module: nn.Module = transformer

@@ -57,13 +57,18 @@ class TrainedNetwork(Protocol):
         ...
 
 
-def open_network(family: Family, *, device: torch.device, checkpointing: bool, fetched: bool = False) -> TrainedNetwork:
-    """Load the family's denoiser. If `fetched`, its weights stay in main memory, which only LTX-2 needs."""
+def open_network(
+    family: Family, *, device: torch.device, checkpointing: bool, fetched: bool = False, divided: bool = False
+) -> TrainedNetwork:
+    """Load the family's denoiser. If `fetched`, its weights stay in main memory, which only LTX-2 needs.
+
+    If `divided`, they wait there until `ranks.divide` moves them block by block: no GPU may have room for all.
+    """
     if family.architecture == "ltx2":
         from aiprod_components.training.tuning.ltx2 import LTX2Network
 
-        return LTX2Network(family, device=device, checkpointing=checkpointing, fetched=fetched)
-    return AiprodNetwork(family, device=device, checkpointing=checkpointing)
+        return LTX2Network(family, device=device, checkpointing=checkpointing, fetched=fetched, divided=divided)
+    return AiprodNetwork(family, device=device, checkpointing=checkpointing, divided=divided)
 
 
 def layers_of(architecture: str) -> Mapping[str, str]:
@@ -94,8 +99,8 @@ class AiprodNetwork:
     reader: str | None = "text"
     gates: str | None = None
 
-    def __init__(self, family: Family, *, device: torch.device, checkpointing: bool) -> None:
-        backbone = cast(HybridBackbone, family.load("denoiser")).to(device)
+    def __init__(self, family: Family, *, device: torch.device, checkpointing: bool, divided: bool = False) -> None:
+        backbone = cast(HybridBackbone, family.load("denoiser")).to("cpu" if divided else device)
         self.module, self._grid, self._device = backbone, family.grid, device
         self.blocks = (*backbone.attention_blocks, *backbone.convolution_blocks)
         if checkpointing:

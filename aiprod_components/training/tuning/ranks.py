@@ -71,13 +71,16 @@ def divide(network: nn.Module, blocks: Iterable[nn.Module]) -> None:
             module.set_force_sum_reduction_for_comms(True)  # gloo has no other
 
 
-def gathered(state: Any) -> Any:
-    """Return nested values with whole tensors in place of divided ones. All ranks must ask."""
+def gathered(state: Any, *, kept: bool = True) -> Any:
+    """Return nested values with whole tensors in main memory in place of divided ones, or None unless `kept`. All ranks must ask."""
     if isinstance(state, Mapping):
-        return {key: gathered(value) for key, value in cast(Mapping[Any, Any], state).items()}
+        return {key: gathered(value, kept=kept) for key, value in cast(Mapping[Any, Any], state).items()}
     if isinstance(state, list):
-        return [gathered(value) for value in cast(list[Any], state)]
-    return state.full_tensor() if _is_divided(state) else state
+        return [gathered(value, kept=kept) for value in cast(list[Any], state)]
+    if not _is_divided(state):
+        return state
+    whole = state.full_tensor()
+    return whole.cpu() if kept else None
 
 
 def divided_like(whole: Tensor, like: Tensor) -> Tensor:

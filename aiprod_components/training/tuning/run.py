@@ -68,7 +68,13 @@ def carry_out(run: Run, *, watcher: Watcher) -> Path:
         watcher.say("making samples without the LoRA")
         sampler.make(0, None)
 
-    network = open_network(trained_family(recipe, family), device=device, checkpointing=recipe.checkpointing, fetched=recipe.fetched)
+    network = open_network(
+        trained_family(recipe, family),
+        device=device,
+        checkpointing=recipe.checkpointing,
+        fetched=recipe.fetched,
+        divided=_is_divided(recipe),
+    )
     adapters = None if recipe.kind == "full" else _attach_adapters(run, network, prompts)
     flow = Flow(recipe, family, network, examples, prompts, adapters)
     result = _Result(run, flow, network, adapters)
@@ -102,10 +108,14 @@ def carry_out(run: Run, *, watcher: Watcher) -> Path:
     return folder if recipe.kind == "full" else file
 
 
+def _is_divided(recipe: TuningRecipe) -> bool:
+    return recipe.divided and count_ranks() > 1
+
+
 @contextmanager
 def _out_of_the_way(network: nn.Module, recipe: TuningRecipe) -> Iterator[None]:
     """Leave the GPU to the stages that make samples. Weights that are divided among GPUs take little of it, and stay."""
-    if not recipe.device.startswith("cuda") or (recipe.divided and count_ranks() > 1):
+    if not recipe.device.startswith("cuda") or _is_divided(recipe):
         yield
         return
     network.to("cpu")
@@ -153,7 +163,7 @@ class _Result:
         for name, layer in network.module.named_modules():
             if network.gates is not None and name.endswith(network.gates):
                 layer.requires_grad_(False)
-        if run.recipe.divided and count_ranks() > 1:
+        if _is_divided(run.recipe):
             divide(network.module, network.blocks)
 
     def export(self, place: Path) -> Trained:
