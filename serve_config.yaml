@@ -42,6 +42,10 @@ applications:
         max_ongoing_requests: 16
         user_config: {threads: 2}
         ray_actor_options: {num_cpus: 0.5}
+      - name: reward
+        num_replicas: 1
+        max_ongoing_requests: 16
+        user_config: {threads: 2}
       - name: upsampler
         num_replicas: 1
         max_ongoing_requests: 16

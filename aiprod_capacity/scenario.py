@@ -37,11 +37,14 @@ class Setting:
         """The tasks of each class of requests.
 
         Pools that name no audio decoder are planned without the sound of our own families, which takes little beside the pictures.
+        Where they name no stage `reward`, the denoiser is planned to choose between drafts, unless the config names a reward model.
         """
-        if any("audio_decoder" in pool.stages for pool in self.pools.pools):
-            return graphs_of(self.traffic, self.families)
-        own = {name: family.without_sound() for name, family in self.families.items() if family.architecture == "aiprod"}
-        return graphs_of(self.traffic, {**self.families, **own})
+        named, families = {stage for pool in self.pools.pools for stage in pool.stages}, dict(self.families)
+        if "audio_decoder" not in named:
+            families |= {name: family.without_sound() for name, family in families.items() if family.architecture == "aiprod"}
+        if "reward" not in named:
+            families |= {name: family.without_reward() for name, family in families.items() if family.has_reward and family.reward is None}
+        return graphs_of(self.traffic, families)
 
     @cached_property
     def deployments(self) -> tuple[Deployment, ...]:

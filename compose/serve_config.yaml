@@ -17,6 +17,7 @@ applications:
       - {name: text_encoder, user_config: {threads: 2}, ray_actor_options: {num_cpus: 0.1}}
       - {name: vae_encoder, user_config: {threads: 2}, ray_actor_options: {num_cpus: 0.1}}
       - {name: denoiser, user_config: {threads: 2}, ray_actor_options: {num_cpus: 0.5}}
+      - {name: reward, user_config: {threads: 2}}
       - {name: upsampler, user_config: {threads: 2}, ray_actor_options: {num_cpus: 0.1}}
       - {name: refiner, user_config: {threads: 2}, ray_actor_options: {num_cpus: 0.5}}
       - {name: vae_decoder, max_ongoing_requests: 2, user_config: {threads: 2}, ray_actor_options: {num_cpus: 0.3}}

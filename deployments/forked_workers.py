@@ -39,6 +39,7 @@ PRELOADED = (
     "deployments.api.ingress",
     "deployments.dispatcher.dispatcher",
     "aiprod_components.models.networks",
+    "aiprod_components.stages.reward",
     *(
         f"aiprod_components.stages.{module}"
         for module in ("text_encoder", "vae_encoder", "audio_encoder", "flow", "upsampler", "audio_decoder", "vae_decoder", "optical_flow")

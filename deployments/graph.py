@@ -1,7 +1,7 @@
 """The Ray Serve applications: one for each model family, and one for the API.
 
     miniature: family ── text_encoder, vae_encoder, denoiser, upsampler, refiner, vae_decoder,
-                         optical_flow
+                         reward, optical_flow
                          (prompt_enhancer where the family names a language model, two stages for sound with LTX-2)
     api:       ingress ── dispatcher ── calls the stages by (application, deployment); they report to it
 

@@ -9,6 +9,7 @@ import pytest
 
 from aiprod_components import calls
 from aiprod_components.calls import (
+    ChooseByReward,
     ChooseDraft,
     DecodeAudio,
     DecodeSound,
@@ -77,6 +78,7 @@ SAMPLES: tuple[Call[Any], ...] = (
     DecodeVideo((Ref("tail"), Ref("picture")), VIDEO, 9, "mp4", Ref("tail"), Ref("picture"), (Ref("tail"),), 0.5),
     DenoiseAgain(Ref("prompt"), VIDEO, SAMPLING, **GIVEN, best=Ref("tail"), enough=0.5),
     ChooseDraft(Ref("prompt"), (Ref("tail"), Ref("picture")), VIDEO, **{name: GIVEN[name] for name in ("pins", "guides", "loras")}),
+    ChooseByReward("a ball", (Ref("tail"), Ref("picture")), VIDEO),
     EstimateFlow(Footage(b"footage"), 24, VIDEO, both_ways=True),
     RequestVideo("a prompt", VIDEO, 7, "dull", 8, 3.0, Picture(b"picture")),
     DrawFlow((Ref("tail"), Ref("picture")), VIDEO),

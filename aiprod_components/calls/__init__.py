@@ -2,7 +2,7 @@
 
 prompt --EncodePrompt--> prompt embeds --Denoise--> latents --Upsample--> latents --Refine--> latents --DecodeVideo--> video
 latents --DecodeAudio--> waveform, for DecodeVideo
-latents of drafts --ChooseDraft--> latents of the best
+latents of drafts --ChooseByReward--> latents of the best; --ChooseDraft--> the same, in families without a reward model
 prompt, earlier prompts --EnhancePrompt--> prompt
 picture --EncodePicture--> latents of one frame: pinned in Denoise and Refine, or a guide for them
 footage --EncodeFootage--> latents of a reference video: a guide; tracks --EncodeTracks--> the same, of drawn motion
@@ -250,7 +250,7 @@ class DenoiseAgain(Denoise):
 
 @dataclass(frozen=True)
 class ChooseDraft(Call["Latents"]):
-    """Judge drafts that were made under the same conditions, and return the best with its score."""
+    """Judge drafts that were made under the same conditions by the denoiser's error, and return the best with its score."""
 
     stage: ClassVar[str] = "denoiser"
     prompt_embeds: Input["PromptEmbeds"]
@@ -264,6 +264,20 @@ class ChooseDraft(Call["Latents"]):
         passes = Sampling((*JUDGING_LEVELS, 0.0), Guidance(), 0)
         work = _sampling_work(grid, self.video, sampling=passes, guides=self.guides)
         return replace(work, network_calls=work.network_calls * len(self.drafts))
+
+
+@dataclass(frozen=True)
+class ChooseByReward(Call["Latents"]):
+    """Decode drafts of a prompt, let the reward model score them, and return the best with its score."""
+
+    stage: ClassVar[str] = "reward"
+    weight: ClassVar[float] = VAE_WEIGHT
+    prompt: Input[str]
+    drafts: tuple[Input["Latents"], ...]
+    video: VideoShape
+
+    def work(self, grid: LatentGrid) -> Work:
+        return _latent_work(grid, self.video, network_calls=len(self.drafts))
 
 
 @dataclass(frozen=True)

@@ -27,6 +27,7 @@ def make_family(
     loras: str | None = None,
     prompt_enhancer: str | None = None,
     depth_estimator: str | None = None,
+    reward: str | None = None,
     watermark: str | None = None,
     **options: Any,
 ) -> Family:
@@ -36,14 +37,15 @@ def make_family(
     tells what it is.
 
     `weights` is a folder (None: the family's own), `loras` one with more LoRAs than those beside the weights, `prompt_enhancer` one with a
-    language model (None: prompts are not enhanced), `depth_estimator` one with a depth estimation model, `watermark` a name that
-    `make_watermark` knows. `options` are the family's own, such as `variant` and `precision` of ltx2; None leaves an option at its default.
+    language model (None: prompts are not enhanced), `depth_estimator` one with a depth estimation model, `reward` one with VideoReward,
+    `watermark` a name that `make_watermark` knows. `options` are the family's own, such as `variant` and `precision` of ltx2; None leaves
+    an option at its default.
 
     Raises UnknownModelError naming the known families, CheckpointError for weights that cannot be served, and ConfigError for options.
     """
     given = {key: value for key, value in options.items() if value is not None}
     if remote := next((option for option in REMOTE_OPTIONS if option in given), None):
-        own = {"weights": weights, "loras": loras, "depth_estimator": depth_estimator, "watermark": watermark}
+        own = {"weights": weights, "loras": loras, "depth_estimator": depth_estimator, "reward": reward, "watermark": watermark}
         own |= {key: value for key, value in given.items() if key not in REMOTE_OPTIONS}
         if here := next((option for option, value in own.items() if value is not None), None):
             raise ConfigError(f"{here} is for models that are served here, and {remote} for one on another server; leave one of them out")
@@ -57,8 +59,10 @@ def make_family(
     family = _with_sound(FAMILIES.get(name, partial(make_diffusers, name))(weights=weights, **given))
     if loras is not None and (way_out := family.absent_fields.get("loras")):
         raise ConfigError(f"model {way_out}")
+    if reward is not None and name not in FAMILIES:
+        raise ConfigError(f"reward chooses between drafts, and {name} makes none; leave it out")
     family = replace(family, lora_folder=_path(loras), prompt_enhancer=_path(prompt_enhancer), watermark=watermark)
-    family = replace(family, depth_estimator=_path(depth_estimator))
+    family = replace(family, depth_estimator=_path(depth_estimator), reward=_path(reward))
     missing = family.missing_for(REFINING)
     warnings = [family.warning, f"pipelines that refine are off: they need {missing}" if missing else None, _replaced_loras(family)]
     return replace(family, warning="; ".join(filter(None, warnings)) or None)

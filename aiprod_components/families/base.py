@@ -151,6 +151,7 @@ NETWORKS: dict[str, tuple[str, ...]] = {
     "vae_encoder": ("vae",),
     "audio_encoder": ("audio_vae",),
     "denoiser": ("denoiser", "preview", "sound_stream"),
+    "reward": ("reward", "vae"),
     "upsampler": ("upsampler", "temporal_upsampler", "upsampler_3_2", "upsampler_3_4", "upsampler_4_1"),
     "refiner": ("refiner", "preview"),
     "audio_decoder": ("audio_vae", "vocoder"),
@@ -193,6 +194,7 @@ class Family:
     refined: VideoShape | None = None  # the default video of pipelines that refine a draft (None: `video`)
     prompt_enhancer: Path | None = None  # a `transformers` folder with a causal language model; None: prompts are not enhanced
     depth_estimator: Path | None = None  # a `transformers` folder with a depth estimation model; None: control `depth` takes pictures of it
+    reward: Path | None = None  # a folder of VideoReward; None: the network `reward` of the weights scores drafts, if they have it
     lora_folder: Path | None = None  # NAME.safetensors in PEFT's or diffusers' format
     watermark: str | None = None  # a name that `make_watermark` knows; None: no watermark
     is_distilled: bool = False  # whether the denoiser samples in a few predefined steps without a LoRA
@@ -222,6 +224,15 @@ class Family:
     def without_sound(self) -> "Family":
         """Return the family as it is served by weights, or planned for pools, that have no sound."""
         return replace(self, grid=replace(self.grid, audio_rate=0.0))
+
+    @cached_property
+    def has_reward(self) -> bool:
+        """Whether a reward model scores drafts. Without one, the denoiser does."""
+        return self.reward is not None or self.has("reward")
+
+    def without_reward(self) -> "Family":
+        """Return the family as it is planned for pools that have no stage `reward`."""
+        return replace(self, reward=None, components={name: part for name, part in self.components.items() if name != "reward"})
 
     def sharing_fault(self, stage: str) -> str | None:
         """Return why several processes cannot share a stage's work, or None."""
@@ -315,6 +326,7 @@ class Family:
             weights |= files_in("weights", folder, f"{name}.safetensors", f"{name}.json")
         # Models that are fetched as they are. Weights trained here can differ in one small layer, which samples may miss.
         fetched = [*files_below("prompt_enhancer", self.prompt_enhancer, ""), *files_below("depth_estimator", self.depth_estimator, "")]
+        fetched += files_below("reward", self.reward, "")
         return fingerprint_of(
             {"name": self.name, "attention_blocks": self.attention_blocks, "watermark": self.watermark, "networks": networks}
             | {"fetched": {name: sample_of_file(file) for name, file in fetched}}
@@ -341,7 +353,7 @@ class Family:
 
     def networks_of(self, stage: str) -> tuple[str, ...]:
         """Return the networks that a stage loads from the family's folder, the required one first."""
-        return NETWORKS.get(stage, ())
+        return ("vae",) if stage == "reward" and self.reward is not None else NETWORKS.get(stage, ())
 
     def describe(self, name: str, folder: Path | None) -> Description:
         """Read the config and shapes of the network `name` in a folder. Raises CheckpointError when it is missing or damaged."""

@@ -79,6 +79,7 @@ STAGE_FOLDERS: dict[str, tuple[str, ...]] = {
     "text_encoder": ("text_encoder", "connectors"),
     "vae_encoder": ("vae",),
     "audio_encoder": ("audio_vae",),
+    "reward": ("vae",),
     "upsampler": ("latent_upsampler",),
     "refiner": ("transformer",),
     "audio_decoder": ("audio_vae", "vocoder"),
@@ -194,6 +195,10 @@ class LTX2Family(Family):
             )
         return missing | self.missing_flow
 
+    @cached_property
+    def has_reward(self) -> bool:
+        return self.reward is not None
+
     def sharing_fault(self, stage: str) -> str | None:
         if stage not in ("denoiser", "refiner"):
             return super().sharing_fault(stage)
@@ -224,7 +229,7 @@ class LTX2Family(Family):
         tables: dict[str, Any] = {"name": self.name, "version": self.version.name, "options": asdict(self.options)}
         tables |= {"is_distilled": self.is_distilled, "watermark": self.watermark}
         files = files_to_hash(self.folder, replaced=self.replaced, loras=self.lora_folder, prompt_enhancer=self.prompt_enhancer)
-        files = [*files, *files_below("depth_estimator", self.depth_estimator, "")]
+        files = [*files, *files_below("depth_estimator", self.depth_estimator, ""), *files_below("reward", self.reward, "")]
         return fingerprint_of(tables, files, digest=sample_of_file)
 
     def networks_of(self, stage: str) -> tuple[str, ...]:

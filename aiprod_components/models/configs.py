@@ -162,6 +162,16 @@ class PreviewConfig:
 
 
 @dataclass(frozen=True)
+class RewardConfig:
+    """Sizes of a reward model: the widths of its three levels, the height at which it sees frames, and how many shapes it knows."""
+
+    network: ClassVar[str] = "RewardHead"
+    widths: tuple[int, int, int]
+    rows: int
+    shapes: int
+
+
+@dataclass(frozen=True)
 class RAFTConfig:
     """Sizes of RAFT, by default those of torchvision's `raft_large`.
 

@@ -12,6 +12,7 @@ from aiprod_components.models.checkpoint import load_model
 from aiprod_components.models.lora import weight_shapes
 from aiprod_components.models.preview import LatentPreview
 from aiprod_components.models.raft import RAFT
+from aiprod_components.models.reward import RewardHead
 from aiprod_components.models.sound_stream import SoundStream
 from aiprod_components.models.text_encoder import TextEncoder
 from aiprod_components.models.upsampler import LatentUpsampler
@@ -21,7 +22,7 @@ from aiprod_components.models.vocoder import Vocoder
 # By the names that configs give as `network`.
 NETWORKS: dict[str, Any] = {
     network.__name__: network
-    for network in (AudioVAE, HybridBackbone, LatentPreview, LatentUpsampler, RAFT, SoundStream, TextEncoder, VideoVAE, Vocoder)
+    for network in (AudioVAE, HybridBackbone, LatentPreview, LatentUpsampler, RAFT, RewardHead, SoundStream, TextEncoder, VideoVAE, Vocoder)
 }
 
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass, fields, replace
 from typing import TYPE_CHECKING, Any
 
 from aiprod_components.calls import (
+    ChooseByReward,
     ChooseDraft,
     DecodeAudio,
     DecodeVideo,
@@ -211,6 +212,8 @@ class ChunkRecorder:
             return replace(call, sampling=replace(call.sampling, seed=self._seed(chunk, letter)))
 
         def best(step: str, *drafts: Ref["Latents"]) -> Ref["Latents"]:
+            if self._family.has_reward:
+                return self._steps.add(chunk.name(step), ChooseByReward(self._texts[chunk.index], drafts, call.video))
             loras = self._request.loras_of("denoiser", self._family)  # without the pipeline's own, which samples in few steps
             return self._steps.add(chunk.name(step), ChooseDraft(call.prompt_embeds, drafts, call.video, call.pins, call.guides, loras))
 

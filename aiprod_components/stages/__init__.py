@@ -22,6 +22,7 @@ STAGES: tuple[str, ...] = (
     "vae_encoder",
     "audio_encoder",
     "denoiser",
+    "reward",
     "upsampler",
     "refiner",
     "audio_decoder",
@@ -37,6 +38,7 @@ AIPROD_STAGES: dict[str, str | Callable[..., Any]] = {
     "vae_encoder": "aiprod_components.stages.vae_encoder:VAEEncoder",
     "audio_encoder": "aiprod_components.stages.audio_encoder:AudioEncoder",
     "denoiser": "aiprod_components.stages.flow:Denoiser",
+    "reward": "aiprod_components.stages.reward:Reward",
     "upsampler": "aiprod_components.stages.upsampler:Upsampler",
     "refiner": "aiprod_components.stages.flow:Refiner",
     "audio_decoder": "aiprod_components.stages.audio_decoder:AudioDecoder",
@@ -49,6 +51,7 @@ LTX2_STAGES: dict[str, str | Callable[..., Any]] = {
     "vae_encoder": "aiprod_components.stages.ltx2.vae_encoder:LTX2VAEEncoder",
     "audio_encoder": "aiprod_components.stages.ltx2.audio_encoder:LTX2AudioEncoder",
     "denoiser": "aiprod_components.stages.ltx2.flow:LTX2Denoiser",
+    "reward": "aiprod_components.stages.ltx2.reward:LTX2Reward",
     "upsampler": "aiprod_components.stages.ltx2.upsampler:LTX2Upsampler",
     "refiner": "aiprod_components.stages.ltx2.flow:LTX2Refiner",
     "audio_decoder": "aiprod_components.stages.ltx2.audio_decoder:LTX2AudioDecoder",
@@ -73,10 +76,11 @@ ARCHITECTURES = {"aiprod": AIPROD_STAGES, "ltx2": LTX2_STAGES, "diffusers": DIFF
 OPTIONAL: dict[str, Callable[[Family], bool]] = {
     "prompt_enhancer": lambda family: family.prompt_enhancer is not None,
     "audio_encoder": lambda family: family.makes_sound,
+    "reward": lambda family: family.has_reward,
     "audio_decoder": lambda family: family.makes_sound,
     "engine": lambda family: family.architecture == "remote",
 }
-# The stages of a family that neither makes sound nor names a language model.
+# The stages of a family without sound, language model and reward model.
 REQUIRED: tuple[str, ...] = tuple(stage for stage in STAGES if stage not in OPTIONAL)
 
 

@@ -22,7 +22,7 @@ def _options(*, ongoing: int, queued: int, drain: float = 60, health_period: flo
     }
 
 
-# Configs may leave out the stages for sound and optical flow: these must fit beside what the config plans for.
+# Configs may leave out the stages for sound, reward and optical flow: these must fit beside what the config plans for.
 LIGHT = {"ray_actor_options": {"num_cpus": 0.02}}
 
 # Of the calls that a replica accepts, one computes while the others fetch their inputs, publish or wait. It takes urgent ones first, and
@@ -34,6 +34,7 @@ DEFAULTS: Mapping[str, Mapping[str, Any]] = {
     "vae_encoder": _options(ongoing=2, queued=64),
     "audio_encoder": _options(ongoing=2, queued=64) | LIGHT,
     "denoiser": _options(ongoing=4, queued=32, drain=300),
+    "reward": _options(ongoing=1, queued=32, drain=300) | LIGHT,
     "upsampler": _options(ongoing=1, queued=32),
     "refiner": _options(ongoing=4, queued=32, drain=300),
     "audio_decoder": _options(ongoing=1, queued=32) | LIGHT,

@@ -193,6 +193,7 @@ def _stage_faults(application: Mapping[str, Any], family: Family) -> Iterator[st
     for argument, folder, content in (
         ("prompt_enhancer", family.prompt_enhancer, "a language model, as `hf download` fetches it"),
         ("depth_estimator", family.depth_estimator, "a depth estimation model, as `hf download` fetches it"),
+        ("reward", family.reward, "VideoReward, as docs/judging.md describes it"),
         ("loras", family.lora_folder, "LoRAs"),
     ):
         if folder is not None and not folder.is_dir():

@@ -36,6 +36,10 @@ applications:
         num_replicas: 1
         user_config: {threads: 4}
         ray_actor_options: {num_cpus: 1, num_gpus: 0.3, label_selector: {aiprod-pool: small}}
+      - name: reward  # small enough for the CPU
+        num_replicas: 1
+        user_config: {threads: 2}
+        ray_actor_options: {num_cpus: 0.1, label_selector: {aiprod-pool: small}}
       - name: upsampler
         num_replicas: 1
         graceful_shutdown_timeout_s: 300

@@ -21,7 +21,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families import make_family
 from aiprod_components.families.ltx2 import ltx2_without_weights
 from tests.capacity.lines import arrivals, tandem
-from tests.capacity.settings import SECONDS, STAGES, cpu_pools, gpu_pools, setting, times, traffic
+from tests.capacity.settings import DRAFT, SECONDS, STAGES, cpu_pools, gpu_pools, setting, times, traffic
 
 MONOLITH = {"accelerator": "H200", "price_per_hour": 6.0, "memory_gb": 141}
 NOBODY = Served({}, {}, {}, 2)
@@ -245,3 +245,11 @@ def test_ltx2_is_planned_without_its_folder() -> None:
     (graph,) = graphs_of(asked, {"ltx2": ltx2_without_weights("2.3", "distilled")})
     units = {task.stage: task.units for task in graph.tasks}
     assert (units["denoiser"], units["refiner"], units["vae_decoder"]) == (8 * 3646, 3 * 14206, 4 * 14080)
+
+
+@pytest.mark.parametrize(("more", "chooser"), [((), "denoiser"), (("reward",), "reward")])
+def test_the_choice_between_drafts_is_planned_for_the_reward_where_pools_name_it(more: tuple[str, ...], chooser: str) -> None:
+    stages = {stage: {"cpus": 0.1} for stage in (*STAGES, *more)}
+    pools = Pools.model_validate({"pools": [{"name": "cpu", "cores": 2, "price_per_hour": 0.5, "stages": stages}]})
+    (graph,) = setting(of=traffic(request={**DRAFT, "best_of": 2}), pools=pools).graphs
+    assert [task.stage for task in graph.tasks if task.step == "best"] == [chooser]

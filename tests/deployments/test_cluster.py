@@ -99,6 +99,12 @@ def test_the_answer_says_how_long_each_step_took_and_where(http):
     assert ["draft", f"dur={milliseconds['draft']}", 'desc="denoiser"'] in entries
 
 
+def test_the_stage_reward_chooses_between_drafts(http):
+    answer = http.post("/v1/videos/sync", json={**SMALL, "best_of": 2, "quality_threshold": 0.001})
+    assert answer.status_code == 200, answer.text
+    assert answer.headers["server-timing"].count('desc="reward"') == 2
+
+
 def test_both_denoisers_make_the_same_frames(graph: Graph):
     async def four():
         stages = find_stages("miniature", stages=stages_of(FAMILY))

@@ -31,7 +31,7 @@ def test_every_stage_is_deployed_with_autoscaling(documents: list[Document]) -> 
         assert set(there) == set(stages_of(make_family(family, weights=named[family])))
     for name, stage in there.items():
         scaling = stage["autoscaling_config"]
-        least = 0 if name == "optical_flow" else 1  # few requests need it
+        least = 0 if name in ("reward", "optical_flow") else 1  # few requests need them
         assert "num_replicas" not in stage and least <= scaling["min_replicas"] <= scaling["max_replicas"], name
 
 

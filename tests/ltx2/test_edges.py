@@ -3,6 +3,7 @@
 import io
 from collections.abc import Callable
 from dataclasses import replace
+from pathlib import Path
 from typing import Any, cast
 
 import numpy as np
@@ -24,6 +25,7 @@ from tests.ltx2.desk import Desk, calls_of
 from tests.ltx2.test_parity import picture
 from tests.ltx2.test_retake import film
 from tests.media.test_sounds import sound_file, tone
+from tests.video_reward import make_video_reward
 
 SMALL: dict[str, Any] = {"prompt": "rain on a roof", "height": 64, "width": 64, "seed": 5, "num_inference_steps": 2}
 Desks = Callable[..., Desk]
@@ -35,6 +37,14 @@ def test_the_best_of_two_drafts_goes_on_with_its_sound(desk: Desks) -> None:
     made = here.run(request.plan(here.family))
     best, drafts = made["best"], (made["draft"], made["draft_b"])
     assert 0 < best.score <= 1 and [best.audio is draft.audio for draft in drafts].count(True) == 1
+
+
+def test_a_folder_of_video_reward_chooses_between_drafts(desk: Desks, tmp_path: Path) -> None:
+    make_video_reward(tmp_path)
+    here = desk("2.3", reward=str(tmp_path))
+    plan = here.ask(**SMALL, num_frames=9, pipeline="ti2vid_one_stage", best_of=2).plan(here.family)
+    best = here.run(plan)["best"]
+    assert calls_of(plan)["best"].stage == "reward" and 0 < best.score < 1 and best.audio is not None
 
 
 @pytest.mark.parametrize("strength", [1.0, 0.5])

@@ -197,7 +197,7 @@ def test_the_first_frame_is_compared_with_a_picture_that_should_stay_as_it_is():
 def test_of_several_drafts_the_best_alone_is_finished():
     expected = (
         "prompt:text_encoder() draft:denoiser(prompt) draft_b:denoiser(prompt) draft_c:denoiser(prompt) "
-        "best:denoiser(prompt draft draft_b draft_c) doubled:upsampler(best) refined:refiner(prompt doubled) "
+        "best:reward(draft draft_b draft_c) doubled:upsampler(best) refined:refiner(prompt doubled) "
         "sound:audio_decoder(best) video:vae_decoder(refined sound best)"
     )
     plan, single = plan_of(best_of=3), plan_of()
@@ -205,13 +205,13 @@ def test_of_several_drafts_the_best_alone_is_finished():
     assert line(plan) == expected and calls["draft"] == calls_of(single)["draft"]
     assert len({calls[name].sampling.seed for name in ("draft", "draft_b", "draft_c")}) == 3
     more, draft = cost_of(plan) - cost_of(single), cost_of(replace(single, steps=single.steps[1:2]))
-    assert 2 * draft < more < 2.2 * draft
+    assert 2 * draft < more < 2.3 * draft
 
 
 def test_a_draft_that_should_have_a_score_gets_a_second_try():
     assert line(plan_of(quality_threshold=0.8)) == (
-        "prompt:text_encoder() draft:denoiser(prompt) best:denoiser(prompt draft) draft_again:denoiser(prompt best) "
-        "best_again:denoiser(prompt best draft_again) doubled:upsampler(best_again) refined:refiner(prompt doubled) "
+        "prompt:text_encoder() draft:denoiser(prompt) best:reward(draft) draft_again:denoiser(prompt best) "
+        "best_again:reward(best draft_again) doubled:upsampler(best_again) refined:refiner(prompt doubled) "
         "sound:audio_decoder(best_again) video:vae_decoder(refined sound best_again)"
     )
 

@@ -6,9 +6,10 @@ from typing import Any, cast
 import pytest
 import torch
 
-from aiprod_components.calls import ChooseDraft, DecodeVideo, Denoise, EncodePrompt
+from aiprod_components.calls import ChooseByReward, ChooseDraft, DecodeVideo, Denoise, EncodePrompt
 from aiprod_components.errors import CancelledError
 from aiprod_components.families import make_family
+from aiprod_components.families.base import Family
 from aiprod_components.local import LocalStages, NoProgress, run_plan
 from aiprod_components.media.frames import to_unit
 from aiprod_components.miniature.world import Scene, Thing
@@ -52,9 +53,10 @@ def test_a_cancelled_choice_ends_after_one_pass(stages: LocalStages, choice: Cho
         stages["denoiser"].run(choice, progress)
 
 
-def test_a_video_says_when_no_draft_was_good_enough(stages: LocalStages) -> None:
+@pytest.mark.parametrize("family", [FAMILY, FAMILY.without_reward()], ids=["reward", "denoiser"])
+def test_a_video_says_when_no_draft_was_good_enough(stages: LocalStages, family: Family) -> None:
     asked = {"prompt": "a red ball", "pipeline": "ti2vid_one_stage", "height": 64, "width": 64, "num_frames": 9, "num_inference_steps": 2}
-    video = run_plan(parse_request({**asked, "quality_threshold": 1}, family=FAMILY).plan(FAMILY), stages=stages)
+    video = run_plan(parse_request({**asked, "quality_threshold": 1}, family=family).plan(family), stages=stages)
     assert video.quality < 1 and f"the best has {video.quality:.2f}" in video.findings[-1].text
 
 
@@ -72,7 +74,7 @@ class Scripted:
         match call:
             case EncodePrompt():
                 return PromptEmbeds(torch.zeros(1, 1, 1), torch.ones(1, 1, dtype=torch.bool))
-            case ChooseDraft():
+            case ChooseByReward():
                 return max((replace(d, score=self.scores.pop(0)) if d.score is None else d for d in call.drafts), key=lambda d: d.score)
             case DecodeVideo():
                 return Video(b"", call.video, "", quality=call.drafts[0].score)

@@ -20,6 +20,7 @@ OWN: list[dict[str, Any]] = [
         "skip_guidance": {"scale": 1.0, "blocks": [1]},
         "double_frame_rate": True,
         "num_frames": 5,
+        "best_of": 2,
         **STEPS,
     },
     {

@@ -6,6 +6,7 @@ from aiprod_components.training.objectives.distillation import DistillationObjec
 from aiprod_components.training.objectives.flow import FlowObjective, FlowRecipe
 from aiprod_components.training.objectives.preview import PreviewObjective, PreviewRecipe
 from aiprod_components.training.objectives.raft import RAFTObjective, RAFTRecipe
+from aiprod_components.training.objectives.reward import RewardObjective, RewardRecipe
 from aiprod_components.training.objectives.sound import AudioVAEObjective, AudioVAERecipe, VocoderObjective, VocoderRecipe
 from aiprod_components.training.objectives.sound_stream import SoundStreamObjective, SoundStreamRecipe
 from aiprod_components.training.objectives.text import TextObjective, TextRecipe
@@ -32,5 +33,6 @@ COMPONENTS: dict[str, tuple[Any, Any]] = {
     "upsampler_3_4": (ResamplerRecipe, UpsamplerObjective),
     "upsampler_4_1": (ResamplerRecipe, UpsamplerObjective),
     "raft": (RAFTRecipe, RAFTObjective),
+    "reward": (RewardRecipe, RewardObjective),
     "preview": (PreviewRecipe, PreviewObjective),
 }

@@ -36,6 +36,10 @@ applications:
         autoscaling_config: {min_replicas: 1, max_replicas: 3, target_ongoing_requests: 1, upscale_delay_s: 10, downscale_delay_s: 120}
         user_config: {threads: 1}
         ray_actor_options: {num_cpus: 0.5, label_selector: {aiprod-pool: denoise}}
+      - name: reward  # few requests need it: it starts with the first of them
+        autoscaling_config: {min_replicas: 0, max_replicas: 1, target_ongoing_requests: 1, upscale_delay_s: 10, downscale_delay_s: 300}
+        user_config: {threads: 1}
+        ray_actor_options: {num_cpus: 0.1, label_selector: {aiprod-pool: cpu}}
       - name: upsampler
         graceful_shutdown_timeout_s: 300
         autoscaling_config: {min_replicas: 1, max_replicas: 1, target_ongoing_requests: 1, upscale_delay_s: 10, downscale_delay_s: 300}

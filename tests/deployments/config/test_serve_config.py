@@ -22,7 +22,8 @@ def deployments(config):
 
 
 def test_the_config_as_it_stands_is_accepted_and_names_every_stage_that_needs_nothing_of_the_user():
-    assert set(deployments(check_config(CONFIG))) == {*REQUIRED, "audio_encoder", "audio_decoder", "family", "ingress", "dispatcher"}
+    stages = {*REQUIRED, "audio_encoder", "audio_decoder", "reward"}
+    assert set(deployments(check_config(CONFIG))) == {*stages, "family", "ingress", "dispatcher"}
 
 
 def test_the_config_as_it_stands_fits_a_machine_of_two_cpus():

@@ -1,7 +1,7 @@
 // The graph of a plan: a lane for each stage with its queue, a column for each step
 import { count, html, plain, useEffect, useRef, useState, words } from "./view.js";
 
-const ORDER = ["prompt_enhancer", "text_encoder", "vae_encoder", "audio_encoder", "denoiser", "upsampler", "refiner",
+const ORDER = ["prompt_enhancer", "text_encoder", "vae_encoder", "audio_encoder", "denoiser", "reward", "upsampler", "refiner",
   "audio_decoder", "vae_decoder", "optical_flow", "engine"];
 const LANE = 46, BOX = 34, PAD = 8, ROUND = 6, LETTER = 6.4;
 export const placeOf = name => (ORDER.includes(name) ? ORDER.indexOf(name) : ORDER.length);

@@ -1,0 +1,98 @@
+"""The reward model of the miniature: frames -> features -> the faults of each frame, and where its thing is -> a score of the clip."""
+
+from itertools import pairwise
+from typing import NamedTuple
+
+import torch
+import torch.nn.functional as F
+from einops import einsum, rearrange
+from jaxtyping import Float, UInt8
+from torch import Tensor, nn
+
+from aiprod_components.models.configs import RewardConfig
+from aiprod_components.values import VideoShape
+
+CELL = 4  # side in pixels of a place in the map of the cover
+LEAST_CONTRAST = 0.2  # so that the noise of an empty frame is not amplified
+WORST = 6  # one in so many frames counts among the worst
+STATISTICS = 8  # that `summarize` returns
+
+
+class FrameReading(NamedTuple):
+    """What the network sees in frames. `faults` are logarithms: of the outline, of stray colours, then the distance from each shape."""
+
+    features: Float[Tensor, "N D"]
+    cover: Float[Tensor, "N h w"]
+    faults: Float[Tensor, "N F"]
+
+
+class RewardHead(nn.Module):
+    """Convolutions over single frames, and a logistic regression over the statistics of a clip."""
+
+    def __init__(self, config: RewardConfig) -> None:
+        super().__init__()
+        self.config = config
+        fine, middle, coarse = config.widths
+        self.levels = nn.ModuleList([_level(4, fine), _level(fine, middle, middle), _level(middle, coarse, coarse, coarse)])
+        self.cover = nn.Conv2d(middle, 1, 1)
+        self.attention = nn.Conv2d(coarse, 1, 1)
+        self.faults = nn.Sequential(nn.Linear(2 * coarse, 2 * coarse), nn.SiLU(), nn.Linear(2 * coarse, 2 + config.shapes))
+        self.verdict = nn.Linear(STATISTICS, 1)
+
+    def prepare(self, frames: UInt8[Tensor, "N H W 3"]) -> Float[Tensor, "N 4 h w"]:
+        """Resize frames, and return each pixel's difference from the background with its length, relative to the frame's largest."""
+        rows = self.config.rows
+        size = rows, max(round(rows * frames.shape[2] / frames.shape[1]), 2 * CELL)
+        pixels = F.adaptive_avg_pool2d(rearrange(frames.to(self.verdict.weight.device), "n h w c -> n c h w") / 255, size)
+        difference = pixels - pixels[..., ::CELL, ::CELL].flatten(2).median(dim=2).values[..., None, None]
+        length = difference.square().sum(dim=1, keepdim=True).sqrt()
+        return torch.cat([difference, length], dim=1) / length.amax(dim=(2, 3), keepdim=True).clamp(min=LEAST_CONTRAST)
+
+    def forward(self, x: Float[Tensor, "N 4 H W"]) -> FrameReading:
+        maps = list[Tensor]()
+        for level in self.levels:
+            maps.append(x := level(x.contiguous(memory_format=torch.channels_last)))
+        # Neither pooling depends on how much background there is, so crops teach what holds for whole frames.
+        attended = einsum(x.flatten(2), self.attention(x).flatten(1).softmax(dim=1), "n c p, n p -> n c")
+        features = torch.cat([attended, x.amax(dim=(2, 3))], dim=1)
+        return FrameReading(features, self.cover(maps[1])[:, 0], self.faults(features))
+
+    def read(self, frames: UInt8[Tensor, "T H W 3"]) -> FrameReading:
+        return self(self.prepare(frames))
+
+    def frames_of(self, video: VideoShape) -> list[int]:
+        return list(range(video.num_frames))
+
+    def score(self, frames: UInt8[Tensor, "T H W 3"], prompt: str) -> float:
+        """Return the expected share of attributes that the judge finds right.
+
+        The prompt is not read: a clean clip nearly always shows what was asked for.
+        """
+        return self.verdict(summarize(self.read(frames))).sigmoid().item()
+
+
+def _level(channels: int, *widths: int) -> nn.Sequential:
+    """Halve the size, then convolve once for each further width."""
+    layers = [nn.Conv2d(channels, widths[0], 4, stride=2, padding=1), *(nn.Conv2d(a, b, 3, padding=1) for a, b in pairwise(widths))]
+    for layer in layers:
+        nn.init.kaiming_uniform_(layer.weight)
+    return nn.Sequential(*(part for layer in layers for part in (layer, nn.SiLU())))
+
+
+def summarize(clip: FrameReading) -> Float[Tensor, " S"]:
+    """Return a clip's statistics: its usual and its worst faults, how its shape wavers, and how unevenly its thing grows and moves."""
+    outline, stray, distances = clip.faults[:, 0], clip.faults[:, 1], clip.faults[:, 2:]
+    own = distances.index_select(1, distances.mean(dim=0).argmin()[None])[:, 0]  # from the shape that fits the whole clip best
+    cover = F.threshold(clip.cover, 0.05, 0.0)
+    mass = cover.sum(dim=(1, 2)) + 0.25
+    profiles = (cover.sum(dim=1), cover.sum(dim=2))
+    centre = torch.stack([each @ torch.linspace(-0.5, 0.5, each.shape[1], device=each.device) / mass for each in profiles], dim=1)
+    worst = [fault.topk(len(fault) // WORST + 1).values.mean() for fault in (outline, stray, own)]
+    usual = [fault.mean() for fault in (outline, own, own - distances.amin(dim=1))]
+    return torch.stack([*worst, *usual, _unevenness(mass.log(), gap=4, least=0.02), _unevenness(centre, gap=2, least=0.002)])
+
+
+def _unevenness(values: Tensor, *, gap: int, least: float) -> Float[Tensor, ""]:
+    """Return the logarithm of the root mean square acceleration between frames `gap` apart; of `least` for a clip that is too short."""
+    bends = values[2 * gap :] - 2 * values[gap:-gap] + values[: -2 * gap]
+    return (bends.square().sum() / max(bends.numel(), 1) + least**2).log() / 2

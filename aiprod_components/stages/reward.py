@@ -1,0 +1,72 @@
+"""drafts of a prompt -> their frames -> the scores of a reward model -> the best draft"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from itertools import chain
+from typing import Any, ClassVar, Protocol, cast
+
+import torch
+from jaxtyping import UInt8
+from torch import Tensor
+
+from aiprod_components.calls import ChooseByReward, DecodeVideo
+from aiprod_components.families.base import Family
+from aiprod_components.models.reward import RewardHead
+from aiprod_components.stages.base import Progress
+from aiprod_components.stages.vae_decoder import VAEDecoder
+from aiprod_components.stages.video_reward import VideoReward
+from aiprod_components.tensors import Latents
+from aiprod_components.values import VideoShape
+
+
+class Scorer(Protocol):
+    """A reward model."""
+
+    def frames_of(self, video: VideoShape) -> list[int]:
+        """Return the numbers of the frames that it looks at."""
+        ...
+
+    def score(self, frames: UInt8[Tensor, "T H W 3"], prompt: str) -> float:
+        """Score these frames from 0 to 1."""
+        ...
+
+
+class Reward:
+    """Chooses by the operator's VideoReward where the family names one, else by the network `reward` of its weights."""
+
+    decoder: ClassVar[Any] = VAEDecoder
+
+    def __init__(self, family: Family, *, device: torch.device) -> None:
+        self._decoder: VAEDecoder = self.decoder(replace(family, watermark=None), device=device)
+        self._scorer: Scorer = (
+            cast(RewardHead, family.load("reward")).to(device) if family.reward is None else VideoReward(family.reward, device=device)
+        )
+
+    @torch.inference_mode()
+    def run(self, call: ChooseByReward, progress: Progress) -> Latents:
+        """Return the draft with the highest score. Those that were judged before keep theirs."""
+        drafts = cast(tuple[Latents, ...], call.drafts)
+        judged, new = [draft for draft in drafts if draft.score is not None], [draft for draft in drafts if draft.score is None]
+        for index, draft in enumerate(new):
+            frames = self._frames(draft, call.video, _DraftProgress(progress, index, len(new)))
+            judged.append(replace(draft, score=self._scorer.score(frames, cast(str, call.prompt))))
+        return max(judged, key=lambda draft: draft.score or 0.0)
+
+    def _frames(self, draft: Latents, video: VideoShape, progress: Progress) -> UInt8[Tensor, "T H W 3"]:
+        """Decode a draft piece by piece, and keep only the frames that the scorer looks at."""
+        wanted = self._scorer.frames_of(video)
+        decoded: Iterator[Tensor] = chain.from_iterable(part[0] for part in self._decoder.frames(DecodeVideo((draft,), video), progress))
+        kept = {number: frame.clone() for number, frame in enumerate(decoded) if number in wanted}
+        return torch.stack([kept[number] for number in wanted])
+
+
+@dataclass(frozen=True)
+class _DraftProgress:
+    """Reports the decoding of one draft as a part of that of all."""
+
+    progress: Progress
+    index: int
+    drafts: int
+
+    def advance(self, done: int, total: int) -> None:
+        self.progress.advance(self.index * total + done, self.drafts * total)

@@ -1,0 +1,163 @@
+"""Run VideoReward (Liu et al. 2025, arXiv 2501.13918) from the operator's folder: frames, prompt -> a score.
+
+It is a Qwen2-VL that reads a video and an instruction with three special tokens. A linear head turns their hidden states into visual
+quality, motion quality and text alignment. docs/judging.md lists the files of the folder.
+"""
+
+import ast
+from pathlib import Path
+from typing import Any, Literal
+
+import torch
+import torch.nn.functional as F
+from einops import rearrange
+from jaxtyping import Float, UInt8
+from pydantic import AliasPath, BaseModel, Field, PositiveFloat, PositiveInt, ValidationError
+from torch import Tensor
+
+from aiprod_components.errors import CheckpointError
+from aiprod_components.families.source import parse
+from aiprod_components.models.pretrained import FAULTS, first_sentence
+from aiprod_components.values import VideoShape
+
+ASPECTS = ("VQ", "MQ", "TA")
+TOKENS = [f"<|{aspect}_reward|>" for aspect in ASPECTS]
+INSTRUCTION, PROMPT = "DETAILED_PROMPT_WITH_SPECIAL_TOKEN", "{text_prompt}"  # its name in prompt_template.py, and the prompt's place in it
+# Qwen2-VL's chat up to the end of the instruction. Attention is causal, so what would follow changes no score.
+CHAT = "<|im_start|>system\nYou are a helpful assistant.<|im_end|>\n<|im_start|>user\n<|vision_start|>{video}<|vision_end|>{instruction}"
+FEWEST_FRAMES, FEWEST_PIXELS = 4, 128 * 28 * 28  # of a video, and of each frame, that Qwen2-VL is shown
+FILES = ("model_config.json", "checkpoint-*/model.pth", "prompt_template.py", "base/config.json", "base/tokenizer.json")
+
+
+class Settings(BaseModel, frozen=True):
+    """What scoring needs of model_config.json. The rest of the file describes the training."""
+
+    fps: PositiveFloat = Field(validation_alias=AliasPath("data_config", "fps"))
+    num_frames: PositiveInt | None = Field(default=None, validation_alias=AliasPath("data_config", "num_frames"))
+    most_pixels: PositiveInt = Field(validation_alias=AliasPath("data_config", "max_frame_pixels"))
+    template: Literal["detailed_special"] = Field(validation_alias=AliasPath("data_config", "prompt_template_type"))
+    sampling: Literal["uniform"] = Field(default="uniform", validation_alias=AliasPath("data_config", "sample_type"))
+    outputs: Literal[1] = Field(validation_alias=AliasPath("model_config", "output_dim"))
+    lora_alpha: float = Field(validation_alias=AliasPath("peft_lora_config", "lora_alpha"))
+    rslora: Literal[False] = Field(default=False, validation_alias=AliasPath("peft_lora_config", "use_rslora"))
+    statistics: dict[str, float] = Field(default={}, validation_alias="inference_config")
+
+
+class VideoReward:
+    """The model of a folder, on a device. Raises CheckpointError naming the folder, its fault and the way out."""
+
+    def __init__(self, folder: Path, *, device: torch.device) -> None:
+        from transformers import AutoTokenizer
+
+        def refuse(why: str) -> CheckpointError:
+            way_out = "fetch its files as docs/judging.md says, or leave reward out"
+            return CheckpointError(f"reward {folder} is not a folder of VideoReward ({why}); {way_out}")
+
+        if missing := [pattern for pattern in FILES if not any(folder.glob(pattern))]:
+            raise refuse(f"it lacks {', '.join(missing)}")
+        try:
+            self._settings = Settings.model_validate_json((folder / "model_config.json").read_bytes())
+            self._instruction = _read_instruction(folder / "prompt_template.py")
+            self._tokenizer: Any = AutoTokenizer.from_pretrained(folder / "base", local_files_only=True, trust_remote_code=False)
+            self._tokenizer.add_tokens(TOKENS, special_tokens=True)
+            network, head = _load_network(folder, alpha=self._settings.lora_alpha, vocabulary=len(self._tokenizer), device=device)
+        except ValidationError as error:
+            fault = error.errors()[0]
+            raise refuse(f"model_config.json {'.'.join(map(str, fault['loc']))}: {fault['msg']}") from error
+        except (*FAULTS, SyntaxError, EOFError) as error:
+            raise refuse(first_sentence(error)) from error
+        self._network, self._head = network.to(device), head.to(device)
+
+    def frames_of(self, video: VideoShape) -> list[int]:
+        """Return the numbers of the frames that are looked at: evenly spaced, and an even count, since a token covers two."""
+        count = self._settings.num_frames or max(video.num_frames / video.frame_rate * self._settings.fps, FEWEST_FRAMES)
+        return torch.linspace(0, video.num_frames - 1, 2 * max(round(count / 2), 1)).round().long().tolist()
+
+    def score(self, frames: UInt8[Tensor, "T H W 3"], prompt: str) -> float:
+        """Return a number from 0 to 1, which is 0.5 where the three rewards are at their means."""
+        return self.rewards(frames, prompt).mean().sigmoid().item()
+
+    @torch.inference_mode()
+    def rewards(self, frames: UInt8[Tensor, "T H W 3"], prompt: str) -> Float[Tensor, "3"]:
+        """Return the rewards of `ASPECTS`, in standard deviations from their means."""
+        device, vision = self._head.device, self._network.config.vision_config
+        patches, grid = to_patches(frames, vision, most_pixels=self._settings.most_pixels)
+        instruction = self._instruction.replace(PROMPT, prompt.replace("<|", "< |"))  # a prompt must not spell special tokens
+        chat = CHAT.format(video="<|video_pad|>" * (len(patches) // vision.spatial_merge_size**2), instruction=instruction)
+        tokens: list[int] = self._tokenizer.encode(chat, add_special_tokens=False)
+        hidden = self._network(
+            input_ids=torch.tensor([tokens], device=device),
+            # VideoReward numbers the video's tokens like text, not by time, row and column as Qwen2-VL does.
+            position_ids=torch.arange(len(tokens), device=device).expand(3, 1, -1),
+            pixel_values_videos=patches.to(device),
+            video_grid_thw=torch.tensor([grid], device=device),
+            use_cache=False,
+        ).last_hidden_state
+        places = [tokens.index(token) for token in self._tokenizer.convert_tokens_to_ids(TOKENS)]
+        known = self._settings.statistics
+        mean, deviation = torch.tensor([[known.get(f"{aspect}_mean", 0.0), known.get(f"{aspect}_std", 1.0)] for aspect in ASPECTS]).T
+        return ((hidden[0, places].float() @ self._head).cpu() - mean) / deviation
+
+
+def to_patches(frames: UInt8[Tensor, "T H W 3"], vision: Any, *, most_pixels: int) -> tuple[Float[Tensor, "N D"], tuple[int, int, int]]:
+    """Return the input of Qwen2-VL's vision tower, and its number of patches in time, height and width.
+
+    The video processor of `transformers` does the same, but needs torchvision.
+    """
+    from transformers.models.qwen2_vl.image_processing_pil_qwen2_vl import smart_resize
+    from transformers.utils.constants import OPENAI_CLIP_MEAN, OPENAI_CLIP_STD
+
+    side, merged, pair = vision.patch_size, vision.spatial_merge_size, vision.temporal_patch_size
+    height, width = smart_resize(frames.shape[1], frames.shape[2], side * merged, min(FEWEST_PIXELS, most_pixels), most_pixels)
+    pixels = F.interpolate(rearrange(frames, "t h w c -> t c h w") / 255, (height, width), mode="bicubic", antialias=True).clamp(0, 1)
+    mean, deviation = torch.tensor([OPENAI_CLIP_MEAN, OPENAI_CLIP_STD])[..., None, None]
+    layout = "(t pair) c (h row y) (w column x) -> (t h w row column) (c pair y x)"
+    patches = rearrange((pixels - mean) / deviation, layout, pair=pair, row=merged, column=merged, y=side, x=side)
+    return patches, (len(frames) // pair, height // side, width // side)
+
+
+def _read_instruction(file: Path) -> str:
+    """Return the instruction that the model was trained with. Its authors publish it in a Python file, which is parsed and never run."""
+    for statement in parse(file.read_bytes()).body:
+        match statement:
+            case ast.Assign(targets=[ast.Name(id=name)], value=ast.Constant(value=str(text))) if name == INSTRUCTION:
+                if all(text.count(part) == 1 for part in (*TOKENS, PROMPT)):
+                    return text
+            case _:
+                pass
+    raise ValueError(f"{file.name} has no {INSTRUCTION} with {', '.join(TOKENS)} and {PROMPT}")
+
+
+def _load_network(folder: Path, *, alpha: float, vocabulary: int, device: torch.device) -> tuple[Any, Float[Tensor, " D"]]:
+    """Return Qwen2-VL and the head, from the checkpoint of the highest step."""
+    from transformers import Qwen2VLConfig, Qwen2VLModel
+
+    file = max(folder.glob("checkpoint-*/model.pth"), key=lambda file: (len(file.parent.name), file.parent.name))
+    weights = _merge_lora(torch.load(file, map_location="cpu", weights_only=True, mmap=True), alpha=alpha)
+    weights.pop("lm_head.weight", None)
+    if (head := weights.pop("rm_head.weight", None)) is None:
+        raise ValueError("its weights lack rm_head.weight")
+    config: Any = Qwen2VLConfig.from_pretrained(folder / "base", local_files_only=True)
+    config.text_config.vocab_size = vocabulary
+    dtype = torch.bfloat16 if device.type == "cuda" else torch.float32
+    load: Any = Qwen2VLModel.from_pretrained
+    network, report = load(None, config=config, state_dict=weights, dtype=dtype, output_loading_info=True)
+    if missing := sorted(report["missing_keys"]):  # `transformers` fills these with random numbers
+        raise ValueError(f"its weights lack {', '.join(missing[:3])}")
+    return network.eval().requires_grad_(False), head[0].float()
+
+
+def _merge_lora(saved: dict[str, Tensor], *, alpha: float) -> dict[str, Tensor]:
+    """Add the LoRA of a whole PEFT model to its weights, and name these as `Qwen2VLModel` does."""
+    merged: dict[str, Tensor] = {}
+    for name, weight in saved.items():
+        if ".lora_" in name:
+            continue
+        module, is_adapted, _ = name.partition(".base_layer.weight")
+        own = name.removeprefix("base_model.model.").removeprefix("model.").replace(".base_layer", "")
+        own = f"language_model.{own}" if own.startswith(("embed_tokens.", "layers.", "norm.")) else own
+        merged[own] = weight
+        if is_adapted:
+            down, up = (saved[f"{module}.lora_{factor}.default.weight"].float() for factor in "AB")
+            merged[own] = torch.addmm(weight.float(), up, down, alpha=alpha / len(down))
+    return merged
