@@ -21,6 +21,8 @@ AlexNet = Annotated[Path | None, typer.Option("--lpips", help="alexnet-owt-7be5b
 NAMES = {
     "frechet": "Fréchet distance of the miniature's latents",
     "paired": "distance of the miniature's latents in pairs",
+    "reward_frechet": "Fréchet distance of the reward's features",
+    "reward_perceptual": "perceptual distance of the reward's features",
     "fvd": "FVD",
     "lpips": "LPIPS",
 }
@@ -29,7 +31,7 @@ NAMES = {
 def evaluate(one: Folder, other: Folder, fvd: I3D = None, lpips: AlexNet = None, as_json: AsJson = False) -> None:
     """Say how far the videos of two folders are apart, in pairs by the order of their names; 0 is equal.
 
-    The miniature's latents know its procedural world alone: compare their distances with each other. Papers report FVD and LPIPS.
+    The miniature's networks know its procedural world alone: compare their distances with each other. Papers report FVD and LPIPS.
     """
     for option, file in (("--fvd", fvd), ("--lpips", lpips)):
         if file is not None and not file.is_file():

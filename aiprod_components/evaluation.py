@@ -3,8 +3,8 @@
     Fréchet distance  between the folders as two sets: do they look alike on the whole
     paired distance   between the videos of a pair, in the order of their names: does each look like its counterpart
 
-Both compare latents of the miniature's VAE, which knows its own procedural world and no photographs. FVD and LPIPS, which papers report,
-need networks whose weights are the user's files.
+Each is computed on the latents of the miniature's VAE, and on the features of its reward model, where the paired one is called perceptual.
+These know their procedural world and no photographs. FVD and LPIPS, which papers report, need networks whose weights are the user's files.
 """
 
 from collections.abc import Callable
@@ -24,6 +24,7 @@ from aiprod_components.families import make_family
 from aiprod_components.media.films import read_film
 from aiprod_components.media.frames import to_unit
 from aiprod_components.models.lpips import load_lpips
+from aiprod_components.models.reward import RewardHead
 from aiprod_components.models.video_vae import VideoVAE
 from aiprod_components.values import VideoShape
 
@@ -46,6 +47,8 @@ class Distances:
     paired: float
     fvd: float | None = None
     lpips: float | None = None
+    reward_frechet: float = 0.0
+    reward_perceptual: float = 0.0
 
 
 @torch.inference_mode()
@@ -62,6 +65,7 @@ def compare_videos(
     """
     encode, move = miniature_latents(), None if i3d is None else motion_features(i3d)
     lpips = None if alexnet is None else load_lpips(alexnet)
+    head, judged = cast(RewardHead, make_family("miniature").load("reward")), list[tuple[Tensor, ...]]()
     seen, moved = list[tuple[Tensor, ...]](), list[tuple[Tensor, ...]]()
     apart, different = list[float](), list[float]()
     for number, pair in enumerate(pairs, start=1):
@@ -69,14 +73,24 @@ def compare_videos(
         latents = [encode(clip) for clip in clips]
         seen.append(tuple(torch.cat([each.mean(dim=1), each.std(dim=1)]) for each in latents))
         apart.append((latents[0] - latents[1]).square().mean().sqrt().item())
+        judged.append(tuple(head.read(clip[0]).features for clip in clips))
         if move is not None:
             moved.append(tuple(move(clip)[0] for clip in clips))
         if lpips is not None:
             different.append(lpips(*(rearrange(to_unit(clip), "1 c t h w -> t c h w") for clip in clips)).mean().item())
         watch(number)
-    return Distances(
-        len(pairs), _between(seen), mean(apart), fvd=_between(moved) if moved else None, lpips=mean(different) if different else None
-    )
+    of_papers = _between(moved) if moved else None, mean(different) if different else None
+    return Distances(len(pairs), _between(seen), mean(apart), *of_papers, *reward_distances(judged))
+
+
+def reward_distances(pairs: list[tuple[Tensor, ...]]) -> tuple[float, float]:
+    """Return the Fréchet and the perceptual distance of pairs of clips, each given as the reward model's features of its frames.
+
+    As in LPIPS, features are scaled to length 1, and the perceptual distance is the mean of their squared distances.
+    """
+    scaled = [tuple(F.normalize(clip, dim=1) for clip in pair) for pair in pairs]
+    over_time = [tuple(torch.cat([clip.mean(dim=0), clip.std(dim=0, correction=0)]) for clip in pair) for pair in scaled]
+    return _between(over_time), mean((one - other).square().sum(dim=1).mean().item() for one, other in scaled)
 
 
 def _between(features: list[tuple[Tensor, ...]]) -> float:

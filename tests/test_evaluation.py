@@ -58,13 +58,14 @@ def files(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
 
 def test_what_looks_alike_is_near_and_what_does_not_is_far(folders: dict[str, Path], files: dict[str, Path]) -> None:
     near, far = (compare_videos(pair_up(folders["clips"], folders[name]), **files) for name in ("darker", "others"))
-    for name in ("frechet", "paired", "fvd", "lpips"):
+    for name in ("frechet", "paired", "reward_frechet", "reward_perceptual", "fvd", "lpips"):
         assert 0 < getattr(near, name) < getattr(far, name), name
 
 
 def test_a_folder_is_equal_to_itself_and_without_weights_there_is_no_fvd(folders: dict[str, Path]) -> None:
     found = run("evaluate", str(folders["clips"]), str(folders["clips"]), "--json")
-    assert json.loads(found.stdout) == {"pairs": 2, "frechet": pytest.approx(0, abs=1e-6), "paired": 0, "fvd": None, "lpips": None}
+    equal = dict.fromkeys(("frechet", "reward_frechet"), pytest.approx(0, abs=1e-6)) | {"paired": 0, "reward_perceptual": 0}
+    assert json.loads(found.stdout) == {"pairs": 2, **equal, "fvd": None, "lpips": None}
 
 
 def test_the_frechet_distance_of_normal_distributions_is_known() -> None:

@@ -42,19 +42,27 @@ ones, and "all right" is the share of clean clips without any mistake.
 | {name} | {clips} | {attributes_legible:.1%} | {attributes_right:.1%} | {all_right:.1%} |""",
     "best_of": """## The best of 4 drafts against one (goal: ≥ 75 % of attributes right)
 
-Distilled, 8 + 3 steps without guidance, from the same prompts and seeds. Stage 1 makes the drafts, and judges them where there are several.
+Guided, 8 + 3 steps, from the same prompts and seeds. The reward model chooses. Times are CPU time, relative to stage 1 for one draft.
 
-| drafts | clips | attributes legible | attributes right | all right | time of stage 1 |
-| --- | --- | --- | --- | --- | --- |
-| {name} | {clips} | {attributes_legible:.1%} | {attributes_right:.1%} | {all_right:.1%} | x {time:.1f} |""",
+| drafts | clips | attributes legible | attributes right | all right | time of stage 1 | time of `reward` |
+| --- | --- | --- | --- | --- | --- | --- |
+| {name} | {clips} | {attributes_legible:.1%} | {attributes_right:.1%} | {all_right:.1%} | x {time:.1f} | x {reward_time:.1f} |""",
     "choices": """## The choice between 4 drafts
 
-Attributes right in the drafts themselves, which are decoded without stage 2: on average, in the draft that is chosen, and in the
-best of the four.
+Attributes right in the drafts of those videos, which are decoded without stage 2: on average, in the draft that is chosen, and in the
+best of the four, which no choice can exceed.
 
-| prompts | all drafts | the chosen one | the best one |
+| prompts | all drafts | chosen by the denoiser's error | chosen by the reward model | the best one |
+| --- | --- | --- | --- | --- |
+| {clips} | {any:.1%} | {by_error:.1%} | {chosen:.1%} | {best:.1%} |""",
+    "distances": """## Distances on the reward model's features
+
+From the true clips of the same scenes; 0 is equal. These are not FVD and LPIPS ([judging.md](judging.md#two-folders-of-videos)). The
+same network chooses the best of 4, so that row is no independent evidence for the choice.
+
+| videos | clips | Fréchet | perceptual |
 | --- | --- | --- | --- |
-| {clips} | {any:.1%} | {chosen:.1%} | {best:.1%} |""",
+| {name} | {clips} | {frechet:.3f} | {perceptual:.3f} |""",
     "refinement": """## Stage 2 against bicubic enlargement (goal: better on ≥ 90 % of clips)
 
 A true 64x64 clip is encoded, upsampled, refined and decoded; its rival is the bicubic enlargement of the 64x64 decode; both
@@ -163,6 +171,7 @@ CONTROLS = {
 ROWS: dict[str, Callable[[Figures], dict[Any, Figures]]] = {
     "samplers": lambda figures: _by_steps(figures["samplers"]),
     "schedulers": lambda figures: _by_steps(figures["schedulers"]),
+    "distances": lambda figures: figures,
     "guiders": lambda figures: figures["settings"],
     "languages": lambda figures: _languages_by_share(figures["languages"]),
     "controls": lambda figures: {name: row | CONTROLS[name] for name, row in figures.items()},

@@ -29,7 +29,7 @@ from aiprod_components.training.quality import (
     summarize,
 )
 from aiprod_components.training.quality_controls import controls
-from aiprod_components.training.quality_drafts import best_of, choices
+from aiprod_components.training.quality_drafts import best_of, choices, distances
 from aiprod_components.training.quality_page import render_page, sheet_files
 from aiprod_components.training.quality_pipelines import canny, chained, flow_errors, keyframes, upsamplers
 from aiprod_components.training.quality_sampling import guider_table, language_table, sampler_table, schedule_table
@@ -58,6 +58,7 @@ MEASURES: dict[str, tuple[int, Callable[..., Figures | tuple[Figures, list[Sampl
     "one_stage": (4, partial(follow, pipeline="ti2vid_one_stage")),
     "best_of": (1, best_of),
     "choices": (1, choices),
+    "distances": (1, distances),
     "refinement": (2, refinement),
     "image_to_video": (4, image_to_video),
     "keyframes": (4, keyframes),

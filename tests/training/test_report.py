@@ -13,7 +13,7 @@ import pytest
 
 from aiprod_components.families import make_family
 from aiprod_components.families.miniature import SHIPPED_WEIGHTS
-from aiprod_components.training import quality, quality_pipelines, report
+from aiprod_components.training import quality, quality_drafts, quality_pipelines, report
 from tests.parameters import slow_but
 
 RECIPES = Path(report.__file__).parent / "recipes"
@@ -30,6 +30,8 @@ def measured(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[str],
     monkeypatch.setattr(report, "DOCS", tmp_path)
     monkeypatch.setattr(report, "make_family", lambda name: small)
     monkeypatch.setattr(quality, "SIZE", 64)
+    monkeypatch.setattr(quality_drafts, "DRAFTS", 2)
+    monkeypatch.setattr(quality_drafts, "STEPS", 2)
     monkeypatch.setattr(quality_pipelines, "SIZE", 64)
     monkeypatch.setattr(quality_pipelines, "LONG", 61)
     monkeypatch.setattr(quality_pipelines, "UPSAMPLERS", brief)
@@ -56,6 +58,11 @@ def test_measured_figures_are_on_the_page_and_those_of_other_weights_are_not(
         figures = {figure: figures[row][figure]}
     numbers = [value for value in figures.values() if isinstance(value, float)]
     assert numbers and all(f"{number:.2f}" in page or f"{100 * number:.1f} %" in page or f"{number:.3f}" in page for number in numbers)
+
+
+@pytest.mark.parametrize("measure", slow_but(["best_of", "choices", "distances"], "distances"))
+def test_a_measure_of_drafts_has_a_section(measure: str, measured: Callable[[str], dict[str, Any]], tmp_path: Path):
+    assert measured(measure)[measure] and "reward model" in (tmp_path / "quality.md").read_text()
 
 
 def test_the_command_line_overrides_fields_of_a_recipe(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
