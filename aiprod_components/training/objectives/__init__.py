@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from aiprod_components.training.objectives.camera import CameraObjective, CameraRecipe
 from aiprod_components.training.objectives.distillation import DistillationObjective, DistillationRecipe
 from aiprod_components.training.objectives.flow import FlowObjective, FlowRecipe
 from aiprod_components.training.objectives.preview import PreviewObjective, PreviewRecipe
@@ -27,6 +28,8 @@ COMPONENTS: dict[str, tuple[Any, Any]] = {
     "flow": (FlowRecipe, FlowObjective),
     "depth": (FlowRecipe, FlowObjective),
     "detail": (FlowRecipe, FlowObjective),
+    "patterns": (CameraRecipe, CameraObjective),
+    "patterns_refiner": (CameraRecipe, CameraObjective),
     "distilled": (DistillationRecipe, DistillationObjective),
     "temporal_upsampler": (ResamplerRecipe, UpsamplerObjective),
     "upsampler_3_2": (ResamplerRecipe, UpsamplerObjective),

@@ -57,13 +57,15 @@ class CachedClips(Strict):
 class Captions(Strict):
     """Captions: share of English steps (each step has one language), of clips without caption, and of omitted attributes.
 
-    `other_motion` is the share that states any motion: where a reference shows another one, that counts.
+    `other_motion` is the share that states any motion: where a reference shows another one, that counts. `no_camera` is the share that
+    does not state the camera's move, which a LoRA makes.
     """
 
     english_share: float = Field(ge=0, le=1)
     dropout: float = Field(ge=0, le=1)
     attribute_drop: float = Field(ge=0, le=1)
     other_motion: float = Field(default=0, ge=0, le=1)
+    no_camera: float = Field(default=0, ge=0, le=1)
 
 
 @dataclass(frozen=True)
@@ -142,6 +144,8 @@ class CaptionEncoder:
             return ""
         if self._captions.other_motion and rng.random() < self._captions.other_motion:
             scene = replace(scene, things=tuple(replace(thing, motion=rng.choice(ANY_SHAPE)) for thing in scene.things))
+        if self._captions.no_camera and rng.random() < self._captions.no_camera:
+            scene = replace(scene, camera="static")
         return write_caption(scene, language=language, rng=rng, drop=rng.random() * self._captions.attribute_drop).text
 
 

@@ -53,6 +53,8 @@ class NoiseLevels(Strict):
 
     mean: float
     std: PositiveFloat
+    # Share of clips at the very first level. What fills the frame, such as a pattern, shows through any less noise: text decides it here.
+    highest: float = Field(default=0, ge=0, le=1)
 
 
 class Given(Strict):
@@ -224,6 +226,8 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
     ) -> Float[Tensor, "B 1 T H W"]:
         recipe, given = self.recipe.sigmas, self.recipe.given
         drawn = torch.sigmoid(recipe.mean + recipe.std * torch.randn(first.shape, generator=generator)) * first
+        if recipe.highest:
+            drawn = torch.where(torch.rand(first.shape, generator=generator) < recipe.highest, first, drawn)
         levels = drawn.expand(-1, 1, *batch.latents.shape[2:]).clone()
         for row in range(len(levels)):
             lot = rng.random()
