@@ -32,6 +32,7 @@ OPTIONS: dict[str, Any] = {
     ],
     "control_strength": Annotated[float | None, typer.Option(help="How closely it follows the control, from 0 to 1.")],
     "sound": Annotated[Path | None, typer.Option(help="A sound (wav, mp3, flac, ogg, m4a, aiff, mp4, …) that the pictures go with.")],
+    "camera": Annotated[str | None, typer.Option(help="A move of the camera, such as dolly_in or jib_up. [default: as the prompt says]")],
     "loras": Annotated[
         list[str] | None, typer.Option("--lora", metavar="NAME[=SCALE]", help="A LoRA of the family and its scale. Can be repeated.")
     ],

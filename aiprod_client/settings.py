@@ -59,6 +59,7 @@ class VideoSettings:
       tracks: Paths that things follow, instead of `reference_video`: for each the points (frame, x, y), in pixels of the video.
       control_strength: How closely it follows the control, from 0 to 1.
       sound: A sound that the pictures go with: a wav, mp3, aac, flac, ogg, aiff, caf, mp4 or webm file.
+      camera: A move of the camera, such as `dolly_in` or `jib_up`. By default the prompt decides.
       loras: The scale of each LoRA, by its name.
       output_format: `mp4`; `png`, `webp` or `jpeg` for a single frame; `m4a` or `wav` for sound alone.
       more: Any other field of the API, by its name, such as `{"sampler": "heun"}`.
@@ -86,6 +87,7 @@ class VideoSettings:
     tracks: Sequence[Track] = ()
     control_strength: float | None = None
     sound: Media | None = None
+    camera: str | None = None
     loras: Mapping[str, float] = field(default_factory=dict[str, float])
     output_format: str | None = None
     more: Mapping[str, Any] = field(default_factory=dict[str, Any])

@@ -27,6 +27,7 @@ def make_family(
     loras: str | None = None,
     prompt_enhancer: str | None = None,
     depth_estimator: str | None = None,
+    pose_estimator: str | None = None,
     reward: str | None = None,
     watermark: str | None = None,
     **options: Any,
@@ -37,7 +38,7 @@ def make_family(
     tells what it is.
 
     `weights` is a folder (None: the family's own), `loras` one with more LoRAs than those beside the weights, `prompt_enhancer` one with a
-    language model (None: prompts are not enhanced), `depth_estimator` one with a depth estimation model, `reward` one with VideoReward,
+    language model (None: prompts are not enhanced), `depth_estimator` and `pose_estimator` have such models, `reward` has VideoReward,
     `watermark` a name that `make_watermark` knows. `options` are the family's own, such as `variant` and `precision` of ltx2; None leaves
     an option at its default.
 
@@ -45,7 +46,8 @@ def make_family(
     """
     given = {key: value for key, value in options.items() if value is not None}
     if remote := next((option for option in REMOTE_OPTIONS if option in given), None):
-        own = {"weights": weights, "loras": loras, "depth_estimator": depth_estimator, "reward": reward, "watermark": watermark}
+        own = {"weights": weights, "loras": loras, "reward": reward, "watermark": watermark}
+        own |= {"depth_estimator": depth_estimator, "pose_estimator": pose_estimator}
         own |= {key: value for key, value in given.items() if key not in REMOTE_OPTIONS}
         if here := next((option for option, value in own.items() if value is not None), None):
             raise ConfigError(f"{here} is for models that are served here, and {remote} for one on another server; leave one of them out")
@@ -62,7 +64,7 @@ def make_family(
     if reward is not None and name not in FAMILIES:
         raise ConfigError(f"reward chooses between drafts, and {name} makes none; leave it out")
     family = replace(family, lora_folder=_path(loras), prompt_enhancer=_path(prompt_enhancer), watermark=watermark)
-    family = replace(family, depth_estimator=_path(depth_estimator), reward=_path(reward))
+    family = replace(family, depth_estimator=_path(depth_estimator), pose_estimator=_path(pose_estimator), reward=_path(reward))
     missing = family.missing_for(REFINING)
     warnings = [family.warning, f"pipelines that refine are off: they need {missing}" if missing else None, _replaced_loras(family)]
     return replace(family, warning="; ".join(filter(None, warnings)) or None)

@@ -194,6 +194,8 @@ class Family:
     refined: VideoShape | None = None  # the default video of pipelines that refine a draft (None: `video`)
     prompt_enhancer: Path | None = None  # a `transformers` folder with a causal language model; None: prompts are not enhanced
     depth_estimator: Path | None = None  # a `transformers` folder with a depth estimation model; None: control `depth` takes pictures of it
+    pose_estimator: Path | None = None  # the same with ViTPose, for control `pose`
+    has_flat_world: bool = False  # whether its videos show flat things on a ground, whose depth is found without a model
     reward: Path | None = None  # a folder of VideoReward; None: the network `reward` of the weights scores drafts, if they have it
     lora_folder: Path | None = None  # NAME.safetensors in PEFT's or diffusers' format
     watermark: str | None = None  # a name that `make_watermark` knows; None: no watermark
@@ -247,6 +249,11 @@ class Family:
                 field="enhance_prompt",
             )
         return self.prompt_enhancer
+
+    def estimator_files(self) -> list[tuple[str, Path]]:
+        """Return the files of the models that estimate a video's depth, poses and quality."""
+        folders = {"depth_estimator": self.depth_estimator, "pose_estimator": self.pose_estimator, "reward": self.reward}
+        return [file for name, folder in folders.items() for file in files_below(name, folder, "")]
 
     def depth_model(self) -> Path:
         """Return the folder of the depth estimation model. Raises InvalidRequestError when the family has none."""
@@ -325,8 +332,7 @@ class Family:
         for name, folder in self.replaced.items():  # by content: the same files in another folder are the same weights
             weights |= files_in("weights", folder, f"{name}.safetensors", f"{name}.json")
         # Models that are fetched as they are. Weights trained here can differ in one small layer, which samples may miss.
-        fetched = [*files_below("prompt_enhancer", self.prompt_enhancer, ""), *files_below("depth_estimator", self.depth_estimator, "")]
-        fetched += files_below("reward", self.reward, "")
+        fetched = [*files_below("prompt_enhancer", self.prompt_enhancer, ""), *self.estimator_files()]
         return fingerprint_of(
             {"name": self.name, "attention_blocks": self.attention_blocks, "watermark": self.watermark, "networks": networks}
             | {"fetched": {name: sample_of_file(file) for name, file in fetched}}

@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from aiprod_components.errors import CheckpointError
+from aiprod_components.families.cameras import MOVES, move_in_name, searchable, usual_phrases
 from aiprod_components.media.controls import KNOWN
 from aiprod_components.models.lora_headers import misfit, read_metadata
 from aiprod_components.text_files import read_json
@@ -12,8 +13,10 @@ from aiprod_components.text_files import read_json
 REFERENCE_FACTOR = "reference_downscale_factor"  # LTX-2's name for `downscale`
 COMPONENTS = ("denoiser", "refiner")  # the networks that take LoRAs; a file that names none is for the first
 
+BESIDE = ("component", "control", "downscale", "camera")  # the fields of a header that NAME.json can have instead
+
 MOTION_TRACK = "motion-track"
-SEVERAL = "+"  # between the controls of a LoRA for several
+SEVERAL = "+"  # between the controls of a LoRA for several, and between those that it needs
 
 Shapes = Mapping[str, tuple[int, ...]]
 
@@ -33,6 +36,9 @@ class LoraFile:
     downscale: int
     fault: str | None
     refines: bool = False  # whether it changes stage 2 as well, whose network has the same layers
+    camera: str | None = None  # the move that it makes
+    phrases: tuple[str, ...] = ()  # by which a prompt asks for that move
+    needs: tuple[str, ...] = ()  # names of the LoRAs that it was trained beside
 
 
 def describe_lora(file: Path, *, family: str, weights: Mapping[str, Shapes], read_shapes: Callable[[Path], Shapes]) -> LoraFile:
@@ -47,7 +53,11 @@ def describe_lora(file: Path, *, family: str, weights: Mapping[str, Shapes], rea
         # Clients read this message, and must not see the server's folders.
         metadata, fault = {}, error.message.replace(str(file), "its file")
     downscale = int(_downscale(metadata)) if fault is None else 1
-    return LoraFile(file.stem, file, _component(metadata), metadata.get("control"), downscale, fault, metadata.get("refines") == "yes")
+    lora = LoraFile(file.stem, file, _component(metadata), metadata.get("control"), downscale, fault, metadata.get("refines") == "yes")
+    camera = metadata.get("camera", move_in_name(file.stem))
+    if camera in MOVES and lora.control is None:
+        lora = replace(lora, camera=camera, phrases=searchable(metadata.get("phrases", "").splitlines() or usual_phrases(camera)))
+    return replace(lora, needs=tuple(filter(None, metadata.get("needs", "").split(SEVERAL))))
 
 
 def layers_in(weights: Shapes) -> Shapes:
@@ -101,4 +111,4 @@ def _read_beside(file: Path) -> dict[str, str]:
     """Read our fields from NAME.json, which may also hold PEFT's config."""
     beside = file.with_suffix(".json")
     fields = read_json(beside, refuse=CheckpointError) if beside.is_file() else {}
-    return {key: str(fields[key]) for key in ("component", "control", "downscale") if isinstance(fields, dict) and key in fields}
+    return {key: str(fields[key]) for key in BESIDE if isinstance(fields, dict) and key in fields}

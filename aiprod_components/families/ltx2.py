@@ -25,7 +25,7 @@ from aiprod_components.families.diffusers_folder import (
     read_json,
     shapes_of,
 )
-from aiprod_components.families.fingerprint import files_below, fingerprint_of, sample_of_file
+from aiprod_components.families.fingerprint import fingerprint_of, sample_of_file
 from aiprod_components.families.loras import LoraFile, Shapes, layers_in
 from aiprod_components.families.ltx2_folder import (
     BLOCKS,
@@ -229,7 +229,7 @@ class LTX2Family(Family):
         tables: dict[str, Any] = {"name": self.name, "version": self.version.name, "options": asdict(self.options)}
         tables |= {"is_distilled": self.is_distilled, "watermark": self.watermark}
         files = files_to_hash(self.folder, replaced=self.replaced, loras=self.lora_folder, prompt_enhancer=self.prompt_enhancer)
-        files = [*files, *files_below("depth_estimator", self.depth_estimator, ""), *files_below("reward", self.reward, "")]
+        files = [*files, *self.estimator_files()]
         return fingerprint_of(tables, files, digest=sample_of_file)
 
     def networks_of(self, stage: str) -> tuple[str, ...]:

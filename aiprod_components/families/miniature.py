@@ -27,6 +27,7 @@ def make_miniature(*, weights: str | None, precision: str = "float32", compile: 
         ),
         chaining=Chaining(window=33, overlap=3),
         attention_blocks=5,
+        has_flat_world=True,
         video=VideoShape(num_frames=33, height=128, width=128, frame_rate=16.0),
         components={name: Component(part.config_class) for name, part in COMPONENTS.items()},
         weights=SHIPPED_WEIGHTS if weights is None else Path(weights),

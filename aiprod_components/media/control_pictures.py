@@ -1,14 +1,15 @@
 """Draw what the controls of `ic_lora` show: tracks and poses as coloured lines, depth as greys, and a clip without its detail."""
 
+import colorsys
 import math
 from collections.abc import Callable, Sequence
-from itertools import cycle
+from itertools import cycle, pairwise
 
 import numpy as np
 import torch
 import torch.nn.functional as F
 from einops import rearrange, repeat
-from jaxtyping import Float, UInt8
+from jaxtyping import Bool, Float, UInt8
 from torch import Tensor
 
 from aiprod_components.values import Track, VideoShape
@@ -19,6 +20,11 @@ HEAD, TRAIL = 0.045, 0.012  # radius of a track's end and of its line, in frame 
 REACH = 0.2  # how far a thing reaches from its middle, in frame heights
 FAINT = 32.0  # difference in levels from the ground from which on a pixel is wholly of a thing
 SHRINK = 4  # times that `detail` makes a clip smaller
+PATTERNED = 52  # levels by which the pattern of a ground differs from it at most
+# OpenPose's 18 joints, each as the middle of two of COCO's, and its limbs. LoRAs for poses have learned this order by its colours.
+JOINTS = ((0, 0), (5, 6), *((joint, joint) for joint in (6, 8, 10, 5, 7, 9, 12, 14, 16, 11, 13, 15, 2, 1, 4, 3)))
+CHAINS = ((1, 2), (1, 5), (2, 3, 4), (5, 6, 7), (1, 8, 9, 10), (1, 11, 12, 13), (1, 0, 14, 16), (0, 15, 17))
+LIMB, LIMB_BRIGHTNESS = 0.008, 0.6  # radius in frame heights; brightness beside that of joints
 
 
 def place_at(track: Track, frame: int) -> tuple[float, float]:
@@ -61,6 +67,23 @@ def draw_poses(middles: Float[Tensor, "T O 2"], tips: Float[Tensor, "T O 2"], *,
             _cover(drawn, (x, y), (tip_x, tip_y), radius=HEAD * height / 2)
             picture.lerp_(torch.tensor(colour).float(), drawn[..., None])
     return pictures.round().to(torch.uint8)[None]
+
+
+def draw_skeletons(joints: Float[Tensor, "T 17 2"], *, height: int, width: int) -> UInt8[Tensor, "1 T H W 3"]:
+    """Draw COCO's joints of a person on black, in OpenPose's colours. Those that are nan or outside of the frame are left out."""
+    limbs = [(limb, hue, LIMB_BRIGHTNESS) for hue, limb in enumerate(limb for chain in CHAINS for limb in pairwise(chain))]
+    lines = [*limbs, *(((joint, joint), joint, 1.0) for joint in range(len(JOINTS)))]
+    pictures, radius = list[Tensor](), LIMB * height
+    for places in joints[:, torch.tensor(JOINTS)].mean(dim=2).tolist():
+        picture = torch.zeros(height, width, 3)
+        for (first, last), hue, brightness in lines:
+            ends = tuple(places[first]), tuple(places[last])
+            if all(0 <= x <= width and 0 <= y <= height for x, y in ends):
+                drawn, region = torch.zeros(height, width), _around(ends, radius)
+                _cover(drawn, *ends, radius=radius)
+                picture[region].lerp_(torch.tensor(colorsys.hsv_to_rgb(hue / len(JOINTS), 1, 255 * brightness)), drawn[region][..., None])
+        pictures.append(picture.round().to(torch.uint8))
+    return torch.stack(pictures)[None]
 
 
 def _around(places: Sequence[tuple[float, float]], radius: float) -> tuple[slice, slice]:
@@ -112,6 +135,14 @@ def _ground_of(part: Float[Tensor, "H W 3"]) -> Float[Tensor, "H W 3"]:
     down, right = torch.arange(height)[:, None, None] + 1.0, torch.arange(width)[None, :, None] + 1.0
     sides = ((part[:1], 1 / down), (part[-1:], 1 / (height + 1 - down)), (part[:, :1], 1 / right), (part[:, -1:], 1 / (width + 1 - right)))
     return sum((side * share for side, share in sides), torch.zeros(1)) / sum((share for _, share in sides), torch.zeros(1))
+
+
+def find_things(frames: UInt8[Tensor, "1 T H W 3"]) -> Bool[Tensor, "1 T H W"]:
+    """Return where flat things cover a ground, which has the clip's usual colour. A soft edge is cut at half its height."""
+    ground = frames.flatten(end_dim=-2).median(dim=0).values
+    apart = (frames.float() - ground).abs().amax(dim=-1)
+    highest = F.max_pool2d(apart, 5, stride=1, padding=2)
+    return (highest > PATTERNED) & (apart > highest / 2)
 
 
 def draw_nearness(nearness: Float[Tensor, "B T H W"]) -> UInt8[Tensor, "B T H W 3"]:

@@ -2,7 +2,7 @@
 
 `CONTROLS`: name -> function that turns reference frames into control frames. `video` leaves them as they are, for references that already
 show the control signal (a video to restore), and `flow` is for pictures of optical flow. What the others show is not found in frames alone:
-`tracks` are drawn, `depth` needs a model, and `pose` is always given.
+`tracks` are drawn, `depth` and `pose` need a model.
 """
 
 from collections.abc import Callable

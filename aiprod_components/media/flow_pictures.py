@@ -3,8 +3,12 @@
 import math
 
 import torch
+from einops import rearrange
 from jaxtyping import Bool, Float, UInt8
 from torch import Tensor
+from torch.nn.functional import interpolate
+
+from aiprod_components.values import FlowGrid, VideoShape
 
 FULL_SPEED = 2.0  # frame heights per second that are shown at full brightness, as is everything faster
 GAIN = 2.5  # of `brighten`
@@ -28,6 +32,12 @@ def draw_flow(
     if hidden is not None:
         pictures[hidden] = 1.0
     return pictures.mul(255).round().to(torch.uint8)
+
+
+def draw_grids(grids: tuple[FlowGrid, ...], *, scale: float, video: VideoShape) -> UInt8[Tensor, "1 T H W 3"]:
+    """Draw a coarse flow, whose cells share the frame evenly. `scale` leads from its pixels to those of `video`."""
+    flow = rearrange(torch.tensor(grids) * scale, "t h w xy -> t xy h w")
+    return draw_flow(interpolate(flow, size=(video.height, video.width), mode="nearest-exact")[None], frame_rate=video.frame_rate)
 
 
 def brighten(pictures: UInt8[Tensor, "B T H W 3"]) -> UInt8[Tensor, "B T H W 3"]:

@@ -103,6 +103,17 @@ def unknown_words(prompt: str) -> list[str]:
     return list(dict.fromkeys(word for _, word in sorted(found)))
 
 
+def phrases_for(slot: str, value: str) -> set[str]:
+    """Return what the lexicons of all languages call a value, such as `dolly in` of slot `camera`."""
+    found = set[str]()
+    for table in _lexicons().values():
+        word, paradigms = table[slot][value], table.get("paradigms", {})
+        # A text may begin with one of the lexicon's phrases, such as its words for a camera.
+        parts = [*_texts([inner for name, inner in table["phrases"].items() if f"{{{name}}}" in str(word)], paradigms)]
+        found |= {text.replace(JOINT, part) for text in _texts(word, paradigms) for part in parts or [JOINT]}
+    return {text for text in found if JOINT not in text and "\n" not in text}
+
+
 def _other_grounds(prompt: str) -> Iterator[str]:
     """Yield the backgrounds that an English prompt wants in a colour that only things have."""
     english = _lexicons()["en"]

@@ -46,6 +46,7 @@ PIPELINE_BY_FIELD: dict[str, str] = {
     "from_seconds": "retake",
     "reference_video": "ic_lora",
     "tracks": "ic_lora",
+    "flow": "ic_lora",
     "keyframes": "keyframe_interpolation",
 }
 

@@ -14,6 +14,7 @@ from aiprod_components.families.loras import SEVERAL, LoraFile
 from aiprod_components.media.footage import check_length, probe_footage
 from aiprod_components.pipelines.chunks import Chunk, ChunkRecorder, Conditioning, StageChunk, distilled_stage1, first_frame
 from aiprod_components.pipelines.field_types import UPSCALES, Reference
+from aiprod_components.pipelines.flow_field import FlowField, check_flow, guide_by_flow
 from aiprod_components.pipelines.optical_flow import estimate_flow
 from aiprod_components.pipelines.retake import defaults_of_reference
 from aiprod_components.pipelines.tracks import Points, check_tracks, guide_by_lines, guide_by_pictures
@@ -25,7 +26,6 @@ if TYPE_CHECKING:
     from aiprod_components.tensors import Latents
 
 HAVE_EDGES = ("flow", "depth")  # controls whose pictures have the outlines of things
-GIVEN = ("tracks", "pose")  # controls that nothing here finds in a video: a reference always shows them
 SMALLEST_FLOW = 128  # shortest side in pixels at which motion is estimated
 
 
@@ -33,7 +33,7 @@ class ICLora(Upscaled, VideoRequest, frozen=True):
     """Video to video with an in-context LoRA, in 8 predefined steps: follows what `control` shows of a reference video, or drawn tracks."""
 
     pipeline: Literal["ic_lora"] = "ic_lora"
-    reference_video: Reference | None = Field(default=None, description="Video to follow. Required, except with tracks.")
+    reference_video: Reference | None = Field(default=None, description="Video to follow. Required, except with tracks or flow.")
     reference_shows: Literal["scene", "control"] = Field(
         default="scene",
         description="`scene`: what `control` follows is found in reference_video. `control`: reference_video shows that already, frame by "
@@ -44,6 +44,11 @@ class ICLora(Upscaled, VideoRequest, frozen=True):
         max_length=16,
         description="Paths to follow, instead of a reference_video: of each thing a list of [frame, x, y] in pixels of the video, from its "
         "top left corner. Between two points it moves evenly.",
+    )
+    flow: FlowField = Field(
+        default=(),
+        description="Motion to follow, instead of a reference_video: for each frame but the last a grid over the frame, as rows of "
+        "[right, down] in pixels of the video until the next frame.",
     )
     control: str = Field(
         default="canny",
@@ -57,7 +62,7 @@ class ICLora(Upscaled, VideoRequest, frozen=True):
     @classmethod
     def derived_defaults(cls, given: Mapping[str, Any], family: Family) -> dict[str, Any]:
         """Take size, frame rate and length of a control's pictures, or the nearest that the family supports."""
-        control = {"control": "tracks"} if given.get("tracks") else {}
+        control = next(({"control": name} for name in ("tracks", "flow") if given.get(name)), {})
         return control | (defaults_of_reference(given, family) if given.get("reference_shows") == "control" else {})
 
     def sides(self, family: Family) -> range:
@@ -79,6 +84,11 @@ class ICLora(Upscaled, VideoRequest, frozen=True):
             check_tracks(self.tracks, self.video)
             if self.reference_video is not None:
                 raise InvalidRequestError("tracks and reference_video both say what to follow; leave one out", field="tracks")
+        if self.flow:
+            check_flow(self.flow, self.video)
+            if self.tracks or self.reference_video is not None:
+                other = "tracks" if self.tracks else "reference_video"
+                raise InvalidRequestError(f"flow and {other} both say what to follow; leave one out", field="flow")
         if self._moves_pictures(family):
             return
         lora = self._lora(family)
@@ -88,7 +98,10 @@ class ICLora(Upscaled, VideoRequest, frozen=True):
             if draft % multiple:
                 whole = multiple * numerator // denominator
                 raise InvalidRequestError(f"{field} must be a multiple of {whole} for control {self.control}, got {side}", field=field)
-        if not self.tracks:
+        if self.flow:
+            if (lora.control or "").partition(SEVERAL)[0] != "flow":
+                raise InvalidRequestError(f"flow is for control flow, and control is {self.control}; leave one out", field="flow")
+        elif not self.tracks:
             self._check_reference(lora, family)
         elif lora.control != "tracks":
             raise InvalidRequestError(f"tracks are for control tracks, and control is {self.control}; leave one out", field="tracks")
@@ -133,7 +146,7 @@ class ICLora(Upscaled, VideoRequest, frozen=True):
                 f"control {self.control} needs {missing}; or send pictures of the control as reference_video, with reference_shows=control",
                 field="control",
             )
-        elif follows == "depth":
+        elif follows == "depth" and not family.has_flat_world:
             family.depth_model()
 
     def _check_shown(self, shape: FootageShape, family: Family) -> None:
@@ -157,7 +170,7 @@ class ICLora(Upscaled, VideoRequest, frozen=True):
 
         def condition(steps: PlanBuilder, target: StageChunk) -> Conditioning:
             given = first(steps, target)
-            return replace(given, guides=self._guides(steps, target, lora, strength=strength)) if strength else given
+            return replace(given, guides=self._guides(steps, target, lora, family, strength=strength)) if strength else given
 
         stage1 = distilled_stage1(self, family, condition=condition)
         if strength and lora is not None:
@@ -165,21 +178,27 @@ class ICLora(Upscaled, VideoRequest, frozen=True):
             stage1 = replace(stage1, loras=(*stage1.loras, LoraUse(lora.name, self.control_scale)))
         ChunkRecorder(self, steps, family).two_stages(stage1, upscale=self.upscale, condition_refiner=first)
 
-    def _guides(self, steps: PlanBuilder, target: StageChunk, lora: LoraFile | None, *, strength: float) -> tuple[Guide, ...]:
+    def _guides(
+        self, steps: PlanBuilder, target: StageChunk, lora: LoraFile | None, family: Family, *, strength: float
+    ) -> tuple[Guide, ...]:
         chunk, video = target.chunk, target.video
         if lora is None:
             assert self.image is not None, "its things are moved"
             return guide_by_pictures(steps, self.tracks, chunk, video, picture=self.image.picture, strength=strength)
         size = replace(video, height=video.height // lora.downscale, width=video.width // lora.downscale)
+        if self.flow:
+            return (guide_by_flow(steps, self.flow, chunk, size, control=lora.control or "", strength=strength),)
         if self.reference_video is None:
             return (guide_by_lines(steps, self.tracks, chunk, size, strength=strength),)
-        reference = self._reference(steps, self.reference_video.footage, chunk, size, control=lora.control or "")
+        reference = self._reference(steps, self.reference_video.footage, chunk, size, family, control=lora.control or "")
         return (Guide(reference, size, 0, strength),)
 
-    def _reference(self, steps: PlanBuilder, footage: Footage, chunk: Chunk, size: VideoShape, *, control: str) -> "Ref[Latents]":
+    def _reference(
+        self, steps: PlanBuilder, footage: Footage, chunk: Chunk, size: VideoShape, family: Family, *, control: str
+    ) -> "Ref[Latents]":
         """Add the steps that show a control's view of a chunk of the reference video."""
         name, (follows, *edges) = chunk.name("reference"), control.split(SEVERAL)
-        is_shown = follows in GIVEN or self.reference_shows == "control"
+        is_shown = self.reference_shows == "control" or follows == "tracks" or (follows == "pose" and family.pose_estimator is None)
         if is_shown and follows != "flow":
             return steps.add(name, EncodeFootage(footage, chunk.start, size, SEVERAL.join(edges) or None))
         if is_shown or follows != "flow":

@@ -27,7 +27,7 @@ class OpticalFlow(VideoRequest, frozen=True):
 
     refines: ClassVar[bool] = False
     unused: ClassVar[frozenset[str]] = frozenset(
-        ("image", "loras", "double_frame_rate", "next_prompts", "extends", "enhance_prompt", "output_format", *JUDGED)
+        ("image", "loras", "camera", "double_frame_rate", "next_prompts", "extends", "enhance_prompt", "output_format", *JUDGED)
     )
     pipeline: Literal["optical_flow"] = "optical_flow"
     prompt: Prompt = Field(default="optical flow", description="A title for the video. It changes nothing.")

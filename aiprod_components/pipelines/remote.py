@@ -16,7 +16,9 @@ class Remote(VideoRequest, frozen=True):
 
     architectures: ClassVar[tuple[str, ...]] = ("remote",)
     refines: ClassVar[bool] = False
-    unused: ClassVar[frozenset[str]] = frozenset(("loras", "double_frame_rate", "next_prompts", "extends", "output_format", *JUDGED))
+    unused: ClassVar[frozenset[str]] = frozenset(
+        ("loras", "camera", "double_frame_rate", "next_prompts", "extends", "output_format", *JUDGED)
+    )
     pipeline: Literal["remote"] = "remote"
     num_frames: int = Field(description="Number of frames. The model may make a few more or less.")
     negative_prompt: str = Field(default="", description="What to avoid.")

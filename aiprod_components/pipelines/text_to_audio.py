@@ -25,7 +25,17 @@ class TextToAudio(GuidedRequest, frozen=True):
     has_pictures: ClassVar[bool] = False
     unused: ClassVar[frozenset[str]] = frozenset(
         (
-            *("height", "width", "image", "double_frame_rate", "next_prompts", "extends", "modality_guidance_scale", "audio_guidance"),
+            *(
+                "height",
+                "width",
+                "image",
+                "camera",
+                "double_frame_rate",
+                "next_prompts",
+                "extends",
+                "modality_guidance_scale",
+                "audio_guidance",
+            ),
             *JUDGED,
         )
     )

@@ -13,6 +13,7 @@ from pydantic import BaseModel, ConfigDict, Field, TypeAdapter, ValidationError
 from aiprod_components.calls import EncodePrompt, EnhancePrompt, Guidance, LoraUse, Sampling
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import REFINING, Family
+from aiprod_components.pipelines.camera import CAMERAS, choose_camera
 from aiprod_components.pipelines.field_types import (
     UPSCALES,
     FirstFrame,
@@ -70,6 +71,9 @@ class VideoRequest(BaseModel, frozen=True):
         default=None, description="Another model that makes the first frame, from the same prompt, instead of a given picture."
     )
     loras: tuple[LoraChoice, ...] = Field(default=(), max_length=MOST_LORAS, description="LoRAs to apply, each with its scale.")
+    camera: Annotated[str, OneOf(CAMERAS)] = Field(
+        default="auto", description="How the camera moves, by a LoRA of the model. `auto`: as the prompt says. `none`: without such a LoRA."
+    )
     double_frame_rate: bool = Field(default=False, description="Insert a frame between every two: same duration, twice the frame rate.")
     next_prompts: tuple[Prompt, ...] = Field(
         default=(), description="Prompts for the later chunks of a long video. The last one applies to the end."
@@ -290,10 +294,13 @@ class VideoRequest(BaseModel, frozen=True):
         return [texts[min(index, len(texts) - 1)] for index in range(len(self.spans(family)))]
 
     def loras_of(self, component: str, family: Family) -> tuple[LoraUse, ...]:
-        """The request's LoRAs for one network."""
-        files = [(family.lora(lora.name), lora.scale) for lora in self.loras]
+        """The request's LoRAs for one network: those that it names, that of its camera, and those that these need."""
+        files = {family.lora(lora.name): lora.scale for lora in self.loras}
+        if self.has_pictures and (camera := choose_camera(self.camera, prompt=self.prompt, named=list(files), family=family)):
+            files[camera] = 1.0
+        files = {family.lora(name): 1.0 for file, scale in files.items() if scale for name in file.needs} | files
         return tuple(
-            LoraUse(file.name, scale) for file, scale in files if component in (file.component, "refiner" if file.refines else None)
+            LoraUse(file.name, scale) for file, scale in files.items() if component in (file.component, "refiner" if file.refines else None)
         )
 
     def refinement(self, family: Family, *, seed: int) -> Sampling:

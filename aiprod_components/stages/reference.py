@@ -6,24 +6,30 @@ import torch
 from jaxtyping import UInt8
 from torch import Tensor
 
-from aiprod_components.calls import EncodeFootage, EncodeFrames, EncodeMoved, EncodeTracks
+from aiprod_components.calls import EncodeFlow, EncodeFootage, EncodeFrames, EncodeMoved, EncodeTracks
 from aiprod_components.families.base import Family
 from aiprod_components.families.loras import SEVERAL
-from aiprod_components.media.control_pictures import draw_nearness, draw_tracks, move_things
+from aiprod_components.media.control_pictures import draw_nearness, draw_skeletons, draw_tracks, find_things, move_things
 from aiprod_components.media.controls import CONTROLS
+from aiprod_components.media.flow_pictures import draw_grids
 from aiprod_components.media.footage import read_footage
 from aiprod_components.media.pictures import as_picture, read_picture
 from aiprod_components.models.depth_model import load_depth_model
+from aiprod_components.models.pose_model import load_pose_model
 from aiprod_components.stages.base import Progress
 from aiprod_components.tensors import Frames
 from aiprod_components.values import Footage, Video
 
 
 def read_frames(
-    call: EncodeFootage | EncodeTracks | EncodeMoved | EncodeFrames, progress: Progress, *, family: Family, device: torch.device
+    call: EncodeFootage | EncodeTracks | EncodeFlow | EncodeMoved | EncodeFrames,
+    progress: Progress,
+    *,
+    family: Family,
+    device: torch.device,
 ) -> UInt8[Tensor, "1 T H W 3"]:
     """Return what a call has encoded. A cancelled call ends at the next frame."""
-    if isinstance(call, EncodeFootage):
+    if isinstance(call, EncodeFootage | EncodeFlow):
         return read_control(call, progress, family=family, device=device)
     if isinstance(call, EncodeTracks):
         return draw_tracks(call.tracks, video=call.video, watch=lambda: progress.advance(0, 1))
@@ -33,11 +39,19 @@ def read_frames(
     return move_things(picture[0, 0], call.tracks, frame=call.frame)[None, None]
 
 
-def read_control(call: EncodeFootage, progress: Progress, *, family: Family, device: torch.device) -> UInt8[Tensor, "1 T H W 3"]:
+def read_control(
+    call: EncodeFootage | EncodeFlow, progress: Progress, *, family: Family, device: torch.device
+) -> UInt8[Tensor, "1 T H W 3"]:
     """Read the frames from `start` on as the call's controls see them, one after the other."""
-    frames = read_reference(call, progress)
+    frames = draw_grids(call.grids, scale=call.scale, video=call.video) if isinstance(call, EncodeFlow) else read_reference(call, progress)
     for name in (call.control or "video").split(SEVERAL):
-        if name == "depth":
+        if name == "pose":
+            assert family.pose_estimator is not None, "poses are given without one"
+            joints = load_pose_model(family.pose_estimator, device).joints(frames, watch=lambda: progress.advance(0, 1))
+            frames = draw_skeletons(joints, height=call.video.height, width=call.video.width)
+        elif name == "depth" and family.depth_estimator is None:
+            frames = draw_nearness(find_things(frames).float())
+        elif name == "depth":
             model = load_depth_model(family.depth_model(), device)
             frames = draw_nearness(model.nearness(frames, watch=lambda: progress.advance(0, 1)))
         else:

@@ -6,7 +6,7 @@ import torch
 from jaxtyping import Float, UInt8
 from torch import Tensor
 
-from aiprod_components.calls import EncodeFootage, EncodeFrames, EncodeMoved, EncodePicture, EncodeTail, EncodeTracks
+from aiprod_components.calls import EncodeFlow, EncodeFootage, EncodeFrames, EncodeMoved, EncodePicture, EncodeTail, EncodeTracks
 from aiprod_components.families.base import Family
 from aiprod_components.media.frames import to_unit
 from aiprod_components.media.pictures import as_picture, read_picture
@@ -17,7 +17,7 @@ from aiprod_components.stages.base import Progress
 from aiprod_components.stages.reference import read_frames
 from aiprod_components.tensors import Latents
 
-_Call = EncodePicture | EncodeFootage | EncodeTracks | EncodeMoved | EncodeFrames | EncodeTail
+_Call = EncodePicture | EncodeFootage | EncodeTracks | EncodeFlow | EncodeMoved | EncodeFrames | EncodeTail
 
 
 class VAEEncoder:

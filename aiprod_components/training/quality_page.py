@@ -97,6 +97,13 @@ Videos that follow what another one shows, while their prompt says the opposite 
 | control | clips | | goal | with it | without |
 | --- | --- | --- | --- | --- | --- |
 | {name} | {clips} | {unit} | {goal} | {followed:.3g} | {without:.3g} |""",
+    "cameras": """## Camera (goal: right in ≥ 95 %)
+
+The seven moves in turns, by field `camera`, over patterned grounds. The judge reads the move from the ground alone.
+
+| pipeline | clips | camera right | attributes legible | clean clips |
+| --- | --- | --- | --- | --- |
+| `{name}` | {clips} | {camera_right:.1%} | {attributes_legible:.1%} | {clean:.1%} |""",
     "chained": """## Chained extension
 
 Videos of {frames} frames in three chunks: the change between frames at the two joins, and elsewhere.
@@ -175,7 +182,7 @@ ROWS: dict[str, Callable[[Figures], dict[Any, Figures]]] = {
     "guiders": lambda figures: figures["settings"],
     "languages": lambda figures: _languages_by_share(figures["languages"]),
     "controls": lambda figures: {name: row | CONTROLS[name] for name, row in figures.items()},
-    **dict.fromkeys(("reconstruction", "following", "best_of", "sound", "upsamplers", "optical_flow"), lambda figures: figures),
+    **dict.fromkeys(("reconstruction", "following", "best_of", "sound", "cameras", "upsamplers", "optical_flow"), lambda figures: figures),
 }
 # The measures that have contact sheets, and how these are called.
 SHEETS = {
@@ -185,6 +192,7 @@ SHEETS = {
     "distilled": "distilled",
     "keyframes": "keyframes at frames 0, 16 and 32",
     "controls": "controls, against the prompt",
+    "cameras": "dolly in, dolly out",
     "canny": "along the edges of a reference",
     "chained": "three chunks",
 }

@@ -28,6 +28,7 @@ from aiprod_components.training.quality import (
     refinement,
     summarize,
 )
+from aiprod_components.training.quality_cameras import cameras
 from aiprod_components.training.quality_controls import controls
 from aiprod_components.training.quality_drafts import best_of, choices, distances
 from aiprod_components.training.quality_page import render_page, sheet_files
@@ -64,6 +65,7 @@ MEASURES: dict[str, tuple[int, Callable[..., Figures | tuple[Figures, list[Sampl
     "keyframes": (4, keyframes),
     "canny": (4, canny),
     "controls": (4, controls),
+    "cameras": (2, cameras),
     "chained": (8, chained),
     "audio_vae": (1, sound_reconstruction),
     "sound": (2, sound_in_time),
@@ -92,7 +94,7 @@ def digest_of_weights() -> str:
     """Hash all shipped weights that influence pictures."""
     digest = hashlib.sha256()
     for file in sorted(SHIPPED_WEIGHTS.rglob("*.safetensors")):
-        if file.stem not in BESIDE:
+        if file.stem not in BESIDE and not file.stem.startswith(("camera_", "patterns")):
             digest.update(file.name.encode() + file.read_bytes())
     return digest.hexdigest()[:12]
 

@@ -8,6 +8,7 @@ from pydantic_core import to_jsonable_python
 from aiprod_components.families.base import Family
 from aiprod_components.media import picture_decoder, video_probe
 from aiprod_components.pipelines import PIPELINES, default_pipeline, defaults_of, fields_of, pipelines_of
+from aiprod_components.pipelines.camera import cameras_of
 from aiprod_components.pipelines.field_types import UPSCALES
 from aiprod_components.pipelines.ic_lora import controls_of
 from aiprod_components.pipelines.video_request import TEMPORAL
@@ -63,6 +64,7 @@ def _abilities(family: Family) -> dict[str, Any]:
     return {
         "upscale": [scale for scale, (_, _, network) in UPSCALES.items() if family.has(network)],
         "control": controls_of(family),
+        "camera": list(cameras_of(family)),
         "double_frame_rate": family.has(TEMPORAL),
         "keep_sound": family.makes_sound,
         "enhance_prompt": family.prompt_enhancer is not None,

@@ -53,7 +53,7 @@ def redact_paths(message: str, family: FamilyArgs) -> str:
     """Shorten the family's folders to their last name: clients need not know the server's paths."""
     names = {
         spelling: Path(folder).name
-        for folder in (family.weights, family.loras, family.prompt_enhancer, family.depth_estimator, family.reward)
+        for folder in (family.weights, family.loras, family.prompt_enhancer, family.depth_estimator, family.pose_estimator, family.reward)
         if folder is not None and Path(folder).name
         # As in the args, as pathlib prints it, and as libraries resolve it.
         for spelling in (folder.rstrip("/"), str(Path(folder)), str(Path(folder).absolute()))

@@ -192,6 +192,7 @@ def _stage_faults(application: Mapping[str, Any], family: Family) -> Iterator[st
     """Check the folders of a family and the options that depend on what its stages are."""
     for argument, folder, content in (
         ("prompt_enhancer", family.prompt_enhancer, "a language model, as `hf download` fetches it"),
+        ("pose_estimator", family.pose_estimator, "a ViTPose model, as `hf download` fetches it"),
         ("depth_estimator", family.depth_estimator, "a depth estimation model, as `hf download` fetches it"),
         ("reward", family.reward, "VideoReward, as docs/judging.md describes it"),
         ("loras", family.lora_folder, "LoRAs"),

@@ -36,6 +36,7 @@ class FamilyArgs(_Strict):
     loras            folder with LoRAs beside those in the weights' folder
     prompt_enhancer  `transformers` folder of a causal language model; default: prompts stay as they are
     depth_estimator  `transformers` folder of a depth estimation model, for control `depth` of pipeline ic_lora
+    pose_estimator   `transformers` folder of a ViTPose model, for control `pose`
     reward           folder of VideoReward, which chooses between drafts; default: the weights' own reward model, or the denoiser
     watermark        put into every frame: "visible", "invisible", or an operator's own as package.module:factory
 
@@ -60,6 +61,7 @@ class FamilyArgs(_Strict):
     loras: str | None = None
     prompt_enhancer: str | None = None
     depth_estimator: str | None = None
+    pose_estimator: str | None = None
     reward: str | None = None
     watermark: str | None = None
     variant: str | None = None

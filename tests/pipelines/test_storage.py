@@ -37,6 +37,7 @@ SHARED: dict[str, Any] = {
     "image": {"picture": PICTURE, "strength": 0.1 + 0.2},
     "double_frame_rate": True,
     "extends": [33],
+    "camera": "jib_up",
 }
 GUIDED: dict[str, Any] = {
     **SHARED,
@@ -72,7 +73,7 @@ FULL: dict[str, dict[str, Any]] = {
     },
     "audio_to_video": {**GUIDED, **UPSCALED, "sound": {"sound": Sound(b"a sound", 3 + THIRD)}},
     "text_to_audio": {name: value for name, value in GUIDED.items() if name not in TEXT_TO_AUDIO.unused},
-    "native": OWN,
+    "native": {**OWN, "camera": "none"},
     "remote": OWN,
     "optical_flow": {
         **{name: SHARED[name] for name in ("prompt", "num_frames", "height", "width", "frame_rate", "seed")},
@@ -93,7 +94,7 @@ FULL: dict[str, dict[str, Any]] = {
     },
 }
 # `sigmas` are said in place of two and `image` in place of one, the miniature has no language model and makes no sound, a long video is an
-# mp4, tracks are said instead of a reference video, some pipelines have their own LoRAs, and no draft is judged.
+# mp4, tracks and flow are said instead of a reference, some pipelines have their own LoRAs, and no draft is judged.
 SILENT = {"modality_guidance_scale", "audio_guidance"}
 UNSAID = {
     "pipeline",
@@ -103,6 +104,7 @@ UNSAID = {
     "output_format",
     "loras",
     "tracks",
+    "flow",
     "first_frame_model",
     "best_of",
     "quality_threshold",

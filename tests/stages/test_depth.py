@@ -1,5 +1,6 @@
 """Control `depth` finds depth with the operator's model, here a tiny one with random weights."""
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -14,13 +15,20 @@ from transformers import (
 )
 
 from aiprod_components.calls import EncodeFootage
-from aiprod_components.errors import CheckpointError
+from aiprod_components.errors import CheckpointError, InvalidRequestError
 from aiprod_components.families import make_family
 from aiprod_components.local import NoProgress
+from aiprod_components.media.encode import encode_mp4
+from aiprod_components.miniature.render import render
+from aiprod_components.miniature.world import SceneMix
 from aiprod_components.models.depth_model import UNUSED
+from aiprod_components.pipelines import parse_request
 from aiprod_components.stages.reference import read_control
+from aiprod_components.tensors import Frames
+from aiprod_components.training.dataset import scenes_of
 from aiprod_components.values import Footage, VideoShape
 from tests.bodies import footage
+from tests.pipelines.planning import needed
 
 CALL = EncodeFootage(Footage(footage()), 0, VideoShape(3, 64, 64, 16.0), "depth")
 CPU = torch.device("cpu")
@@ -65,3 +73,17 @@ def test_a_model_is_taken_without_the_weights_that_it_never_uses(published: Path
 def test_a_folder_without_such_a_model_is_named(tmp_path: Path):
     with pytest.raises(CheckpointError, match="is not a depth estimation model"):
         read_control(CALL, NoProgress(), family=make_family("miniature", depth_estimator=str(tmp_path)), device=CPU)
+
+
+def test_the_things_of_the_miniature_are_found_without_a_model():
+    for scene in scenes_of(range(4), mix=SceneMix(patterns=0.5)):
+        truth, small = (render([scene], num_frames=3, height=side, width=side, frame_rate=16) for side in (128, 64))
+        call = replace(CALL, footage=Footage(encode_mp4(Frames(truth.frames, 16.0))))
+        near, true = read_control(call, NoProgress(), family=make_family("miniature"), device=CPU)[..., 0] > 127, small.depth < 1
+        assert (near & true).sum() / (near | true).sum() > 0.85  # all but some pixels of the edge
+
+
+def test_other_families_need_a_model():
+    family = replace(make_family("miniature"), has_flat_world=False)
+    with pytest.raises(InvalidRequestError, match="name the folder of one as depth_estimator"):
+        parse_request({"prompt": "a ball", "control": "depth", **needed()["ic_lora"]}, family=family).plan(family)

@@ -16,6 +16,7 @@ from aiprod_components.families.miniature import SHIPPED_WEIGHTS, make_miniature
 from aiprod_components.miniature.world import BACKGROUNDS, SceneMix
 from aiprod_components.models.backbone import Context, Tokens
 from aiprod_components.models.lora import read_lora
+from aiprod_components.pipelines.camera import cameras_of
 from aiprod_components.training.dataset import scenes_of
 from aiprod_components.training.objectives import COMPONENTS
 from aiprod_components.training.objectives.clips import CaptionEncoder, Captions
@@ -37,6 +38,7 @@ SMALL: dict[str, dict[str, Any]] = {
     "denoiser": {"clips": SMALL_CLIPS},
     "refiner": {"clips": [{**SMALL_CLIPS[0], "half": 4}], "drafts": {"blur": 0.0, "lowest": 0.25, "highest": 0.75}},
     "canny": {"clips": SMALL_CLIPS},
+    "patterns": {"clips": [SMALL_CLIPS[0] | {"mix": {"cameras": 1}}]},
     "depth_steps": {"clips": SMALL_CLIPS},
     "distilled": {"size": 32, "num_frames": 9, "count": 6, "held_out": 2, "batch": 2, "student_steps": 2, "pace": 2},
 }
@@ -72,6 +74,13 @@ def test_a_recipe_trains_and_writes_weights_that_load(name: str, recipe_of, weig
     train(recipe, weights=weights)
     assert target.read_bytes() != before
     assert make_miniature(weights=str(weights)).load(recipe.component) is not None
+
+
+def test_the_lora_of_a_move_learns_from_its_own_clips_alone(recipe_of, weights: Path):
+    train(recipe_of("patterns"), weights=weights)
+    files = cameras_of(make_miniature(weights=str(weights)))
+    changed = {move.replace("_", " ") for move, file in files.items() if read_lora(file.path).factors["leave"].up.any()}
+    assert changed and changed <= {scene.camera for scene in scenes_of(range(4), mix=SceneMix(cameras=1))}
 
 
 def test_a_trained_backbone_reads_the_new_embeds_as_the_old():

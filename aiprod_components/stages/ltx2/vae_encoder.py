@@ -10,7 +10,7 @@ from jaxtyping import Float, UInt8
 from PIL import Image
 from torch import Tensor
 
-from aiprod_components.calls import EncodeFootage, EncodeFrames, EncodeMoved, EncodePicture, EncodeTail, EncodeTracks
+from aiprod_components.calls import EncodeFlow, EncodeFootage, EncodeFrames, EncodeMoved, EncodePicture, EncodeTail, EncodeTracks
 from aiprod_components.families.ltx2 import LTX2Family
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.media.pictures import as_picture, read_whole_picture
@@ -21,7 +21,7 @@ from aiprod_components.stages.ltx2.tiles import decode_tiled, encode_tiled
 from aiprod_components.stages.reference import read_frames
 from aiprod_components.tensors import Latents
 
-_Call = EncodePicture | EncodeFootage | EncodeTracks | EncodeMoved | EncodeFrames | EncodeTail
+_Call = EncodePicture | EncodeFootage | EncodeTracks | EncodeFlow | EncodeMoved | EncodeFrames | EncodeTail
 
 
 class LTX2VAEEncoder:

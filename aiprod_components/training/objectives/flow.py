@@ -188,8 +188,12 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
         tokens = tokens_of(noisy, levels=levels, positions=grid_positions(batch.kind.video, grid=GRID), guides=appended)
         velocity = model(tokens.to(self.device), self.caption_encoder.encode(batch.scenes, rng, video=batch.kind.video))
         target = rearrange(noise - batch.latents, "b c t h w -> b (t h w) c").to(self.device)
-        free = (rearrange(levels, "b 1 t h w -> b (t h w)") > 0).to(self.device)
-        return ((velocity.float() - target).square().mean(dim=-1) * free).sum() / free.sum()
+        weights = rearrange(self.weigh_tokens(batch, levels), "b 1 t h w -> b (t h w)").to(self.device)
+        return ((velocity.float() - target).square().mean(dim=-1) * weights).sum() / weights.sum()
+
+    def weigh_tokens(self, batch: Batch, levels: Tensor) -> Float[Tensor, "B 1 T H W"]:
+        """Return how much each token counts in the loss."""
+        return (levels > 0).float()
 
     def walk(
         self, model: nn.Module, batch: Batch, generator: torch.Generator, *, rng: random.Random | None = None

@@ -2,7 +2,7 @@
 import { timed } from "./tracks.js";
 import { words } from "./view.js";
 
-const ELSEWHERE = new Set(["model", "pipeline", "prompt", "seconds", "strict"]); // num_frames replaces seconds
+const ELSEWHERE = new Set(["model", "pipeline", "prompt", "seconds", "strict", "flow"]); // num_frames replaces seconds; nobody types a flow
 const LABELS = {
   num_frames: "Length", num_inference_steps: "Steps", guidance_scale: "Guidance", fps: "Frames per second", loras: "LoRAs",
   input_reference: "First frame", first_frame_model: "First frame made by", image_strength: "Hold on to the first frame", scale: "Scale", image_url: "Picture",
@@ -15,7 +15,7 @@ export const GIVEN = "Given"; // what the video is made from
 const GROUPS = {
   [GIVEN]: ["input_reference", "first_frame_model", "image_strength", "reference_video", "reference_strength", "from_seconds", "to_seconds",
     "keep_sound", "sound", "tracks", "control", "reference_shows", "control_strength", "control_scale", "keyframes"],
-  "": ["size", "num_frames", "num_inference_steps", "guidance_scale", "seed"],
+  "": ["size", "num_frames", "num_inference_steps", "guidance_scale", "seed", "camera"],
   Guidance: ["negative_prompt", "guidance_rescale", "guidance_interval", "skip_guidance", "projected_guidance"],
   Sampling: ["best_of", "quality_threshold", "sampler", "scheduler", "sigmas"],
   Output: ["fps", "upscale", "double_frame_rate", "output_format"],
@@ -34,7 +34,7 @@ export const makesStills = ({ limits }) => limits.max_frames === 1;
 export function fieldsOf(family, pipeline, { hides = [], needs } = {}) {
   const root = family.pipelines[pipeline].fields;
   const idle = new Set([...ELSEWHERE, ...(makesStills(family) ? ["num_frames", "fps"] : [])]);
-  const abilities = { ...family.abilities, loras: usable(family).length > 0 };
+  const abilities = { ...family.abilities, loras: usable(family).length > 0, camera: family.abilities.camera?.length > 0 };
   const names = Object.keys(root.properties).filter(name => !idle.has(name) && abilities[name] !== false);
   const grid = "size" in root.properties ? family.grid : { ...family.grid, time: 1 }; // sound files may have any length
   const required = [...(root.required ?? []), needs], unit = grid.space * ("upscale" in root.properties ? 2 : 1); // a draft has half the size
@@ -114,6 +114,7 @@ const BOUNDS = {
   num_inference_steps: (field, { limits }) => narrowed(field, { maximum: limits.max_steps }),
   seed: field => narrowed(field, { maximum: Number.MAX_SAFE_INTEGER }),
   upscale: (field, { abilities }) => choice(field, field.schema.enum.filter(scale => abilities.upscale.includes(scale))),
+  camera: (field, { abilities }) => choice(field, ["auto", "none", ...abilities.camera]),
   best_of: field => choice(field, [1, 2, 4, 8]),
   control(field, family) {
     const controls = controlsOf(family), known = usable(family).map(({ control }) => control);

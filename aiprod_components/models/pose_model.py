@@ -1,0 +1,58 @@
+"""Run a pose estimation model (ViTPose) from a `transformers` folder: frames -> the joints of the person in each."""
+
+from collections.abc import Callable
+from functools import lru_cache, partial
+from importlib.util import find_spec
+from pathlib import Path
+from typing import Any
+
+import torch
+from jaxtyping import Float, UInt8
+from torch import Tensor
+
+from aiprod_components.errors import CheckpointError
+from aiprod_components.models.pretrained import load_pretrained
+
+JOINTS = 17  # of COCO
+SEEN = 0.3  # score from which on a joint counts as found
+
+
+class PoseModel:
+    """A pose estimation model with its image processor."""
+
+    def __init__(self, network: Any, processor: Any) -> None:
+        self._network, self._processor = network, processor
+
+    @torch.inference_mode()
+    def joints(self, frames: UInt8[Tensor, "1 T H W 3"], *, watch: Callable[[], None]) -> Float[Tensor, "T 17 2"]:
+        """Return x and y of each joint, or nan where it is not found. `watch` is called at every frame; what it raises stops the work."""
+        found, device = list[Tensor](), self._network.device
+        whole = [[[0, 0, frames.shape[3], frames.shape[2]]]]
+        coco = torch.zeros(1, dtype=torch.long, device=device)  # which expert of ViTPose++ answers
+        for frame in frames[0]:
+            watch()
+            inputs = self._processor(images=[frame.numpy()], boxes=whole, return_tensors="pt").to(device, self._network.dtype)
+            answer = self._network(**inputs, dataset_index=coco)
+            answer.heatmaps = answer.heatmaps.float()
+            ((person,),) = self._processor.post_process_pose_estimation(answer, boxes=whole)
+            found.append(person["keypoints"].where(person["scores"][:, None] >= SEEN, torch.nan))
+        return torch.stack(found)
+
+
+@lru_cache(maxsize=1)
+def load_pose_model(folder: Path, device: torch.device) -> PoseModel:
+    """Load model and image processor from local files. Raises CheckpointError naming the folder and the way out."""
+    from transformers import AutoImageProcessor, VitPoseForPoseEstimation
+
+    if find_spec("scipy") is None:
+        raise CheckpointError("pose_estimator needs scipy, which is not installed: pip install scipy")
+    processor, network = load_pretrained(
+        folder,
+        reader=partial(AutoImageProcessor.from_pretrained, backend="pil"),
+        network=VitPoseForPoseEstimation.from_pretrained,
+        what="a ViTPose model with its image processor",
+        option="pose_estimator",
+    )
+    if network.config.num_labels != JOINTS:
+        raise CheckpointError(f"pose_estimator {folder} finds {network.config.num_labels} joints; name a model of COCO's {JOINTS}")
+    return PoseModel(network.to(device), processor)

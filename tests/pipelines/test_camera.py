@@ -1,0 +1,78 @@
+"""A request gets the LoRAs of its camera by field, by name or by the words of its prompt."""
+
+import random
+
+import pytest
+
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.families import make_family
+from aiprod_components.families.cameras import MOVES
+from aiprod_components.miniature.captions import write_caption
+from aiprod_components.miniature.grammar import LANGUAGES
+from aiprod_components.miniature.world import SceneMix, sample_scene
+from aiprod_components.models.lora import read_lora, save_lora
+from aiprod_components.pipelines import parse_request
+from aiprod_components.pipelines.camera import choose_camera
+from tests.pipelines.planning import PICTURE, calls_of, needed
+
+MINIATURE = make_family("miniature")
+
+
+def loras_of(family=MINIATURE, **fields):
+    """The scales of the LoRAs of each stage that has some."""
+    calls = calls_of(parse_request({"prompt": "a ball", **fields}, family=family).plan(family)).values()
+    return {call.stage: {use.name: use.scale for use in call.loras} for call in calls if getattr(call, "loras", ())}
+
+
+@pytest.mark.parametrize("move", MOVES)
+def test_a_move_brings_what_it_needs_in_both_stages(move):
+    assert loras_of(camera=move) == {"denoiser": {"patterns": 1, f"camera_{move}": 1}, "refiner": {"patterns_refiner": 1}}
+
+
+@pytest.mark.parametrize(
+    "fields", [{}, {"prompt": "a ball, static camera"}, {"prompt": "a dolly inside"}, {"prompt": "a ball, dolly in", "camera": "none"}]
+)
+def test_other_requests_get_no_lora(fields):
+    assert loras_of(**fields) == {}
+
+
+def test_the_field_counts_before_the_prompt():
+    assert loras_of(prompt="a ball, dolly in", camera="jib_up") == loras_of(prompt="A JIB-UP shot of a ball")
+
+
+def test_a_named_lora_keeps_its_scale_beside_a_control_and_a_first_frame():
+    given = needed()["ic_lora"] | {"image": {"picture": PICTURE}, "control_scale": 0.9, "prompt": "a ball, dolly in"}
+    worn = loras_of(**given, loras=[{"name": "camera_jib_up", "scale": 0.5}])["denoiser"]
+    assert worn == {"distilled": 1, "patterns": 1, "camera_jib_up": 0.5, "canny": 0.9}
+
+
+def test_captions_of_all_languages_get_their_camera():
+    rng = random.Random(0)
+    for language in LANGUAGES * 4:
+        scene = sample_scene(rng, mix=SceneMix(patterns=0.4, cameras=0.4))
+        text = write_caption(scene, language=language, rng=rng).text
+        lora = choose_camera("auto", prompt=text, named=[], family=MINIATURE)
+        is_ordinary = (scene.camera, scene.pattern) == ("static", "plain")
+        assert (lora and lora.camera) == (None if is_ordinary else scene.camera.replace(" ", "_")), text
+
+
+def test_a_published_lora_is_known_by_the_name_of_its_file(tmp_path):
+    name = "ltx-2-19b-lora-camera-control-dolly-out"
+    save_lora(read_lora(MINIATURE.lora("camera_static").path), tmp_path / f"{name}.safetensors", metadata={})
+    family = make_family("miniature", loras=str(tmp_path))
+    assert loras_of(family, prompt="the camera dollies out") == {"denoiser": {name: 1}}
+    assert loras_of(family, prompt="she pulls back the curtain") == {}
+
+
+@pytest.mark.parametrize(
+    ("fields", "said"),
+    [
+        ({"camera": "pan"}, "must be one of auto, none, dolly_in"),
+        ({"camera": "jib_up", "loras": [{"name": "camera_static"}]}, "leave one out"),
+        ({"camera": "jib_up", "family": make_family("aiprod", weights="random")}, "describe the move in the prompt"),
+    ],
+)
+def test_a_move_that_cannot_be_made_is_refused(fields, said):
+    with pytest.raises(InvalidRequestError, match=said) as refused:
+        loras_of(**fields)
+    assert refused.value.field == "camera"
