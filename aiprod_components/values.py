@@ -7,7 +7,6 @@ from fractions import Fraction
 from aiprod_components.errors import InvalidRequestError
 
 Track = tuple[tuple[int, float, float], ...]  # where a thing is: points of frame, x and y in pixels
-FlowGrid = tuple[tuple[tuple[float, float], ...], ...]  # rows of cells: pixels right and down from one frame to the next
 
 
 @dataclass(frozen=True)

@@ -24,7 +24,7 @@ from aiprod_components.calls.sampling import Guidance, Guide, LoraUse, Pin, Samp
 from aiprod_components.calls.sampling import Pass as Pass
 from aiprod_components.calls.sampling import Projection as Projection
 from aiprod_components.plan import Call, Input, Ref, Work
-from aiprod_components.values import FlowGrid, Footage, LatentGrid, Picture, Sound, Track, Video, VideoShape
+from aiprod_components.values import Footage, LatentGrid, Picture, Sound, Track, Video, VideoShape
 
 if TYPE_CHECKING:  # so that planning does not load torch
     from aiprod_components.tensors import AudioLatents, Frames, Latents, OpticalFlow, PromptEmbeds, Waveform
@@ -121,9 +121,10 @@ class EncodeTracks(_Encoding):
 
 @dataclass(frozen=True)
 class EncodeFlow(_Encoding):
-    """Draw a grid of motion over each frame of `video`, and encode what `control` sees of that. `scale` leads to its pixels."""
+    """Draw a flow from frame `start` on, and encode what `control` sees of that. `scale` leads to the pixels of `video`."""
 
-    grids: tuple[FlowGrid, ...]
+    flow: str  # for `read_flow`
+    start: int
     scale: float
     video: VideoShape
     control: str

@@ -89,6 +89,8 @@ def _fault(metadata: Mapping[str, str], *, family: str, components: Mapping[str,
         return f"its control is {unknown[0]}; the controls are {', '.join(KNOWN)}"
     if control is not None and component != "denoiser":
         return f"it takes a reference video, and changes {component}; only stage 1 looks at one"
+    if metadata.get("camera", "static") not in MOVES:
+        return f"its camera is {metadata['camera']}; the moves are {', '.join(MOVES)}"
     if _downscale(metadata) not in ("1", "2", "4"):
         return f"its downscale is {_downscale(metadata)}; it must be 1, 2 or 4"
     return None

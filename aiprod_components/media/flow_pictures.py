@@ -8,7 +8,7 @@ from jaxtyping import Bool, Float, UInt8
 from torch import Tensor
 from torch.nn.functional import interpolate
 
-from aiprod_components.values import FlowGrid, VideoShape
+from aiprod_components.values import VideoShape
 
 FULL_SPEED = 2.0  # frame heights per second that are shown at full brightness, as is everything faster
 GAIN = 2.5  # of `brighten`
@@ -34,9 +34,9 @@ def draw_flow(
     return pictures.mul(255).round().to(torch.uint8)
 
 
-def draw_grids(grids: tuple[FlowGrid, ...], *, scale: float, video: VideoShape) -> UInt8[Tensor, "1 T H W 3"]:
-    """Draw a coarse flow, whose cells share the frame evenly. `scale` leads from its pixels to those of `video`."""
-    flow = rearrange(torch.tensor(grids) * scale, "t h w xy -> t xy h w")
+def draw_grids(grids: Float[Tensor, "F h w 2"], *, start: int, video: VideoShape) -> UInt8[Tensor, "1 T H W 3"]:
+    """Draw a coarse flow, whose cells share the frame evenly. The last frame moves as the one before."""
+    flow = rearrange(torch.cat([grids, grids[-1:]])[start : start + video.num_frames], "t h w xy -> t xy h w")
     return draw_flow(interpolate(flow, size=(video.height, video.width), mode="nearest-exact")[None], frame_rate=video.frame_rate)
 
 

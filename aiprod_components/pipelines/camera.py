@@ -11,15 +11,16 @@ CAMERAS = ("auto", "none", *MOVES)
 
 
 def cameras_of(family: Family) -> dict[str, LoraFile]:
-    """Return the family's LoRA of each move that it has one for."""
-    found = {lora.camera: lora for lora in family.loras.values() if lora.fault is None}
+    """Return the family's LoRA of each move that it has one for, with all that it needs."""
+    usable = {name: lora for name, lora in family.loras.items() if lora.fault is None and lora.control is None}
+    found = {lora.camera: lora for lora in usable.values() if usable.keys() >= set(lora.needs)}
     return {move: found[move] for move in MOVES if move in found}
 
 
 def choose_camera(camera: str, *, prompt: str, named: Sequence[LoraFile], family: Family) -> LoraFile | None:
     """Return the LoRA that a request needs beside those that it has `named`. Raises InvalidRequestError for a move that cannot be made."""
-    if own := next((lora for lora in named if lora.camera), None):
-        if camera in MOVES and camera != own.camera:
+    if moving := [lora for lora in named if lora.camera]:
+        if camera in MOVES and (own := next((lora for lora in moving if lora.camera != camera), None)):
             raise InvalidRequestError(f"camera is {camera}, and lora {own.name!r} makes {own.camera}; leave one out", field="camera")
         return None
     loras = cameras_of(family)

@@ -113,7 +113,7 @@ def distilled_stage1(request: VideoRequest, family: Family, *, condition: Condit
         )
     own = () if family.is_distilled else (LoraUse(family.lora(DISTILLED).name, 1.0),)
     sigmas = family.sampling.distilled_sigmas
-    loras = own + request.loras_of("denoiser", family)
+    loras = tuple(dict.fromkeys(own + request.loras_of("denoiser", family)))
     return Stage1(lambda video, seed: Sampling(sigmas, Guidance(), seed), loras, condition, makes_final_sound=False)
 
 

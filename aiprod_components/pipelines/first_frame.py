@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines import default_pipeline, fields_of, parse_request
+from aiprod_components.pipelines.camera import cameras_of
 from aiprod_components.pipelines.field_types import FirstFrame
 from aiprod_components.pipelines.fitting import nearest_size
 from aiprod_components.pipelines.video_request import VideoRequest
@@ -43,4 +44,5 @@ def _still(request: VideoRequest, family: Family) -> VideoRequest:
     fields = {"prompt": request.prompt, "seed": request.seed, "num_frames": 1, "width": request.width, "height": request.height}
     still = parse_request(fields, family=family)
     width, height = nearest_size(request.width, request.height, sides=still.sides(family), max_pixels=family.limits.max_pixels)
-    return still.model_copy(update={"width": width, "height": height})
+    camera = request.camera if request.camera in ("auto", *cameras_of(family)) else "none"
+    return still.model_copy(update={"width": width, "height": height, "camera": camera})

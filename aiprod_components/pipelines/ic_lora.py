@@ -45,10 +45,10 @@ class ICLora(Upscaled, VideoRequest, frozen=True):
         description="Paths to follow, instead of a reference_video: of each thing a list of [frame, x, y] in pixels of the video, from its "
         "top left corner. Between two points it moves evenly.",
     )
-    flow: FlowField = Field(
-        default=(),
-        description="Motion to follow, instead of a reference_video: for each frame but the last a grid over the frame, as rows of "
-        "[right, down] in pixels of the video until the next frame.",
+    flow: FlowField | None = Field(
+        default=None,
+        description="Motion to follow, instead of a reference_video: a .npy file in base64, of shape (num_frames - 1, rows, columns, 2). "
+        "Each cell of that grid says how many pixels of the video it moves right and down until the next frame.",
     )
     control: str = Field(
         default="canny",

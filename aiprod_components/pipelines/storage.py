@@ -32,6 +32,8 @@ def load_request(record: dict[str, Any], *, media: Callable[[str], bytes], famil
         raise UnknownModelError(f"pipeline {shown(name)} is unknown; the pipelines are {', '.join(PIPELINES)}", field="pipeline")
     known = fields_of(name, family)
     defaults = {field: value for field, value in defaults_of(family).items() if field in known}
+    if "camera" in known:  # a job that is older than the field was made without such LoRAs, and so must its extensions be
+        defaults["camera"] = "none"
     try:
         return PIPELINES[name].model_validate(defaults | _load(record, media))
     except ValidationError as error:

@@ -278,6 +278,10 @@ class VideoRequest(BaseModel, frozen=True):
         said += [
             f"lora {lora.name!r} is that of {family.name} itself{other}" for lora in self.loras if (other := family.other_lora(lora.name))
         ]
+        if self.camera == "auto" and self.next_prompts:
+            first, *later = (choose_camera("auto", prompt=text, named=(), family=family) for text in (self.prompt, *self.next_prompts))
+            if other := next((lora for lora in later if lora and lora != first), None):
+                said.append(f"a later prompt asks for lora {other.name!r}, but the first one decides the camera of the whole video")
         trained = family.frame_rates
         if self.has_pictures and trained and not any(abs(self.frame_rate / rate - 1) < RATE_SLACK for rate in trained):
             rates = ", ".join(f"{rate:g}" for rate in trained)

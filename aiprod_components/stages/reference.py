@@ -11,6 +11,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.families.loras import SEVERAL
 from aiprod_components.media.control_pictures import draw_nearness, draw_skeletons, draw_tracks, find_things, move_things
 from aiprod_components.media.controls import CONTROLS
+from aiprod_components.media.flow_files import read_flow
 from aiprod_components.media.flow_pictures import draw_grids
 from aiprod_components.media.footage import read_footage
 from aiprod_components.media.pictures import as_picture, read_picture
@@ -43,7 +44,10 @@ def read_control(
     call: EncodeFootage | EncodeFlow, progress: Progress, *, family: Family, device: torch.device
 ) -> UInt8[Tensor, "1 T H W 3"]:
     """Read the frames from `start` on as the call's controls see them, one after the other."""
-    frames = draw_grids(call.grids, scale=call.scale, video=call.video) if isinstance(call, EncodeFlow) else read_reference(call, progress)
+    if isinstance(call, EncodeFlow):
+        frames = draw_grids(torch.from_numpy(read_flow(call.flow)) * call.scale, start=call.start, video=call.video)
+    else:
+        frames = read_reference(call, progress)
     for name in (call.control or "video").split(SEVERAL):
         if name == "pose":
             assert family.pose_estimator is not None, "poses are given without one"

@@ -12,7 +12,9 @@ from aiprod_components.miniature.grammar import LANGUAGES
 from aiprod_components.miniature.world import SceneMix, sample_scene
 from aiprod_components.models.lora import read_lora, save_lora
 from aiprod_components.pipelines import parse_request
-from aiprod_components.pipelines.camera import choose_camera
+from aiprod_components.pipelines.camera import cameras_of, choose_camera
+from aiprod_components.pipelines.first_frame import plan_video
+from aiprod_components.pipelines.storage import dump_request, load_request
 from tests.pipelines.planning import PICTURE, calls_of, needed
 
 MINIATURE = make_family("miniature")
@@ -54,6 +56,30 @@ def test_captions_of_all_languages_get_their_camera():
         lora = choose_camera("auto", prompt=text, named=[], family=MINIATURE)
         is_ordinary = (scene.camera, scene.pattern) == ("static", "plain")
         assert (lora and lora.camera) == (None if is_ordinary else scene.camera.replace(" ", "_")), text
+
+
+def test_a_job_that_is_older_than_the_field_keeps_its_plan():
+    record, _ = dump_request(parse_request({"prompt": "a ball, dolly in"}, family=MINIATURE))
+    del record["camera"]
+    assert calls_of(load_request(record, media=bytes, family=MINIATURE).plan(MINIATURE))["draft"].loras == ()
+
+
+def test_a_first_frame_is_made_without_the_loras_that_its_video_declines():
+    request = parse_request({"prompt": "a ball, dolly in", "camera": "none", "first_frame_model": "miniature"}, family=MINIATURE)
+    plan = plan_video(request, family=MINIATURE, families={"miniature": MINIATURE})
+    assert not any(getattr(step.call, "loras", ()) for step in plan.steps)
+
+
+def test_another_move_in_a_later_prompt_is_warned_of():
+    request = parse_request({"prompt": "dolly in", "next_prompts": ["dolly out"], "num_frames": 57}, family=MINIATURE)
+    assert "the first one decides the camera" in request.warnings_for(MINIATURE)[0]
+
+
+def test_a_lora_with_a_wrong_header_displaces_none(tmp_path):
+    for name, header in {"needy": {"camera": "jib_up", "needs": "gone"}, "misspelt": {"camera": "jib-up"}}.items():
+        save_lora(read_lora(MINIATURE.lora("camera_static").path), tmp_path / f"{name}.safetensors", metadata=header)
+    family = make_family("miniature", loras=str(tmp_path))
+    assert cameras_of(family)["jib_up"].name == "camera_jib_up" and "the moves are" in family.loras["misspelt"].fault
 
 
 def test_a_published_lora_is_known_by_the_name_of_its_file(tmp_path):

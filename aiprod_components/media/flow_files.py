@@ -1,0 +1,28 @@
+"""Read a flow that a request gives in numbers: a NumPy file in base64. Needs no torch."""
+
+import base64
+import io
+from tokenize import TokenError
+
+import numpy as np
+from jaxtyping import Float
+
+LONGEST = 400_000  # characters, enough for 32 x 32 x 32 vectors in float32; it is stored with its job
+FARTHEST = 10_000  # pixels
+
+
+def read_flow(text: str) -> Float[np.ndarray, "T H W 2"]:
+    """Return the flow in float32. Raises ValueError saying what it must be."""
+    try:
+        file = io.BytesIO(base64.b64decode(text))
+        np.lib.format.read_magic(file)
+        # Not `np.load`, which allocates whatever the header says.
+        shape, is_fortran, dtype = np.lib.format.read_array_header_1_0(file)
+        flow = np.frombuffer(file.read(), dtype).reshape(shape, order="F" if is_fortran else "C")
+    except (ValueError, TypeError, SyntaxError, TokenError, RecursionError) as error:
+        raise ValueError("must be a file of numpy.save in base64") from error
+    if flow.ndim != 4 or flow.shape[3] != 2 or not flow.size or dtype.kind not in "fiu":
+        raise ValueError(f"must be numbers in the shape (frames, rows, columns, 2), not {dtype.name} in {flow.shape}")
+    if not (np.abs(flow.astype(np.float64)) <= FARTHEST).all():
+        raise ValueError(f"must have finite numbers of at most {FARTHEST} pixels")
+    return flow.astype(np.float32)
