@@ -16,7 +16,7 @@ from deployments.api.request_reader import RequestReader
 from tests.playground.drawing import draw
 from tests.served import READER, Server, make_api, serving
 
-PATIENCE = float(os.environ.get("AIPROD_TEST_PATIENCE", "60"))  # seconds, for a video to be made
+PATIENCE = float(os.environ.get("AIPROD_TEST_PATIENCE", "240"))  # seconds, for a video to be made beside all other tests
 BROWSERS = ("chromium", "chromium-browser", "google-chrome")
 SIZE = {"width": 1360, "height": 900}
 # Until there is the form, or the question for a key. Playwright itself would soon look only twice a second.

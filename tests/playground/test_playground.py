@@ -187,6 +187,13 @@ def test_a_frame_of_a_video_begins_the_next_one(watching: Any) -> None:
     play(watching)
 
 
+CHANGE = """async field => {
+  field.value += " ";
+  field.dispatchEvent(new Event("input", { bubbles: true }));
+  await new Promise(requestAnimationFrame);
+}"""
+
+
 def test_a_path_is_drawn_or_typed(page: Any) -> None:
     choose(page, "Draw a path")
     fill(page, PROMPT, seconds=0.5)
@@ -201,6 +208,7 @@ def test_a_path_is_drawn_or_typed(page: Any) -> None:
     expect(page.get_by_label("Path 1, in pixels")).to_have_value(re.compile(r"^32,64 .*96,64$"))
     page.get_by_role("button", name="Add a straight path").click()
     page.get_by_label("Path 2, in pixels").fill("20,30 20,90")
+    page.get_by_label("What should happen?").evaluate(CHANGE)  # the form is drawn anew while the path is being typed
     page.get_by_label("Path 2, in pixels").blur()
     assert violations(page, within="[data-path=tracks]") == []
     with page.expect_request("**/v1/videos") as sent:

@@ -68,9 +68,12 @@ export function Tracks({ field, path, value = [], set, common, size, picture }) 
 /** A path as text, for those who do not draw: x,y x,y and so on. What is no path stays as it was. */
 function Points({ label, points, width, height, set }) {
   const shown = points.map(([x, y]) => `${Math.round(x * width)},${Math.round(y * height)}`).join(" ");
+  const [typing, type] = useState(null); // or the page would write over it whenever it is drawn anew
   const take = text => {
+    type(null);
     const typed = text.trim().split(/\s+/).map(pair => pair.split(",").map(Number));
     if (typed.every(pair => pair.length === 2 && pair.every(Number.isFinite))) set(typed.map(([x, y]) => [inside(x / width), inside(y / height)]));
   };
-  return html`<input type="text" autocomplete="off" aria-label=${label} value=${shown} onChange=${event => take(event.target.value)} />`;
+  return html`<input type="text" autocomplete="off" aria-label=${label} value=${typing ?? shown}
+    onInput=${event => type(event.target.value)} onChange=${event => take(event.target.value)} />`;
 }
