@@ -82,17 +82,25 @@ class Ingress:
             log.warning("telling the dispatcher to cancel %s failed: %s", job_id, type(error).__name__)
 
     async def _applications(self) -> dict[str, str]:
-        applications = (await asyncio.to_thread(serve.status)).applications
+        return self._states((await asyncio.to_thread(serve.status)).applications)
+
+    def _states(self, applications: Mapping[str, Any]) -> dict[str, str]:
         return dict.fromkeys(self._loaded.names, "ABSENT") | {name: app.status.value for name, app in applications.items()}
 
     async def _health(self) -> dict[str, Any]:
         return health_of(await self._applications())
 
     async def _graph(self) -> dict[str, Any]:
-        applications = (await asyncio.to_thread(serve.status)).applications
-        activities = await self._ask("activity")
-        weights = await asyncio.to_thread(self._stage_weights)
-        return {name: self._describe(name, applications.get(name), activities, weights.get(name, {})) for name in self._loaded.names}
+        return (await self._survey())[0]
+
+    async def _survey(self) -> tuple[dict[str, Any], dict[str, str]]:
+        """Return the graph and the applications' states, from one answer of Serve's controller: they keep it busy."""
+        asked = asyncio.to_thread(serve.status), self._ask("activity"), asyncio.to_thread(self._stage_weights)
+        status, activities, weights = await asyncio.gather(*asked)
+        graph = {
+            name: self._describe(name, status.applications.get(name), activities, weights.get(name, {})) for name in self._loaded.names
+        }
+        return graph, self._states(status.applications)
 
     def _stage_weights(self) -> dict[str, dict[str, StageWeights]]:
         return {name: fetch_weights(name, stages_of(family)) for name, family in self._loaded.families.items()}
@@ -116,7 +124,7 @@ class Ingress:
 
     async def _metrics(self) -> bytes:
         reading = asyncio.to_thread(self._gauges.read)
-        gauges, graph, applications, counters = await asyncio.gather(reading, self._graph(), self._applications(), self._ask("figures"))
+        gauges, (graph, applications), counters = await asyncio.gather(reading, self._survey(), self._ask("figures"))
         return page(gauges, args=self._args, applications=applications, graph=graph, counters=counters)
 
     async def _ask(self, method: str) -> list[Any]:

@@ -30,8 +30,8 @@ class Prometheus:
         return self._ask("query", {"query": expression})["result"]
 
     def targets(self) -> dict[str, str]:
-        """Each job's health: up, down or unknown."""
-        return {target["labels"]["job"]: target["health"] for target in self._ask("targets")["activeTargets"]}
+        """Each job's health, up or unknown, or why it is down."""
+        return {target["labels"]["job"]: target["lastError"] or target["health"] for target in self._ask("targets")["activeTargets"]}
 
     def wait(self, until: Callable[["Prometheus"], object], *, seconds: float = 60) -> bool:
         deadline = time.monotonic() + seconds

@@ -41,7 +41,7 @@ def test_prometheus_reads_the_service_and_ray(graph: Graph, http, tmp_path):
     (node,) = ray.nodes()
     targets = {"aiprod": graph.url.removeprefix("http://"), "ray": f"127.0.0.1:{node['MetricsExportPort']}"}
     with reading(tmp_path, targets) as prometheus:
-        assert prometheus.wait(lambda p: p.targets() == {"aiprod": "up", "ray": "up"}), prometheus.targets()
+        assert prometheus.wait(lambda p: p.targets() == {"aiprod": "up", "ray": "up"}, seconds=PATIENCE / 2), prometheus.targets()
         assert prometheus.wait(lambda p: p.query('aiprod_application_running{application="miniature"} == 1'))
         assert float(prometheus.query('sum(aiprod_jobs_ended_total{status="completed"})')[0]["value"][1]) >= 2
         for name in RAYS - OF_GPUS:
