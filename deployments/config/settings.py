@@ -206,12 +206,14 @@ class DispatcherConfig(_Strict):
     lease_seconds    after so long without a heartbeat another dispatcher takes its jobs
     max_attempts     attempts at a job; only those count that lost a process or were refused by the artifact store
     refused_seconds  pause before the next attempt after the artifact store refused
+    stall_seconds    when a job has waited so long for idle stages, the dispatcher has itself replaced
     """
 
     slots: int = Field(default=4, ge=1, le=10_000)
     lease_seconds: float = Field(default=15.0, gt=0.5)
     max_attempts: int = Field(default=5, ge=1, le=100)
     refused_seconds: float = Field(default=30.0, ge=0)
+    stall_seconds: float = Field(default=60.0, ge=1)
 
 
 class StageConfig(_Strict):

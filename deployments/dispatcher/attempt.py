@@ -1,7 +1,8 @@
 """The state of one try at a job: the task that works on it, and whether the job may still be changed."""
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterable, Iterator
+from contextlib import contextmanager
 from enum import Enum, auto
 from typing import Any
 
@@ -18,18 +19,28 @@ class State(Enum):
 
 
 class Attempt:
-    """One try at a job. `run` is there once the job is planned."""
+    """One try at a job. `run` is there once the job is planned; `awaited` returns the places of the stages that it waits for."""
 
     def __init__(self, job: Job, work: Callable[["Attempt"], Coroutine[Any, Any, None]]) -> None:
         self.job, self.claim = job, Claim.of(job)
         self.run: JobRun | None = None
         self.workers_lost = job.workers_lost
         self.state = State.WORKING
+        self.awaited: Callable[[], Iterable[str]] = list
         self.task = asyncio.create_task(work(self))
 
     @property
     def receipts(self) -> list[StepReceipt]:
         return self.job.receipts if self.run is None else self.run.receipts
+
+    @contextmanager
+    def calling(self, awaited: Callable[[], Iterable[str]]) -> Iterator[None]:
+        """Mark a block that waits for stages."""
+        self.awaited = awaited
+        try:
+            yield
+        finally:
+            self.awaited = list
 
     def begin_end(self) -> None:
         if self.state is State.WORKING:

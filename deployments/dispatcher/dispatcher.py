@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
+from itertools import chain
 from typing import Any
 
 from prometheus_client.metrics_core import Metric
@@ -28,11 +29,12 @@ from deployments.config.settings import ApiArgs, DispatcherConfig
 from deployments.dispatcher.attempt import Attempt, State
 from deployments.dispatcher.job_files import JobFiles
 from deployments.dispatcher.job_run import JobRun
-from deployments.dispatcher.known_weights import KnownWeights
+from deployments.dispatcher.known_weights import KnownWeights, asked_stage
 from deployments.dispatcher.maintenance import Maintenance
 from deployments.dispatcher.notices import EndNotices
 from deployments.dispatcher.plan_runner import find_stages
 from deployments.dispatcher.retry_rules import RETRIED, NotReadyError, retry_after
+from deployments.dispatcher.stalls import LOOKS, StallWatch
 from deployments.jobs.records import Claim, Job
 from deployments.jobs.step_index import Kept
 from deployments.messages.orders import Report
@@ -76,13 +78,13 @@ class Dispatcher:
         self._heart: asyncio.Task[None] | None = None
         self._heart_thread = ThreadPoolExecutor(1, "heart")  # of its own: whatever else hangs, claims are renewed
         self._telemetry = DispatcherTelemetry(self.owner)
-        self._notices = EndNotices()
+        self._notices, self._stalls = EndNotices(), StallWatch()
         self._maintenance = Maintenance(args, self.files, self._telemetry)
 
     async def reconfigure(self, user_config: Mapping[str, Any]) -> None:
         self._config = self._maintenance.config = DispatcherConfig.model_validate(user_config)
         if not self._loops:
-            rounds = (self._claim_due, 0), (self._flush, FLUSH_SECONDS), *self._maintenance.rounds
+            rounds = (self._claim_due, 0), (self._flush, FLUSH_SECONDS), (self._watch, 0), *self._maintenance.rounds
             self._loops = [asyncio.create_task(self._repeat(act, pause)) for act, pause in rounds]
             self._heart = asyncio.create_task(self._repeat(self._beat, 0))
 
@@ -93,6 +95,7 @@ class Dispatcher:
     async def report(self, report: Report) -> bool:
         """Take a stage's message about a step. False tells the stage to stop: the job does not belong to that attempt any more."""
         self._telemetry.reported(report)
+        self._stalls.hear((report.job.family, report.stage))
         claim = report.job.claim
         attempt = self._attempts.get(claim)
         if attempt is None or attempt.run is None or attempt.task.cancelling():
@@ -141,6 +144,8 @@ class Dispatcher:
     async def check_health(self) -> None:
         if ended := [task for task in (*self._loops, self._heart) if task is not None and task.done()]:
             raise RuntimeError(f"the dispatcher's loop has ended: {ended[0]}")
+        if self._stalls.fault is not None:
+            raise RuntimeError(f"the dispatcher has stalled: {self._stalls.fault}")
 
     def __del__(self) -> Coroutine[Any, Any, None] | None:
         """Return all jobs to the queue.
@@ -218,6 +223,12 @@ class Dispatcher:
                     attempt.state = State.LOST
                     attempt.stop()
 
+    async def _watch(self) -> None:
+        """Look whether the calls of all jobs arrive."""
+        await asyncio.sleep(self._config.stall_seconds / LOOKS)
+        attempts = self._attempts.items()
+        await self._stalls.look({claim: {split_place(at, family=each.job.family) for at in each.awaited()} for claim, each in attempts})
+
     async def _flush(self) -> None:
         for claim, run in self._runs().items():
             if run.is_dirty:
@@ -255,7 +266,8 @@ class Dispatcher:
         try:
             if (prepared := await self._prepare(attempt)) is not None:
                 run, kept = prepared
-                output = await run.walk(kept)
+                with attempt.calling(lambda: chain(*run.active_stages())):
+                    output = await run.walk(kept)
                 await self._settle(attempt, self.storage.jobs.finish, output, run.receipts, self._args.retention_hours * 3600)
         except RETRIED as error:
             return await self._try_again(attempt, error)
@@ -272,7 +284,8 @@ class Dispatcher:
         job, began = attempt.job, time.time()
         try:
             if attempt.run is None:
-                handles, weights = await self._find_family(job)
+                with attempt.calling(lambda: [asked_stage(stages_of(self._families[job.family]))]):
+                    handles, weights = await self._find_family(job)
                 fingerprint = weights.to_text()
                 if not await asyncio.to_thread(self.storage.jobs.pin, attempt.claim, fingerprint):
                     return None

@@ -7,7 +7,7 @@ first: until it publishes something new, or for REFUSAL_SECONDS.
 
 import asyncio
 import time
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 
 from ray.serve.handle import DeploymentHandle
 
@@ -17,6 +17,11 @@ from deployments.messages.weights import StageWeights, Weights, fetch_weights
 FAMILY_SECONDS, PUBLISHED_SECONDS = 10.0, 1.0  # after which each source is asked again
 REFUSAL_SECONDS = 10.0
 LONG_AGO = float("-inf")
+
+
+def asked_stage(stages: Container[str]) -> str:
+    """Return the stage that is asked for the fingerprint: it has room for that beside its work. A model on other servers has only one."""
+    return "engine" if "engine" in stages else "text_encoder"
 
 
 class KnownWeights:
@@ -31,9 +36,7 @@ class KnownWeights:
     async def fetch(self, handles: Mapping[str, DeploymentHandle]) -> Weights:
         """Ask the sources again whose answers are too old, and return the weights of all stages."""
         if time.monotonic() - self._asked_at > FAMILY_SECONDS:
-            # Of a model on other servers nothing else is here. Both stages have room for the question beside their work.
-            quick = handles["engine"] if "engine" in handles else handles["text_encoder"]
-            self._fingerprint = await quick.fingerprint.remote()
+            self._fingerprint = await handles[asked_stage(handles)].fingerprint.remote()
             self._asked_at = time.monotonic()
         if time.monotonic() - self._fetched_at > PUBLISHED_SECONDS:
             self.update(await asyncio.to_thread(fetch_weights, self._name, handles))

@@ -6,11 +6,13 @@ from concurrent.futures import ThreadPoolExecutor
 
 import httpx2
 import pytest
+import ray
+from ray import serve
 
 from tests.api.receiver import receiving
 from tests.faults.chaos import Blow, await_all, beaten, pids_of, request, strike, submit
 from tests.faults.counting import SLOW, steps_of, wait_for
-from tests.graph import PATIENCE, Graph
+from tests.graph import PATIENCE, Graph, serve_client
 
 pytestmark = pytest.mark.timeout(2 * PATIENCE + 60)
 
@@ -59,6 +61,25 @@ def test_a_job_whose_dispatcher_dies_goes_on_where_it_was(graph: Graph):
     assert video["status"] == "completed" and steps_of("denoiser") == denoised, video
     attempts = {line["step"]: line["attempt"] for line in video["stages"]}
     assert attempts["draft"] == 1 and attempts["video"] == 2
+
+
+def test_a_dispatcher_whose_router_has_lost_a_stage_is_replaced(graph: Graph):
+    def lose_upsampler(_):
+        dispatcher = serve.get_replica_context().servable_object
+        dispatcher._config = dispatcher._config.model_copy(update={"stall_seconds": 2})
+        router = dispatcher._handles["miniature"]["upsampler"]._router._asyncio_router.request_router
+        router.update_replicas = lambda replicas: None
+        for replica in list(router.curr_replicas):
+            router.on_replica_actor_died(replica)
+
+    with graph.client() as client:
+        assert client.post("/v1/videos/sync", json=SMALL | {"seed": 1001}).status_code == 200  # so that there is a router
+        (before,) = serve_client().get_serve_details()["applications"]["api"]["deployments"]["dispatcher"]["replicas"]
+        ray.get(ray.get_actor(before["actor_name"], "serve").__ray_call__.remote(lose_upsampler))
+        video_id = client.post("/v1/videos", json=SMALL | {"seed": 1002}).json()["id"]
+        (video,) = await_all(graph, [video_id], patience=PATIENCE).values()
+    attempts = {line["step"]: line["attempt"] for line in video["stages"]}
+    assert video["status"] == "completed" and attempts["doubled"] == 2, video
 
 
 def test_a_cancelled_job_takes_at_most_one_further_step_and_its_replica_takes_the_next(graph: Graph):
