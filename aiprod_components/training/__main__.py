@@ -5,6 +5,7 @@ from pathlib import Path
 
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.miniature import SHIPPED_WEIGHTS
+from aiprod_components.training.devices import check_device
 from aiprod_components.training.objectives.preview import PreviewObjective
 from aiprod_components.training.recipe_files import read_recipe
 from aiprod_components.training.trainer import Trainer
@@ -21,6 +22,7 @@ def main() -> None:
     arguments = parser.parse_intermixed_args()
     try:
         recipe, objective_class = read_recipe(arguments.recipe, arguments.overrides)
+        check_device(recipe.device)
     except InvalidRequestError as error:
         parser.error(error.message)
     objective = objective_class(recipe, output=arguments.output)

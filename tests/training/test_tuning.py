@@ -35,7 +35,7 @@ from aiprod_components.training.tuning.adapters import Adapters
 from aiprod_components.training.tuning.batches import Batches
 from aiprod_components.training.tuning.flow import Errors, Flow
 from aiprod_components.training.tuning.planning import Run, make_recipe, plan_run
-from aiprod_components.training.tuning.recipe import Stress, TuningRecipe
+from aiprod_components.training.tuning.recipe import Stress, TuningRecipe, write_recipe
 from aiprod_components.training.tuning.run import carry_out, claim_run
 from aiprod_components.training.tuning.samples import Sampler
 from aiprod_components.values import VideoShape
@@ -286,6 +286,10 @@ def test_two_commands_do_not_train_in_one_folder(clips: Path, tmp_path: Path) ->
         ("layers=[]", "layers is empty; choose from attention, text, "),
         ("size=64 size.width=64", "'size.width=64' sets a part of size, which is 64; leave one out"),
         ("precision=float12", "precision: Input should be 'float32' or 'bfloat16', got 'float12'"),
+        ("device=gpu", "device=gpu is not a device that torch can train on here; add device=cpu, or "),
+        ("device=0", "device=0 is not a device that torch can train on here"),
+        ("device=meta", "device=meta is not a device that torch can train on here"),
+        ("device=cuda:99", "for device=cuda:99; add device=cpu, or "),
         ("samples.pipeline=draft", "samples.pipeline 'draft' is none of miniature; there are ti2vid_two_stages, "),
     ],
 )
@@ -294,10 +298,39 @@ def test_a_setting_that_cannot_work_is_refused_before_the_run(setting: str, said
     assert result.exit_code == 2 and said in result.stderr
 
 
-def test_a_run_on_a_gpu_that_is_not_there_says_so(clips: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.fixture
+def no_gpu(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(torch.cuda, "is_available", lambda: False)
+    monkeypatch.setattr(torch.accelerator, "current_accelerator", lambda check_available=False: None)
+
+
+@pytest.mark.usefixtures("no_gpu")
+def test_a_gpu_that_is_not_there_is_refused_in_the_plan(clips: Path, tmp_path: Path) -> None:
+    with pytest.raises(AiprodError, match="torch finds no GPU here for device=cuda; add device=cpu") as caught:
+        planned(clips, tmp_path, device="cuda")
+    assert caught.value.field == "device"
+
+
+@pytest.mark.usefixtures("no_gpu")
+def test_a_run_is_planned_for_the_gpu_of_another_machine_and_not_begun_here(clips: Path, tmp_path: Path) -> None:
+    run = planned(clips, tmp_path, device="cuda", memory=24)
     with pytest.raises(AiprodError, match="torch finds no GPU here for device=cuda; add device=cpu"):
-        carry_out(planned(clips, tmp_path, device="cuda"), watcher=Quiet())
+        carry_out(run, watcher=Quiet())
+
+
+@pytest.mark.usefixtures("no_gpu")
+def test_a_run_that_was_begun_on_a_gpu_does_not_go_on_without_one(clips: Path, tmp_path: Path) -> None:
+    write_recipe(planned(clips, tmp_path).recipe.model_copy(update={"device": "cuda"}), tmp_path)
+    with pytest.raises(AiprodError, match=r"no GPU here for device=cuda, with which .* was begun; go on where that device is"):
+        plan_run(tmp_path, {}, folder=None, watcher=Quiet())
+
+
+def test_a_gpu_beyond_the_last_is_refused_with_their_number(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(torch.accelerator, "current_accelerator", lambda check_available=False: torch.device("cuda"))
+    monkeypatch.setattr(torch.accelerator, "device_count", lambda: 2)
+    assert make_recipe({"data": "clips", "device": "cuda:1"}, make_family("miniature")).device == "cuda:1"
+    with pytest.raises(AiprodError, match=r"finds 2 GPUs here, numbered from 0, and none for device=cuda:2; .* or device=cuda$"):
+        make_recipe({"data": "clips", "device": "cuda:2"}, make_family("miniature"))
 
 
 @pytest.mark.parametrize(

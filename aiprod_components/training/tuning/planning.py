@@ -20,6 +20,7 @@ from aiprod_components.training.data.buckets import make_buckets, trained_shape
 from aiprod_components.training.data.cache import default_cache
 from aiprod_components.training.data.check import Clip, check_clips, trains_sound
 from aiprod_components.training.data.rows import Row, read_rows
+from aiprod_components.training.devices import check_device, device_fault
 from aiprod_components.training.precision import fastest_dtype
 from aiprod_components.training.tuning.estimate import Estimate, estimate, free_memory
 from aiprod_components.training.tuning.networks import layers_of
@@ -78,10 +79,12 @@ def plan_run(source: Path, wishes: Mapping[str, Any], *, folder: Path | None, wa
                 f"{source} is a run with a recipe of its own; leave out {', '.join(wishes)}", field=next(iter(wishes))
             )
         recipe = read_tuning(source)
+        _check_machine(recipe, workers=workers, begun_in=source)
         family = open_family(recipe)
         return _check(recipe, family, _check_rows(recipe, family, watcher), folder=source, workers=workers)
     family = make_family(wishes.get("model", "miniature"), weights=wishes.get("weights"))
     recipe = make_recipe({"data": str(source), **wishes}, family, workers=workers)
+    _check_machine(recipe, workers=workers)
     family = open_family(recipe)
     if recipe.kind != "full" and recipe.name in family.lora_files:
         raise InvalidRequestError(
@@ -96,6 +99,7 @@ def plan_run(source: Path, wishes: Mapping[str, Any], *, folder: Path | None, wa
         begun = read_tuning(folder)
         check_same(recipe, begun, wishes, folder=folder)
         recipe = begun  # what depends on the machine stays as it was when the run began
+        _check_machine(recipe, workers=workers, begun_in=folder)
         clips = [replace(clip, with_sound=clip.with_sound and begun.sound) for clip in clips]
     return _check(recipe, family, clips, folder=folder, workers=workers)
 
@@ -105,7 +109,8 @@ def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> 
     kind = wishes.get("kind", "lora")
     teaches_word = kind == "lora" and bool(wishes.get("trigger"))
     suited = defaults_for(family.name, teaches_word=teaches_word)
-    device = wishes.get("device") or ("cuda" if torch.cuda.is_available() else "cpu")
+    device = wishes.get("device", "cuda" if torch.cuda.is_available() else "cpu")
+    check_device(device, gpu_is_elsewhere=True)
     has_small_optimizer = device.startswith("cuda") and find_spec("bitsandbytes") is not None
     content: dict[str, Any] = {
         "name": _as_name(wishes.get("trigger") or Path(wishes["data"]).absolute().stem),
@@ -165,6 +170,17 @@ def _check_options(recipe: TuningRecipe, family: Family) -> None:
         raise InvalidRequestError(f"sound is trained for ltx2 alone, not for {family.name}; leave it out", field="sound")
     if trains_sound(family) and not recipe.sound and SOUND_LAYERS & set(recipe.layers):
         raise InvalidRequestError("the layers of the sound learn nothing with sound=false; choose layers=video", field="layers")
+
+
+def _check_machine(recipe: TuningRecipe, *, workers: int, begun_in: Path | None = None) -> None:
+    """Raise InvalidRequestError when this machine lacks what the recipe names. A run that was begun cannot change its recipe."""
+    elsewhere = recipe.memory is not None or workers > 1  # a plan for another machine's GPU, or for those of a cluster
+    if begun_in is None:
+        check_device(recipe.device, gpu_is_elsewhere=elsewhere)
+    elif fault := device_fault(recipe.device, gpu_is_elsewhere=elsewhere):
+        raise InvalidRequestError(
+            f"{fault}, with which {begun_in} was begun; go on where that device is, or begin another run with --folder", field="device"
+        )
 
 
 def _with_sound(recipe: TuningRecipe, wishes: Mapping[str, Any], clips: Sequence[Clip]) -> TuningRecipe:

@@ -16,6 +16,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.trained_loras import publish
 from aiprod_components.training.data.cache import Cache, Control, Example, default_cache, read_embeds
 from aiprod_components.training.dataset import step_rng
+from aiprod_components.training.devices import check_device
 from aiprod_components.training.precision import autocast
 from aiprod_components.training.tuning.adapters import Adapters
 from aiprod_components.training.tuning.export import export_lora, export_weights
@@ -55,9 +56,8 @@ def carry_out(run: Run, *, watcher: Watcher) -> Path:
     Several ranks all call this, and the first writes the files.
     """
     recipe, family, folder = run.recipe, run.family, run.folder
+    check_device(recipe.device)  # the plan may be one for another machine
     device = torch.device(recipe.device)
-    if device.type == "cuda" and not torch.cuda.is_available():
-        raise InvalidRequestError(f"torch finds no GPU here for device={device}; add device=cpu, or install a torch for it", field="device")
     torch.set_num_threads(max(recipe.threads // int(os.environ.get("LOCAL_WORLD_SIZE", "1")), 1))
     if is_first():
         write_recipe(recipe, folder)
