@@ -325,6 +325,17 @@ def test_a_run_that_was_begun_on_a_gpu_does_not_go_on_without_one(clips: Path, t
         plan_run(tmp_path, {}, folder=None, watcher=Quiet())
 
 
+def test_the_optimizer_in_8_bits_is_refused_in_the_plan_without_bitsandbytes(
+    clips: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setitem(sys.modules, "bitsandbytes", None)
+    with pytest.raises(AiprodError, match=r"optimizer=adamw8bit needs bitsandbytes, .*pip install bitsandbytes`, or add optimizer=adamw"):
+        planned(clips, tmp_path, optimizer="adamw8bit")
+    write_recipe(planned(clips, tmp_path).recipe.model_copy(update={"optimizer": "adamw8bit"}), tmp_path)
+    with pytest.raises(AiprodError, match="pip install bitsandbytes`, or begin another run"):
+        plan_run(tmp_path, {}, folder=None, watcher=Quiet())
+
+
 def test_a_gpu_beyond_the_last_is_refused_with_their_number(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(torch.accelerator, "current_accelerator", lambda check_available=False: torch.device("cuda"))
     monkeypatch.setattr(torch.accelerator, "device_count", lambda: 2)

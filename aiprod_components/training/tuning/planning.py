@@ -181,6 +181,11 @@ def _check_machine(recipe: TuningRecipe, *, workers: int, begun_in: Path | None 
         raise InvalidRequestError(
             f"{fault}, with which {begun_in} was begun; go on where that device is, or begin another run with --folder", field="device"
         )
+    if recipe.optimizer == "adamw8bit" and find_spec("bitsandbytes") is None:
+        other = "add optimizer=adamw" if begun_in is None else "begin another run with --folder"
+        raise InvalidRequestError(
+            f"optimizer=adamw8bit needs bitsandbytes, which is not installed; run `pip install bitsandbytes`, or {other}", field="optimizer"
+        )
 
 
 def _with_sound(recipe: TuningRecipe, wishes: Mapping[str, Any], clips: Sequence[Clip]) -> TuningRecipe:
