@@ -4,11 +4,13 @@ Films are files that the user of a command named. They may be longer and larger 
 """
 
 import io
+import struct
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from fractions import Fraction
 from typing import Any
 
+import av
 from av.audio.frame import AudioFrame
 from av.container import InputContainer
 from av.video.frame import VideoFrame
@@ -23,6 +25,8 @@ from aiprod_components.media.sandbox_child import Answer
 from aiprod_components.media.sound_probe import PCM_CODECS, SOUND_CODECS, find_sound, timed_frames
 from aiprod_components.media.video_probe import (
     DECODERS,
+    END_SLACK,
+    MAX_BOXES,
     READERS,
     check_whole,
     damaged,
@@ -35,18 +39,23 @@ from aiprod_components.media.video_probe import (
 )
 
 BUFFER = 1 << 20
+# Version of an mp4's movie header -> where it has its ticks a second and its length in ticks, and the length that means "unknown".
+MOVIE_HEADERS = {b"\0": (struct.Struct(">12xII"), 2**32 - 1), b"\1": (struct.Struct(">20xIQ"), 2**64 - 1)}
 
 
 def watch_film(descriptor: int, *, field: str, side: int) -> Iterator[Answer]:
     """Decode every frame once: first facts about the file, then for each frame its time and a small picture, then the end.
 
-    The longer side of the pictures is `side`. Raises InvalidMediaError for a damaged or truncated file.
+    The end comes with the length that the header states, if that is wrong. The longer side of the pictures is `side`.
+    Raises InvalidMediaError for a damaged or truncated file.
     """
     with _open_film(descriptor, field=field) as (container, stream):
         size, whole, end, last, decoder = (0, 0), 0, Fraction(0), Fraction(0), decoder_of(stream)
+        played = Fraction(0)  # the end of all tracks, without what an edit list cuts off
         for packet in container.demux():
             if packet.pts is not None:
-                end = max(end, (packet.pts + (packet.duration or 0)) * packet.time_base)
+                until = (packet.pts + (packet.duration or 0)) * packet.time_base
+                end, played = max(end, until), played if packet.is_discard else max(played, until)
             if packet.stream.index != stream.index:
                 continue
             whole += packet.size > 0 and not packet.is_corrupt
@@ -62,7 +71,8 @@ def watch_film(descriptor: int, *, field: str, side: int) -> Iterator[Answer]:
         check_whole(container, stream, whole=whole, end=float(end), field=field)
         if size == (0, 0):
             raise damaged(field, "no frame of it can be decoded")
-        yield {"end": float(last)}, b""
+        stated = _stated_seconds(container, descriptor)
+        yield {"end": float(last), "misstated": stated if stated and abs(stated - played) > END_SLACK else None}, b""
 
 
 def pick_film_frames(
@@ -90,6 +100,42 @@ def _open_film(descriptor: int, *, field: str, codecs: Iterable[str] = DECODERS)
         raise InvalidMediaError(f"{field} is empty", field=field)
     with open_container(file, field=field, reader=reader_of(beginning, field=field), readers=READERS, codecs=codecs) as container:
         yield container, find_video(container, field=field)
+
+
+def _stated_seconds(container: InputContainer, descriptor: int) -> float:
+    """Return the length that the header states for all tracks together, or 0 where it states none. Moves the position in the file."""
+    if not container.format.name.startswith("mov"):
+        return (container.duration or 0) / av.time_base
+    # FFmpeg reports the length of an mp4's index, whatever the header says.
+    file = io.FileIO(descriptor, closefd=False)
+    movie = _find_boxes(file, 0, file.seek(0, io.SEEK_END)).get(b"moov")
+    parts = {} if movie is None else _find_boxes(file, *movie)
+    if b"mvhd" not in parts or b"mvex" in parts:  # the header of a fragmented file counts its first fragment at most
+        return 0.0
+    file.seek(parts[b"mvhd"][0])
+    header = file.read(32)
+    if len(header) < 32 or header[:1] not in MOVIE_HEADERS:
+        return 0.0
+    layout, unknown = MOVIE_HEADERS[header[:1]]
+    rate, ticks = layout.unpack_from(header)
+    return ticks / rate if rate and ticks != unknown else 0.0
+
+
+def _find_boxes(file: io.FileIO, begin: int, end: int) -> dict[bytes, tuple[int, int]]:
+    """Return where the content of the first box of each type begins and ends, in this part of an mp4."""
+    boxes = dict[bytes, tuple[int, int]]()
+    for _ in range(MAX_BOXES):
+        if begin + 8 > end:
+            break
+        file.seek(begin)
+        header = file.read(16)
+        size, skipped = int.from_bytes(header[:4]), 8
+        if size == 1:
+            size, skipped = int.from_bytes(header[8:]), 16
+        after = min(begin + size, end) if size >= skipped else end
+        boxes.setdefault(header[4:8], (begin + skipped, after))
+        begin = after
+    return boxes
 
 
 def _facts_of(container: InputContainer, stream: VideoStream, frame: VideoFrame, *, side: int) -> dict[str, Any]:

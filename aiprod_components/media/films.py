@@ -35,7 +35,7 @@ See = Callable[[float, UInt8[np.ndarray, "h w 3"]], None]
 class Film:
     """What a file's frames say, whatever its header claims: its size as it is shown, its length, and the mean number of frames a second.
 
-    A picture lasts 0 seconds.
+    A picture lasts 0 seconds. `misstated_seconds` is the length that the header claims, where the file has another.
     """
 
     width: int
@@ -47,6 +47,7 @@ class Film:
     is_turned: bool = False
     is_hdr: bool = False
     has_sound: bool = False
+    misstated_seconds: float | None = None
 
 
 def watch_film(path: Path, *, side: int, see: See = lambda at, picture: None) -> Film:
@@ -76,7 +77,8 @@ def watch_film(path: Path, *, side: int, see: See = lambda at, picture: None) ->
             raise unreadable(task, "it reported an impossible length")
     seconds, has_even_rate = _length_of(times, end)
     traits = {name: bool(facts.get(name)) for name in ("is_turned", "is_hdr", "has_sound")}
-    return Film(width, height, seconds, len(times), len(times) / seconds, has_even_rate, **traits)
+    misstated = stated if isinstance(stated := answer.get("misstated"), float) and isfinite(stated) else None
+    return Film(width, height, seconds, len(times), len(times) / seconds, has_even_rate, **traits, misstated_seconds=misstated)
 
 
 def _length_of(times: list[float], end: float) -> tuple[float, bool]:

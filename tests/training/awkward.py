@@ -116,7 +116,7 @@ def write_awkward(folder: Path) -> dict[str, tuple[str, str]]:
     (folder / "still.txt").write_text("a square")
     return {
         "fine.mp4": ("used", ""),
-        "claims_much.mp4": ("used", ""),
+        "claims_much.mp4": ("used", "its header states 20.6"),
         "uneven.mp4": ("used", "uneven"),
         "turned.mp4": ("used", "upright"),
         "cut_off.mp4": ("out", "damaged"),

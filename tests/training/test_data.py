@@ -2,8 +2,10 @@
 
 import json
 import shutil
+import struct
 from pathlib import Path
 
+import av
 import numpy as np
 import pytest
 import torch
@@ -44,6 +46,44 @@ def test_every_awkward_clip_is_named_with_its_reason_and_the_sum_is_right(tmp_pa
     seconds = {clip["video"]: clip["source"]["seconds"] for clip in report["clips"] if clip["source"]}
     assert seconds["claims_much.mp4"] == pytest.approx(33 / 16, abs=0.01)  # its header claims ten times as much
     assert (tmp_path / "clips-sheet.png").stat().st_size > 10_000
+
+
+def notes_of(file: Path) -> tuple[str, ...]:
+    (clip,) = check_clips([Row(file.name, file, "a square")], BUCKETS)
+    assert clip.bucket is not None, clip.reason
+    return clip.notes
+
+
+def copy_video(source: Path, target: Path, *, earlier: int = 0, **options: str) -> Path:
+    """Put the frames into another file as they are. An edit list hides those that `earlier` frames move before its beginning."""
+    with av.open(str(source)) as read, av.open(str(target), "w", options=options) as written:
+        stream = written.add_stream_from_template(read.streams.video[0])
+        for packet in read.demux(video=0):
+            if packet.pts is not None and packet.dts is not None:
+                shift = earlier * (packet.duration or 0)
+                packet.pts, packet.dts, packet.stream = packet.pts - shift, packet.dts - shift, stream
+                written.mux(packet)
+    return target
+
+
+def test_a_matroska_header_that_states_too_little_is_noted(tmp_path: Path) -> None:
+    file = copy_video(write(tmp_path / "a.mp4", moving()), tmp_path / "a.mkv")
+    data = bytearray(file.read_bytes())
+    struct.pack_into(">d", data, data.index(b"\x44\x89\x88") + 3, 1000.0)  # the element Duration, in milliseconds
+    file.write_bytes(data)
+    assert notes_of(file) == ("its header states 1.00 s; its frames last 2.06 s, and they count",)
+
+
+def test_a_true_header_is_not_noted_with_longer_sound_fragments_or_an_edit_list(tmp_path: Path) -> None:
+    source = write(tmp_path / "longer_sound.mp4", moving(49), samples=tone(0, 5))
+    files = (
+        source,
+        copy_video(source, tmp_path / "plain.mkv"),
+        copy_video(source, tmp_path / "header_last.mov"),
+        copy_video(source, tmp_path / "fragments.mp4", frag_duration="500000"),
+        copy_video(source, tmp_path / "trimmed.mp4", earlier=16),
+    )
+    assert {file.name: notes for file in files if (notes := notes_of(file))} == {}
 
 
 @pytest.mark.parametrize(

@@ -169,6 +169,8 @@ def _notes(looked: _Looked, clip: Clip) -> Iterator[str]:
     assert bucket is not None
     if film.num_frames == 1:
         return
+    if film.misstated_seconds is not None:
+        yield f"its header states {film.misstated_seconds:.2f} s; its frames last {film.seconds:.2f} s, and they count"
     if not film.has_even_rate:
         yield f"its frames come at uneven times; {bucket.frame_rate:g} a second are taken"
     elif abs(film.rate / bucket.frame_rate - 1) > SAME_RATE:
