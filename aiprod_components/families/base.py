@@ -23,6 +23,8 @@ from aiprod_components.values import LatentGrid, VideoShape
 if TYPE_CHECKING:
     from torch import nn
 
+VIDEO_REWARD_FILES = ("model_config.json", "checkpoint-*/model.pth", "prompt_template.py", "base/config.json", "base/tokenizer.json")
+
 
 @dataclass(frozen=True)
 class Limits:

@@ -16,6 +16,7 @@ from pydantic import AliasPath, BaseModel, Field, PositiveFloat, PositiveInt, Va
 from torch import Tensor
 
 from aiprod_components.errors import CheckpointError
+from aiprod_components.families.base import VIDEO_REWARD_FILES
 from aiprod_components.families.source import parse
 from aiprod_components.models.pretrained import FAULTS, first_sentence
 from aiprod_components.values import VideoShape
@@ -26,7 +27,6 @@ INSTRUCTION, PROMPT = "DETAILED_PROMPT_WITH_SPECIAL_TOKEN", "{text_prompt}"  # i
 # Qwen2-VL's chat up to the end of the instruction. Attention is causal, so what would follow changes no score.
 CHAT = "<|im_start|>system\nYou are a helpful assistant.<|im_end|>\n<|im_start|>user\n<|vision_start|>{video}<|vision_end|>{instruction}"
 FEWEST_FRAMES, FEWEST_PIXELS = 4, 128 * 28 * 28  # of a video, and of each frame, that Qwen2-VL is shown
-FILES = ("model_config.json", "checkpoint-*/model.pth", "prompt_template.py", "base/config.json", "base/tokenizer.json")
 
 
 class Settings(BaseModel, frozen=True):
@@ -53,7 +53,7 @@ class VideoReward:
             way_out = "fetch its files as docs/judging.md says, or leave reward out"
             return CheckpointError(f"reward {folder} is not a folder of VideoReward ({why}); {way_out}")
 
-        if missing := [pattern for pattern in FILES if not any(folder.glob(pattern))]:
+        if missing := [pattern for pattern in VIDEO_REWARD_FILES if not any(folder.glob(pattern))]:
             raise refuse(f"it lacks {', '.join(missing)}")
         try:
             self._settings = Settings.model_validate_json((folder / "model_config.json").read_bytes())

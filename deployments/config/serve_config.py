@@ -22,7 +22,7 @@ from ray.serve.schema import (
 )
 
 from aiprod_components.errors import AiprodError, ConfigError
-from aiprod_components.families.base import Family
+from aiprod_components.families.base import VIDEO_REWARD_FILES, Family
 from aiprod_components.families.stage_weights import with_weights
 from aiprod_components.stages import STAGES, stages_of
 from aiprod_components.text_files import YamlFile, read_yaml
@@ -33,6 +33,7 @@ from deployments.config.placement import placement_faults
 from deployments.config.settings import ApiArgs, DispatcherConfig, FamilyArgs, NoConfig, StageConfig
 
 LOOPBACK = ("127.0.0.1", "localhost", "::1")
+PRETRAINED_FILES = ("config.json",)  # every model of `transformers` has it; its other files have many names
 
 # Builder -> the type of its args, and of the `user_config` of each of its deployments.
 BUILDERS: dict[str, tuple[type[BaseModel], dict[str, type[BaseModel]]]] = {
@@ -190,15 +191,20 @@ def _exposure_faults(config: Mapping[str, Any]) -> Iterator[str]:
 
 def _stage_faults(application: Mapping[str, Any], family: Family) -> Iterator[str]:
     """Check the folders of a family and the options that depend on what its stages are."""
-    for argument, folder, content in (
-        ("prompt_enhancer", family.prompt_enhancer, "a language model, as `hf download` fetches it"),
-        ("pose_estimator", family.pose_estimator, "a ViTPose model, as `hf download` fetches it"),
-        ("depth_estimator", family.depth_estimator, "a depth estimation model, as `hf download` fetches it"),
-        ("reward", family.reward, "VideoReward, as docs/judging.md describes it"),
-        ("loras", family.lora_folder, "LoRAs"),
+    for argument, folder, files, content in (
+        ("prompt_enhancer", family.prompt_enhancer, PRETRAINED_FILES, "a language model, as `hf download` fetches it"),
+        ("pose_estimator", family.pose_estimator, PRETRAINED_FILES, "a ViTPose model, as `hf download` fetches it"),
+        ("depth_estimator", family.depth_estimator, PRETRAINED_FILES, "a depth estimation model, as `hf download` fetches it"),
+        ("reward", family.reward, VIDEO_REWARD_FILES, "VideoReward, as docs/judging.md describes it"),
+        ("loras", family.lora_folder, (), "LoRAs"),
     ):
-        if folder is not None and not folder.is_dir():
-            yield f"{_name(application)}.args.{argument} is {str(folder)!r}, which is not a folder; name one with {content}"
+        if folder is None:
+            continue
+        given = f"{_name(application)}.args.{argument} is {str(folder)!r}"
+        if not folder.is_dir():
+            yield f"{given}, which is not a folder; name one with {content}"
+        elif missing := [pattern for pattern in files if not any(folder.glob(pattern))]:
+            yield f"{given}, which lacks {', '.join(missing)}; name a folder with {content}"
     needed = [family.networks_of(stage)[:1] for stage in stages_of(family) if stage not in family.missing_weights]
     if lacking := dict.fromkeys(network for networks in needed for network in networks if not family.has(network)):
         yield f"{_name(application)}.args.weights is {str(family.weights)!r}, which lacks {', '.join(lacking)}; name a folder that has them"

@@ -15,6 +15,7 @@ from deployments.dispatcher.plan_runner import find_stages
 from deployments.graph import check_config, family
 from deployments.messages.orders import Order
 from deployments.stage.replica import StageReplica
+from tests.video_reward import make_video_reward
 
 CONFIG = Path(__file__).parents[2] / "serve_config.yaml"
 
@@ -51,6 +52,7 @@ def test_a_graph_has_an_optional_stage_only_where_it_is_asked_for(tmp_path):
 
 
 def test_a_config_may_name_a_language_model_and_what_its_stage_gets(tmp_path):
+    (tmp_path / "config.json").write_text("{}")
     deployment = {"name": "prompt_enhancer", "user_config": {"threads": 2}}
     config = checked(tmp_path, args={"prompt_enhancer": str(tmp_path)}, deployments=[deployment])
     assert config["applications"][0]["deployments"][-1] == deployment
@@ -61,6 +63,27 @@ def test_a_language_model_that_is_not_there_is_named(tmp_path):
         ConfigError, match=r"miniature.args.prompt_enhancer is '.*absent', which is not a folder; name one with a language model"
     ):
         checked(tmp_path, args={"prompt_enhancer": str(tmp_path / "absent")}, deployments=[])
+
+
+@pytest.mark.parametrize(
+    ("argument", "lacking"),
+    [
+        ("reward", r"model_config.json, checkpoint-\*/model.pth, .*; name a folder with VideoReward"),
+        ("pose_estimator", "config.json; name a folder with a ViTPose model"),
+        ("depth_estimator", "config.json; name a folder with a depth estimation model"),
+        ("prompt_enhancer", "config.json; name a folder with a language model"),
+    ],
+)
+def test_an_empty_folder_of_a_model_is_refused_with_what_it_lacks(argument, lacking, tmp_path):
+    (tmp_path / "empty").mkdir()
+    with pytest.raises(ConfigError, match=rf"miniature.args.{argument} is '.*empty', which lacks {lacking}"):
+        checked(tmp_path, args={argument: str(tmp_path / "empty")}, deployments=[])
+
+
+def test_a_whole_folder_of_video_reward_and_an_empty_one_for_loras_are_accepted(tmp_path):
+    make_video_reward(tmp_path / "reward")
+    (tmp_path / "loras").mkdir()
+    assert checked(tmp_path, args={name: str(tmp_path / name) for name in ("reward", "loras")}, deployments=[])
 
 
 def test_options_of_an_optional_stage_that_nobody_asked_for_are_named(tmp_path):
