@@ -19,6 +19,7 @@ from torch.utils._python_dispatch import TorchDispatchMode  # the only way to se
 from torch.utils._pytree import tree_iter
 from torch.utils.flop_counter import flop_registry
 
+from aiprod_capacity import onednn
 from aiprod_capacity.cards import CardKind
 from aiprod_capacity.outlines import outlined
 from aiprod_components.calls import DecodeVideo, Denoise, DenoiseSound, Refine, Sample
@@ -168,6 +169,8 @@ class Meter(TorchDispatchMode):
             return True if name in COMPARING or tensors[0].dtype == torch.bool else 1
         if tensors and name == "nonzero":
             return torch.zeros((1, args[0].ndim), dtype=torch.long)  # schedulers look so for their first step
+        if name == "mkldnn_convolution":
+            return self._convolve_as_onednn(*args)
         if name == ATTENTION:
             q, _, v = args[:3]
             made = q.new_empty((*q.shape[:-1], v.shape[-1]))  # a fused kernel never has all scores at once
@@ -183,6 +186,15 @@ class Meter(TorchDispatchMode):
                     return made
             made = func(*args, **given)
         self._note(func, args, given, tensors, list(_on_device(made)))
+        return made
+
+    def _convolve_as_onednn(self, given: Tensor, weight: Tensor, bias: Tensor | None, *settings: Any) -> Tensor:
+        """Count a convolution with the copies that oneDNN makes inside it, which are no operations of PyTorch."""
+        padding, stride, dilation, groups = settings
+        convolve, args = torch.ops.aten.convolution.default, (given, weight, bias, stride, padding, dilation, False, [0], groups)
+        made = torch.empty_like(convolve(*args), memory_format=onednn.layout_of(given, weight))
+        self._note(convolve, args, {}, list(_on_device(args)), [made])
+        self.peak = max(self.peak, self._now + onednn.workspace(given, weight, made))
         return made
 
     def _note(self, func: Any, args: Sequence[Any], kwargs: Mapping[str, Any], given: list[Tensor], made: list[Tensor]) -> None:

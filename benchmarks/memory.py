@@ -18,7 +18,7 @@ from aiprod_cli.inprocess import family_named, understand
 from aiprod_client.settings import VideoSettings
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.families.base import Family
-from aiprod_components.kernels import attention
+from aiprod_components.kernels import attention, convolution
 from aiprod_components.local import NoProgress
 from aiprod_components.models import backbone
 from aiprod_components.plan import Plan, fill
@@ -53,12 +53,15 @@ def compare(family: Family, plan: Plan) -> Iterator[dict[str, Any]]:
 def as_on_a_cpu() -> Iterator[None]:
     """Let a rehearsal take the ways that the product chooses on a CPU."""
     attention.BACKENDS["meta"] = attention.BACKENDS["cpu"]
-    backbone.READ_AT_ONCE.append("meta")
+    choices = [devices for devices in (backbone.READ_AT_ONCE, convolution.WITH_ONEDNN) if "cpu" in devices]
+    for devices in choices:
+        devices.append("meta")
     attention.backend_for.cache_clear()
     try:
         yield
     finally:
-        backbone.READ_AT_ONCE.remove("meta")
+        for devices in choices:
+            devices.remove("meta")
         del attention.BACKENDS["meta"]
         attention.backend_for.cache_clear()
 

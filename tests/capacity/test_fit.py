@@ -4,15 +4,17 @@ import json
 import math
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
+import torch
 from typer.testing import CliRunner
 
 from aiprod_capacity.cards import CardKind, find_card
 from aiprod_capacity.computed_times import completed
-from aiprod_capacity.rehearsal import Rehearsal
+from aiprod_capacity.rehearsal import Meter, Rehearsal
 from aiprod_cli import made_config
 from aiprod_cli.inprocess import understand
 from aiprod_cli.local_server import ServerError
@@ -21,9 +23,10 @@ from aiprod_cli.main import app
 from aiprod_client.settings import VideoSettings
 from aiprod_components.errors import ConfigError, InvalidRequestError
 from aiprod_components.families import make_family
+from aiprod_components.kernels.convolution import WITH_ONEDNN, Conv3d
 from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import OtherFamily
-from benchmarks.memory import compare
+from benchmarks.memory import as_on_a_cpu, compare, most_taken
 from deployments.config.serve_config import check_config
 from tests.capacity.settings import cpu_pools, gpu_pools, times, traffic
 from tests.diffusers.models import write_model
@@ -35,6 +38,23 @@ def test_the_miniature_takes_the_memory_that_was_rehearsed():
     request = {"prompt": "a red ball", "height": 128, "width": 128, "num_frames": 17, "seed": 1, "num_inference_steps": 2}
     for row in compare(family, parse_request(request | {"pipeline": "ti2vid_two_stages"}, family=family).plan(family)):
         assert row["rehearsed"] == pytest.approx(row["taken"], rel=0.1, abs=2e6), row
+
+
+@pytest.mark.skipif(not WITH_ONEDNN, reason="oneDNN convolves on x86 only")
+@pytest.mark.parametrize("layout", [torch.contiguous_format, torch.channels_last_3d])
+@pytest.mark.parametrize(("inputs", "outputs", "kernel"), [(80, 80, 3), (3, 24, 3), (80, 8, 3), (80, 320, 1)])
+@torch.inference_mode()
+def test_a_convolution_is_rehearsed_with_the_copies_of_onednn(inputs: int, outputs: int, kernel: int, layout: torch.memory_format):
+    def prepare(device: str) -> Callable[[], torch.Tensor]:
+        volume = torch.zeros(1, inputs, 9, 16, 16, device=device).contiguous(memory_format=layout)
+        return partial(Conv3d(inputs, outputs, kernel, padding=kernel // 2, device=device), volume)
+
+    with as_on_a_cpu(), Meter() as meter:
+        convolve = prepare("meta")
+        before = meter.begin()
+        convolve()
+    # Some kernels take several blocks of channels at once, and fill the weights up to that.
+    assert meter.peak - before == pytest.approx(most_taken(prepare("cpu"))[1], rel=0.1)
 
 
 def run(*arguments: str) -> tuple[int, Any]:
