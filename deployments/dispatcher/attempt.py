@@ -1,11 +1,11 @@
 """The state of one try at a job: the task that works on it, and whether the job may still be changed."""
 
 import asyncio
-from collections.abc import Callable, Coroutine, Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Coroutine
 from enum import Enum, auto
 from typing import Any
 
+from aiprod_components.plan import split_place
 from deployments.dispatcher.job_run import JobRun
 from deployments.jobs.records import Claim, Job, StepReceipt
 
@@ -19,28 +19,25 @@ class State(Enum):
 
 
 class Attempt:
-    """One try at a job. `run` is there once the job is planned; `awaited` returns the places of the stages that it waits for."""
+    """One try at a job. `run` is there once the job is planned; before, `asked` is the place of a stage whose answer it waits for."""
 
     def __init__(self, job: Job, work: Callable[["Attempt"], Coroutine[Any, Any, None]]) -> None:
         self.job, self.claim = job, Claim.of(job)
         self.run: JobRun | None = None
         self.workers_lost = job.workers_lost
         self.state = State.WORKING
-        self.awaited: Callable[[], Iterable[str]] = list
+        self.asked: str | None = None
         self.task = asyncio.create_task(work(self))
 
     @property
     def receipts(self) -> list[StepReceipt]:
         return self.job.receipts if self.run is None else self.run.receipts
 
-    @contextmanager
-    def calling(self, awaited: Callable[[], Iterable[str]]) -> Iterator[None]:
-        """Mark a block that waits for stages."""
-        self.awaited = awaited
-        try:
-            yield
-        finally:
-            self.awaited = list
+    @property
+    def awaited(self) -> set[tuple[str, str]]:
+        """The stages that the attempt waits for, each with its family."""
+        places = [self.asked] if self.asked else [] if self.run is None else self.run.awaited_stages()
+        return {split_place(place, family=self.job.family) for place in places}
 
     def begin_end(self) -> None:
         if self.state is State.WORKING:

@@ -12,7 +12,6 @@ from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
-from itertools import chain
 from typing import Any
 
 from prometheus_client.metrics_core import Metric
@@ -226,8 +225,7 @@ class Dispatcher:
     async def _watch(self) -> None:
         """Look whether the calls of all jobs arrive."""
         await asyncio.sleep(self._config.stall_seconds / LOOKS)
-        attempts = self._attempts.items()
-        await self._stalls.look({claim: {split_place(at, family=each.job.family) for at in each.awaited()} for claim, each in attempts})
+        await self._stalls.look({claim: attempt.awaited for claim, attempt in self._attempts.items()})
 
     async def _flush(self) -> None:
         for claim, run in self._runs().items():
@@ -266,8 +264,7 @@ class Dispatcher:
         try:
             if (prepared := await self._prepare(attempt)) is not None:
                 run, kept = prepared
-                with attempt.calling(lambda: chain(*run.active_stages())):
-                    output = await run.walk(kept)
+                output = await run.walk(kept)
                 await self._settle(attempt, self.storage.jobs.finish, output, run.receipts, self._args.retention_hours * 3600)
         except RETRIED as error:
             return await self._try_again(attempt, error)
@@ -284,8 +281,7 @@ class Dispatcher:
         job, began = attempt.job, time.time()
         try:
             if attempt.run is None:
-                with attempt.calling(lambda: [asked_stage(stages_of(self._families[job.family]))]):
-                    handles, weights = await self._find_family(job)
+                handles, weights = await self._find_family(attempt)
                 fingerprint = weights.to_text()
                 if not await asyncio.to_thread(self.storage.jobs.pin, attempt.claim, fingerprint):
                     return None
@@ -343,15 +339,23 @@ class Dispatcher:
                 log.exception("job %s: its end could not be written; trying again in %g s", claim.id, RETRY_SECONDS)
                 await asyncio.sleep(RETRY_SECONDS)
 
-    async def _find_family(self, job: Job) -> tuple[dict[str, DeploymentHandle], Weights]:
+    async def _find_family(self, attempt: Attempt) -> tuple[dict[str, DeploymentHandle], Weights]:
         """Return the stages that a job may need, and their weights, by the `place` of its steps."""
+        job = attempt.job
         handles = await self._find_stages(job.family)
-        weights = await self._weights[job.family].fetch(handles)
+        weights = await self._fetch_weights(attempt, job.family, handles)
         for other in self._families_of(job)[1:]:
             theirs = await self._find_stages(other)
-            weights = weights.beside(other, await self._weights[other].fetch(theirs), stages=theirs)
+            weights = weights.beside(other, await self._fetch_weights(attempt, other, theirs), stages=theirs)
             handles = {**handles, **{f"{other}.{stage}": handle for stage, handle in theirs.items()}}
         return handles, weights
+
+    async def _fetch_weights(self, attempt: Attempt, family: str, handles: Mapping[str, DeploymentHandle]) -> Weights:
+        attempt.asked = f"{family}.{asked_stage(handles)}"
+        try:
+            return await self._weights[family].fetch(handles)
+        finally:
+            attempt.asked = None
 
     def _families_of(self, job: Job) -> list[str]:
         """Return the job's family, and the one that makes its first frame, if that is another. Planning refuses one that is not served."""

@@ -13,6 +13,7 @@ from deployments.config.settings import ApiArgs
 from deployments.dispatcher.plan_runner import run_plan, steps_to_run
 from deployments.jobs.records import Claim, Job, StepReceipt
 from deployments.jobs.step_index import Kept
+from deployments.messages.envelope import Sealed
 from deployments.messages.orders import ForJob, KeptStep, Order, Publish, Report
 from deployments.messages.weights import Weights
 from deployments.storage.artifacts import file_key, step_key, video_prefix
@@ -47,7 +48,7 @@ class JobRun:
         self._work = {name: work.network_calls * work.tokens for name, work in works.items()}
         self._previews: dict[str, int] = {}
         self._begun, self._ended, self._kept = set[str](), set[str](), set[str]()
-        self._tries = 0
+        self._tries, self._is_calling = 0, False
 
     def _scope(self, *, has_upload: bool) -> str:
         if self._args.cache.share_prompts and not has_upload:
@@ -98,6 +99,11 @@ class JobRun:
         waiting = [step for step in steps_to_run(self.plan, kept=self._kept) if step.name not in self._begun]
         return running, [step.place for step in waiting if there.issuperset(step.inputs)]
 
+    def awaited_stages(self) -> list[str]:
+        """The stages of all calls that are not known to have ended, by `place`. Reports may be late, so the job may be at any of them."""
+        steps = steps_to_run(self.plan, kept=self._kept) if self._is_calling else []
+        return [step.place for step in steps if step.name not in self._ended]
+
     def _percent(self, report: Report) -> int:
         done = sum(self._work[name] for name in self._ended | self._kept)
         if report.total and report.step not in self._ended:
@@ -135,13 +141,20 @@ class JobRun:
                 await in_store_thread(self._forget, {self.plan.output: finished})
         steps = {name: KeptStep(found.location, self.identities[name]) for name, found in kept.items()}
         try:
-            sealed = await run_plan(self.plan, handles=self._handles, order=self.order, kept=steps)
+            sealed = await self._call(steps)
         except MissingArtifactError:
             await in_store_thread(self._forget, kept)
             raise
         self.receipts = merge_receipts(self.receipts, sealed.receipts)
         self._add_cache_hits(kept)
         return asdict(sealed.open())
+
+    async def _call(self, kept: Mapping[str, KeptStep]) -> Sealed:
+        self._is_calling = True
+        try:
+            return await run_plan(self.plan, handles=self._handles, order=self.order, kept=kept)
+        finally:
+            self._is_calling = False
 
     def _forget(self, kept: Mapping[str, Kept]) -> None:
         """Drop kept results, one of which is gone or damaged: all of them are made again."""

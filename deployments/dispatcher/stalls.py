@@ -42,7 +42,7 @@ def find_idle(stages: Set[Stage]) -> set[Stage]:
 
 
 class StallWatch:
-    """Notices a job that waits for stages which neither report nor have a call. `fault` then says which."""
+    """Notices a job that waits for stages which neither report nor have a call. `fault` names them for as long as it does."""
 
     def __init__(self, find_idle: Callable[[Set[Stage]], set[Stage]] = find_idle) -> None:
         self._find_idle = find_idle
@@ -60,6 +60,7 @@ class StallWatch:
         silent = {claim: stages for claim, stages in awaited.items() if stages and stages.isdisjoint(heard)}
         idle = await asyncio.to_thread(self._find_idle, set[Stage]().union(*silent.values())) if silent else set[Stage]()
         self._looks = {claim: self._looks.get(claim, 0) + 1 for claim, stages in silent.items() if stages <= idle}
+        self.fault = None
         for claim, looks in self._looks.items():
             if looks >= LOOKS:
                 names = ", ".join(sorted(map("/".join, silent[claim])))

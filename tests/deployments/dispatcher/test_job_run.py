@@ -1,5 +1,7 @@
 """what stages say of a job's steps -> how far it is, where it is, and what its row tells of them"""
 
+import asyncio
+
 import pytest
 
 from deployments.config.settings import ApiArgs
@@ -65,6 +67,21 @@ def test_the_active_stages_are_those_that_compute_or_have_the_job_in_their_queue
     assert run.active_stages() == ([], ["denoiser"])
     say(run, "draft", done=1, total=4)
     assert run.active_stages() == (["denoiser"], [])
+
+
+def test_a_job_awaits_all_stages_that_it_has_not_heard_end_but_only_while_it_calls_them(run, monkeypatch):
+    seen = []
+
+    async def calling(*_, **__):
+        end(run, "prompt")
+        say(run, "draft")
+        seen.extend(run.awaited_stages())
+        raise TimeoutError
+
+    monkeypatch.setattr("deployments.dispatcher.job_run.run_plan", calling)
+    with pytest.raises(TimeoutError):
+        asyncio.run(run.walk({}))
+    assert seen[:3] == ["denoiser", "upsampler", "refiner"] and seen[-1] == "vae_decoder" and run.awaited_stages() == []
 
 
 def test_each_order_names_its_job_and_only_the_last_publishes(run):

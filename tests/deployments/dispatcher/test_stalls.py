@@ -22,6 +22,8 @@ def test_a_job_that_goes_on_waiting_for_an_idle_stage_is_named():
     assert watch.fault is None
     look(watch, {DENOISER}, times=1)
     assert watch.fault == "the calls of job video_1 do not reach miniature/denoiser, whose replicas are idle"
+    look(watch, set(), times=1)
+    assert watch.fault is None, "it has gone on"
 
 
 @pytest.mark.parametrize("awaited", [set(), {REFINER}, {DENOISER, REFINER}])
