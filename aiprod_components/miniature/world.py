@@ -67,7 +67,8 @@ class SceneMix:
     patterns: float = 0.0
     cameras: float = 0.0
     pairs: str = "seen"  # "seen" (no held-out pairs), "unseen" (only held-out pairs) or "all"
-    motions: tuple[str, ...] | None = None  # of a single thing; None for all
+    motions: tuple[str, ...] | None = None  # of a single thing; None for all. One that is named twice is twice as likely
+    shapes: tuple[str, ...] = SHAPES  # likewise
 
 
 # --- motions
@@ -157,7 +158,7 @@ def sample_scene(rng: random.Random, *, mix: SceneMix) -> Scene:
 
 
 def _sample_thing(rng: random.Random, *, mix: SceneMix, motions: list[str]) -> Thing:
-    pairs = [(s, c) for s in SHAPES for c in COLOURS if mix.pairs == "all" or ((s, c) in HELD_OUT_PAIRS) == (mix.pairs == "unseen")]
+    pairs = [(s, c) for s in mix.shapes for c in COLOURS if mix.pairs == "all" or ((s, c) in HELD_OUT_PAIRS) == (mix.pairs == "unseen")]
     shape, colour = rng.choice(pairs)
     motion = rng.choice([m for m in motions if m != "spins" or shape not in ROUND_SHAPES])
     thing = Thing(shape, colour, rng.choice(list(SIZES)), motion, rng.choice(SPEEDS), (0.0, 0.0), rng.random())

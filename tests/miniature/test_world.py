@@ -135,3 +135,9 @@ def test_a_mix_sets_how_often_scenes_have_extras() -> None:
         "moving": sum(scene.camera != "static" for scene in some),
     }
     assert shares == pytest.approx({"two": 300, "patterned": 200, "moving": 100}, abs=45)
+
+
+def test_a_shape_that_a_mix_names_twice_comes_twice_as_often():
+    rng, mix = random.Random(0), SceneMix(shapes=("ring", "ring", "star"))
+    shapes = [sample_scene(rng, mix=mix).things[0].shape for _ in range(900)]
+    assert set(shapes) == {"ring", "star"} and shapes.count("ring") == pytest.approx(600, abs=45)  # three standard deviations

@@ -36,6 +36,7 @@ SMALL: dict[str, dict[str, Any]] = {
     "vae_motion": {"clips": [{"batch": 2, "num_frames": 5, "size": 64, "crop": 32, "weight": 1, "final_weight": 1}], "statistics_clips": 8},
     "vae_decoder": {"clips": [{"batch": 2, "num_frames": 5, "size": 32, "weight": 1, "final_weight": 1}]},
     "denoiser": {"clips": SMALL_CLIPS},
+    "denoiser_long": {"clips": [SMALL_CLIPS[0] | {"mix": {"shapes": ["ring"]}}]},
     "refiner": {"clips": [{**SMALL_CLIPS[0], "half": 4}], "drafts": {"blur": 0.0, "lowest": 0.25, "highest": 0.75}},
     "canny": {"clips": SMALL_CLIPS},
     "patterns": {"clips": [SMALL_CLIPS[0] | {"mix": {"cameras": 1}}]},
@@ -66,7 +67,7 @@ def train(recipe: Any, *, weights: Path) -> None:
     Trainer(COMPONENTS[recipe.component][1](recipe, output=weights), folder=weights / "run").run()
 
 
-@pytest.mark.parametrize("name", ["text_encoder", "vae_motion", "refiner"])
+@pytest.mark.parametrize("name", ["text_encoder", "vae_motion", "denoiser_long", "refiner"])
 def test_a_recipe_trains_and_writes_weights_that_load(name: str, recipe_of, weights: Path):
     recipe = recipe_of(name)
     target = weights / f"{recipe.component}.safetensors"
