@@ -197,7 +197,7 @@ class Family:
     prompt_enhancer: Path | None = None  # a `transformers` folder with a causal language model; None: prompts are not enhanced
     depth_estimator: Path | None = None  # a `transformers` folder with a depth estimation model; None: control `depth` takes pictures of it
     pose_estimator: Path | None = None  # the same with ViTPose, for control `pose`
-    has_flat_world: bool = False  # whether its videos show flat things on a ground, whose depth is found without a model
+    has_flat_world: bool = False  # whether its videos show flat things on a ground, whose depth and poses are found without a model
     reward: Path | None = None  # a folder of VideoReward; None: the network `reward` of the weights scores drafts, if they have it
     lora_folder: Path | None = None  # NAME.safetensors in PEFT's or diffusers' format
     watermark: str | None = None  # a name that `make_watermark` knows; None: no watermark

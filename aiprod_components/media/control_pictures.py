@@ -21,6 +21,7 @@ REACH = 0.2  # how far a thing reaches from its middle, in frame heights
 FAINT = 32.0  # difference in levels from the ground from which on a pixel is wholly of a thing
 SHRINK = 4  # times that `detail` makes a clip smaller
 PATTERNED = 52  # levels by which the pattern of a ground differs from it at most
+CORNERS, ROUND = (3, 4, 5), 0.15  # corners of shapes whose turning is found; a thing with a smaller moment of each is round
 # OpenPose's 18 joints, each as the middle of two of COCO's, and its limbs. LoRAs for poses have learned this order by its colours.
 JOINTS = ((0, 0), (5, 6), *((joint, joint) for joint in (6, 8, 10, 5, 7, 9, 12, 14, 16, 11, 13, 15, 2, 1, 4, 3)))
 CHAINS = ((1, 2), (1, 5), (2, 3, 4), (5, 6, 7), (1, 8, 9, 10), (1, 11, 12, 13), (1, 0, 14, 16), (0, 15, 17))
@@ -67,6 +68,30 @@ def draw_poses(middles: Float[Tensor, "T O 2"], tips: Float[Tensor, "T O 2"], *,
             _cover(drawn, (x, y), (tip_x, tip_y), radius=HEAD * height / 2)
             picture.lerp_(torch.tensor(colour).float(), drawn[..., None])
     return pictures.round().to(torch.uint8)[None]
+
+
+def draw_pose_of(thing: Bool[Tensor, "T H W"]) -> UInt8[Tensor, "1 T H W 3"]:
+    """Draw the pose of one flat thing: its middle, its size, and how far it has turned since it was first seen.
+
+    The k-th moment of a shape with k corners, the sum of z^k over its pixels z, turns k times as fast as the shape.
+    """
+    height, width = thing.shape[1:]
+    pictures, is_seen = torch.zeros(1, len(thing), height, width, 3, dtype=torch.uint8), thing.any(dim=(1, 2))
+    if not is_seen.any():
+        return pictures
+    places, cover = (torch.arange(width) + 0.5) + 1j * (torch.arange(height)[:, None] + 0.5), thing[is_seen]
+    areas = cover.sum(dim=(1, 2))
+    middles = (places * cover).sum(dim=(1, 2)) / areas
+    around = ((places - middles[:, None, None]) * cover).flatten(start_dim=1)
+    # By the area, which flickers less than the farthest pixel.
+    radii = areas.sqrt() * ((around.abs().amax(dim=1) + 0.5) / areas.sqrt()).median()
+    moments = {k: (around**k).sum(dim=1) / (around.abs() ** k).sum(dim=1).clamp(min=1) for k in CORNERS}
+    corners = max(CORNERS, key=lambda k: moments[k].abs().median().item())
+    phases = torch.from_numpy(np.unwrap(moments[corners].angle().numpy())).float()
+    angles = (phases - phases[0]) / corners * (moments[corners].abs().median() >= ROUND)
+    ends = (torch.view_as_real(end)[:, None] for end in (middles, middles + torch.polar(radii, angles)))
+    pictures[:, is_seen] = draw_poses(*ends, height=height, width=width)
+    return pictures
 
 
 def draw_skeletons(joints: Float[Tensor, "T 17 2"], *, height: int, width: int) -> UInt8[Tensor, "1 T H W 3"]:
@@ -143,6 +168,18 @@ def find_things(frames: UInt8[Tensor, "1 T H W 3"]) -> Bool[Tensor, "1 T H W"]:
     apart = (frames.float() - ground).abs().amax(dim=-1)
     highest = F.max_pool2d(apart, 5, stride=1, padding=2)
     return (highest > PATTERNED) & (apart > highest / 2)
+
+
+def find_main_thing(frames: UInt8[Tensor, "1 T H W 3"]) -> Bool[Tensor, "T H W"]:
+    """Return where the thing is whose colour covers most of a clip, with its soft edge."""
+    things = find_things(frames)[0]
+    if not things.any():
+        return things
+    colours = frames[0][things].float()
+    kinds = ((colours / FAINT).floor() @ torch.tensor([1.0, 8.0, 64.0])).long()
+    colour = colours[kinds == kinds.mode().values].mean(dim=0)
+    inner = (frames[0] - colour).abs().amax(dim=-1) < FAINT
+    return things & (F.max_pool2d(inner.float(), 7, stride=1, padding=3) > 0)
 
 
 def draw_nearness(nearness: Float[Tensor, "B T H W"]) -> UInt8[Tensor, "B T H W 3"]:

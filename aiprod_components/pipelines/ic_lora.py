@@ -151,7 +151,8 @@ class ICLora(Upscaled, VideoRequest, frozen=True):
 
     def _check_shown(self, shape: FootageShape, family: Family) -> None:
         """Refuse pictures of a control that are not for this video: they would be cut."""
-        if (frames := shape.frames_at(self.frame_rate)) >= self.num_frames + family.grid.time:
+        frames = shape.frames_at(self.frame_rate) - 1  # without the one that may be missing
+        if frames >= self.num_frames + family.grid.time - 1:
             raise InvalidRequestError(
                 f"reference_video shows the control for {frames} frames, and the video has {self.num_frames}; make them equally long",
                 field="reference_video",
@@ -198,7 +199,8 @@ class ICLora(Upscaled, VideoRequest, frozen=True):
     ) -> "Ref[Latents]":
         """Add the steps that show a control's view of a chunk of the reference video."""
         name, (follows, *edges) = chunk.name("reference"), control.split(SEVERAL)
-        is_shown = self.reference_shows == "control" or follows == "tracks" or (follows == "pose" and family.pose_estimator is None)
+        finds_poses = family.pose_estimator is not None or family.has_flat_world
+        is_shown = self.reference_shows == "control" or follows == "tracks" or (follows == "pose" and not finds_poses)
         if is_shown and follows != "flow":
             return steps.add(name, EncodeFootage(footage, chunk.start, size, SEVERAL.join(edges) or None))
         if is_shown or follows != "flow":

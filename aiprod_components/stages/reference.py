@@ -9,7 +9,15 @@ from torch import Tensor
 from aiprod_components.calls import EncodeFlow, EncodeFootage, EncodeFrames, EncodeMoved, EncodeTracks
 from aiprod_components.families.base import Family
 from aiprod_components.families.loras import SEVERAL
-from aiprod_components.media.control_pictures import draw_nearness, draw_skeletons, draw_tracks, find_things, move_things
+from aiprod_components.media.control_pictures import (
+    draw_nearness,
+    draw_pose_of,
+    draw_skeletons,
+    draw_tracks,
+    find_main_thing,
+    find_things,
+    move_things,
+)
 from aiprod_components.media.controls import CONTROLS
 from aiprod_components.media.flow_files import read_flow
 from aiprod_components.media.flow_pictures import draw_grids
@@ -49,10 +57,11 @@ def read_control(
     else:
         frames = read_reference(call, progress)
     for name in (call.control or "video").split(SEVERAL):
-        if name == "pose":
-            assert family.pose_estimator is not None, "poses are given without one"
+        if name == "pose" and family.pose_estimator is not None:
             joints = load_pose_model(family.pose_estimator, device).joints(frames, watch=lambda: progress.advance(0, 1))
             frames = draw_skeletons(joints, height=call.video.height, width=call.video.width)
+        elif name == "pose":
+            frames = draw_pose_of(find_main_thing(frames))
         elif name == "depth" and family.depth_estimator is None:
             frames = draw_nearness(find_things(frames).float())
         elif name == "depth":

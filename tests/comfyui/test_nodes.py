@@ -40,7 +40,7 @@ def created(api: Server) -> list[dict[str, Any]]:
 def test_the_nodes_offer_what_the_server_has(comfy: Any) -> None:
     inputs = {each.id: each for each in comfy.video.define_schema().inputs}
     assert {"default", "miniature", "miniature/distilled"} <= set(inputs["model"].options)
-    assert inputs["control"].options == ["default", "canny", "depth", "detail", "flow"]
+    assert inputs["control"].options == ["default", "canny", "depth", "detail", "flow", "pose"]
     assert [each.kind for each in comfy.video.define_schema().outputs] == ["VIDEO"]
     name, *_ = comfy.lora.define_schema().inputs
     assert name.options and "canny" not in name.options

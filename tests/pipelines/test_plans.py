@@ -423,7 +423,7 @@ def test_a_video_costs_more_with_every_frame_step_and_pixel_and_as_much_with_eac
         ({"enhance_prompt": True}, "enhance_prompt", "needs a language model"),
         ({"pipeline": "ic_lora"}, "reference_video", "required"),
         ({**NEEDED["ic_lora"], "num_frames": 65}, "reference_video", "ask for num_frames at most"),
-        ({**NEEDED["ic_lora"], "control": "aura"}, "control", "there is canny, depth, detail, flow, tracks"),
+        ({**NEEDED["ic_lora"], "control": "aura"}, "control", "there is canny, depth, detail, flow, pose, tracks"),
         ({**NEEDED["ic_lora"], "control_strength": 2}, "control_strength", "less than or equal to 1"),
         ({"control": "tracks", "pipeline": "ic_lora"}, "tracks", "required for control tracks"),
         ({"tracks": TRACKS}, "image", "required for tracks: miniature moves the things of a first frame"),

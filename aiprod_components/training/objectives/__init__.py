@@ -28,6 +28,7 @@ COMPONENTS: dict[str, tuple[Any, Any]] = {
     "flow": (FlowRecipe, FlowObjective),
     "depth": (FlowRecipe, FlowObjective),
     "detail": (FlowRecipe, FlowObjective),
+    "pose": (FlowRecipe, FlowObjective),
     "patterns": (CameraRecipe, CameraObjective),
     "patterns_refiner": (CameraRecipe, CameraObjective),
     "distilled": (DistillationRecipe, DistillationObjective),

@@ -86,7 +86,7 @@ class Control(Strict):
 
 
 class FlowRecipe(BaseRecipe):
-    component: Literal["denoiser", "refiner", "canny", "controls", "flow", "depth", "detail"]
+    component: Literal["denoiser", "refiner", "canny", "controls", "flow", "depth", "detail", "pose"]
     model: BackboneConfig
     start_from: str | None  # component whose weights are the initial ones
     cache: str
