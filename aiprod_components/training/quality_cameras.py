@@ -6,7 +6,7 @@ from aiprod_components.miniature.background import read_background
 from aiprod_components.miniature.segmentation import pool
 from aiprod_components.miniature.world import CAMERAS, SceneMix
 from aiprod_components.training.dataset import FRAME_RATE
-from aiprod_components.training.quality import Examiner, Figures, Sample, average, held_out_scenes, summarize
+from aiprod_components.training.quality import Examiner, Figures, Sample, average, follow_prompts, held_out_scenes, summarize
 
 PIPELINES = ("ti2vid_two_stages", "distilled")
 
@@ -23,6 +23,12 @@ def cameras(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]:
         figures[pipeline] = average(clips) | {"attributes_legible": summarize(samples)["attributes_legible"]}
         shown += samples
     return figures, shown
+
+
+def patterns(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]:
+    """Make videos with patterned grounds that ask for no camera; theirs should stand still."""
+    samples = follow_prompts(examiner, count=count, mix=SceneMix(patterns=1.0))
+    return summarize(samples) | average([{"camera_still": ground_shows(sample, "static")} for sample in samples]), samples
 
 
 def ground_shows(sample: Sample, camera: str) -> bool:

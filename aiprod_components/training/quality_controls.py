@@ -4,8 +4,10 @@ Prompts state another motion than the reference shows, so that only the referenc
 """
 
 import math
-from collections.abc import Callable
+from collections import defaultdict
+from collections.abc import Callable, Iterator
 from dataclasses import replace
+from statistics import median
 from typing import Any
 
 import torch
@@ -22,43 +24,80 @@ from aiprod_components.miniature.judge import read_clip
 from aiprod_components.miniature.render import Clip, render
 from aiprod_components.miniature.segmentation import WORK_HEIGHT, ObjectMask, find_objects, pool
 from aiprod_components.miniature.tracker import SYMMETRY, track_things
-from aiprod_components.miniature.world import SceneMix
-from aiprod_components.pipelines.ic_lora import controls_of
+from aiprod_components.miniature.world import ROUND_SHAPES, SHAPES, Scene, SceneMix
 from aiprod_components.tensors import Frames
 from aiprod_components.training.control_clips import VIEWS, track_of
 from aiprod_components.training.dataset import FRAME_RATE
-from aiprod_components.training.quality import NUM_FRAMES, SIZE, Examiner, Figures, Sample, average, held_out_scenes, likeness, png
+from aiprod_components.training.quality import (
+    NUM_FRAMES,
+    SIZE,
+    Examiner,
+    Figures,
+    Sample,
+    average,
+    held_out_caption,
+    held_out_scenes,
+    likeness,
+    png,
+)
+from aiprod_components.training.quality_blend import blended_video
 from aiprod_components.values import Footage, Picture
 
-MOTIONS = {"pose": ("spins", "orbits")}  # control -> what the things of its clips do, where the others' would not show it
 OPPOSITE = {"moves left": "moves right", "moves right": "moves left", "moves up": "moves down", "moves down": "moves up"}
+TOLD = OPPOSITE | {"orbits": "stays still"}  # true motion -> that of the prompt. A thing that is told to stand still does not spin
+STRAIGHT = SceneMix(motions=tuple(OPPOSITE))
+# Row of the report -> the control, and the scenes of its clips.
+ROWS = {
+    "depth": ("depth", STRAIGHT),
+    "detail": ("detail", STRAIGHT),
+    "pose": ("pose", SceneMix(motions=("orbits",))),
+    "pose, turning": ("pose", SceneMix(motions=("spins",), shapes=tuple(shape for shape in SHAPES if shape not in ROUND_SHAPES))),
+}
 NEAR = 2.0  # pixels at 64 rows by which a thing may miss its path
 POSED, TURNED = 1.0, math.radians(10)  # by how much it may miss a pose: pixels at 64 rows, and angle
 
 
+def paths(examiner: Examiner, *, count: int) -> Figures:
+    """Compare the ways to follow a motion with videos that are not told of it: how many are near its path, and how far they are."""
+    missed = defaultdict[str, list[float]](list)
+    for index, told, truth in _contradicted(count, STRAIGHT):
+        first = {"image": {"picture": Picture(png(truth.frames[0, 0]))}}
+        record = {"prompt": held_out_caption(told, index).text, "seed": index, "pipeline": "distilled"}
+        videos = {
+            "control `flow`": examiner.ask(told, index, control="flow", **_given(examiner, "flow", truth)).frames,
+            "control `tracks`, with the true first frame": examiner.ask(told, index, tracks=[track_of(truth)], **first).frames,
+            "the specification's blend": blended_video(examiner, record, flow=truth.flow),
+            "none": examiner.frames(record),
+        }
+        for way, frames in videos.items():
+            missed[way].append(distance_from_path(frames, truth))
+    return {way: average([{"near": each <= NEAR, "distance": each} for each in found], distance=median) for way, found in missed.items()}
+
+
 def controls(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]:
-    """Follow each control that the family offers, and make the same videos without it."""
+    """Follow each other control, and make the same videos without it."""
     figures, samples = Figures(), list[Sample]()
-    for control in [name for name in controls_of(examiner.family) if name in COMPARED]:
+    for row, (control, mix) in ROWS.items():
         compare, clips = COMPARED[control], list[Figures]()
-        motions = MOTIONS.get(control, tuple(OPPOSITE))
-        for index, scene in enumerate(held_out_scenes(count, mix=SceneMix(motions=motions))):
-            told = replace(scene, things=tuple(replace(thing, motion=OPPOSITE.get(thing.motion, "stays still")) for thing in scene.things))
-            truth = render([scene], num_frames=NUM_FRAMES, height=SIZE, width=SIZE, frame_rate=FRAME_RATE)
-            first = {"image": {"picture": Picture(png(truth.frames[0, 0]))}} if control == "tracks" else {}
-            sample = examiner.ask(told, index, control=control, **_given(examiner, control, truth), **first)
-            rival = _seen_by_stage1(truth.frames)[0] if control == "detail" else examiner.ask(told, index, **first).frames
+        for index, told, truth in _contradicted(count, mix):
+            sample = examiner.ask(told, index, control=control, **_given(examiner, control, truth))
+            rival = _seen_by_stage1(truth.frames)[0] if control == "detail" else examiner.ask(told, index, pipeline="distilled").frames
             clips.append({"followed": compare(sample.frames, truth), "without": compare(rival, truth)})
             samples += [sample] if index == 0 else []
-        figures[control] = average(clips)
+        figures[row] = average(clips)
     return figures, samples
 
 
+def _contradicted(count: int, mix: SceneMix) -> Iterator[tuple[int, Scene, Clip]]:
+    """Yield a seed, the scene that the prompt tells, and the true clip."""
+    for index, scene in enumerate(held_out_scenes(count, mix=mix)):
+        told = replace(scene, things=tuple(replace(thing, motion=TOLD.get(thing.motion, thing.motion)) for thing in scene.things))
+        yield index, told, render([scene], num_frames=NUM_FRAMES, height=SIZE, width=SIZE, frame_rate=FRAME_RATE)
+
+
 def _given(examiner: Examiner, control: str, truth: Clip) -> dict[str, Any]:
-    """What a client sends: the path, the video, or where nothing here finds the control in a video, its pictures."""
-    if control == "tracks":
-        return {"tracks": [track_of(truth)]}
-    if control == "detail" or (control == "flow" and not examiner.family.missing_for([FLOW])):
+    """What a client sends: the video, or where nothing here finds the control in a video, its pictures."""
+    if control in ("detail", "pose") or (control == "flow" and not examiner.family.missing_for([FLOW])):
         return {"reference_video": {"footage": Footage(encode_mp4(Frames(truth.frames, FRAME_RATE)))}}
     shown = VIEWS[control](truth, FRAME_RATE)
     return {"reference_video": {"footage": Footage(encode_mp4(Frames(shown, FRAME_RATE)))}, "reference_shows": "control"}
@@ -71,13 +110,13 @@ def _seen_by_stage1(frames: UInt8[Tensor, "1 T H W 3"]) -> UInt8[Tensor, "1 T H 
     return to_bytes(interpolate(to_unit(without_detail(to_bytes(half))), size=(count, height, width), mode="trilinear"))
 
 
-def _is_near(frames: UInt8[Tensor, "T H W 3"], truth: Clip) -> bool:
-    """Whether the thing is near its path, on average over the frames. Where it is not found, it is as far as the frame is high."""
+def distance_from_path(frames: UInt8[Tensor, "T H W 3"], truth: Clip) -> float:
+    """Return the thing's mean distance from its path, in pixels at 64 rows. Where it is not found, it is as far as the frame is high."""
     things = read_clip(frames, frame_rate=FRAME_RATE).things
     if not things:
-        return False
+        return WORK_HEIGHT
     missed = (things[0].track - truth.positions[0, :, 0]).norm(dim=1) * WORK_HEIGHT / SIZE
-    return missed.nan_to_num(WORK_HEIGHT).mean().item() <= NEAR
+    return missed.nan_to_num(WORK_HEIGHT).mean().item()
 
 
 def _find_things(frames: UInt8[Tensor, "T H W 3"]) -> list[ObjectMask]:
@@ -86,11 +125,13 @@ def _find_things(frames: UInt8[Tensor, "T H W 3"]) -> list[ObjectMask]:
 
 
 def _is_posed(frames: UInt8[Tensor, "T H W 3"], truth: Clip) -> bool:
-    """Whether the thing lies and is turned as the poses say, in the median frame. A shape that looks the same when turned has no angle."""
+    """Whether the thing has its shape, and lies and is turned as the poses say in the median frame. Round shapes have no angle."""
     masks = _find_things(frames)
     if not masks:
         return False
     track, height = track_things(masks)[0], frames.shape[1]
+    if track.shape != track_things(_find_things(truth.frames[0]))[0].shape:  # a blur of all angles reads as a ball
+        return False
     true = (truth.positions[0, :, 0] - height / 2) / height
     missed = (track.poses[:, :2] - true).norm(dim=1) * WORK_HEIGHT
     symmetry = SYMMETRY[track.shape]
@@ -109,8 +150,6 @@ def _overlap(frames: UInt8[Tensor, "T H W 3"], truth: Clip) -> float:
 
 # Control -> how well a video follows it; `quality_page.CONTROLS` says in which unit.
 COMPARED: dict[str, Callable[[UInt8[Tensor, "T H W 3"], Clip], float]] = {
-    "flow": _is_near,
-    "tracks": _is_near,
     "depth": _overlap,
     "pose": _is_posed,
     "detail": lambda frames, truth: likeness(frames, truth.frames[0]),

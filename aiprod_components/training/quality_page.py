@@ -90,13 +90,22 @@ Edges of the video against those of the reference, within two pixels; and of the
 | clips | edge F1 | without the reference | colours legible |
 | --- | --- | --- | --- |
 | {clips} | {edge_f1:.3f} | {edge_f1_without:.3f} | {colours_legible:.1%} |""",
-    "controls": """## Controls
+    "paths": """## Following a motion (goal: ≥ 85 % within 2 px; ≥ 10 px away without a control)
+
+The prompt says the opposite of the given motion. The distance from the given path is the mean over a clip's frames, in pixels at 64
+rows. The specification's blend mixes the draft half and half with flow features that it has attended to, through untrained maps: it
+names no training for them.
+
+| guidance | clips | within 2 px | median distance |
+| --- | --- | --- | --- |
+| {name} | {clips} | {near:.1%} | {distance:.1f} px |""",
+    "controls": """## Other controls
 
 Videos that follow what another one shows, while their prompt says the opposite motion; and the same without a control.
 
 | control | clips | | goal | with it | without |
 | --- | --- | --- | --- | --- | --- |
-| {name} | {clips} | {unit} | {goal} | {followed:.3g} | {without:.3g} |""",
+| {name} | {clips} | {unit} | {goal} | {followed:.4g} | {without:.3g} |""",
     "cameras": """## Camera (goal: right in ≥ 95 %)
 
 The seven moves in turns, by field `camera`, over patterned grounds. The judge reads the move from the ground alone.
@@ -104,6 +113,13 @@ The seven moves in turns, by field `camera`, over patterned grounds. The judge r
 | pipeline | clips | camera right | attributes legible | clean clips |
 | --- | --- | --- | --- | --- |
 | `{name}` | {clips} | {camera_right:.1%} | {attributes_legible:.1%} | {clean:.1%} |""",
+    "still_camera": """## No camera asked for (goal: still in ≥ 95 %)
+
+Prompts that name a pattern and no move.
+
+| clips | the ground stands still |
+| --- | --- |
+| {clips} | {camera_still:.1%} |""",
     "chained": """## Chained extension
 
 Videos of {frames} frames in three chunks: the change between frames at the two joins, and elsewhere.
@@ -168,10 +184,9 @@ seeing them. No native speakers have checked them.
 }
 # Control -> what is measured, and the goal.
 CONTROLS = {
-    "flow": {"unit": "clips within 2 px (at 64 rows) of the path", "goal": "0.85"},
-    "tracks": {"unit": "clips within 2 px of the path, from the true first frame on", "goal": "0.85"},
     "depth": {"unit": "the thing's silhouette, intersection over union", "goal": "0.9"},
-    "pose": {"unit": "clips whose thing lies within 1 px and is turned within 10° of the poses, though told to stay still", "goal": "1"},
+    "pose": {"unit": "clips within 1 px and 10° of the poses of a thing that orbits; the prompt says that it stays still", "goal": "1"},
+    "pose, turning": {"unit": "the same of a thing that spins, as the prompt says too", "goal": "1"},
     "detail": {"unit": "dB of PSNR; without: what stage 1 sees of the reference, enlarged", "goal": "3 more"},
 }
 # The rows of a section by name, where there are several.
@@ -182,7 +197,7 @@ ROWS: dict[str, Callable[[Figures], dict[Any, Figures]]] = {
     "guiders": lambda figures: figures["settings"],
     "languages": lambda figures: _languages_by_share(figures["languages"]),
     "controls": lambda figures: {name: row | CONTROLS[name] for name, row in figures.items()},
-    **dict.fromkeys(("reconstruction", "following", "best_of", "sound", "cameras", "upsamplers", "optical_flow"), lambda figures: figures),
+    **dict.fromkeys(("reconstruction", "following", "best_of", "paths", "sound", "cameras", "upsamplers", "optical_flow"), dict),
 }
 # The measures that have contact sheets, and how these are called.
 SHEETS = {
@@ -207,6 +222,7 @@ def sheet_files(name: str) -> list[str]:
 def render_page(figures: Figures) -> str:
     """Write the page with the sections that were measured."""
     measured = figures | {"following": {title: figures[name] for name, title in FOLLOWING.items() if name in figures}}
+    measured["still_camera"] = figures.get("patterns")
     parts = [INTRODUCTION.format_map(figures)]
     for name in SECTIONS:
         parts += [_section(name, measured[name])] if measured.get(name) else []

@@ -28,8 +28,8 @@ from aiprod_components.training.quality import (
     refinement,
     summarize,
 )
-from aiprod_components.training.quality_cameras import cameras
-from aiprod_components.training.quality_controls import controls
+from aiprod_components.training.quality_cameras import cameras, patterns
+from aiprod_components.training.quality_controls import controls, paths
 from aiprod_components.training.quality_drafts import best_of, choices, distances
 from aiprod_components.training.quality_page import render_page, sheet_files
 from aiprod_components.training.quality_pipelines import canny, chained, flow_errors, keyframes, upsamplers
@@ -38,7 +38,7 @@ from aiprod_components.training.quality_sound import sound_in_time, sound_recons
 
 DOCS = Path(__file__).parents[2] / "docs"
 # Networks that ordinary videos do not depend on.
-BESIDE = {"controls", "flow", "depth", "detail", "preview", "raft", "reward", "audio_vae", "sound_stream", "vocoder"}
+BESIDE = {"controls", "flow", "depth", "detail", "pose", "preview", "raft", "reward", "audio_vae", "sound_stream", "vocoder"}
 SHEET_FRAMES = 9
 
 
@@ -53,7 +53,7 @@ MEASURES: dict[str, tuple[int, Callable[..., Figures | tuple[Figures, list[Sampl
     "english": (1, follow),
     "unseen_combinations": (2, partial(follow, mix=SceneMix(pairs="unseen"))),
     "two_objects": (2, partial(follow, mix=SceneMix(two_objects=1.0))),
-    "patterns": (2, partial(follow, mix=SceneMix(patterns=1.0))),
+    "patterns": (2, patterns),
     "distilled": (1, partial(follow, pipeline="distilled")),
     "eight_steps": (2, partial(follow, num_inference_steps=8)),
     "one_stage": (4, partial(follow, pipeline="ti2vid_one_stage")),
@@ -64,6 +64,7 @@ MEASURES: dict[str, tuple[int, Callable[..., Figures | tuple[Figures, list[Sampl
     "image_to_video": (4, image_to_video),
     "keyframes": (4, keyframes),
     "canny": (4, canny),
+    "paths": (2, paths),
     "controls": (4, controls),
     "cameras": (2, cameras),
     "chained": (8, chained),

@@ -1,10 +1,12 @@
 """What follows a control is told from what does not, on true clips."""
 
+import pytest
 import torch
 
 from aiprod_components.miniature.render import render
 from aiprod_components.miniature.world import Scene, Thing
-from aiprod_components.training.quality_controls import COMPARED
+from aiprod_components.training.quality_blend import blend
+from aiprod_components.training.quality_controls import COMPARED, distance_from_path
 
 
 def clip(motion: str, *, start: tuple[float, float] = (0.1, 0.0), shape: str = "triangle"):
@@ -18,4 +20,16 @@ def test_a_pose_is_followed_in_place_and_angle():
     assert follows(truth.frames[0], truth)
     assert not follows(clip("stays still").frames[0], truth), "it does not turn"
     assert not follows(clip("spins", start=(0.15, 0.0)).frames[0], truth), "it is elsewhere"
+    assert not follows(clip("stays still", shape="ball").frames[0], truth), "it is round"
     assert not follows(torch.zeros_like(truth.frames[0]), truth), "there is nothing"
+
+
+def test_the_distance_from_a_path_is_in_pixels_at_64_rows():
+    shifted = clip("moves left", start=(0.1, 0.125))
+    assert distance_from_path(shifted.frames[0], clip("moves left")) == pytest.approx(8, abs=0.3)  # the judge's own error
+
+
+def test_the_blend_keeps_half_of_the_latents_and_adds_what_the_flow_shows():
+    latents, flow = torch.randn(1, 64, 9, 4, 4, generator=torch.Generator().manual_seed(0)), clip("moves left").flow
+    torch.testing.assert_close(blend(latents, 0 * flow), latents / 2)
+    assert not torch.allclose(blend(latents, flow), blend(latents, -flow), atol=0.01)
