@@ -46,13 +46,13 @@ def test_an_in_context_lora_of_ltx_2_follows_its_reference_as_it_is(tmp_path: Pa
 @pytest.mark.parametrize("is_trained", [False, True], ids=["given", "trained here"])
 def test_a_lora_for_several_controls_has_the_name_of_each(is_trained: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setenv("AIPROD_DATA", str(tmp_path / "data"))
-    write(tmp_path, "both", metadata={"control": "video+pose"})
+    write(tmp_path, "both", metadata={"control": "video+tracks"})
     if is_trained:
         publish(tmp_path / "both.safetensors", family="miniature")
     family = make_family("miniature", loras=None if is_trained else str(tmp_path))
-    video, pose = family.lora("video"), family.lora("pose")
-    assert (video.control, pose.control) == ("video", "pose") and "both" not in family.loras
-    assert video.path == pose.path == family.lora(pose.name).path, "which a stage finds by the name in a plan"
+    video, tracks = family.lora("video"), family.lora("tracks")
+    assert (video.control, tracks.control) == ("video", "tracks") and "both" not in family.loras
+    assert video.path == tracks.path == family.lora(tracks.name).path, "which a stage finds by the name in a plan"
 
 
 @pytest.mark.parametrize(
