@@ -86,7 +86,7 @@ def outlined(family: Family) -> Family:
     if family.architecture not in OUTLINED:
         raise ConfigError(f"{family.name} is on another server, and needs nothing of the GPUs here; its engine says what it needs there")
     given: dict[str, Any] = {field.name: getattr(family, field.name) for field in fields(family)}
-    given["backbone"] = replace(family.backbone, compile=False)
+    given["backbone"] = replace(family.backbone, compile=False, cache=0.0)
     if "options" in given:
         # A GPU alone can move blocks to and fro, and nothing is skipped where nothing is computed.
         given["options"] = replace(given["options"], compile=False, offload="none", cache=0.0, attention="native")

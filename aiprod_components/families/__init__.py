@@ -17,7 +17,7 @@ from aiprod_components.families.remote import make_remote
 from aiprod_components.models.configs import AudioVAEConfig
 
 FAMILIES: dict[str, Callable[..., Family]] = {"miniature": make_miniature, "aiprod": make_aiprod, "ltx2": make_ltx2}
-OWN, OWN_OPTIONS = ("miniature", "aiprod"), ("precision", "compile")
+OWN, OWN_OPTIONS = ("miniature", "aiprod"), ("precision", "compile", "cache")
 
 
 def make_family(
@@ -57,7 +57,7 @@ def make_family(
     if name not in FAMILIES and weights in (None, RANDOM):
         raise UnknownModelError(f"model family {name!r} is unknown; the families are {', '.join(FAMILIES)}", field="model")
     if name in OWN and (unknown := [option for option in given if option not in OWN_OPTIONS]):
-        raise CheckpointError(f"family {name} has the options {' and '.join(OWN_OPTIONS)} only: leave out {', '.join(unknown)}")
+        raise CheckpointError(f"family {name} has the options {', '.join(OWN_OPTIONS)} only: leave out {', '.join(unknown)}")
     family = _with_sound(FAMILIES.get(name, partial(make_diffusers, name))(weights=weights, **given))
     if loras is not None and (way_out := family.absent_fields.get("loras")):
         raise ConfigError(f"model {way_out}")

@@ -58,7 +58,7 @@ COMPONENTS = {
 }
 
 
-def make_aiprod(*, weights: str | None, precision: str = "float32", compile: bool = False) -> Family:
+def make_aiprod(*, weights: str | None, precision: str = "float32", compile: bool = False, cache: float = 0.0) -> Family:
     """Make the family. Raises CheckpointError without `weights`, so that random ones are never served by accident."""
     if weights is None:
         raise CheckpointError(f"family aiprod ships no weights: name a folder of trained ones, or {RANDOM!r} for random ones")
@@ -80,5 +80,5 @@ def make_aiprod(*, weights: str | None, precision: str = "float32", compile: boo
         video=VideoShape(num_frames=97, height=512, width=768, frame_rate=24.0),
         components=COMPONENTS,
         weights=None if weights == RANDOM else Path(weights),
-        backbone=BackboneOptions(precision, compile),
+        backbone=BackboneOptions(precision, compile, cache),
     )

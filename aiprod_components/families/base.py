@@ -3,6 +3,7 @@
 Planning needs only this description. torch is loaded when a stage loads the first network.
 """
 
+import math
 from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass, field, replace
 from functools import cached_property
@@ -130,14 +131,25 @@ class Component:
 
 @dataclass(frozen=True)
 class BackboneOptions:
-    """How the denoiser and the refiner of AIPROD v2 compute their blocks. Raises ConfigError for an unknown precision."""
+    """How the denoiser and the refiner of AIPROD v2 compute their blocks. Raises ConfigError for a value that they cannot take.
+
+    `cache` is the threshold of first-block caching (`stages/block_cache.py`; 0: off).
+    """
 
     precision: str = "float32"
     compile: bool = False
+    cache: float = 0.0
 
     def __post_init__(self) -> None:
         if self.precision not in ("float32", "bfloat16"):
             raise ConfigError(f"precision {self.precision!r} is unknown to this family; it is float32 or bfloat16")
+        check_cache_threshold(self.cache)
+
+
+def check_cache_threshold(cache: float) -> None:
+    """Raise ConfigError unless the option `cache` is 0 or a finite number above it."""
+    if not 0 <= cache < math.inf:
+        raise ConfigError(f"cache {cache} is no threshold; it is 0 (none) or more, such as 0.05")
 
 
 class Description(NamedTuple):

@@ -4,7 +4,6 @@
 """
 
 import ast
-import math
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, replace
 from functools import cache, cached_property
@@ -15,7 +14,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from aiprod_components.calls import Guidance
 from aiprod_components.diffusion.schedulers import TokenShift
 from aiprod_components.errors import CheckpointError, ConfigError
-from aiprod_components.families.base import Chaining, Component, Description, Family, Limits, SamplingDefaults
+from aiprod_components.families.base import Chaining, Component, Description, Family, Limits, SamplingDefaults, check_cache_threshold
 from aiprod_components.families.diffusers_folder import (
     UNKNOWN_LICENCE,
     checkpoint_errors,
@@ -115,8 +114,7 @@ class ComputeOptions:
         for option, values in OPTIONS.items():
             if (value := getattr(self, option)) not in values:
                 raise ConfigError(f"{option} {value!r} is unknown; it is one of {', '.join(values)}")
-        if not 0 <= self.cache < math.inf:
-            raise ConfigError(f"cache {self.cache} is no threshold; it is 0 (none) or more, such as 0.05")
+        check_cache_threshold(self.cache)
         if self.cache and self.offload == GROUP:
             # The order is that of the first pass, and each block sends for the next.
             raise ConfigError("cache and offload: group do not go together (blocks are fetched in their order); leave out one of them")

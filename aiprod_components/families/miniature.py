@@ -11,7 +11,7 @@ from aiprod_components.values import LatentGrid, VideoShape
 SHIPPED_WEIGHTS = Path(__file__).parents[1] / "miniature" / "weights"
 
 
-def make_miniature(*, weights: str | None, precision: str = "float32", compile: bool = False) -> Family:
+def make_miniature(*, weights: str | None, precision: str = "float32", compile: bool = False, cache: float = 0.0) -> Family:
     return Family(
         name="miniature",
         title="AIPROD v2 miniature: a procedural world, 128x128, two seconds",
@@ -31,5 +31,5 @@ def make_miniature(*, weights: str | None, precision: str = "float32", compile: 
         video=VideoShape(num_frames=33, height=128, width=128, frame_rate=16.0),
         components={name: Component(part.config_class) for name, part in COMPONENTS.items()},
         weights=SHIPPED_WEIGHTS if weights is None else Path(weights),
-        backbone=BackboneOptions(precision, compile),
+        backbone=BackboneOptions(precision, compile, cache),
     )

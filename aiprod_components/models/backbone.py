@@ -156,6 +156,11 @@ class Shared(NamedTuple):
     prompt: Prompt
     grid: tuple[int, int, int]
 
+    def select(self, rows: list[int]) -> "Shared":
+        """Return the same for these rows of the batch."""
+        (cos, sin), (embeds, mask) = self.rope, self.prompt
+        return Shared(self.embedded[rows], self.time[rows], (cos[rows], sin[rows]), Prompt(embeds[rows], mask[rows]), self.grid)
+
 
 class AttentionBlock(nn.Module):
     def __init__(self, config: BackboneConfig) -> None:
@@ -243,9 +248,8 @@ class HybridBackbone(nn.Module):
     def forward(self, tokens: Tokens, context: Context, kept_self_attention: Float[Tensor, "B K"] | None = None) -> Float[Tensor, "B G C"]:
         """`kept_self_attention` weights each attention block's self-attention, one row per sample; None means all of it."""
         x, shared = self.begin(tokens, context)
-        for index in range(len(self.attention_blocks)):
-            x = self.relate(index, x, shared, kept_self_attention)
-        return self.end(x, shared)
+        x = self.relate(0, x, shared, kept_self_attention)
+        return self.end(self.after_first(x, shared, kept_self_attention), shared)
 
     def begin(self, tokens: Tokens, context: Context) -> tuple[Float[Tensor, "B N W"], Shared]:
         """Return the tokens at the backbone's width, and what all blocks share."""
@@ -261,10 +265,20 @@ class HybridBackbone(nn.Module):
         kept = None if kept_self_attention is None else kept_self_attention[:, index]
         return self.attention_blocks[index](x, shared.time, shared.rope, shared.prompt, kept)
 
-    def end(self, x: Float[Tensor, "B N W"], shared: Shared) -> Float[Tensor, "B G C"]:
-        """Apply the convolution blocks, and predict the velocity of the grid's tokens."""
+    def after_first(self, x: Tensor, shared: Shared, kept_self_attention: Float[Tensor, "B K"] | None = None) -> Tensor:
+        """Apply all blocks after the first."""
+        for index in range(1, len(self.attention_blocks)):
+            x = self.relate(index, x, shared, kept_self_attention)
+        return self.convolve(x, shared)
+
+    def convolve(self, x: Tensor, shared: Shared) -> Tensor:
+        """Apply the convolution blocks."""
         for block in self.convolution_blocks:
             x = block(x, shared.time, shared.grid)
+        return x
+
+    def end(self, x: Float[Tensor, "B N W"], shared: Shared) -> Float[Tensor, "B G C"]:
+        """Predict the velocity of the grid's tokens from the last block's result."""
         t, h, w = shared.grid
         shift, scale = self.leave_modulation(shared.embedded[:, : t * h * w]).chunk(2, dim=-1)
         return self.leave(modulated(x[:, : t * h * w], shift, scale))

@@ -11,6 +11,7 @@ Attention between the streams would have to learn first which moments belong tog
 """
 
 import math
+from collections.abc import Sequence
 from typing import NamedTuple
 
 import torch
@@ -21,7 +22,7 @@ from torch import Tensor, nn
 
 from aiprod_components.diffusion.positions import sound_positions
 from aiprod_components.kernels.blocks import plain_norm
-from aiprod_components.models.backbone import Context, HybridBackbone, Tokens
+from aiprod_components.models.backbone import Context, HybridBackbone, Shared, Tokens
 from aiprod_components.models.configs import SoundStreamConfig
 
 RASTER = 4  # cells along a side, in which the sound sees a frame of any size
@@ -117,17 +118,36 @@ class SoundStream(nn.Module):
         """
         x, shared = backbone.begin(tokens, context)
         s, own = self.sound.begin(sound, context)
-        moments, weight = Moments.of(tokens, sound), 1.0 if joined is None else joined[:, None, None]
-        alone = len(backbone.attention_blocks) - len(self.look)  # blocks of the pictures before the sound's first
-        kept = None if kept_self_attention is None else kept_self_attention[:, alone:]
-        for index in range(len(backbone.attention_blocks)):
-            x = backbone.relate(index, x, shared, kept_self_attention)
-            if (beside := index - alone) >= 0:
-                s = self.sound.relate(beside, s, own, kept)
-                seen = self.look[beside](x, tokens.grid, moments)
-                x = x + weight * self.listen[beside](s, tokens.grid, moments, count=x.shape[1]) if hears else x
-                s = s + weight * seen
+        x, s = backbone.relate(0, x, shared, kept_self_attention), self.sound.relate(0, s, own, self.kept_of(kept_self_attention))
+        x, s = self.after_first(backbone, (x, s), (shared, own), Moments.of(tokens, sound), kept_self_attention, joined, hears)
         return Velocities(backbone.end(x, shared), self.sound.end(s, own))
+
+    def kept_of(self, kept_self_attention: Float[Tensor, "B K"] | None) -> Float[Tensor, "B k"] | None:
+        """Return the weights of self-attention for the sound's blocks, which are beside the pictures' last ones."""
+        return None if kept_self_attention is None else kept_self_attention[:, -len(self.look) :]
+
+    def after_first(
+        self,
+        backbone: HybridBackbone,
+        streams: Sequence[Tensor],
+        shared_by_stream: Sequence[Shared],
+        moments: Moments,
+        kept_self_attention: Float[Tensor, "B K"] | None,
+        joined: Float[Tensor, " B"] | None,
+        hears: bool,
+    ) -> tuple[Tensor, Tensor]:
+        """Apply all that follows the first block of the pictures and that of the sound, to `streams` in this order."""
+        (x, s), (shared, own) = streams, shared_by_stream
+        weight, kept = 1.0 if joined is None else joined[:, None, None], self.kept_of(kept_self_attention)
+        alone = len(backbone.attention_blocks) - len(self.look)  # blocks of the pictures before the sound's first
+        for index in range(len(backbone.attention_blocks)):
+            x = backbone.relate(index, x, shared, kept_self_attention) if index else x
+            if (beside := index - alone) >= 0:
+                s = self.sound.relate(beside, s, own, kept) if beside else s
+                seen = self.look[beside](x, shared.grid, moments)
+                x = x + weight * self.listen[beside](s, shared.grid, moments, count=x.shape[1]) if hears else x
+                s = s + weight * seen
+        return backbone.convolve(x, shared), self.sound.convolve(s, own)
 
     @torch.no_grad()
     def watch(self, backbone: HybridBackbone, tokens: Tokens, context: Context) -> list[Float[Tensor, "B N V"]]:
@@ -148,7 +168,7 @@ class SoundStream(nn.Module):
         for index, x in enumerate(seen):
             s = self.sound.relate(index, s, own)
             s = s + weight * self.look[index](x, tokens.grid, moments)
-        return self.sound.end(s, own)
+        return self.sound.end(self.sound.convolve(s, own), own)
 
 
 def sound_tokens_of(values: Float[Tensor, "B L A"], *, levels: Float[Tensor, "B L"], rate: float) -> Tokens:

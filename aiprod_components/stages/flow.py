@@ -6,6 +6,8 @@ them have are fused into the weights, and the others are computed beside the wei
 """
 
 from collections.abc import Hashable, Sequence
+from contextlib import AbstractContextManager
+from dataclasses import replace
 from functools import partial
 from typing import cast
 
@@ -21,6 +23,7 @@ from aiprod_components.models.backbone import HybridBackbone
 from aiprod_components.models.lora import Lora, LoraFuser, read_lora
 from aiprod_components.models.sound_stream import SoundStream
 from aiprod_components.stages.base import Progress, run_steps
+from aiprod_components.stages.block_cache import Computed
 from aiprod_components.stages.draft_scores import choose_draft
 from aiprod_components.stages.flow_network import FlowNetwork, Predicted, Row
 from aiprod_components.stages.flow_options import prepare_backbone
@@ -80,7 +83,13 @@ class FlowStage:
             for use in row.loras:
                 if use not in fused:
                     scales.setdefault(use.name, [0.0] * len(rows))[number] += use.scale
-        with self._fuser.beside([(self._lora(name), by_row) for name, by_row in scales.items()]):
+
+        def loras_of(numbers: Sequence[int]) -> AbstractContextManager[None]:
+            return self._fuser.beside([(self._lora(name), [by_row[number] for number in numbers]) for name, by_row in scales.items()])
+
+        if threshold := self._family.backbone.cache:
+            return self._network.predict_cached(rows, video=video, threshold=threshold, loras_of=loras_of)
+        with loras_of(range(len(rows))):
             return self._network.predict(rows, video=video)
 
     def finish(self, state: FlowState) -> Latents | AudioLatents:
@@ -96,11 +105,12 @@ class FlowStage:
         return AudioLatents(sound)
 
     def keep(self, state: FlowState) -> TensorTree:
-        return keep(state)
+        """Keep the block cache too: without it the request would go on to another video."""
+        return keep(state, block_cache={kind: (each.changed, each.added) for kind, each in state.block_cache.items()})
 
     def resume(self, state: FlowState, kept: TensorTree) -> FlowState:
-        resumed, _ = resume(state, kept, device=self._device)
-        return resumed
+        resumed, more = resume(state, kept, device=self._device)
+        return replace(resumed, block_cache={kind: Computed(*each) for kind, each in more["block_cache"].items()})
 
     @torch.inference_mode()
     def preview(self, before: FlowState, after: FlowState) -> UInt8[Tensor, "T h w 3"] | None:

@@ -1,6 +1,8 @@
 """Rows of latents -> one batch of tokens -> the velocities of each row"""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
+from itertools import compress
 from typing import NamedTuple
 
 import torch
@@ -13,11 +15,14 @@ from aiprod_components.calls import LoraUse
 from aiprod_components.diffusion.conditioning import GuideTokens
 from aiprod_components.diffusion.positions import grid_positions
 from aiprod_components.diffusion.samplers import Query
-from aiprod_components.models.backbone import Context, HybridBackbone, Tokens, tokens_of
-from aiprod_components.models.sound_stream import SoundStream, sound_tokens_of
+from aiprod_components.models.backbone import Context, HybridBackbone, Shared, Tokens, tokens_of
+from aiprod_components.models.sound_stream import Moments, SoundStream, sound_tokens_of
+from aiprod_components.stages.block_cache import Computed, Streams, add_known, may_skip, row_differences
 from aiprod_components.values import LatentGrid, VideoShape
 
 SIDE = 64.0  # pixels: a sound without pictures is made as beside a draft of this size
+
+LorasOf = Callable[[Sequence[int]], AbstractContextManager[None]]  # applies the LoRAs of these rows to a batch of them alone
 
 
 class Row(NamedTuple):
@@ -31,13 +36,15 @@ class Row(NamedTuple):
     skipped_blocks: tuple[int, ...] = ()  # attention blocks whose self-attention is skipped
     is_joined: bool = True  # whether pictures and sound take notice of each other
     loras: tuple[LoraUse, ...] = ()
+    computed: Computed | None = None  # what the block cache remembers of this kind of pass
 
 
 class Predicted(NamedTuple):
-    """The velocities of a row."""
+    """The velocities of a row, and what the block cache remembers of it afterwards."""
 
     pictures: Float[Tensor, "1 C T H W"] | None
     sound: Float[Tensor, "1 A L 1"] | None
+    computed: Computed | None = None
 
 
 class FlowNetwork:
@@ -55,11 +62,47 @@ class FlowNetwork:
             return [Predicted(None, part) for part in _sounds(self._sound.sound(sound, context))]
         if self._sound is None or sound is None:
             return [Predicted(part, None) for part in _clips(self._backbone(pictures, context, kept), pictures.grid)]
-        joined = torch.tensor([float(row.is_joined) for row in rows], device=self._device)
-        # They learned to follow a given sound. One that is made with them follows them.
-        hears = not any(row.sound.sigma.any() for row in rows if row.sound is not None)
-        velocities = self._sound(self._backbone, pictures, sound, context, kept, joined, hears)
+        velocities = self._sound(self._backbone, pictures, sound, context, kept, self._joined(rows), _hears(rows))
         return [Predicted(*parts) for parts in zip(_clips(velocities.pictures, pictures.grid), _sounds(velocities.sound), strict=True)]
+
+    def predict_cached(self, rows: Sequence[Row], *, video: VideoShape, threshold: float, loras_of: LorasOf) -> list[Predicted]:
+        """Predict with the block cache. Each row decides for itself, and only those that cannot skip go through the later blocks."""
+        pictures, sound = self._picture_tokens(rows, video=video), self._sound_tokens(rows)
+        context, kept = self._context(rows, video=video), None if pictures is None else self._kept(rows)
+        parts = [] if pictures is None else [(self._backbone, pictures, kept)]
+        if self._sound is not None and sound is not None:
+            parts.append((self._sound.sound, sound, self._sound.kept_of(kept)))
+        with loras_of(range(len(rows))):
+            entered, shared = zip(*(network.begin(tokens, context) for network, tokens, _ in parts), strict=True)
+            first = tuple(network.relate(0, x, own, mask) for (network, _, mask), x, own in zip(parts, entered, shared, strict=True))
+        changed = row_differences(first, entered)
+        known = _skipping(rows, changed, threshold=threshold)
+        full, last = [number for number in range(len(rows)) if number not in known], ()
+        if full:
+            chosen = tuple(x[full] for x in first)
+            with loras_of(full):
+                last = self._after_first([rows[n] for n in full], chosen, [own.select(full) for own in shared], pictures, sound)
+            known |= {n: Computed(changed[n], added) for n, added in zip(full, row_differences(last, chosen), strict=True)}
+        computed = [known[number] for number in range(len(rows))]
+        streams = add_known(first, computed)
+        for stream, exact in zip(streams, last, strict=False):
+            stream[full] = exact  # taking the difference and adding it again would round
+        with loras_of(range(len(rows))):
+            velocities = [network.end(x, own) for (network, _, _), x, own in zip(parts, streams, shared, strict=True)]
+        clips = [None] * len(rows) if pictures is None else _clips(velocities[0], pictures.grid)
+        sounds = [None] * len(rows) if sound is None else _sounds(velocities[-1])
+        return [Predicted(*each) for each in zip(clips, sounds, computed, strict=True)]
+
+    def _after_first(
+        self, rows: Sequence[Row], first: Streams, shared: Sequence[Shared], pictures: Tokens | None, sound: Tokens | None
+    ) -> Streams:
+        """Apply all blocks after the first to its result for these rows."""
+        if self._sound is None or sound is None:
+            return (self._backbone.after_first(first[0], shared[0], self._kept(rows)),)
+        if pictures is None:
+            return (self._sound.sound.after_first(first[0], shared[0]),)
+        moments = Moments.of(pictures, sound)
+        return self._sound.after_first(self._backbone, first, shared, moments, self._kept(rows), self._joined(rows), _hears(rows))
 
     def _picture_tokens(self, rows: Sequence[Row], *, video: VideoShape) -> Tokens | None:
         queries = [row.pictures for row in rows if row.pictures is not None]
@@ -100,6 +143,23 @@ class FlowNetwork:
         for number, row in enumerate(rows):
             kept[number, list(row.skipped_blocks)] = 0.0
         return kept.to(self._device)
+
+    def _joined(self, rows: Sequence[Row]) -> Float[Tensor, " B"]:
+        return torch.tensor([float(row.is_joined) for row in rows], device=self._device)
+
+
+def _hears(rows: Sequence[Row]) -> bool:
+    """Return whether the pictures listen. They learned to follow a given sound; one that is made with them follows them."""
+    return not any(row.sound.sigma.any() for row in rows if row.sound is not None)
+
+
+def _skipping(rows: Sequence[Row], changed: Sequence[Streams], *, threshold: float) -> dict[int, Computed]:
+    """Return what replaces the later blocks, by the number of each row that skips them. Synchronizes with the device once."""
+    known = {number: row.computed for number, row in enumerate(rows) if row.computed is not None}
+    if not known:
+        return {}
+    skips = may_skip([changed[number] for number in known], list(known.values()), threshold=threshold).cpu().tolist()
+    return dict(compress(known.items(), skips))
 
 
 def _clips(velocity: Float[Tensor, "B G C"], grid: tuple[int, int, int]) -> tuple[Float[Tensor, "1 C T H W"], ...]:

@@ -1,6 +1,7 @@
 """The state of a request between two sampler steps, and how it starts."""
 
-from dataclasses import dataclass, replace
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
 from typing import cast
 
 import torch
@@ -8,12 +9,13 @@ from einops import rearrange
 from jaxtyping import Float
 from torch import Tensor
 
-from aiprod_components.calls import Denoise, DenoiseSound, Guide, LoraUse, Pin, Refine, Sampling, SoundPin
+from aiprod_components.calls import Denoise, DenoiseSound, Guide, LoraUse, Pass, Pin, Refine, Sampling, SoundPin
 from aiprod_components.diffusion.conditioning import Conditioning, GuideTokens, add_noise, pin_latents
 from aiprod_components.diffusion.noise import draw_noise
 from aiprod_components.diffusion.positions import guide_positions
 from aiprod_components.diffusion.samplers import SAMPLERS, Memory, Step
 from aiprod_components.models.configs import SoundStreamConfig
+from aiprod_components.stages.block_cache import Computed
 from aiprod_components.tensors import AudioLatents, Latents, PromptEmbeds
 from aiprod_components.values import LatentGrid, VideoShape
 
@@ -53,6 +55,7 @@ class FlowState:
 
     `done` counts finished steps. `guide_noise` is added to guides below strength 1. `made_sound` is sound that was made before, and stays.
     `follows_sound`: all of the sound was given, so the pictures listen to it, which the network does for a whole batch.
+    `block_cache` has the last pass of each kind through all blocks, with the family's option `cache`.
     """
 
     pictures: Stream | None
@@ -66,6 +69,7 @@ class FlowState:
     loras: tuple[LoraUse, ...]
     made_sound: Float[Tensor, "1 A L 1"] | None = None
     follows_sound: bool = False
+    block_cache: Mapping[Pass, Computed] = field(default_factory=dict[Pass, Computed])
 
     @property
     def total(self) -> int:

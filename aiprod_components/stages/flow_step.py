@@ -29,6 +29,7 @@ class RunningStep:
     def __init__(self, state: FlowState) -> None:
         sampling = state.sampling
         self._state = state
+        self._block_cache = dict(state.block_cache)
         self.passes: tuple[Pass, ...] = sampling.passes_at(state.sigma)
         guidance = sampling.guidance if state.pictures is None else sampling.audio_guidance
         self._pictures = None if state.pictures is None else _RunningStream(state.pictures, state.done, sampling, sampling.guidance)
@@ -45,6 +46,7 @@ class RunningStep:
         return [self._row(kind, Row(pictures, sound, guides, *self._prompt(kind), loras=self._state.loras)) for kind in self.passes]
 
     def _row(self, kind: Pass, row: Row) -> Row:
+        row = row._replace(computed=self._block_cache.get(kind))
         if kind == "perturbed":
             return row._replace(skipped_blocks=self._state.sampling.guidance.stg_blocks)
         return row._replace(is_joined=False) if kind == "isolated" else row
@@ -58,6 +60,7 @@ class RunningStep:
 
     def answer(self, predicted: dict[Pass, Predicted]) -> None:
         """Take the velocities of each pass, and continue to the next question or the end of the step."""
+        self._block_cache |= {kind: each.computed for kind, each in predicted.items() if each.computed is not None}
         if self._pictures is not None:
             self._pictures.answer({kind: each.pictures for kind, each in predicted.items() if each.pictures is not None})
         if self._sound is not None:
@@ -65,7 +68,7 @@ class RunningStep:
 
     def result(self) -> FlowState:
         pictures, sound = (None if stream is None else stream.result() for stream in (self._pictures, self._sound))
-        return replace(self._state, pictures=pictures, sound=sound, done=self._state.done + 1)
+        return replace(self._state, pictures=pictures, sound=sound, done=self._state.done + 1, block_cache=self._block_cache)
 
 
 class _RunningStream:

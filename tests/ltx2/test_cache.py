@@ -21,7 +21,8 @@ from aiprod_components.families.ltx2 import ComputeOptions, LTX2Family
 from aiprod_components.local import NoProgress
 from aiprod_components.pipelines import parse_request
 from aiprod_components.stages.base import run_steps
-from aiprod_components.stages.ltx2.cache import BlockCache, CachedPass, Computed, Streams
+from aiprod_components.stages.block_cache import Computed, Streams
+from aiprod_components.stages.ltx2.cache import BlockCache, CachedPass
 from aiprod_components.stages.ltx2.flow import LTX2Denoiser
 from aiprod_components.stages.ltx2.flow_state import JointState
 from aiprod_components.stages.ltx2.network import JointNetwork

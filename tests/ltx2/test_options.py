@@ -115,9 +115,9 @@ def test_what_does_not_go_together_is_refused_when_the_config_is_read(options: d
         FamilyArgs(name="ltx2", weights=str(folder_of("2.3")), **options).make()
 
 
-@pytest.mark.parametrize("option", [{"attention": "native"}, {"offload": "group"}, {"tiling": "never"}, {"cache": 0.05}])
+@pytest.mark.parametrize("option", [{"attention": "native"}, {"offload": "group"}, {"tiling": "never"}])
 def test_other_families_have_no_such_options(option: dict[str, Any]):
-    with pytest.raises(Exception, match=f"family miniature has the options precision and compile only: leave out {next(iter(option))}"):
+    with pytest.raises(Exception, match=f"family miniature has the options precision, compile, cache only: leave out {next(iter(option))}"):
         make_family("miniature", **option)
 
 

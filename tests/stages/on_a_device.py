@@ -69,6 +69,8 @@ def family_for(model: str, folder: Path) -> Family:
     """Make a tiny model in this folder. `ltx2-2.3` is a version of LTX-2, what is not ours is diffusers'."""
     if model == "miniature":
         return with_flow(make_family(model))
+    if model == "miniature-cached":
+        return make_family("miniature", cache=1e9)  # skips whenever it remembers
     if model.startswith("ltx2-"):
         made = make_folder(folder / "model", model.removeprefix("ltx2-"))
         for seed, name in enumerate(("distilled", "dolly"), start=1):

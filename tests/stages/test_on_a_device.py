@@ -43,6 +43,7 @@ LTX2: list[dict[str, Any]] = [
 ]
 ONE: list[dict[str, Any]] = [{}]
 MODELS = {"miniature": OWN, "ltx2-2.3": LTX2, "wan-2.1-i2v": ONE, "qwen-image": ONE, "ltx-video-0.9.1": ONE}
+MODELS["miniature-cached"] = [{"skip_guidance": {"scale": 1.0, "blocks": [1]}, **STEPS}]
 SLOW = {"ltx2-2.0": LTX2, "ltx2-2.5": LTX2} | dict.fromkeys(
     ("wan-2.2-a14b", "wan-2.2-5b", "hunyuan-video-1.5-i2v", "z-image", "flux-dev", "skyreels-v2", "cogvideox-1.5", "mochi"), ONE
 )
@@ -63,8 +64,11 @@ def test_every_stage_gives_the_cpu_s_results_on_another_device(model: str, proce
         assert {step.partition(".")[0] for step in found["steps"]} == set(stages_of(make_family(model)))
 
 
-def test_a_request_that_waits_for_its_turn_leaves_the_device_s_memory_to_the_other(process: ProcessPoolExecutor, tmp_path: Path) -> None:
-    assert process.submit(_take_turns, "ltx2-2.3", str(tmp_path)).result() == ([True, True], 0)
+@pytest.mark.parametrize("model", ["miniature-cached", "ltx2-2.3"])
+def test_a_request_that_waits_for_its_turn_leaves_the_device_s_memory_to_the_other(
+    model: str, process: ProcessPoolExecutor, tmp_path: Path
+) -> None:
+    assert process.submit(_take_turns, model, str(tmp_path)).result() == ([True, True], 0)
 
 
 @pytest.mark.parametrize("model", ["miniature", "ltx2-2.3"])

@@ -1,7 +1,4 @@
-"""First-block caching for LTX-2's transformer.
-
-When the first block changes the tokens nearly as it did in the last step, the other blocks are skipped, and what they added then is added
-again. This is remembered per request and kind of pass, in the request's state.
+"""First-block caching (`stages/block_cache.py`) for LTX-2's transformer.
 
 diffusers' own cache hooks do not fit: they never forget a request, and they know one stream of tokens where LTX-2's blocks return two.
 """
@@ -11,21 +8,12 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
-import torch
-from torch import Tensor, nn
+from torch import nn
 
 from aiprod_components.calls import Pass
+from aiprod_components.stages.block_cache import Computed, Streams, add_known, may_skip, row_differences
 
-Streams = tuple[Tensor, Tensor]  # tokens of video and audio, as blocks see them
 Block = Callable[..., Streams]
-
-
-@dataclass(frozen=True)
-class Computed:
-    """A row's last pass through all blocks: what the first block changed, and what the others added."""
-
-    changed: Streams
-    added: Streams
 
 
 @dataclass(frozen=True)
@@ -49,23 +37,19 @@ class CachedPass:
         first, *others = blocks
         opening = last = _Recorder(first)
         yield opening
-        changed = _per_row(opening.made, opening.taken)
+        changed = row_differences(opening.made, opening.taken)
         if known := self._known(changed, threshold=threshold):
-            yield lambda **given: _added(given, known)
+            yield lambda **given: add_known(_streams(given), known)
             return
         for block in others:
             last = _Recorder(block)
             yield last
-        self.computed = [Computed(*both) for both in zip(changed, _per_row(last.made, opening.made), strict=True)]
+        self.computed = [Computed(*both) for both in zip(changed, row_differences(last.made, opening.made), strict=True)]
 
     def _known(self, changed: list[Streams], *, threshold: float) -> list[Computed]:
         """Return what replaces the other blocks, or nothing unless it does so for every row. Synchronizes with the device once."""
         known = [row for row in self.computed if row is not None]
-        if len(known) < len(changed):
-            return []
-        pairs = [pair for now, then in zip(changed, known, strict=True) for pair in zip(now, then.changed, strict=True)]
-        # An unchanged stream gives 0/0, which is below no threshold.
-        return known if bool(torch.stack([_distance(now, then) for now, then in pairs]).max() < threshold) else []
+        return known if len(known) == len(changed) and bool(may_skip(changed, known, threshold=threshold).all()) else []
 
 
 class CachedBlocks(nn.ModuleList):
@@ -118,20 +102,3 @@ class _Recorder:
 def _streams(given: Mapping[str, Any]) -> Streams:
     """Return the tokens among a block's arguments."""
     return given["hidden_states"], given["audio_hidden_states"]
-
-
-def _per_row(after: Streams, before: Streams) -> list[Streams]:
-    """Return each row's difference in memory of its own, so that a row does not keep the others alive."""
-    rows = zip(*(stream.split(1) for stream in (*after, *before)), strict=True)
-    return [(pictures - pictures_before, sound - sound_before) for pictures, sound, pictures_before, sound_before in rows]
-
-
-def _added(given: Mapping[str, Any], known: Sequence[Computed]) -> Streams:
-    parts = zip(_streams(given), zip(*(row.added for row in known), strict=True), strict=True)
-    pictures, sound = (stream + (added[0] if len(added) == 1 else torch.cat(added)) for stream, added in parts)
-    return pictures, sound
-
-
-def _distance(now: Tensor, then: Tensor) -> Tensor:
-    """Return the mean absolute difference relative to the mean absolute value, in float32."""
-    return (now - then).abs().mean(dtype=torch.float32) / then.abs().mean(dtype=torch.float32)

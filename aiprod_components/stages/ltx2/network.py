@@ -13,8 +13,9 @@ from torch.distributed import ProcessGroup
 
 from aiprod_components.calls import LoraUse, Pass
 from aiprod_components.families.ltx2 import LTX2Family
+from aiprod_components.stages.block_cache import Computed
 from aiprod_components.stages.ltx2.adapters import Adapters
-from aiprod_components.stages.ltx2.cache import Computed, cached_pass
+from aiprod_components.stages.ltx2.cache import cached_pass
 from aiprod_components.stages.ltx2.flow_state import Pinned
 from aiprod_components.stages.ltx2.parallel import share_tokens
 from aiprod_components.stages.ltx2.prepare import prepare_transformer

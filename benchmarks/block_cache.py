@@ -1,0 +1,101 @@
+"""Measure what each threshold of the miniature's `cache` saves, and what it costs in quality; writes results/block_cache_miniature.json.
+
+python -m benchmarks.block_cache [--thresholds 0.05,0.1,0.2] [--count 32]
+
+Each held-out prompt of the quality report is made by the default pipeline without the cache and with each threshold, in turns and on one
+thread. `cpu_seconds` is the process's time for a draft, and `psnr` compares the decoded video with that without the cache, in dB.
+"""
+
+import json
+import sys
+import time
+from collections import Counter
+from collections.abc import Sequence
+from statistics import fmean
+from typing import Any
+
+import torch
+
+from aiprod_components.families import make_family
+from aiprod_components.local import LocalStages, run_plan
+from aiprod_components.media.decode import decode_video
+from aiprod_components.miniature.captions import Caption
+from aiprod_components.pipelines import parse_request
+from aiprod_components.stages.base import Progress, run_steps
+from aiprod_components.stages.flow_state import FlowState
+from aiprod_components.training.quality import Sample, held_out_caption, held_out_scenes, judge_clip, likeness, summarize
+from benchmarks.measuring import read_options, save
+
+
+class Metered:
+    """Runs a stage that samples, and counts its CPU seconds and the passes that skip blocks."""
+
+    def __init__(self, stage: Any) -> None:
+        self._stage = stage
+        self.seconds: list[float] = []
+        self.passes = Counter[bool]()  # by whether they skipped
+
+    def run(self, call: Any, progress: Progress) -> Any:
+        start = time.process_time()
+        result = run_steps(self._stage, call, progress, watch=self._count)
+        self.seconds.append(time.process_time() - start)
+        return result
+
+    def _count(self, before: FlowState, after: FlowState) -> None:
+        """Count the passes of a step of Euler's sampler, which has one of each kind. One that skips leaves what was remembered."""
+        for kind in before.sampling.passes_at(before.sigma):
+            self.passes[kind in before.block_cache and before.block_cache[kind] is after.block_cache[kind]] += 1
+
+
+class Trial:
+    """The miniature with one threshold, and the videos that it has made."""
+
+    def __init__(self, threshold: float) -> None:
+        self._family = make_family("miniature", cache=threshold)
+        self._stages = LocalStages(self._family, device=torch.device("cpu"))
+        self.metered = {name: Metered(self._stages[name]) for name in ("denoiser", "refiner")}
+        self.samples: list[Sample] = []
+
+    def __getitem__(self, name: str) -> Any:
+        return self.metered.get(name) or self._stages[name]
+
+    def make(self, caption: Caption, *, seed: int) -> None:
+        plan = parse_request({"prompt": caption.text, "seed": seed}, family=self._family).plan(self._family)
+        self.samples.append(judge_clip(decode_video(run_plan(plan, stages=self).data), caption))
+
+    def figures(self, exact: "Trial") -> dict[str, Any]:
+        """Return the figures beside those of the trial without the cache. Videos that are equal have no PSNR."""
+        pairs = [(ours.frames, theirs.frames) for ours, theirs in zip(self.samples, exact.samples, strict=True)]
+        psnr = [likeness(*pair) for pair in pairs if not torch.equal(*pair)]
+        seconds, exact_seconds = (fmean(trial.metered["denoiser"].seconds) for trial in (self, exact))
+        return {
+            "threshold": self._family.backbone.cache,
+            "skipped": {name: round(stage.passes[True] / stage.passes.total(), 4) for name, stage in self.metered.items()},
+            "cpu_seconds": round(seconds, 3),
+            "relative_seconds": round(seconds / exact_seconds, 3),
+            "psnr": {"clips": len(psnr), "mean": round(fmean(psnr), 2), "lowest": round(min(psnr), 2)} if psnr else None,
+            "judge": summarize(self.samples),
+        }
+
+
+def compare(thresholds: Sequence[float], *, count: int) -> list[dict[str, Any]]:
+    """Return the figures without the cache, then those of each threshold."""
+    trials = [Trial(threshold) for threshold in (0.0, *thresholds)]
+    for index, scene in enumerate(held_out_scenes(count)):
+        first = index % len(trials)  # each is the first as often as the others
+        for trial in trials[first:] + trials[:first]:
+            trial.make(held_out_caption(scene, index), seed=index)
+        sys.stderr.write(f"{index + 1} of {count} prompts\n")
+    return [trial.figures(trials[0]) for trial in trials]
+
+
+def main() -> None:
+    options = read_options(__doc__, thresholds="0.05,0.1,0.2", count=32)
+    torch.set_num_threads(1)
+    rows = compare([float(each) for each in options.thresholds.split(",")], count=options.count)
+    sys.stdout.writelines(f"{json.dumps(row)}\n" for row in rows)
+    save("block_cache_miniature", {"rows": rows}, packages=("torch",))
+
+
+if __name__ == "__main__":
+    main()
