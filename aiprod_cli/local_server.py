@@ -41,6 +41,8 @@ ENVIRONMENT = {
     "RAY_USAGE_STATS_ENABLED": "0",
     # Ray starts workers ahead that fit no deployment here.
     "RAY_prestart_worker_first_driver": "0",
+    # Ray lowers its workers' priority, and then their stages do not keep the cores awake (deployments/stage/awake_cores.py).
+    "RAY_worker_niceness": "0",
     # Serve takes gRPC messages of up to two gigabytes before anything of ours sees them.
     "RAY_SERVE_GRPC_MAX_MESSAGE_SIZE": "40000000",
     # Serve gives its HTTP proxy three times 5 s to import itself, then gives up for good; a busy machine needs longer.

@@ -140,7 +140,8 @@ def _fork(command: list[str], *, files: list[int], inherited: tuple[int, ...]) -
         return
     code = 1
     try:
-        os.setsid()  # a raylet ends a worker with its whole process group
+        # A raylet ends a worker with its whole process group. Not a session: Linux may share cores among those, whatever the priorities.
+        os.setpgid(0, 0)
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
         for number, file in enumerate(files):
             os.dup2(file, number)

@@ -23,6 +23,7 @@ from ray.serve.handle import DeploymentHandle
 from aiprod_components.calls import EncodePrompt
 from aiprod_components.errors import CancelledError, UnavailableError, WeightsChangedError
 from aiprod_components.families.base import Family
+from aiprod_components.kernels.freed_memory import keep_freed_memory
 from aiprod_components.local import best_device
 from aiprod_components.plan import Call, fill
 from aiprod_components.stages.base import NotedStage, SharedStage
@@ -72,6 +73,8 @@ class StageReplica:
         device, ranks = best_device(), ranks_here()
         self._gpus = 0 if device.type == "cpu" else 1 if ranks is None else ranks.count
         self._usual_batch = self._thread.sizes.most = MOST_TOGETHER if self._gpus == 1 else 1
+        if not self._gpus:
+            keep_freed_memory()
         self._stage = SwappableStage(family.make(), stage, device=device, ranks=ranks)
         configured = _read_user_config()
         weights = (configured or StageConfig()).weights  # so that the family's are not loaded first
@@ -251,8 +254,7 @@ class StageReplica:
             await asyncio.gather(*before)
             log.info("stage %s serves %s after %.1f s", self._name, weights or "the family's weights", time.perf_counter() - began)
         self._thread.sizes.most = config.batch or self._usual_batch
-        # Each thread has its own count: it must be set in the one that runs the stage.
-        await asyncio.wrap_future(self._thread.submit(torch.set_num_threads, config.threads))
+        await asyncio.wrap_future(self._thread.set_threads(config.threads, computes_on_cpu=not self._gpus))
         if self._name == EncodePrompt.stage:
             await asyncio.wrap_future(self._thread.submit(self._presets.encode, config.prompts))
 

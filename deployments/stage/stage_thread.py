@@ -22,6 +22,7 @@ import torch
 from aiprod_components.calls import ChooseDraft, DenoiseAgain
 from aiprod_components.plan import Call
 from aiprod_components.stages.base import NotedStage, Notes, SteppedStage, WatchedStage
+from deployments.stage.awake_cores import AwakeCores
 from deployments.stage.batch_sizes import BatchSizes
 from deployments.stage.kept_state import KeptState
 from deployments.stage.parked_state import ParkedState
@@ -155,7 +156,7 @@ class StageThread:
         self._arrived = deque[Turn | Work]()
         self._stepped: list[Turn] = []
         self._is_awake = False
-        self._memory = StepMemory()
+        self._memory, self._cores = StepMemory(), AwakeCores()
         self.sizes = BatchSizes()
 
     def submit(self, function: Callable[..., T], *arguments: Any) -> Future[T]:
@@ -163,6 +164,15 @@ class StageThread:
         future = Future[T]()
         self._arrive((future, partial(function, *arguments)))
         return future
+
+    def set_threads(self, count: int, *, computes_on_cpu: bool) -> Future[None]:
+        """Compute with so many threads from the next call on. PyTorch keeps a count for each thread that asks for parallel operations."""
+
+        def apply() -> None:
+            torch.set_num_threads(count)
+            self._cores.choose(count if computes_on_cpu else 1)
+
+        return self.submit(apply)
 
     def answer(self, turn: Turn) -> Future[Any]:
         self._arrive(turn)
@@ -179,9 +189,10 @@ class StageThread:
         """Work until nothing is left."""
         while True:
             try:
-                self._admit()
-                if self._stepped:
-                    self._step()
+                with self._cores.keep():
+                    self._admit()
+                    if self._stepped:
+                        self._step()
             except Exception as error:  # else these calls would wait for ever, and all that follow
                 self._drop_answered()
                 log.exception("%d calls of a stage fail", len(self._stepped))
