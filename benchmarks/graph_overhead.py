@@ -18,6 +18,7 @@ import torch
 
 from aiprod_cli.local_server import free_port, running_server
 from aiprod_components.families import make_family
+from aiprod_components.kernels.freed_memory import keep_freed_memory
 from aiprod_components.local import LocalStages, best_device
 from aiprod_components.local import run_plan as run_here
 from aiprod_components.plan import Plan
@@ -55,7 +56,7 @@ def _options() -> argparse.Namespace:
     parser.add_argument("--num-frames", type=int, default=33)
     parser.add_argument("--size", default="128x128")
     parser.add_argument("--steps", type=int, nargs="+", default=[30, 8])
-    parser.add_argument("--repeats", type=int, default=5)
+    parser.add_argument("--repeats", type=int, default=9)
     parser.add_argument("--megabytes", type=int, nargs="+", default=[1, 16, 128])
     parser.add_argument("--patience", type=float, default=600.0, help="seconds for the graph to get ready")
     parser.add_argument("--out", type=Path, default=RESULT)
@@ -72,6 +73,7 @@ def _measure_requests(requests: list[dict[str, Any]], *, repeats: int, patience:
     settings = [d.get("user_config", {}) for app in config["applications"] for d in app["deployments"]]
     (threads,) = {setting["threads"] for setting in settings if "threads" in setting}
     torch.set_num_threads(threads)
+    keep_freed_memory()  # as the stages do
     family = make_family("miniature")
     reader, stages = RequestReader({family.name: family}), LocalStages(family, device=best_device())
     plans = [reader.read(Body(fields, is_json=True)).plan for fields in requests]

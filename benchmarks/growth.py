@@ -6,13 +6,14 @@ python -m benchmarks.growth [--repeats 2 --threads 2]
 import ctypes
 import json
 import sys
+from collections.abc import Callable
 from functools import partial
+from itertools import takewhile
 from pathlib import Path
 from typing import Any
 
 import torch
 
-from aiprod_components.calls import Denoise
 from aiprod_components.families import make_family
 from aiprod_components.families.base import Family
 from aiprod_components.local import LocalStages, NoProgress, best_device, run_plan
@@ -31,11 +32,15 @@ def main() -> None:
     family = make_family("miniature")
     stages = LocalStages(family, device=best_device())
     run_plan(plan_of(family), stages=stages)  # loads the networks
-    measure = partial(_measure, family, stages, repeats=options.repeats)
+
+    def measure(**fields: int) -> dict[str, float]:
+        return _measure(partial(run_plan, plan_of(family, **fields), stages=stages), repeats=options.repeats)
+
+    batches = partial(_batches, family, stages, repeats=options.repeats)
     result: dict[str, Any] = {
         "frames": [{"frames": frames, **measure(num_frames=frames)} for frames in FRAMES],
         "size": [{"size": size, **measure(height=size, width=size)} for size in SIZES],
-        "batches": {size: _batches(family, stages, size=size, repeats=options.repeats) for size in (64, 128)},
+        "batches": {stage: {size: batches(stage=stage, size=size) for size in (64, 128)} for stage in ("denoiser", "refiner")},
     }
     save("growth", {"threads": options.threads, **result}, packages=("torch",))
     sys.stdout.write(json.dumps(result, indent=2) + "\n")
@@ -45,12 +50,12 @@ def plan_of(family: Family, **fields: int) -> Plan:
     return parse_request({**USUAL, **fields, "prompt": "a red ball moves right", "pipeline": "distilled"}, family=family).plan(family)
 
 
-def _measure(family: Family, stages: LocalStages, *, repeats: int, **fields: int) -> dict[str, float]:
-    """Make a video several times. The memory is the process's peak above what it has between two videos."""
+def _measure(work: Callable[[], object], *, repeats: int) -> dict[str, float]:
+    """Do something several times. The memory is the process's peak above what it has in between."""
     ctypes.CDLL(None).malloc_trim(0)  # else what earlier videos have left would serve this one, and not count
     idle = _memory("VmRSS")
     Path("/proc/self/clear_refs").write_text("5")  # begins to count the peak anew
-    ((seconds, _),) = medians(partial(run_plan, plan_of(family, **fields), stages=stages), repeats=repeats)
+    ((seconds, _),) = medians(work, repeats=repeats)
     return {"seconds": round(seconds, 3), "megabytes": round(max(_memory("VmHWM") - idle, 0.0), 1)}
 
 
@@ -59,16 +64,19 @@ def _memory(field: str) -> float:
     return int(lines[field].split()[0]) / 1024
 
 
-def _batches(family: Family, stages: LocalStages, *, size: int, repeats: int) -> list[dict[str, float]]:
-    """Let several requests take a sampler step together."""
-    prompt, draft, *_ = plan_of(family, height=size, width=size).steps
-    call = fill(draft.call, {prompt.name: stages[prompt.call.stage].run(prompt.call, NoProgress())})
-    assert isinstance(call, Denoise)
-    stage: Any = stages["denoiser"]
-    states = [stage.start(call) for _ in range(max(BATCHES))]
-    steps = [partial(stage.step, states[:count]) for count in BATCHES]
-    seconds = [median for median, _ in medians(*steps, repeats=5 * repeats)]
-    return [{"requests": count, "steps_a_second": round(count / each, 2)} for count, each in zip(BATCHES, seconds, strict=True)]
+def _batches(family: Family, stages: LocalStages, *, stage: str, size: int, repeats: int) -> list[dict[str, float]]:
+    """Let several requests take a sampler step together. The seconds are measured in turns, since their ratios matter."""
+    results: dict[str, Any] = {}
+    steps = plan_of(family, height=size, width=size).steps
+    for step in takewhile(lambda step: step.place != stage, steps):
+        results[step.name] = stages[step.place].run(fill(step.call, results), NoProgress())
+    stepped: Any = stages[stage]
+    states = [stepped.start(fill(steps[len(results)].call, results)) for _ in range(max(BATCHES))]
+    works = [partial(stepped.step, states[:count]) for count in BATCHES]
+    return [
+        {"requests": count, **_measure(work, repeats=1), "seconds": round(seconds, 4)}
+        for count, work, (seconds, _) in zip(BATCHES, works, medians(*works, repeats=4 * repeats), strict=True)
+    ]
 
 
 if __name__ == "__main__":

@@ -13,6 +13,7 @@ from matplotlib.figure import Figure
 from benchmarks.measuring import RESULTS, ROOT
 
 PAGE, PLOT = ROOT / "docs/speed.md", "speed_growth.png"
+COLOURS = {"video": "#0072b2", "denoiser": "#009e73", "refiner": "#d55e00"}
 QUIET: Any = {
     "axes.edgecolor": "#bbbbbb",
     "axes.grid": True,
@@ -40,17 +41,19 @@ ONE_REQUEST = """
 MANY = """
 ## Many requests
 
-Distilled videos of {lengths} frames, as many of each. The ways share the same cores. *One process* makes them in their order; *whole
-pipelines* are replicas on Ray Serve, one for each core.
+{count} distilled videos of 128x128, a third each of {lengths} frames. The ways share the same cores, and take turns in {rounds} rounds.
+*One process* makes the videos in their order, with all cores; *whole pipelines* are replicas, one for each core. Neither keeps jobs,
+results or previews. Times are from the request to the file.
 """
 GROWTH = """
 ## How cost grows
 
-A distilled video in one process, by its frames (at 128x128) and by its size (33 frames).
+In one process: a distilled video by its frames (at 128x128) and by its size (33 frames), and a sampler step by the requests that take it
+together (33 frames of 128x128).
 
 ![growth]({plot})
 
-Sampler steps a second when so many requests take them together:
+A batch pays where a request has few tokens. Sampler steps a second of so many requests together, relative to one alone:
 
 """
 
@@ -98,37 +101,51 @@ def by_pipeline(result: dict[str, Any]) -> str:
 
 
 def many(result: dict[str, Any]) -> str:
-    shortest = min(result["frames"])
-    text = MANY.format(lengths=", ".join(map(str, result["frames"])))
-    for traffic in next(iter(result["ways"].values())):
-        rows = [
-            (
-                way,
-                f"{figures[traffic]['videos_an_hour']:.0f}",
-                *(f"{figures[traffic][f'{kind}_of_{shortest}_frames']:.1f} s" for kind in ("median", "last")),
-            )
-            for way, figures in result["ways"].items()
-        ]
-        text += f"\nAsked for {traffic}:\n\n" + table(("", "videos an hour", "a short one takes", "the last short one"), rows)
+    frames = result["frames"]
+    text = MANY.format(count=result["each"] * len(frames), lengths=", ".join(map(str, frames)), rounds=result["rounds"])
+    baseline = next(iter(result["ways"].values()))
+    heads = ("", "videos an hour (by round)", "relative", "short ones: median", "p95", "last", "long ones: median")
+    for traffic in baseline:
+        rows = [(way, *_cells(figures[traffic], baseline=baseline[traffic])) for way, figures in result["ways"].items()]
+        text += f"\nAsked for {traffic}:\n\n" + table(heads, rows)
     return text
 
 
+def _cells(figures: dict[str, Any], *, baseline: dict[str, Any]) -> tuple[str, ...]:
+    rate, rounds = figures["videos_an_hour"], ", ".join(f"{rate:.0f}" for rate in figures["videos_an_hour_by_round"])
+    long, *_, short = figures["seconds"].values()
+    waits = (f"{seconds:.1f} s" for seconds in (*short.values(), long["p50"]))
+    return f"{rate:.0f} ({rounds})", f"{rate / baseline['videos_an_hour']:.2f}", *waits
+
+
 def grown(result: dict[str, Any]) -> str:
-    counts = [str(row["requests"]) for row in next(iter(result["batches"].values()))]
-    rows = [(f"{size}x{size}", *(f"{row['steps_a_second']:.1f}" for row in batch)) for size, batch in result["batches"].items()]
-    return GROWTH.format(plot=PLOT) + table(("draft", *counts), rows)
+    batches = {(stage, size): batch for stage, by_size in result["batches"].items() for size, batch in by_size.items()}
+    counts = [str(row["requests"]) for row in next(iter(batches.values()))]
+    rows = [
+        (f"`{stage}`", f"{size}x{size}", *(f"{row['requests'] * batch[0]['seconds'] / row['seconds']:.2f}" for row in batch))
+        for (stage, size), batch in batches.items()
+    ]
+    return GROWTH.format(plot=PLOT) + table(("stage", "video", *counts), rows)
 
 
 def plot(result: dict[str, Any], file: Path) -> None:
+    columns = (
+        ("frames", "frames", {"video": result["frames"]}),
+        ("size", "pixels a side", {"video": result["size"]}),
+        ("requests", "requests in a step", {stage: by_size["128"] for stage, by_size in result["batches"].items()}),
+    )
     with rc_context(QUIET):
-        figure = Figure(figsize=(7, 4.2), layout="constrained")
-        for column, (kind, name) in enumerate((("frames", "frames"), ("size", "pixels a side"))):
+        figure = Figure(figsize=(9, 4.2), layout="constrained")
+        for column, (kind, name, lines) in enumerate(columns):
             for row, unit in enumerate(("seconds", "megabytes")):
-                axes = figure.add_subplot(2, 2, 2 * row + column + 1)
-                axes.plot([each[kind] for each in result[kind]], [each[unit] for each in result[kind]], color="#0072b2", marker="o")
-                axes.set_xlabel(name)
-                axes.set_ylabel(unit)
-                axes.set_ylim(bottom=0)
+                axes = figure.add_subplot(2, len(columns), len(columns) * row + column + 1)
+                for label, points in lines.items():
+                    axes.plot(
+                        [each[kind] for each in points], [each[unit] for each in points], color=COLOURS[label], marker="o", label=label
+                    )
+                axes.set(xlabel=name, ylabel=unit, ylim=(0, None))
+                if len(lines) > 1:
+                    axes.legend()
         figure.savefig(file, dpi=100, metadata={"Software": None}, pil_kwargs={"optimize": True})
 
 
