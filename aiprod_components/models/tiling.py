@@ -7,6 +7,7 @@ beyond its border, so neighbours overlap and are blended with linear ramps.
 import math
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import pairwise, product
 
 import torch
@@ -80,6 +81,17 @@ def decode_stream(vae: VideoVAE, latents: Float[Tensor, "B C T H W"], *, tiling:
     mosaic = _TiledStream(vae.decode, (latents.shape[3], latents.shape[4]), tiling=tiling, source=1, target=space)
     for chunk in latents.split(tiling.chunk, dim=2):
         yield mosaic.next(chunk)
+
+
+def decode_last(vae: VideoVAE, latents: Float[Tensor, "B C T H W"], *, count: int, tiling: Tiling) -> Float[Tensor, "B 3 t h w"]:
+    """Return the last `count` frames of what `decode_stream` yields. The decoder looks back, so it needs the latents before them too."""
+    _, space = _compression(vae)
+    mosaic = _TiledStream(partial(vae.decode, last=count), (latents.shape[3], latents.shape[4]), tiling=tiling, source=1, target=space)
+    first, *others = latents.split(tiling.chunk, dim=2)
+    frames = mosaic.next(first)
+    for chunk in others:
+        frames = torch.cat([frames, mosaic.next(chunk)], dim=2)[:, :, -count:]
+    return frames
 
 
 def encode_stream(vae: VideoVAE, frames: Float[Tensor, "B 3 T H W"], *, tiling: Tiling) -> Iterator[Float[Tensor, "B C t h w"]]:

@@ -5,6 +5,8 @@ frames give k + 1 latent frames. Layers look back a fixed distance and never ahe
 the frames of decoding at once.
 """
 
+import math
+from collections.abc import Sequence
 from typing import NamedTuple
 
 import torch
@@ -193,14 +195,27 @@ class Decoder(nn.Module):
         self.pixel_stride = config.strides[0]
         self.to_pixels = CausalConv3d(config.widths[0], 3 * self.pixel_stride[1] * self.pixel_stride[2], kernel=(1, 1, 1))
 
-    def forward(self, z: Tensor, history: History) -> Tensor:
-        x = self.attention(z, history)
-        for layer in self.levels:
-            x = layer(x, history)
-        x = self.smooth(F.silu(self.norm(x)), history)
+    def forward(self, z: Tensor, history: History, *, last: int | None = None) -> Tensor:
+        """With `last`, return at most so many frames, the last ones. No layer then computes frames that do not reach them."""
+        x, layers = self.attention(z, history), [*self.levels, self.smooth]
+        for index, layer in enumerate(self.levels):
+            x = layer(_reaching(x, layers[index:], last=last), history)
+        x = self.smooth(F.silu(self.norm(_reaching(x, [self.smooth], last=last))), history)
         _, sh, sw = self.pixel_stride
-        pixels = rearrange(self.to_pixels(F.silu(x), history), "b (c sh sw) t h w -> b c t (h sh) (w sw)", sh=sh, sw=sw)
-        return torch.sigmoid(pixels.float())
+        pixels = self.to_pixels(F.silu(_reaching(x, [], last=last)), history)
+        return torch.sigmoid(rearrange(pixels, "b (c sh sw) t h w -> b c t (h sh) (w sw)", sh=sh, sw=sw).float())
+
+
+def _reaching(x: Tensor, layers: Sequence[nn.Module], *, last: int | None) -> Tensor:
+    """Return the frames of `x` on which the `last` frames after these layers depend."""
+    if last is None:
+        return x
+    for layer in reversed(layers):
+        if isinstance(layer, Upsample):
+            last = math.ceil((last - 1) / layer.stride[0]) + 1
+        else:
+            last += sum(each.kernel_size[0] - 1 for each in layer.modules() if isinstance(each, CausalConv3d))
+    return x[:, :, -last:]
 
 
 class VideoVAE(nn.Module):
@@ -224,9 +239,11 @@ class VideoVAE(nn.Module):
         """Encode frames in [0, 1] to normalized latents."""
         return (self.posterior(frames, history).mu - self._per_channel(self.mean)) / self._per_channel(self.std)
 
-    def decode(self, latents: Float[Tensor, "B C t h w"], history: History | None = None) -> Float[Tensor, "B 3 T H W"]:
-        """Decode normalized latents to frames in [0, 1]."""
-        return self.decoder(latents * self._per_channel(self.std) + self._per_channel(self.mean), history or History())
+    def decode(
+        self, latents: Float[Tensor, "B C t h w"], history: History | None = None, *, last: int | None = None
+    ) -> Float[Tensor, "B 3 T H W"]:
+        """Decode normalized latents to frames in [0, 1]: all of them, or only the `last` so many, which takes less time."""
+        return self.decoder(latents * self._per_channel(self.std) + self._per_channel(self.mean), history or History(), last=last)
 
     def forward(self, frames: Float[Tensor, "B 3 T H W"], noise: Float[Tensor, "B C t h w"]) -> tuple[Tensor, Posterior]:
         """For training: return the reconstruction from a latent sample drawn with `noise`, and the posterior."""

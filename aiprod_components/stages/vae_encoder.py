@@ -11,7 +11,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.media.frames import to_unit
 from aiprod_components.media.pictures import as_picture, read_picture
 from aiprod_components.media.technical_check import cells_of
-from aiprod_components.models.tiling import decode_stream, encode_stream, fit_tiling
+from aiprod_components.models.tiling import decode_last, encode_stream, fit_tiling
 from aiprod_components.models.video_vae import VideoVAE
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.reference import read_frames
@@ -39,14 +39,10 @@ class VAEEncoder:
         return Latents(latents.cpu(), picture=seen)
 
     def _tail(self, call: EncodeTail) -> Tensor:
-        """Decode the whole clip, because the decoder is causal, and encode its last frames."""
+        """Decode the last frames of a clip, and encode them as a clip of their own."""
         latents = cast(Latents, call.latents).video.to(self._device)
-        wanted = self._grid.frames_in(call.latent_frames)
-        tail = torch.zeros(0)
-        for chunk in decode_stream(self._vae, latents, tiling=fit_tiling(latents.shape[3], latents.shape[4])):
-            seen = chunk if not len(tail) else torch.cat([tail, chunk], dim=2)
-            tail = seen[:, :, -wanted:]
-        return self._compress(tail)
+        count, tiling = self._grid.frames_in(call.latent_frames), fit_tiling(latents.shape[3], latents.shape[4])
+        return self._compress(decode_last(self._vae, latents, count=count, tiling=tiling))
 
     def _encode(self, pixels: UInt8[Tensor, "1 T H W 3"]) -> Tensor:
         return self._compress(to_unit(pixels).to(self._device))

@@ -16,6 +16,7 @@ from aiprod_components.models.tiling import (
     Tiling,
     blend_weights,
     count_chunks,
+    decode_last,
     decode_stream,
     encode_stream,
     fit_tiling,
@@ -51,6 +52,14 @@ def test_the_blending_weights_of_each_place_add_up_to_one(length: int, tile: int
 def test_a_trapezoid_has_linear_ramps():
     torch.testing.assert_close(trapezoid(7, rise=2, fall=4), torch.tensor([0.25, 0.75, 1, 0.875, 0.625, 0.375, 0.125]))
     torch.testing.assert_close(trapezoid(3, rise=0, fall=0), torch.ones(3))
+
+
+@pytest.mark.parametrize("count", [1, 9, 100])
+@pytest.mark.parametrize("tiling", [Tiling(8, 2, 1), Tiling(8, 2, 7), Tiling(2, 1, 16)], ids=str)
+def test_decoding_the_last_frames_alone_gives_those_of_the_whole_clip(vae: VideoVAE, tiling: Tiling, count: int):
+    latents = torch.randn(1, 8, 16, 3, 1, generator=torch.Generator().manual_seed(0))
+    whole = torch.cat(list(decode_stream(vae, latents, tiling=tiling)), dim=2)
+    torch.testing.assert_close(decode_last(vae, latents, count=count, tiling=tiling), whole[:, :, -count:])
 
 
 @pytest.mark.parametrize("chunk", [1, 2, 4, 9])
