@@ -52,7 +52,7 @@ faults: $(DEVELOPMENT)  ## 200 jobs under kill -9 and SIGSTOP on both databases:
 loadtest: $(DEVELOPMENT)  ## two minutes of traffic against a latency target: docs/loadtest; HOST=URL (GRPC=HOST:PORT OUT=FOLDER) tests a running server
 	$(BIN)/python -m loadtests $(if $(HOST),--host $(HOST) --out $(or $(OUT),build/loadtest)) $(if $(GRPC),--grpc $(GRPC))
 
-bench: $(DEVELOPMENT)  ## measure the speed on this machine, in some sixteen minutes: docs/speed.md
+bench: $(DEVELOPMENT)  ## measure the speed on this machine, in some 35 minutes: docs/speed.md
 	$(BIN)/python -m benchmarks.graph_overhead
 	$(BIN)/python -m benchmarks.pipelines
 	$(BIN)/python -m benchmarks.rush

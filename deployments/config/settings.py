@@ -44,7 +44,7 @@ class FamilyArgs(_Strict):
     float8, float8_products), `compile` (false, true), `attention` (auto, flash3, xformers, native), `offload` (none, group), `tiling` of
     the VAE (auto, always, never) and `cache` (0: off; otherwise a threshold).
 
-    Options of aiprod and the miniature: `precision` (float32, bfloat16) and `compile` (false, true).
+    Options of aiprod and the miniature: `precision` (float32, bfloat16), `compile` (false, true) and `cache` (0: off; else a threshold).
 
     Options of a model on other servers:
 

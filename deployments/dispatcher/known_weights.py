@@ -25,7 +25,7 @@ def asked_stage(stages: Container[str]) -> str:
 
 
 class KnownWeights:
-    """Of one family."""
+    """Remembers which weights the stages of one family have."""
 
     def __init__(self, family: str) -> None:
         self._name, self._fingerprint = family, ""

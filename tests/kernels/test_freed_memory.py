@@ -1,3 +1,5 @@
+"""Freed memory serves the next tensors."""
+
 import platform
 import subprocess
 import sys

@@ -1,3 +1,5 @@
+"""A stage that computes on all cores keeps them awake, and only meanwhile."""
+
 import os
 import subprocess
 import sys
