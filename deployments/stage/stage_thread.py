@@ -183,16 +183,19 @@ class StageThread:
             self._arrived.append(work)
             if not self._is_awake:
                 self._is_awake = True
-                self._pool.submit(self._work)
+                self._pool.submit(self._work_awake)
+
+    def _work_awake(self) -> None:
+        with self._cores.keep():
+            self._work()
 
     def _work(self) -> None:
         """Work until nothing is left."""
         while True:
             try:
-                with self._cores.keep():
-                    self._admit()
-                    if self._stepped:
-                        self._step()
+                self._admit()
+                if self._stepped:
+                    self._step()
             except Exception as error:  # else these calls would wait for ever, and all that follow
                 self._drop_answered()
                 log.exception("%d calls of a stage fail", len(self._stepped))
