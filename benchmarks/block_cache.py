@@ -17,13 +17,9 @@ from typing import Any
 import torch
 
 from aiprod_components.families import make_family
-from aiprod_components.local import LocalStages, run_plan
-from aiprod_components.media.decode import decode_video
-from aiprod_components.miniature.captions import Caption
-from aiprod_components.pipelines import parse_request
 from aiprod_components.stages.base import Progress, run_steps
 from aiprod_components.stages.flow_state import FlowState
-from aiprod_components.training.quality import Sample, held_out_caption, held_out_scenes, judge_clip, likeness, summarize
+from aiprod_components.training.quality import Examiner, Sample, held_out_scenes, likeness, summarize
 from benchmarks.measuring import read_options, save
 
 
@@ -51,17 +47,14 @@ class Trial:
     """The miniature with one threshold, and the videos that it has made."""
 
     def __init__(self, threshold: float) -> None:
-        self._family = make_family("miniature", cache=threshold)
-        self._stages = LocalStages(self._family, device=torch.device("cpu"))
+        self.examiner = Examiner(make_family("miniature", cache=threshold))
+        self._stages = self.examiner.stages
         self.metered = {name: Metered(self._stages[name]) for name in ("denoiser", "refiner")}
+        self.examiner.stages = self
         self.samples: list[Sample] = []
 
     def __getitem__(self, name: str) -> Any:
         return self.metered.get(name) or self._stages[name]
-
-    def make(self, caption: Caption, *, seed: int) -> None:
-        plan = parse_request({"prompt": caption.text, "seed": seed}, family=self._family).plan(self._family)
-        self.samples.append(judge_clip(decode_video(run_plan(plan, stages=self).data), caption))
 
     def figures(self, exact: "Trial") -> dict[str, Any]:
         """Return the figures beside those of the trial without the cache. Videos that are equal have no PSNR."""
@@ -69,7 +62,7 @@ class Trial:
         psnr = [likeness(*pair) for pair in pairs if not torch.equal(*pair)]
         seconds, exact_seconds = (fmean(trial.metered["denoiser"].seconds) for trial in (self, exact))
         return {
-            "threshold": self._family.backbone.cache,
+            "threshold": self.examiner.family.backbone.cache,
             "skipped": {name: round(stage.passes[True] / stage.passes.total(), 4) for name, stage in self.metered.items()},
             "cpu_seconds": round(seconds, 3),
             "relative_seconds": round(seconds / exact_seconds, 3),
@@ -84,7 +77,7 @@ def compare(thresholds: Sequence[float], *, count: int) -> list[dict[str, Any]]:
     for index, scene in enumerate(held_out_scenes(count)):
         first = index % len(trials)  # each is the first as often as the others
         for trial in trials[first:] + trials[:first]:
-            trial.make(held_out_caption(scene, index), seed=index)
+            trial.samples.append(trial.examiner.ask(scene, index))
         sys.stderr.write(f"{index + 1} of {count} prompts\n")
     return [trial.figures(trials[0]) for trial in trials]
 

@@ -75,22 +75,22 @@ def blend_weights(tiles: Sequence[slice], *, scale: int) -> tuple[Float[Tensor, 
     return tuple(weights / total[span] for span, weights in zip(spans, raw, strict=True))
 
 
-def decode_stream(vae: VideoVAE, latents: Float[Tensor, "B C T H W"], *, tiling: Tiling) -> Iterator[Float[Tensor, "B 3 t h w"]]:
-    """Decode normalized latents to frames in [0, 1], one chunk at a time."""
+def decode_stream(
+    vae: VideoVAE, latents: Float[Tensor, "B C T H W"], *, tiling: Tiling, last: int | None = None
+) -> Iterator[Float[Tensor, "B 3 t h w"]]:
+    """Decode normalized latents to frames in [0, 1], one chunk at a time: all of its frames, or only the `last` so many."""
     _, space = _compression(vae)
-    mosaic = _TiledStream(vae.decode, (latents.shape[3], latents.shape[4]), tiling=tiling, source=1, target=space)
+    mosaic = _TiledStream(partial(vae.decode, last=last), (latents.shape[3], latents.shape[4]), tiling=tiling, source=1, target=space)
     for chunk in latents.split(tiling.chunk, dim=2):
         yield mosaic.next(chunk)
 
 
 def decode_last(vae: VideoVAE, latents: Float[Tensor, "B C T H W"], *, count: int, tiling: Tiling) -> Float[Tensor, "B 3 t h w"]:
-    """Return the last `count` frames of what `decode_stream` yields. The decoder looks back, so it needs the latents before them too."""
-    _, space = _compression(vae)
-    mosaic = _TiledStream(partial(vae.decode, last=count), (latents.shape[3], latents.shape[4]), tiling=tiling, source=1, target=space)
-    first, *others = latents.split(tiling.chunk, dim=2)
-    frames = mosaic.next(first)
-    for chunk in others:
-        frames = torch.cat([frames, mosaic.next(chunk)], dim=2)[:, :, -count:]
+    """Return the last `count` frames of a clip. The decoder looks back, so it needs the latents before them too."""
+    chunks = decode_stream(vae, latents, tiling=tiling, last=count)
+    frames = next(chunks)
+    for chunk in chunks:
+        frames = torch.cat([frames, chunk], dim=2)[:, :, -count:]
     return frames
 
 

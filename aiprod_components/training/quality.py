@@ -22,7 +22,7 @@ from torchmetrics.functional.image import peak_signal_noise_ratio, structural_si
 
 from aiprod_components.calls import EncodePrompt, Guidance, Refine, Sampling, Upsample
 from aiprod_components.families.base import Family
-from aiprod_components.local import LocalStages, NoProgress, run_plan
+from aiprod_components.local import LocalStages, NoProgress, StageTable, run_plan
 from aiprod_components.media.decode import decode_video
 from aiprod_components.media.frames import to_bytes, to_unit
 from aiprod_components.miniature.captions import Caption, write_caption
@@ -77,7 +77,7 @@ class Examiner:
 
     def __init__(self, family: Family) -> None:
         self.family = family
-        self.stages = LocalStages(family, device=torch.device("cpu"))
+        self.stages: StageTable = LocalStages(family, device=torch.device("cpu"))
 
     def make(self, record: dict[str, Any], *, watch: Callable[[Step], Progress] = lambda step: NoProgress()) -> Video:
         return run_plan(parse_request(record, family=self.family).plan(self.family), stages=self.stages, watch=watch)

@@ -155,7 +155,7 @@ class StageThread:
         self._lock = threading.Lock()
         self._arrived = deque[Turn | Work]()
         self._stepped: list[Turn] = []
-        self._is_awake = False
+        self._is_working = False
         self._memory, self._cores = StepMemory(), AwakeCores()
         self.sizes = BatchSizes()
 
@@ -181,8 +181,8 @@ class StageThread:
     def _arrive(self, work: Turn | Work) -> None:
         with self._lock:
             self._arrived.append(work)
-            if not self._is_awake:
-                self._is_awake = True
+            if not self._is_working:
+                self._is_working = True
                 self._pool.submit(self._work_awake)
 
     def _work_awake(self) -> None:
@@ -204,7 +204,7 @@ class StageThread:
                 self._stepped = []
             with self._lock:
                 if not self._arrived and not self._stepped:
-                    self._is_awake = False
+                    self._is_working = False
                     return
 
     def _admit(self) -> None:
