@@ -32,6 +32,7 @@ from aiprod_components.errors import InvalidRequestError, UnavailableError, Unkn
 from aiprod_components.families.base import Family
 from aiprod_components.families.miniature import SHIPPED_WEIGHTS
 from aiprod_components.miniature.given_pictures import warn_of_pictures
+from aiprod_components.miniature.small_drafts import warn_of_draft
 from aiprod_components.miniature.vocabulary import warn_of_prompts
 from aiprod_components.pipelines import PIPELINES, build_request, choose_pipeline, defaults_of, explain, fields_of, pipelines_of
 from aiprod_components.pipelines.first_frame import makes_stills, plan_video
@@ -115,6 +116,7 @@ def plan_request(
         pictures = [picture for picture in encoded if isinstance(picture, Picture)]
         prompts = [request.prompt, *request.next_prompts] if any(isinstance(step.call, EncodePrompt) for step in plan.steps) else []
         said += filter(None, (warn_of_prompts(prompts, loras=[lora.name for lora in request.loras]), warn_of_pictures(pictures)))
+        said += filter(None, [warn_of_draft(plan, video=request.video, sides=request.sides(family))])
     return PlannedRequest(family, request, plan, options.priority, options.webhook_url or None, tuple(said))
 
 

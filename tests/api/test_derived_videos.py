@@ -35,7 +35,7 @@ def test_what_was_made_by_a_family_that_is_gone_is_told_as_such(api: Api) -> Non
 
 
 def test_an_extension_is_as_near_to_its_seconds_as_it_can_be(api: Api) -> None:
-    client, source = api.client(), made(api, num_frames=33)
+    client, source = api.client(), made(api, size="96x96", num_frames=33)
     api.finish(api.claim())
 
     def extend(seconds: float, **fields: Any) -> Any:

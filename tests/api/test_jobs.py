@@ -140,12 +140,12 @@ def test_videos_of_one_status_are_listed(api: Api) -> None:
 
 
 def test_warnings_stay_with_the_job_and_older_jobs_have_none(api: Api) -> None:
-    client, video = api.client(), made(api, prompt="a cat surfs")
+    client, video = api.client(), made(api, prompt="a cat surfs", size="96x96")
     (said,) = video["warnings"]
     assert said.endswith("It did not understand: cat, surfs")
     assert client.get(f"/v1/videos/{video['id']}").json()["warnings"] == [said]
-    assert client.post("/v1/plans", json={**SMALL, "prompt": "a cat surfs"}).json()["warnings"] == [said]
-    assert made(api)["warnings"] == []
+    assert client.post("/v1/plans", json={**SMALL, "prompt": "a cat surfs", "size": "96x96"}).json()["warnings"] == [said]
+    assert made(api, size="96x96")["warnings"] == []
     job = api.claim()
     del job.shown["warnings"]
     assert video_object(job, position=None)["warnings"] == []
@@ -156,7 +156,7 @@ def test_warnings_stay_with_the_job_and_older_jobs_have_none(api: Api) -> None:
 
 def test_a_file_comes_with_how_it_was_made_and_its_warnings_in_ascii(api: Api) -> None:
     def headers(prompt: str, **fields: Any) -> Any:
-        return api.client().post("/v1/videos/sync", json={**SMALL, "prompt": prompt, **fields}).headers
+        return api.client().post("/v1/videos/sync", json={**SMALL, "prompt": prompt, "size": "96x96", **fields}).headers
 
     with working(api):
         strange, known = headers("a 猫 surfs"), headers("a red ball")

@@ -48,6 +48,26 @@ def test_what_is_off_the_grid_becomes_the_nearest_and_is_said(fields: dict[str, 
     assert len(planned.warnings) == 1 and planned.warnings[0].startswith(warning)
 
 
+@pytest.mark.parametrize(
+    ("fields", "draft", "enough"),
+    [
+        ({"size": "64x64"}, "32x32", 96),
+        ({"size": "128x64", "pipeline": "distilled"}, "64x32", 96),
+        ({"size": "128x128", "upscale": 4}, "32x32", 192),
+        ({"size": "32x32", "pipeline": "ti2vid_one_stage"}, "32x32", 48),
+    ],
+    ids=str,
+)
+def test_a_draft_too_small_for_the_miniature_is_said_with_a_size_that_works(fields: dict[str, Any], draft: str, enough: int) -> None:
+    (warning,) = asked(**fields).warnings
+    assert warning.endswith(f"{fields['size']} empty, since it draws at {draft}; ask for a width and a height of {enough} or more")
+    assert asked(**fields | {"size": f"{enough}x{enough}"}).warnings == ()
+
+
+def test_a_small_draft_of_other_weights_is_not_remarked_on() -> None:
+    assert SEVERAL.read(Body({"prompt": "a red ball", "model": "aiprod", "size": "64x64"}, is_json=True)).warnings == ()
+
+
 def refusal(fields: dict[str, Any]) -> InvalidRequestError | None:
     try:
         SEVERAL.read(Body({"prompt": "a red ball", **fields}, is_json=True))
