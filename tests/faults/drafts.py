@@ -69,21 +69,38 @@ def compare_with_lone(graph: Graph, asked: Mapping[str, Mapping[str, Any]]) -> l
 
     Frames are compared as they were before x264, which makes more of a difference. They are decoded from the latents that the server keeps.
     """
-    torch.set_num_threads(THREADS)
     differences = list[int]()
     with graph.client() as client:
         for video_id, body in asked.items():
             digest = client.get(f"/v1/videos/{video_id}").json()["frames_sha256"]
-            plan = READER.read(parse_json(json.dumps(body).encode())).plan
-            alone = _frames(plan, _latents_alone(plan))
+            plan, alone = _make_alone(body)
             if digest_of(alone) == digest:
                 differences.append(0)
                 continue
             (kept,) = (graph.data / "artifacts/steps").glob(f"*/{identify(plan, fingerprint=FAMILY.fingerprint)[_source(plan)]}")
             made = _frames(plan, from_bytes(kept.read_bytes()).open())
             assert digest_of(made) == digest, "these are not the video's latents"
-            differences.append(int((made.pixels.int() - alone.pixels.int()).abs().max()))
+            differences.append(_levels_apart(made, alone))
     return differences
+
+
+def shows_mix_up(body: Mapping[str, Any], other: Mapping[str, Any], *, tolerance: int) -> bool:
+    """Return whether the other request's seed, and its prompt, would each change the frames by more than `tolerance` levels.
+
+    Most small two-stage videos show the ground alone, and would equal their lone ones with the state of another job too.
+    """
+    _, own = _make_alone(body)
+    return all(_levels_apart(own, _make_alone({**body, field: other[field]})[1]) > tolerance for field in ("prompt", "seed"))
+
+
+def _make_alone(body: Mapping[str, Any]) -> tuple[Plan, Frames]:
+    torch.set_num_threads(THREADS)
+    plan = READER.read(parse_json(json.dumps(body).encode())).plan
+    return plan, _frames(plan, _latents_alone(plan))
+
+
+def _levels_apart(one: Frames, other: Frames) -> int:
+    return int((one.pixels.int() - other.pixels.int()).abs().max())
 
 
 def _source(plan: Plan) -> str:

@@ -19,6 +19,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass
+from itertools import islice
 from typing import Any
 
 import ray
@@ -28,7 +29,7 @@ from deployments.telemetry.metric_table import BATCH_SIZE
 from tests.api.receiver import Receiver, receiving
 from tests.faults.chaos import CONTROLLER, Blow, Outcome, await_all, beaten, last_attempt, request, submit
 from tests.faults.counting import SLOW, steps_of, wait_for
-from tests.faults.drafts import LONG, Losses, compare_with_lone, watch_drafts
+from tests.faults.drafts import LONG, Losses, compare_with_lone, shows_mix_up, watch_drafts
 from tests.graph import ROOT, Graph, deployment_of, graph_config, running_graph
 from tests.postgres import find_programs, running_postgres
 
@@ -42,7 +43,7 @@ DRAFTS = [request(number, **LONG) for number in range(2)]
 URGENT = [request(number, priority=100) for number in range(2, 14)]
 OTHERS = [request(number) for number in range(14, JOBS)]
 WEBHOOK_SECONDS = 90.0  # for the last ones: one whose dispatcher died is due again after its lease of a minute
-COMPARED = 4  # jobs that needed another attempt, besides the long drafts
+COMPARED = 4  # jobs that needed another attempt and whose frames would show a mix-up, besides the long drafts
 TOLERANCE = 1  # of 255 levels: the last bits of a sum depend on how many requests share a step, and may round to another level
 BATCHES = {"sqlite": 1, "postgresql": 8}  # requests that may share a sampler step
 RESULTS = ROOT / "docs/reliability.json"
@@ -91,7 +92,8 @@ def beat(graph: Graph) -> Measured:
         ended = time.monotonic()
         asked = dict(zip(ids, [*DRAFTS, *OTHERS, *URGENT], strict=True))
         again = [video_id for video_id in ids[len(DRAFTS) :] if last_attempt(videos[video_id]) > 1]
-        chosen = {video_id: asked[video_id] for video_id in (*ids[: len(DRAFTS)], *again[:COMPARED])}
+        telling = (video_id for video_id in again if shows_mix_up(asked[video_id], request(JOBS), tolerance=TOLERANCE))
+        chosen = {video_id: asked[video_id] for video_id in (*ids[: len(DRAFTS)], *islice(telling, COMPARED))}
         shared, differences = shared_steps(graph), compare_with_lone(graph, chosen)
         time.sleep(max(ended + WEBHOOK_SECONDS - time.monotonic(), 0))  # also for any webhook that should not come
         outcome = Outcome(videos, announced_by(receiver), hits, ended - started)
@@ -189,6 +191,7 @@ def find_faults(result: dict[str, Any]) -> list[str]:
         f"webhooks by jobs: {result['completed_events_per_job']}": result["completed_events_per_job"] == {1: JOBS},
         f"a loss cost more than the steps between two states: {drafts}": max(drafts["sampler_steps_taken_again"], default=0)
         <= max(drafts["sampler_steps_between_states"], default=0),
+        f"too few videos were compared with the request alone: {levels}": len(levels) == len(DRAFTS) + COMPARED,
         f"frames are not those of the request alone: {levels}": max(levels) <= (0 if result["requests_in_a_step"] == 1 else TOLERANCE),
     }
     return [fault for fault, holds in held.items() if not holds]

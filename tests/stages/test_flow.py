@@ -56,6 +56,11 @@ def test_the_same_seed_gives_the_same_latents_and_another_seed_others(denoiser: 
     assert not torch.allclose(first, other, atol=0.1)
 
 
+def test_another_prompt_moves_the_latents_far_beyond_what_the_tests_of_batches_tolerate(denoiser: Denoiser):
+    first, other = (denoiser.run(some_call(length=length), NoProgress()).video for length in (5, 6))
+    assert not torch.allclose(first, other, atol=0.1)
+
+
 def test_guidance_moves_the_prediction_away_from_the_negative_prompt(denoiser: Denoiser):
     one, three, five = (
         denoiser.run(replace(some_call(scale=scale), sampling=Sampling((1.0, 0.0), Guidance(scale), 1)), NoProgress()).video
