@@ -18,6 +18,7 @@ from aiprod_components.models.configs import AudioVAEConfig
 
 FAMILIES: dict[str, Callable[..., Family]] = {"miniature": make_miniature, "aiprod": make_aiprod, "ltx2": make_ltx2}
 OWN, OWN_OPTIONS = ("miniature", "aiprod"), ("precision", "compile", "cache")
+LARGE_CACHE = 0.5  # the miniature loses quality from 0.2 on (docs/measurements.md); other weights get some room
 
 
 def make_family(
@@ -66,7 +67,8 @@ def make_family(
     family = replace(family, lora_folder=_path(loras), prompt_enhancer=_path(prompt_enhancer), watermark=watermark)
     family = replace(family, depth_estimator=_path(depth_estimator), pose_estimator=_path(pose_estimator), reward=_path(reward))
     missing = family.missing_for(REFINING)
-    warnings = [family.warning, f"pipelines that refine are off: they need {missing}" if missing else None, _replaced_loras(family)]
+    warnings = [family.warning, f"pipelines that refine are off: they need {missing}" if missing else None]
+    warnings += [_replaced_loras(family), _large_cache(given.get("cache", 0.0))]
     return replace(family, warning="; ".join(filter(None, warnings)) or None)
 
 
@@ -87,6 +89,13 @@ def _replaced_loras(family: Family) -> str | None:
     )
     replaced = sorted(name for name in own if name in beside and own[name] != beside[name])
     return f"{', '.join(replaced)} in {family.lora_folder} replace LoRAs beside its weights; rename them to have both" if replaced else None
+
+
+def _large_cache(cache: float) -> str | None:
+    """Return a warning for a threshold of the block cache that is far above the useful ones, or None."""
+    if cache <= LARGE_CACHE:
+        return None
+    return f"cache {cache:g} skips most blocks in nearly every step, which spoils videos; write a threshold such as 0.1, or 0 for off"
 
 
 def _path(folder: str | None) -> Path | None:

@@ -176,7 +176,8 @@ def _family_faults(config: Mapping[str, Any], built: Mapping[str, Family | Aipro
             yield f"{_name(application)}.name must be {API!r}: stages look for the dispatcher there"
         for offered in (application.get("args") or {}).get("families") or []:
             unbuilt = isinstance(built.get(offered.get("name")), AiprodError)  # said above
-            if offered not in served.values() and not unbuilt:
+            # Other args can mean the same family, as when one side writes a default out.
+            if offered not in served.values() and not unbuilt and _build({"args": offered}) != built.get(offered.get("name")):
                 own = served.get(offered.get("name"))
                 there = "no application here has these args" if own is None else f"application {offered['name']} has {own}; write the same"
                 yield f"{_name(application)}.args.families has {offered}, but {there}"

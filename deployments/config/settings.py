@@ -7,10 +7,11 @@ from pathlib import Path
 from typing import Annotated, Self
 
 from limits import parse
-from pydantic import BaseModel, ConfigDict, Field, field_validator, model_validator
+from pydantic import BaseModel, ConfigDict, Field, ValidationError, ValidatorFunctionWrapHandler, field_validator, model_validator
 
 from aiprod_components.families import make_family
 from aiprod_components.families.base import Family
+from aiprod_components.written_values import SWITCHES
 from deployments.outgoing import OutgoingPolicy
 
 MOST_DAYS = 400  # of analytics
@@ -77,6 +78,17 @@ class FamilyArgs(_Strict):
     key_variable: str | None = None
     in_flight: int | None = Field(default=None, ge=1, le=64)
     defaults: VideoDefaults | None = None
+
+    @field_validator("cache", mode="wrap")
+    @classmethod
+    def _check_cache(cls, given: object, check: ValidatorFunctionWrapHandler) -> float | None:
+        # Only rewords a refusal: Serve itself validates leniently, and takes false as 0.
+        try:
+            return check(given)
+        except ValidationError as error:
+            if str(given).casefold() in SWITCHES:
+                raise ValueError("must be a number: write 0 for off, or a threshold such as 0.1") from error
+            raise
 
     def make(self) -> Family:
         """Build the family. Raises AiprodError for an unknown name or unusable weights."""

@@ -134,6 +134,11 @@ def test_the_option_comes_from_the_config_and_is_in_the_fingerprint(family: dict
     assert default == off and len({off, low, high}) == 3
 
 
+def test_a_far_too_large_threshold_is_served_with_a_warning():
+    usual, large = (make_family("miniature", cache=threshold).warning for threshold in (0.2, 10))
+    assert usual is None and large.startswith("cache 10 skips") and large.endswith("such as 0.1, or 0 for off")
+
+
 @pytest.mark.parametrize("threshold", [-0.1, float("nan"), float("inf")])
 def test_what_is_no_threshold_is_refused(threshold: float):
     with pytest.raises(ConfigError, match=r"cache .* is no threshold"):

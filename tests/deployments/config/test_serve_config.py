@@ -11,7 +11,7 @@ from ray.serve.schema import ServeApplicationSchema
 from aiprod_components.errors import ConfigError
 from aiprod_components.stages import REQUIRED, STAGES
 from deployments.config.defaults import DEFAULTS, with_defaults
-from deployments.graph import check_config, default_api, default_family
+from deployments.graph import FamilyArgs, check_config, default_api, default_family
 from tests.graph import CONFIG, ROOT
 
 RELEASED = ROOT / "tests/promises/released/configs"  # they set every option that has a default today
@@ -199,6 +199,33 @@ def test_a_mistake_is_said_once_with_its_lines(right, wrong, said, tmp_path, ref
     text = CONFIG.read_text().replace(right, wrong)
     numbers = [str(number) for number, line in enumerate(text.splitlines(), 1) if wrong in line]
     assert refusal_of(text) == f"{tmp_path}/config.yaml: line{'s' if len(numbers) > 1 else ''} {', '.join(numbers)}: {said}"
+
+
+def with_options(*, own: str = "", offered: str = "") -> str:
+    """Return the config's text with more args of the miniature, in its own application and in the API's."""
+    text = CONFIG.read_text().replace("args: {name: miniature}", f"args: {{name: miniature, {own}}}")
+    return text.replace("[{name: miniature}]", f"[{{name: miniature, {offered}}}]")
+
+
+@pytest.mark.parametrize("switch", ["off", "'off'", "on"])
+def test_a_switch_as_cache_is_refused_with_the_number_to_write(switch, refusal_of):
+    assert "miniature.args.cache: must be a number: write 0 for off" in refusal_of(with_options(own=f"cache: {switch}"))
+
+
+def test_serve_itself_takes_false_as_no_cache():
+    assert FamilyArgs.model_validate({"name": "miniature", "cache": False}).cache == 0
+
+
+@pytest.mark.parametrize("side", ["own", "offered"])
+@pytest.mark.parametrize("default", ["cache: 0", "cache: '0'", "compile: false", "precision: float32"])
+def test_a_default_may_be_written_out_in_one_application_alone(side, default, tmp_path):
+    (tmp_path / "config.yaml").write_text(with_options(**{side: default}))
+    assert check_config(tmp_path / "config.yaml")
+
+
+@pytest.mark.parametrize("side", ["own", "offered"])
+def test_a_threshold_in_one_application_alone_is_refused(side, refusal_of):
+    assert "write the same" in refusal_of(with_options(**{side: "cache: 0.1"}))
 
 
 def test_a_family_that_cannot_be_built_is_said_once(refusal_of):
