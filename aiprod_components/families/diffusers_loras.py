@@ -36,12 +36,14 @@ def lora_shapes(file: Path, *, loader: str, known: Collection[str]) -> dict[str,
 
 def lora_factors(file: Path, *, loader: str, known: Collection[str]) -> "dict[str, Tensor]":
     """Read the factors as diffusers loads them. Arguments and errors are those of `lora_shapes`."""
-    from aiprod_components.models.lora import read_lora
+    from aiprod_components.models.lora import check_finite, read_lora
 
     if (layers := _own_layers(file, known=known)) is not None:
         return as_adapter(read_lora(file).factors, {layer: layer for layer in layers})
     with open_lora(file, framework="pt") as tensors:
-        return _convert(file, {key: tensors.get_tensor(key) for key in tensors.keys()}, loader=loader)  # noqa: SIM118
+        factors = _convert(file, {key: tensors.get_tensor(key) for key in tensors.keys()}, loader=loader)  # noqa: SIM118
+    check_finite(factors, file)
+    return factors
 
 
 def _own_layers(file: Path, *, known: Collection[str]) -> dict[str, tuple[int, ...]] | None:

@@ -1,10 +1,11 @@
 """Describe a LoRA file: what it changes, what it is for, and whether it fits its family. Only headers are read."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from aiprod_components.errors import CheckpointError
+from aiprod_components.errors import CheckpointError, InvalidRequestError
 from aiprod_components.families.cameras import MOVES, move_in_name, searchable, usual_phrases
 from aiprod_components.media.controls import KNOWN
 from aiprod_components.models.lora_headers import misfit, read_metadata
@@ -50,14 +51,28 @@ def describe_lora(file: Path, *, family: str, weights: Mapping[str, Shapes], rea
         metadata = _with_control({**_read_beside(file), **read_metadata(file)}, file)
         fault = _fault(metadata, family=family, components=weights) or misfit(read_shapes(file), weights[_component(metadata)])
     except CheckpointError as error:
-        # Clients read this message, and must not see the server's folders.
-        metadata, fault = {}, error.message.replace(str(file), "its file")
+        metadata, fault = {}, _redact_path(error, file)
     downscale = int(_downscale(metadata)) if fault is None else 1
     lora = LoraFile(file.stem, file, _component(metadata), metadata.get("control"), downscale, fault, metadata.get("refines") == "yes")
     camera = metadata.get("camera", move_in_name(file.stem))
     if camera in MOVES and lora.control is None:
         lora = replace(lora, camera=camera, phrases=searchable(metadata.get("phrases", "").splitlines() or usual_phrases(camera)))
     return replace(lora, needs=tuple(filter(None, metadata.get("needs", "").split(SEVERAL))))
+
+
+@contextmanager
+def lora_errors(lora: LoraFile) -> Iterator[None]:
+    """Raise InvalidRequestError, naming the LoRA, for a fault that shows only when its factors are read."""
+    try:
+        yield
+    except CheckpointError as error:
+        fault = _redact_path(error, lora.path)
+        raise InvalidRequestError(f"lora {lora.name!r} cannot be used: {fault}, or send the request without it", field="loras") from error
+
+
+def _redact_path(error: CheckpointError, file: Path) -> str:
+    """Return the message for clients, who must not see the server's folders."""
+    return error.message.replace(str(file), "its file")
 
 
 def layers_in(weights: Shapes) -> Shapes:

@@ -59,10 +59,16 @@ def read_lora(path: Path) -> Lora:
         factors: dict[str, LowRank] = {}
         for module, keys in factor_keys(file, path).items():
             down, up = (_widened(file.get_tensor(keys[kind])) for kind in ("down", "up"))
-            if not (down.isfinite().all() and up.isfinite().all()):
-                raise CheckpointError(f"{path}: the factors of {module} contain infinite or undefined numbers; train it again")
+            check_finite({keys["down"]: down, keys["up"]: up}, path)
             factors[module] = LowRank(down, up, alphas.strength(module, rank=len(down)))
     return Lora(path.stem, factors)
+
+
+def check_finite(factors: Mapping[str, Tensor], path: Path) -> None:
+    """Raise CheckpointError when a factor of this file holds NaN or infinity."""
+    for key, factor in factors.items():
+        if not _widened(factor).isfinite().all():
+            raise CheckpointError(f"{path} has infinite or undefined numbers in {key}; train it again")
 
 
 def _widened(factor: Tensor) -> Tensor:

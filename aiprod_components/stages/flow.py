@@ -18,6 +18,7 @@ from torch import Tensor
 from aiprod_components.calls import ChooseDraft, Denoise, DenoiseSound, LoraUse, Refine
 from aiprod_components.errors import NumericalError
 from aiprod_components.families.base import Family
+from aiprod_components.families.loras import lora_errors
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.models.backbone import HybridBackbone
 from aiprod_components.models.lora import Lora, LoraFuser, read_lora
@@ -125,7 +126,8 @@ class FlowStage:
 
     def _lora(self, name: str) -> Lora:
         if name not in self._loras:
-            self._loras[name] = read_lora(self._family.lora(name).path)
+            with lora_errors(file := self._family.lora(name)):
+                self._loras[name] = read_lora(file.path)
         return self._loras[name]
 
 

@@ -11,9 +11,11 @@ import pytest
 import torch
 from safetensors.torch import save_file
 
+from aiprod_components.calls import LoraUse
 from aiprod_components.errors import ConfigError, InvalidRequestError
 from aiprod_components.families import make_family
 from aiprod_components.families.base import Family
+from aiprod_components.stages.ltx2.adapters import Adapters
 from deployments.api.body import parse_json
 from deployments.api.catalogue import list_models
 from deployments.api.request_reader import RequestReader
@@ -79,6 +81,14 @@ def test_a_lora_in_the_models_own_names_changes_the_same(wan: Family, tmp_path: 
     read = family.lora_factors("own")
     for name, (down, up) in pairs.items():
         torch.testing.assert_close(read[f"transformer.{name}.lora_B.weight"] @ read[f"transformer.{name}.lora_A.weight"], up @ down / 2)
+
+
+@pytest.mark.parametrize("layer", ["transformer.blocks.0.attn1.to_q", "diffusion_model.blocks.0.self_attn.q"])
+def test_factors_that_are_not_finite_are_refused_by_the_lora_s_name(layer: str, wan: Any, tmp_path: Path) -> None:
+    down, up = factors_for(wan, seed=0)["blocks.0.attn1.to_q"]
+    save_file({f"{layer}.lora_A.weight": down, f"{layer}.lora_B.weight": up * torch.nan}, tmp_path / "noir.safetensors")
+    with pytest.raises(InvalidRequestError, match="lora 'noir' cannot be used: its file has infinite or undefined numbers"):
+        Adapters(None, wan).use((LoraUse("noir", 1.0),))
 
 
 def test_of_two_transformers_a_lora_can_be_for_one(folder_of: FolderOf) -> None:

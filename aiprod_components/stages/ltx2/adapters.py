@@ -11,6 +11,7 @@ from torch import Tensor, nn
 from aiprod_components.calls import LoraUse
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.diffusers import DiffusersFamily
+from aiprod_components.families.loras import lora_errors
 from aiprod_components.families.ltx2 import LTX2Family
 from aiprod_components.stages.ltx2.prepare import load_lora
 
@@ -26,7 +27,7 @@ class Adapters:
         self._used: tuple[LoraUse, ...] | None = ()  # None: not known, since the last change failed
 
     def use(self, uses: tuple[LoraUse, ...]) -> None:
-        """Compute with these LoRAs alone from now on. Raises InvalidRequestError for one that does not fit."""
+        """Compute with these LoRAs alone from now on. Raises InvalidRequestError for one that does not fit or is damaged."""
         if uses == self._used:
             return
         self._used, names = None, [use.name for use in uses]
@@ -67,7 +68,9 @@ class Adapters:
         if name in self._loaded:
             return
         try:
-            load_lora(self._transformer, self._family.lora_factors(name), name=_adapter_of(name), options=self._family.options)
+            with lora_errors(self._family.lora(name)):
+                factors = self._family.lora_factors(name)
+            load_lora(self._transformer, factors, name=_adapter_of(name), options=self._family.options)
         except (ValueError, KeyError, RuntimeError) as error:
             raise InvalidRequestError(f"lora {name!r} does not belong to {self._family.title}: {error}", field="loras") from error
         self._loaded.append(name)
