@@ -26,7 +26,6 @@ from aiprod_components.media.sound_probe import PCM_CODECS, SOUND_CODECS, find_s
 from aiprod_components.media.video_probe import (
     DECODERS,
     END_SLACK,
-    MAX_BOXES,
     READERS,
     check_whole,
     damaged,
@@ -36,6 +35,7 @@ from aiprod_components.media.video_probe import (
     open_container,
     reader_of,
     shown_size,
+    walk_boxes,
 )
 
 BUFFER = 1 << 20
@@ -123,19 +123,7 @@ def _stated_seconds(container: InputContainer, descriptor: int) -> float:
 
 def _find_boxes(file: io.FileIO, begin: int, end: int) -> dict[bytes, tuple[int, int]]:
     """Return where the content of the first box of each type begins and ends, in this part of an mp4."""
-    boxes = dict[bytes, tuple[int, int]]()
-    for _ in range(MAX_BOXES):
-        if begin + 8 > end:
-            break
-        file.seek(begin)
-        header = file.read(16)
-        size, skipped = int.from_bytes(header[:4]), 8
-        if size == 1:
-            size, skipped = int.from_bytes(header[8:]), 16
-        after = min(begin + size, end) if size >= skipped else end
-        boxes.setdefault(header[4:8], (begin + skipped, after))
-        begin = after
-    return boxes
+    return {kind: (content, after) for kind, content, after in reversed(list(walk_boxes(file, begin, end)))}
 
 
 def _facts_of(container: InputContainer, stream: VideoStream, frame: VideoFrame, *, side: int) -> dict[str, Any]:

@@ -196,15 +196,25 @@ def check_index(data: bytes, *, field: str) -> None:
 def _headers(data: bytes) -> Iterator[bytes]:
     """Yield the parts of an mp4 outside its media data, which can contain any bytes."""
     at = 0
-    for _ in range(MAX_BOXES):
-        size, kind = int.from_bytes(data[at : at + 4]), data[at + 4 : at + 8]
-        if size == 1:
-            size = int.from_bytes(data[at + 8 : at + 16])
-        end = at + size if size >= 8 else len(data)
+    for kind, _, end in walk_boxes(io.BytesIO(data), 0, len(data)):
         if kind != b"mdat":
             yield data[at:end]
         at = end
     yield data[at:]
+
+
+def walk_boxes(file: io.BytesIO | io.FileIO, begin: int, end: int) -> Iterator[tuple[bytes, int, int]]:
+    """Yield the type of each box in this part of an mp4, and where its content begins and ends. Stops after `MAX_BOXES`."""
+    for _ in range(MAX_BOXES):
+        if begin + 8 > end:
+            return
+        file.seek(begin)
+        header = file.read(16)
+        size, content = int.from_bytes(header[:4]), begin + 8
+        if size == 1:
+            size, content = int.from_bytes(header[8:]), begin + 16
+        begin = min(begin + size, end) if size >= 8 else end
+        yield header[4:8], content, begin
 
 
 def _open_nothing(url: str, flags: int, options: dict[str, str]) -> None:
