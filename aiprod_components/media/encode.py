@@ -22,6 +22,8 @@ from aiprod_components.values import exact_rate
 
 # Visually lossless, so that no artefact of a video comes from the encoder.
 CONSTANT_RATE_FACTOR = "14"
+# Without cpu-independent, x264's result depends on what its memory held before, and equal frames give another file each time.
+X264_OPTIONS = {"crf": CONSTANT_RATE_FACTOR, "x264-params": "cpu-independent=1"}
 
 BT709_MATRIX = 1  # FFmpeg's AVCOL_SPC_BT709
 
@@ -48,7 +50,7 @@ def encode_chunks(chunks: Iterable[UInt8[Tensor, "B t H W 3"]], *, frame_rate: f
         # A real file, since FFmpeg reads the output again to move the index to the front (faststart).
         path = Path(folder) / "video.mp4"
         with av.open(str(path), "w", options={"movflags": "+faststart"}) as container:
-            stream = container.add_stream("libx264", rate=exact_rate(frame_rate), options={"crf": CONSTANT_RATE_FACTOR})
+            stream = container.add_stream("libx264", rate=exact_rate(frame_rate), options=dict(X264_OPTIONS))
             _set_colours(stream)
             track = None if sound is None else _Track(container, sound)
             seconds = 0.0

@@ -51,6 +51,18 @@ def test_a_video_is_h264_with_its_index_at_the_start():
     assert (decode_video(data).float() - pixels.float()).abs().mean() < 3
 
 
+def test_equal_frames_give_equal_files():
+    """x264's defaults fail this on processors with AVX-512, at widths that are no multiple of 128."""
+    texture = torch.randint(0, 256, (96, 96, 3), dtype=torch.uint8, generator=torch.Generator().manual_seed(0))
+    frames = Frames(torch.stack([texture.roll(3 * t, dims=1) for t in range(17)])[None], 16.0)
+    files = set[bytes]()
+    for filling in range(0, 256, 51):
+        _ = [bytes([filling]) * 2**power for power in range(8, 20) for _ in range(8)]  # memory that the encoder gets next
+        del _
+        files.add(encode_mp4(frames))
+    assert len(files) == 1
+
+
 @pytest.mark.parametrize(("rate", "exact"), [(23.976, "24000/1001"), (29.97, "30000/1001"), (24.0, "24"), (12.5, "25/2")])
 def test_ntsc_frame_rates_are_stored_exactly(rate: float, exact: str):
     assert exact_rate(rate) == Fraction(exact)

@@ -76,9 +76,7 @@ def test_a_small_video_is_to_the_last_byte_what_a_whole_decode_makes(stage: VAED
     assert counter.seen == [(1, 1)]
     frames = Frames(whole_frames(stage, latents), 16.0)
     assert (video.frames_digest, video.media_type) == (digest_of(frames), "video/mp4")
-    # Not the file's bytes: once in some hundred times x264 encodes the same frames otherwise, with a single thread too.
-    shown, expected = (decode_video(data).float() for data in (video.data, encode_mp4(frames)))
-    assert shown.shape == expected.shape and (shown - expected).abs().mean() < 2
+    assert video.data == encode_mp4(frames)
 
 
 @pytest.mark.usefixtures("small_pieces")
