@@ -31,6 +31,7 @@ ROOT = Path(__file__).parents[1]
 CONFIG = Path(__file__).with_name("serve_config.yaml")  # in a checkout a link to the one at its root
 LOOPBACK = "127.0.0.1"
 DEFAULT_PORT, DEFAULT_GRPC_PORT = 8000, 9000
+NICENESS = "RAY_worker_niceness"
 ENVIRONMENT = {
     # Serve's replicas take pickled calls from each other on a port of every interface: without the token, nobody else's.
     "RAY_AUTH_MODE": "token",
@@ -42,7 +43,7 @@ ENVIRONMENT = {
     # Ray starts workers ahead that fit no deployment here.
     "RAY_prestart_worker_first_driver": "0",
     # Ray lowers its workers' priority, and then their stages do not keep the cores awake (deployments/stage/awake_cores.py).
-    "RAY_worker_niceness": "0",
+    NICENESS: "0",
     # Serve takes gRPC messages of up to two gigabytes before anything of ours sees them.
     "RAY_SERVE_GRPC_MAX_MESSAGE_SIZE": "40000000",
     # Serve gives its HTTP proxy three times 5 s to import itself, then gives up for good; a busy machine needs longer.
@@ -216,8 +217,12 @@ def _short_temp() -> Iterator[dict[str, str]]:
 
 
 def own_cluster() -> dict[str, str]:
-    """Return the environment of a Ray cluster of this machine, which only its own processes can use."""
-    return ENVIRONMENT | {"RAY_AUTH_TOKEN": secrets.token_hex(32)}
+    """Return the environment of a Ray cluster of this machine, which only its own processes can use.
+
+    A niceness of workers that the user has set stays.
+    """
+    chosen = {NICENESS: os.environ[NICENESS]} if os.environ.get(NICENESS) else {}
+    return ENVIRONMENT | chosen | {"RAY_AUTH_TOKEN": secrets.token_hex(32)}
 
 
 def _start(config: Path, *, log: IO[bytes] | None, environment: dict[str, str], dashboard: bool) -> subprocess.Popen[bytes]:

@@ -1,0 +1,13 @@
+"""The environment of the Ray cluster that a command starts."""
+
+import pytest
+
+from aiprod_cli.local_server import own_cluster
+
+
+def test_the_user_chooses_the_niceness_of_workers_but_not_whether_they_need_a_token(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("RAY_worker_niceness", raising=False)
+    assert own_cluster()["RAY_worker_niceness"] == "0"
+    monkeypatch.setenv("RAY_worker_niceness", "15")
+    monkeypatch.setenv("RAY_AUTH_MODE", "disabled")
+    assert (own_cluster()["RAY_worker_niceness"], own_cluster()["RAY_AUTH_MODE"]) == ("15", "token")
