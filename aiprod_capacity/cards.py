@@ -45,19 +45,26 @@ CARDS = (
     CardKind("H200", 141, 989, 4800),
     CardKind("B200", 180, 2250, 8000),
 )
-SIZE = re.compile(r"(\d+(?:\.\d+)?)\s*gb?\b", re.IGNORECASE)
+SIZE = re.compile(r"(\d+(?:\.\d+)?)\s*g(?:i?b)?\b", re.IGNORECASE)
+BARE_SIZE = re.compile(r"\s*\d{1,3}(\.\d+)?\s*")  # longer numbers are names, such as 4090
+
+
+def format_bytes(size: float) -> str:
+    return f"{size / 1e9:.1f} GB" if size >= 1e9 else f"{size / 1e6:.0f} MB"
 
 
 def find_card(text: str) -> CardKind:
     """Return the card of this name, with this memory, such as 80GB, or with both. Raises InvalidRequestError for another text."""
-    sizes = [float(size) for size in SIZE.findall(text) if float(size)]
+    sizes = [float(size) for size in ([text] if BARE_SIZE.fullmatch(text) else SIZE.findall(text)) if float(size)]
     for card in CARDS:
-        name = card.name.replace(" ", r"[\s_-]*")
+        name = card.name.replace("RTX ", "")
         if re.search(rf"{name}(?!\d)", text, re.IGNORECASE):  # an L40 is no L4
             if not sizes or sizes[-1] == card.memory_gb:
                 return card
             return replace(card, name=f"{card.name} of {sizes[-1]:g} GB", memory_gb=sizes[-1])
-    if not sizes or not SIZE.fullmatch(text.strip()):
+    if not sizes:
         names = ", ".join(card.name for card in CARDS)
         raise InvalidRequestError(f"card {text!r} is unknown; it is one of {names}, or its memory, such as 80GB", field="card")
+    if not (SIZE.fullmatch(text.strip()) or BARE_SIZE.fullmatch(text)):
+        return CardKind(text.strip(), sizes[-1])  # its speed is not that of a known card with the same memory
     return next((card for card in CARDS if card.memory_gb == sizes[0]), CardKind(f"a card of {sizes[0]:g} GB", sizes[0]))

@@ -13,7 +13,7 @@ from aiprod_components.errors import ConfigError
 from aiprod_components.families.base import Family
 from aiprod_components.families.diffusers import DiffusersFamily
 from aiprod_components.families.loras import LoraFile
-from aiprod_components.families.ltx2 import MAX_TOKENS, LTX2Family
+from aiprod_components.families.ltx2 import FLOAT8, MAX_TOKENS, PRODUCTS, LTX2Family
 from aiprod_components.families.ltx2_folder import class_of
 from aiprod_components.models.configs import read_config
 from aiprod_components.models.networks import NETWORKS
@@ -90,6 +90,8 @@ def outlined(family: Family) -> Family:
     if "options" in given:
         # A GPU alone can move blocks to and fro, and nothing is skipped where nothing is computed.
         given["options"] = replace(given["options"], compile=False, offload="none", cache=0.0, attention="native")
+        if given["options"].precision == PRODUCTS:  # without a card it would widen whole weights to float32, which no card does
+            given["options"] = replace(given["options"], precision=FLOAT8)
     return OUTLINED[family.architecture](**given)
 
 

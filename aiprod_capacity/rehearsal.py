@@ -82,6 +82,7 @@ class Rehearsal:
         self._family = outlined(family)
         self._calls: dict[str, Call[Any]] = {}
         self.steps: dict[str, StageNeeds] = {}
+        self._tried: list[tuple[str, Family, StageNeeds]] = []  # stages with other options; families have no hash
         results: dict[str, Any] = {}
         for step in plan.steps:
             self._calls[step.name] = fill(step.call, results)
@@ -97,13 +98,22 @@ class Rehearsal:
         lacking = {*family.missing_weights, *family.missing_flow}
         return {stage: self.needs_of(stage) for stage in stages_of(family) if stage not in lacking}
 
+    def calls(self, stage: str) -> bool:
+        """Return whether the plan has a step for a stage."""
+        return any(call.stage == stage for call in self._calls.values())
+
     def needs_of(self, stage: str, family: Family | None = None) -> StageNeeds:
         """Return what a stage needs for all its steps; `family` may have other options than the rehearsed one."""
         own = [name for name, call in self._calls.items() if call.stage == stage]
         if not own:
             return _prepare(self._family if family is None else outlined(family), stage)[1]
-        found = [self.steps[name] if family is None else rehearse(outlined(family), self._calls[name])[0] for name in own]
-        return reduce(StageNeeds.beside, found)
+        if family is None:
+            return reduce(StageNeeds.beside, (self.steps[name] for name in own))
+        needs = next((needs for *tried, needs in self._tried if tried == [stage, family]), None)
+        if needs is None:
+            needs = reduce(StageNeeds.beside, (rehearse(outlined(family), self._calls[name])[0] for name in own))
+            self._tried.append((stage, family, needs))
+        return needs
 
 
 def rehearse(family: Family, call: Call[Any]) -> tuple[StageNeeds, Any]:

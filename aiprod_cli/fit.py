@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from aiprod_capacity.cards import CardKind, find_card, format_bytes
 from aiprod_cli.exits import AsJson, err, print_json
 from aiprod_cli.outputs import check_output
 from aiprod_cli.terminal import Terminal, make_table
@@ -12,11 +13,16 @@ from aiprod_client.settings import VideoSettings
 from aiprod_components.errors import AiprodError, InvalidRequestError
 
 if TYPE_CHECKING:  # torch takes seconds to import
-    from aiprod_capacity.cards import CardKind
     from aiprod_capacity.rehearsal import StageNeeds
     from aiprod_components.families.base import Family
 
 PROMPT = "waves break on black rocks"
+# Pipelines that cannot be planned from a prompt alone -> what they need besides.
+WITH_MEDIA = {
+    "keyframe_interpolation": "pictures",
+    "audio_to_video": "a sound",
+    **dict.fromkeys(("ic_lora", "retake", "optical_flow"), "a video"),
+}
 
 
 def fit(
@@ -35,15 +41,18 @@ def fit(
         check_output(save)
         if weights is None and not model.startswith("miniature"):
             raise InvalidRequestError("--save needs the folder of weights that will be served; name it with --weights", field="weights")
+    kind, pipeline = find_card(card), model.partition("/")[2]
+    if pipeline in WITH_MEDIA:
+        way_out = "name one that begins with text, such as distilled"
+        raise InvalidRequestError(f"pipeline {pipeline} needs {WITH_MEDIA[pipeline]}, and a rehearsal has none; {way_out}", field="model")
     settings = VideoSettings(model=model, size=size, num_frames=num_frames, num_inference_steps=steps, seed=0)
     with err.status("rehearsing without weights"):
-        from aiprod_capacity.cards import find_card
         from aiprod_capacity.fit import describe
         from aiprod_capacity.fit import fit as fit_stages
         from aiprod_capacity.rehearsal import Rehearsal
         from aiprod_cli.inprocess import understand
 
-        kind, family = find_card(card), _family(model, weights)
+        family = _family(model, weights)
         if family.required_fields:
             raise InvalidRequestError(
                 f"model {model} makes videos from pictures, and a rehearsal has none; name its version for text", field="model"
@@ -52,11 +61,12 @@ def fit(
         rehearsal = Rehearsal(family, asked.plan)
         fits = fit_stages(rehearsal, family, kind)
     video = asked.request.video
+    frames = f"{video.num_frames} frame{'s' if video.num_frames > 1 else ''}"
     lacking = [each.stage for each in fits if not each.fits]
     report: dict[str, Any] = {
         "family": family.title,
         "pipeline": asked.request.pipeline,
-        "video": f"{video.width}x{video.height}, {video.num_frames} frames" if asked.request.has_pictures else "sound alone",
+        "video": f"{video.width}x{video.height}, {frames}" if asked.request.has_pictures else "sound alone",
         "card": {"name": kind.name, "memory_gb": kind.memory_gb},
         "stages": describe(fits, kind),
     }
@@ -76,14 +86,15 @@ def _family(model: str, weights: Path | None) -> "Family":
     """Make the family; LTX-2 without a folder is 2.3, and distilled where the pipeline is."""
     from aiprod_cli.inprocess import family_named
     from aiprod_components.families import FAMILIES, make_family
+    from aiprod_components.families.aiprod import RANDOM
     from aiprod_components.families.ltx2 import ltx2_without_weights
 
     name, _, pipeline = model.partition("/")
     if weights is not None:
-        if not weights.is_dir():
+        if not weights.is_dir() and str(weights) != RANDOM:
             raise InvalidRequestError(f"--weights {weights} is not a folder; name the one with the weights of {name}", field="weights")
         return make_family(name, weights=str(weights))
-    if name == "ltx2" and pipeline in ("distilled", "ic_lora"):
+    if name == "ltx2" and pipeline == "distilled":
         return ltx2_without_weights("2.3", "distilled")
     if name not in FAMILIES:
         way_out = "name the folder of a model of diffusers with --weights; a model on another server needs no GPU here"
@@ -91,7 +102,7 @@ def _family(model: str, weights: Path | None) -> "Family":
     return family_named(name)
 
 
-def _save(model: str, weights: Path | None, needs: "dict[str, StageNeeds]", *, card: "CardKind", count: int, path: Path) -> str:
+def _save(model: str, weights: Path | None, needs: "dict[str, StageNeeds]", *, card: CardKind, count: int, path: Path) -> str:
     """Write a config for the cards of this machine or, where it has none, for `count` of this kind."""
     from aiprod_cli.made_config import find_cards, make_config
 
@@ -108,9 +119,9 @@ def _print(report: dict[str, Any]) -> None:
     rows = (
         (
             stage["stage"],
-            _size(stage["weights_gb"]),
-            _size(stage["peak_gb"]),
-            f"{stage['tflop']:,.3g} TFLOP",
+            format_bytes(1e9 * stage["weights_gb"]),
+            format_bytes(1e9 * stage["peak_gb"]),
+            f"{_count(stage['tflop'])} TFLOP",
             "" if stage["seconds"] is None else f"{stage['seconds']:.2f} s",
             ", ".join(stage["cards"]) or "no card alone",
         )
@@ -129,5 +140,6 @@ def _print(report: dict[str, Any]) -> None:
         console.say(f"written: {report['saved']}")
 
 
-def _size(gigabytes: float) -> str:
-    return f"{gigabytes:.1f} GB" if gigabytes >= 1 else f"{1000 * gigabytes:.0f} MB"
+def _count(amount: float) -> str:
+    """Write three digits of an amount, and all of one that has more before its point."""
+    return f"{amount:,.0f}" if amount >= 100 else f"{amount:.3g}"

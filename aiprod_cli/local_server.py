@@ -11,8 +11,8 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from importlib.util import find_spec
 from pathlib import Path
@@ -93,17 +93,20 @@ def running_server(
     data: Path | None = None,
     dashboard: bool = False,
     api_args: Mapping[str, Any] = MappingProxyType({}),
+    warn: Callable[[str], None] | None = None,
 ) -> Iterator[Server]:
     """Run the graph in a Ray cluster of its own; its output goes to `log` (None: to this process's stderr).
 
     It listens on `host`; one that other machines reach needs API keys. `port` replaces the config's; gRPC then listens on `grpc_port`
     or on a free port, since Serve would share a port with another graph. `data` is the folder of jobs and videos if the config names none
-    (None: $AIPROD_DATA, or the user's own). `api_args` replace those of the config's API.
+    (None: $AIPROD_DATA, or the user's own). `api_args` replace those of the config's API. `warn` is called from a thread, during the
+    start or after it, where a family's default video does not fit on the GPUs.
 
     Raises ServerError when the graph does not get ready, ConfigError when the config is wrong. SIGTERM ends the block as Ctrl-C does.
     """
     with tempfile.TemporaryDirectory() as folder, interruptible(), _short_temp() as temp, ExitStack() as held:
         settings, families = _config_for(config, host=host, port=port, grpc_port=grpc_port, api_args=api_args)
+        held.enter_context(_checking_memory(settings, families, warn))
         chosen: int = settings["http_options"]["port"]
         grpc: int | None = settings.get("grpc_options", {}).get("port")
         held.enter_context(hold_port(chosen, option="--port"))
@@ -119,7 +122,8 @@ def running_server(
                 seconds = _wait_until_ready(url, process=process, patience=patience)
             except ServerError as error:
                 raise ServerError(f"{error}: {_reason(path.parent, process)}{place_of(log)}") from error
-            yield Server(url, None if grpc is None else f"{LOOPBACK}:{grpc}", seconds, process, families, warning)
+            lines = tuple(line for family in families for line in _describe(family))
+            yield Server(url, None if grpc is None else f"{LOOPBACK}:{grpc}", seconds, process, lines, warning)
         finally:
             _stop(process)
 
@@ -132,24 +136,32 @@ def free_port() -> int:
 
 def _config_for(
     config: Path, *, host: str, port: int | None, grpc_port: int | None, api_args: Mapping[str, Any]
-) -> tuple[dict[str, Any], tuple[str, ...]]:
-    """Return the config with the chosen address and ports, and lines that describe its families."""
+) -> "tuple[dict[str, Any], tuple[Family, ...]]":
+    """Return the config with the chosen address and ports, and its families."""
     if find_spec("ray") is None:
         raise ServerError("ray is not installed; install it with: pip install 'ray[serve]'")
     # Ray takes seconds to import, and may not be there.
-    from aiprod_cli.made_config import check_memory
     from deployments.config.serve_config import check_exposure, read_config, with_api_args
 
     settings, families = read_config(config)
     settings = with_api_args(settings, api_args)
     check_exposure(settings, host=host)
-    check_memory(settings, families)
     http, grpc = settings.get("http_options") or {}, settings.get("grpc_options")
     settings = {**settings, "http_options": {**http, "host": host, "port": port or http.get("port", DEFAULT_PORT)}}
     if grpc:
         chosen = grpc_port or (grpc.get("port", DEFAULT_GRPC_PORT) if port is None else free_port())
         settings["grpc_options"] = {**grpc, "port": chosen}
-    return settings, tuple(line for family in families for line in _describe(family))
+    return settings, families
+
+
+def _checking_memory(
+    settings: Mapping[str, Any], families: "tuple[Family, ...]", warn: Callable[[str], None] | None
+) -> AbstractContextManager[None]:
+    """Raise ServerError where no video fits on the GPUs, and return the block beside which the default videos are rehearsed."""
+    from aiprod_cli.memory_check import check_memory, warning_of_memory  # imports Ray
+
+    card = check_memory(settings, families)
+    return nullcontext() if card is None or warn is None else warning_of_memory(settings, families, card, warn)
 
 
 def _describe(family: "Family") -> Iterator[str]:

@@ -17,19 +17,15 @@ from typing import Any
 import yaml
 
 from aiprod_capacity.cards import OFFLOADED, CardKind
+from aiprod_capacity.placed_stages import IN_FLOAT8, weight_bytes
 from aiprod_cli.local_server import CONFIG, ServerError
 from aiprod_components.families import make_family
-from aiprod_components.families.base import Family
-from aiprod_components.families.ltx2 import FLOAT8, GROUP, PRODUCTS
+from aiprod_components.families.ltx2 import FLOAT8, GROUP
 from aiprod_components.stages import stages_of
-from deployments.config.defaults import FAMILY_BUILDER
-from deployments.config.serve_config import applications_of
 
 GUIDED_RATIO, DISTILLED_RATIO = 8, 0.5  # denoisers that keep one refiner busy, computed in docs/ltx2.md
-BYTES = 2  # of a weight in bfloat16
 WORKING = 0.05  # of a GPU's memory is left for what stages compute, where that is not known
 NOTHING: Mapping[str, float] = {}
-IN_FLOAT8: Mapping[str, float] = {"text_encoder": 0.65, "denoiser": 0.5, "refiner": 0.5}
 
 # What models of diffusers can do about memory, the fastest first -> the share of a stage's weights that then lies on its GPU.
 SHARES: tuple[tuple[dict[str, str], Mapping[str, float]], ...] = (
@@ -78,7 +74,7 @@ def make_config(
     stages = stages_of(family)
     options, whole = {}, {}
     if cards:
-        weights_of = {stage: _weight_bytes(family, stage) for stage in stages if stage not in family.missing_weights}
+        weights_of = {stage: weight_bytes(family, stage) for stage in stages if stage not in family.missing_weights}
         options, whole = place_stages(
             weights_of, cards, is_distilled=family.is_distilled, saves_memory=family.architecture != "aiprod", working=working
         )
@@ -148,50 +144,6 @@ def _whole_cards(cards: int, *, is_distilled: bool) -> dict[str, int]:
     ratio = DISTILLED_RATIO if is_distilled else GUIDED_RATIO
     refiners = min(max(round((cards - 1) / (1 + ratio)), 1), cards - 2)
     return {"denoiser": cards - 1 - refiners, "refiner": refiners}
-
-
-def check_memory(config: Mapping[str, Any], families: Sequence[Family]) -> None:
-    """Raise ServerError where weights cannot fit on the GPUs of this machine, however small the videos are.
-
-    That is certain for a stage whose weights exceed the largest card, and on a single card for all of its stages together. Offloaded
-    weights, and stages that start at zero replicas, are left out.
-    """
-    needs: dict[str, float] = {}
-    for application in applications_of(FAMILY_BUILDER, config):
-        args = application["args"]
-        if args.get("offload") == GROUP:
-            continue
-        family = next(each for each in families if each.name == args["name"])
-        shares = IN_FLOAT8 if args.get("precision") in (FLOAT8, PRODUCTS) else NOTHING
-        on_cards = [each["name"] for each in application.get("deployments") or () if _is_on_card(each)]
-        for stage in on_cards:
-            if stage in stages_of(family) and stage not in family.missing_weights:
-                needs[f"{family.name}.{stage}"] = _weight_bytes(family, stage) * shares.get(stage, 1)
-    cards = find_cards() if needs else ()
-    if not cards:
-        return
-    largest = max(cards, key=lambda card: card.memory_gb)
-    name, size = max(needs.items(), key=lambda each: each[1])
-    if len(cards) == 1 and sum(needs.values()) > largest.memory_gb * 1e9:
-        name, size = f"{', '.join(needs)} together", sum(needs.values())
-    if size > largest.memory_gb * 1e9:
-        raise ServerError(
-            f"{name}: {size / 1e9:.0f} GB of weights do not fit on {largest.name} with {largest.memory_gb:.0f} GB; see `aiprod fit` "
-            "for the cards that they need, or set precision: float8 or offload: group in the family's args where it has them"
-        )
-
-
-def _is_on_card(deployment: Mapping[str, Any]) -> bool:
-    """Return whether a stage starts with a GPU."""
-    options = deployment.get("ray_actor_options") or {}
-    is_started = deployment.get("num_replicas", 1) != "auto" and not deployment.get("autoscaling_config")
-    return bool(options.get("num_gpus")) and is_started
-
-
-def _weight_bytes(family: Family, stage: str) -> int:
-    """Add up a stage's weights by the headers of its files."""
-    networks = [name for name in family.networks_of(stage) if family.has(name)]
-    return BYTES * sum(math.prod(shape) for name in networks for shape in family.describe(name, family.weights).shapes.values())
 
 
 def _summary(cards: Sequence[CardKind], options: Mapping[str, str], whole: Mapping[str, int]) -> str:

@@ -191,7 +191,16 @@ def serve(
             stack.callback(_remove_if_empty, Path(log.name))  # nothing was started
         with startup_progress(log, console=err):
             server = stack.enter_context(
-                running_server(config or CONFIG, port=port, grpc_port=grpc_port, host=host, log=log, dashboard=dashboard, api_args=api_args)
+                running_server(
+                    config or CONFIG,
+                    port=port,
+                    grpc_port=grpc_port,
+                    host=host,
+                    log=log,
+                    dashboard=dashboard,
+                    api_args=api_args,
+                    warn=err.say,
+                )
             )
         faces = server.url if server.grpc is None else f"{server.url}, gRPC at {server.grpc}"
         for family in server.families:

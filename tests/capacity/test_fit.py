@@ -17,8 +17,6 @@ from aiprod_capacity.computed_times import completed
 from aiprod_capacity.rehearsal import Meter, Rehearsal
 from aiprod_cli import made_config
 from aiprod_cli.inprocess import understand
-from aiprod_cli.local_server import ServerError
-from aiprod_cli.made_config import check_memory, make_config
 from aiprod_cli.main import app
 from aiprod_client.settings import VideoSettings
 from aiprod_components.errors import ConfigError, InvalidRequestError
@@ -89,6 +87,13 @@ def test_a_model_on_another_server_is_refused():
     assert "name the folder of a model of diffusers with --weights" in run("h3")[1]
 
 
+def test_a_pipeline_that_begins_with_a_video_is_refused_with_a_way_out():
+    assert run("miniature/retake") == (
+        2,
+        "aiprod: pipeline retake needs a video, and a rehearsal has none; name one that begins with text, such as distilled\n",
+    )
+
+
 def test_the_saved_config_is_valid(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(made_config, "find_cards", list)
     code, report = run("miniature", "--card", "H100", "--count", "3", "--frames", "5", "--save", str(tmp_path / "made.yaml"))
@@ -104,13 +109,17 @@ def test_the_saved_config_is_valid(tmp_path: Path, monkeypatch: pytest.MonkeyPat
         ("A100-SXM4-40GB", "A100 of 40 GB"),
         ("141 GB", "H200"),
         ("32gb", "a card of 32 GB"),
+        ("80", "H100"),
+        ("48 GiB", "L40S"),
+        ("4090", "RTX 4090"),
+        ("A10G 24GB", "A10G 24GB"),
     ],
 )
 def test_a_card_is_known_by_its_name_or_its_memory(text: str, name: str):
     assert find_card(text).name == name
 
 
-@pytest.mark.parametrize("text", ["fast", "L40"])
+@pytest.mark.parametrize("text", ["fast", "L40", "5090", "0"])
 def test_an_unknown_card_is_refused_with_those_there_are(text: str):
     with pytest.raises(InvalidRequestError, match=rf"card '{text}' is unknown; it is one of L4, .* or its memory"):
         find_card(text)
@@ -132,13 +141,3 @@ def test_steps_of_another_model_are_not_rehearsed_as_the_plans_own():
     mixed = replace(plan, steps=(replace(first, other=OtherFamily("flux", plan.grid)), *rest))
     with pytest.raises(ConfigError, match=r"flux\.text_encoder is another model's stage"):
         Rehearsal(family, mixed)
-
-
-def test_weights_that_the_only_card_cannot_hold_are_refused_at_the_start(monkeypatch: pytest.MonkeyPatch):
-    config, family = make_config("miniature", None, [CardKind("H100", 85)]).config, make_family("miniature")
-    for cards in [[CardKind("H100", 85)], []]:  # without a card there is nothing to say
-        monkeypatch.setattr(made_config, "find_cards", lambda cards=cards: cards)
-        check_memory(config, [family])
-    monkeypatch.setattr(made_config, "find_cards", lambda: [CardKind("T4", 0.01)])
-    with pytest.raises(ServerError, match="together: 0 GB of weights do not fit on T4 with 0 GB; see `aiprod fit`"):
-        check_memory(config, [family])

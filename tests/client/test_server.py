@@ -16,7 +16,7 @@ import pytest
 import yaml
 from typer.testing import CliRunner
 
-from aiprod_cli import made_config
+from aiprod_cli import made_config, memory_check
 from aiprod_cli import main as cli
 from aiprod_cli.local_server import LOOPBACK, Server, ServerError, free_port, hold_port, running_server
 from aiprod_client import Client
@@ -186,6 +186,14 @@ def test_each_video_that_is_made_is_a_line(monkeypatch: pytest.MonkeyPatch) -> N
 
     lines, _ = serve(monkeypatch, wait=lambda log: Path(log.name).write_text(text) and None)
     assert lines[lines.index("ready in 1 s: http://127.0.0.1:8000") + 1 : -1] == said
+
+
+def test_serve_prints_a_warning_of_the_gpus_memory_and_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(memory_check, "check_memory", lambda *_: "a card")
+    monkeypatch.setattr(memory_check, "warning_of_memory", lambda *given: nullcontext(given[-1]("warning: no room")))
+    monkeypatch.setattr("subprocess.Popen.wait", lambda *_: 3)
+    lines = CliRunner().invoke(cli.app, ["serve", "--port", str(free_port())]).stderr.splitlines()
+    assert lines.index("warning: no room") < lines.index("server: started")
 
 
 def test_a_config_is_made_for_the_model_and_saved(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

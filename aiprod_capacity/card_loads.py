@@ -1,0 +1,140 @@
+"""stages that share a card -> whether a family's smallest video, and its default one, have room there
+
+A refusal has to be certain, so it counts the least that a video takes. A warning counts as `aiprod fit` does, with its margins.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from itertools import combinations
+from typing import Any
+
+from aiprod_capacity.cards import CARDS, OFFLOADED, CardKind, format_bytes
+from aiprod_capacity.fit import savings_of, with_saving
+from aiprod_capacity.placed_stages import PlacedStage
+from aiprod_capacity.rehearsal import Rehearsal, StageNeeds
+from aiprod_components.errors import ConfigError
+from aiprod_components.families.base import Family
+from aiprod_components.families.diffusers import DiffusersFamily
+from aiprod_components.families.ltx2 import GROUP, LTX2Family
+from aiprod_components.pipelines import default_pipeline, fields_of, parse_request, pipelines_of
+from aiprod_components.pipelines.video_request import VideoRequest
+
+PROMPT, ONE_STAGE = "waves", "ti2vid_one_stage"
+UNGUIDED: Mapping[str, Any] = {"guidance_scale": 1.0, "modality_guidance_scale": 1.0, "skip_guidance": None, "audio_guidance": {}}
+CERTAIN = 0.9  # of the rehearsed memory beside the weights, which is right within 10 %
+Group = Sequence[PlacedStage]  # on one card
+
+
+def find_refusals(family: Family, groups: Sequence[Group], card: CardKind) -> Iterator[str]:
+    """Describe each group of stages that has no room for the family's smallest video. Raises AiprodError if it cannot be rehearsed."""
+    request = _smallest_request(family)
+    rehearsal = _rehearse(family, request, groups)
+    for group in groups:
+        needs = _needs_of(group, family, rehearsal)
+        # One stage computes at a time, in one of its replicas.
+        least = sum(each.weights for each in needs.values()) + CERTAIN * max(_working(*each) for each in needs.items())
+        if least > card.memory_gb * 1e9:
+            problem = f"{_names(group)}: not even the smallest video ({_shape(request)}) fits on {_title(card)}"
+            yield f"{problem}, it needs at least {format_bytes(least)}; {_way_out(group, family, rehearsal, card)}"
+
+
+def find_warnings(family: Family, groups: Sequence[Group], card: CardKind) -> Iterator[str]:
+    """Describe each group of stages that has no room for the family's default video. Raises AiprodError if it cannot be rehearsed."""
+    request = parse_request({"prompt": PROMPT, "pipeline": default_pipeline(family)}, family=family)
+    rehearsal = _rehearse(family, request, groups)
+    for group in groups:
+        needs = _needs_of(group, family, rehearsal)
+        if not _fits(needs, card):
+            problem = f"{_names(group)}: the default video of {family.name} ({_shape(request)}) may run out of memory on {_title(card)}"
+            taken = f"it needs {format_bytes(_total(needs))} and a margin"
+            yield f"{problem}, {taken}; ask for smaller videos, or {_way_out(group, family, rehearsal, card)}"
+
+
+def _smallest_request(family: Family) -> VideoRequest:
+    """Return the request for the shortest and smallest video, in one stage and without guidance."""
+    pipeline = ONE_STAGE if ONE_STAGE in pipelines_of(family) else default_pipeline(family)
+    fields = {name: value for name, value in UNGUIDED.items() if name in fields_of(pipeline, family)}
+    fields |= {"prompt": PROMPT, "pipeline": pipeline}
+    usual = parse_request(fields, family=family)
+    side = usual.sides(family)[0]
+    return parse_request(fields | {"height": side, "width": side, "num_frames": usual.lengths(family)[0]}, family=family)
+
+
+def _rehearse(family: Family, request: VideoRequest, groups: Sequence[Group]) -> Rehearsal:
+    """Rehearse a request up to its last step in one of the groups."""
+    plan, stages = request.plan(family), {each.stage for group in groups for each in group if each.family == family.name}
+    count = max((number for number, step in enumerate(plan.steps, start=1) if step.call.stage in stages), default=0)
+    return Rehearsal(family, replace(plan, steps=plan.steps[:count]))
+
+
+def _needs_of(
+    group: Group, family: Family, rehearsal: Rehearsal, changed: Mapping[str, Family] | None = None
+) -> dict[PlacedStage, StageNeeds]:
+    """Return what each stage needs; one without a step has its weights alone. `changed` has other options for some stages."""
+    needs = {each: StageNeeds(int(each.weights), int(each.weights)) for each in group}
+    for each in group:
+        if each.family == family.name and rehearsal.calls(each.stage):
+            needs[each] = rehearsal.needs_of(each.stage, (changed or {}).get(each.stage))
+    return needs
+
+
+def _working(placed: PlacedStage, needs: StageNeeds) -> float:
+    return (needs.peak - needs.weights) / placed.ranks
+
+
+def _total(needs: Mapping[PlacedStage, StageNeeds]) -> float:
+    """Add up the peaks of all replicas: they compute at the same time, and PyTorch keeps what each has taken once."""
+    return sum(placed.replicas * (placed.resident * each.weights + _working(placed, each)) for placed, each in needs.items())
+
+
+def _fits(needs: Mapping[PlacedStage, StageNeeds], card: CardKind) -> bool:
+    return card.fits(_total(needs), processes=sum(placed.replicas for placed in needs))
+
+
+def _way_out(group: Group, family: Family, rehearsal: Rehearsal, card: CardKind) -> str:
+    """Name the fewest options with which the rehearsed request fits, and the GPUs on which it does without them."""
+    needs, options = _needs_of(group, family, rehearsal), _fitting_options(group, family, rehearsal, card)
+    ways = [f"set {options} in the args of {family.name}"] if options else []
+    if len(group) > 1 and all(_fits({placed: each}, card) for placed, each in needs.items()):
+        ways.append("spread these stages over more GPUs")
+    larger = next((each for each in CARDS if each.memory_gb > card.memory_gb and _fits(needs, each)), None)
+    ways.append("see `aiprod fit` for what each stage needs" if larger is None else f"use a GPU with {larger.memory_gb:g} GB")
+    return ", or ".join(ways)
+
+
+def _fitting_options(group: Group, family: Family, rehearsal: Rehearsal, card: CardKind) -> str | None:
+    """Return the fewest of the family's options that make room, or None. Offloading is the slowest, and comes last."""
+    stages = {each.stage for each in group if each.family == family.name}
+    savings = [each for each in savings_of(family) if stages & set(each.stages)]
+    choices = [chosen for count in range(len(savings) + 1) for chosen in combinations(savings, count)]
+    for offloads in (False, True) if _can_offload(family) else (False,):
+        for chosen in choices:
+            changed = {stage: with_saving(family, saving) for saving in chosen for stage in saving.stages}
+            placed = [
+                replace(each, resident=OFFLOADED.get(each.stage, 1)) if offloads and each.family == family.name else each for each in group
+            ]
+            if (chosen or offloads) and _fits(_needs_of(placed, family, rehearsal, changed), card):
+                return " and ".join([*map(str, chosen), *([f"offload: {GROUP}"] if offloads else [])])
+    return None
+
+
+def _can_offload(family: Family) -> bool:
+    if not isinstance(family, LTX2Family | DiffusersFamily) or family.options.offload == GROUP:
+        return False
+    try:
+        replace(family.options, offload=GROUP)
+    except ConfigError:  # it does not go with the other options
+        return False
+    return True
+
+
+def _names(group: Group) -> str:
+    return ", ".join(each.name for each in group) + (" together" if len(group) > 1 else "")
+
+
+def _shape(request: VideoRequest) -> str:
+    return f"{request.width}x{request.height}, {request.num_frames} frame{'s' if request.num_frames > 1 else ''}"
+
+
+def _title(card: CardKind) -> str:
+    return f"{card.name} with {format_bytes(card.memory_gb * 1e9)}"

@@ -1,0 +1,130 @@
+"""a serve config and the GPUs of this machine -> a refusal before the start, or a warning beside it
+
+Rehearsing a large model takes a minute, whatever the size of the video. So the start waits for a rehearsal only where the weights nearly
+fill a card. Rehearsals run in a child process, since torch and diffusers would stay in this one for as long as the server runs.
+"""
+
+import json
+import os
+import subprocess
+import sys
+import threading
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import asdict
+from tempfile import TemporaryFile
+from typing import Any
+
+from aiprod_capacity.cards import CardKind
+from aiprod_capacity.placed_stages import PlacedStage, certain_groups, find_placed_stages, likely_groups
+from aiprod_cli import made_config
+from aiprod_cli.local_server import ROOT, ServerError
+from aiprod_components.errors import AiprodError
+from aiprod_components.families.base import Family
+from deployments.config.defaults import FAMILY_BUILDER
+from deployments.config.serve_config import applications_of
+from deployments.config.settings import FamilyArgs
+
+ROOM = 4e9  # bytes beside the weights that are enough for a smallest video: twice what that of LTX-2 takes
+SMALLEST, DEFAULT = "smallest", "default"
+Groups = Sequence[Sequence[PlacedStage]]
+
+
+def check_memory(config: Mapping[str, Any], families: Sequence[Family]) -> CardKind | None:
+    """Return the largest GPU of this machine, or None where the config uses none. Raises ServerError where no video can fit on it.
+
+    That is certain for a stage that exceeds the largest card, and on a single card for all of its stages together. Offloaded weights, and
+    stages that are scaled automatically, are left out.
+    """
+    placed = find_placed_stages(config, families)
+    cards = made_config.find_cards() if placed else ()
+    if not cards:
+        return None
+    card, groups = max(cards, key=lambda card: card.memory_gb), certain_groups(placed, cards=len(cards))
+    fullest = max(groups, key=lambda group: sum(each.weights for each in group), default=())
+    if (size := sum(each.weights for each in fullest)) > card.memory_gb * 1e9:
+        name = ", ".join(each.name for each in fullest) + (" together" if len(fullest) > 1 else "")
+        raise ServerError(
+            f"{name}: {size / 1e9:.0f} GB of weights do not fit on {card.name} with {card.memory_gb:.0f} GB; see `aiprod fit` "
+            "for the cards that they need, or set precision: float8 or offload: group in the family's args where it has them"
+        )
+    if tight := [group for group in groups if _most_weights(group, config, families) + ROOM > card.memory_gb * 1e9]:
+        with _rehearsing(SMALLEST, config, tight, card) as answers:
+            refusals = answers()
+        # A family that has room is served, though another one has none.
+        if refusals and all(refusals.get(family.name) for family in families):
+            raise ServerError("; ".join(dict.fromkeys(each for family in families for each in refusals[family.name])))
+    return card
+
+
+@contextmanager
+def warning_of_memory(config: Mapping[str, Any], families: Sequence[Family], card: CardKind, warn: Callable[[str], None]) -> Iterator[None]:
+    """Rehearse each family's default video beside the block, and call `warn` from a thread for each card that it does not fit on."""
+    with _rehearsing(DEFAULT, config, likely_groups(find_placed_stages(config, families)), card) as answers:
+
+        def tell() -> None:
+            for warnings in answers().values():
+                for warning in warnings:
+                    warn(f"warning: {warning}")
+
+        threading.Thread(target=tell, daemon=True).start()
+        yield
+
+
+def _most_weights(group: Sequence[PlacedStage], config: Mapping[str, Any], families: Sequence[Family]) -> float:
+    """Add up the weights of a group, twice for the families that may keep them in float32."""
+    wide = {family.name for family in families if family.architecture == "aiprod"}
+    wide |= {each["args"]["name"] for each in applications_of(FAMILY_BUILDER, config) if each["args"].get("precision") == "float32"}
+    return sum(each.weights * (2 if each.family in wide else 1) for each in group)
+
+
+@contextmanager
+def _rehearsing(video: str, config: Mapping[str, Any], groups: Groups, card: CardKind) -> Iterator[Callable[[], dict[str, list[str]]]]:
+    """Start the child, and give a function that waits for its findings by family. A child that fails has found nothing."""
+    question = {
+        "video": video,
+        "families": [each["args"] for each in applications_of(FAMILY_BUILDER, config)],
+        "groups": [[asdict(each) for each in group] for group in groups],
+        "card": asdict(card),
+    }
+    modules = os.pathsep.join(filter(None, (str(ROOT), os.environ.get("PYTHONPATH"))))
+    with TemporaryFile("w+") as file:
+        json.dump(question, file)
+        file.seek(0)
+        child = subprocess.Popen(
+            [sys.executable, "-m", __name__],
+            env={**os.environ, "PYTHONPATH": modules, "CUDA_VISIBLE_DEVICES": ""},  # it must take none of the memory that it counts
+            stdin=file,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
+        )
+
+    def answers() -> dict[str, list[str]]:
+        said = child.communicate()[0]
+        return json.loads(said.splitlines()[-1]) if child.returncode == 0 and said else {}
+
+    try:
+        yield answers
+    finally:
+        child.kill()
+        child.wait()
+
+
+def _answer(question: Mapping[str, Any]) -> dict[str, list[str]]:
+    """Return what the rehearsals find, by family. One that cannot be rehearsed is left out."""
+    if question["video"] == DEFAULT and hasattr(os, "nice"):  # not on Windows
+        os.nice(19)  # the stages start meanwhile
+    from aiprod_capacity.card_loads import find_refusals, find_warnings
+
+    find = find_refusals if question["video"] == SMALLEST else find_warnings
+    groups = [[PlacedStage(**each) for each in group] for group in question["groups"]]
+    found: dict[str, list[str]] = {}
+    for args in question["families"]:
+        if own := [group for group in groups if any(each.family == args["name"] for each in group)]:
+            with suppress(AiprodError):
+                found[args["name"]] = list(find(FamilyArgs.model_validate(args).make(), own, CardKind(**question["card"])))
+    return found
+
+
+if __name__ == "__main__":
+    sys.stdout.write(f"\n{json.dumps(_answer(json.load(sys.stdin)))}\n")
