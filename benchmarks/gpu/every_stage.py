@@ -34,8 +34,8 @@ from aiprod_components.calls import DecodeVideo, Denoise, Refine
 from aiprod_components.errors import ConfigError, InvalidRequestError
 from aiprod_components.families.base import BackboneOptions, Family
 from aiprod_components.families.ltx2 import ComputeOptions, LTX2Family, ltx2_without_weights
-from aiprod_components.kernels.blocks import PLAIN, kernel, trial_of
-from aiprod_components.kernels.float8 import Float8Linear
+from aiprod_components.kernels.blocks import PLAIN, kernel, trial_of, works
+from aiprod_components.kernels.float8 import Float8Linear, multiplies
 from aiprod_components.local import NoProgress
 from aiprod_components.plan import Plan, fill
 from aiprod_components.stages import make_stage
@@ -77,10 +77,6 @@ def main(arguments: list[str] | None = None) -> int:
     settings = VideoSettings(size="64x64" if options.tiny else options.size, num_frames=9 if options.tiny else options.frames, seed=0)
     model = "miniature" if options.tiny else options.model
     rows: list[dict[str, Any]] = []
-    for row in measure(settings, device, model=model, repeats=options.repeats):
-        rows.append(row)
-        sys.stdout.write(f"{row['what']:34} {row['how']:16} {_shown(row)}\n")
-        sys.stdout.flush()
     card = None if options.tiny else torch.cuda.get_device_name()
     options.out.parent.mkdir(parents=True, exist_ok=True)
     result = {
@@ -90,7 +86,11 @@ def main(arguments: list[str] | None = None) -> int:
         "video": f"{settings.size}x{settings.num_frames}",
         "rows": rows,
     }
-    options.out.write_text(json.dumps(result, indent=2) + "\n")
+    for row in measure(settings, device, model=model, repeats=options.repeats):
+        rows.append(row)
+        options.out.write_text(json.dumps(result, indent=2) + "\n")  # after each row: a compiler that fails must not lose the others
+        sys.stdout.write(f"{row['what']:34} {row['how']:16} {_shown(row)}\n")
+        sys.stdout.flush()
     return 0
 
 
@@ -261,8 +261,13 @@ def kernels(device: torch.device, *, tokens: int, repeats: int) -> Iterator[dict
     for name, work in plain.items():
         forms: dict[str, Callable[[], Any]] = {"plain": work}
         if not is_cpu:
-            ours = partial(Float8Linear(layer), row) if name == "linear" else partial(kernel(name), *trial_of(name, x))
-            forms |= {"ours": ours, "compiled": torch.compile(work)}
+            if name == "linear" and multiplies(device):
+                forms["ours"] = partial(Float8Linear(layer), row)
+            elif name != "linear" and works(name, device, dtype):
+                forms["ours"] = partial(kernel(name), *trial_of(name, x))
+            else:
+                yield {"what": f"kernel: {name}", "how": "ours", "seconds": None, "fault": "it does not work on this card"}
+            forms["compiled"] = torch.compile(work)
         for how, form in forms.items():
             made, seconds, _ = timed(form, device, repeats=10 * repeats)
             if name == "linear":
