@@ -174,12 +174,12 @@ def serve(
         raise InvalidRequestError(f"{'--weights' if weights else '--save'} needs --model, such as --model ltx2", field="model")
     if model is not None and config is not None:
         raise InvalidRequestError("--model makes a config of its own; leave out --config", field="config")
-    api_args: dict[str, Any] = {"keys": True} if keys else {}
+    args: dict[str, Any] = {"keys": True} if keys else {}
     if allow_origin:
-        api_args["allowed_origins"] = allow_origin
+        args["allowed_origins"] = allow_origin
     create_key = f"aiprod keys create TENANT{'' if config is None else f' --config {shlex.quote(str(config))}'}"
     if data is not None:
-        api_args["data"] = str(data.absolute())
+        args["data"] = str(data.absolute())
         create_key = f"AIPROD_DATA={shlex.quote(str(data.absolute()))} {create_key}"
     with ExitStack() as stack:
         if model is not None:
@@ -189,24 +189,14 @@ def serve(
         if log is not None:
             err.say(f"the server's log is {log.name}")
             stack.callback(_remove_if_empty, Path(log.name))  # nothing was started
+        config = config or CONFIG
         with startup_progress(log, console=err):
             server = stack.enter_context(
-                running_server(
-                    config or CONFIG,
-                    port=port,
-                    grpc_port=grpc_port,
-                    host=host,
-                    log=log,
-                    dashboard=dashboard,
-                    api_args=api_args,
-                    warn=err.say,
-                )
+                running_server(config, port=port, grpc_port=grpc_port, host=host, log=log, dashboard=dashboard, api_args=args, warn=err.say)
             )
         faces = server.url if server.grpc is None else f"{server.url}, gRPC at {server.grpc}"
-        for family in server.families:
-            err.say(family)
-        if server.warning is not None:
-            err.say(server.warning)
+        for line in filter(None, (*server.families, server.warning)):
+            err.say(line)
         if keys:
             err.say(f"every request needs an API key; create one with: {create_key}")
         err.say(f"ready in {server.seconds_to_ready:.0f} s: {faces}")
