@@ -1,9 +1,11 @@
 """How many requests of a kind take a sampler step together: as many as pay."""
 
+import time
 from collections.abc import Hashable
 
 GAIN = 1.1  # how many times the requests' steps a second a larger batch must bring
 MOST_KINDS = 1000
+LIMIT_SECONDS = 300.0  # for which a batch stays smaller: another stage on the card may have needed the memory for a moment
 
 
 class BatchSizes:
@@ -13,12 +15,13 @@ class BatchSizes:
         self.most = most
         # The shortest step of a kind, by the batch's size. 0: only the first was taken, which also loads kernels or compiles them.
         self._seconds: dict[tuple[Hashable, int], float] = {}
-        self._limits: dict[Hashable, int] = {}
+        self._limits: dict[Hashable, tuple[int, float]] = {}  # the largest size, and until when
 
     def choose(self, kind: Hashable, waiting: int) -> int:
         """Return 1, 2, 4 …: the largest size that pays, or the next one while it is not known whether it does."""
         best, size = 1, 2
-        while size <= min(waiting, self.most, self._limits.get(kind, self.most)):
+        limit, until = self._limits.get(kind, (self.most, 0.0))
+        while size <= min(waiting, self.most, limit if time.monotonic() < until else self.most):
             alone, together = self._seconds.get((kind, best)), self._seconds.get((kind, size))
             if not alone:
                 return best
@@ -40,5 +43,5 @@ class BatchSizes:
         self._seconds[kind, size] = 0.0 if known is None else min(seconds, known or seconds)
 
     def limit(self, kind: Hashable, most: int) -> None:
-        """Never try more of a kind: the device has no memory for them."""
-        self._limits[kind] = max(most, 1)
+        """Try no more of a kind for a while: the device has no memory for them."""
+        self._limits[kind] = max(most, 1), time.monotonic() + LIMIT_SECONDS

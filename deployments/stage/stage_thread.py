@@ -196,6 +196,8 @@ class StageThread:
                 self._admit()
                 if self._stepped:
                     self._step()
+                if not self._stepped:
+                    self._memory.release()
             except Exception as error:  # else these calls would wait for ever, and all that follow
                 self._drop_answered()
                 log.exception("%d calls of a stage fail", len(self._stepped))
@@ -257,7 +259,7 @@ class StageThread:
                 turn.park()
         started, is_full = time.perf_counter(), False
         try:
-            with self._memory.measure(first.kind, rows=rows):
+            with self._memory.measure(first.kind, rows=rows, requests=len(turns)):
                 states = first.stage.step([turn.unpark() for turn in turns])
             if torch.cuda.is_initialized():
                 torch.cuda.synchronize()  # else steps would count that have only been sent to the device

@@ -17,6 +17,7 @@ class StepMemory:
     def __init__(self) -> None:
         # Of the last step, not the largest: a step that loads a LoRA or compiles takes more than the next one.
         self._row_bytes: dict[Hashable, float] = {}
+        self._was_shared = False
 
     def admit(self, kind: Hashable, rows: Sequence[int]) -> int:
         """Return how many requests with these rows fit into the memory that is free now. The first is always admitted."""
@@ -26,12 +27,19 @@ class StepMemory:
         free = unused + torch.cuda.memory_reserved() - torch.cuda.memory_allocated()
         return max(sum(MARGIN * self._row_bytes[kind] * total <= free for total in accumulate(rows)), 1)
 
+    def release(self) -> None:
+        """Give back to the card what batches have taken: other stages on it were planned beside one request of this one."""
+        if self._was_shared:
+            self._was_shared = False
+            torch.cuda.empty_cache()
+
     @contextmanager
-    def measure(self, kind: Hashable, *, rows: int) -> Iterator[None]:
+    def measure(self, kind: Hashable, *, rows: int, requests: int) -> Iterator[None]:
         """Note the peak of the step that is taken inside."""
         if not torch.cuda.is_initialized():
             yield
             return
+        self._was_shared = self._was_shared or requests > 1
         torch.cuda.reset_peak_memory_stats()
         before = torch.cuda.memory_allocated()
         yield

@@ -136,9 +136,11 @@ def test_sizes_that_do_not_pay_are_given_up():
 @pytest.mark.parametrize(("free", "rows", "together"), [(50, 1, 1), (450, 1, 4), (450, 2, 2)])
 def test_a_batch_admits_as_many_requests_as_the_free_memory_holds(free, rows, together, monkeypatch):
     stage, thread = Counter(), StageThread("counter")
+    released = []
     stand_in_card = {  # with weights of 1000 bytes, where a row takes 100
         "is_initialized": lambda: True,
         "synchronize": lambda: None,
+        "empty_cache": lambda: released.append(len(stage.steps)),
         "reset_peak_memory_stats": lambda: None,
         "memory_allocated": lambda: 1000,
         "memory_reserved": lambda: 1050,
@@ -153,6 +155,19 @@ def test_a_batch_admits_as_many_requests_as_the_free_memory_holds(free, rows, to
     answered(thread, turn_of(stage, Counting("a", 1, rows=rows)))
     answers = answered(thread, *(turn_of(stage, Counting(name, 2, rows=rows)) for name in "abcdefgh"))
     assert answers == [f"{name} took 2" for name in "abcdefgh"] and max(map(len, stage.steps)) == together
+    thread.submit(lambda: None).result(10)
+    assert released == ([len(stage.steps)] if together > 1 else [])
+
+
+def test_a_batch_that_was_halved_grows_again_after_a_while(monkeypatch):
+    sizes = batch_sizes.BatchSizes(4)
+    for size in (1, 2, 4) * 2:
+        sizes.note("small", size, STEP)
+    sizes.limit("small", 2)
+    assert sizes.choose("small", 8) == 2
+    monkeypatch.setattr(batch_sizes, "LIMIT_SECONDS", 0.0)
+    sizes.limit("small", 2)
+    assert sizes.choose("small", 8) == 4
 
 
 def test_a_batch_without_memory_is_halved_and_a_faulty_call_fails_alone():
