@@ -21,10 +21,13 @@ from aiprod_components.tensors import Frames, Latents
 from deployments.api.body import parse_json
 from deployments.api.request_reader import RequestReader
 from deployments.messages.step_file import from_bytes
-from tests.graph import THREADS, Graph
+from tests.faults.chaos import Blow, await_all, request, strike
+from tests.faults.counting import steps_of
+from tests.graph import PATIENCE, THREADS, Graph
 
 # Half a minute of work on one core: the state is kept every ten seconds.
 LONG = {"num_frames": 33, "size": "128x128", "num_inference_steps": 100, "pipeline": "ti2vid_one_stage"}
+BEYOND = 5  # sampler steps after a kept state, at which `kill_in_draft` strikes
 FAMILY = make_family("miniature")
 READER, STAGES = RequestReader({FAMILY.name: FAMILY}), LocalStages(FAMILY, device=torch.device("cpu"))
 # Latents by the identity of their step: the jobs on both databases are the same.
@@ -54,14 +57,39 @@ def watch_drafts(graph: Graph, ids: Sequence[str], *, patience: float) -> Losses
                     if current["done"] < told[video_id]:
                         losses.taken_again.append(told[video_id] + 1 - current["done"])
                     told[video_id] = current["done"]
-        for path in (graph.data / "artifacts/steps").glob("*/*.state"):
-            with suppress(FileNotFoundError, MissingArtifactError):  # the draft has ended meanwhile
-                done = from_bytes(path.read_bytes()).open().open(torch.device("cpu"))["done"]
-                if done > kept[path]:
-                    losses.between_states.append(done - kept[path])
-                kept[path] = done
+        for path, done in _kept_steps(graph).items():
+            if done > kept[path]:
+                losses.between_states.append(done - kept[path])
+            kept[path] = done
         time.sleep(0.25)
     return losses
+
+
+def kill_in_draft(graph: Graph, *, number: int) -> dict[str, int]:
+    """Kill the denoiser of an idle server between two states of a long draft, and count the sampler steps of both its replicas.
+
+    Among other jobs a blow seldom finds a draft so far: short ones overtake it.
+    """
+    body, before, deadline = request(number, **LONG), steps_of("denoiser"), time.monotonic() + PATIENCE
+    with graph.client() as client:
+        video_id = client.post("/v1/videos", json=body).json()["id"]
+    while not (kept := max(_kept_steps(graph).values(), default=0)) or (taken := steps_of("denoiser") - before) < kept + BEYOND:
+        assert time.monotonic() < deadline, "no state of the draft was kept"
+        time.sleep(0.05)
+    assert strike(Blow("denoiser"))
+    assert await_all(graph, [video_id], patience=PATIENCE)[video_id]["status"] == "completed"
+    (levels,) = compare_with_lone(graph, {video_id: body})
+    again = taken + steps_of("denoiser") - LONG["num_inference_steps"]
+    return {"kept_after": kept, "killed_after": taken, "taken_again": again, "levels_from_the_request_alone": levels}
+
+
+def _kept_steps(graph: Graph) -> dict[Path, int]:
+    """Return after how many sampler steps each state in the store was kept."""
+    steps = dict[Path, int]()
+    for path in (graph.data / "artifacts/steps").glob("*/*.state"):
+        with suppress(FileNotFoundError, MissingArtifactError):  # the draft has ended meanwhile
+            steps[path] = from_bytes(path.read_bytes()).open().open(torch.device("cpu"))["done"]
+    return steps
 
 
 def compare_with_lone(graph: Graph, asked: Mapping[str, Mapping[str, Any]]) -> list[int]:

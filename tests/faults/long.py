@@ -29,7 +29,7 @@ from deployments.telemetry.metric_table import BATCH_SIZE
 from tests.api.receiver import Receiver, receiving
 from tests.faults.chaos import CONTROLLER, Blow, Outcome, await_all, beaten, last_attempt, request, submit
 from tests.faults.counting import SLOW, steps_of, wait_for
-from tests.faults.drafts import LONG, Losses, compare_with_lone, shows_mix_up, watch_drafts
+from tests.faults.drafts import LONG, Losses, compare_with_lone, kill_in_draft, shows_mix_up, watch_drafts
 from tests.graph import ROOT, Graph, deployment_of, graph_config, running_graph
 from tests.postgres import find_programs, running_postgres
 
@@ -138,6 +138,7 @@ def cancel_times(graph: Graph, *, count: int = 10) -> tuple[list[float], list[in
 
 def run(database: str | None, *, batch: int) -> dict[str, Any]:
     with running_graph(config_for(database, batch=batch)) as graph:
+        killed = kill_in_draft(graph, number=JOBS + 1)
         seconds, steps = cancel_times(graph)
         measured = beat(graph)
     outcome, losses = measured.outcome, measured.losses
@@ -160,6 +161,7 @@ def run(database: str | None, *, batch: int) -> dict[str, Any]:
             "sampler_steps_between_states": losses.between_states,
             "sampler_steps_taken_again": losses.taken_again,
         },
+        "killed_draft": killed,
         "urgent": {
             "jobs": len(urgent),
             "before_the_first_long_draft": sum(video["completed_at"] < first_draft for video in urgent if video["completed_at"]),
@@ -186,7 +188,10 @@ def _first_of_each(video: dict[str, Any]) -> list[dict[str, Any]]:
 def find_faults(result: dict[str, Any]) -> list[str]:
     """Say what of the promises did not hold."""
     drafts, levels = result["long_drafts"], result["levels_from_the_request_alone"]
+    killed = result["killed_draft"]
     held = {
+        f"a draft did not go on from its state: {killed}": killed["taken_again"] <= killed["killed_after"] - killed["kept_after"],
+        f"a draft that went on has other frames: {killed}": killed["levels_from_the_request_alone"] == 0,
         f"of {JOBS} jobs these ended: {result['statuses']}": result["statuses"] == {"completed": JOBS},
         f"webhooks by jobs: {result['completed_events_per_job']}": result["completed_events_per_job"] == {1: JOBS},
         f"a loss cost more than the steps between two states: {drafts}": max(drafts["sampler_steps_taken_again"], default=0)
