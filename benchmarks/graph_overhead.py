@@ -1,4 +1,4 @@
-"""Compare requests over HTTP with the same plans in one process, and measure hops; writes results/graph_overhead.json.
+"""Compare requests over HTTP with the same plans in one process, and measure the step cache and hops; writes results/graph_overhead.json.
 
 python -m benchmarks.graph_overhead [--num-frames 5 --size 64x64 --steps 2 3 --repeats 1 --megabytes 1]
 """
@@ -8,6 +8,7 @@ import asyncio
 import json
 import sys
 import tempfile
+from collections.abc import Iterator
 from functools import partial
 from itertools import count
 from pathlib import Path
@@ -31,6 +32,13 @@ from deployments.graph import check_config
 
 CONFIG = ROOT / "serve_config.yaml"
 RESULT = RESULTS / "graph_overhead.json"
+# What requests change of the one before them, whose steps they find in the cache.
+AGAIN: dict[str, dict[str, Any]] = {
+    "new": {},
+    "with another seed": {"seed": 0},
+    "with `double_frame_rate`": {"double_frame_rate": True},
+    "the same": {},
+}
 
 
 def main() -> None:
@@ -110,12 +118,29 @@ def _measure_requests(requests: list[dict[str, Any]], *, repeats: int, patience:
             }
 
         measured = [measure(fields, plan) for fields, plan in zip(requests, plans, strict=True)]
+        again = _measure_again(client, server.url, requests[0], repeats=repeats)
     both = zip(before, alone(), strict=True)
     return {
         "threads": threads,
         "seconds_to_ready": server.seconds_to_ready,
         "requests": [{**figures, "in_process_alone_seconds": list(pair)} for figures, pair in zip(measured, both, strict=True)],
+        "again": again,
     }
+
+
+def _measure_again(client: httpx2.Client, url: str, fields: dict[str, Any], *, repeats: int) -> list[dict[str, Any]]:
+    """Measure the requests of AGAIN, with a new prompt in each round."""
+
+    def ask(change: dict[str, Any], rounds: Iterator[int]) -> httpx2.Response:
+        body = {**fields, "prompt": f"{fields['prompt']} again {next(rounds)}", **change}
+        return client.post(f"{url}/v1/videos/sync", json=body).raise_for_status()
+
+    def found(answer: httpx2.Response) -> list[str]:
+        stages = client.get(f"{url}/v1/videos/{answer.headers['x-aiprod-video-id']}").json()["stages"]
+        return [receipt["step"] for receipt in stages if receipt["cache_hit"]]
+
+    timed = medians(*(partial(ask, change, count()) for change in AGAIN.values()), repeats=repeats)
+    return [{"request": name, "seconds": seconds, "found": found(answer)} for name, (seconds, answer) in zip(AGAIN, timed, strict=True)]
 
 
 def _measure_hops(sizes: list[int], *, repeats: int) -> list[dict[str, float]]:

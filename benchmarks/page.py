@@ -38,12 +38,18 @@ ONE_REQUEST = """
 33 frames of 128x128, warm: by `POST /v1/videos/sync`, and the same plan in one process on as many threads, in turns.
 
 """
+AGAIN = """
+## What is asked again
+
+The first request above, and others after it that find its results in the step cache. A preset prompt saves the step `prompt` too.
+
+"""
 MANY = """
 ## Many requests
 
 {count} distilled videos of 128x128, a third each of {lengths} frames. The ways share the same cores, and take turns in {rounds} rounds.
 *One process* makes the videos in their order, with all cores; *whole pipelines* are replicas, one for each core. Neither keeps jobs,
-results or previews. Times are from the request to the file.
+results or previews. *Tuned* is `threads: 1` for all stages but the VAE decoder, and `batch: 8`. Times are from the request to the file.
 """
 GROWTH = """
 ## How cost grows
@@ -60,7 +66,8 @@ A batch pays where a request has few tokens. Sampler steps a second of so many r
 
 def main() -> None:
     graph, pipelines, rush, growth = (read(name) for name in ("graph_overhead", "pipelines", "rush", "growth"))
-    PAGE.write_text("".join([head(growth), one_request(graph), by_pipeline(pipelines), many(rush), grown(growth)]), encoding="utf-8")
+    parts = head(growth), one_request(graph), asked_again(graph), by_pipeline(pipelines), many(rush), grown(growth)
+    PAGE.write_text("".join(parts), encoding="utf-8")
     plot(growth, PAGE.parent / PLOT)
 
 
@@ -91,6 +98,15 @@ def one_request(result: dict[str, Any]) -> str:
     return ONE_REQUEST + table(("steps", "server", "one process", "ratio"), rows)
 
 
+def asked_again(result: dict[str, Any]) -> str:
+    new = result["again"][0]["seconds"]
+    rows = [
+        (row["request"], ", ".join(f"`{step}`" for step in row["found"]), f"{row['seconds']:.2f} s", f"{row['seconds'] / new:.2f}")
+        for row in result["again"]
+    ]
+    return AGAIN + table(("request", "steps that were found", "server", "relative"), rows)
+
+
 def by_pipeline(result: dict[str, Any]) -> str:
     rows = [
         (f"`{row['pipeline']}`", f"{row['stage_1_calls']} + {row['stage_2_calls']}", f"{row['seconds']:.2f}", f"{row['of_baseline']:.2f}")
@@ -104,7 +120,7 @@ def many(result: dict[str, Any]) -> str:
     frames = result["frames"]
     text = MANY.format(count=result["each"] * len(frames), lengths=", ".join(map(str, frames)), rounds=result["rounds"])
     baseline = next(iter(result["ways"].values()))
-    heads = ("", "videos an hour (by round)", "relative", "short ones: median", "p95", "last", "long ones: median")
+    heads = ("", "videos an hour (by round)", "relative", "short ones: median", "p95", "last", "long ones: median", "all: mean")
     for traffic in baseline:
         rows = [(way, *_cells(figures[traffic], baseline=baseline[traffic])) for way, figures in result["ways"].items()]
         text += f"\nAsked for {traffic}:\n\n" + table(heads, rows)
@@ -114,7 +130,7 @@ def many(result: dict[str, Any]) -> str:
 def _cells(figures: dict[str, Any], *, baseline: dict[str, Any]) -> tuple[str, ...]:
     rate, rounds = figures["videos_an_hour"], ", ".join(f"{rate:.0f}" for rate in figures["videos_an_hour_by_round"])
     long, *_, short = figures["seconds"].values()
-    waits = (f"{seconds:.1f} s" for seconds in (*short.values(), long["p50"]))
+    waits = (f"{seconds:.1f} s" for seconds in (*short.values(), long["p50"], figures["mean_seconds"]))
     return f"{rate:.0f} ({rounds})", f"{rate / baseline['videos_an_hour']:.2f}", *waits
 
 

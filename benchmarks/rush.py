@@ -31,6 +31,8 @@ from benchmarks.whole_pipeline import ROUTE, WholePipeline, behind_fastapi
 
 FRAMES = (97, 33, 9)  # long ones first, as it is worst for the short ones
 CORES = len(os.sched_getaffinity(0))
+# Stages that work side by side need no second thread. The decoder has the most work, and the last of it alone.
+TUNED = {"denoiser": {"threads": 1, "batch": 8}, "refiner": {"threads": 1, "batch": 8}, "vae_decoder": {"threads": CORES}}
 WARM = 1_000_000  # first number of the videos that are not counted
 
 Ask = Callable[[dict[str, Any]], Awaitable[object]]
@@ -88,12 +90,12 @@ def _whole_pipelines() -> Iterator[Ask]:
 
 
 @contextmanager
-def _graph(threads: int) -> Iterator[Ask]:
-    """Run serve_config.yaml with so many threads in each stage."""
+def _graph(*, is_tuned: bool) -> Iterator[Ask]:
+    """Run serve_config.yaml, on all cores or tuned for many videos as in docs/operations.md."""
     config = yaml.safe_load((ROOT / "serve_config.yaml").read_text(encoding="utf-8"))
     for deployment in config["applications"][0]["deployments"]:
         if "user_config" in deployment:
-            deployment["user_config"]["threads"] = threads
+            deployment["user_config"] |= TUNED.get(deployment["name"], {"threads": 1}) if is_tuned else {"threads": CORES}
     with tempfile.TemporaryDirectory() as folder:
         (path := Path(folder) / "serve_config.yaml").write_text(yaml.safe_dump(config), encoding="utf-8")
         with running_server(path, port=free_port(), data=Path(folder) / "data") as server:
@@ -102,8 +104,8 @@ def _graph(threads: int) -> Iterator[Ask]:
 
 WAYS: dict[str, Callable[[], AbstractContextManager[Ask]]] = {
     "one process behind FastAPI": _one_process,
-    f"the graph, `threads: {CORES}`": partial(_graph, CORES),
-    "the graph, `threads: 1`": partial(_graph, 1),
+    "the graph": partial(_graph, is_tuned=False),
+    "the graph, tuned": partial(_graph, is_tuned=True),
     "whole pipelines on Ray Serve": _whole_pipelines,
 }
 
@@ -131,6 +133,7 @@ def _figures(traffic: Sequence[Asked], rounds: Sequence[Sequence[float]]) -> dic
     return {
         "videos_an_hour": round(3600 * waits.size / sum(map(max, rounds)), 1),
         "videos_an_hour_by_round": [round(3600 * len(ends) / max(ends), 1) for ends in rounds],
+        "mean_seconds": round(float(waits.mean()), 2),
         "seconds": {
             frames: {f"p{rank}": round(float(np.percentile(waits[:, lengths == frames], rank)), 2) for rank in (50, 95, 100)}
             for frames in FRAMES
