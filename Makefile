@@ -24,7 +24,7 @@ $(RUNTIME): pyproject.toml constraints.txt
 
 $(DEVELOPMENT): pyproject.toml constraints.txt
 	@$(PYTHON) -m venv $(VENV)
-	@echo "installing what developing needs into $(VENV): 2.9 GB, some minutes"
+	@echo "installing what developing needs into $(VENV): 4 GB, some minutes"
 	@$(INSTALL) ".[dev]"
 	@touch $(RUNTIME) $@
 

@@ -50,6 +50,14 @@ def test_everything_that_is_asked_for_is_pinned_to_a_version_that_fits(file: str
     assert faults(requirements_of(tomllib.loads((ROOT / file).read_text(encoding="utf-8")))) == set(), "run `make lock`"
 
 
+@pytest.mark.parametrize(("platform", "is_installed"), [("linux", True), ("darwin", False), ("win32", False)])
+def test_triton_comes_with_the_developers_tools_on_linux_and_not_with_the_server(platform: str, is_installed: bool) -> None:
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
+    (triton,) = (each for each in map(Requirement, project["optional-dependencies"]["dev"]) if each.name == "triton")
+    assert triton.marker is not None and triton.marker.evaluate({"sys_platform": platform}) == is_installed
+    assert "triton" not in {Requirement(line).name for line in project["dependencies"]}
+
+
 def test_a_package_that_is_missing_or_pinned_wrongly_is_found() -> None:
     assert faults(["no-such-package", "torch<1"]) == {"no-such-package, pinned None", f"torch<1, pinned {PINS['torch']}"}
 

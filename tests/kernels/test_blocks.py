@@ -1,7 +1,7 @@
 """Fused kernels compute what their plain forms do, and are used only where they work. Triton's interpreter runs them on a CPU."""
 
+import sys
 from concurrent.futures import ProcessPoolExecutor
-from importlib.util import find_spec
 
 import pytest
 import torch
@@ -11,7 +11,7 @@ from aiprod_components.kernels.blocks import modulated, works
 from tests.forked import forked_after
 
 
-@pytest.mark.skipif(find_spec("triton") is None, reason="Triton is not installed")
+@pytest.mark.skipif(sys.platform != "linux", reason="Triton is built for Linux only")
 def test_fused_operations_are_found_and_are_those_of_their_plain_forms():
     with ProcessPoolExecutor(1, mp_context=forked_after("tests.kernels.interpreted")) as process:
         found, differences = process.submit(_interpreted).result()
