@@ -1,4 +1,4 @@
-"""Matrix products in float8 with a scale for each row of both factors."""
+"""Matrix products in float8 with a scale for each row of both factors, and stochastic rounding to float8."""
 
 from functools import cache
 from typing import Any
@@ -11,6 +11,21 @@ NARROW = torch.float8_e4m3fn
 MULTIPLY: Any = torch.ops.aten._scaled_mm
 LARGEST = torch.finfo(NARROW).max
 MULTIPLE = 16  # that both sides of a weight must have for the cards' products
+SPACING = torch.finfo(NARROW).eps  # between neighbours from 1 to 2
+SMALLEST_NORMAL = torch.finfo(NARROW).smallest_normal  # below it the spacing stays the same
+
+
+def round_stochastically(x: Tensor, *, seed: int) -> Tensor:
+    """Round each number to one of its two neighbours in float8, so that its mean is the number. Those beyond the range become the largest.
+
+    The draws are made on the CPU, so a seed gives the same bits on every device.
+    """
+    x = x.float().clamp(-LARGEST, LARGEST)
+    spacing = torch.exp2(torch.frexp(x.abs().clamp(min=SMALLEST_NORMAL)).exponent - 1.0) * SPACING
+    steps = x / spacing
+    below = steps.floor()
+    draws = torch.rand(x.shape, generator=torch.Generator().manual_seed(seed)).to(x.device)
+    return ((below + (draws < steps - below)) * spacing).to(NARROW)
 
 
 def narrow(x: Float[Tensor, "M K"]) -> tuple[Tensor, Float[Tensor, "M 1"]]:

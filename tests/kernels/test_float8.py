@@ -1,11 +1,11 @@
-"""Products in float8 stay near those of wide numbers."""
+"""Products in float8 stay near those of wide numbers, and stochastic rounding is right in the mean."""
 
 import pytest
 import torch
 from torch import nn
 
 from aiprod_components.kernels import float8
-from aiprod_components.kernels.float8 import Float8Linear
+from aiprod_components.kernels.float8 import NARROW, Float8Linear, round_stochastically
 
 
 def test_a_layer_in_float8_takes_a_quarter_and_stays_near():
@@ -27,3 +27,17 @@ def test_pytorch_s_product_in_float8_is_that_of_the_widened_numbers(monkeypatch:
     widened = layer(x)
     monkeypatch.setattr(float8, "multiplies", lambda device: True)
     torch.testing.assert_close(layer(x), widened, rtol=1e-4, atol=1e-4)  # the same products, added up in another order
+
+
+def test_stochastic_rounding_takes_the_two_neighbours_so_that_their_mean_is_the_number():
+    grid = torch.arange(127, dtype=torch.uint8).view(NARROW).float()  # from zero through the subnormal numbers to the largest
+    for low, high in ((grid[:-1], grid[1:]), (-grid[:-1], -grid[1:])):
+        rounded = round_stochastically(torch.lerp(low, high, 0.25).expand(4096, -1), seed=0).float()
+        assert ((rounded == low) | (rounded == high)).all()
+        assert ((rounded == high).float().mean(dim=0) - 0.25).abs().max() < 0.035  # five deviations of a mean of 4,096 draws
+
+
+def test_stochastic_rounding_keeps_float8_s_own_numbers_and_stays_in_its_range():
+    grid = torch.arange(127, dtype=torch.uint8).view(NARROW).float().expand(1024, -1)
+    assert torch.equal(round_stochastically(grid, seed=0).float(), grid)
+    assert round_stochastically(torch.tensor([-1000.0, 470.0]), seed=0).float().tolist() == [-448, 448]

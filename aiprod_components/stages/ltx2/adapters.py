@@ -12,7 +12,8 @@ from aiprod_components.calls import LoraUse
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.diffusers import DiffusersFamily
 from aiprod_components.families.loras import lora_errors
-from aiprod_components.families.ltx2 import LTX2Family
+from aiprod_components.families.ltx2 import FLOAT8, LTX2Family
+from aiprod_components.stages.ltx2.fusion import fuse_erased_layers
 from aiprod_components.stages.ltx2.prepare import load_lora
 
 MOST_KEPT = 8  # adapters in memory, unless one call uses more
@@ -60,6 +61,8 @@ class Adapters:
     def fuse(self, name: str) -> None:
         """Add a LoRA to the weights for good."""
         self._load(name)
+        if self._family.options.precision == FLOAT8:  # float8_products scales each row, which takes its weights off the grid
+            fuse_erased_layers(self._transformer, _adapter_of(name))
         self._transformer.fuse_lora(adapter_names=[_adapter_of(name)])
         self._transformer.unload_lora()
         self._loaded.clear()

@@ -1,0 +1,47 @@
+"""Fuse a LoRA with stochastic rounding into the layers where storage in float8 would erase it.
+
+A weight that is a float8 number already returns to that number when a change below half the spacing is added and the sum is rounded to the
+nearest. Other weights lie anywhere between two float8 numbers: nearest rounding keeps their change in the mean, and adds less noise.
+"""
+
+import re
+import zlib
+from typing import Any
+
+import torch
+from jaxtyping import Float
+from torch import Tensor
+
+from aiprod_components.kernels.float8 import NARROW, round_stochastically
+
+ENOUGH_KEPT = 0.9  # of a change; where nearest rounding keeps this share, its lower noise counts for more
+
+
+@torch.no_grad()
+def fuse_erased_layers(transformer: Any, adapter: str) -> None:
+    """Fuse a loaded adapter into the layers where nearest rounding would lose it, and set it to zero there. Other layers are untouched."""
+    from diffusers.hooks.layerwise_casting import DEFAULT_SKIP_MODULES_PATTERN
+
+    wide = (*DEFAULT_SKIP_MODULES_PATTERN, *transformer._skip_layerwise_casting_patterns)  # layers that diffusers does not store in float8
+    for name, layer in transformer.named_modules():
+        if adapter not in getattr(layer, "lora_B", ()) or any(re.search(pattern, name) for pattern in wide):
+            continue
+        weight, up, down = layer.base_layer.weight, layer.lora_B[adapter].weight, layer.lora_A[adapter].weight
+        if weight.is_meta or not is_on_grid(weight):
+            continue
+        # In float32 the last bits depend on the processor and its threads, and replicas would round some weights differently.
+        change = (up.double() @ down.double() * layer.scaling[adapter]).float()
+        if kept_share(weight, change, (weight + change.to(weight.dtype)).to(NARROW)) < ENOUGH_KEPT:
+            weight.copy_(round_stochastically(weight + change, seed=zlib.crc32(name.encode())))
+            up.zero_()
+
+
+def is_on_grid(weight: Tensor) -> bool:
+    """Return whether float8 holds every number of a weight exactly."""
+    return all(torch.equal(part.to(NARROW).to(part.dtype), part) for part in (weight[0], weight))  # one row tells most weights apart
+
+
+def kept_share(weight: Float[Tensor, "M K"], change: Float[Tensor, "M K"], fused: Float[Tensor, "M K"]) -> float:
+    """Return how far `fused` has moved from `weight` in the direction of `change`: 1 is all the way. A change of zero gives NaN."""
+    moved = fused.float() - weight.float()
+    return float((moved * change).sum(dtype=torch.float64) / change.square().sum(dtype=torch.float64))

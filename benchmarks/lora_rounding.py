@@ -1,0 +1,52 @@
+"""Measure how much of a LoRA is left in weights that are stored in float8, with nearest and with stochastic rounding.
+
+python -m benchmarks.lora_rounding
+
+Prints the table of docs/ltx2.md. The layer is 1024 x 1024 with normal weights of deviation 0.02, and the LoRA is random, of rank 16. A cell
+has the share of the change that is kept, and the distance from the exact sum as a share of the weights' norm.
+"""
+
+import sys
+from collections.abc import Iterator
+
+import torch
+from torch import Tensor
+
+from aiprod_components.kernels.float8 import NARROW, narrow, round_stochastically
+from aiprod_components.stages.ltx2.fusion import kept_share
+
+WIDTH, RANK, DEVIATION = 1024, 16, 0.02
+SIZES = (0.001, 0.003, 0.01, 0.03, 0.1)  # the change's norm as a share of the weights'
+
+
+def fuse_each_way(weight: Tensor, change: Tensor) -> dict[tuple[str, str], Tensor]:
+    """Return the stored weights by precision and rounding. Nearest rounding follows a sum in bfloat16, as in the refiner."""
+    exact, summed = weight + change, weight.bfloat16() + change.bfloat16()
+    (rows, scale), (_, exact_scale) = narrow(summed), narrow(exact)
+    return {
+        ("float8", "nearest"): summed.to(NARROW).float(),
+        ("float8", "stochastic"): round_stochastically(exact, seed=1).float(),
+        ("float8_products", "nearest"): rows.float() * scale,
+        ("float8_products", "stochastic"): round_stochastically(exact / exact_scale, seed=1).float() * exact_scale,
+    }
+
+
+def table_rows() -> Iterator[list[str]]:
+    """Yield the table's head, then a row for each kind of weights, precision and rounding."""
+    generator = torch.Generator().manual_seed(0)
+    drawn = (torch.randn(WIDTH, WIDTH, generator=generator) * DEVIATION).bfloat16()
+    direction = torch.randn(WIDTH, RANK, generator=generator) @ torch.randn(RANK, WIDTH, generator=generator)
+    yield ["weights", "`precision`", "rounding", *(f"change of {100 * size:g} %" for size in SIZES)]
+    yield ["---"] * (3 + len(SIZES))
+    for kind, weight in (("off the grid", drawn.float()), ("on the grid", drawn.to(NARROW).float())):
+        cells: dict[tuple[str, str], list[str]] = {}
+        for size in SIZES:
+            change = direction * (size * weight.norm() / direction.norm())
+            for way, fused in fuse_each_way(weight, change).items():
+                error = float((fused - weight - change).norm() / weight.norm())
+                cells.setdefault(way, []).append(f"{kept_share(weight, change, fused):.2f}, {100 * error:.1f} %")
+        yield from ([kind, f"`{precision}`", rounding, *row] for (precision, rounding), row in cells.items())
+
+
+if __name__ == "__main__":
+    sys.stdout.writelines(f"| {' | '.join(row)} |\n" for row in table_rows())
