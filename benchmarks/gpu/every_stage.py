@@ -9,13 +9,18 @@ miniature and small tensors on the CPU, as a trial. `--model aiprod` runs AIPROD
 
 The denoiser and the refiner also take a step for batches of 1 to 8 requests. `utilisation` is the share of the card's peak: of its
 arithmetic in bfloat16 for stages and products, and of its memory's bandwidth for the small kernels.
+
+For LTX-2 the goal run comes first, whatever --size and --frames say: one stage, 768x512, 121 frames, 8 steps without guidance, in bfloat16,
+plain and compiled. Its seconds in all and its denoiser's utilisation are printed beside the goals for one H100: at most 9.5 s, and at least
+55 %. The seconds are the sum of the stages' own, without loading, transfers between stages and the encoding of the mp4.
 """
 
 import argparse
 import gc
 import json
+import operator
 import sys
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import fields, replace
 from functools import partial
@@ -53,6 +58,9 @@ OWN_OPTIONS = {"bfloat16": BackboneOptions("bfloat16"), "compiled": BackboneOpti
 BATCHES = (1, 2, 4, 8)
 OPTIONAL = ("text_encoder", "denoiser", "refiner")  # the stages that the options change
 TOKENS, HEADS, WIDTH = 14_080, 32, 128  # of a refined video of 1280x704 and 121 frames
+GOAL_VIDEO = VideoSettings(size="768x512", num_frames=121, seed=0)
+GOAL_CARD, GOAL_STEPS, GOAL_SECONDS, GOAL_UTILISATION = "H100", 8, 9.5, 0.55
+GOAL_FORMS = ("bfloat16", "compiled", "float32")  # the last is that of a trial
 
 
 class DrawnLTX2(OutlinedLTX2):
@@ -76,22 +84,63 @@ def main(arguments: list[str] | None = None) -> int:
     device = torch.device("cpu" if options.tiny else "cuda")
     settings = VideoSettings(size="64x64" if options.tiny else options.size, num_frames=9 if options.tiny else options.frames, seed=0)
     model = "miniature" if options.tiny else options.model
-    rows: list[dict[str, Any]] = []
     card = None if options.tiny else torch.cuda.get_device_name()
     options.out.parent.mkdir(parents=True, exist_ok=True)
-    result = {
+    result: dict[str, Any] = {
         **circumstances("torch", "diffusers"),
         "card": card,
         "model": model,
         "video": f"{settings.size}x{settings.num_frames}",
-        "rows": rows,
+        "goal_rows": [],
+        "goals": [],
+        "rows": [],
     }
-    for row in measure(settings, device, model=model, repeats=options.repeats):
-        rows.append(row)
-        options.out.write_text(json.dumps(result, indent=2) + "\n")  # after each row: a compiler that fails must not lose the others
-        sys.stdout.write(f"{row['what']:34} {row['how']:16} {_shown(row)}\n")
-        sys.stdout.flush()
+
+    def report(key: str, rows: Iterable[dict[str, Any]], shown: Callable[[Mapping[str, Any]], str]) -> None:
+        for row in rows:
+            result[key].append(row)
+            options.out.write_text(json.dumps(result, indent=2) + "\n")  # after each row: a compiler that fails must not lose the others
+            sys.stdout.write(f"{row['what']:34} {row['how']:16} {shown(row)}\n")
+            sys.stdout.flush()
+
+    if model != "aiprod":
+        family, video = family_for(model), settings if options.tiny else GOAL_VIDEO
+        sys.stdout.write(f"goal run: one stage, {video.size}, {video.num_frames} frames, {GOAL_STEPS} steps\n")
+        for how, form in forms_of(family, device).items():
+            if how in GOAL_FORMS:
+                report("goal_rows", stages(family, goal_plan(family, video), device, forms={how: form}, repeats=options.repeats), _shown)
+                report("goals", compare_with_goals(result["goal_rows"], how=how, card=card), _shown_beside_goal)
+    sys.stdout.write(f"two stages: {settings.size}, {settings.num_frames} frames\n")
+    report("rows", measure(settings, device, model=model, repeats=options.repeats), _shown)
     return 0
+
+
+def goal_plan(family: Family, video: VideoSettings) -> Plan:
+    """Plan one stage of eight steps, each with one pass of the network."""
+    return plan_for(family, replace(video, model=f"{family.name}/ti2vid_one_stage", num_inference_steps=GOAL_STEPS, guidance_scale=1.0))
+
+
+def compare_with_goals(rows: Iterable[Mapping[str, Any]], *, how: str, card: str | None) -> list[dict[str, Any]]:
+    """Return what the goal run reached beside each goal. `met` is None without a figure, and on another card than that of the goals."""
+    own = {row["what"].partition(":")[0]: row for row in rows if row["how"] == how}
+    seconds, used = own.get("all stages", {}).get("seconds"), own.get("denoiser", {}).get("utilisation")
+    goals = (
+        ("goal: seconds in all", seconds, "at most", GOAL_SECONDS, operator.le),
+        ("goal: model FLOPs utilisation", used, "at least", GOAL_UTILISATION, operator.ge),
+    )
+    is_judged = GOAL_CARD in (card or "")
+    return [
+        {"what": what, "how": how, "reached": reached, "bound": bound, "goal": goal}
+        | {"met": meets(reached, goal) if is_judged and reached is not None else None}
+        for what, reached, bound, goal, meets in goals
+    ]
+
+
+def _shown_beside_goal(row: Mapping[str, Any]) -> str:
+    form = "{:.2f} s" if row["bound"] == "at most" else "{:.1%}"
+    reached = "not measured" if row["reached"] is None else form.format(row["reached"])
+    verdict = {True: "met", False: "missed", None: "not judged"}[row["met"]]
+    return f"{reached}  (goal on one {GOAL_CARD}: {row['bound']} {form.format(row['goal'])})  {verdict}"
 
 
 def _shown(row: Mapping[str, Any]) -> str:
@@ -104,9 +153,9 @@ def _shown(row: Mapping[str, Any]) -> str:
 
 
 def measure(settings: VideoSettings, device: torch.device, *, model: str, repeats: int) -> Iterator[dict[str, Any]]:
-    family = ltx2_without_weights("2.3", "distilled") if model == "ltx2" else family_named(model)
+    family = family_for(model)
     plan = plan_for(family, replace(settings, model="aiprod/ti2vid_two_stages" if model == "aiprod" else f"{model}/distilled"))
-    yield from stages(family, plan, device, repeats=repeats)
+    yield from stages(family, plan, device, forms=forms_of(family, device), repeats=repeats)
     if isinstance(family, LTX2Family):
         try:
             yield from by_diffusers(drawn(family, ComputeOptions()), settings, device, repeats=repeats)
@@ -115,14 +164,17 @@ def measure(settings: VideoSettings, device: torch.device, *, model: str, repeat
     yield from kernels(device, tokens=4 if device.type == "cpu" else TOKENS, repeats=repeats)
 
 
+def family_for(model: str) -> Family:
+    return ltx2_without_weights("2.3", "distilled") if model == "ltx2" else family_named(model)
+
+
 def plan_for(family: Family, settings: VideoSettings) -> Plan:
     return understand(PROMPT, settings, family=family).plan
 
 
-def stages(family: Family, plan: Plan, device: torch.device, *, repeats: int) -> Iterator[dict[str, Any]]:
-    """Time each step of a plan with each of the options, then add them up. A step's last result is the input of the next."""
+def stages(family: Family, plan: Plan, device: torch.device, *, forms: Mapping[str, Family], repeats: int) -> Iterator[dict[str, Any]]:
+    """Time each step of a plan with each of the family's forms, then add them up. A step's last result is the input of the next."""
     card = card_of(device)
-    forms = forms_of(family, device)
     plain = next(iter(forms))
     computed, results = Rehearsal(family, plan).steps, dict[str, Any]()
     seconds: dict[str, list[Any]] = {how: [] for how in forms}

@@ -70,11 +70,40 @@ def test_a_card_is_known_by_its_name(card: str, peak: float | None, monkeypatch:
 
 
 @pytest.mark.slow
-def test_every_stage_is_timed_alone_in_batches_and_in_all(tmp_path: Path):
+def test_every_stage_is_timed_alone_in_batches_and_in_all(tmp_path: Path, capsys: pytest.CaptureFixture[str]):
     assert every_stage.main(["--tiny", "--repeats", "1", "--out", str(tmp_path / "stages.json")]) == 0
-    rows = {row["what"]: row for row in json.loads((tmp_path / "stages.json").read_text())["rows"]}
+    found = json.loads((tmp_path / "stages.json").read_text())
+    rows, goal_rows = ({row["what"]: row for row in found[key]} for key in ("rows", "goal_rows"))
     assert list(rows["denoiser: draft"]["steps_a_second_by_batch"]) == ["1", "2", "4", "8"]
     assert rows["all stages"]["seconds"] == pytest.approx(sum(row["seconds"] for row in rows.values() if "network_calls" in row))
+    assert [row["network_calls"] for what, row in goal_rows.items() if what.startswith(("denoiser", "refiner"))] == [8]
+    assert f"{goal_rows['all stages']['seconds']:.2f} s  (goal on one H100: at most 9.50 s)  not judged" in capsys.readouterr().out
+
+
+def test_the_goal_run_of_ltx2_is_eight_passes_at_768x512_without_a_refiner():
+    family = every_stage.family_for("ltx2")
+    calls = {step.call.stage: step.call for step in every_stage.goal_plan(family, every_stage.GOAL_VIDEO).steps}
+    video = calls["denoiser"].video
+    assert (video.width, video.height, video.num_frames) == (768, 512, 121)
+    assert calls["denoiser"].work(family.grid).network_calls == 8 and not {"upsampler", "refiner"} & set(calls)
+
+
+@pytest.mark.parametrize(
+    ("card", "seconds", "used", "met"),
+    [
+        ("NVIDIA H100 80GB HBM3", 9.5, 0.54, [True, False]),
+        ("NVIDIA H100 80GB HBM3", 9.6, 0.55, [False, True]),
+        ("NVIDIA H100 80GB HBM3", None, None, [None, None]),
+        ("NVIDIA L40S", 9.0, 0.6, [None, None]),
+    ],
+)
+def test_goals_are_judged_on_an_h100_alone(card: str, seconds: float | None, used: float | None, met: list[bool | None]):
+    rows = [
+        {"what": "denoiser: latents", "how": "bfloat16", "utilisation": used},
+        {"what": "all stages", "how": "bfloat16", "seconds": seconds},
+        {"what": "all stages", "how": "compiled", "seconds": 1.0},
+    ]
+    assert [goal["met"] for goal in every_stage.compare_with_goals(rows, how="bfloat16", card=card)] == met
 
 
 @pytest.mark.slow
