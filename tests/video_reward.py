@@ -42,7 +42,7 @@ def make_video_reward(folder: Path) -> Any:
         **dict.fromkeys(("bos_token_id", "eos_token_id"), ids["<|endoftext|>"]),
     }
     (folder / "base/config.json").write_text(json.dumps(config))
-    with torch.random.fork_rng():
+    with torch.random.fork_rng(devices=[]):
         torch.manual_seed(0)
         network = Qwen2VLForConditionalGeneration(Qwen2VLConfig.from_pretrained(folder / "base"))
         network.resize_token_embeddings(len(ids) + 3)

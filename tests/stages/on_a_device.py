@@ -11,7 +11,7 @@ import torch
 from PIL import Image
 from torch.utils._pytree import tree_leaves
 
-from aiprod_components.calls import LoraUse
+from aiprod_components.calls import EnhancePrompt, LoraUse
 from aiprod_components.families import make_family
 from aiprod_components.families.base import Family
 from aiprod_components.kernels import attention
@@ -22,6 +22,7 @@ from aiprod_components.media.encode import encode_chunks
 from aiprod_components.models.backbone import READ_AT_ONCE
 from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import fill
+from aiprod_components.stages import ARCHITECTURES
 from aiprod_components.stages.base import SteppedStage, WatchedStage, run_steps
 from aiprod_components.stages.ltx2 import text_encoder
 from aiprod_components.tensors import TensorTree, Waveform
@@ -30,6 +31,8 @@ from tests.diffusers.models import write_model
 from tests.flow_weights import with_flow
 from tests.ltx2.folders import make_folder, make_lora
 from tests.pretend_device import CPU, PRETEND, PretendTensor
+from tests.stages.test_prompt_enhancer import GOOD, learn, make_tokenizer, question, save
+from tests.video_reward import make_video_reward
 
 # It computes as the CPU does, also where the product chooses by the kind of device.
 attention.BACKENDS[PRETEND.type] = attention.BACKENDS["cpu"]
@@ -55,7 +58,7 @@ def footage() -> Footage:
     return Footage(encode_chunks([frames], frame_rate=RATE, sound=Waveform(samples, SAMPLE_RATE)))
 
 
-SMALL = {"prompt": "a red ball", "height": 64, "width": 64, "num_frames": 9, "seed": 7}
+SMALL: dict[str, Any] = {"prompt": "a red ball", "height": 64, "width": 64, "num_frames": 9, "seed": 7}
 # Pipelines without a size of their own, and what they need besides.
 UNSIZED = {"text_to_audio": {"prompt": "a red ball", "seed": 7}, "optical_flow": {}}
 GIVEN: Mapping[str, Any] = {
@@ -71,6 +74,14 @@ def family_for(model: str, folder: Path) -> Family:
         return with_flow(make_family(model))
     if model == "miniature-cached":
         return make_family("miniature", cache=1e9)  # skips whenever it remembers
+    if model == "miniature-enhanced":
+        tokenizer = make_tokenizer(chats=True)
+        network = learn([(f"<user>{question(SMALL['prompt'])}<answer>", GOOD)], tokenizer)
+        return make_family("miniature", prompt_enhancer=str(save(network, tokenizer, folder / "llm")))
+    if model == "ltx2-rewarded":
+        (reward := folder / "reward").mkdir()
+        make_video_reward(reward)
+        return make_family("ltx2", weights=str(make_folder(folder / "model", "2.3")), reward=str(reward), precision="float32")
     if model.startswith("ltx2-"):
         made = make_folder(folder / "model", model.removeprefix("ltx2-"))
         for seed, name in enumerate(("distilled", "dolly"), start=1):
@@ -80,14 +91,14 @@ def family_for(model: str, folder: Path) -> Family:
 
 
 def differing_steps(model: str, requests: list[dict[str, Any]], folder: str) -> dict[str, list[str]]:
-    """Return the steps of each request, and those whose results differ between the devices."""
+    """Return the classes of the stages that the requests use, and the steps whose results differ between the devices."""
     torch.set_num_threads(1)
     family = family_for(model, Path(folder))
     stages = [LocalStages(family, device=device) for device in (CPU, PRETEND)]
-    found: dict[str, list[str]] = {"steps": [], "differ": []}
+    found: dict[str, list[str]] = {"classes": [], "differ": []}
     for request in requests:
         made = [dict(results_of(request, family, each)) for each in stages]
-        found["steps"] += made[0]
+        found["classes"] += [str(ARCHITECTURES[family.architecture][step.partition(".")[0]]) for step in made[0]]
         exactly = family.architecture != "diffusers"
         found["differ"] += [step for step in made[0] if not are_alike(made[0][step], made[1][step], exactly=exactly)]
     return found
@@ -126,6 +137,8 @@ def results_of(asked: Mapping[str, Any], family: Family, stages: LocalStages) ->
             results[step.name] = stage.run_watched(call, NoProgress(), watch=lambda preview, seen=previews: seen.append(preview()))
         else:
             results[step.name] = stage.run(call, NoProgress())
+        if isinstance(call, EnhancePrompt):  # a stage that gives up returns the prompt, on both devices alike
+            assert results[step.name] == GOOD
         yield (
             f"{step.call.stage}.{step.name}",
             list(numbers_in((results[step.name], *previews), exactly=family.architecture != "diffusers")),

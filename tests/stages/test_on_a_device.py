@@ -1,16 +1,17 @@
 """Every stage computes on a device that is not the CPU as it does on the CPU, and leaves no tensor on the wrong one."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor
+from functools import cache
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from aiprod_components.families import make_family
-from aiprod_components.stages import stages_of
+from aiprod_components.stages import ARCHITECTURES, REMOTE_STAGES
 from tests.forked import forked_after
 
+Compare = Callable[[str], dict[str, list[str]]]
 STEPS = {"num_inference_steps": 2}
 # The fields of some requests, `...` where a picture or a video is given.
 OWN: list[dict[str, Any]] = [
@@ -44,6 +45,8 @@ LTX2: list[dict[str, Any]] = [
 ONE: list[dict[str, Any]] = [{}]
 MODELS = {"miniature": OWN, "ltx2-2.3": LTX2, "wan-2.1-i2v": ONE, "qwen-image": ONE, "ltx-video-0.9.1": ONE}
 MODELS["miniature-cached"] = [{"skip_guidance": {"scale": 1.0, "blocks": [1]}, **STEPS}]
+MODELS["miniature-enhanced"] = [{"enhance_prompt": True, "pipeline": "ti2vid_one_stage", **STEPS}]
+MODELS["ltx2-rewarded"] = [{"pipeline": "ti2vid_one_stage", "best_of": 2, **STEPS}]
 SLOW = {"ltx2-2.0": LTX2, "ltx2-2.5": LTX2} | dict.fromkeys(
     ("wan-2.2-a14b", "wan-2.2-5b", "hunyuan-video-1.5-i2v", "z-image", "flux-dev", "skyreels-v2", "cogvideox-1.5", "mochi"), ONE
 )
@@ -56,12 +59,21 @@ def process() -> Iterator[ProcessPoolExecutor]:
         yield pool
 
 
+@pytest.fixture(scope="module")
+def compare(process: ProcessPoolExecutor, tmp_path_factory: pytest.TempPathFactory) -> Compare:
+    """Run a model's requests on both devices, once for all tests."""
+    return cache(lambda model: process.submit(_compared, model, (MODELS | SLOW)[model], str(tmp_path_factory.mktemp("model"))).result())
+
+
 @pytest.mark.parametrize("model", [*MODELS, *(pytest.param(model, marks=pytest.mark.slow) for model in SLOW)])
-def test_every_stage_gives_the_cpu_s_results_on_another_device(model: str, process: ProcessPoolExecutor, tmp_path: Path):
-    found = process.submit(_compared, model, (MODELS | SLOW)[model], str(tmp_path)).result()
-    assert found["differ"] == []
-    if model == "miniature":
-        assert {step.partition(".")[0] for step in found["steps"]} == set(stages_of(make_family(model)))
+def test_every_stage_gives_the_cpu_s_results_on_another_device(model: str, compare: Compare) -> None:
+    assert compare(model)["differ"] == []
+
+
+def test_no_stage_of_any_family_is_left_out(compare: Compare) -> None:
+    classes = {each for stages in ARCHITECTURES.values() for each in stages.values()}
+    compared = {each for model in MODELS for each in compare(model)["classes"]}
+    assert classes - compared == {REMOTE_STAGES["engine"]}  # it asks another server, and computes nothing
 
 
 @pytest.mark.parametrize("model", ["miniature-cached", "ltx2-2.3"])
