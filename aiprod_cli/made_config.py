@@ -26,6 +26,11 @@ from aiprod_components.stages import stages_of
 GUIDED_RATIO, DISTILLED_RATIO = 8, 0.5  # denoisers that keep one refiner busy, computed in docs/ltx2.md
 WORKING = 0.05  # of a GPU's memory is left for what stages compute, where that is not known
 NOTHING: Mapping[str, float] = {}
+# Architecture -> its stages whose requests take turns and share sampler steps.
+STEPPED: Mapping[str, tuple[str, ...]] = dict.fromkeys(("aiprod", "ltx2"), ("denoiser", "refiner"))
+BATCHES = (8, 4, 2, 1)  # the sizes that a replica on a GPU tries
+BLIND_BATCH = 2  # on a shared GPU, where it is not known what stages need besides their weights
+BATCH_SLOTS = BATCHES[0] + 2  # a full batch, while one job is encoded and one decoded
 
 # What models of diffusers can do about memory, the fastest first -> the share of a stage's weights that then lies on its GPU.
 SHARES: tuple[tuple[dict[str, str], Mapping[str, float]], ...] = (
@@ -72,12 +77,14 @@ def make_config(
     args = {"name": model} | ({} if weights is None else {"weights": _absolute(weights)})
     family = make_family(**args)
     stages = stages_of(family)
-    options, whole = {}, {}
+    options, whole, stepped, batch = {}, {}, [], BATCHES[0]
     if cards:
         weights_of = {stage: weight_bytes(family, stage) for stage in stages if stage not in family.missing_weights}
         options, whole = place_stages(
             weights_of, cards, is_distilled=family.is_distilled, saves_memory=family.architecture != "aiprod", working=working
         )
+        stepped = [stage for stage in STEPPED.get(family.architecture, ()) if stage in weights_of]
+        batch = choose_shared_batch({stage: size for stage, size in weights_of.items() if stage not in whole}, cards, options, working)
     config = yaml.safe_load(CONFIG.read_text(encoding="utf-8"))
     served, api = config["applications"]
     args |= options
@@ -91,9 +98,16 @@ def make_config(
             next(each for each in served["deployments"] if each["name"] == "family"),
         ],
     }
+    slots = max(2 + 2 * sum(whole.values()), BATCH_SLOTS if stepped else 0)
+    for each in served["deployments"]:
+        # Several replicas keep the default: a call that one has accepted cannot move to another that becomes free.
+        if each["name"] in stepped and each["num_replicas"] == 1:
+            each["max_ongoing_requests"] = slots
+            if each["name"] in shared and batch < BATCHES[0]:
+                each["user_config"]["batch"] = batch
     api["args"] = {"families": [dict(args)]}
     dispatcher = next(each for each in api["deployments"] if each["name"] == "dispatcher")
-    dispatcher["user_config"] = {**dispatcher["user_config"], "slots": 2 + 2 * sum(whole.values()) if cards else 2}
+    dispatcher["user_config"] = {**dispatcher["user_config"], "slots": slots}
     return MadeConfig(config, _summary(cards, options, whole))
 
 
@@ -135,6 +149,22 @@ def place_stages(
         f"the weights have {sum(weights.values()) / 1e9:.0f} GB, for which a GPU of {smallest.memory_gb:.0f} GB is too small; "
         "hide the GPUs to use the CPU (CUDA_VISIBLE_DEVICES=), or write a config yourself"
     )
+
+
+def choose_shared_batch(
+    weights: Mapping[str, float], cards: Sequence[CardKind], options: Mapping[str, str], working: Mapping[str, float]
+) -> int:
+    """Return the largest batch of denoiser and refiner that leaves room for all stages in `weights`, which share a GPU.
+
+    A replica admits requests by the memory that is free at the moment, and PyTorch keeps what a batch has taken. So without a limit the
+    first batch could take what the decoder needs later.
+    """
+    if not working:
+        return BLIND_BATCH
+    smallest, shares = min(cards, key=lambda card: card.memory_gb), next(shares for each, shares in SHARES if each == options)
+    alone = sum(size * shares.get(stage, 1) + working.get(stage, 0) for stage, size in weights.items())
+    another = sum(working.get(stage, 0) for stage in ("denoiser", "refiner") if stage in weights)
+    return next((batch for batch in BATCHES if smallest.fits(alone + (batch - 1) * another, processes=len(weights))), 1)
 
 
 def _whole_cards(cards: int, *, is_distilled: bool) -> dict[str, int]:

@@ -46,6 +46,7 @@ applications:
         ray_actor_options: {num_cpus: 1, num_gpus: 0.1, label_selector: {aiprod-pool: small}}
       - name: refiner
         num_replicas: 1
+        max_ongoing_requests: 12  # as many as slots: up to eight take their steps together
         user_config: {threads: 4}
         ray_actor_options: {num_cpus: 1, num_gpus: 1, label_selector: {aiprod-pool: refine}}
       - name: audio_decoder

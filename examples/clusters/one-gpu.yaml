@@ -34,6 +34,7 @@ applications:
         ray_actor_options: {num_cpus: 0.2, label_selector: {aiprod-pool: small}}
       - name: denoiser
         num_replicas: 1
+        max_ongoing_requests: 10  # as many as slots: up to eight take their steps together
         user_config: {threads: 4}
         ray_actor_options: {num_cpus: 1, num_gpus: 0.3, label_selector: {aiprod-pool: small}}
       - name: reward  # small enough for the CPU
@@ -47,6 +48,7 @@ applications:
         ray_actor_options: {num_cpus: 0.5, num_gpus: 0.1, label_selector: {aiprod-pool: small}}
       - name: refiner
         num_replicas: 1
+        max_ongoing_requests: 10  # as many as slots: up to eight take their steps together
         user_config: {threads: 4}
         ray_actor_options: {num_cpus: 1, num_gpus: 0.2, label_selector: {aiprod-pool: small}}
       - name: audio_decoder  # small enough for the CPU
@@ -77,5 +79,5 @@ applications:
         ray_actor_options: {num_cpus: 0.5, label_selector: {aiprod-pool: small}}
       - name: dispatcher
         num_replicas: 1
-        user_config: {slots: 8, lease_seconds: 15}  # more than stages, so that none waits for jobs
+        user_config: {slots: 10, lease_seconds: 15}  # a batch of eight, while one job is encoded and one decoded
         ray_actor_options: {num_cpus: 0.5, label_selector: {aiprod-pool: small}}

@@ -34,6 +34,7 @@ applications:
         ray_actor_options: {num_cpus: 1, num_gpus: 0.05, accelerator_type: L4}
       - name: denoiser
         num_replicas: 1
+        max_ongoing_requests: 10  # as many as slots: up to eight take their steps together
         user_config: {threads: 4}
         ray_actor_options: {num_cpus: 1, num_gpus: 0.9, accelerator_type: H100}
       - name: upsampler
@@ -73,5 +74,5 @@ applications:
         ray_actor_options: {num_cpus: 0.5}
       - name: dispatcher
         num_replicas: 1
-        user_config: {slots: 8, lease_seconds: 15}  # one video is denoised while others are encoded, refined and decoded
+        user_config: {slots: 10, lease_seconds: 15}  # a batch is denoised while others are encoded, refined and decoded
         ray_actor_options: {num_cpus: 0.5}

@@ -1,6 +1,7 @@
 # LTX-2's distilled checkpoint on one GPU with 80 GB: 8 + 3 network calls for a video, without guidance.
 #   aiprod serve --config examples/ltx2/one-80gb.yaml
 # All nine stages share the GPU. Their weights take about 64 GB in float8 (computed); in bfloat16 they would take 113 GB and not fit.
+# One default video in each stage nearly fills the rest, so `batch` is 1. docs/capacity.md says when to raise it.
 
 proxy_location: HeadOnly
 
@@ -32,7 +33,7 @@ applications:
         ray_actor_options: {num_cpus: 1, num_gpus: 0.05}
       - name: denoiser
         num_replicas: 1
-        user_config: {threads: 4}
+        user_config: {threads: 4, batch: 1}
         ray_actor_options: {num_cpus: 1, num_gpus: 0.25}
       - name: upsampler
         num_replicas: 1
@@ -40,7 +41,7 @@ applications:
         ray_actor_options: {num_cpus: 1, num_gpus: 0.05}
       - name: refiner
         num_replicas: 1
-        user_config: {threads: 4}
+        user_config: {threads: 4, batch: 1}
         ray_actor_options: {num_cpus: 1, num_gpus: 0.25}
       - name: audio_decoder
         num_replicas: 1

@@ -144,7 +144,7 @@ def test_families_that_share_their_deployments_are_sized_apart() -> None:
 def test_a_family_without_its_folder_is_planned_from_its_config() -> None:
     served = read_served(ROOT / "examples/ltx2/l4-h100.yaml")
     assert served.absent == {"ltx2": "/models/LTX-2.3-distilled does not exist here; planned as LTX-2 2.3, distilled"}
-    assert served.families["ltx2"].is_distilled and served.slots == 8
+    assert served.families["ltx2"].is_distilled and served.slots == 10
 
 
 def test_slots_are_planned_when_dispatchers_scale_automatically(tmp_path: Path) -> None:

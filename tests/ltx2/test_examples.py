@@ -10,7 +10,10 @@ from ray.serve.schema import ServeDeploySchema
 
 from aiprod_components.families import make_family
 from aiprod_components.stages import STAGES, stages_of
+from deployments.config.defaults import with_defaults
+from deployments.config.serve_config import total_slots
 from deployments.graph import check_config
+from deployments.stage.replica import MOST_TOGETHER
 from tests.graph import ROOT
 from tests.ltx2.conftest import FolderOf
 
@@ -81,6 +84,13 @@ def test_an_examples_stages_fit_the_cards_that_it_is_for_in_whatever_order_they_
     for kind, count in cards.items():
         for order in (sorted(shares[kind]), sorted(shares[kind], reverse=True)):
             assert len(packed(order)) <= count, (kind, order)
+
+
+@pytest.mark.parametrize(("example", "stage"), [("eight-h100", "refiner"), ("eight-h100-pairs", "refiner"), ("l4-h100", "denoiser")])
+def test_a_single_replica_with_room_on_its_card_can_fill_a_batch(example: str, stage: str) -> None:
+    config = yaml.safe_load(EXAMPLES[example].read_text())
+    (single,) = [with_defaults(each) for each in stages_in(config) if each["name"] == stage]
+    assert single["max_ongoing_requests"] == total_slots(config) >= MOST_TOGETHER
 
 
 def packed(shares: list[float]) -> list[float]:
