@@ -8,7 +8,12 @@ import pytest
 import yaml
 from ray.serve.schema import ServeDeploySchema
 
+from aiprod_capacity.cards import CardKind
+from aiprod_capacity.fit import Saving, with_saving
+from aiprod_capacity.rehearsal import Rehearsal
 from aiprod_components.families import make_family
+from aiprod_components.families.ltx2 import ltx2_without_weights
+from aiprod_components.pipelines import default_pipeline, parse_request
 from aiprod_components.stages import STAGES, stages_of
 from deployments.config.defaults import with_defaults
 from deployments.config.serve_config import total_slots
@@ -91,6 +96,18 @@ def test_a_single_replica_with_room_on_its_card_can_fill_a_batch(example: str, s
     config = yaml.safe_load(EXAMPLES[example].read_text())
     (single,) = [with_defaults(each) for each in stages_in(config) if each["name"] == stage]
     assert single["max_ongoing_requests"] == total_slots(config) >= MOST_TOGETHER
+
+
+@pytest.mark.slow
+def test_one_card_holds_the_default_video_at_true_size_in_the_batches_of_its_example() -> None:
+    config = yaml.safe_load(EXAMPLES["one-80gb"].read_text())
+    args, card = config["applications"][0]["args"], CardKind("H100", 85)  # sold as 80 GB, which are GiB
+    family = with_saving(ltx2_without_weights("2.3", args["variant"]), Saving("precision", args["precision"], ()))
+    request = parse_request({"prompt": "waves", "pipeline": default_pipeline(family)}, family=family)
+    needs = Rehearsal(family, request.plan(family)).stages
+    batches = {each["name"]: each["user_config"].get("batch", MOST_TOGETHER) for each in stages_in(config)}
+    others = sum((batches[stage] - 1) * (needs[stage].peak - needs[stage].weights) for stage in ("denoiser", "refiner"))
+    assert card.fits(sum(each.peak for each in needs.values()) + others, processes=len(batches))
 
 
 def packed(shares: list[float]) -> list[float]:
