@@ -10,7 +10,7 @@ from typing import Any
 
 from aiprod_capacity.cards import CARDS, OFFLOADED, CardKind, format_bytes
 from aiprod_capacity.fit import savings_of, with_saving
-from aiprod_capacity.placed_stages import PlacedStage
+from aiprod_capacity.placed_stages import Group, PlacedStage, describe_group
 from aiprod_capacity.rehearsal import Rehearsal, StageNeeds
 from aiprod_components.errors import ConfigError
 from aiprod_components.families.base import Family
@@ -22,7 +22,6 @@ from aiprod_components.pipelines.video_request import VideoRequest
 PROMPT, ONE_STAGE = "waves", "ti2vid_one_stage"
 UNGUIDED: Mapping[str, Any] = {"guidance_scale": 1.0, "modality_guidance_scale": 1.0, "skip_guidance": None, "audio_guidance": {}}
 CERTAIN = 0.9  # of the rehearsed memory beside the weights, which is right within 10 %
-Group = Sequence[PlacedStage]  # on one card
 
 
 def find_refusals(family: Family, groups: Sequence[Group], card: CardKind) -> Iterator[str]:
@@ -34,7 +33,7 @@ def find_refusals(family: Family, groups: Sequence[Group], card: CardKind) -> It
         # One stage computes at a time, in one of its replicas.
         least = sum(each.weights for each in needs.values()) + CERTAIN * max(_working(*each) for each in needs.items())
         if least > card.memory_gb * 1e9:
-            problem = f"{_names(group)}: not even the smallest video ({_shape(request)}) fits on {_title(card)}"
+            problem = f"{describe_group(group)}: not even the smallest video ({_shape(request)}) fits on {_title(card)}"
             yield f"{problem}, it needs at least {format_bytes(least)}; {_way_out(group, family, rehearsal, card)}"
 
 
@@ -45,9 +44,9 @@ def find_warnings(family: Family, groups: Sequence[Group], card: CardKind) -> It
     for group in groups:
         needs = _needs_of(group, family, rehearsal)
         if not _fits(needs, card):
-            problem = f"{_names(group)}: the default video of {family.name} ({_shape(request)}) may run out of memory on {_title(card)}"
+            problem = f"the default video of {family.name} ({_shape(request)}) may run out of memory on {_title(card)}"
             taken = f"it needs {format_bytes(_total(needs))} and a margin"
-            yield f"{problem}, {taken}; ask for smaller videos, or {_way_out(group, family, rehearsal, card)}"
+            yield f"{describe_group(group)}: {problem}, {taken}; ask for smaller videos, or {_way_out(group, family, rehearsal, card)}"
 
 
 def _smallest_request(family: Family) -> VideoRequest:
@@ -126,10 +125,6 @@ def _can_offload(family: Family) -> bool:
     except ConfigError:  # it does not go with the other options
         return False
     return True
-
-
-def _names(group: Group) -> str:
-    return ", ".join(each.name for each in group) + (" together" if len(group) > 1 else "")
 
 
 def _shape(request: VideoRequest) -> str:

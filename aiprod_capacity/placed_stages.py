@@ -38,6 +38,14 @@ class PlacedStage:
         return f"{self.family}.{self.stage}"
 
 
+Group = Sequence[PlacedStage]  # on one card
+
+
+def describe_group(group: Group) -> str:
+    """Name the stages of a group for a message."""
+    return ", ".join(each.name for each in group) + (" together" if len(group) > 1 else "")
+
+
 def find_placed_stages(config: Mapping[str, Any], families: Sequence[Family]) -> list[PlacedStage]:
     """Return the stages of a checked config that ask for a GPU and have weights."""
     placed: list[PlacedStage] = []

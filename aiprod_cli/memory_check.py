@@ -16,7 +16,7 @@ from tempfile import TemporaryFile
 from typing import Any
 
 from aiprod_capacity.cards import CardKind
-from aiprod_capacity.placed_stages import PlacedStage, certain_groups, find_placed_stages, likely_groups
+from aiprod_capacity.placed_stages import Group, PlacedStage, certain_groups, describe_group, find_placed_stages, likely_groups
 from aiprod_cli import made_config
 from aiprod_cli.local_server import ROOT, ServerError
 from aiprod_components.errors import AiprodError
@@ -27,7 +27,6 @@ from deployments.config.settings import FamilyArgs
 
 ROOM = 4e9  # bytes beside the weights that are enough for a smallest video: twice what that of LTX-2 takes
 SMALLEST, DEFAULT = "smallest", "default"
-Groups = Sequence[Sequence[PlacedStage]]
 
 
 def check_memory(config: Mapping[str, Any], families: Sequence[Family]) -> CardKind | None:
@@ -43,10 +42,10 @@ def check_memory(config: Mapping[str, Any], families: Sequence[Family]) -> CardK
     card, groups = max(cards, key=lambda card: card.memory_gb), certain_groups(placed, cards=len(cards))
     fullest = max(groups, key=lambda group: sum(each.weights for each in group), default=())
     if (size := sum(each.weights for each in fullest)) > card.memory_gb * 1e9:
-        name = ", ".join(each.name for each in fullest) + (" together" if len(fullest) > 1 else "")
         raise ServerError(
-            f"{name}: {size / 1e9:.0f} GB of weights do not fit on {card.name} with {card.memory_gb:.0f} GB; see `aiprod fit` "
-            "for the cards that they need, or set precision: float8 or offload: group in the family's args where it has them"
+            f"{describe_group(fullest)}: {size / 1e9:.0f} GB of weights do not fit on {card.name} with {card.memory_gb:.0f} GB; "
+            "see `aiprod fit` for the cards that they need, or set precision: float8 or offload: group in the family's args "
+            "where it has them"
         )
     if tight := [group for group in groups if _most_weights(group, config, families) + ROOM > card.memory_gb * 1e9]:
         with _rehearsing(SMALLEST, config, tight, card) as answers:
@@ -71,7 +70,7 @@ def warning_of_memory(config: Mapping[str, Any], families: Sequence[Family], car
         yield
 
 
-def _most_weights(group: Sequence[PlacedStage], config: Mapping[str, Any], families: Sequence[Family]) -> float:
+def _most_weights(group: Group, config: Mapping[str, Any], families: Sequence[Family]) -> float:
     """Add up the weights of a group, twice for the families that may keep them in float32."""
     wide = {family.name for family in families if family.architecture == "aiprod"}
     wide |= {each["args"]["name"] for each in applications_of(FAMILY_BUILDER, config) if each["args"].get("precision") == "float32"}
@@ -79,7 +78,9 @@ def _most_weights(group: Sequence[PlacedStage], config: Mapping[str, Any], famil
 
 
 @contextmanager
-def _rehearsing(video: str, config: Mapping[str, Any], groups: Groups, card: CardKind) -> Iterator[Callable[[], dict[str, list[str]]]]:
+def _rehearsing(
+    video: str, config: Mapping[str, Any], groups: Sequence[Group], card: CardKind
+) -> Iterator[Callable[[], dict[str, list[str]]]]:
     """Start the child, and give a function that waits for its findings by family. A child that fails has found nothing."""
     question = {
         "video": video,
