@@ -156,8 +156,8 @@ def choose_shared_batch(
 ) -> int:
     """Return the largest batch of denoiser and refiner that leaves room for all stages in `weights`, which share a GPU.
 
-    A replica admits requests by the memory that is free at the moment, and PyTorch keeps what a batch has taken. So without a limit the
-    first batch could take what the decoder needs later.
+    A replica admits requests by the memory that is free at the moment, and keeps what a batch has taken until its last request is
+    done. So without a limit a batch could take what the decoder needs meanwhile.
     """
     if not working:
         return BLIND_BATCH

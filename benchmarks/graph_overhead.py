@@ -32,7 +32,7 @@ from deployments.graph import check_config
 
 CONFIG = ROOT / "serve_config.yaml"
 RESULT = RESULTS / "graph_overhead.json"
-# What requests change of the one before them, whose steps they find in the cache.
+# What requests change of the first one, whose steps they find in the cache.
 AGAIN: dict[str, dict[str, Any]] = {
     "new": {},
     "with another seed": {"seed": 0},

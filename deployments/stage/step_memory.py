@@ -28,7 +28,7 @@ class StepMemory:
         return max(sum(MARGIN * self._row_bytes[kind] * total <= free for total in accumulate(rows)), 1)
 
     def release(self) -> None:
-        """Give back to the card what batches have taken: other stages on it were planned beside one request of this one."""
+        """Give back to the card what batches have taken, for other stages on it. PyTorch would keep it."""
         if self._was_shared:
             self._was_shared = False
             torch.cuda.empty_cache()
