@@ -194,8 +194,9 @@ def test_without_keys_the_page_is_for_this_machine(tmp_path):
 @pytest.mark.parametrize("meanwhile", ["the claims are held", "the job is cancelled"])
 def test_a_completed_attempt_is_counted_even_if_the_databases_answer_is_lost(meanwhile, args, monkeypatch):
     async def run():
-        async with working(args, Stages(), monkeypatch, lease_seconds=1) as dispatcher:
-            written, answered, finish = threading.Event(), threading.Event(), dispatcher.storage.jobs.finish
+        async with working(args, Stages(), monkeypatch) as dispatcher:
+            jobs, written, answered, unheld = dispatcher.storage.jobs, threading.Event(), threading.Event(), threading.Semaphore(0)
+            finish, heartbeat = jobs.finish, jobs.heartbeat
 
             def slow(claim, *rest):
                 is_written = finish(claim, *rest)
@@ -203,11 +204,18 @@ def test_a_completed_attempt_is_counted_even_if_the_databases_answer_is_lost(mea
                 answered.wait(30)
                 return is_written
 
-            monkeypatch.setattr(dispatcher.storage.jobs, "finish", slow)
+            def counted(claims, seconds):
+                if not (held := heartbeat(claims, seconds)):
+                    unheld.release()
+                return held
+
+            monkeypatch.setattr(jobs, "finish", slow)
+            monkeypatch.setattr(jobs, "heartbeat", counted)
             video = ask(dispatcher, 1)
             assert await asyncio.to_thread(written.wait, 30)
             if meanwhile == "the claims are held":
-                await asyncio.sleep(1.0)  # four times what lies between two heartbeats
+                for _ in range(2):  # by the second heartbeat the dispatcher has acted on the first
+                    assert await asyncio.to_thread(unheld.acquire, timeout=30)
                 answered.set()
             else:
                 asyncio.get_running_loop().call_later(0.2, answered.set)
