@@ -4,19 +4,24 @@ python -m benchmarks.lora_rounding
 
 Prints the table of docs/ltx2.md. The layer is 1024 x 1024 with normal weights of deviation 0.02, and the LoRA is random, of rank 16. A cell
 has the share of the change that is kept, and the distance from the exact sum as a share of the weights' norm.
+Then it times the fusion of one layer of LTX-2's size, with a LoRA of the published rank.
 """
 
 import sys
 from collections.abc import Iterator
+from functools import partial
+from typing import Any
 
 import torch
-from torch import Tensor
+from torch import Tensor, nn
 
 from aiprod_components.kernels.float8 import NARROW, narrow, round_stochastically
-from aiprod_components.stages.ltx2.fusion import kept_share
+from aiprod_components.stages.ltx2.fusion import fuse_erased_layers, kept_share
+from benchmarks.measuring import medians
 
 WIDTH, RANK, DEVIATION = 1024, 16, 0.02
 SIZES = (0.001, 0.003, 0.01, 0.03, 0.1)  # the change's norm as a share of the weights'
+TRUE_WIDTH, TRUE_RANK = 4096, 384
 
 
 def fuse_each_way(weight: Tensor, change: Tensor) -> dict[tuple[str, str], Tensor]:
@@ -48,5 +53,27 @@ def table_rows() -> Iterator[list[str]]:
         yield from ([kind, f"`{precision}`", rounding, *row] for (precision, rounding), row in cells.items())
 
 
+def fusion_seconds() -> list[float]:
+    """Return the seconds that a layer on the grid takes to fuse, rounded to the nearest and stochastically."""
+    from peft import LoraConfig, inject_adapter_in_model
+
+    network: Any = nn.Sequential(nn.Linear(TRUE_WIDTH, TRUE_WIDTH, bias=False, dtype=torch.bfloat16))
+    network._skip_layerwise_casting_patterns = ()
+    inject_adapter_in_model(LoraConfig(r=TRUE_RANK, lora_alpha=TRUE_RANK, target_modules=["0"]), network, "distilled")
+    layer = network.requires_grad_(False)[0]
+    weight = layer.base_layer.weight.to(NARROW).bfloat16()
+
+    def fuse(*, is_stochastic: bool) -> None:
+        layer.base_layer.weight.copy_(weight)
+        layer.lora_B["distilled"].weight.normal_(0, 3e-4)
+        layer.merged_adapters.clear()
+        if is_stochastic:
+            fuse_erased_layers(network, "distilled")
+        layer.merge()
+
+    return [seconds for seconds, _ in medians(partial(fuse, is_stochastic=False), partial(fuse, is_stochastic=True), repeats=5)]
+
+
 if __name__ == "__main__":
     sys.stdout.writelines(f"| {' | '.join(row)} |\n" for row in table_rows())
+    sys.stdout.write("\na layer is fused in {:.2f} s, and with stochastic rounding in {:.2f} s\n".format(*fusion_seconds()))

@@ -13,6 +13,7 @@ from torch import Tensor
 from aiprod_components.families import make_family
 from aiprod_components.families.ltx2 import LTX2Family
 from aiprod_components.kernels.float8 import NARROW, narrow
+from aiprod_components.stages.ltx2 import fusion
 from aiprod_components.stages.ltx2.fusion import kept_share
 from aiprod_components.stages.ltx2.network import JointNetwork
 from tests.ltx2.conftest import FolderOf
@@ -48,8 +49,11 @@ def fused_weight(folder: Path, precision: str, *, layer: str = LAYER) -> Tensor:
     return network._transformer.get_submodule(layer).weight.float()
 
 
-def test_a_small_lora_survives_in_the_mean_where_nearest_rounding_erases_it(write: Write, tmp_path: Path):
+@pytest.mark.parametrize("part", [fusion.PART, 600], ids=["whole", "in parts"])
+def test_a_small_lora_survives_in_the_mean_where_nearest_rounding_erases_it(part: int, write: Write, tmp_path: Path, monkeypatch):
+    monkeypatch.setattr(fusion, "PART", part)
     weight, change = write(SMALL, on_grid=True)
+    assert weight.numel() > 3 * 600
     assert kept_share(weight, change, fused_weight(tmp_path, "bfloat16").to(NARROW)) < 0.3
     # The layer is small and few of its weights move, so the share scatters.
     assert kept_share(weight, change, fused_weight(tmp_path, "float8")) == pytest.approx(1, abs=0.2)

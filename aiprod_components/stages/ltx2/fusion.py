@@ -15,6 +15,7 @@ from torch import Tensor
 from aiprod_components.kernels.float8 import NARROW, round_stochastically
 
 ENOUGH_KEPT = 0.9  # of a change; where nearest rounding keeps this share, its lower noise counts for more
+PART = 2**18  # numbers at a time, which stay in the processor's cache; so many also decide how a layer is rounded
 
 
 @torch.no_grad()
@@ -27,18 +28,29 @@ def fuse_erased_layers(transformer: Any, adapter: str) -> None:
         if adapter not in getattr(layer, "lora_B", ()) or any(re.search(pattern, name) for pattern in wide):
             continue
         weight, up, down = layer.base_layer.weight, layer.lora_B[adapter].weight, layer.lora_A[adapter].weight
-        if weight.is_meta or not is_on_grid(weight):
-            continue
+        if not weight.is_meta and is_on_grid(weight[0]):  # one row tells most weights apart
+            _fuse_if_erased(weight, up, down.double() * layer.scaling[adapter], name=name)
+
+
+def _fuse_if_erased(weight: Float[Tensor, "M K"], up: Float[Tensor, "M R"], down: Float[Tensor, "R K"], *, name: str) -> None:
+    def change_of(rows: slice) -> Tensor:
         # In float32 the last bits depend on the processor and its threads, and replicas would round some weights differently.
-        change = (up.double() @ down.double() * layer.scaling[adapter]).float()
-        if kept_share(weight, change, (weight + change.to(weight.dtype)).to(NARROW)) < ENOUGH_KEPT:
-            weight.copy_(round_stochastically(weight + change, seed=zlib.crc32(name.encode())))
-            up.zero_()
+        return (up[rows].double() @ down).float()
+
+    count = max(PART // weight.shape[1], 1)
+    parts = [slice(first, first + count) for first in range(0, len(weight), count)]
+    sample = slice(None, None, len(parts))
+    some, change = weight[sample], change_of(sample)
+    is_erased = kept_share(some, change, (some + change.to(some.dtype)).to(NARROW)) < ENOUGH_KEPT
+    if is_erased and all(is_on_grid(weight[rows]) for rows in parts):
+        for rows in parts:
+            weight[rows] = round_stochastically(weight[rows] + change_of(rows), seed=zlib.crc32(f"{name}.{rows.start}".encode()))
+        up.zero_()
 
 
 def is_on_grid(weight: Tensor) -> bool:
     """Return whether float8 holds every number of a weight exactly."""
-    return all(torch.equal(part.to(NARROW).to(part.dtype), part) for part in (weight[0], weight))  # one row tells most weights apart
+    return torch.equal(weight.to(NARROW).to(weight.dtype), weight)
 
 
 def kept_share(weight: Float[Tensor, "M K"], change: Float[Tensor, "M K"], fused: Float[Tensor, "M K"]) -> float:
