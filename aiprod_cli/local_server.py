@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 
 ROOT = Path(__file__).parents[1]
 CONFIG = Path(__file__).with_name("serve_config.yaml")  # in a checkout a link to the one at its root
+START_SECONDS = 600
 LOOPBACK = "127.0.0.1"
 DEFAULT_PORT, DEFAULT_GRPC_PORT = 8000, 9000
 NICENESS = "RAY_worker_niceness"
@@ -88,7 +89,7 @@ def running_server(
     port: int | None,
     grpc_port: int | None = None,
     host: str = LOOPBACK,
-    patience: float = 600.0,
+    patience: float = START_SECONDS,
     log: IO[bytes] | None = None,
     data: Path | None = None,
     dashboard: bool = False,
@@ -263,7 +264,7 @@ def _wait_until_ready(url: str, *, process: subprocess.Popen[bytes], patience: f
             if process.poll() is not None:
                 raise ServerError("the server ended before it was ready")
             time.sleep(0.25)
-    raise ServerError(f"the server was not ready after {patience:.0f} s")
+    raise ServerError(f"the server was not ready after {patience:.0f} s (see `serve --start-timeout`)")
 
 
 def _reason(folder: Path, process: subprocess.Popen[bytes]) -> str:

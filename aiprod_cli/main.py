@@ -7,6 +7,7 @@ import os
 import shlex
 from contextlib import ExitStack
 from dataclasses import asdict, replace
+from functools import partial
 from importlib.metadata import version
 from pathlib import Path
 from tempfile import NamedTemporaryFile, TemporaryDirectory
@@ -16,7 +17,7 @@ import typer
 
 from aiprod_cli import capacity, convert, data, evaluate, fit, jobs, k8s, keys, publish, train
 from aiprod_cli.exits import RETURN_SECONDS, AsJson, err, group, print_json
-from aiprod_cli.local_server import CONFIG, ServerError, interruptible, place_of, running_server
+from aiprod_cli.local_server import CONFIG, START_SECONDS, ServerError, interruptible, place_of, running_server
 from aiprod_cli.options import with_option_names, with_settings
 from aiprod_cli.outputs import as_named, check_output, for_a_picture, new_file, write_output
 from aiprod_cli.terminal import (
@@ -164,6 +165,7 @@ def serve(
     grpc_port: Annotated[
         int | None, typer.Option(min=1, max=65535, help="The gRPC port. [default: the config's; a free one with --port]")
     ] = None,
+    start_timeout: Annotated[int, typer.Option(min=1, help="Seconds that the models have to load.")] = START_SECONDS,
     verbose: Annotated[bool, typer.Option("--verbose", help="Print the log of Ray and the server instead of writing a file.")] = False,
     dashboard: Annotated[
         bool, typer.Option("--dashboard", help="Start Ray's dashboard too, which `serve status` and `ray status` ask.")
@@ -177,10 +179,9 @@ def serve(
     args: dict[str, Any] = {"keys": True} if keys else {}
     if allow_origin:
         args["allowed_origins"] = allow_origin
-    create_key = f"aiprod keys create TENANT{'' if config is None else f' --config {shlex.quote(str(config))}'}"
     if data is not None:
         args["data"] = str(data.absolute())
-        create_key = f"AIPROD_DATA={shlex.quote(str(data.absolute()))} {create_key}"
+    create_key = _key_command(config, data)
     with ExitStack() as stack:
         if model is not None:
             config = save or Path(stack.enter_context(TemporaryDirectory())) / "serve_config.yaml"
@@ -189,11 +190,9 @@ def serve(
         if log is not None:
             err.say(f"the server's log is {log.name}")
             stack.callback(_remove_if_empty, Path(log.name))  # nothing was started
-        config = config or CONFIG
+        start = partial(running_server, config or CONFIG, port=port, grpc_port=grpc_port, host=host, patience=start_timeout)
         with startup_progress(log, console=err):
-            server = stack.enter_context(
-                running_server(config, port=port, grpc_port=grpc_port, host=host, log=log, dashboard=dashboard, api_args=args, warn=err.say)
-            )
+            server = stack.enter_context(start(log=log, dashboard=dashboard, api_args=args, warn=err.say))
         faces = server.url if server.grpc is None else f"{server.url}, gRPC at {server.grpc}"
         for line in filter(None, (*server.families, server.warning)):
             err.say(line)
@@ -207,6 +206,12 @@ def serve(
             err.say("stopping")
             return
         raise ServerError(f"the server ended by itself with code {code}{place_of(log)}")
+
+
+def _key_command(config: Path | None, data: Path | None) -> str:
+    """Return the command that creates an API key for this server."""
+    command = f"aiprod keys create TENANT{'' if config is None else f' --config {shlex.quote(str(config))}'}"
+    return command if data is None else f"AIPROD_DATA={shlex.quote(str(data.absolute()))} {command}"
 
 
 def _make_config(model: str, weights: str | None, path: Path) -> None:

@@ -123,6 +123,10 @@ def serve(monkeypatch: pytest.MonkeyPatch, *options: str, **ready: Any) -> tuple
     return CliRunner().invoke(cli.app, ["serve", *options]).stderr.splitlines(), started
 
 
+def test_serve_waits_as_long_for_the_models_as_it_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert [serve(monkeypatch, *options)[1]["patience"] for options in ((), ("--start-timeout", "3600"))] == [600, 3600]
+
+
 def test_serve_prints_the_licences(monkeypatch: pytest.MonkeyPatch) -> None:
     lines, _ = serve(monkeypatch, families=("ltx2: LTX-2 2.3; licence: its own [terms]",))
     assert lines[-3:-1] == ["ltx2: LTX-2 2.3; licence: its own [terms]", "ready in 1 s: http://127.0.0.1:8000"]
@@ -228,7 +232,7 @@ def test_a_port_is_kept_for_a_server_that_does_not_listen_yet() -> None:
 def test_a_start_that_takes_too_long_says_what_is_not_ready_and_where_the_log_is(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("STAND_IN_STATE", "DEPLOYING")
     monkeypatch.setenv("STAND_IN_REASON", "miniature/refiner is updating")
-    said = f"not ready after 1 s: miniature/refiner is updating; its log is {tmp_path}/log$"
+    said = rf"not ready after 1 s \(see `serve --start-timeout`\): miniature/refiner is updating; its log is {tmp_path}/log$"
     with (tmp_path / "log").open("wb") as log, pytest.raises(ServerError, match=said):
         start(patience=1.0, log=log)
 
