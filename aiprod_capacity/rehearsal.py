@@ -25,6 +25,8 @@ from aiprod_capacity.outlines import outlined
 from aiprod_components.calls import DecodeVideo, Denoise, DenoiseSound, Refine, Sample
 from aiprod_components.errors import ConfigError
 from aiprod_components.families.base import Family
+from aiprod_components.families.diffusers import DiffusersFamily
+from aiprod_components.families.ltx2 import LTX2Family
 from aiprod_components.local import NoProgress
 from aiprod_components.plan import Call, Plan, fill
 from aiprod_components.stages import make_stage, stages_of
@@ -79,7 +81,7 @@ class Rehearsal:
     def __init__(self, family: Family, plan: Plan) -> None:
         if other := next((step.place for step in plan.steps if step.other is not None), None):
             raise ConfigError(f"{other} is another model's stage, and only one model is rehearsed; leave first_frame_model out")
-        self._family = outlined(family)
+        self._family, self._plan = outlined(family), plan
         self._calls: dict[str, Call[Any]] = {}
         self.steps: dict[str, StageNeeds] = {}
         self._tried: list[tuple[str, Family, StageNeeds]] = []  # stages with other options; families have no hash
@@ -111,9 +113,18 @@ class Rehearsal:
             return reduce(StageNeeds.beside, (self.steps[name] for name in own))
         needs = next((needs for *tried, needs in self._tried if tried == [stage, family]), None)
         if needs is None:
-            needs = reduce(StageNeeds.beside, (rehearse(outlined(family), self._calls[name])[0] for name in own))
+            if _dtype_of(family) == _dtype_of(self._family):
+                needs = reduce(StageNeeds.beside, (rehearse(outlined(family), self._calls[name])[0] for name in own))
+            else:  # the stage's inputs change too
+                last = list(self._calls).index(own[-1])
+                needs = Rehearsal(family, replace(self._plan, steps=self._plan.steps[: last + 1])).needs_of(stage)
             self._tried.append((stage, family, needs))
         return needs
+
+
+def _dtype_of(family: Family) -> torch.dtype | None:
+    """Return the dtype of what the stages pass on, where an option changes it."""
+    return family.options.dtype if isinstance(family, LTX2Family | DiffusersFamily) else None
 
 
 def rehearse(family: Family, call: Call[Any]) -> tuple[StageNeeds, Any]:
