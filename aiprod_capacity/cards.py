@@ -45,7 +45,7 @@ CARDS = (
     CardKind("H200", 141, 989, 4800),
     CardKind("B200", 180, 2250, 8000),
 )
-SIZE = re.compile(r"(\d+(?:\.\d+)?)\s*g(?:i?b)?\b", re.IGNORECASE)
+SIZE = re.compile(r"(?<![a-z\d,.])(\d+(?:\.\d+)?)\s*g(?:(i?)b)?\b", re.IGNORECASE)  # an A10G is no card of 10 GB
 BARE_SIZE = re.compile(r"\s*\d{1,3}(\.\d+)?\s*")  # longer numbers are names, such as 4090
 
 
@@ -55,7 +55,8 @@ def format_bytes(size: float) -> str:
 
 def find_card(text: str) -> CardKind:
     """Return the card of this name, with this memory, such as 80GB, or with both. Raises InvalidRequestError for another text."""
-    sizes = [float(size) for size in ([text] if BARE_SIZE.fullmatch(text) else SIZE.findall(text)) if float(size)]
+    found = [(text, "")] if BARE_SIZE.fullmatch(text) else SIZE.findall(text)
+    sizes = [round(float(size) * 2**30 / 1e9, 1) if is_binary else float(size) for size, is_binary in found if float(size)]
     for card in CARDS:
         name = card.name.replace("RTX ", "")
         if re.search(rf"{name}(?!\d)", text, re.IGNORECASE):  # an L40 is no L4

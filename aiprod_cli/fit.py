@@ -107,8 +107,9 @@ def _save(model: str, weights: Path | None, needs: "dict[str, StageNeeds]", *, c
     from aiprod_cli.made_config import find_cards, make_config
 
     cards = find_cards() or [card] * count
+    sizes = {stage: each.weights for stage, each in needs.items()}
     working = {stage: each.peak - each.weights for stage, each in needs.items()}
-    made = make_config(model, None if weights is None else str(weights), cards, working=working)
+    made = make_config(model, None if weights is None else str(weights), cards, sizes=sizes, working=working)
     made.write(path)
     return made.summary
 

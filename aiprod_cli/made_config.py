@@ -29,7 +29,7 @@ NOTHING: Mapping[str, float] = {}
 # Architecture -> its stages whose requests take turns and share sampler steps.
 STEPPED: Mapping[str, tuple[str, ...]] = dict.fromkeys(("aiprod", "ltx2"), ("denoiser", "refiner"))
 BATCHES = (8, 4, 2, 1)  # the sizes that a replica on a GPU tries
-BLIND_BATCH = 2  # on a shared GPU, where it is not known what stages need besides their weights
+BLIND_BATCH = 2  # on a shared GPU that the weights fill by half at most, where it is not known what stages need besides
 BATCH_SLOTS = BATCHES[0] + 2  # a full batch, while one job is encoded and one decoded
 
 # What models of diffusers can do about memory, the fastest first -> the share of a stage's weights that then lies on its GPU.
@@ -68,9 +68,15 @@ def find_cards() -> list[CardKind]:
 
 
 def make_config(
-    model: str, weights: str | None, cards: Sequence[CardKind], *, cpus: int = os.cpu_count() or 1, working: Mapping[str, float] = NOTHING
+    model: str,
+    weights: str | None,
+    cards: Sequence[CardKind],
+    *,
+    cpus: int = os.cpu_count() or 1,
+    sizes: Mapping[str, float] = NOTHING,
+    working: Mapping[str, float] = NOTHING,
 ) -> MadeConfig:
-    """Make a config. `working` is what stages need besides their weights, in bytes, where that is known.
+    """Make a config. `sizes` is what the weights of stages take and `working` what they need besides, in bytes, where that is rehearsed.
 
     Raises AiprodError for weights that cannot be served, and ServerError if they do not fit the cards.
     """
@@ -79,7 +85,7 @@ def make_config(
     stages = stages_of(family)
     options, whole, stepped, batch = {}, {}, [], BATCHES[0]
     if cards:
-        weights_of = {stage: weight_bytes(family, stage) for stage in stages if stage not in family.missing_weights}
+        weights_of = {stage: sizes.get(stage) or weight_bytes(family, stage) for stage in stages if stage not in family.missing_weights}
         options, whole = place_stages(
             weights_of, cards, is_distilled=family.is_distilled, saves_memory=family.architecture != "aiprod", working=working
         )
@@ -133,8 +139,8 @@ def place_stages(
 ) -> tuple[dict[str, str], dict[str, int]]:
     """Return the options with which all weights fit, and how many replicas of which stages have a GPU of their own.
 
-    `weights` are bytes in bfloat16, by stage; stages that lack theirs idle, and are left out. `saves_memory`: whether the family has these
-    options. `working` is what they need besides. Raises ServerError if none helps.
+    `weights` are bytes without options, by stage; stages that lack theirs idle, and are left out. `saves_memory`: whether the family has
+    these options. `working` is what they need besides. Raises ServerError if none helps.
     """
     whole = _whole_cards(len(cards), is_distilled=is_distilled) if "refiner" in weights else {"denoiser": len(cards) - 1}
     whole = {stage: count for stage, count in whole.items() if count}
@@ -142,7 +148,7 @@ def place_stages(
     reserve = 0 if working else WORKING * smallest.memory_gb * 1e9
     groups = [[stage for stage in weights if stage not in whole], *([stage] for stage in whole)]  # that share a GPU
     for options, shares in SHARES if saves_memory else SHARES[:1]:
-        needs = {stage: size * shares.get(stage, 1) + working.get(stage, 0) for stage, size in weights.items()}
+        needs = _needs(weights, shares, working)
         if all(smallest.fits(sum(needs[stage] for stage in group) + reserve, processes=len(group)) for group in groups):
             return dict(options), whole
     raise ServerError(
@@ -159,12 +165,16 @@ def choose_shared_batch(
     A replica admits requests by the memory that is free at the moment, and keeps what a batch has taken until its last request is
     done. So without a limit a batch could take what the decoder needs meanwhile.
     """
-    if not working:
-        return BLIND_BATCH
     smallest, shares = min(cards, key=lambda card: card.memory_gb), next(shares for each, shares in SHARES if each == options)
-    alone = sum(size * shares.get(stage, 1) + working.get(stage, 0) for stage, size in weights.items())
+    alone = sum(_needs(weights, shares, working).values())
+    if not working:
+        return BLIND_BATCH if alone <= smallest.memory_gb * 1e9 / 2 else 1
     another = sum(working.get(stage, 0) for stage in ("denoiser", "refiner") if stage in weights)
     return next((batch for batch in BATCHES if smallest.fits(alone + (batch - 1) * another, processes=len(weights))), 1)
+
+
+def _needs(weights: Mapping[str, float], shares: Mapping[str, float], working: Mapping[str, float]) -> dict[str, float]:
+    return {stage: size * shares.get(stage, 1) + working.get(stage, 0) for stage, size in weights.items()}
 
 
 def _whole_cards(cards: int, *, is_distilled: bool) -> dict[str, int]:

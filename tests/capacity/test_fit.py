@@ -12,7 +12,7 @@ import pytest
 import torch
 from typer.testing import CliRunner
 
-from aiprod_capacity.cards import CardKind, find_card
+from aiprod_capacity.cards import MARGIN, PROCESS_GB, CardKind, find_card
 from aiprod_capacity.computed_times import completed
 from aiprod_capacity.rehearsal import Meter, Rehearsal
 from aiprod_cli import made_config
@@ -101,6 +101,18 @@ def test_the_saved_config_is_valid(tmp_path: Path, monkeypatch: pytest.MonkeyPat
     assert check_config(tmp_path / "made.yaml")
 
 
+def test_the_saved_batch_leaves_room_for_the_weights_as_they_are_served(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(made_config, "find_cards", list)
+    stages = {each["stage"]: each for each in run("miniature")[1]["stages"]}
+    another = sum(stages[name]["peak_gb"] - stages[name]["weights_gb"] for name in ("denoiser", "refiner"))
+    pair = MARGIN * (sum(each["peak_gb"] for each in stages.values()) + another) + PROCESS_GB * len(stages)
+    for room, batch in ((0.01, 2), (-0.01, 1)):
+        path = tmp_path / f"{batch}.yaml"
+        assert run("miniature", "--card", f"{pair + room}GB", "--save", str(path))[0] == 0
+        denoiser = next(each for each in check_config(path)["applications"][0]["deployments"] if each["name"] == "denoiser")
+        assert denoiser["user_config"]["batch"] == batch
+
+
 @pytest.mark.parametrize(
     ("text", "name"),
     [
@@ -110,7 +122,8 @@ def test_the_saved_config_is_valid(tmp_path: Path, monkeypatch: pytest.MonkeyPat
         ("141 GB", "H200"),
         ("32gb", "a card of 32 GB"),
         ("80", "H100"),
-        ("48 GiB", "L40S"),
+        ("48G", "L40S"),
+        ("H100 80 GiB", "H100 of 85.9 GB"),
         ("4090", "RTX 4090"),
         ("A10G 24GB", "A10G 24GB"),
     ],
@@ -119,7 +132,7 @@ def test_a_card_is_known_by_its_name_or_its_memory(text: str, name: str):
     assert find_card(text).name == name
 
 
-@pytest.mark.parametrize("text", ["fast", "L40", "5090", "0"])
+@pytest.mark.parametrize("text", ["fast", "L40", "5090", "0", "NVIDIA A10G", "T4G", "1,5GB"])
 def test_an_unknown_card_is_refused_with_those_there_are(text: str):
     with pytest.raises(InvalidRequestError, match=rf"card '{text}' is unknown; it is one of L4, .* or its memory"):
         find_card(text)

@@ -86,6 +86,11 @@ def test_a_batch_on_a_shared_card_leaves_the_decoder_its_memory() -> None:
     assert batches == [8, 4, 1]
 
 
+def test_without_a_rehearsal_a_card_that_the_weights_nearly_fill_has_no_batches() -> None:
+    weights = {stage: size * 1e9 for stage, size in WEIGHTS.items()}
+    assert [choose_shared_batch(weights, [card], {"precision": "float8"}, {}) for card in (H100, H200)] == [1, 2]
+
+
 def test_on_a_single_card_every_job_in_a_slot_can_overtake() -> None:
     config = make_config("miniature", None, [H100]).config
     denoiser = next(each for each in config["applications"][0]["deployments"] if each["name"] == "denoiser")
