@@ -78,6 +78,8 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--tiny", action="store_true")
     parser.add_argument("--out", type=Path, default=RESULTS / "every_stage.json")
     options = parser.parse_args(arguments)
+    if options.repeats < 1:
+        parser.error(f"--repeats is {options.repeats}; it must be 1 or more")
     if not (options.tiny or torch.cuda.is_available()):
         sys.stderr.write("no CUDA device; run this on a GPU with 48 GB or more, or with --tiny as a trial\n")
         return 2
@@ -188,7 +190,7 @@ def stages(family: Family, plan: Plan, device: torch.device, *, forms: Mapping[s
             try:
                 results[step.name], measured = run(form, call, device, repeats=repeats)
                 row |= measured | {"utilisation": share(needs.flops / 1e12 / measured["seconds"], peak_of(device))}
-            except (torch.OutOfMemoryError, ConfigError) as error:
+            except (RuntimeError, ConfigError) as error:  # no memory, or a compiler that fails
                 row |= {"seconds": None, "fault": str(error).partition(". ")[0]}
             if how == plain:
                 row |= {"computed_peak_gb": needs.peak / 1e9, "computed_seconds": None if card is None else needs.seconds(card)}
