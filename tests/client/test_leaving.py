@@ -17,6 +17,7 @@ from aiprod_client import AsyncClient, Client, VideoJob, VideoTimeoutError
 from tests.client.either import QUICK
 from tests.scripted import Answer, Received, event, json_answer, problem, stream
 from tests.served import Server
+from tests.stopwatch import Stopwatch
 
 CREATE = "POST /v1/videos"
 PROMPT = "wait for a red ball"  # which is in its first draft until it is cancelled
@@ -145,9 +146,9 @@ def test_many_videos_are_waited_for_at_once(server: Server) -> None:
             slow.cancel()
             return done
 
-    started = time.perf_counter()
-    assert asyncio.run(ask()) == ["completed"] * 3
-    assert time.perf_counter() - started < 1.9
+    with Stopwatch() as watch:
+        assert asyncio.run(ask()) == ["completed"] * 3
+    assert watch.unstalled < 1.9
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])

@@ -23,6 +23,7 @@ from aiprod_client import (
 from tests.client.either import Connect
 from tests.scripted import Answer, event, json_answer, problem, stream
 from tests.served import Server, make_api, serving
+from tests.stopwatch import Stopwatch
 
 JOB = {"id": "video_1", "status": "queued"}
 VIDEO = "GET /v1/videos/video_1"
@@ -87,10 +88,10 @@ def test_where_there_is_no_stream_the_video_is_asked_for_until_it_is_finished(se
     server.answers[EVENTS] = none
     server.answers[VIDEO] = [json_answer({**JOB, "status": state}, headers={"openai-poll-after-ms": "150"}) for state in states]
     told: list[str] = []
-    started = time.perf_counter()
-    client.wait("video_1", on_change=lambda job: told.append(job.status))
+    with Stopwatch() as watch:
+        client.wait("video_1", on_change=lambda job: told.append(job.status))
     assert told == ["queued", "in_progress", "completed"]
-    assert 0.45 <= time.perf_counter() - started < 2
+    assert watch.seconds >= 0.45 and watch.unstalled < 2
     assert server.calls == [EVENTS] + [VIDEO] * 4
 
 
@@ -143,19 +144,17 @@ def quiet_at_last() -> Iterator[bytes]:
 def test_waiting_has_an_end_whatever_the_stream_does(
     server: Server, client: Client, pieces: Callable[[], Iterator[bytes]], seconds: float
 ) -> None:
-    server.answers[EVENTS] = lambda received: Answer(pieces(), headers=STREAM, cut=0)
-    started = time.perf_counter()
-    with pytest.raises(VideoTimeoutError, match=f"the video was not finished in {seconds:g} s"):
+    server.answers[EVENTS] = lambda received: Answer(pieces(), headers=STREAM)
+    with Stopwatch() as watch, pytest.raises(VideoTimeoutError, match=f"the video was not finished in {seconds:g} s"):
         client.wait("video_1", timeout=seconds)
-    assert seconds <= time.perf_counter() - started < seconds + 0.7
+    assert watch.seconds >= seconds and watch.unstalled < seconds + 0.7
 
 
 def test_waiting_by_polling_has_an_end_too(server: Server, client: Client) -> None:
     server.answers[EVENTS], server.answers[VIDEO] = problem(404, "no such route", code="not_found"), json_answer(JOB)
-    started = time.perf_counter()
-    with pytest.raises(VideoTimeoutError):
+    with Stopwatch() as watch, pytest.raises(VideoTimeoutError):
         client.wait("video_1", timeout=0.4)
-    assert 0.4 <= time.perf_counter() - started < 1
+    assert watch.seconds >= 0.4 and watch.unstalled < 1
 
 
 def test_an_event_that_says_nothing_is_an_error_and_no_endless_wait(server: Server, client: Client) -> None:
@@ -175,7 +174,9 @@ def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_a_video_is_followed_over_a_restart_of_its_server(connect: Connect, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     def restart() -> None:
         server.stop()
-        time.sleep(0.5)  # longer than the client repeats a request
+        deadline = time.monotonic() + 20
+        while "does not answer" not in caplog.text and time.monotonic() < deadline:
+            time.sleep(0.02)
         server.start()
 
     restarting = threading.Thread(target=restart)
