@@ -11,7 +11,7 @@ from typing import Any
 from aiprod_capacity.cards import CARDS, OFFLOADED, CardKind, format_bytes
 from aiprod_capacity.fit import savings_of, with_saving
 from aiprod_capacity.placed_stages import Group, PlacedStage, describe_group
-from aiprod_capacity.rehearsal import Rehearsal, StageNeeds
+from aiprod_capacity.rehearsal import Rehearsal, StageNeeds, cut_after
 from aiprod_components.errors import ConfigError
 from aiprod_components.families.base import Family
 from aiprod_components.families.diffusers import DiffusersFamily
@@ -33,7 +33,7 @@ def find_refusals(family: Family, groups: Sequence[Group], card: CardKind) -> It
         # One stage computes at a time, in one of its replicas.
         least = sum(each.weights for each in needs.values()) + CERTAIN * max(_working(*each) for each in needs.items())
         if least > card.memory_gb * 1e9:
-            problem = f"{describe_group(group)}: not even the smallest video ({_shape(request)}) fits on {_title(card)}"
+            problem = f"{describe_group(group)}: not even the smallest video ({request.video.describe()}) fits on {_title(card)}"
             yield f"{problem}, it needs at least {format_bytes(least)}; {_way_out(group, family, rehearsal, card)}"
 
 
@@ -44,7 +44,7 @@ def find_warnings(family: Family, groups: Sequence[Group], card: CardKind) -> It
     for group in groups:
         needs = _needs_of(group, family, rehearsal)
         if not _fits(needs, card):
-            problem = f"the default video of {family.name} ({_shape(request)}) may run out of memory on {_title(card)}"
+            problem = f"the default video of {family.name} ({request.video.describe()}) may run out of memory on {_title(card)}"
             taken = f"it needs {format_bytes(_total(needs))} and a margin"
             yield f"{describe_group(group)}: {problem}, {taken}; ask for smaller videos, or {_way_out(group, family, rehearsal, card)}"
 
@@ -61,9 +61,8 @@ def _smallest_request(family: Family) -> VideoRequest:
 
 def _rehearse(family: Family, request: VideoRequest, groups: Sequence[Group]) -> Rehearsal:
     """Rehearse a request up to its last step in one of the groups."""
-    plan, stages = request.plan(family), {each.stage for group in groups for each in group if each.family == family.name}
-    count = max((number for number, step in enumerate(plan.steps, start=1) if step.call.stage in stages), default=0)
-    return Rehearsal(family, replace(plan, steps=plan.steps[:count]))
+    stages = {each.stage for group in groups for each in group if each.family == family.name}
+    return Rehearsal(family, cut_after(request.plan(family), stages))
 
 
 def _needs_of(
@@ -125,10 +124,6 @@ def _can_offload(family: Family) -> bool:
     except ConfigError:  # it does not go with the other options
         return False
     return True
-
-
-def _shape(request: VideoRequest) -> str:
-    return f"{request.width}x{request.height}, {request.num_frames} frame{'s' if request.num_frames > 1 else ''}"
 
 
 def _title(card: CardKind) -> str:

@@ -7,7 +7,7 @@ it comes and goes, and so are the operations. Of a sampling, one step is rehears
 import math
 import weakref
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property, reduce
 from typing import Any
@@ -116,10 +116,15 @@ class Rehearsal:
             if _dtype_of(family) == _dtype_of(self._family):
                 needs = reduce(StageNeeds.beside, (rehearse(outlined(family), self._calls[name])[0] for name in own))
             else:  # the stage's inputs change too
-                last = list(self._calls).index(own[-1])
-                needs = Rehearsal(family, replace(self._plan, steps=self._plan.steps[: last + 1])).needs_of(stage)
+                needs = Rehearsal(family, cut_after(self._plan, {stage})).needs_of(stage)
             self._tried.append((stage, family, needs))
         return needs
+
+
+def cut_after(plan: Plan, stages: Collection[str]) -> Plan:
+    """Return the plan up to its last step in one of these stages."""
+    count = max((number for number, step in enumerate(plan.steps, start=1) if step.call.stage in stages), default=0)
+    return replace(plan, steps=plan.steps[:count])
 
 
 def _dtype_of(family: Family) -> torch.dtype | None:

@@ -60,13 +60,11 @@ def fit(
         asked = understand(PROMPT, settings, family=family)
         rehearsal = Rehearsal(family, asked.plan)
         fits = fit_stages(rehearsal, family, kind)
-    video = asked.request.video
-    frames = f"{video.num_frames} frame{'s' if video.num_frames > 1 else ''}"
     lacking = [each.stage for each in fits if not each.fits]
     report: dict[str, Any] = {
         "family": family.title,
         "pipeline": asked.request.pipeline,
-        "video": f"{video.width}x{video.height}, {frames}" if asked.request.has_pictures else "sound alone",
+        "video": asked.request.video.describe() if asked.request.has_pictures else "sound alone",
         "card": {"name": kind.name, "memory_gb": kind.memory_gb},
         "stages": describe(fits, kind),
     }

@@ -22,15 +22,14 @@ from aiprod_cli.local_server import CONFIG, ServerError
 from aiprod_components.families import make_family
 from aiprod_components.families.ltx2 import FLOAT8, GROUP
 from aiprod_components.stages import stages_of
+from deployments.config.defaults import MOST_TOGETHER
 
 GUIDED_RATIO, DISTILLED_RATIO = 8, 0.5  # denoisers that keep one refiner busy, computed in docs/ltx2.md
 WORKING = 0.05  # of a GPU's memory is left for what stages compute, where that is not known
 NOTHING: Mapping[str, float] = {}
-# Architecture -> its stages whose requests take turns and share sampler steps.
-STEPPED: Mapping[str, tuple[str, ...]] = dict.fromkeys(("aiprod", "ltx2"), ("denoiser", "refiner"))
-BATCHES = (8, 4, 2, 1)  # the sizes that a replica on a GPU tries
+STEPPED, BATCHING = ("denoiser", "refiner"), ("aiprod", "ltx2")  # stages whose requests share sampler steps, in these architectures
 BLIND_BATCH = 2  # on a shared GPU that the weights fill by half at most, where it is not known what stages need besides
-BATCH_SLOTS = BATCHES[0] + 2  # a full batch, while one job is encoded and one decoded
+BATCH_SLOTS = MOST_TOGETHER + 2  # a full batch, while one job is encoded and one decoded
 
 # What models of diffusers can do about memory, the fastest first -> the share of a stage's weights that then lies on its GPU.
 SHARES: tuple[tuple[dict[str, str], Mapping[str, float]], ...] = (
@@ -83,13 +82,13 @@ def make_config(
     args = {"name": model} | ({} if weights is None else {"weights": _absolute(weights)})
     family = make_family(**args)
     stages = stages_of(family)
-    options, whole, stepped, batch = {}, {}, [], BATCHES[0]
+    options, whole, stepped, batch = {}, {}, [], MOST_TOGETHER
     if cards:
         weights_of = {stage: sizes.get(stage) or weight_bytes(family, stage) for stage in stages if stage not in family.missing_weights}
         options, whole = place_stages(
             weights_of, cards, is_distilled=family.is_distilled, saves_memory=family.architecture != "aiprod", working=working
         )
-        stepped = [stage for stage in STEPPED.get(family.architecture, ()) if stage in weights_of]
+        stepped = [stage for stage in STEPPED if stage in weights_of and family.architecture in BATCHING]
         batch = choose_shared_batch({stage: size for stage, size in weights_of.items() if stage not in whole}, cards, options, working)
     config = yaml.safe_load(CONFIG.read_text(encoding="utf-8"))
     served, api = config["applications"]
@@ -109,7 +108,7 @@ def make_config(
         # Several replicas keep the default: a call that one has accepted cannot move to another that becomes free.
         if each["name"] in stepped and each["num_replicas"] == 1:
             each["max_ongoing_requests"] = slots
-            if each["name"] in shared and batch < BATCHES[0]:
+            if each["name"] in shared and batch < MOST_TOGETHER:
                 each["user_config"]["batch"] = batch
     api["args"] = {"families": [dict(args)]}
     dispatcher = next(each for each in api["deployments"] if each["name"] == "dispatcher")
@@ -169,8 +168,11 @@ def choose_shared_batch(
     alone = sum(_needs(weights, shares, working).values())
     if not working:
         return BLIND_BATCH if alone <= smallest.memory_gb * 1e9 / 2 else 1
-    another = sum(working.get(stage, 0) for stage in ("denoiser", "refiner") if stage in weights)
-    return next((batch for batch in BATCHES if smallest.fits(alone + (batch - 1) * another, processes=len(weights))), 1)
+    another = sum(working.get(stage, 0) for stage in STEPPED if stage in weights)
+    batch = MOST_TOGETHER
+    while batch > 1 and not smallest.fits(alone + (batch - 1) * another, processes=len(weights)):
+        batch //= 2  # a replica tries powers of two
+    return batch
 
 
 def _needs(weights: Mapping[str, float], shares: Mapping[str, float], working: Mapping[str, float]) -> dict[str, float]:

@@ -27,6 +27,9 @@ class VideoShape:
     def seconds(self) -> float:
         return self.num_frames / self.frame_rate
 
+    def describe(self) -> str:
+        return f"{self.width}x{self.height}, {self.num_frames} frame{'s' if self.num_frames > 1 else ''}"
+
 
 @dataclass(frozen=True)
 class LatentGrid:

@@ -10,6 +10,7 @@ from typing import Any
 FAMILY, INGRESS, DISPATCHER = "family", "ingress", "dispatcher"  # the deployments beside the stages
 FAMILY_BUILDER, API_BUILDER = "deployments.graph:family", "deployments.graph:api"  # import paths of the applications
 API = "api"  # the application in which stages find the dispatcher
+MOST_TOGETHER = 8  # requests in a sampler step on a GPU; ranks share one request
 
 
 def _options(*, ongoing: int, queued: int, drain: float = 60, health_period: float = 10, health_timeout: float = 60) -> dict[str, Any]:

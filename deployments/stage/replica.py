@@ -28,7 +28,7 @@ from aiprod_components.local import best_device
 from aiprod_components.plan import Call, fill
 from aiprod_components.stages.base import NotedStage, SharedStage
 from aiprod_components.values import Video
-from deployments.config.defaults import API, DISPATCHER
+from deployments.config.defaults import API, DISPATCHER, MOST_TOGETHER
 from deployments.config.settings import FamilyArgs, StageConfig
 from deployments.jobs.records import StepReceipt
 from deployments.messages.envelope import Sealed, merge_receipts
@@ -55,7 +55,6 @@ from deployments.telemetry.step_spans import StepSpans
 
 log = logger(__name__)
 
-MOST_TOGETHER = 8  # requests in a sampler step on a GPU; ranks share one request
 MOST_WAITING = 64  # calls of a stage that waits for other servers
 
 T = TypeVar("T")

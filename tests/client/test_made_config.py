@@ -9,10 +9,9 @@ import yaml
 from aiprod_capacity.cards import CardKind
 from aiprod_cli.local_server import ServerError
 from aiprod_cli.made_config import choose_shared_batch, make_config, place_stages
-from deployments.config.defaults import with_defaults
+from deployments.config.defaults import MOST_TOGETHER, with_defaults
 from deployments.config.resources import lacking_resources
 from deployments.config.serve_config import check_config, total_slots
-from deployments.stage.replica import MOST_TOGETHER
 
 # Gigabytes of LTX-2 2.3 in bfloat16, from docs/ltx2.md.
 WEIGHTS = {"text_encoder": 31, "vae_encoder": 2.4, "audio_encoder": 0.1, "denoiser": 38, "upsampler": 1, "refiner": 38} | {

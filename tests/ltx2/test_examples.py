@@ -15,10 +15,9 @@ from aiprod_components.families import make_family
 from aiprod_components.families.ltx2 import ltx2_without_weights
 from aiprod_components.pipelines import default_pipeline, parse_request
 from aiprod_components.stages import STAGES, stages_of
-from deployments.config.defaults import with_defaults
+from deployments.config.defaults import MOST_TOGETHER, with_defaults
 from deployments.config.serve_config import total_slots
 from deployments.graph import check_config
-from deployments.stage.replica import MOST_TOGETHER
 from tests.graph import ROOT
 from tests.ltx2.conftest import FolderOf
 
