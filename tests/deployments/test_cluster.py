@@ -8,7 +8,6 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
-import torch
 from ray import serve
 from ray.util.state import list_actors
 
@@ -26,6 +25,7 @@ from deployments.dispatcher.plan_runner import find_stages, run_plan
 from tests.bodies import body_for, image_url, picture
 from tests.graph import PATIENCE, THREADS, Graph, serve_client
 from tests.parameters import slow_but
+from tests.threads import torch_threads
 
 pytestmark = pytest.mark.timeout(PATIENCE + 60)
 
@@ -41,10 +41,8 @@ def small_plan(**fields):
 @pytest.fixture(scope="module")
 def here():
     """The stages in this process, with as many threads as on the cluster."""
-    before = torch.get_num_threads()
-    torch.set_num_threads(THREADS)
-    yield LocalStages(FAMILY, device=best_device())
-    torch.set_num_threads(before)
+    with torch_threads(THREADS):
+        yield LocalStages(FAMILY, device=best_device())
 
 
 @pytest.fixture(scope="module")

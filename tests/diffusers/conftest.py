@@ -5,9 +5,9 @@ from functools import cache
 from pathlib import Path
 
 import pytest
-import torch
 
 from tests.diffusers.models import write_model
+from tests.threads import torch_threads
 
 FolderOf = Callable[[str], Path]
 
@@ -15,10 +15,8 @@ FolderOf = Callable[[str], Path]
 @pytest.fixture(scope="package", autouse=True)
 def _one_thread() -> Iterator[None]:
     """As many threads for both sides of a comparison, or sums are made in another order."""
-    before = torch.get_num_threads()
-    torch.set_num_threads(1)
-    yield
-    torch.set_num_threads(before)
+    with torch_threads(1):
+        yield
 
 
 @pytest.fixture(scope="session")

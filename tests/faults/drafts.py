@@ -24,6 +24,7 @@ from deployments.messages.step_file import from_bytes
 from tests.faults.chaos import Blow, await_all, request, strike
 from tests.faults.counting import steps_of
 from tests.graph import PATIENCE, THREADS, Graph
+from tests.threads import torch_threads
 
 # Half a minute of work on one core: the state is kept every ten seconds.
 LONG = {"num_frames": 33, "size": "128x128", "num_inference_steps": 100, "pipeline": "ti2vid_one_stage"}
@@ -92,6 +93,7 @@ def _kept_steps(graph: Graph) -> dict[Path, int]:
     return steps
 
 
+@torch_threads(THREADS)
 def compare_with_lone(graph: Graph, asked: Mapping[str, Mapping[str, Any]]) -> list[int]:
     """Return by how many of 255 levels pixels of each video differ at most from those of the same request made alone, in this process.
 
@@ -112,6 +114,7 @@ def compare_with_lone(graph: Graph, asked: Mapping[str, Mapping[str, Any]]) -> l
     return differences
 
 
+@torch_threads(THREADS)
 def shows_mix_up(body: Mapping[str, Any], other: Mapping[str, Any], *, tolerance: int) -> bool:
     """Return whether the other request's seed, and its prompt, would each change the frames by more than `tolerance` levels.
 
@@ -122,7 +125,6 @@ def shows_mix_up(body: Mapping[str, Any], other: Mapping[str, Any], *, tolerance
 
 
 def _make_alone(body: Mapping[str, Any]) -> tuple[Plan, Frames]:
-    torch.set_num_threads(THREADS)
     plan = READER.read(parse_json(json.dumps(body).encode())).plan
     return plan, _frames(plan, _latents_alone(plan))
 

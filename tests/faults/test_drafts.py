@@ -1,17 +1,9 @@
 """`make faults` compares only frames that would show a mix-up of two jobs."""
 
 import pytest
-import torch
 
 from tests.faults.chaos import request
 from tests.faults.drafts import shows_mix_up
-
-
-@pytest.fixture(autouse=True)
-def _restore_threads():
-    before = torch.get_num_threads()
-    yield
-    torch.set_num_threads(before)
 
 
 def test_a_video_of_the_ground_alone_is_not_compared():

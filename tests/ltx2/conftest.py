@@ -8,12 +8,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import torch
 
 from aiprod_components.families import ltx2
 from aiprod_components.stages.ltx2 import text_encoder
 from tests.ltx2.desk import Desk, family_of
 from tests.ltx2.folders import VERSIONS, make_folder, make_lora
+from tests.threads import torch_threads
 
 # Beside each folder; what the file beside each says of it.
 LORAS: dict[str, dict[str, Any] | None] = {
@@ -41,10 +41,8 @@ ONE_VERSION = [pytest.param(version, marks=() if version == "2.3" else pytest.ma
 @pytest.fixture(scope="package", autouse=True)
 def _one_thread() -> Iterator[None]:
     """Networks this small are slower with two; and as many for both sides of a comparison, or sums are made in another order."""
-    before = torch.get_num_threads()
-    torch.set_num_threads(1)
-    yield
-    torch.set_num_threads(before)
+    with torch_threads(1):
+        yield
 
 
 SHORT = 128  # as many tokens as the connectors have registers

@@ -17,6 +17,7 @@ from aiprod_components.stages.ltx2 import fusion
 from aiprod_components.stages.ltx2.fusion import kept_share
 from aiprod_components.stages.ltx2.network import JointNetwork
 from tests.ltx2.conftest import FolderOf
+from tests.threads import torch_threads
 
 LAYER, WIDE_LAYER = "transformer_blocks.0.ff.net.2", "proj_out"
 SMALL, LARGE = 0.005, 0.3  # the change's norm as a share of the weights'
@@ -61,14 +62,11 @@ def test_a_small_lora_survives_in_the_mean_where_nearest_rounding_erases_it(part
 
 def test_every_start_has_the_same_bits_whatever_its_random_state_and_threads(write: Write, tmp_path: Path):
     write(SMALL, on_grid=True)
-    found, threads = list[Tensor](), torch.get_num_threads()
-    try:
-        for number in (1, 2):
-            torch.manual_seed(number)
-            torch.set_num_threads(number)
+    found = list[Tensor]()
+    for number in (1, 2):
+        torch.manual_seed(number)
+        with torch_threads(number):
             found.append(fused_weight(tmp_path, "float8"))
-    finally:
-        torch.set_num_threads(threads)
     assert torch.equal(*found)
 
 

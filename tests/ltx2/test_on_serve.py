@@ -18,7 +18,6 @@ from typing import Any
 import av
 import httpx2
 import pytest
-import torch
 
 from aiprod_components.families import make_family
 from aiprod_components.stages import stages_of
@@ -28,6 +27,7 @@ from deployments.config.settings import FamilyArgs
 from tests.graph import PATIENCE, THREADS, Graph
 from tests.ltx2.conftest import FolderOf
 from tests.ltx2.whole import Shown, TwoStages
+from tests.threads import torch_threads
 
 pytestmark = [pytest.mark.timeout(PATIENCE + 120), pytest.mark.usefixtures("whole_prompts")]
 
@@ -81,12 +81,9 @@ def http(graph: Graph, config: dict[str, Any]) -> Iterator[httpx2.Client]:
 def expected(args: dict[str, Any]) -> Shown:
     """REQUEST by diffusers' pipelines in this process."""
     family: Any = FamilyArgs(**args).make()
-    before = torch.get_num_threads()
-    torch.set_num_threads(THREADS)
-    asked = RequestReader({"ltx2": family}).read(Body(dict(REQUEST), is_json=True))
-    shown = TwoStages(family).run(asked.plan, {**REQUEST, "height": 64, "width": 128})
-    torch.set_num_threads(before)
-    return shown
+    with torch_threads(THREADS):
+        asked = RequestReader({"ltx2": family}).read(Body(dict(REQUEST), is_json=True))
+        return TwoStages(family).run(asked.plan, {**REQUEST, "height": 64, "width": 128})
 
 
 def test_a_job_waits_for_ltx2_which_comes_while_the_miniature_works(graph: Graph, http: httpx2.Client, config: dict[str, Any]) -> None:

@@ -18,6 +18,7 @@ from deployments.dispatcher.known_weights import PUBLISHED_SECONDS
 from tests.families.other_weights import perturbed
 from tests.faults.chaos import pids_of
 from tests.graph import PATIENCE, THREADS, Graph, deployment_of
+from tests.threads import torch_threads
 
 pytestmark = pytest.mark.timeout(PATIENCE + 60)
 
@@ -105,11 +106,9 @@ def digest_here(seed, stages):
 @pytest.fixture(scope="module")
 def here(other):
     """The old weights and the new ones in this process, with as many threads as on the cluster."""
-    before = torch.get_num_threads()
-    torch.set_num_threads(THREADS)
-    families = {"old": FAMILY, "new": with_weights(FAMILY, "denoiser", other)}
-    yield {name: LocalStages(family, device=torch.device("cpu")) for name, family in families.items()}
-    torch.set_num_threads(before)
+    with torch_threads(THREADS):
+        families = {"old": FAMILY, "new": with_weights(FAMILY, "denoiser", other)}
+        yield {name: LocalStages(family, device=torch.device("cpu")) for name, family in families.items()}
 
 
 def made_by(answers, here):
