@@ -1,4 +1,4 @@
-"""Start a server over what a killed one left: queued and running jobs go on by themselves, the newest release's too."""
+"""Start a server over what a killed one left: queued and running jobs go on by themselves, a release's too."""
 
 import os
 import shutil
@@ -49,8 +49,8 @@ def end(server):
     os.killpg(server.process.pid, signal.SIGKILL)
 
 
-def test_the_newest_releases_jobs_go_on_with_one_that_a_lost_server_held(tmp_path):
-    data = shutil.copytree(RELEASED / "data", tmp_path / "data")
+def test_a_releases_jobs_go_on_with_one_that_a_lost_server_held(tmp_path):
+    data = shutil.copytree(RELEASED / "129f7f1/data", tmp_path / "data")
     storage = open_storage(ApiArgs.model_validate({"families": [{"name": "miniature"}], "data": str(data)}))
     held = storage.jobs.claim("a lost server's dispatcher", 5.0, ["miniature"])
     with (tmp_path / "log").open("wb") as log, running_server(CONFIG, port=free_port(), patience=PATIENCE, log=log, data=data) as server:
@@ -61,7 +61,7 @@ def test_the_newest_releases_jobs_go_on_with_one_that_a_lost_server_held(tmp_pat
 
 @pytest.mark.slow
 def test_queued_and_running_jobs_go_on_after_everything_was_killed(tmp_path):
-    data = shutil.copytree(RELEASED / "data", tmp_path / "data")
+    data = shutil.copytree(RELEASED / "129f7f1/data", tmp_path / "data")
     with (tmp_path / "log").open("wb") as log:
         with running_server(CONFIG, port=free_port(), patience=PATIENCE, log=log, data=data) as server:
             left = left_in(server.url)

@@ -1,7 +1,7 @@
 """Describe all that others build on: routes, fields, commands, names, options, metrics.
 
-`released/` holds this description of the newest release, and its configs; the tests beside it fail when any of it is gone. After a
-release, run `python -m tests.promises.surface` and commit what it writes: from then on what the release added is held too.
+`released/COMMIT/` holds this description of a release, its configs and a data folder that it wrote; the tests beside it fail when any of
+it is gone. After a release, run `python -m tests.promises.surface COMMIT` in a checkout of it, and commit what that writes.
 
 A field is described by its types, its values where they are few, `required` where a request must have it, and `always` where an answer
 has it. A parameter has `at-1` where it may be given by place, and `named` where it may be given by name.
@@ -11,9 +11,9 @@ import ast
 import importlib
 import inspect
 import re
-import shutil
+import sys
 import tomllib
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -44,12 +44,12 @@ from tests.promises.schemas import fields, model, options, parameters
 
 ROOT = Path(__file__).parents[2]
 RELEASED = Path(__file__).parent / "released"
-SNAPSHOT = RELEASED / "surface.yaml"
-CONFIGS = RELEASED / "configs"
 SOURCES = ("aiprod_capacity", "aiprod_cli", "aiprod_client", "aiprod_components", "deployments", "k8s")
+TOOLS = ("benchmarks", "loadtests", "tests")
 CLIENT = ("aiprod_client", "aiprod_client.grpc_client")
 VARIABLE = re.compile(r"(AIPROD|OTEL)_[A-Z_]+")
 CODE = re.compile(r'\bcode"?\s*[=:]\s*"([a-z_]+)"')
+RUN_MODULE = re.compile(r"\bpython3?\s+-m\s+(\w+(?:\.\w+)*)")
 
 Surface = dict[str, Any]  # names -> names -> words
 
@@ -68,6 +68,7 @@ def surface() -> Surface:
         "grpc": _grpc(),
         "pipelines": {name: _pipeline(name) for name in PIPELINES},
         "commands": dict(_commands(typer.main.get_command(app), "aiprod")),
+        "python -m": dict(_runnable_modules()),
         "python": {f"{module}.{name}": _python(value) for module in CLIENT for name, value in _names(module)},
         "serve_config": _serve_config(),
         "files": _files(),
@@ -184,6 +185,32 @@ def _commands(command: Any, name: str) -> Iterator[tuple[str, Surface]]:
         yield from _commands(inner, f"{name} {part}")
 
 
+def _runnable_modules() -> Iterator[tuple[str, list[str]]]:
+    """Each with its options and the choices of its arguments. They are read from the source: some would start to measure at `--help`."""
+    for path in (path for folder in (*SOURCES, *TOOLS) for path in sorted((ROOT / folder).rglob("*.py"))):
+        source = path.read_text(encoding="utf-8")
+        if path.name == "__main__.py" or '\nif __name__ == "__main__":' in source:
+            name = ".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__main__")
+            yield name, list(_arguments(source))
+
+
+def _arguments(source: str) -> Iterator[str]:
+    for call in ast.walk(ast.parse(source)):
+        if isinstance(call, ast.Call) and ast.unparse(call.func).rpartition(".")[2] in ("add_argument", "add"):
+            yield from (name for name in _texts(call.args) if name.startswith("-"))
+            yield from _texts(node for each in call.keywords if each.arg == "choices" for node in ast.walk(each.value))
+
+
+def _texts(nodes: Iterable[ast.AST]) -> Iterator[str]:
+    return (node.value for node in nodes if isinstance(node, ast.Constant) and isinstance(node.value, str))
+
+
+def _documented_modules() -> set[str]:
+    """Those that a page or the Makefile runs with `python -m`."""
+    pages = [ROOT / "Makefile", *ROOT.glob("*.md"), *ROOT.glob("[a-z]*/**/*.md")]
+    return {name for page in pages for name in RUN_MODULE.findall(page.read_text(encoding="utf-8"))}
+
+
 def _names(module: str) -> Iterator[tuple[str, Any]]:
     """Those that it offers: `__all__`, or what it defines itself."""
     there = importlib.import_module(module)
@@ -222,9 +249,7 @@ def _files() -> Surface:
 
 def _variables(source: str) -> Iterator[str]:
     """Of the environment: texts that are such a name and nothing else."""
-    for node in ast.walk(ast.parse(source)):
-        if isinstance(node, ast.Constant) and isinstance(node.value, str) and VARIABLE.fullmatch(node.value):
-            yield node.value
+    return filter(VARIABLE.fullmatch, _texts(ast.walk(ast.parse(source))))
 
 
 def shipped_configs() -> list[Path]:
@@ -232,16 +257,20 @@ def shipped_configs() -> list[Path]:
     return [ROOT / "serve_config.yaml", *ROOT.glob("examples/*/*.yaml"), *ROOT.glob("k8s/overlays/*/serve_config.yaml")]
 
 
-def write() -> None:
-    text = yaml.safe_dump(surface(), sort_keys=False, allow_unicode=True, width=140)
-    SNAPSHOT.write_text(f"# Written by python -m tests.promises.surface, which says what the words mean.\n{text}", encoding="utf-8")
-    shutil.rmtree(CONFIGS, ignore_errors=True)
-    for path in shipped_configs():
+def write(commit: str) -> None:
+    """Describe this checkout as the release of that commit."""
+    folder, described, documented = RELEASED / commit, surface(), _documented_modules()
+    described["python -m"] = {name: arguments for name, arguments in described["python -m"].items() if name in documented}
+    folder.mkdir(exist_ok=True)
+    text = yaml.safe_dump(described, sort_keys=False, allow_unicode=True, width=140)
+    heading = "# Written by python -m tests.promises.surface, which says what the words mean."
+    (folder / "surface.yaml").write_text(f"{heading}\n{text}", encoding="utf-8")
+    for path in [*shipped_configs(), *ROOT.glob("examples/*.yaml"), ROOT / "compose/serve_config.yaml"]:
         if "applications" in yaml.safe_load(text := path.read_text(encoding="utf-8")):
-            copy = CONFIGS / path.relative_to(ROOT)
+            copy = folder / "configs" / path.relative_to(ROOT)
             copy.parent.mkdir(parents=True, exist_ok=True)
             copy.write_text(text, encoding="utf-8")
 
 
 if __name__ == "__main__":
-    write()
+    write(*sys.argv[1:])

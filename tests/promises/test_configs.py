@@ -1,5 +1,6 @@
-"""Start the configs that the newest release shipped, as Serve does it: they are accepted, and what they say wins over the code."""
+"""Start the configs that each release shipped, as Serve does it: they are accepted, and what they say wins over the code."""
 
+import json
 import re
 from pathlib import Path
 from typing import Any
@@ -14,26 +15,37 @@ from ray.serve._private.deployment_info import DeploymentInfo
 from ray.serve.schema import ServeApplicationSchema
 
 from deployments.graph import check_config
+from tests.diffusers.models import write_model
 from tests.ltx2.folders import make_folder
-from tests.promises.surface import CONFIGS
+from tests.promises.surface import RELEASED
 
 Config = dict[str, Any]
+CONFIGS = sorted(RELEASED.glob("*/configs/**/*.yaml"))
+TINY = {  # the last part of `weights` -> the tiny model of diffusers that stands for it
+    "Wan2.2-T2V-A14B": "wan-2.2-a14b",
+    "Wan2.2-I2V-A14B": "wan-2.2-a14b-i2v",
+    "Wan2.2-5B": "wan-2.2-5b",
+    "FLUX.1-schnell": "flux-schnell",
+}
 PLACED = ("ray_actor_options", "placement_group_bundles", "placement_group_strategy", "max_replicas_per_node")  # kept apart by Serve
 
 
 @pytest.fixture(scope="module")
-def ltx2(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return make_folder(tmp_path_factory.mktemp("released") / "LTX-2.3", "2.3")
+def weights(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
+    """Tiny models: LTX-2 by its family's name, the others by their folders'."""
+    folder = tmp_path_factory.mktemp("released")
+    of_diffusers = {name: write_model(model, folder / name) for name, model in TINY.items()}
+    return {"ltx2": make_folder(folder / "LTX-2.3", "2.3"), **of_diffusers}
 
 
-@pytest.fixture(params=sorted(CONFIGS.rglob("*.yaml")), ids=lambda path: str(path.relative_to(CONFIGS)))
-def released(request: pytest.FixtureRequest, ltx2: Path, tmp_path: Path) -> Path:
+@pytest.fixture(params=CONFIGS, ids=lambda path: str(path.relative_to(RELEASED)))
+def released(request: pytest.FixtureRequest, weights: dict[str, Path], tmp_path: Path) -> Path:
     """A config with weights that are here: those that it names are the operator's."""
-    config = yaml.safe_load(request.param.read_text(encoding="utf-8"))
+    config = json.loads(json.dumps(yaml.safe_load(request.param.read_text(encoding="utf-8"))))  # each alias becomes a copy
     for application in config["applications"]:
         for args in application["args"].get("families", [application["args"]]):
             if "weights" in args:
-                args["weights"] = str(ltx2) if args["name"] == "ltx2" else "random"
+                args["weights"] = str(weights.get("ltx2" if args["name"] == "ltx2" else Path(args["weights"]).name, "random"))
     (tmp_path / "config.yaml").write_text(yaml.safe_dump(config), encoding="utf-8")
     return tmp_path / "config.yaml"
 
@@ -61,7 +73,7 @@ def test_a_released_config_starts_what_it_says(released: Path) -> None:
 
 
 def test_code_that_released_configs_name_is_there() -> None:
-    named = {name for path in CONFIGS.rglob("*.yaml") for name in re.findall(r"\bdeployments\.[\w.:]+", path.read_text(encoding="utf-8"))}
+    named = {name for path in CONFIGS for name in re.findall(r"\bdeployments\.[\w.:]+", path.read_text(encoding="utf-8"))}
     assert len(named) == 4, named
     for name in named:
         assert callable(import_attr(name)), name

@@ -1,4 +1,4 @@
-"""Open the data folder that the newest release wrote: everything in it is found, and its queued jobs are made."""
+"""Open a data folder that each release wrote: everything in it is found, and its unfinished jobs are made."""
 
 import asyncio
 import hashlib
@@ -6,31 +6,44 @@ import json
 import shutil
 import sqlite3
 import time
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from aiprod_cli.local_server import free_port, running_server
+from aiprod_client import Client
+from aiprod_components.stages.remote.made_video import read_made_video
+from aiprod_components.values import VideoShape
 from deployments.config.settings import ApiArgs
 from tests.deployments.stages_here import Stages, ended, working
+from tests.graph import CONFIG, PATIENCE
 from tests.promises.surface import RELEASED
 from tests.served import Api, make_api
 
-DATA = RELEASED / "data"
-ANSWERS: dict[str, Any] = json.loads((RELEASED / "answers.json").read_text(encoding="utf-8"))  # what the release said of this folder
+Answers = dict[str, Any]
+
+STOPPED = "129f7f1"  # with queued jobs, a key, a tenant's limits and an event to deliver
+KILLED = "1476a61"  # in the middle of two jobs, with all its rows in SQLite's write-ahead log
+with_tenants = pytest.mark.parametrize("release", [STOPPED])
 
 
-@pytest.fixture(autouse=True)
-def folder(tmp_path: Path) -> Path:
-    """The folder as if it had been written today: what ended long ago is forgotten."""
-    shutil.copytree(DATA, tmp_path, dirs_exist_ok=True)
-    database = sqlite3.connect(tmp_path / "jobs.sqlite")
-    today = int(time.time() // 86_400)
-    for table in ("ended_jobs", "ended_steps"):
-        database.execute(f"UPDATE {table} SET day = ?", [today])
-    database.commit()
-    database.close()
-    return tmp_path
+@pytest.fixture(params=[STOPPED, KILLED])
+def release(request: pytest.FixtureRequest) -> str:
+    return request.param
+
+
+@pytest.fixture
+def answers(release: str) -> Answers:
+    """What the release said of its folder."""
+    return json.loads((RELEASED / release / "answers.json").read_text(encoding="utf-8"))
+
+
+@pytest.fixture
+def folder(release: str, tmp_path: Path) -> Path:
+    """A copy that nobody has opened: whoever opens the database first empties its log."""
+    return shutil.copytree(RELEASED / release / "data", tmp_path / "data")
 
 
 @pytest.fixture
@@ -47,53 +60,85 @@ def within(released: Any, now: Any) -> Any:
     return now
 
 
-def test_every_video_is_listed_as_it_was(api: Api) -> None:
+def test_every_video_is_listed_as_it_was(api: Api, answers: Answers) -> None:
     listed = api.client().get("/v1/videos", params={"limit": 100}).json()
-    assert within(ANSWERS["videos"], listed) == ANSWERS["videos"]
+    assert within(answers["videos"], listed) == answers["videos"]
 
 
-def test_every_file_is_served_as_it_was(api: Api) -> None:
+def test_every_file_is_served_as_it_was(api: Api, answers: Answers) -> None:
     http = api.client()
-    for name, sha256 in ANSWERS["files"].items():
+    for name, sha256 in answers["files"].items():
         video, variant = name.split()
         answer = http.get(f"/v1/videos/{video}/content", params={"variant": variant})
         assert (answer.status_code, hashlib.sha256(answer.content).hexdigest()) == (200, sha256), name
 
 
-def test_figures_of_ended_jobs_stay(api: Api) -> None:
-    released, now = ANSWERS["analytics"], api.client().get("/v1/analytics", params={"days": 2}).json()
+def test_figures_of_ended_jobs_stay(api: Api, folder: Path, answers: Answers) -> None:
+    with closing(sqlite3.connect(folder / "jobs.sqlite")) as database, database:  # as if they had ended today, to be in the window
+        for table in ("ended_jobs", "ended_steps"):
+            database.execute(f"UPDATE {table} SET day = ?", [int(time.time() // 86_400)])
+    released, now = answers["analytics"], api.client().get("/v1/analytics", params={"days": 2}).json()
     for part in ("families", "usage", "failures"):
         assert within(released[part], now[part]) == released[part]
     assert sum(day["completed"] for day in now["days"]) == sum(day["completed"] for day in released["days"])
 
 
-def test_a_key_still_opens_its_tenant_s_videos(folder: Path) -> None:
-    answer = make_api(folder, keys=True).client(ANSWERS["key"]).get("/v1/videos")
-    assert within(ANSWERS["videos of the key"], answer.json()) == ANSWERS["videos of the key"]
+@with_tenants
+def test_a_key_still_opens_its_tenant_s_videos(folder: Path, answers: Answers) -> None:
+    answer = make_api(folder, keys=True).client(answers["key"]).get("/v1/videos")
+    assert within(answers["videos of the key"], answer.json()) == answers["videos of the key"]
 
 
-def test_a_request_that_is_repeated_with_its_key_finds_its_video(api: Api) -> None:
-    answer = api.client().post("/v1/videos", json=ANSWERS["asked"], headers={"idempotency-key": "released-2"})
-    assert (answer.status_code, answer.json()["id"]) == (200, ANSWERS["created"])
+def test_a_request_that_is_repeated_with_its_key_finds_its_video(api: Api, answers: Answers) -> None:
+    answer = api.client().post("/v1/videos", json=answers["asked"], headers={"idempotency-key": answers["idempotency key"]})
+    assert (answer.status_code, answer.json()["id"]) == (200, answers["created"])
 
 
+@with_tenants
 def test_limits_of_a_tenant_hold(api: Api) -> None:
     (acme,) = (tenant for tenant in api.storage.tenants.list() if tenant.tenant == "acme")
     assert (acme.weight, acme.max_queued) == (2.0, 5)
 
 
-def test_an_event_that_waited_is_delivered_and_signed_as_before(api: Api) -> None:
+@with_tenants
+def test_an_event_that_waited_is_delivered_and_signed_as_before(api: Api, answers: Answers) -> None:
     (delivery,) = api.storage.outbox.claim_deliveries(10, 60)
     assert delivery.payload["type"] == "video.cancelled" and delivery.url.endswith("/ended")
-    assert api.storage.webhook_secret(delivery.tenant) == ANSWERS["webhook secret"]
+    assert api.storage.webhook_secret(delivery.tenant) == answers["webhook secret"]
 
 
-def test_queued_jobs_are_made(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def unfinished(answers: Answers) -> list[str]:
+    return [video["id"] for video in answers["videos"]["data"] if video["status"] in ("queued", "in_progress")]
+
+
+def test_unfinished_jobs_are_made(folder: Path, answers: Answers, monkeypatch: pytest.MonkeyPatch) -> None:
     args = ApiArgs.model_validate({"families": [{"name": "miniature"}], "data": str(folder)})
-    queued = [video["id"] for video in ANSWERS["videos"]["data"] if video["status"] == "queued"]
 
     async def statuses() -> list[str]:
         async with working(args, Stages(), monkeypatch) as dispatcher:
-            return [(await ended(dispatcher, video_id)).status for video_id in queued]
+            return [(await ended(dispatcher, video_id, seconds=PATIENCE)).status for video_id in unfinished(answers)]
 
     assert asyncio.run(statuses()) == ["completed"] * 2
+
+
+@pytest.mark.parametrize("release", [KILLED])
+def test_the_killed_servers_videos_are_in_its_log_alone(folder: Path) -> None:
+    """So the tests above read the log. This fails once the folder in the repository has been opened in place."""
+    (folder / "jobs.sqlite-wal").unlink()
+    assert make_api(folder).client().get("/v1/videos").json()["data"] == []
+
+
+@pytest.mark.slow
+@pytest.mark.cluster
+@pytest.mark.timeout(4 * PATIENCE)
+@pytest.mark.parametrize("release", [KILLED])
+def test_a_server_makes_the_videos_that_the_killed_one_had_begun(folder: Path, answers: Answers, tmp_path: Path) -> None:
+    with (
+        (tmp_path / "log").open("wb") as log,
+        running_server(CONFIG, port=free_port(), patience=PATIENCE, log=log, data=folder) as server,
+        Client(server.url, api_key="") as client,
+    ):
+        for video_id in unfinished(answers):
+            client.download(client.wait(video_id, timeout=2 * PATIENCE), tmp_path / f"{video_id}.mp4")
+    made = [read_made_video(file.read_bytes(), name="miniature").shape for file in tmp_path.glob("*.mp4")]
+    assert made == [VideoShape(33, 128, 128, 16.0)] * 2

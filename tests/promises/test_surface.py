@@ -1,4 +1,4 @@
-"""the surface of the newest release -> all of it is still there"""
+"""the surface of each release -> all of it is still there"""
 
 from functools import cache
 
@@ -6,15 +6,15 @@ import pytest
 import yaml
 
 from tests.promises.schemas import gone
-from tests.promises.surface import SNAPSHOT, surface
+from tests.promises.surface import RELEASED, surface
 
-RELEASED = yaml.safe_load(SNAPSHOT.read_text(encoding="utf-8"))
+SURFACES = {path.parent.name: yaml.safe_load(path.read_text(encoding="utf-8")) for path in sorted(RELEASED.glob("*/surface.yaml"))}
 now = cache(surface)
 
 
-@pytest.mark.parametrize("kind", RELEASED)
-def test_what_was_released_is_there(kind: str) -> None:
-    lost = list(gone(RELEASED[kind], now()[kind], kind))
+@pytest.mark.parametrize(("release", "kind"), [(release, kind) for release, kinds in SURFACES.items() for kind in kinds])
+def test_what_was_released_is_there(release: str, kind: str) -> None:
+    lost = list(gone(SURFACES[release][kind], now()[kind], kind))
     assert not lost, "\n".join(["others build on what this release has no more; bring it back:", *lost])
 
 

@@ -14,7 +14,7 @@ from deployments.config.defaults import DEFAULTS, with_defaults
 from deployments.graph import FamilyArgs, check_config, default_api, default_family
 from tests.graph import CONFIG, ROOT
 
-RELEASED = ROOT / "tests/promises/released/configs"  # they set every option that has a default today
+RELEASED = ROOT / "tests/promises/released/129f7f1/configs"  # they set every option that has a default today
 
 
 def deployments(config):
