@@ -24,7 +24,7 @@ applications:
       defaults: {size: 1344x768, num_frames: 124, fps: 24}
     deployments: &waiting
       - name: engine
-        num_replicas: 1
+        num_replicas: 1  # enough for 64 videos at a time; fastvideo takes no more
         ray_actor_options: {num_cpus: 0.1}
       - name: family
         autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 1, target_ongoing_requests: 64}

@@ -23,6 +23,7 @@ from ray.serve.schema import (
 
 from aiprod_components.errors import AiprodError, ConfigError
 from aiprod_components.families.base import VIDEO_REWARD_FILES, Family
+from aiprod_components.families.remote import RemoteFamily
 from aiprod_components.families.stage_weights import with_weights
 from aiprod_components.stages import STAGES, stages_of
 from aiprod_components.text_files import YamlFile, read_yaml
@@ -222,6 +223,14 @@ def _stage_faults(application: Mapping[str, Any], family: Family) -> Iterator[st
             yield f"{at}.user_config.prompts: this stage encodes no prompts; move them to text_encoder"
         if len(deployment.get("placement_group_bundles") or []) > 1 and (fault := family.sharing_fault(stage)):
             yield f"{at}: {fault}"
+        if stage == "engine" and isinstance(family, RemoteFamily) and family.engine.swaps_results and _may_have_several(deployment):
+            yield f"{at} may have several replicas, and {family.engine.title} swaps videos that overlap; set num_replicas: 1"
+
+
+def _may_have_several(deployment: Mapping[str, Any]) -> bool:
+    """Return whether a deployment can have more than one replica."""
+    replicas, scaled = deployment.get("num_replicas"), deployment.get("autoscaling_config") or {}
+    return scaled.get("max_replicas", math.inf if replicas == "auto" else replicas or 1) > 1
 
 
 def _name(application: Mapping[str, Any]) -> str:

@@ -4,6 +4,8 @@ A prompt that begins with "fail" fails, and one that begins with "wait" is made 
 """
 
 import threading
+import time
+from collections import deque
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -17,7 +19,7 @@ from tests.bodies import footage
 from tests.served import Server
 
 VIDEO = footage()
-
+SECOND = 0.02  # of FastVideo's clock, so that tests need not wait for real ones
 
 TEXTS = ("prompt", "model", "size", "negative_prompt", "format")
 WHOLE, REAL = ("num_frames", "seed", "num_inference_steps"), ("guidance_scale",)
@@ -56,6 +58,8 @@ class VllmOmni:
             if not isinstance(value, str):
                 assert name == self.picture and value.content_type == "image/png"
                 fields[name] = await value.read()
+            elif not value:  # FastAPI's forms take it for a missing field, and so does TensorRT-LLM
+                continue
             elif name in self.whole:
                 fields[name] = int(value)
             elif name in TEXTS:
@@ -64,6 +68,9 @@ class VllmOmni:
                 assert name in (*REAL, "fps"), name
                 fields[name] = float(value)
         return fields
+
+    def begin(self, job: dict[str, Any], fields: dict[str, Any]) -> None:
+        """Nothing: jobs do not touch each other, and `record` tells each one's state by its prompt."""
 
     def error(self) -> Any:
         return {"code": 500, "message": "CUDA out of memory"}
@@ -93,6 +100,7 @@ class VllmOmni:
             return self.refuse(400, "height must be at most 1080")
         job = {"id": f"video_{len(self.asked)}", "object": "video", "prompt": fields["prompt"], "status": "queued", "progress": 0}
         self.jobs[job["id"]] = job
+        self.begin(job, fields)
         return JSONResponse(job, self.created_status)
 
     async def _look(self, request: Request) -> Response:
@@ -123,7 +131,47 @@ class SglangDiffusion(VllmOmni):
 
 
 class FastVideo(SglangDiffusion):
-    """FastVideo 0.2.1, whose routes are SGLang's."""
+    """FastVideo 0.2.1, whose routes are SGLang's, and which lists its jobs.
+
+    Each job's thread sends its request to the one worker, and then reads from the pipe that all threads read. The worker answers in
+    order, and any waiting thread may get an answer: here the newest does. Deleting a job forgets its record; thread and work go on.
+    """
+
+    def __init__(self, *, key: str | None = None) -> None:
+        super().__init__(key=key)
+        self.app.router.routes.append(Route("/v1/videos", self._list))
+        self.most_at_once = 0
+        self._requests = deque[dict[str, Any]]()
+        self._readers: list[dict[str, Any]] = []
+        self._frames: dict[str, int] = {}  # of the video that a job's thread has read
+
+    def begin(self, job: dict[str, Any], fields: dict[str, Any]) -> None:
+        self._work()
+        job |= {"created_at": int(time.monotonic() / SECOND), "completed_at": None}
+        self._requests.append(fields)
+        self._readers.append(job)
+        self.most_at_once = max(self.most_at_once, len(self._readers))
+
+    def record(self, job: dict[str, Any]) -> dict[str, Any]:
+        self._work()
+        return job
+
+    def _work(self) -> None:
+        while self._requests and (self.release.is_set() or not self._requests[0]["prompt"].startswith("wait")):
+            request, job = self._requests.popleft(), self._readers.pop()
+            if request["prompt"].startswith("fail"):
+                job |= {"status": "failed", "error": self.error()}
+            else:
+                job |= {"status": "completed", "progress": 100, "completed_at": int(time.monotonic() / SECOND)}
+                self._frames[job["id"]] = request["num_frames"]
+
+    async def _list(self, request: Request) -> Response:
+        self._work()
+        jobs = sorted(self.jobs.values(), key=lambda job: job["created_at"], reverse=True)
+        return JSONResponse({"object": "list", "data": jobs[: int(request.query_params.get("limit", len(jobs)))]})
+
+    async def _content(self, request: Request) -> Response:
+        return Response(footage(num_frames=self._frames[request.path_params["id"]]), media_type="video/mp4")
 
 
 class TensorRtLlm(VllmOmni):

@@ -18,23 +18,14 @@ from deployments.jobs.records import CANCELLED, COMPLETED, NewJob
 from deployments.stage import replica as staging
 from deployments.stage.replica import StageReplica
 from deployments.storage.artifacts import file_key
-from tests.deployments.stages_here import ended
+from tests.deployments.stages_here import Response, ended, stand_in_for_serve
 from tests.remote.engines import VIDEO, VllmOmni, running
 
 
-class Call:
-    """A call to a replica, as Serve's handles make it. Cancelled, it ends when the replica is free."""
-
-    def __init__(self, work: Awaitable[Any]) -> None:
-        self._task = asyncio.ensure_future(work)
-        self.cancel = self._task.cancel
-
-    def __await__(self) -> Any:
-        return asyncio.shield(self._task).__await__()
-
-
 def handle(**methods: Callable[..., Awaitable[Any]]) -> Any:
-    return SimpleNamespace(**{name: SimpleNamespace(remote=lambda *a, act=act, **k: Call(act(*a, **k))) for name, act in methods.items()})
+    return SimpleNamespace(
+        **{name: SimpleNamespace(remote=lambda *a, act=act, **k: Response(act(*a, **k))) for name, act in methods.items()}
+    )
 
 
 class World:
@@ -46,8 +37,7 @@ class World:
         self.dispatcher: Any = None
         monkeypatch.setattr(module, "POLL_SECONDS", 0.02)
         monkeypatch.setattr(dispatching, "POLL_SECONDS", 0.05)
-        monkeypatch.setattr(dispatching, "check_shared_storage", lambda args: None)
-        monkeypatch.setattr(dispatching, "find_stages", lambda family, stages: {"engine": self.stage})
+        stand_in_for_serve(monkeypatch, lambda: {"engine": self.stage}, ["h3"])
         monkeypatch.setattr(staging.serve, "get_deployment_handle", lambda *names, **more: self)
 
     async def start(self) -> Dispatcher:
@@ -58,8 +48,11 @@ class World:
         await self.dispatcher.reconfigure({"slots": 2})
         return self.dispatcher
 
+    def options(self) -> "World":
+        return self
+
     def broadcast(self, name: str, report: Any) -> Any:
-        async def answers(timeout_s: float) -> list[bool]:
+        async def answers() -> list[bool]:
             return [await self.dispatcher.report(report)]
 
         return SimpleNamespace(results_async=answers)

@@ -17,25 +17,16 @@ from aiprod_components.families.engines import ENGINES
 from aiprod_components.pipelines import parse_request
 from aiprod_components.stages import make_stage
 from aiprod_components.stages.remote import engine as module
-from aiprod_components.values import Picture, Video
+from aiprod_components.values import Picture
 from deployments.api.catalogue import list_models
 from deployments.api.request_reader import RequestReader
 from deployments.graph import check_config
 from tests.bodies import picture
 from tests.graph import ROOT
+from tests.remote.asking import ASKED, Notes, Until, family_at, make
 from tests.remote.engines import STAND_INS, VIDEO, VllmOmni, running
 from tests.scripted import Answer
 from tests.served import Server
-
-ASKED = {"prompt": "a red ball", "num_frames": 9, "height": 64, "width": 64, "frame_rate": 16, "seed": 3}
-
-
-@pytest.fixture(autouse=True)
-def _impatient(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The same pauses, shorter."""
-    monkeypatch.setattr(module, "POLL_SECONDS", 0.01)
-    monkeypatch.setattr(module, "ASKING_SECONDS", 0.05)
-    monkeypatch.setattr("aiprod_components.stages.remote.places.AWAY_SECONDS", 0.02)
 
 
 @pytest.fixture
@@ -47,46 +38,6 @@ def engine() -> VllmOmni:
 def server(engine: VllmOmni) -> Iterator[Server]:
     with running(engine) as server:
         yield server
-
-
-class Notes:
-    """A step's notes, which outlive the process that wrote them."""
-
-    def __init__(self) -> None:
-        self.text, self.over = "", False
-
-    def read(self) -> str:
-        return self.text
-
-    def write(self, text: str) -> None:
-        self.text = text
-
-    def is_over(self) -> bool:
-        return self.over
-
-
-class Until:
-    """Progress until `percent`, where the process is killed or the work is cancelled."""
-
-    def __init__(self, percent: int = 101, error: type[BaseException] = KeyboardInterrupt) -> None:
-        self._percent, self._error = percent, error
-        self.seen: list[int] = []
-
-    def advance(self, done: int, total: int) -> None:
-        self.seen.append(done)
-        if done >= self._percent:
-            raise self._error("now")
-
-
-def family_at(*urls: str, engine: str = "vllm-omni", **options: Any) -> Any:
-    return make_family("h3", url=[f"{url}/v1" for url in urls], engine=engine, **options)
-
-
-def make(family: Any, notes: Notes | None = None, progress: Any = None, **fields: Any) -> Video:
-    """The video, by a stage that was started for it."""
-    (step,) = parse_request({**ASKED, **fields}, family=family).plan(family).steps
-    stage = make_stage("engine", family, device=torch.device("cpu"))
-    return stage.run_noted(step.call, progress or Until(), notes=notes or Notes())
 
 
 @pytest.mark.parametrize("name", ENGINES)
@@ -133,7 +84,8 @@ def test_progress_is_passed_on_and_never_falls(engine: VllmOmni, server: Server)
     assert make(family_at(server.url), progress=progress).data == VIDEO and progress.seen == [10, 40, 40]
 
 
-def test_a_request_whose_answer_is_lost_is_not_sent_again(engine: VllmOmni, server: Server) -> None:
+def test_a_request_whose_answer_is_lost_is_not_sent_again(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "ASKING_SECONDS", 0.05)
     notes = Notes()
     server.answers = {"POST /v1/videos": Answer(b"{}", headers={"content-length": "2"}, cut=0)}
     for _ in range(2):  # the second time by another process, which finds the first one's note

@@ -2,6 +2,7 @@
 
 import io
 import os
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, cast
@@ -20,14 +21,26 @@ NOT_TAKEN = (429, 503)  # the server is full or still loading, and has begun not
 KEY_REFUSED = (401, 403)
 ENDED_BADLY = ("failed", "cancelled", "canceled", "deleted", "expired")
 MOST_QUOTED = 500  # characters of another server's message
+MOST_LISTED = 100  # jobs; FastVideo refuses a higher limit
 
 
 @dataclass(frozen=True)
 class Status:
-    """What a server says of a job: how far it is, in percent. 100: its file is there."""
+    """What a server says of a job: how far it is, in percent. 100: it has ended, with its file or with a `failure`."""
 
     percent: int
     is_known: bool = True
+    failure: str | None = None
+
+
+@dataclass(frozen=True)
+class ListedJob:
+    """A job in a server's list. Its times are whole seconds of the server's clock."""
+
+    id: str
+    has_ended: bool
+    created_at: int
+    completed_at: int | None
 
 
 class EngineClient:
@@ -40,20 +53,26 @@ class EngineClient:
             if not (key := os.environ.get(variable)):
                 raise ConfigError(f"${variable} is empty, which should hold {family.name}'s API key; set it where stage engine runs")
             headers["authorization"] = f"Bearer {key}"
-        self._options: dict[str, Any] = {"headers": headers, "timeout": httpx2.Timeout(ANSWER_SECONDS, connect=CONNECT_SECONDS)}
-        self._http = httpx2.Client(**self._options)
+        options: dict[str, Any] = {"headers": headers, "timeout": httpx2.Timeout(ANSWER_SECONDS, connect=CONNECT_SECONDS)}
+        self._http = httpx2.Client(**options)
+        # Each on a connection of its own: one that was kept may be closed at this moment, and nobody would know whether a request arrived.
+        self._requests = httpx2.Client(**options, limits=httpx2.Limits(max_keepalive_connections=0))
 
     def is_ready(self, server: str) -> bool:
         with suppress(httpx2.RequestError):
             return self._http.get(f"{server.removesuffix('/v1')}/health", timeout=CONNECT_SECONDS).is_success
         return False
 
-    def create(self, server: str, call: RequestVideo) -> str | None:
-        """Ask for a video, and return its job's id; None: the server takes none now. Raises EngineError."""
-        name = self._family.name
+    def create(self, server: str, call: RequestVideo, *, is_free: Callable[[], bool]) -> str | None:
+        """Ask for a video, and return its job's id; None: the server takes none now. Raises EngineError.
+
+        `is_free` has the last word, once the request is ready to be sent.
+        """
+        name, form = self._family.name, self._form(call)
+        if not is_free():
+            return None
         try:
-            # On a connection of its own: one that was kept may be closed at this moment, and nobody would know whether the request arrived.
-            answer = httpx2.post(f"{server}/videos", files=self._form(call), **self._options)
+            answer = self._requests.post(f"{server}/videos", files=form)
         except (httpx2.ConnectError, httpx2.ConnectTimeout):
             return None
         except httpx2.RequestError as error:
@@ -66,18 +85,33 @@ class EngineClient:
         return job
 
     def look(self, server: str, id: str) -> Status | None:
-        """Return how far a job is; None: there is no answer now. Raises EngineError with the reason when it has failed."""
+        """Return how far a job is; None: there is no answer now. Raises EngineError."""
         if (answer := self._get(f"{server}/videos/{id}")) is None:
             return None
         record = _record(answer)
         if (status := record.get("status")) in ENDED_BADLY:  # vLLM-Omni answers with the status of the error, which may be any
-            raise EngineError(f"{self._family.name}'s server: {_quote(record.get('error')) or status}")
+            return Status(100, failure=_quote(record.get("error")) or status)
         if answer.status_code >= 500:
             return None
         if answer.status_code == 404:
             return Status(0, is_known=False)
         self._check(answer)
         return Status(100 if status == "completed" else min(int(record.get("progress") or 0), 99))
+
+    def list_newest(self, server: str) -> list[ListedJob] | None:
+        """Return the server's newest jobs in the order of their creation; None: there is no answer now. Raises EngineError."""
+        answer = self._get(f"{server}/videos?limit={MOST_LISTED}")
+        if answer is None or answer.status_code >= 500:
+            return None
+        self._check(answer)
+        try:
+            jobs = [
+                ListedJob(job["id"], job["status"] in ("completed", *ENDED_BADLY), int(job["created_at"]), job.get("completed_at"))
+                for job in _record(answer)["data"]
+            ]
+        except (KeyError, TypeError, ValueError) as error:
+            raise EngineError(f"{self._family.name}'s server does not list its jobs; see that its url leads to its API") from error
+        return sorted(jobs, key=lambda job: job.created_at)  # jobs of one second are listed oldest first, and stay so
 
     def fetch(self, server: str, id: str) -> bytes | None:
         """Return a finished job's file; None: there is no answer now. Raises EngineError."""

@@ -1,0 +1,56 @@
+"""Ask the stage `engine` for a video, as a replica does."""
+
+from typing import Any
+
+import torch
+
+from aiprod_components.families import make_family
+from aiprod_components.pipelines import parse_request
+from aiprod_components.stages import make_stage
+from aiprod_components.values import Video
+
+ASKED = {"prompt": "a red ball", "num_frames": 9, "height": 64, "width": 64, "frame_rate": 16, "seed": 3}
+
+
+class Notes:
+    """A step's notes, which outlive the process that wrote them."""
+
+    def __init__(self) -> None:
+        self.text, self.over = "", False
+
+    def read(self) -> str:
+        return self.text
+
+    def write(self, text: str) -> None:
+        self.text = text
+
+    def is_over(self) -> bool:
+        return self.over
+
+
+class Until:
+    """Progress until `percent`, where the process is killed or the work is cancelled."""
+
+    def __init__(self, percent: int = 101, error: type[BaseException] = KeyboardInterrupt) -> None:
+        self._percent, self._error = percent, error
+        self.seen: list[int] = []
+
+    def advance(self, done: int, total: int) -> None:
+        self.seen.append(done)
+        if done >= self._percent:
+            raise self._error("now")
+
+
+def family_at(*urls: str, engine: str = "vllm-omni", **options: Any) -> Any:
+    return make_family("h3", url=[f"{url}/v1" for url in urls], engine=engine, **options)
+
+
+def start(family: Any) -> Any:
+    return make_stage("engine", family, device=torch.device("cpu"))
+
+
+def make(family: Any, notes: Notes | None = None, progress: Any = None, *, stage: Any = None, **fields: Any) -> Video:
+    """The video, by this stage or by one that is started for it."""
+    (step,) = parse_request({**ASKED, **fields}, family=family).plan(family).steps
+    stage = stage or start(family)
+    return stage.run_noted(step.call, progress or Until(), notes=notes or Notes())
