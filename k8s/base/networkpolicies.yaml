@@ -38,7 +38,7 @@ spec:
         - {protocol: UDP, port: 53}
         - {protocol: TCP, port: 53}
 ---
-# KubeRay sends the Serve config to the head's dashboard, and checks the health of its proxy.
+# KubeRay sends the Serve config to the head's dashboard, and checks the health of its proxy. It submits the training job the same way.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -47,7 +47,8 @@ spec:
   podSelector:
     matchLabels:
       app.kubernetes.io/part-of: aiprod
-      aiprod-pool: head
+    matchExpressions:
+      - {key: aiprod-pool, operator: In, values: [head, training-head]}
   policyTypes: [Ingress]
   ingress:
     - from:

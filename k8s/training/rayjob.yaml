@@ -28,7 +28,8 @@ spec:
           labels:
             app.kubernetes.io/part-of: aiprod
             app.kubernetes.io/component: ray
-            aiprod-pool: head
+            # Not `head`: the service's disruption budget, PodMonitor and access to Redis select that.
+            aiprod-pool: training-head
         spec: &pod
           automountServiceAccountToken: false
           enableServiceLinks: false

@@ -16,7 +16,7 @@ from typer.main import get_command
 from aiprod_cli.main import app
 from aiprod_components.errors import ConfigError
 from deployments.config.serve_config import check_config
-from k8s.render import OVERLAYS, Pool, Pools, rendered, worker_group
+from k8s.render import OVERLAYS, POOL, Pool, Pools, rendered, worker_group
 from tests.k8s.manifests import NAMES, Document, manifests, needs_kubectl, of_kind, rayservice, read, serve_config
 from tests.k8s.references import reference_faults
 from tests.k8s.strict import needs_crd, schema_faults
@@ -44,6 +44,19 @@ def test_the_training_job_is_valid_and_runs_a_command_that_there_is() -> None:
     command: Any = get_command(app).commands[name]  # type: ignore[attr-defined]
     asked = command.make_context(name, arguments).params
     assert (asked["workers"], asked["settings"]) == (2, ["device=cuda", "memory=80"])
+
+
+@pytest.mark.parametrize("overlay", NAMES)
+def test_kuberay_reaches_the_training_head_and_nothing_else_takes_it_for_the_services(overlay: str) -> None:
+    labels = read(TRAINING / "rayjob.yaml")[0]["spec"]["rayClusterSpec"]["headGroupSpec"]["template"]["metadata"]["labels"]
+    choosing = set()
+    for document in manifests(overlay):
+        selector = document.get("spec", {}).get("podSelector") or document.get("spec", {}).get("selector") or {}
+        allowed = {key: [value] for key, value in selector.get("matchLabels", {}).items()}
+        allowed |= {each["key"]: each["values"] for each in selector.get("matchExpressions", ())}
+        if POOL in allowed and all(labels.get(key) in values for key, values in allowed.items()):
+            choosing.add(document["metadata"]["name"])
+    assert choosing == {"operator-to-head"}
 
 
 @needs_kubectl
