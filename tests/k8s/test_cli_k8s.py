@@ -1,206 +1,198 @@
-"""`aiprod k8s …` and the real kubectl with a recorded API."""
+"""What `aiprod k8s …` does before an API server answers. tests/cluster/test_kubernetes.py has the rest."""
 
 import json
+import os
+import socket
+import subprocess
+import sys
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
-import yaml
-from typer.testing import CliRunner
+from typer.testing import CliRunner, Result
 
+from aiprod_cli.k8s import api_server
+from aiprod_cli.k8s.api_server import ApiServer, UnavailableError
+from aiprod_cli.k8s.manifests import read_manifests
+from aiprod_cli.k8s.rollout import judge
+from aiprod_cli.k8s.service import Cluster, Condition, Event, Service
 from aiprod_cli.main import app
-from tests.k8s.manifests import OVERLAYS, cluster, manifests, needs_kubectl, rayservice
-from tests.k8s.recorded_api import RecordedApi, running
 
-pytestmark = needs_kubectl
-SECRET = dict.fromkeys(("PGPASSWORD", "AIPROD_PEPPER", "REDIS_PASSWORD", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"), "c2VjcmV0")
-CONDITIONS = [
-    {"type": "Ready", "status": "True", "reason": "NonZeroServeEndpoints", "message": "Number of serve endpoints is greater than 0"},
-    {"type": "UpgradeInProgress", "status": "False", "reason": "NoPendingCluster", "message": "Active Ray cluster exists"},
-]
-STAGES = {
-    "text_encoder": {"status": "HEALTHY"},
-    "denoiser": {"status": "UPSCALING", "message": "1 replica more"},
-}
+RUNNING = {"api": {"status": "RUNNING", "serveDeploymentStatuses": {"ingress": {"status": "UPSCALING"}}}}
+SERVING = Service(
+    name="aiprod",
+    namespace="aiprod",
+    generation=2,
+    observed_generation=2,
+    updated_at=None,
+    is_suspended=False,
+    conditions={"Ready": Condition("True", "NonZeroServeEndpoints", "")},
+    serve_config="",
+    pools=[],
+    active=Cluster("aiprod-a", RUNNING, []),
+    pending=None,
+    retiring=[],
+    pods=[],
+)
 
 
-@pytest.fixture
-def api(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[RecordedApi]:
-    """A cluster with the Secret, and a kubeconfig that names it."""
-    with running(RecordedApi()) as recorded:
-        config = {
-            "apiVersion": "v1",
-            "kind": "Config",
-            "current-context": "here",
-            "contexts": [{"name": "here", "context": {"cluster": "here", "user": "me"}}],
-            "clusters": [{"name": "here", "cluster": {"server": recorded.url}}],
-            "users": [{"name": "me", "user": {"token": "none"}}],
-        }
-        (tmp_path / "kubeconfig").write_text(yaml.safe_dump(config))
-        monkeypatch.setenv("KUBECONFIG", str(tmp_path / "kubeconfig"))
-        monkeypatch.setenv("KUBECACHEDIR", str(tmp_path / "cache"))  # else kubectl knows what another test had on this port
-        recorded.put("secrets", "aiprod", data=SECRET)
-        yield recorded
+@pytest.fixture(autouse=True)
+def _no_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep the developer's own cluster out of reach."""
+    monkeypatch.setenv("KUBECONFIG", str(tmp_path / "kubeconfig"))
+    monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
 
 
 @pytest.fixture
-def service(tmp_path: Path) -> str:
-    """A file with the RayService of the overlay `kind` alone."""
-    path = tmp_path / "service.yaml"
-    path.write_text(yaml.safe_dump(rayservice(manifests("kind"))))
-    return str(path)
+def port(tmp_path: Path) -> Iterator[socket.socket]:
+    """The port that the kubeconfig names. It refuses connections, or after `listen` never answers."""
+    with socket.socket() as bound:
+        bound.bind(("127.0.0.1", 0))
+        write_kubeconfig(tmp_path / "kubeconfig", f"http://127.0.0.1:{bound.getsockname()[1]}")
+        yield bound
 
 
-@pytest.fixture
-def settings(tmp_path: Path) -> str:
-    """A file with a ConfigMap that names no namespace."""
-    path = tmp_path / "settings.yaml"
-    path.write_text("{apiVersion: v1, kind: ConfigMap, metadata: {name: aiprod}, data: {PGHOST: there}}")
-    return str(path)
+def write_kubeconfig(path: Path, url: str) -> None:
+    name = path.name
+    contexts = [{"name": name, "context": {"cluster": name}}]
+    path.write_text(json.dumps({"current-context": name, "contexts": contexts, "clusters": [{"name": name, "cluster": {"server": url}}]}))
 
 
-@pytest.fixture
-def serving(api: RecordedApi) -> RecordedApi:
-    """The overlay `kind`, as KubeRay would describe it with its head and two workers, one of them not scheduled."""
-    documents = manifests("kind")
-    told = {"rayClusterName": "aiprod-x1", "applicationStatuses": {"miniature": {"status": "RUNNING", "serveDeploymentStatuses": STAGES}}}
-    api.put("rayservices", "aiprod", spec=rayservice(documents)["spec"], status={"conditions": CONDITIONS, "activeServiceStatus": told})
-    api.put("rayclusters", "aiprod-x1", spec=cluster(documents))
-    put_pod(api, "aiprod-x1-head", pool="head", ready=True)
-    put_pod(api, "aiprod-x1-cpu-1", pool="cpu", ready=True)
-    put_pod(api, "aiprod-x1-denoise-1", pool="denoise", ready=False)
-    return api
-
-
-def put_pod(api: RecordedApi, name: str, *, pool: str, ready: bool) -> None:
-    labels = {"app.kubernetes.io/part-of": "aiprod", "ray.io/cluster": "aiprod-x1", "ray.io/group": pool}
-    labels["ray.io/node-type"] = "head" if pool == "head" else "worker"
-    container = "ray-head" if pool == "head" else "ray-worker"
-    conditions = [{"type": "Ready", "status": str(ready)}]
-    if not ready:
-        conditions.append({"type": "PodScheduled", "status": "False", "message": "0/1 nodes are available: Insufficient cpu."})
-    status = {"phase": "Running" if ready else "Pending", "conditions": conditions}
-    api.put("pods", name, metadata={"labels": labels}, spec={"containers": [{"name": container}], "nodeName": "kind-1"}, status=status)
-    api.logs[name, container] = f"one of {name}\ntwo of {name}"
-
-
-@dataclass(frozen=True)
-class Ran:
-    exit_code: int
-    stdout: str
-    stderr: str
-
-
-@pytest.fixture
-def run(capfd):
-    """Run a command; kubectl's output is part of its own."""
-
-    def run_(*arguments):
-        result = CliRunner().invoke(app, ["k8s", *arguments], env={"COLUMNS": "200"})
-        by_kubectl = capfd.readouterr()
-        return Ran(result.exit_code, result.stdout + by_kubectl.out, result.stderr + by_kubectl.err)
-
-    return run_
-
-
-def test_an_overlay_is_built_and_applied_on_the_server_with_the_rayservice_last(run, api):
-    result = run("apply", str(OVERLAYS / "gpu"))
-    assert result.exit_code == 0, result.output
-    applied = api.applied()
-    assert len(applied) == len(manifests("gpu")) and applied[0] == "namespaces/aiprod" and applied[-1] == "rayservices/aiprod"
-    assert {query["fieldManager"] for method, _, query in api.requests if method == "PATCH"} == {"aiprod"}
-    assert "rayservice.ray.io/aiprod serverside-applied" in result.stdout
-
-
-def test_what_names_no_namespace_goes_where_it_is_said(run, api, settings):
-    assert run("apply", settings, "--namespace", "there").exit_code == 0
-    assert [path for method, path, _ in api.requests if method == "PATCH"] == ["/api/v1/namespaces/there/configmaps/aiprod"]
-
-
-def test_a_dry_run_changes_nothing(run, api, settings):
-    result = run("apply", settings, "--dry-run")
-    assert result.exit_code == 0 and "configmap/aiprod serverside-applied (server dry run)" in result.stdout
-    assert [key for key in api.objects if key[0] != "secrets"] == []
-
-
-def test_fields_of_others_are_taken_over_only_by_force(run, api, settings):
-    api.owned_by_others.add("aiprod")
-    refused = run("apply", settings)
-    assert refused.exit_code == 1 and ".data.PGHOST" in refused.stderr
-    assert run("apply", settings, "--force").exit_code == 0
-
-
-def test_without_its_secret_nothing_is_applied(run, api, service):
-    del api.objects["secrets", "aiprod"]
-    result = run("apply", service)
-    assert result.exit_code == 1 and api.applied() == []
-    assert "Secret aiprod lacks AIPROD_PEPPER, PGPASSWORD, REDIS_PASSWORD;" in result.stderr
-    api.put("secrets", "aiprod", data={key: value for key, value in SECRET.items() if key != "AIPROD_PEPPER"})
-    assert "lacks AIPROD_PEPPER;" in run("apply", service).stderr
-
-
-def test_who_may_not_read_secrets_may_apply(run, api, service):
-    api.may_read_secrets = False
-    assert run("apply", service).exit_code == 0
-
-
-def test_a_cluster_without_kuberay_is_named(run, api, service):
-    api.absent.add("ray.io/v1")
-    result = run("apply", service)
-    assert result.exit_code == 1 and 'no matches for kind "RayService" in version "ray.io/v1"' in result.stderr
+def run(*arguments: str, text: str | None = None) -> Result:
+    return CliRunner().invoke(app, ["k8s", *arguments], input=text, catch_exceptions=False)
 
 
 @pytest.mark.parametrize(
-    ("source", "said"), [("nowhere", "neither a folder nor a file"), ("text", "not a Kubernetes object"), ("broken", "not YAML")]
+    ("text", "said"),
+    [
+        ("kind: Namespace", "not a Kubernetes object"),
+        ("{apiVersion: v1, kind: Namespace, metadata: {}}", "metadata.name"),
+        ("{", "not YAML"),
+        ("", "has no Kubernetes object"),
+        ("{apiVersion: v1, kind: Namespace, metadata: {name: a}}", "has no RayService to wait for"),
+    ],
 )
-def test_what_is_no_manifest_is_refused(run, api, tmp_path, source, said):
-    (tmp_path / "text").write_text("kind: Namespace\n")
-    (tmp_path / "broken").write_text("{")
-    result = run("apply", str(tmp_path / source))
-    assert result.exit_code == 2 and said in result.stderr and api.applied() == []
+def test_what_cannot_be_applied_and_waited_for_is_bad_input(text: str, said: str) -> None:
+    result = run("apply", "-", "--wait", text=text)
+    assert result.exit_code == 2 and said in result.stderr
 
 
-def test_a_cluster_that_is_not_there_is_said_in_one_line(run, api, tmp_path):
-    text = (tmp_path / "kubeconfig").read_text().replace(api.url, "http://127.0.0.1:9")
-    (tmp_path / "kubeconfig").write_text(text)
+def test_a_source_that_is_not_there_is_bad_input(tmp_path: Path) -> None:
+    result = run("apply", str(tmp_path / "nowhere"))
+    assert result.exit_code == 2 and "neither a folder nor a file" in result.stderr
+
+
+def test_a_folder_needs_kubectl(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PATH", str(tmp_path))
+    result = run("apply", str(tmp_path))
+    assert result.exit_code == 1 and f"kubectl, which builds {tmp_path}, is not installed" in result.stderr
+
+
+def test_lists_are_unpacked_with_namespaces_first_and_rayservices_last(tmp_path: Path) -> None:
+    kinds = [("ray.io/v1", "RayService"), ("v1", "ConfigMap"), ("v1", "Namespace")]
+    items = [{"apiVersion": version, "kind": kind, "metadata": {"name": "a"}} for version, kind in kinds]
+    (tmp_path / "list").write_text(json.dumps({"apiVersion": "v1", "kind": "List", "items": items}))
+    assert list(map(str, read_manifests(str(tmp_path / "list"), namespace="b"))) == ["namespace/a", "configmap/a", "rayservice.ray.io/a"]
+
+
+def test_a_pod_needs_the_secrets_of_its_variables_and_volumes_unless_they_are_optional(tmp_path: Path) -> None:
+    (tmp_path / "pod").write_text("""
+        apiVersion: v1
+        kind: Pod
+        metadata: {name: a}
+        spec:
+          containers:
+            - env: [{valueFrom: {secretKeyRef: {name: one, key: k}}}, {valueFrom: {secretKeyRef: {name: x, key: k, optional: true}}}]
+              envFrom: [{secretRef: {name: two}}, {secretRef: {name: x, optional: true}}, {configMapRef: {name: x}}]
+          volumes: [{secret: {secretName: three}}, {secret: {secretName: x, optional: true}}]
+    """)
+    (pod,) = read_manifests(str(tmp_path / "pod"), namespace="a")
+    assert list(pod.needed_secrets()) == [("one", "k"), ("two", None), ("three", None)]
+
+
+def test_without_the_package_the_extra_is_named() -> None:
+    program = "import sys; sys.modules['kubernetes'] = None; from aiprod_cli.main import app; app(['k8s', 'status'])"
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False, timeout=300)
+    assert done.returncode == 1 and done.stderr.endswith("install it with: pip install 'aiprod[k8s]'\n")
+
+
+@pytest.mark.parametrize("text", [None, "", "{", "words"])
+def test_a_kubeconfig_that_names_no_cluster_is_said_in_one_line(tmp_path: Path, text: str | None) -> None:
+    if text is not None:
+        (tmp_path / "kubeconfig").write_text(text)
     result = run("status")
-    assert result.exit_code == 1 and len(result.stderr.splitlines()) == 1 and "127.0.0.1:9 was refused" in result.stderr
+    assert result.exit_code == 1 and len(result.stderr.splitlines()) == 1 and "names no cluster to use" in result.stderr
 
 
-def test_status_shows_conditions_applications_pools_and_pods(run, serving):
+@pytest.mark.usefixtures("port")
+def test_a_context_that_is_not_there_is_named() -> None:
+    result = run("status", "--context", "elsewhere")
+    assert result.exit_code == 1 and "elsewhere" in result.stderr and "kubectl config get-contexts" in result.stderr
+
+
+def test_of_several_kubeconfigs_the_first_names_the_cluster(port: socket.socket, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """As for kubectl."""
+    url = f"http://127.0.0.1:{port.getsockname()[1]}"
+    write_kubeconfig(tmp_path / "second", f"{url}/second")
+    monkeypatch.setenv("KUBECONFIG", f"{tmp_path / 'kubeconfig'}{os.pathsep}{tmp_path / 'second'}")
     result = run("status")
-    assert result.exit_code == 0, result.output
-    rows = [line.split() for line in result.stdout.splitlines()]
-    assert rows[1][:2] == ["Ready", "True"]
-    assert ["miniature", "denoiser", "UPSCALING", "1", "replica", "more"] in rows
-    assert ["cpu", "1", "1", "1", "2"] in rows and ["denoise", "0", "1", "1", "3"] in rows
-    (waiting,) = [line for line in result.stdout.splitlines() if "aiprod-x1-denoise-1" in line]
-    assert "Pending" in waiting and "Insufficient cpu" in waiting
-
-
-def test_status_as_json_is_for_scripts(run, serving):
-    facts = json.loads(run("status", "--json").stdout)
-    assert facts["ready"] is True and facts["is_upgrading"] is False
-    assert [pod["pool"] for pod in facts["pods"]] == ["head", "cpu", "denoise"]
-    del serving.objects["rayservices", "aiprod"]
-    missing = run("status", "--json")
-    assert missing.exit_code == 1 and "has no RayService aiprod; create it with `aiprod k8s apply`" in missing.stderr
+    assert result.exit_code == 1 and len(result.stderr.splitlines()) == 1
+    assert f"the API server {url} does not answer" in result.stderr and "refused" in result.stderr
 
 
 @pytest.mark.parametrize(
-    ("who", "pod"),
-    [("dispatcher", "cpu-1"), ("denoise", "denoise-1"), ("head", "head"), ("aiprod-x1-cpu-1", "cpu-1")],
+    "ask",
+    [
+        lambda server: server.find("/api/v1"),
+        lambda server: server.patch("/api/v1", {}, content_type=api_server.APPLY),
+        lambda server: list(server.lines("/log", follow=False)),
+        lambda server: list(server.lines("/log", follow=True)),
+        lambda server: list(server.execute(["true"], namespace="a", pod="b", container="c", seconds=600)),
+    ],
+    ids=["get", "patch", "log", "followed log", "exec"],
 )
-def test_logs_are_those_of_the_pods_that_something_runs_on(run, serving, who, pod):
-    result = run("logs", who, "--tail", "2")
-    name, container = f"aiprod-x1-{pod}", "ray-head" if who == "head" else "ray-worker"
-    assert result.exit_code == 0, result.output
-    assert result.stdout.splitlines() == [f"[pod/{name}/{container}] one of {name}", f"[pod/{name}/{container}] two of {name}"]
-    (query,) = [query for _, path, query in serving.requests if path.endswith("/log")]
-    assert query["tailLines"] == "2"
+def test_no_request_waits_for_ever_for_a_silent_server(port: socket.socket, monkeypatch: pytest.MonkeyPatch, ask) -> None:
+    port.listen()
+    monkeypatch.setattr(api_server, "REQUEST_SECONDS", 0.1)
+    with pytest.raises(UnavailableError, match="timed out"):
+        ask(ApiServer(None))
 
 
-def test_logs_of_nobody_say_who_there_is(run, serving):
-    result = run("logs", "denoisers")
-    assert result.exit_code == 2 and "its pools are head, cpu, denoise" in result.stderr
+@pytest.mark.parametrize("config", ["", "{", "applications: [a]", "applications: [{deployments: [{name: denoiser}]}]"])
+def test_a_broken_serve_config_puts_no_stage_into_a_pool(config: str) -> None:
+    assert replace(SERVING, serve_config=config).pool_of("denoiser") is None
+
+
+def test_a_drain_cannot_be_undone_and_waited_for() -> None:
+    result = run("drain", "--undo", "--wait")
+    assert result.exit_code == 2 and "leave out --wait" in result.stderr
+
+
+@pytest.mark.parametrize(
+    ("changes", "outcome", "said"),
+    [
+        ({}, "serves", "aiprod-a"),
+        ({"generation": 3}, "waits", "has not taken up"),
+        ({"active": None}, "waits", "has not started a cluster"),
+        ({"pending": Cluster("aiprod-b", RUNNING, [])}, "waits", "in cluster aiprod-b"),
+        ({"active": Cluster("aiprod-a", {}, [])}, "waits", "no application yet"),
+        ({"active": Cluster("aiprod-a", RUNNING | {"wan": {"status": "UNHEALTHY"}}, [])}, "waits", "wan is UNHEALTHY"),
+        ({"conditions": {"Ready": Condition("False", "ZeroServeEndpoints", "")}}, "waits", "in cluster aiprod-a"),
+        ({"conditions": {"Ready": Condition("False", "InitializingTimeout", "too slow")}}, "fails", "too slow; KubeRay has given up"),
+        ({"is_suspended": True}, "fails", "suspended"),
+    ],
+)
+def test_a_service_serves_when_its_only_cluster_runs_every_application_of_the_present_spec(changes: dict, outcome: str, said: str) -> None:
+    verdict = judge(replace(SERVING, **changes), [], stale=None)
+    assert verdict.outcome == outcome and said in verdict.reason
+
+
+@pytest.mark.parametrize(
+    ("cluster", "status", "outcome"),
+    [("aiprod-b", "400 Bad Request", "fails"), ("aiprod-b", "503 Service Unavailable", "waits"), ("aiprod-a", "400 Bad Request", "waits")],
+)
+def test_only_its_own_refusal_of_the_config_fails_a_new_cluster(cluster: str, status: str, outcome: str) -> None:
+    message = f"Failed to update serve applications to the RayCluster aiprod/{cluster}: err: UpdateDeployments fail: {status}"
+    warning = Event("rayservice/aiprod", "FailedToUpdateServeApplications", message, "1")
+    assert judge(replace(SERVING, pending=Cluster("aiprod-b", {}, [])), [warning], stale=None).outcome == outcome

@@ -1,0 +1,226 @@
+"""RayService, RayClusters, pods and Events, as KubeRay and Kubernetes write them -> Service"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from urllib.parse import quote
+
+import yaml
+
+from aiprod_cli.k8s.api_server import ApiServer, KubernetesError, Object
+
+HEAD = "head"
+POOL = "aiprod-pool"  # the label by which stages choose their nodes
+NO_MAXIMUM = 2**31 - 1  # KubeRay's default
+
+
+@dataclass(frozen=True)
+class Pod:
+    """A pod of a Ray cluster. `container` is Ray's, which KubeRay takes to be the first."""
+
+    name: str
+    pool: str
+    cluster: str
+    phase: str | None
+    is_ready: bool
+    restarts: int
+    node: str | None
+    waits_for: str | None
+    container: str
+
+
+@dataclass(frozen=True)
+class Pool:
+    """A worker group, of a RayService or of a RayCluster."""
+
+    name: str
+    desired: int
+    minimum: int
+    maximum: int
+    tolerations: Sequence[Object]
+
+
+@dataclass(frozen=True)
+class State:
+    """What Serve says of an application, or of one of its deployments."""
+
+    application: str
+    deployment: str
+    status: str
+    message: str
+
+    def __str__(self) -> str:
+        return f"{self.application} {self.deployment}".strip() + f" is {self.status}" + f": {self.message}" * bool(self.message)
+
+
+@dataclass(frozen=True)
+class Cluster:
+    """The active or the pending RayCluster. KubeRay names it before it exists; until then it has no pools."""
+
+    name: str
+    applications: Object  # as KubeRay writes them
+    pools: Sequence[Pool]
+
+    def states(self) -> Iterator[State]:
+        """Yield the state of each application, followed by those of its deployments."""
+        for application, facts in self.applications.items():
+            for deployment, each in {"": facts, **(facts.get("serveDeploymentStatuses") or {})}.items():
+                yield State(application, deployment, each.get("status", ""), each.get("message", ""))
+
+
+@dataclass(frozen=True)
+class Condition:
+    status: str
+    reason: str
+    message: str
+
+
+@dataclass(frozen=True)
+class Event:
+    """A warning about the service, one of its clusters or one of their pods. `version` changes when it happens again."""
+
+    subject: str
+    reason: str
+    message: str
+    version: str
+
+    def __str__(self) -> str:
+        return f"{self.subject}: {self.reason}: {self.message}"
+
+
+@dataclass(frozen=True)
+class Service:
+    """A RayService. `retiring` names the clusters that an upgrade has replaced, and that KubeRay has yet to delete."""
+
+    name: str
+    namespace: str
+    generation: int
+    observed_generation: int
+    updated_at: str | None
+    is_suspended: bool
+    conditions: Mapping[str, Condition]
+    serve_config: str
+    pools: Sequence[Pool]
+    active: Cluster | None
+    pending: Cluster | None
+    retiring: Sequence[str]
+    pods: Sequence[Pod]
+
+    @property
+    def ready(self) -> Condition:
+        return self.conditions.get("Ready", Condition("Unknown", "", ""))
+
+    @property
+    def clusters(self) -> dict[str, Cluster]:
+        """Those of the active and the pending cluster that there are, by their role."""
+        return {role: cluster for role, cluster in {"active": self.active, "pending": self.pending}.items() if cluster}
+
+    def pool_of(self, deployment: str) -> str | None:
+        """Return the pool that the Serve config puts a deployment into, or None if there is no such deployment."""
+        try:
+            applications = yaml.safe_load(self.serve_config)["applications"]
+            deployments = [each for application in applications for each in application.get("deployments") or []]
+            return next((each["ray_actor_options"]["label_selector"][POOL] for each in deployments if each["name"] == deployment), None)
+        except (yaml.YAMLError, AttributeError, KeyError, TypeError):  # nobody has checked it, and a broken one is a reason to read logs
+            return None
+
+
+def ray_path(namespace: str, plural: str, name: str = "") -> str:
+    """Return the path of one of KubeRay's objects, or of all of its kind."""
+    return f"/apis/ray.io/v1/namespaces/{quote(namespace)}/{plural}/{quote(name)}".rstrip("/")
+
+
+def read_service(server: ApiServer, *, namespace: str, name: str) -> Service:
+    """Return a RayService with its clusters and their pods. Raises KubernetesError if there is none."""
+    if service := find_service(server, namespace=namespace, name=name):
+        return service
+    raise KubernetesError(f"namespace {namespace} has no RayService {name}; create it with `aiprod k8s apply`")
+
+
+def find_service(server: ApiServer, *, namespace: str, name: str) -> Service | None:
+    """Return a RayService with its clusters and their pods, or None."""
+    # The clusters first: one that KubeRay made after the service was read would pass for a retiring one.
+    selector = f"ray.io/originated-from-crd=RayService,ray.io/originated-from-cr-name={name}"
+    specs = {each["metadata"]["name"]: each["spec"] for each in server.items(ray_path(namespace, "rayclusters"), labelSelector=selector)}
+    found = server.find(ray_path(namespace, "rayservices", name))
+    if found is None:
+        return None
+    spec, status = found.get("spec") or {}, found.get("status") or {}
+    active, pending = (_cluster(status.get(f"{role}ServiceStatus") or {}, specs) for role in ("active", "pending"))
+    current = {cluster.name for cluster in (active, pending) if cluster}
+    return Service(
+        name=name,
+        namespace=namespace,
+        generation=found["metadata"]["generation"],
+        observed_generation=status.get("observedGeneration", 0),
+        updated_at=status.get("lastUpdateTime"),
+        is_suspended=spec.get("suspend", False),
+        conditions={each["type"]: Condition(each["status"], each["reason"], each["message"]) for each in status.get("conditions") or []},
+        serve_config=spec.get("serveConfigV2", ""),
+        pools=_pools(spec.get("rayClusterConfig") or {}),
+        active=active,
+        pending=pending,
+        retiring=sorted(specs.keys() - current),
+        pods=[pod for pod in read_pods(server, namespace=namespace) if pod.cluster in current or pod.cluster in specs],
+    )
+
+
+def read_pods(server: ApiServer, *, namespace: str) -> list[Pod]:
+    """Return the pods of all of AIPROD's Ray clusters in a namespace, the head of each first."""
+    found = server.items(f"/api/v1/namespaces/{quote(namespace)}/pods", labelSelector="app.kubernetes.io/part-of=aiprod,ray.io/cluster")
+    return sorted(map(_pod, found), key=lambda pod: (pod.cluster, pod.pool != HEAD, pod.pool, pod.name))
+
+
+def read_warnings(server: ApiServer, service: Service) -> list[Event]:
+    """Return the warnings that Kubernetes still keeps, the newest last; none to who may not read Events."""
+    try:
+        found = server.items(f"/api/v1/namespaces/{quote(service.namespace)}/events", fieldSelector="type=Warning")
+    except KubernetesError as error:
+        if error.status == 403:
+            return []
+        raise
+    subjects = {f"rayservice/{service.name}", *(f"raycluster/{each.name}" for each in service.clusters.values())}
+    subjects |= {f"pod/{pod.name}" for pod in service.pods}
+    return [event for event in map(_event, sorted(found, key=_last_seen)) if event.subject in subjects]
+
+
+def _cluster(status: Object, specs: Mapping[str, Object]) -> Cluster | None:
+    name = status.get("rayClusterName")  # KubeRay writes the rest of the status even without a cluster
+    return Cluster(name, status.get("applicationStatuses") or {}, _pools(specs.get(name, {}))) if name else None
+
+
+def _pools(spec: Object) -> list[Pool]:
+    def pool(group: Object) -> Pool:
+        minimum, maximum = group.get("minReplicas", 0), group.get("maxReplicas", NO_MAXIMUM)
+        desired = min(max(group.get("replicas", 0), minimum), maximum)  # as KubeRay counts
+        return Pool(group["groupName"], desired, minimum, maximum, group["template"].get("spec", {}).get("tolerations") or [])
+
+    return [pool(group) for group in spec.get("workerGroupSpecs") or []]
+
+
+def _pod(pod: Object) -> Pod:
+    labels, status = pod["metadata"]["labels"], pod["status"]
+    containers, conditions = status.get("containerStatuses") or [], {each["type"]: each for each in status.get("conditions") or []}
+    started = [*(status.get("initContainerStatuses") or []), *containers]
+    waiting = [each["state"]["waiting"].get("reason") for each in started if "waiting" in each.get("state", {})]
+    unscheduled = conditions.get("PodScheduled", {})
+    return Pod(
+        name=pod["metadata"]["name"],
+        pool=labels.get(POOL, HEAD) if labels.get("ray.io/node-type") == HEAD else labels.get("ray.io/group", ""),
+        cluster=labels["ray.io/cluster"],
+        phase="Terminating" if "deletionTimestamp" in pod["metadata"] else status.get("phase"),
+        is_ready=conditions.get("Ready", {}).get("status") == "True",
+        restarts=sum(each["restartCount"] for each in containers),
+        node=pod["spec"].get("nodeName"),
+        waits_for=waiting[0] if waiting else unscheduled.get("message") if unscheduled.get("status") == "False" else None,
+        container=pod["spec"]["containers"][0]["name"],
+    )
+
+
+def _event(event: Object) -> Event:
+    about = event["involvedObject"]
+    subject = f"{about.get('kind', '').lower()}/{about.get('name')}"
+    return Event(subject, event.get("reason", ""), event.get("message", ""), event["metadata"]["resourceVersion"])
+
+
+def _last_seen(event: Object) -> str:
+    return (event.get("series") or {}).get("lastObservedTime") or event.get("lastTimestamp") or event.get("eventTime") or ""
