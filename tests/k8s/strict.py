@@ -4,6 +4,7 @@ KubeRay's schema is its CRD, without additional properties. The schema of PodMon
 all other kinds come from kubernetes-validate.
 """
 
+import os
 from collections.abc import Iterator, Mapping
 from functools import cache
 from pathlib import Path
@@ -19,7 +20,8 @@ from ray.scripts.scripts import start
 from tests.graph import ROOT
 from tests.k8s.manifests import Document
 
-CRD = ROOT.parent / "shared/data/kuberay/ray.io_rayservices.yaml"
+CRDS = Path(os.environ.get("KUBERNETES_CRDS") or ROOT.parent / "shared/data/kuberay")  # files named as their operators name them
+CRD = CRDS / "ray.io_rayservices.yaml"
 KUBERNETES = "1.31"  # the oldest that is meant to work
 TEXTS = {"type": "object", "additionalProperties": {"type": "string"}}
 METADATA = {
@@ -96,7 +98,7 @@ WORDS: dict[str, set[str]] = {
 for each in (utils.schema_contents, utils.all_versions):
     setattr(utils, each.__name__, cache(each))
 
-needs_crd = pytest.mark.skipif(not CRD.is_file(), reason=f"KubeRay's CRDs are not at {CRD}")
+needs_crd = pytest.mark.skipif(not CRD.is_file(), reason=f"KubeRay's CRDs are not in {CRDS}; KUBERNETES_CRDS names another folder")
 
 
 def schema_faults(document: Document) -> Iterator[str]:
