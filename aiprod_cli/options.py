@@ -45,7 +45,7 @@ OPTIONS: dict[str, Any] = {
     "quality_threshold": Annotated[float | None, typer.Option(help="Make one more draft if none has this score, from 0 to 1.")],
     "num_inference_steps": Annotated[int | None, typer.Option("--steps", help="Denoising steps of the first stage.")],
     "guidance_scale": Annotated[float | None, typer.Option(help="How closely the video follows the prompt; 1 turns guidance off.")],
-    "negative_prompt": Annotated[str | None, typer.Option(help="What the video should not show.")],
+    "negative_prompt": Annotated[str | None, typer.Option(help="What the video should not show; '' turns the model's own off.")],
     "output_format": Annotated[str | None, typer.Option(help="mp4; png, webp or jpeg for a picture; m4a or wav for sound.")],
     "more": Annotated[
         list[str] | None,

@@ -45,7 +45,7 @@ class VideoSettings:
       fps: Frames per second.
       num_inference_steps: Denoising steps of the first stage.
       guidance_scale: How closely the video follows the prompt; 1 turns guidance off.
-      negative_prompt: What the video should not show.
+      negative_prompt: What the video should not show. `""` turns the model's own off.
       seed: The same seed and settings give the same frames.
       best_of: How many drafts to make; the best is finished.
       quality_threshold: Make one more draft if none has this score, from 0 to 1.

@@ -38,6 +38,8 @@ class AiprodVideo(io.ComfyNode):
                 io.Video.Input("reference", optional=True, tooltip="A video to follow."),
                 io.Combo.Input("control", options=[ANY, *MODELS.controls], optional=True, tooltip="What to follow in the reference."),
                 Loras.Input("loras", optional=True),
+                # A socket, since a text box cannot tell an empty text from none.
+                io.String.Input("negative_prompt", optional=True, force_input=True, tooltip="Not connected: the model's own. Empty: none."),
             ],
             outputs=[io.Video.Output()],
         )
@@ -50,6 +52,8 @@ class AiprodVideo(io.ComfyNode):
     @classmethod
     async def execute(cls, prompt: str, model: str, width: int, height: int, frames: int, seed: int, **given: Any) -> io.NodeOutput:
         body: dict[str, Any] = {"prompt": prompt, "seed": seed}
+        if (negative_prompt := given.get("negative_prompt")) is not None:
+            body["negative_prompt"] = negative_prompt
         if model != ANY:
             body["model"] = model
         if width or height:

@@ -1,7 +1,7 @@
 """A video that another server makes, with its model's own schedule and guidance."""
 
-from collections.abc import Mapping
-from typing import Any, ClassVar, Literal
+from collections.abc import Collection, Mapping
+from typing import Any, ClassVar, Literal, Self
 
 from pydantic import Field
 
@@ -9,6 +9,9 @@ from aiprod_components.calls import RequestVideo
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines.video_request import JUDGED, VideoRequest, check_steps, check_text
 from aiprod_components.plan import PlanBuilder
+
+# Stands for no negative prompt. Servers take an empty field of a form for a missing one, and so an empty text means the server's own.
+BLANK = " "
 
 
 class Remote(VideoRequest, frozen=True):
@@ -21,7 +24,7 @@ class Remote(VideoRequest, frozen=True):
     )
     pipeline: Literal["remote"] = "remote"
     num_frames: int = Field(description="Number of frames. The model may make a few more or less.")
-    negative_prompt: str = Field(default="", description="What to avoid.")
+    negative_prompt: str | None = Field(default=None, description="What to avoid; empty: nothing. Default: the server's.")
     num_inference_steps: int | None = Field(default=None, ge=1, description="Denoising steps. Default: the server's.")
     guidance_scale: float | None = Field(
         default=None, ge=1, le=20, allow_inf_nan=False, description="How closely to follow the prompt. Default: the server's."
@@ -31,11 +34,15 @@ class Remote(VideoRequest, frozen=True):
     @classmethod
     def derived_defaults(cls, given: Mapping[str, Any], family: Family) -> dict[str, Any]:
         """What the server chooses."""
-        return {"num_inference_steps": None, "guidance_scale": None}
+        return {"negative_prompt": None, "num_inference_steps": None, "guidance_scale": None}
+
+    def drop_unused_defaults(self, given: Collection[str]) -> Self:
+        is_emptied = "negative_prompt" in given and self.negative_prompt == ""
+        return self.model_copy(update={"negative_prompt": BLANK if is_emptied else self.negative_prompt or ""})
 
     def check(self, family: Family) -> None:
         super().check(family)
-        check_text(self.negative_prompt, family=family, field="negative_prompt")
+        check_text(self.negative_prompt or "", family=family, field="negative_prompt")
         check_steps(self.num_inference_steps or 1, family=family)
 
     def record(self, steps: PlanBuilder, family: Family) -> None:

@@ -4,6 +4,7 @@ import asyncio
 import re
 from codecs import BOM_UTF8
 from collections import Counter
+from collections.abc import Container, Mapping
 from dataclasses import dataclass, field, replace
 from itertools import chain, groupby, islice
 from typing import Any
@@ -25,6 +26,8 @@ PARSED_AT_ONCE = 100_000  # bytes; larger bodies are parsed in a thread, so that
 EXACT = 2**53  # larger doubles do not hold every integer
 FILE_KINDS = (b"image/", b"video/", b"audio/", b"application/octet-stream")
 BRACKETED = re.compile(r"[^\[\]]+(\[[^\[\]]*\]){1,4}")
+# Fields whose empty value is not their default: no negative prompt in place of the model's, and guidance with its own default settings.
+EMPTY_VALUES: Mapping[str, object] = {"negative_prompt": "", "projected_guidance": {}, "audio_guidance": {}}
 
 
 @dataclass(frozen=True)
@@ -108,8 +111,20 @@ def parse_json(data: bytes) -> Body:
 
 
 def drop_blanks(body: Body) -> Body:
-    """Return the body without what counts as not given: null, blank texts and empty files."""
-    return replace(body, fields=_given(body.fields) or {}, files={name: data for name, data in body.files.items() if data})
+    """Return the body without what counts as not given: null, blank texts, and empty objects and files. `EMPTY_VALUES` stay."""
+    empty = {name: EMPTY_VALUES[name] for name, value in body.fields.items() if _is_empty_value(name, value)}
+    return replace(body, fields=(_given(body.fields) or {}) | empty, files={name: data for name, data in body.files.items() if data})
+
+
+def drop_unknown_empty(body: Body, *, known: Container[str]) -> Body:
+    """Return the body without the `EMPTY_VALUES` that its request has no field for: some clients send all fields to every model."""
+    return replace(body, fields={name: value for name, value in body.fields.items() if name in known or not _is_empty_value(name, value)})
+
+
+def _is_empty_value(name: str, value: Any) -> bool:
+    """A blank text counts as an empty one: some clients leave an empty text out of their forms."""
+    is_blank = isinstance(value, str) and _given(value) is None
+    return name in EMPTY_VALUES and EMPTY_VALUES[name] == ("" if is_blank else value)
 
 
 def _given(value: Any) -> Any:

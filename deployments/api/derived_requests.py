@@ -12,7 +12,7 @@ from aiprod_components.pipelines import explain
 from aiprod_components.pipelines.derived import extend_request, remix_request
 from aiprod_components.pipelines.fitting import nearest
 from aiprod_components.pipelines.video_request import VideoRequest
-from deployments.api.body import Body, drop_blanks
+from deployments.api.body import Body, drop_blanks, drop_unknown_empty
 from deployments.api.request_reader import (
     JobFields,
     PlannedRequest,
@@ -137,7 +137,7 @@ class DerivedRequests:
 
 def _validate(kind: type[Any], body: Body) -> Any:
     """Validate a body's fields. Texts may stand for numbers, since a form has nothing else."""
-    body = drop_blanks(body)
+    body = drop_unknown_empty(drop_blanks(body), known=kind.model_fields)
     if body.files:
         name = next(iter(body.files))
         raise InvalidRequestError(f"{name} is a file, and this request takes none; leave it out", field=name)

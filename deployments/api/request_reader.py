@@ -39,7 +39,7 @@ from aiprod_components.pipelines.first_frame import makes_stills, plan_video
 from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.plan import Plan
 from aiprod_components.values import Picture
-from deployments.api.body import Body, check_count, check_marks, drop_blanks, whole_numbers
+from deployments.api.body import Body, check_count, check_marks, drop_blanks, drop_unknown_empty, whole_numbers
 from deployments.api.uploads import MEDIA, MEDIA_NAMES, Uploads, unwrap_media
 
 # A request's field -> the client's field, where they differ.
@@ -192,6 +192,7 @@ class RequestReader:
         Raises InvalidRequestError, UnknownModelError or UnavailableError, with the client's field, its value and the way out.
         """
         family, pipeline = self._choose(body)
+        body = drop_unknown_empty(body, known=self.models[family.name, pipeline].model_fields)
         fields = self._validate(body, (family.name, pipeline))
         given = _request_fields(fields, body, family=family, pipeline=PIPELINES[pipeline])
         with client_names():

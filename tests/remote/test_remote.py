@@ -15,15 +15,17 @@ from aiprod_components.errors import CancelledError, ConfigError, EngineError, I
 from aiprod_components.families import make_family
 from aiprod_components.families.engines import ENGINES
 from aiprod_components.pipelines import parse_request
+from aiprod_components.pipelines.storage import dump_request, load_request
 from aiprod_components.stages import make_stage
 from aiprod_components.stages.remote import engine as module
 from aiprod_components.values import Picture
+from deployments.api.body import Body
 from deployments.api.catalogue import list_models
 from deployments.api.request_reader import RequestReader
 from deployments.graph import check_config
 from tests.bodies import picture
 from tests.graph import ROOT
-from tests.remote.asking import ASKED, Notes, Until, family_at, make
+from tests.remote.asking import ASKED, Notes, Until, family_at, make, start
 from tests.remote.engines import STAND_INS, VIDEO, VllmOmni, running
 from tests.scripted import Answer
 from tests.served import Server
@@ -62,6 +64,26 @@ def test_a_request_reaches_each_server_in_its_own_words_and_its_file_comes_back(
         "num_inference_steps": 8,
         "guidance_scale": 4,
     }
+
+
+@pytest.mark.parametrize("name", ENGINES)
+def test_an_empty_negative_prompt_replaces_the_servers_own(name: str) -> None:
+    engine = STAND_INS[name]()
+    with running(engine) as server:
+        family = family_at(server.url, engine=name)
+        for fields in ({}, {"negative_prompt": ""}, {"negative_prompt": "blurry"}):
+            body = Body({"prompt": "a red ball", "size": "64x64", "num_frames": 9, **fields}, is_json=True)
+            record, media = dump_request(RequestReader({"h3": family}).read(body).request)
+            (step,) = load_request(record, media=media.__getitem__, family=family).plan(family).steps
+            start(family).run(step.call, Until())
+    assert [asked.get("negative_prompt") for asked in engine.asked] == [None, " ", "blurry"]
+
+
+def test_a_stored_job_that_named_no_negative_prompt_keeps_the_servers_own() -> None:
+    """Release 1476a61 stored an empty text for it."""
+    family = family_at("http://h3")
+    (step,) = load_request({**ASKED, "pipeline": "remote", "negative_prompt": ""}, media=bytes, family=family).plan(family).steps
+    assert step.call.negative_prompt is None
 
 
 def test_a_stage_that_is_killed_goes_on_waiting_for_the_same_video(engine: VllmOmni, server: Server) -> None:

@@ -79,6 +79,17 @@ function Text({ field, value, set, common }) {
       onInput=${e => set(e.target.value || undefined)} />`;
 }
 
+/** A text that has a default. Left alone it means that default, so a checkbox asks for the empty text. */
+function Emptiable({ field, value, set, common }) {
+  const isEmpty = value === "";
+  return html`
+    <${Text} field=${isEmpty ? { ...field, initial: "" } : field} value=${value} set=${set} common=${common} />
+    <label class="toggle">
+      <input type="checkbox" checked=${isEmpty} onChange=${e => set(e.target.checked ? "" : undefined)} />
+      <span>No ${field.label.toLowerCase()}</span>
+    </label>`;
+}
+
 /** A number field, with a slider if it has a minimum and a maximum. When it is left, its number becomes one that the model takes. */
 function NumberControl({ field, value, set, common }) {
   const { minimum, exclusiveMinimum, maximum, exclusiveMaximum, every, type } = field.schema;
@@ -263,5 +274,5 @@ function Medium({ field, value, set, common }) {
 const CONTROLS = {
   number: NumberControl, length: Length, keyframes: Keyframes, choice: Choice, toggle: Toggle, size: Size, pair: Pair, lines: Lines,
   group: Group, rows: Rows, tracks: Tracks,
-  picture: Medium, footage: Medium, sound: Medium, text: Text, numbers: Text,
+  picture: Medium, footage: Medium, sound: Medium, text: Text, numbers: Text, emptiable: Emptiable,
 };

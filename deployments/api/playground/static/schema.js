@@ -111,6 +111,7 @@ const BOUNDS = {
     ...narrowed(field, { minimum: limits.min_frames, maximum: limits.max_frames, every: grid.time }),
     kind: "length", help: "It becomes the nearest length that the model makes.",
   }),
+  negative_prompt: field => (field.initial === "" ? field : { ...field, kind: "emptiable" }), // the model has one of its own
   num_inference_steps: (field, { limits }) => narrowed(field, { maximum: limits.max_steps }),
   seed: field => narrowed(field, { maximum: Number.MAX_SAFE_INTEGER }),
   upscale: (field, { abilities }) => choice(field, field.schema.enum.filter(scale => abilities.upscale.includes(scale))),
