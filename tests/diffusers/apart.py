@@ -81,6 +81,7 @@ class Apart:
         arguments["generator"] = torch.Generator().manual_seed(request.seed)
         takes = signature(pipeline.__call__).parameters
         made = pipeline(**{name: value for name, value in arguments.items() if name in takes}, output_type="np")[0][0]
+        made = made[-request.num_frames :] if made.ndim == 4 else made  # CogVideoX may begin with three frames more
         return hashlib.sha256((made * 255).round().astype("uint8").tobytes()).hexdigest()
 
 

@@ -32,7 +32,9 @@ class DiffusersVAEDecoder:
     def frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
         """Yield decoded frames, a few at a time."""
         (clip,) = call.clips
-        yield from in_bytes(self._decode(cast(TensorTree, clip), pixels=call.video.pixels))
+        decoded = self._decode(cast(TensorTree, clip), pixels=call.video.pixels)
+        # From an even number of latent frames, CogVideoX makes four frames of the first, which stands for one.
+        yield from in_bytes(decoded[:, :, -call.video.num_frames :])
         progress.advance(1, 1)
 
     def _decode(self, latents: TensorTree, *, pixels: int) -> Float[Tensor, "1 3 T H W"]:
