@@ -114,7 +114,7 @@ class OutlinedDiffusers(DiffusersFamily):
 
     def load(self, name: str) -> nn.Module:
         with torch.device("meta"):
-            return _network(*self.parts[name], folder=self.part(name), dtype=self.dtype_of(name))
+            return build_network(*self.parts[name], folder=self.part(name), dtype=self.dtype_of(name))
 
 
 class OutlinedLTX2(LTX2Family):
@@ -133,9 +133,9 @@ class OutlinedLTX2(LTX2Family):
         dtype = torch.float32 if name == "vocoder" else self.dtype
         with torch.device(self.place):
             if self.folder.is_dir():
-                return _network(*class_of(self.folder, name), folder=self._part(name), dtype=dtype)
+                return build_network(*class_of(self.folder, name), folder=self._part(name), dtype=dtype)
             library, kind, sizes = PUBLISHED[self.version.name]["transformer" if name == "transformer_full" else name]
-            return _network(library, kind, sizes=sizes, dtype=dtype)
+            return build_network(library, kind, sizes=sizes, dtype=dtype)
 
     def tokenizer(self) -> Any:
         return super().tokenizer() if self.folder.is_dir() else _Tokenizer()
@@ -151,7 +151,7 @@ class OutlinedLTX2(LTX2Family):
 OUTLINED: Mapping[str, type[Family]] = {each.architecture: each for each in (OutlinedFamily, OutlinedDiffusers, OutlinedLTX2)}
 
 
-def _network(library: str, kind: str, *, folder: Path | None = None, sizes: Sizes = NOTHING, dtype: torch.dtype) -> nn.Module:
+def build_network(library: str, kind: str, *, folder: Path | None = None, sizes: Sizes = NOTHING, dtype: torch.dtype) -> nn.Module:
     """Build a network of a library from the config in its folder, or else from these sizes."""
     module = library if library in ("diffusers", "transformers") else f"diffusers.pipelines.{library}"
     network: Any = getattr(import_module(module), kind)
@@ -166,6 +166,10 @@ def _network(library: str, kind: str, *, folder: Path | None = None, sizes: Size
             made = network(**sizes) if folder is None else network.from_config(network.load_config(folder, local_files_only=True))
     finally:
         torch.set_default_dtype(before)
+    if library != "transformers":  # which keeps the layers that it declares in float32 only beside float16
+        for name, weight in made.named_parameters():
+            if not set(name.split(".")).isdisjoint(made._keep_in_fp32_modules or ()):
+                weight.data = weight.data.float()  # as diffusers loads them
     return made.eval().requires_grad_(False)
 
 

@@ -17,7 +17,7 @@ from typing import Any
 import yaml
 
 from aiprod_capacity.cards import OFFLOADED, CardKind
-from aiprod_capacity.placed_stages import IN_FLOAT8, weight_bytes
+from aiprod_capacity.placed_stages import IN_FLOAT8, float8_shares, weight_bytes
 from aiprod_cli.local_server import CONFIG, ServerError
 from aiprod_components.families import make_family
 from aiprod_components.families.ltx2 import FLOAT8, GROUP
@@ -31,12 +31,8 @@ STEPPED, BATCHING = ("denoiser", "refiner"), ("aiprod", "ltx2")  # stages whose 
 BLIND_BATCH = 2  # on a shared GPU that the weights fill by half at most, where it is not known what stages need besides
 BATCH_SLOTS = MOST_TOGETHER + 2  # a full batch, while one job is encoded and one decoded
 
-# What models of diffusers can do about memory, the fastest first -> the share of a stage's weights that then lies on its GPU.
-SHARES: tuple[tuple[dict[str, str], Mapping[str, float]], ...] = (
-    ({}, {}),
-    ({"precision": FLOAT8}, IN_FLOAT8),
-    ({"offload": GROUP}, OFFLOADED),
-)
+# What LTX-2 and models of diffusers can do about memory, the fastest first.
+SAVINGS: tuple[Mapping[str, str], ...] = ({}, {"precision": FLOAT8}, {"offload": GROUP})
 
 # Asked in a process of its own, since torch and CUDA would stay in this one for as long as the server runs.
 FIND_CARDS = """
@@ -85,11 +81,13 @@ def make_config(
     options, whole, stepped, batch = {}, {}, [], MOST_TOGETHER
     if cards:
         weights_of = {stage: sizes.get(stage) or weight_bytes(family, stage) for stage in stages if stage not in family.missing_weights}
+        in_float8, saves_memory = float8_shares(family), family.architecture != "aiprod"
         options, whole = place_stages(
-            weights_of, cards, is_distilled=family.is_distilled, saves_memory=family.architecture != "aiprod", working=working
+            weights_of, cards, is_distilled=family.is_distilled, saves_memory=saves_memory, working=working, in_float8=in_float8
         )
         stepped = [stage for stage in STEPPED if stage in weights_of and family.architecture in BATCHING]
-        batch = choose_shared_batch({stage: size for stage, size in weights_of.items() if stage not in whole}, cards, options, working)
+        sharing = {stage: size for stage, size in weights_of.items() if stage not in whole}
+        batch = choose_shared_batch(sharing, cards, options, working, in_float8=in_float8)
     config = yaml.safe_load(CONFIG.read_text(encoding="utf-8"))
     served, api = config["applications"]
     args |= options
@@ -135,19 +133,21 @@ def place_stages(
     is_distilled: bool,
     saves_memory: bool,
     working: Mapping[str, float] = NOTHING,
+    in_float8: Mapping[str, float] = IN_FLOAT8,
 ) -> tuple[dict[str, str], dict[str, int]]:
     """Return the options with which all weights fit, and how many replicas of which stages have a GPU of their own.
 
     `weights` are bytes without options, by stage; stages that lack theirs idle, and are left out. `saves_memory`: whether the family has
-    these options. `working` is what they need besides. Raises ServerError if none helps.
+    these options. `working` is what they need besides, `in_float8` the share of their bytes that float8 leaves. Raises ServerError if none
+    helps.
     """
     whole = _whole_cards(len(cards), is_distilled=is_distilled) if "refiner" in weights else {"denoiser": len(cards) - 1}
     whole = {stage: count for stage, count in whole.items() if count}
     smallest = min(cards, key=lambda card: card.memory_gb)
     reserve = 0 if working else WORKING * smallest.memory_gb * 1e9
     groups = [[stage for stage in weights if stage not in whole], *([stage] for stage in whole)]  # that share a GPU
-    for options, shares in SHARES if saves_memory else SHARES[:1]:
-        needs = _needs(weights, shares, working)
+    for options in SAVINGS if saves_memory else SAVINGS[:1]:
+        needs = _needs(weights, options, working, in_float8=in_float8)
         if all(smallest.fits(sum(needs[stage] for stage in group) + reserve, processes=len(group)) for group in groups):
             return dict(options), whole
     raise ServerError(
@@ -157,15 +157,20 @@ def place_stages(
 
 
 def choose_shared_batch(
-    weights: Mapping[str, float], cards: Sequence[CardKind], options: Mapping[str, str], working: Mapping[str, float]
+    weights: Mapping[str, float],
+    cards: Sequence[CardKind],
+    options: Mapping[str, str],
+    working: Mapping[str, float],
+    *,
+    in_float8: Mapping[str, float] = IN_FLOAT8,
 ) -> int:
     """Return the largest batch of denoiser and refiner that leaves room for all stages in `weights`, which share a GPU.
 
     A replica admits requests by the memory that is free at the moment, and keeps what a batch has taken until its last request is
     done. So without a limit a batch could take what the decoder needs meanwhile.
     """
-    smallest, shares = min(cards, key=lambda card: card.memory_gb), next(shares for each, shares in SHARES if each == options)
-    alone = sum(_needs(weights, shares, working).values())
+    smallest = min(cards, key=lambda card: card.memory_gb)
+    alone = sum(_needs(weights, options, working, in_float8=in_float8).values())
     if not working:
         return BLIND_BATCH if alone <= smallest.memory_gb * 1e9 / 2 else 1
     another = sum(working.get(stage, 0) for stage in STEPPED if stage in weights)
@@ -175,7 +180,11 @@ def choose_shared_batch(
     return batch
 
 
-def _needs(weights: Mapping[str, float], shares: Mapping[str, float], working: Mapping[str, float]) -> dict[str, float]:
+def _needs(
+    weights: Mapping[str, float], options: Mapping[str, str], working: Mapping[str, float], *, in_float8: Mapping[str, float]
+) -> dict[str, float]:
+    """Return the bytes that each stage has on its GPU with these options."""
+    shares = OFFLOADED if "offload" in options else in_float8 if "precision" in options else NOTHING
     return {stage: size * shares.get(stage, 1) + working.get(stage, 0) for stage, size in weights.items()}
 
 

@@ -1,6 +1,6 @@
 """What to know about each pipeline of diffusers that is served, beyond its configs and the defaults of its call.
 
-A new model of a known kind is a row of `FROM_TEXT` and a case in `tests/diffusers/models.py`.
+A new model of a known kind is a row of `FROM_TEXT`, and a case in `models.py` and `true_sizes.py` of `tests/diffusers`.
 """
 
 import ast
@@ -49,6 +49,7 @@ class Kind:
     licence: str  # where the folder says none
     grid: LatentGrid  # frames and pixels of a token of the transformer
     most_pixels: int  # of a frame, by the largest size that the model is published for
+    in_float8: tuple[float, float]  # the share of their bytes in bfloat16 that text encoders and transformers keep: some layers stay wide
     most_frames: int = 1
     least_frames: int = 1
     frame_rate: float = 24.0  # of the training videos
@@ -100,6 +101,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         grid=LatentGrid(time=4, space=32, channels=192),
         frame_rate=24.0,
         most_pixels=1280 * 704,
+        in_float8=(0.68, 0.51),
         most_frames=121,
         defaults={"height": 704, "width": 1280, "num_frames": 121},
         where={"expand_timesteps": True},
@@ -113,6 +115,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         grid=LatentGrid(time=4, space=16, channels=64),
         frame_rate=16.0,
         most_pixels=1280 * 720,
+        in_float8=(0.68, 0.51),
         most_frames=81,
         defaults={"num_inference_steps": 40, "guidance_scale": 4.0},
         where={"boundary_ratio": 0.875},
@@ -125,6 +128,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         grid=LatentGrid(time=4, space=16, channels=64),
         frame_rate=16.0,
         most_pixels=1280 * 720,
+        in_float8=(0.68, 0.51),
         most_frames=81,
         wide_vae=True,
     ),
@@ -135,6 +139,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         grid=LatentGrid(time=4, space=16, channels=32),
         frame_rate=24.0,
         most_pixels=848 * 480,
+        in_float8=(0.54, 0.67),
         most_frames=121,
         defaults={"height": 480, "width": 848},
         where={"transformer.target_size": 640},
@@ -146,6 +151,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         grid=LatentGrid(time=4, space=16, channels=32),
         frame_rate=24.0,
         most_pixels=1280 * 720,
+        in_float8=(0.54, 0.67),
         most_frames=121,
         defaults={"height": 720, "width": 1280},
     ),
@@ -155,6 +161,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         APACHE,
         grid=STILL,
         most_pixels=1328 * 1328,
+        in_float8=(0.57, 0.5),
         defaults={"height": 1328, "width": 1328},
         scale="true_cfg_scale",
     ),
@@ -164,16 +171,20 @@ FROM_TEXT: tuple[Kind, ...] = (
         APACHE,
         grid=STILL,
         most_pixels=TWO_MEGAPIXELS,
+        in_float8=(0.55, 0.5),
         defaults={"height": 1024, "width": 1024, "num_inference_steps": 8, "guidance_scale": 1.0},
         where={"scheduler.shift": 3.0},
     ),
-    Kind(ZIMAGE, "Z-Image", APACHE, grid=STILL, most_pixels=TWO_MEGAPIXELS, defaults={"height": 1024, "width": 1024}),
+    Kind(
+        ZIMAGE, "Z-Image", APACHE, grid=STILL, most_pixels=TWO_MEGAPIXELS, in_float8=(0.55, 0.5), defaults={"height": 1024, "width": 1024}
+    ),
     Kind(
         FLUX,
         "FLUX.1 schnell",
         APACHE,
         grid=STILL,
         most_pixels=TWO_MEGAPIXELS,
+        in_float8=(0.62, 0.64),
         defaults={"height": 1024, "width": 1024, "num_inference_steps": 4, "guidance_scale": 1.0},
         where={"transformer.guidance_embeds": False},
         guidance="none",
@@ -184,6 +195,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         "FLUX.1 [dev] Non-Commercial License",
         grid=STILL,
         most_pixels=TWO_MEGAPIXELS,
+        in_float8=(0.62, 0.64),
         defaults={"height": 1024, "width": 1024},
         guidance="embedded",
     ),
@@ -194,6 +206,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         grid=LatentGrid(time=8, space=32, channels=128),
         frame_rate=25.0,
         most_pixels=1280 * 704,
+        in_float8=(0.62, 0.5),
         most_frames=257,
         defaults={"decode_timestep": 0.05, "decode_noise_scale": 0.025},  # of VAEs that denoise a little themselves
         with_picture=Pipeline("ltx.pipeline_ltx_image2video", "LTXImageToVideoPipeline"),
@@ -204,6 +217,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         SKYWORK,
         grid=LatentGrid(time=4, space=16, channels=64),
         most_pixels=1280 * 720,
+        in_float8=(0.68, 0.51),
         most_frames=121,
         wide_vae=True,
         text=WAN,
@@ -215,6 +229,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         grid=LatentGrid(time=4, space=16, channels=64),
         frame_rate=16.0,
         most_pixels=1360 * 768,
+        in_float8=(0.62, 0.57),
         most_frames=161,
         defaults={"height": 768, "width": 1360, "num_frames": 81},
         where={"transformer.patch_size_t": 2},
@@ -227,6 +242,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         grid=LatentGrid(time=4, space=16, channels=64),
         frame_rate=8.0,
         most_pixels=720 * 480,
+        in_float8=(0.62, 0.57),
         most_frames=49,
         defaults={"height": 480, "width": 720, "num_frames": 49},
         latents="b t c h w",
@@ -238,6 +254,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         grid=LatentGrid(time=6, space=16, channels=48),
         frame_rate=30.0,
         most_pixels=848 * 480,
+        in_float8=(0.62, 0.64),
         most_frames=163,
         defaults={"height": 480, "width": 848, "num_frames": 85},
     ),
@@ -248,6 +265,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         "MIT",
         grid=LatentGrid(time=4, space=16, channels=64),
         most_pixels=768 * 512,
+        in_float8=(0.57, 0.71),
         most_frames=121,
         where={"transformer.attention_type": "regular"},
         latents="b t h w c",

@@ -1,6 +1,6 @@
 # Wan 2.2 5B on one GPU with 24 GB: videos from text, with or without a picture.
 #   aiprod serve --config examples/diffusers/one-24gb.yaml
-# All stages share the GPU. Their weights take about 17 GB in float8 (computed); in bfloat16 they would take 27 GB and not fit.
+# All stages share the GPU. Their weights take about 18 GB in float8 (computed); in bfloat16 they would take 27 GB and not fit.
 
 proxy_location: HeadOnly
 

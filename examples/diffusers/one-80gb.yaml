@@ -1,6 +1,6 @@
 # Wan 2.2 A14B on one GPU with 80 GB: videos from text.
 #   aiprod serve --config examples/diffusers/one-80gb.yaml
-# All stages share the GPU. Their weights take about 36 GB in float8 (computed); in bfloat16 they would take 69 GB, and leave little room to work.
+# All stages share the GPU. Their weights take about 37 GB in float8 (computed); in bfloat16 they would take 69 GB, and leave little room to work.
 
 proxy_location: HeadOnly
 

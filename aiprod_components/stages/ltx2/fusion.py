@@ -4,7 +4,6 @@ A weight that is a float8 number already returns to that number when a change be
 nearest. Other weights lie anywhere between two float8 numbers: nearest rounding keeps their change in the mean, and adds less noise.
 """
 
-import re
 import zlib
 from typing import Any
 
@@ -13,6 +12,7 @@ from jaxtyping import Float
 from torch import Tensor
 
 from aiprod_components.kernels.float8 import NARROW, round_stochastically
+from aiprod_components.stages.ltx2.prepare import stays_wide
 
 ENOUGH_KEPT = 0.9  # of a change; where nearest rounding keeps this share, its lower noise counts for more
 PART = 2**18  # numbers at a time, which stay in the processor's cache; so many also decide how a layer is rounded
@@ -21,11 +21,8 @@ PART = 2**18  # numbers at a time, which stay in the processor's cache; so many 
 @torch.no_grad()
 def fuse_erased_layers(transformer: Any, adapter: str) -> None:
     """Fuse a loaded adapter into the layers where nearest rounding would lose it, and set it to zero there. Other layers are untouched."""
-    from diffusers.hooks.layerwise_casting import DEFAULT_SKIP_MODULES_PATTERN
-
-    wide = (*DEFAULT_SKIP_MODULES_PATTERN, *transformer._skip_layerwise_casting_patterns)  # layers that diffusers does not store in float8
     for name, layer in transformer.named_modules():
-        if adapter not in getattr(layer, "lora_B", ()) or any(re.search(pattern, name) for pattern in wide):
+        if adapter not in getattr(layer, "lora_B", ()) or stays_wide(transformer, name):
             continue
         weight, up, down = layer.base_layer.weight, layer.lora_B[adapter].weight, layer.lora_A[adapter].weight
         if not weight.is_meta and is_on_grid(weight[0]):  # one row tells most weights apart

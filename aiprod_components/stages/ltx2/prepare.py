@@ -1,5 +1,6 @@
 """Apply a family's compute options to a loaded network: precision, attention, offloading, compilation and caching."""
 
+import re
 from collections.abc import Callable, Mapping
 from typing import Any
 
@@ -14,8 +15,6 @@ from aiprod_components.kernels.float8 import MULTIPLE, Float8Linear, multiplies
 from aiprod_components.stages.ltx2.cache import cache_blocks
 
 NARROW = torch.float8_e4m3fn
-# Layers that keep their precision: norms, and embeddings, whose scale of 62 would become 64. The head shares the embeddings' weights.
-WIDE_IN_ENCODERS = ("norm", "embed", "lm_head")
 # Attention without a mask can use any implementation. Attention to prompts has one, which FlashAttention 3 does not support.
 UNMASKED = ("attn1", "audio_attn1", "audio_to_video_attn", "video_to_audio_attn")
 MASKED = ("attn2", "audio_attn2")
@@ -60,7 +59,7 @@ def place_transformer(transformer: Any, options: ComputeOptions, *, device: torc
         # Before the transformer moves to the GPU, which may have no room for the original precision.
         transformer.enable_layerwise_casting(storage_dtype=NARROW, compute_dtype=options.dtype)
     if options.precision == PRODUCTS:
-        multiply_in_float8(transformer.transformer_blocks)
+        multiply_in_float8(transformer)
     if options.offload == GROUP:
         offload_blocks(transformer, device, in_stream=True)
     else:
@@ -68,22 +67,50 @@ def place_transformer(transformer: Any, options: ComputeOptions, *, device: torc
     return transformer
 
 
-def multiply_in_float8(blocks: nn.Module) -> None:
-    """Replace the linear layers of a transformer's blocks by those in float8."""
-    for parent in list(blocks.modules()):
-        for name, layer in parent.named_children():
-            if type(layer) is nn.Linear and not layer.in_features % MULTIPLE and not layer.out_features % MULTIPLE:
-                setattr(parent, name, Float8Linear(layer))
+def multiply_in_float8(transformer: nn.Module) -> None:
+    """Replace the linear layers of a transformer's blocks by those in float8. Blocks are in lists, whose names differ between models."""
+    lists = [(name, child) for name, child in transformer.named_children() if isinstance(child, nn.ModuleList)]
+    for path in [path for name, blocks in lists for path, _ in blocks.named_modules(prefix=name) if not stays_wide(transformer, path)]:
+        layer = transformer.get_submodule(path)
+        if type(layer) is nn.Linear and not layer.in_features % MULTIPLE and not layer.out_features % MULTIPLE:
+            transformer.set_submodule(path, Float8Linear(layer))
+
+
+def stays_wide(transformer: Any, path: str) -> bool:
+    """Return whether diffusers declares a layer of a transformer unfit for float8."""
+    from diffusers.hooks.layerwise_casting import DEFAULT_SKIP_MODULES_PATTERN
+
+    declared = (*(transformer._skip_layerwise_casting_patterns or ()), *(transformer._keep_in_fp32_modules or ()))
+    return any(re.search(pattern, path) for pattern in (*DEFAULT_SKIP_MODULES_PATTERN, *declared))
+
+
+def store_encoder_in_float8(encoder: Any, *, dtype: torch.dtype) -> None:
+    """Store the layers of one of transformers' networks in float8, except those that must stay wide.
+
+    Embeddings stay: Gemma's scale of 62 would become 64. The head may share their weights. The first layer tells pipelines the network's
+    dtype. T5's class declares the last layer of each feed-forward, and casts activations to the dtype in which that is stored.
+    """
+    from diffusers.hooks.layerwise_casting import apply_layerwise_casting
+
+    declared, head = encoder._keep_in_fp32_modules or (), encoder.get_output_embeddings()  # the declaration has no public name
+    first = next(encoder.named_parameters())[0].rpartition(".")[0]
+    wide = [path for path, layer in encoder.named_modules() if path == first or layer is head or path.rpartition(".")[2] in declared]
+    apply_layerwise_casting(
+        encoder,
+        storage_dtype=NARROW,
+        compute_dtype=dtype,
+        skip_modules_pattern=tuple(f"^{re.escape(path)}$" for path in wide),
+        skip_modules_classes=(nn.Embedding,),
+    )
 
 
 def prepare_encoder(encoder: Any, options: ComputeOptions, *, device: torch.device) -> Any:
     """Apply the options in place and return the text encoder. Raises ConfigError."""
     from diffusers.hooks.group_offloading import apply_group_offloading
-    from diffusers.hooks.layerwise_casting import apply_layerwise_casting
 
     check_device(options, device)
     if options.precision in (FLOAT8, PRODUCTS):
-        apply_layerwise_casting(encoder, storage_dtype=NARROW, compute_dtype=options.dtype, skip_modules_pattern=WIDE_IN_ENCODERS)
+        store_encoder_in_float8(encoder, dtype=options.dtype)
     if options.offload == GROUP:
         # Without a CUDA stream: that learns the order of layers from a pass through all of them, and prompts without images skip some.
         apply_group_offloading(encoder, onload_device=device, offload_type="leaf_level")
