@@ -1,0 +1,41 @@
+"""A stand-in for the GPU that `offload: group` needs: diffusers' own hooks run on the CPU, and a weight that they have sent away is NaN.
+
+So a network that computes with a weight which is not on the card fails here too. CUDA streams, which only fetch blocks early, are left out.
+"""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+import pytest
+import torch
+from diffusers.hooks.group_offloading import ModuleGroup
+from torch import Tensor
+
+from aiprod_components.stages.ltx2 import prepare
+
+
+@contextmanager
+def offloading_on_the_cpu() -> Iterator[None]:
+    away: dict[Tensor, Tensor] = {}
+    offload_blocks, check_device = prepare.offload_blocks, prepare.check_device
+
+    def offload(group: Any) -> None:
+        for weight in _weights_of(group) - away.keys():
+            away[weight], weight.data = weight.data, torch.full_like(weight.data, torch.nan)
+
+    def onload(group: Any) -> None:
+        for weight in _weights_of(group) & away.keys():
+            weight.data = away.pop(weight)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(ModuleGroup, "offload_", offload)
+        patch.setattr(ModuleGroup, "onload_", onload)
+        patch.setattr(prepare, "offload_blocks", lambda network, device, in_stream: offload_blocks(network, device, in_stream=False))
+        patch.setattr(prepare, "check_device", lambda options, device: options.offload == "group" or check_device(options, device))
+        yield
+
+
+def _weights_of(group: Any) -> set[Tensor]:
+    own = [tensor for module in group.modules for tensor in (*module.parameters(), *module.buffers())]
+    return {tensor for tensor in (*own, *group.parameters, *group.buffers) if tensor.is_floating_point()}
