@@ -7,6 +7,7 @@ from urllib.parse import quote
 
 import typer
 
+from aiprod_cli.exits import err
 from aiprod_cli.k8s.api_server import ApiServer, KubernetesError
 from aiprod_cli.k8s.service import HEAD, Pod, Service, find_service, read_pods
 from aiprod_cli.terminal import printable
@@ -40,7 +41,10 @@ def log_lines(server: ApiServer, pods: Sequence[Pod], *, namespace: str, contain
                     for line in server.lines(path, follow=follow, container=chosen, tailLines=str(tail)):
                         lines.put(f"[pod/{pod.name}/{chosen}] {line}")
                 except KubernetesError as error:
-                    failures.append(f"the log of pod {pod.name} could not be read: {error}")
+                    failure = f"the log of pod {pod.name} could not be read: {error}"
+                    failures.append(failure)
+                    if follow and len(pods) > 1:  # the others may never end
+                        err.say(f"warning: {failure}")
         finally:
             lines.put(None)
 

@@ -470,6 +470,7 @@ def test_a_log_that_cannot_be_read_does_not_hide_the_others(serving: StandInKube
     serving.start_pod("aiprod-a", "cpu", suffix="1")
     result = ask(serving, "logs", "cpu")
     assert "the log of pod aiprod-a-cpu0 could not be read" in fails(result) and "three of aiprod-a-cpu1" in result.stdout
+    assert ask(serving, "logs", "cpu", "--follow").stderr.startswith("warning: the log of pod aiprod-a-cpu0 could not be read")
 
 
 def test_logs_of_nobody_say_who_there_is(serving: StandInKubeRay) -> None:
