@@ -1,7 +1,6 @@
 """A rehearsal without weights says what the stages really take, and which cards they fit on."""
 
 import json
-import math
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
@@ -72,11 +71,10 @@ def test_a_stage_that_does_not_fit_is_named_with_the_ways_out_though_no_config_c
 
 @pytest.mark.parametrize(("name", "write"), [("ltx2", lambda at: make_folder(at, "2.3")), ("wan", lambda at: write_model("wan-2.1", at))])
 def test_models_of_diffusers_are_rehearsed_by_the_configs_in_their_folder(name: str, write: Callable[[Path], Path], tmp_path: Path):
-    family = make_family(name, weights=str(folder := write(tmp_path / name)))
+    family = make_family(name, weights=str(write(tmp_path / name)))
     plan = understand("a red ball", VideoSettings(model=name, size="128x64", num_frames=17, seed=1), family=family).plan
     needs = Rehearsal(family, plan).stages["denoiser"]
-    (transformer,) = (family.describe(each, folder) for each in family.networks_of("denoiser") if each == "transformer")
-    assert needs.weights == pytest.approx(2 * sum(map(math.prod, transformer.shapes.values())), rel=0.1)
+    assert needs.weights == pytest.approx(sum(weight.nbytes for weight in family.load("transformer").parameters()), rel=0.1)
     assert needs.peak > needs.weights and needs.flops > 0
 
 
