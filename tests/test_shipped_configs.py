@@ -66,8 +66,14 @@ TINY = {
 CARDS = {24: CardKind("RTX 4090", 25.3), 48: CardKind("L40S", 47.7), 80: CardKind("H100", 85.0)}  # with the memory that torch reports
 QUICK = ("miniature", "aiprod", "ltx2-distilled", "wan-2.2-5b", "wan-2.2-a14b", "flux-dev")
 # What is tiny of the family `aiprod`: widths and depths. Its latents and its sound are as at full size.
-NARROW = {"width": 32, "heads": 2, "attention_blocks": 2, "blocks": 1, "widths": (8, 8, 16, 16), "attention_heads": 2}
-NARROW |= {"vocabulary": 512, "hidden": 32, "layers": 1, "head_width": 16, "video_width": 32, "bridge_width": 32}
+NARROW = {"width": 32, "heads": 2, "attention_blocks": 2, "blocks": 1, "widths": (8, 8, 16, 16), "attention_heads": 2} | {
+    "vocabulary": 512,
+    "hidden": 32,
+    "layers": 1,
+    "head_width": 16,
+    "video_width": 32,
+    "bridge_width": 32,
+}
 MADE: dict[str, dict[str, Any]] = {}  # many configs differ only in where their stages run
 FolderOf = Callable[[str], Path]
 
@@ -124,7 +130,7 @@ def make_video(family: Family, replicas: Mapping[str, Replica]) -> dict[str, Any
         return MADE[known]
     with ExitStack() as stack:
         stack.enter_context(offloading_on_the_cpu())
-        stages = dict[str, Any]()
+        stages: Any = {}
         for name in stages_of(family):
             count, weights = replicas.get(name, Replica())
             ranks = Ranks(count, partial(RankProcess, modules=("aiprod_components.stages.ltx2.flow",))) if count > 1 else None
