@@ -15,7 +15,7 @@ from typing import Annotated, Any
 
 import typer
 
-from aiprod_cli import capacity, convert, data, evaluate, fit, jobs, k8s, keys, publish, train
+from aiprod_cli import capacity, convert, data, drain, evaluate, fit, jobs, k8s, keys, publish, train
 from aiprod_cli.exits import RETURN_SECONDS, AsJson, err, group, print_json
 from aiprod_cli.local_server import CONFIG, START_SECONDS, ServerError, interruptible, place_of, running_server
 from aiprod_cli.options import with_option_names, with_settings
@@ -50,6 +50,7 @@ app.command()(train.train)
 app.command()(publish.publish)
 app.add_typer(capacity.capacity)
 app.command()(fit.fit)
+app.command()(drain.drain)
 app.add_typer(keys.webhooks)
 app.add_typer(k8s.k8s)
 

@@ -7,6 +7,7 @@ from ray.serve.handle import DeploymentHandle
 
 from aiprod_components.plan import Plan
 from deployments.dispatcher.plan_runner import run_plan
+from deployments.head.peer import connected
 from deployments.messages.envelope import Sealed
 
 
@@ -14,7 +15,7 @@ class FamilyRoot:
     """Runs a plan on the family's stages, for callers that have a Serve handle: `serve.get_app_handle("miniature").run.remote(plan)`."""
 
     def __init__(self, **stages: DeploymentHandle) -> None:
-        self._stages = stages
+        self._stages = {name: connected(handle) for name, handle in stages.items()}
 
     async def run(self, plan: Plan) -> Sealed:
         """Return the plan's last result."""

@@ -23,7 +23,7 @@ from aiprod_components.families import make_family
 from aiprod_components.pipelines.first_frame import plan_video
 from aiprod_components.pipelines.video_request import VideoRequest
 from deployments.api import watching
-from deployments.api.http import ClusterStatus, make_app
+from deployments.api.http import ClusterStatus, health_of, make_app
 from deployments.api.request_reader import RequestReader
 from deployments.api.service import Dispatchers, VideoService
 from deployments.config.settings import ApiArgs
@@ -100,8 +100,8 @@ def make_api(folder: Path, reader: RequestReader = READER, **settings: Any) -> A
     async def applications() -> dict[str, str]:
         return {"miniature": "RUNNING", "api": "RUNNING"}
 
-    async def unplaced() -> dict[str, str]:
-        return {}
+    async def readiness() -> dict[str, Any]:
+        return {**health_of(await applications()), "unplaced": {}}
 
     async def graph() -> dict[str, Any]:
         return {"miniature": {"status": "RUNNING", "stages": []}}
@@ -110,7 +110,7 @@ def make_api(folder: Path, reader: RequestReader = READER, **settings: Any) -> A
         return page(storage.gauges.read(), args=args, applications=await applications(), graph=await graph(), counters=[])
 
     service = VideoService(args, reader, storage, Dispatchers(wake, cancel))
-    cluster = ClusterStatus(applications, unplaced, graph, metrics, keys=args.keys, allowed_origins=args.allowed_origins)
+    cluster = ClusterStatus(readiness, graph, metrics, keys=args.keys, allowed_origins=args.allowed_origins)
     api = Api(make_app(service, reader, cluster), service, storage, reader)
     return api
 

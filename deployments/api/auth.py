@@ -1,6 +1,5 @@
 """Authenticate callers by their API key, and check its scopes and rate."""
 
-import asyncio
 import math
 import time
 from dataclasses import dataclass
@@ -11,6 +10,7 @@ from limits.strategies import MovingWindowRateLimiter
 
 from aiprod_components.errors import ForbiddenError, RateLimitedError, UnauthenticatedError
 from deployments.jobs.keys import KeyStore
+from deployments.jobs.threads import in_database_thread
 
 # METRICS and ADMIN are for operators: figures of all tenants, and the usage of each.
 READ, WRITE, METRICS, ADMIN = "read", "write", "metrics", "admin"
@@ -61,7 +61,7 @@ class Authenticator:
         kind, _, secret = (authorization or "").partition(" ")
         if kind.lower() != "bearer" or not secret:
             raise UnauthenticatedError("an API key is required; send it as: Authorization: Bearer ap_…")
-        found = await asyncio.to_thread(self._keys.find, secret.strip())
+        found = await in_database_thread(self._keys.find, secret.strip())
         if found is None:
             raise UnauthenticatedError("the API key is unknown, expired or revoked; make one with: aiprod keys create")
         return Caller(found.tenant, frozenset(found.scopes), found.id)

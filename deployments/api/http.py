@@ -60,14 +60,13 @@ CREATED = answers({JSON: ref("Video")}, 400, 404, 409, 413, 415, 422)
 
 @dataclass(frozen=True)
 class ClusterStatus:
-    """Questions of the routes to the cluster: the applications' states, stages without a node, the stages with their queues, the metrics.
+    """Questions of the routes to the cluster: the answer of `/readyz`, the stages with their queues, the metrics.
 
     With `keys` every request needs an API key. Without, only clients on this machine are answered, whatever address the proxy listens on.
     In both cases a browser's page must be the server's own, or of `allowed_origins`.
     """
 
-    applications: Callable[[], Awaitable[dict[str, str]]]
-    unplaced: Callable[[], Awaitable[dict[str, str]]]
+    readiness: Callable[[], Awaitable[dict[str, Any]]]
     graph: Callable[[], Awaitable[dict[str, Any]]]
     metrics: Callable[[], Awaitable[bytes]]
     keys: bool
@@ -283,10 +282,12 @@ class Routes:
         return JSONResponse({"status": "alive"})
 
     async def get_readiness(self) -> Response:
-        """Check readiness: 200 when every application runs or is scaled to zero. `unplaced` names stages that no node can host, and why."""
-        applications, unplaced = await asyncio.gather(self._cluster.applications(), self._cluster.unplaced())
-        health = health_of(applications)
-        return JSONResponse({**health, "unplaced": unplaced}, 200 if health["status"] == "ready" else 503)
+        """Check readiness: 200 when every application runs or is scaled to zero. `unplaced` names stages that no node can host, and why.
+
+        While Ray's head does not answer, this is its last answer, with a `warning`.
+        """
+        health = await self._cluster.readiness()
+        return JSONResponse(health, 200 if health["status"] == "ready" else 503)
 
     async def _create(self, operation: Callable[..., Awaitable[Created]], request: Request, key: str | None) -> Response:
         caller = await self._caller(request, WRITE)

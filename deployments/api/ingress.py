@@ -1,8 +1,9 @@
 """The deployment that answers HTTP and gRPC requests, and reports on the cluster."""
 
 import asyncio
+import math
 from collections.abc import Mapping
-from functools import partial
+from dataclasses import dataclass, field
 from typing import Any
 
 from fastapi import FastAPI
@@ -18,9 +19,12 @@ from deployments.api.http import ClusterStatus, health_of, make_app
 from deployments.api.local_clients import check_exposure
 from deployments.api.request_reader import RequestReader
 from deployments.api.service import Dispatchers, VideoService
-from deployments.api.unplaced import find_unplaced_stages
 from deployments.config.families import load_families
 from deployments.config.settings import ApiArgs
+from deployments.head.last_answer import LastAnswer
+from deployments.head.peer import connected
+from deployments.head.survey import Survey, take_survey
+from deployments.jobs.threads import in_database_thread
 from deployments.messages.weights import StageWeights, fetch_weights
 from deployments.storage.stores import check_shared_storage, open_storage
 from deployments.telemetry.logs import logger
@@ -29,9 +33,17 @@ from deployments.telemetry.starting import start
 
 log = logger(__name__)
 
-ANSWER_SECONDS = 2.0  # to wait for the dispatchers' answers
+ANSWER_SECONDS = 1.5  # to wait for the dispatchers' answers
 DIGITS = 12  # of a fingerprint, in answers
 CANCEL_SECONDS = 35.0  # to wait until a cancelled job's replica has finished its current step
+
+
+@dataclass(frozen=True)
+class Known:
+    """What the head said last: the cluster, and the weights by family and stage."""
+
+    survey: Survey = field(default_factory=Survey)
+    weights: Mapping[str, Mapping[str, StageWeights]] = field(default_factory=dict[str, Mapping[str, StageWeights]])
 
 
 @serve.ingress()
@@ -46,7 +58,8 @@ class Ingress:
             check_exposure(args, host=client.http_config.host or "0.0.0.0")
         self._loaded = load_families(args)
         self._reader = RequestReader(self._loaded.families, faults=self._loaded.faults, default=self._loaded.default)
-        self._dispatcher = dispatcher
+        self._dispatcher = connected(dispatcher)
+        self._head = LastAnswer(self._ask_head, unknown=Known())
         self._waking: set[asyncio.Future[None]] = set()
         storage = open_storage(args)
         self._args, self._gauges = args, storage.gauges
@@ -55,14 +68,14 @@ class Ingress:
 
     def __serve_build_asgi_app__(self) -> FastAPI:
         cluster = ClusterStatus(
-            self._applications,
-            partial(asyncio.to_thread, find_unplaced_stages),
-            self._graph,
-            self._metrics,
-            keys=self._args.keys,
-            allowed_origins=self._args.allowed_origins,
+            self._readiness, self._graph, self._metrics, keys=self._args.keys, allowed_origins=self._args.allowed_origins
         )
         return make_app(self._service, self._reader, cluster)
+
+    async def check_health(self) -> None:
+        """Follow the cluster until it is ready: otherwise the last answer of a head that is lost later could be that it starts."""
+        if health_of(self._states(self._head.value))["status"] != "ready":
+            self._head.refresh()
 
     async def look_at_jobs(self) -> None:
         """Look at the jobs that clients wait for: a dispatcher has ended one."""
@@ -81,49 +94,47 @@ class Ingress:
             # The job's row is cancelled already; the dispatcher sees it at its next heartbeat.
             log.warning("telling the dispatcher to cancel %s failed: %s", job_id, type(error).__name__)
 
-    async def _applications(self) -> dict[str, str]:
-        return self._states((await asyncio.to_thread(serve.status)).applications)
+    def _ask_head(self) -> Known:
+        return Known(take_survey(), {name: fetch_weights(name, stages_of(family)) for name, family in self._loaded.families.items()})
 
-    def _states(self, applications: Mapping[str, Any]) -> dict[str, str]:
-        return dict.fromkeys(self._loaded.names, "ABSENT") | {name: app.status.value for name, app in applications.items()}
+    def _states(self, known: Known) -> dict[str, str]:
+        return {**dict.fromkeys(self._loaded.names, "ABSENT"), **known.survey.applications}
 
     async def _health(self) -> dict[str, Any]:
-        return health_of(await self._applications())
+        return health_of(self._states(await self._head.get()))
+
+    async def _readiness(self) -> dict[str, Any]:
+        known = await self._head.get()
+        silent = self._head.silent_seconds
+        # Still ready: without the head, jobs are accepted and completed.
+        warning = {"warning": f"Ray's head does not answer; this is the state of {silent:.0f} s ago"} if 0 < silent < math.inf else {}
+        return {**health_of(self._states(known)), "unplaced": dict(known.survey.unplaced), **warning}
 
     async def _graph(self) -> dict[str, Any]:
         return (await self._survey())[0]
 
     async def _survey(self) -> tuple[dict[str, Any], dict[str, str]]:
-        """Return the graph and the applications' states, from one answer of Serve's controller: they keep it busy."""
-        asked = asyncio.to_thread(serve.status), self._ask("activity"), asyncio.to_thread(self._stage_weights)
-        status, activities, weights = await asyncio.gather(*asked)
-        graph = {
-            name: self._describe(name, status.applications.get(name), activities, weights.get(name, {})) for name in self._loaded.names
-        }
-        return graph, self._states(status.applications)
+        """Return the graph and the applications' states."""
+        known, activities = await asyncio.gather(self._head.get(), self._ask("activity"))
+        return {name: self._describe(name, known, activities) for name in self._loaded.names}, self._states(known)
 
-    def _stage_weights(self) -> dict[str, dict[str, StageWeights]]:
-        return {name: fetch_weights(name, stages_of(family)) for name, family in self._loaded.families.items()}
-
-    def _describe(
-        self, family: str, application: Any, activities: list[dict[str, Any]], weights: Mapping[str, StageWeights]
-    ) -> dict[str, Any]:
-        status, deployments = ("ABSENT", {}) if application is None else (application.status.value, application.deployments)
+    def _describe(self, family: str, known: Known, activities: list[dict[str, Any]]) -> dict[str, Any]:
+        status = self._states(known)[family]
         if (fault := self._loaded.faults.get(family)) is not None:
             return {"status": status, "stages": [], "fault": fault}
         stages = [
             {
                 "name": name,
-                "replicas": deployments[name].replica_states.get("RUNNING", 0) if name in deployments else 0,
+                "replicas": known.survey.replicas.get(f"{family}.{name}", 0),
                 **_counts(activities, family, name),
-                **_describe_weights(weights.get(name)),
+                **_describe_weights(known.weights.get(family, {}).get(name)),
             }
             for name in stages_of(self._loaded.families[family])
         ]
         return {"status": status, "stages": stages}
 
     async def _metrics(self) -> bytes:
-        reading = asyncio.to_thread(self._gauges.read)
+        reading = in_database_thread(self._gauges.read)
         gauges, (graph, applications), counters = await asyncio.gather(reading, self._survey(), self._ask("figures"))
         return page(gauges, args=self._args, applications=applications, graph=graph, counters=counters)
 

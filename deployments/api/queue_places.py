@@ -11,6 +11,7 @@ from collections.abc import Iterable, Sequence
 from deployments.jobs.claiming import Waiting
 from deployments.jobs.records import QUEUED, Job
 from deployments.jobs.store import JobStore
+from deployments.jobs.threads import database_limit, in_database_thread
 
 SHORT = 200  # jobs, which are counted for each request: it takes no longer than reading a page of videos
 REUSE = 20  # a count of more is used for so many times as long as it took
@@ -32,13 +33,13 @@ class QueuePlaces:
         if len(self._shared.places) <= SHORT:
             count = await self._count()
             return {job.id: count.places[job.id] for job in waiting if job.id in count.places}
-        async with self._counting:
+        async with database_limit(), self._counting:
             count = self._shared if time.monotonic() < self._good_until else await self._count()
         return {job.id: count.places.get(job.id) or count.place_of_new(job) for job in waiting}
 
     async def _count(self) -> "_Count":
         began = time.monotonic()
-        self._shared = count = _Count(await asyncio.to_thread(self._jobs.queue_order))
+        self._shared = count = _Count(await in_database_thread(self._jobs.queue_order))
         ended = time.monotonic()
         self._good_until = ended + REUSE * (ended - began)
         return count

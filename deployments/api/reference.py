@@ -34,7 +34,8 @@ limits of every served model.
 A picture, video or sound is a file of a form or a URL: `{"image_url": …}`, the URL alone, or a part of a chat (`{"type": "image_url", …}`).
 The URL is `data:…;base64,…`, or `https://…` where the operator lets the server fetch (`outgoing`).
 
-A field that is null, blank or an empty file counts as not given, and a `seed` of -1 as any seed. `width` and `height` may replace `size`.
+A field that is null, blank or an empty file counts as not given, and a `seed` of -1 as any seed. But an empty or blank `negative_prompt`
+means none, and `{}` as `projected_guidance` or `audio_guidance` means that object's own defaults. `width` and `height` may replace `size`.
 Within the model's limits, a length or size that it cannot make becomes the nearest one, and `warnings` of the answer say so; `strict`
 refuses it instead. `num_frames` is exact, while `seconds` may differ by a frame without a warning: 5 at 16 fps become 81 frames, and the
 answer says `"seconds": "5.0625"`.
@@ -155,7 +156,7 @@ def describe_miniature() -> dict[str, Any]:
     with TemporaryDirectory() as folder:
         args = ApiArgs.model_validate({"families": [{"name": miniature.name}], "data": folder, "keys": True})
         service = VideoService(args, reader, open_storage(args), Dispatchers(_nothing, _nothing))
-        return make_app(service, reader, ClusterStatus(_nothing, _nothing, _nothing, _nothing, keys=args.keys)).openapi()
+        return make_app(service, reader, ClusterStatus(_nothing, _nothing, _nothing, keys=args.keys)).openapi()
 
 
 async def _nothing(*arguments: Any) -> Any:

@@ -13,6 +13,7 @@ from typing import Any
 
 from aiprod_components.errors import (
     ConflictError,
+    DatabaseUnavailableError,
     InvalidRequestError,
     MissingArtifactError,
     NotFoundError,
@@ -37,6 +38,7 @@ from deployments.config.settings import ApiArgs
 from deployments.dispatcher.job_files import JobFiles
 from deployments.jobs.analytics import Analytics
 from deployments.jobs.records import COMPLETED, FINAL, LIVE, Job, NewJob
+from deployments.jobs.threads import database_limit, in_database_thread
 from deployments.jobs.work import graph_of, to_text
 from deployments.outgoing import Outgoing
 from deployments.storage.artifacts import preview_key, upload_key
@@ -48,6 +50,7 @@ from deployments.telemetry.traces import current
 MOST_LISTED = 100
 LONGEST_KEY = 255
 PREVIEW_SECONDS = 2.0  # to read one: the job's next status must not wait for a bucket that hangs
+ANALYTICS_SECONDS = 60.0
 MOST_STREAMS = 200  # of one tenant, with requests that wait for a video: each takes one of the ingress's concurrent requests
 
 
@@ -158,16 +161,17 @@ class VideoService:
             raise InvalidRequestError(f"limit must be 1 to {MOST_LISTED}, got {limit}", field="limit")
         if order not in ("asc", "desc"):
             raise InvalidRequestError(f"order must be asc or desc, got {order!r}", field="order")
-        jobs, has_more = await asyncio.to_thread(self._storage.jobs.list, caller.tenant, after, limit, order, status)
+        jobs, has_more = await in_database_thread(self._storage.jobs.list, caller.tenant, after, limit, order, status)
         positions = await self._places.find(jobs)
         return page_object([video_object(job, position=positions.get(job.id)) for job in jobs], has_more=has_more)
 
     async def cancel(self, video_id: str, *, caller: Caller) -> dict[str, Any]:
         """Cancel a job. Returns once its computation has stopped."""
-        job = await asyncio.to_thread(self._storage.jobs.cancel, caller.tenant, _check_id(video_id))
+        job = await in_database_thread(self._storage.jobs.cancel, caller.tenant, _check_id(video_id))
         if job is None:
             raise _not_found(video_id)
-        await self._dispatchers.cancel(job.id)
+        if job.owner is not None:
+            await self._dispatchers.cancel(job.id)
         record_job(job)
         return await self._describe(job)
 
@@ -178,7 +182,7 @@ class VideoService:
                 await self.cancel(video_id, caller=caller)
         # The row goes last: a deletion that fails halfway can be repeated, and the row expires in any case.
         await in_store_thread(self._files.remove, job)
-        await asyncio.to_thread(self._storage.jobs.delete, caller.tenant, job.id)
+        await in_database_thread(self._storage.jobs.delete, caller.tenant, job.id)
         return {"id": job.id, "object": "video.deleted", "deleted": True}
 
     async def watch(self, video_id: str, *, caller: Caller) -> AsyncGenerator[Event, None]:
@@ -241,13 +245,13 @@ class VideoService:
 
     async def counts(self) -> dict[str, int]:
         """The numbers of queued and running jobs."""
-        return await asyncio.to_thread(self._storage.jobs.counts)
+        return await in_database_thread(self._storage.jobs.counts)
 
     async def analytics(self, days: int, *, caller: Caller) -> Analytics:
         """Count ended jobs: all tenants' for an admin, else the caller's. Runs one query at a time, since it may read millions of rows."""
         tenant = None if ADMIN in caller.scopes else caller.tenant
-        async with self._analysing:
-            return await asyncio.to_thread(self._storage.ended.analyse, days, tenant)
+        async with database_limit(ANALYTICS_SECONDS), self._analysing:
+            return await in_database_thread(self._storage.ended.analyse, days, tenant, seconds=ANALYTICS_SECONDS)
 
     async def _find_source(self, body: Body, caller: Caller) -> tuple[Job | None, Body]:
         """Return the job of the finished video that a body names, and the rest of the body. No job: the video is an upload."""
@@ -273,7 +277,7 @@ class VideoService:
                     f"idempotency-key must have 1 to {LONGEST_KEY} characters, got {len(key)}", field="idempotency-key"
                 )
             body_hash = await asyncio.to_thread(_hash_request, *sent)
-            job = await asyncio.to_thread(self._storage.jobs.replayed, caller.tenant, key, body_hash)
+            job = await in_database_thread(self._storage.jobs.replayed, caller.tenant, key, body_hash)
             if job is not None:
                 return Created(await self._describe(job), replayed=True)
         planned, source = await plan()
@@ -296,26 +300,33 @@ class VideoService:
             traceparent=str(current()),
             work=to_text(graph_of(planned.plan)),
         )
-        job, replayed = await (in_store_thread if media else asyncio.to_thread)(self._write, new, media)
+        job, replayed = await asyncio.shield(self._write(new, media))  # a client that leaves must not separate a job from its uploads
         if not replayed:
             await self._dispatchers.wake()
         return Created(await self._describe(job), replayed)
 
-    def _write(self, new: NewJob, media: dict[str, bytes]) -> tuple[Job, bool]:
-        """Write the uploads, then the row: a dispatcher may claim the job as soon as the row exists."""
+    async def _write(self, new: NewJob, media: dict[str, bytes]) -> tuple[Job, bool]:
+        """Write the uploads, then the row: a dispatcher may claim the job as soon as the row exists.
+
+        Where it is not known how far this came, the files stay: dispatchers remove those that no job names.
+        """
         keys = {upload_key(new.id, digest): data for digest, data in media.items()}
-        for key, data in keys.items():  # if this fails halfway, a dispatcher removes the files that no job names
-            self._storage.artifacts.put(key, data)
-        replayed = True
+        for key, data in keys.items():
+            await in_store_thread(self._storage.artifacts.put, key, data)
+        is_used = False
         try:
-            job, replayed = self._storage.jobs.create(new)
+            job, replayed = await in_database_thread(self._storage.jobs.create, new)
+            is_used = not replayed
             return job, replayed
+        except DatabaseUnavailableError:
+            is_used = True  # perhaps: only the answer to the commit may be lost
+            raise
         finally:
-            if replayed:
-                self._storage.artifacts.delete(*keys)
+            if keys and not is_used:
+                await in_store_thread(self._storage.artifacts.delete, *keys)
 
     async def _find_job(self, video_id: str, caller: Caller, *, field: str | None = None) -> Job:
-        job = await asyncio.to_thread(self._storage.jobs.get_owned, caller.tenant, _check_id(video_id))
+        job = await in_database_thread(self._storage.jobs.get_owned, caller.tenant, _check_id(video_id))
         if job is None:
             raise _not_found(video_id, field=field)
         return job

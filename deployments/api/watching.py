@@ -12,6 +12,7 @@ from aiprod_components.errors import UnavailableError
 from deployments.api.queue_places import QueuePlaces
 from deployments.jobs.records import QUEUED, Job
 from deployments.jobs.store import JobStore
+from deployments.jobs.threads import in_database_thread
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)
@@ -71,11 +72,11 @@ class Watcher:
             if not self._watchers:
                 return
             try:
-                changes = await asyncio.to_thread(self._jobs.changed, dict(self._versions))
+                changes = await in_database_thread(self._jobs.changed, dict(self._versions))
                 if turn % POLLS_PER_POSITION == 0:
                     await self._poll_positions()
-            except (SQLAlchemyError, UnavailableError):
-                log.exception("polling jobs failed; retrying in 1 s")
+            except (SQLAlchemyError, UnavailableError) as error:
+                log.error("polling jobs failed; retrying in 1 s: %s", error, exc_info=isinstance(error, SQLAlchemyError))
                 await asyncio.sleep(1)
                 continue
             for job in changes.jobs:

@@ -218,7 +218,7 @@ class DispatcherConfig(_Strict):
     lease_seconds    after so long without a heartbeat another dispatcher takes its jobs
     max_attempts     attempts at a job; only those count that lost a process or were refused by the artifact store
     refused_seconds  pause before the next attempt after the artifact store refused
-    stall_seconds    when a job has waited so long for idle stages, the dispatcher has itself replaced
+    stall_seconds    accepted and ignored
     """
 
     slots: int = Field(default=4, ge=1, le=10_000)

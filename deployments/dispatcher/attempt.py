@@ -1,12 +1,14 @@
 """The state of one try at a job: the task that works on it, and whether the job may still be changed."""
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import AsyncIterator, Callable, Coroutine
+from contextlib import asynccontextmanager
 from enum import Enum, auto
 from typing import Any
 
 from aiprod_components.plan import split_place
 from deployments.dispatcher.job_run import JobRun
+from deployments.dispatcher.retry_rules import NotReadyError
 from deployments.jobs.records import Claim, Job, StepReceipt
 
 
@@ -27,6 +29,8 @@ class Attempt:
         self.workers_lost = job.workers_lost
         self.state = State.WORKING
         self.asked: str | None = None
+        self._calling: asyncio.Timeout | None = None
+        self._reason = ""
         self.task = asyncio.create_task(work(self))
 
     @property
@@ -34,10 +38,29 @@ class Attempt:
         return self.job.receipts if self.run is None else self.run.receipts
 
     @property
-    def awaited(self) -> set[tuple[str, str]]:
-        """The stages that the attempt waits for, each with its family."""
+    def awaited(self) -> set[str]:
+        """The stages that the attempt waits for, as FAMILY.STAGE."""
         places = [self.asked] if self.asked else [] if self.run is None else self.run.awaited_stages()
-        return {split_place(place, family=self.job.family) for place in places}
+        return {".".join(split_place(place, family=self.job.family)) for place in places}
+
+    @asynccontextmanager
+    async def calling(self) -> AsyncIterator[None]:
+        """Run a block that calls stages. `give_back` cancels it, and it then raises NotReadyError."""
+        try:
+            async with asyncio.timeout(None) as self._calling:
+                yield
+        except TimeoutError as error:
+            if self._calling is not None and self._calling.expired():
+                raise NotReadyError(self._reason) from error
+            raise
+        finally:
+            self._calling = None
+
+    def give_back(self, reason: str) -> None:
+        """Stop waiting for the stages, so that the job returns to the queue."""
+        if self._calling is not None and not self.task.cancelling():
+            self._reason = reason
+            self._calling.reschedule(0)
 
     def begin_end(self) -> None:
         if self.state is State.WORKING:

@@ -1,7 +1,7 @@
 """job table -> a claimed job -> its plan run on the stages -> where its video is, written into its row
 
-A dispatcher claims only as many jobs as it has slots for, so the others wait in the table. Heartbeats renew its claims. Once a claim is
-lost, the database refuses what the dispatcher writes, and the job's calls are cancelled.
+A dispatcher claims only as many jobs as it has slots for, and only those whose stages are there, so the others wait in the table.
+Heartbeats renew its claims. Once a claim is lost, the database refuses what the dispatcher writes, and the job's calls are cancelled.
 """
 
 import asyncio
@@ -28,14 +28,15 @@ from deployments.config.settings import ApiArgs, DispatcherConfig
 from deployments.dispatcher.attempt import Attempt, State
 from deployments.dispatcher.job_files import JobFiles
 from deployments.dispatcher.job_run import JobRun
+from deployments.dispatcher.known_stages import KnownStages
 from deployments.dispatcher.known_weights import KnownWeights, asked_stage
 from deployments.dispatcher.maintenance import Maintenance
 from deployments.dispatcher.notices import EndNotices
-from deployments.dispatcher.plan_runner import find_stages
 from deployments.dispatcher.retry_rules import RETRIED, NotReadyError, retry_after
-from deployments.dispatcher.stalls import LOOKS, StallWatch
+from deployments.head.drain import DrainState
 from deployments.jobs.records import Claim, Job
 from deployments.jobs.step_index import Kept
+from deployments.jobs.threads import in_database_thread
 from deployments.messages.orders import Report
 from deployments.messages.weights import Weights
 from deployments.stage.signing import check_provenance
@@ -51,7 +52,8 @@ log = logger(__name__)
 
 POLL_SECONDS = 0.5  # between two looks at the queue when no `wake` comes
 FLUSH_SECONDS = 0.5  # between two writes of a job's progress
-RETRY_SECONDS = 2.0  # after a loop or a write has failed
+SURVEY_SECONDS, MISSING_SECONDS = 5.0, 1.0  # between two looks at the cluster; while a stage is missing
+RETRY_SECONDS = 1.0  # after a loop or a write has failed
 LAST_SECONDS = 2.0  # for the ends of jobs that are being written while the dispatcher stops: milliseconds, unless the database is away
 
 
@@ -67,8 +69,9 @@ class Dispatcher:
         self.storage: Storage = open_storage(args)
         self._families = load_families(args).families
         self.files = JobFiles(args, self._families, self.storage)
-        self._weights = {family: KnownWeights(family) for family in self._families}
-        self._handles: dict[str, dict[str, DeploymentHandle]] = {}
+        self._weights = {name: KnownWeights(name, stages_of(family)) for name, family in self._families.items()}
+        self._stages = KnownStages(self._families)
+        self._is_draining = False
         self._config = DispatcherConfig()
         self.owner = f"{os.uname().nodename}-{os.getpid()}-{os.urandom(4).hex()}"
         self._attempts: dict[Claim, Attempt] = {}
@@ -77,7 +80,7 @@ class Dispatcher:
         self._heart: asyncio.Task[None] | None = None
         self._heart_thread = ThreadPoolExecutor(1, "heart")  # of its own: whatever else hangs, claims are renewed
         self._telemetry = DispatcherTelemetry(self.owner)
-        self._notices, self._stalls = EndNotices(), StallWatch()
+        self._notices = EndNotices()
         self._maintenance = Maintenance(args, self.files, self._telemetry)
 
     async def reconfigure(self, user_config: Mapping[str, Any]) -> None:
@@ -94,12 +97,11 @@ class Dispatcher:
     async def report(self, report: Report) -> bool:
         """Take a stage's message about a step. False tells the stage to stop: the job does not belong to that attempt any more."""
         self._telemetry.reported(report)
-        self._stalls.hear((report.job.family, report.stage))
         claim = report.job.claim
         attempt = self._attempts.get(claim)
         if attempt is None or attempt.run is None or attempt.task.cancelling():
             # Another dispatcher's job, or one that nobody works on any more: only its owner writes about it.
-            if await asyncio.to_thread(self.storage.jobs.is_held, claim):
+            if await in_database_thread(self.storage.jobs.is_held, claim):
                 return True
             await in_store_thread(self.files.handle_late_report, report)
             return False
@@ -107,7 +109,7 @@ class Dispatcher:
         attempt.run.note(report)
         if begins:
             await self._write(claim, attempt.run)
-        await asyncio.to_thread(self.files.record, report)
+        await in_database_thread(self.files.record, report)
         return True
 
     async def cancel(self, job_id: str) -> bool:
@@ -122,7 +124,7 @@ class Dispatcher:
 
     async def is_over(self, job_id: str) -> bool:
         """Return whether a job has ended, or is gone: then nobody wants what a stage still does for it."""
-        job = await asyncio.to_thread(self.storage.jobs.get, job_id)
+        job = await in_database_thread(self.storage.jobs.get, job_id)
         return job is None or job.completed_at is not None
 
     async def activity(self) -> dict[str, dict[str, dict[str, int]]]:
@@ -137,14 +139,15 @@ class Dispatcher:
                     stage[what] += 1
         return counts
 
+    async def drain_state(self) -> DrainState:
+        return DrainState(self._is_draining, len(self._attempts))
+
     async def figures(self) -> list[Metric]:
         return self._telemetry.figures()
 
     async def check_health(self) -> None:
         if ended := [task for task in (*self._loops, self._heart) if task is not None and task.done()]:
             raise RuntimeError(f"the dispatcher's loop has ended: {ended[0]}")
-        if self._stalls.fault is not None:
-            raise RuntimeError(f"the dispatcher has stalled: {self._stalls.fault}")
 
     def __del__(self) -> Coroutine[Any, Any, None] | None:
         """Return all jobs to the queue.
@@ -170,8 +173,9 @@ class Dispatcher:
             attempt.stop()
         if attempts:
             await asyncio.wait([attempt.task for attempt in attempts.values()])
-        for claim in attempts:
-            await asyncio.to_thread(self.storage.jobs.release, claim)
+        with suppress(UnavailableError):  # then their leases expire
+            for claim in attempts:
+                await in_database_thread(self.storage.jobs.release, claim)
         if self._heart is not None:
             self._heart.cancel()
         await asyncio.to_thread(flush)
@@ -180,17 +184,19 @@ class Dispatcher:
         while True:
             try:
                 await act()
-            except Exception:
+            except Exception as error:  # noqa: BLE001
                 # A database that is away for a while must not end the dispatcher; leases run out meanwhile, as they should.
-                log.exception("%s failed; trying again in %g s", getattr(act, "__name__", act), RETRY_SECONDS)
+                _log_retry(f"{getattr(act, '__name__', act)} failed", error)
                 await asyncio.sleep(RETRY_SECONDS)
             if pause:
                 await asyncio.sleep(pause)
 
     async def _claim_due(self) -> None:
         """Claim as many jobs as there are slots for, then wait for a `wake` or POLL_SECONDS."""
+        # Noted here, where no claim is under way: who is told that this dispatcher drains can rely on its count of jobs.
+        self._is_draining = self._maintenance.is_draining = self._stages.now.is_draining
         while free := self._families_with_slots():
-            job = await asyncio.to_thread(self.storage.jobs.claim, self.owner, self._config.lease_seconds, free)
+            job = await in_database_thread(self.storage.jobs.claim, self.owner, self._config.lease_seconds, free, self._stages.now.missing)
             if job is None:
                 break
             attempt = self._attempts[Claim.of(job)] = Attempt(job, self._work)
@@ -202,7 +208,8 @@ class Dispatcher:
     def _families_with_slots(self) -> list[str]:
         """Each family has slots of its own: one whose stages do not answer holds up no other."""
         taken = Counter(attempt.job.family for attempt in self._attempts.values())
-        return [family for family in self._families if taken[family] < self._config.slots]
+        stages = self._stages.now
+        return [] if stages.is_draining else [family for family in stages.families if taken[family] < self._config.slots]
 
     def _leave(self, claim: Claim) -> None:
         del self._attempts[claim]
@@ -223,9 +230,14 @@ class Dispatcher:
                     attempt.stop()
 
     async def _watch(self) -> None:
-        """Look whether the calls of all jobs arrive."""
-        await asyncio.sleep(self._config.stall_seconds / LOOKS)
-        await self._stalls.look({claim: attempt.awaited for claim, attempt in self._attempts.items()})
+        """Look at the cluster, and give back the jobs that wait for a stage which cannot answer."""
+        await self._stages.get()
+        stages = self._stages.now
+        for attempt in self._attempts.values():
+            for place in attempt.awaited & stages.absent.keys():
+                attempt.give_back(f"stage {place} has no replica: {stages.absent[place]}")
+        self._wake.set()
+        await asyncio.sleep(MISSING_SECONDS if stages.missing or not stages.families else SURVEY_SECONDS)
 
     async def _flush(self) -> None:
         for claim, run in self._runs().items():
@@ -234,7 +246,7 @@ class Dispatcher:
 
     async def _write(self, claim: Claim, run: JobRun) -> None:
         run.is_dirty = False
-        await asyncio.to_thread(self.storage.jobs.report, claim, progress=run.progress, receipts=run.receipts)
+        await in_database_thread(self.storage.jobs.report, claim, run.progress, run.receipts)
 
     async def _work(self, attempt: Attempt) -> None:
         """Make one attempt at a job, and count how it ended."""
@@ -251,7 +263,7 @@ class Dispatcher:
     async def _count(self, attempt: Attempt, began: float) -> None:
         """Count the attempt by what the job's row says now."""
         with suppress(UnavailableError):  # then it is not counted: no attempt lasts longer for that
-            now = await asyncio.to_thread(self.storage.jobs.get, attempt.job.id)
+            now = await in_database_thread(self.storage.jobs.get, attempt.job.id)
             hits = [] if attempt.run is None else attempt.run.hits
             self._telemetry.attempt_ended(attempt.job, now, began, hits=hits, is_lost=attempt.state is State.LOST)
             if now is not None and now.completed_at is not None and attempt.state is not State.LOST:
@@ -262,10 +274,12 @@ class Dispatcher:
     async def _try(self, attempt: Attempt) -> bool:
         """Try to make the video. True: the attempt is over, and the job's row says how it ended, unless the claim is lost."""
         try:
-            if (prepared := await self._prepare(attempt)) is not None:
+            async with attempt.calling():
+                if (prepared := await self._prepare(attempt)) is None:
+                    return True
                 run, kept = prepared
                 output = await run.walk(kept)
-                await self._settle(attempt, self.storage.jobs.finish, output, run.receipts, self._args.retention_hours * 3600)
+            await self._settle(attempt, self.storage.jobs.finish, output, run.receipts, self._args.retention_hours * 3600)
         except RETRIED as error:
             return await self._try_again(attempt, error)
         except InvalidRequestError as error:
@@ -283,7 +297,7 @@ class Dispatcher:
             if attempt.run is None:
                 handles, weights = await self._find_family(attempt)
                 fingerprint = weights.to_text()
-                if not await asyncio.to_thread(self.storage.jobs.pin, attempt.claim, fingerprint):
+                if not await in_database_thread(self.storage.jobs.pin, attempt.claim, fingerprint):
                     return None
                 attempt.run = await in_store_thread(partial(self.files.planner.plan, job, fingerprint, handles=handles))
                 record_assigning(job, began)
@@ -309,7 +323,7 @@ class Dispatcher:
             attempt.workers_lost += 1
             log.warning("job %s tries again in %.1f s: %s", job.id, retry.seconds, error)
             with suppress(UnavailableError):  # a count that the database misses is no reason to end the attempt
-                await asyncio.to_thread(jobs.count_lost_worker, attempt.claim)
+                await in_database_thread(jobs.count_lost_worker, attempt.claim)
             await asyncio.sleep(retry.seconds)
             return False
         if is_last:
@@ -330,22 +344,22 @@ class Dispatcher:
         claim = attempt.claim
         while True:
             try:
-                if not await asyncio.to_thread(act, claim, *arguments):
+                if not await in_database_thread(act, claim, *arguments):
                     attempt.state = State.LOST
                     log.warning("job %s: attempt %d has lost its claim, and its result is discarded", claim.id, claim.attempt)
                 self._notices.send()
                 return
-            except Exception:
-                log.exception("job %s: its end could not be written; trying again in %g s", claim.id, RETRY_SECONDS)
+            except Exception as error:  # noqa: BLE001 - the job's end must not be lost
+                _log_retry(f"job {claim.id}: its end could not be written", error)
                 await asyncio.sleep(RETRY_SECONDS)
 
     async def _find_family(self, attempt: Attempt) -> tuple[dict[str, DeploymentHandle], Weights]:
         """Return the stages that a job may need, and their weights, by the `place` of its steps."""
         job = attempt.job
-        handles = await self._find_stages(job.family)
+        handles = self._stages.handles(job.family)
         weights = await self._fetch_weights(attempt, job.family, handles)
         for other in self._families_of(job)[1:]:
-            theirs = await self._find_stages(other)
+            theirs = self._stages.handles(other)
             weights = weights.beside(other, await self._fetch_weights(attempt, other, theirs), stages=theirs)
             handles = {**handles, **{f"{other}.{stage}": handle for stage, handle in theirs.items()}}
         return handles, weights
@@ -362,8 +376,6 @@ class Dispatcher:
         other: str = job.record.get(FIRST_FRAME_MODEL) or ""
         return [job.family, *([other] if other in self._families and other != job.family else [])]
 
-    async def _find_stages(self, family: str) -> dict[str, DeploymentHandle]:
-        if family not in self._handles:
-            stages = stages_of(self._families[family])
-            self._handles[family] = await asyncio.to_thread(find_stages, family, stages=stages)
-        return self._handles[family]
+
+def _log_retry(what: str, error: Exception) -> None:
+    log.error("%s; trying again in %g s: %s", what, RETRY_SECONDS, error, exc_info=not isinstance(error, UnavailableError))

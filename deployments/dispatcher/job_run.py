@@ -48,7 +48,8 @@ class JobRun:
         self._work = {name: work.network_calls * work.tokens for name, work in works.items()}
         self._previews: dict[str, int] = {}
         self._begun, self._ended, self._kept = set[str](), set[str](), set[str]()
-        self._tries, self._is_calling = 0, False
+        self._sent: set[str] = set()
+        self._tries = 0
 
     def _scope(self, *, has_upload: bool) -> str:
         if self._args.cache.share_prompts and not has_upload:
@@ -100,9 +101,8 @@ class JobRun:
         return running, [step.place for step in waiting if there.issuperset(step.inputs)]
 
     def awaited_stages(self) -> list[str]:
-        """The stages of all calls that are not known to have ended, by `place`. Reports may be late, so the job may be at any of them."""
-        steps = steps_to_run(self.plan, kept=self._kept) if self._is_calling else []
-        return [step.place for step in steps if step.name not in self._ended]
+        """The stages that were called and have not said that they began, by `place`."""
+        return [step.place for step in self.plan.steps if step.name in self._sent - self._begun]
 
     def _percent(self, report: Report) -> int:
         done = sum(self._work[name] for name in self._ended | self._kept)
@@ -150,11 +150,14 @@ class JobRun:
         return asdict(sealed.open())
 
     async def _call(self, kept: Mapping[str, KeptStep]) -> Sealed:
-        self._is_calling = True
+        def send(step: Step) -> Order:
+            self._sent.add(step.name)
+            return self.order(step)
+
         try:
-            return await run_plan(self.plan, handles=self._handles, order=self.order, kept=kept)
+            return await run_plan(self.plan, handles=self._handles, order=send, kept=kept)
         finally:
-            self._is_calling = False
+            self._sent.clear()
 
     def _forget(self, kept: Mapping[str, Kept]) -> None:
         """Drop kept results, one of which is gone or damaged: all of them are made again."""

@@ -2,16 +2,17 @@
 
 It has three sources, because each can be wrong. A replica is asked for the family's fingerprint, which also shows that the family answers.
 Stages publish their own weights, and during a rollout one replica's word replaces the other's. So a stage that refuses a call is believed
-first: until it publishes something new, or for REFUSAL_SECONDS.
+first: until it publishes something new, or for REFUSAL_SECONDS. Only the second source needs the head; without it, its last answer counts.
 """
 
-import asyncio
 import time
-from collections.abc import Container, Mapping
+from collections.abc import Container, Iterable, Mapping
+from functools import partial
 
 from ray.serve.handle import DeploymentHandle
 
 from aiprod_components.errors import WeightsChangedError
+from deployments.head.last_answer import LastAnswer
 from deployments.messages.weights import StageWeights, Weights, fetch_weights
 
 FAMILY_SECONDS, PUBLISHED_SECONDS = 10.0, 1.0  # after which each source is asked again
@@ -27,9 +28,9 @@ def asked_stage(stages: Container[str]) -> str:
 class KnownWeights:
     """Remembers which weights the stages of one family have."""
 
-    def __init__(self, family: str) -> None:
-        self._name, self._fingerprint = family, ""
-        self._asked_at = self._fetched_at = LONG_AGO
+    def __init__(self, family: str, stages: Iterable[str]) -> None:
+        self._fingerprint, self._asked_at = "", LONG_AGO
+        self._head = LastAnswer(partial(fetch_weights, family, tuple(stages)), unknown=dict[str, StageWeights]())
         self._published: dict[str, StageWeights] = {}
         self._refused: dict[str, tuple[float, str]] = {}
 
@@ -38,9 +39,7 @@ class KnownWeights:
         if time.monotonic() - self._asked_at > FAMILY_SECONDS:
             self._fingerprint = await handles[asked_stage(handles)].fingerprint.remote()
             self._asked_at = time.monotonic()
-        if time.monotonic() - self._fetched_at > PUBLISHED_SECONDS:
-            self.update(await asyncio.to_thread(fetch_weights, self._name, handles))
-            self._fetched_at = time.monotonic()
+        self.update(await self._head.get(max_age=PUBLISHED_SECONDS))
         return self.of_family(self._fingerprint)
 
     def forget(self) -> None:

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 
 from aiprod_components.errors import UnavailableError
 from deployments.autoscaling.publisher import LiveWorkPublisher
@@ -9,6 +10,7 @@ from deployments.config.settings import ApiArgs, DispatcherConfig
 from deployments.dispatcher.job_files import JobFiles
 from deployments.dispatcher.webhooks import Deliverer
 from deployments.jobs.step_index import STEPS
+from deployments.jobs.threads import in_database_thread
 from deployments.outgoing import Outgoing
 from deployments.storage.threads import in_store_thread
 from deployments.telemetry.dispatcher import DispatcherTelemetry
@@ -33,7 +35,9 @@ class Maintenance:
         self._unowned: set[str] = set()
         self._deliverer = Deliverer(storage.outbox, Outgoing(args.outgoing), storage.webhook_secret, telemetry.delivered)
         self._publisher = LiveWorkPublisher(storage.live, [family.name for family in args.families])
-        self.config = DispatcherConfig()
+        self._publishing = ThreadPoolExecutor(1, "live-work")  # of its own: it waits for a lost head until there is a new one
+        self._was_cut_off = False
+        self.config, self.is_draining = DispatcherConfig(), False
 
     @property
     def rounds(self) -> tuple[Round, ...]:
@@ -43,14 +47,20 @@ class Maintenance:
 
     async def reap(self) -> None:
         """Take back the jobs of dispatchers whose leases have expired."""
-        self._telemetry.reaped(await asyncio.to_thread(self._storage.jobs.reap, self.config.max_attempts))
+        if self._was_cut_off:  # perhaps all dispatchers were, and none could renew its leases: give them the time
+            await in_database_thread(self._storage.jobs.counts)
+            await asyncio.sleep(self.config.lease_seconds)
+        self._was_cut_off = True
+        self._telemetry.reaped(await in_database_thread(self._storage.jobs.reap, self.config.max_attempts))
+        self._was_cut_off = False
 
     async def sweep(self) -> None:
         """Remove expired videos, the step results beyond the cache's size, and old records."""
         await in_store_thread(self._sweep)
 
     async def publish(self) -> None:
-        await asyncio.to_thread(self._publisher.publish)
+        if not self.is_draining:  # else the work in the table is another cluster's, and no reason to start replicas here
+            await asyncio.get_running_loop().run_in_executor(self._publishing, self._publisher.publish)
 
     async def clear(self) -> None:
         """Remove files that no row names: a process died between writing the two, or a step's report was lost."""

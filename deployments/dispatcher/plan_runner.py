@@ -2,17 +2,19 @@
 
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
+from concurrent.futures import Future
 from contextlib import suppress
 from typing import Any
 
 from ray import serve
 from ray.exceptions import NodeDiedError, ObjectLostError, RayActorError, RayTaskError, TaskCancelledError, WorkerCrashedError
-from ray.serve.exceptions import RayServeException, ReplicaUnavailableError
+from ray.serve.exceptions import BackPressureError, RayServeException, ReplicaUnavailableError
 from ray.serve.handle import DeploymentHandle
 
 from aiprod_components.errors import CancelledError, UnavailableError
 from aiprod_components.plan import Plan, Step
 from aiprod_components.stages import REQUIRED
+from deployments.head.peer import connected
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import KeptStep, Order
 
@@ -23,7 +25,7 @@ STOP_SECONDS = 30.0  # that cancelled stages have to end their current step
 def find_stages(family: str, *, stages: Iterable[str] = REQUIRED) -> dict[str, DeploymentHandle]:
     """Return handles to these stages of a family. Asks Serve's controller. Raises UnavailableError when the family is not deployed."""
     try:
-        return {stage: serve.get_deployment_handle(stage, app_name=family) for stage in stages}
+        return {stage: connected(serve.get_deployment_handle(stage, app_name=family)) for stage in stages}
     except (RayServeException, KeyError) as error:  # no Serve, or no such application
         raise UnavailableError(f"model {family} is not running yet; wait until /readyz answers 200") from error
 
@@ -42,21 +44,34 @@ async def run_plan(
 ) -> Sealed:
     """Run a plan on Ray Serve, which chooses a replica for each call.
 
-    `handles` are the stages by the `place` of their steps, `kept` the steps that were finished before.
+    `handles` are the stages by the `place` of their steps, `kept` the steps that were finished before. `order` is called when a step
+    is sent, which is when its inputs are there.
 
-    Raises what a stage raised, UnavailableError when a stage has lost its replica, RayServeException when it is full or not deployed. When
-    it ends early, its caller's cancellation included, it first waits until all stages have stopped.
+    Raises what a stage raised, UnavailableError when any call has lost its replica, RayServeException when a stage is full or not deployed.
+    When it ends early, its caller's cancellation included, it first waits until all stages have stopped.
     """
-    responses: dict[str, Any] = dict(kept or {})
-    sent: list[Any] = []
+    results: dict[str, Any] = dict(kept or {})
+    unsent, refused = steps_to_run(plan, kept=results.keys()), list[Step]()
+    calls: dict[asyncio.Task[BaseException | None], tuple[Step, Any]] = {}
     try:
-        for step in steps_to_run(plan, kept=responses.keys()):
-            inputs = {name: responses[name] for name in step.inputs}
-            responses[step.name] = handles[step.place].run.remote(order(step), **inputs)
-            sent.append(responses[step.name])
-        return await responses[plan.output]
+        while plan.output not in results:
+            # Only inputs that were made: Serve's router takes a failed one for an outage of the next replica, and resends for ever.
+            for step in [step for step in unsent if results.keys() >= set(step.inputs)]:
+                unsent.remove(step)
+                response = handles[step.place].run.remote(order(step), **{name: results[name] for name in step.inputs})
+                calls[asyncio.create_task(_end_of(response))] = step, response
+            end = (await asyncio.wait(calls, return_when=asyncio.FIRST_COMPLETED))[0].pop()
+            step, response = calls.pop(end)
+            if (failure := end.result()) is None:
+                results[step.name] = response
+                unsent, refused = [*refused, *unsent], []
+            elif isinstance(failure, BackPressureError) and any(other.place == step.place for other, _ in calls.values()):
+                refused.append(step)  # until a call of this plan makes room: a plan may be wider than a stage's queue
+            else:
+                raise failure
+        return await results[plan.output]
     except BaseException as error:
-        await _stop(sent)
+        await _stop({end: response for end, (_, response) in calls.items()})
         if (cause := _unwrap(error)) is error:
             raise
         raise cause from error
@@ -71,19 +86,29 @@ def steps_to_run(plan: Plan, *, kept: Iterable[str]) -> list[Step]:
     return [step for step in plan.steps if step.name in needed and step.name not in there]
 
 
-async def _stop(responses: list[Any]) -> None:
-    for response in responses:
+async def _end_of(response: Any) -> BaseException | None:
+    """Wait until a call has ended, and return its error if it failed. Does not fetch its result, for which Serve has no public way."""
+    try:
+        call = await response._fetch_future_result_async()
+    except Exception as error:  # noqa: BLE001 - the call could not be sent; the caller raises this
+        return error
+    except asyncio.CancelledError:  # by Serve, before a replica took it
+        return TaskCancelledError()
+    end: Future[Any] = Future()
+    end.set_running_or_notify_cancel()  # Ray's thread sets its result, also after this task is cancelled
+    call.add_done_callback(end.set_result)
+    outcome = await asyncio.wrap_future(end)
+    return outcome if isinstance(outcome, BaseException) else None
+
+
+async def _stop(calls: Mapping[asyncio.Task[BaseException | None], Any]) -> None:
+    """Cancel calls, and wait for their ends: a cancelled call ends when its stage has stopped."""
+    for response in calls.values():
         with suppress(Exception):  # a call that could not be sent raises its error here
             response.cancel()
-    # A cancelled call answers when its stage has stopped.
-    endings = asyncio.gather(*(_ended(response) for response in responses))
-    with suppress(asyncio.TimeoutError):
-        await asyncio.wait_for(endings, STOP_SECONDS)
-
-
-async def _ended(response: Any) -> None:
-    with suppress(Exception, asyncio.CancelledError):  # how a cancelled call ends does not matter
-        await response
+    if calls:
+        for end in (await asyncio.wait(calls, timeout=STOP_SECONDS))[1]:
+            end.cancel()
 
 
 def _unwrap(error: BaseException) -> BaseException:

@@ -3,7 +3,7 @@
     a stage lost its replica; a kept result is gone or damaged      this attempt, after 1, 3, 9 ... s   counts
     the artifact store refuses what is asked of it                  the queue, after `refused_seconds`  counts
     a stage has other weights than the job was planned for          the queue, after 0.2, 0.4 ... 3 s   does not count
-    the family, the artifact store or the database is away or full  the queue, after 3 s                does not count
+    a stage, the artifact store or the database is away or full     the queue, after 3 s                does not count
 
 A job fails when `max_attempts` tries have counted, and at once for every other error.
 """
@@ -29,7 +29,7 @@ MOST_SECONDS = 30.0
 
 
 class NotReadyError(Exception):
-    """What a job needs before its first step is not there. That is neither its fault nor that of a worker."""
+    """Something that a job needs is not there. That is neither its fault nor that of a worker."""
 
 
 RETRIED = (NotReadyError, UnavailableError, MissingArtifactError, RayServeException)

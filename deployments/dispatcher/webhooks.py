@@ -12,6 +12,7 @@ from typing import Any
 from aiprod_components.errors import AiprodError
 from deployments.jobs.keys import WEBHOOK_SECRET_PREFIX
 from deployments.jobs.outbox import Delivery, Outbox
+from deployments.jobs.threads import in_database_thread
 from deployments.outgoing import Outgoing
 from deployments.telemetry import span_names
 from deployments.telemetry.logs import logger
@@ -50,7 +51,7 @@ class Deliverer:
         if (room := MOST_AT_ONCE - len(self._deliveries)) <= 0:
             return 0
         try:
-            due = await asyncio.to_thread(self._outbox.claim_deliveries, room, LEASE_SECONDS)
+            due = await in_database_thread(self._outbox.claim_deliveries, room, LEASE_SECONDS)
         except Exception:
             log.exception("webhooks that are due cannot be read")
             return 0
@@ -71,9 +72,9 @@ class Deliverer:
         tries = 0 if status == GONE else MOST_TRIES
         result = "delivered" if error is None else "given_up" if delivery.tries >= tries else "put_off"
         if error is None:
-            await asyncio.to_thread(self._outbox.delivered, delivery.id)
+            await in_database_thread(self._outbox.delivered, delivery.id)
         else:
-            await asyncio.to_thread(self._outbox.undelivered, delivery.id, error, tries)
+            await in_database_thread(self._outbox.undelivered, delivery.id, error, tries)
         self._note(result)
         if context is not None:
             facts: dict[str, Any] = {

@@ -28,6 +28,7 @@ from sqlalchemy import (
     func,
     literal,
     literal_column,
+    or_,
     select,
     true,
     union_all,
@@ -40,6 +41,7 @@ from deployments.jobs.database import upsert
 from deployments.jobs.records import IN_PROGRESS, Job
 from deployments.jobs.tables import fairness, is_claimed, is_queued, jobs, tenants
 from deployments.jobs.transitions import apply, change
+from deployments.jobs.work import mark_of
 
 VIRTUAL_TIME = select(fairness.c.virtual_time).with_for_update()
 WEIGHT = func.coalesce(tenants.c.weight, 1.0)  # a tenant's share, relative to the others
@@ -52,13 +54,15 @@ class Waiting(NamedTuple):
     tenant: str
 
 
-def claim_next(connection: Connection, owner: str, *, lease_seconds: float, families: Collection[str], limits: QueueArgs) -> Job | None:
-    """Claim the next job of these families for `owner`, or return None if none may run now."""
+def claim_next(
+    connection: Connection, owner: str, *, lease_seconds: float, families: Collection[str], missing: frozenset[str], limits: QueueArgs
+) -> Job | None:
+    """Claim for `owner` the next job of these families that needs no `missing` FAMILY.STAGE. Return None if none may run now."""
     virtual_time = connection.scalars(VIRTUAL_TIME).one()
-    turns = _turns(tuple(sorted(set(families))), limits.max_running)
+    turns = _turns(tuple(sorted(set(families))), missing, limits.max_running)
     for turn in connection.execute(turns, {"virtual_time": virtual_time}).all():
         # `skip_locked`: somebody may be cancelling the job right now.
-        where = _waiting(turn.tenant, turn.family)
+        where = _waiting(turn.tenant, turn.family, missing)
         first = select(jobs.c.id).where(where).order_by(jobs.c.rank, jobs.c.id).limit(1).with_for_update(skip_locked=True)
         for job in apply(connection, change(jobs.c.id == first.scalar_subquery(), _claimed(owner, lease_seconds))):
             if job.attempt == 1:  # the tenant does not pay for lost workers
@@ -79,13 +83,13 @@ def queue_order(connection: Connection) -> list[Waiting]:
 
 
 @lru_cache
-def _turns(families: Sequence[str], max_running: int) -> Select[str, str, float, float]:
+def _turns(families: Sequence[str], missing: frozenset[str], max_running: int) -> Select[str, str, float, float]:
     """Select the tenants and families that have a job which may run, the next one first. Reads one job of each, not the whole backlog.
 
     It has the parameter `virtual_time`.
     """
     backlogged, wanted = _backlogged_tenants(), union_all(*(select(literal(family).label("family")) for family in families)).cte("wanted")
-    rank = select(jobs.c.rank).where(_waiting(backlogged.c.tenant, wanted.c.family)).order_by(jobs.c.rank, jobs.c.id).limit(1)
+    rank = select(jobs.c.rank).where(_waiting(backlogged.c.tenant, wanted.c.family, missing)).order_by(jobs.c.rank, jobs.c.id).limit(1)
     heads = (
         select(backlogged.c.tenant, wanted.c.family, rank.correlate(backlogged, wanted).scalar_subquery().label("rank"))
         .select_from(backlogged.join(wanted, true()))
@@ -111,8 +115,17 @@ def _backlogged_tenants() -> CTE:
     return backlogged.union_all(select(following).where(backlogged.c.tenant.is_not(None)))
 
 
-def _waiting(tenant: Any, family: Any) -> ColumnElement[bool]:
-    return and_(is_queued, jobs.c.tenant == tenant, jobs.c.family == family, jobs.c.not_before <= Clock())
+def _waiting(tenant: Any, family: Any, missing: frozenset[str]) -> ColumnElement[bool]:
+    can_run = (~_needs(place) for place in sorted(missing))
+    return and_(is_queued, jobs.c.tenant == tenant, jobs.c.family == family, jobs.c.not_before <= Clock(), *can_run)
+
+
+def _needs(place: str) -> ColumnElement[bool]:
+    """Return the condition that a job has a step at FAMILY.STAGE. No index serves it: a claim reads past the jobs that it excludes."""
+    family, _, stage = place.rpartition(".")
+    work = func.coalesce(jobs.c.work, "")  # rows of format 1 may have none
+    is_own = and_(jobs.c.family == family, work.contains(mark_of(stage), autoescape=True))
+    return or_(is_own, work.contains(mark_of(place), autoescape=True))
 
 
 def _running(tenant: ColumnElement[str]) -> ScalarSelect[int]:

@@ -1,9 +1,12 @@
 """Open the job database (SQLite or PostgreSQL), migrate its tables, and run transactions."""
 
 import json
+import math
 import threading
+import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
+from contextvars import ContextVar
 from functools import partial
 from typing import Any
 
@@ -20,6 +23,9 @@ from deployments.jobs.sqlite_engine import make_sqlite_engine
 # Classes and codes of PostgreSQL's errors that pass: no connection, a read-only or restarting server, a conflict, no resources, a time
 # limit, a lock that another process holds, and a pooler that changed the connection between two statements.
 PASSING = ("08", "25", "40", "53", "55P03", "57", "58", "26000", "42P05")
+UNREACHABLE = "the job database cannot be reached or is too busy; try again in a few seconds"
+# By `time.monotonic`. A caller who was told that the database is away must be able to rely on it that nothing was written.
+COMMIT_BY = ContextVar("commit_by", default=math.inf)
 _migrating = threading.Lock()  # alembic has the current migration in a global variable
 
 
@@ -46,6 +52,8 @@ class Database:
         """
         with _explained(), self._writers[lasts].begin() as connection:
             yield connection
+            if time.monotonic() > COMMIT_BY.get():
+                raise DatabaseUnavailableError(UNREACHABLE)
 
     def close(self) -> None:
         self.engine.dispose()
@@ -100,7 +108,7 @@ def _explained() -> Iterator[None]:
     except (DBAPIError, PoolTimeoutError) as error:
         if not _passes(error):
             raise
-        raise DatabaseUnavailableError("the job database cannot be reached or is too busy; try again in a few seconds") from error
+        raise DatabaseUnavailableError(UNREACHABLE) from error
 
 
 def _passes(error: DBAPIError | PoolTimeoutError) -> bool:

@@ -15,7 +15,7 @@ SETTINGS = {
     # A process that hangs in a transaction must not hold its locks for long.
     "lock_timeout": "30s",
     "statement_timeout": "60s",
-    "idle_in_transaction_session_timeout": "30s",
+    "idle_in_transaction_session_timeout": "10s",  # a dispatcher whose host vanishes in a claim holds up all others for so long
     # Every query over many rows has an index in its order. But the planner's statistics are older than a queue that fills quickly: it takes
     # the table for empty, and reads and sorts all of it. With 100,000 jobs a claim read 199,012 rows instead of 6.
     "enable_bitmapscan": "off",
@@ -23,13 +23,14 @@ SETTINGS = {
     "enable_sort": "off",
     "jit": "off",
 }
-# By default a call waits for two hours for a machine that has vanished, and so would a failover.
+# By default a call waits for two hours for a machine that has vanished, and so would a failover. These also bound how long calls stay
+# stuck after a broken link has healed.
 TIMES = {
-    "connect_timeout": "10",
-    "keepalives_idle": "10",
-    "keepalives_interval": "5",
+    "connect_timeout": "5",
+    "keepalives_idle": "3",
+    "keepalives_interval": "1",
     "keepalives_count": "3",
-    "tcp_user_timeout": "30000",  # milliseconds
+    "tcp_user_timeout": "5000",  # milliseconds
 }
 MARK = "aiprod.direct"  # a setting of our own, which a connection has if it leads to the server itself
 OPTION = re.compile(r"(?:-c\s*|--)([\w.]+)=(\S+)")

@@ -87,12 +87,17 @@ class JobStore:
         with self._database.read() as connection:
             return claiming.queue_order(connection)
 
-    def claim(self, owner: str, lease_seconds: float, families: Collection[str]) -> Job | None:
-        """Claim the next job in fair order, or return None. `owner` must end it, or renew its lease in time."""
+    def claim(self, owner: str, lease_seconds: float, families: Collection[str], missing: frozenset[str] = frozenset()) -> Job | None:
+        """Claim the next job in fair order that needs no `missing` FAMILY.STAGE, or return None.
+
+        `owner` must end it, or renew its lease in time.
+        """
         if not families:
             return None
         with self._database.write(lasts=False) as connection:
-            return claiming.claim_next(connection, owner, lease_seconds=lease_seconds, families=families, limits=self._limits)
+            return claiming.claim_next(
+                connection, owner, lease_seconds=lease_seconds, families=families, missing=missing, limits=self._limits
+            )
 
     def pin(self, claim: Claim, fingerprint: str) -> bool:
         """Store the fingerprint of the weights and code that this attempt uses."""

@@ -53,3 +53,8 @@ def to_text(graph: Graph) -> str:
 def from_text(family: str, text: str) -> tuple[Task, ...]:
     """Read the tasks from a job's row; their inputs are not stored."""
     return tuple(Task(step, *split_place(place, family=family), units, (), 0) for step, place, units in json.loads(text))
+
+
+def mark_of(place: str) -> str:
+    """Return what a row's text contains if, and only if, a task has this place: STAGE in the job's own family, else FAMILY.STAGE."""
+    return f'",{json.dumps(place)},'

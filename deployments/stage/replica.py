@@ -18,7 +18,6 @@ from ray import serve
 from ray.exceptions import RayError
 from ray.serve.context import ReplicaContext
 from ray.serve.exceptions import RayServeException
-from ray.serve.handle import DeploymentHandle
 
 from aiprod_components.calls import EncodePrompt
 from aiprod_components.errors import CancelledError, UnavailableError, WeightsChangedError
@@ -28,8 +27,9 @@ from aiprod_components.local import best_device
 from aiprod_components.plan import Call, fill
 from aiprod_components.stages.base import NotedStage, SharedStage
 from aiprod_components.values import Video
-from deployments.config.defaults import API, DISPATCHER, MOST_TOGETHER
+from deployments.config.defaults import DISPATCHER, MOST_TOGETHER
 from deployments.config.settings import FamilyArgs, StageConfig
+from deployments.head.peer import Peer
 from deployments.jobs.records import StepReceipt
 from deployments.messages.envelope import Sealed, merge_receipts
 from deployments.messages.orders import ForJob, KeptStep, Order, Publish, Published
@@ -84,7 +84,9 @@ class StageReplica:
         _ = prepared.fingerprint  # which takes as long
         loaded.result()
         self._cache, self._presets = StepCache(), PresetPrompts(self._stage)
-        self._dispatcher: DeploymentHandle | None = None
+        self._dispatcher = Peer(DISPATCHER)
+        if _replica_context() is not None:
+            self._dispatcher.connect()
         self._steps = 0
         self._answers = set[asyncio.Future[None]]()  # one for each call that is not answered yet
         self._is_configured = configured is None  # then Serve does not call `reconfigure` before the replica serves
@@ -94,7 +96,7 @@ class StageReplica:
 
     async def run(self, order: Order, /, **inputs: Sealed | KeptStep) -> Sealed:
         """Answer a call; its inputs are keyed by their steps. When cancelled, return only once the stage has stopped working for it."""
-        job, reporter = order.job, None if order.job is None else await self._report(order.job, order.step)
+        job, reporter = order.job, None if order.job is None else self._report(order.job, order.step)
         progress = CallProgress(count=self._count)
         if reporter is not None:
             progress = CallProgress(reporter.send, show=reporter.show, count=self._count)
@@ -121,9 +123,7 @@ class StageReplica:
                 self._answers.discard(answered)
                 answered.set_result(None)
 
-    async def _report(self, job: ForJob, step: str) -> JobReporter:
-        if self._dispatcher is None:  # in a thread, since it asks Serve's controller
-            self._dispatcher = await asyncio.to_thread(serve.get_deployment_handle, DISPATCHER, app_name=API)
+    def _report(self, job: ForJob, step: str) -> JobReporter:
         return JobReporter(job, step=step, stage=self._name, write=self._cache.put_later, dispatcher=self._dispatcher)
 
     async def _answer(

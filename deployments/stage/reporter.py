@@ -7,9 +7,9 @@ from typing import Any
 
 from ray.exceptions import RayError
 from ray.serve.exceptions import RayServeException
-from ray.serve.handle import DeploymentHandle
 
 from aiprod_components.media.previews import encode_preview
+from deployments.head.peer import Peer
 from deployments.messages.orders import ForJob, Report
 from deployments.storage.artifacts import preview_key
 from deployments.telemetry.logs import logger
@@ -25,9 +25,7 @@ class JobReporter:
     `write` puts bytes into an artifact store, under a key, some time later.
     """
 
-    def __init__(
-        self, job: ForJob, *, step: str, stage: str, write: Callable[[str, str, bytes], None], dispatcher: DeploymentHandle
-    ) -> None:
+    def __init__(self, job: ForJob, *, step: str, stage: str, write: Callable[[str, str, bytes], None], dispatcher: Peer) -> None:
         self._job, self._step, self._stage, self._write, self._dispatcher = job, step, stage, write, dispatcher
         self._loop = asyncio.get_running_loop()
         self._previews = 0
@@ -47,7 +45,8 @@ class JobReporter:
 
     async def _ask(self) -> bool:
         try:
-            return await asyncio.wait_for(self._dispatcher.is_over.remote(self._job.claim.id), ANSWER_SECONDS)
+            async with asyncio.timeout(ANSWER_SECONDS):
+                return await (await self._dispatcher.handle()).is_over.remote(self._job.claim.id)
         except (RayError, RayServeException, TimeoutError):
             return False
 
@@ -65,7 +64,8 @@ class JobReporter:
         try:
             # To all dispatchers, since Serve routes to deployments, not to replicas: one works on the job, and the others ask the database
             # whether the claim still holds.
-            answers = await self._dispatcher.broadcast("report", report).results_async(timeout_s=ANSWER_SECONDS)
+            async with asyncio.timeout(ANSWER_SECONDS):
+                answers = await (await self._dispatcher.handle()).broadcast("report", report).results_async()
             if False in answers:
                 self.on_refusal()
         except (RayError, RayServeException, TimeoutError) as error:

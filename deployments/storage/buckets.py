@@ -45,8 +45,12 @@ class Patience:
     retry_seconds: int
 
 
-BRIEF = Patience(silent_seconds=10, retry_seconds=10)  # for clients and dispatchers: a bucket that hangs is an error after 10 to 20 s
+BRIEF = Patience(silent_seconds=10, retry_seconds=1)  # for clients and dispatchers: a bucket that hangs is an error within 12 s
 LONG = Patience(silent_seconds=30, retry_seconds=60)  # for results, which would have to be made again
+# So that work goes on soon after a broken link has healed. On an old connection TCP waits ever longer before it sends again, while a new
+# one is given up after 5 s; and obstore's own pauses grow to 15 s.
+IDLE_SECONDS, MOST_RETRIES = 5, 200
+BACKOFF = {"init_backoff": timedelta(seconds=0.1), "max_backoff": timedelta(seconds=0.5), "base": 2}
 
 
 def open_bucket(url: str, *, patience: Patience, endpoint: str | None = None) -> ObjectStore:
@@ -54,8 +58,12 @@ def open_bucket(url: str, *, patience: Patience, endpoint: str | None = None) ->
     if (kind := obstore.parse_scheme(url)) not in KINDS:  # obstore's store in memory
         return from_url(url)
     prefix, address_option = KINDS[kind]
-    options: dict[str, Any] = {"read_timeout": f"{patience.silent_seconds}s", **_client_options(prefix)}
-    retries: Any = {"retry_timeout": timedelta(seconds=patience.retry_seconds)}
+    options: dict[str, Any] = {
+        "read_timeout": f"{patience.silent_seconds}s",
+        "pool_idle_timeout": f"{IDLE_SECONDS}s",
+        **_client_options(prefix),
+    }
+    retries: Any = {"retry_timeout": timedelta(seconds=patience.retry_seconds), "max_retries": MOST_RETRIES, "backoff": BACKOFF}
     if endpoint is None:
         return from_url(url, client_options=options, retry_config=retries)  # type: ignore[call-overload]
     with _unset(S3_ADDRESS):

@@ -95,7 +95,7 @@ def test_a_place_is_free_again_however_the_answer_ended(ask: Ask, api: Api, monk
 def test_a_video_whose_answer_fails_is_cancelled(ask: Ask, api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(api.storage.jobs, "get_owned", away)
     assert ask() == (503, "unavailable")
-    assert stored(api) == ["cancelled"] and len(api.cancelled) == 1
+    assert stored(api) == ["cancelled"] and api.cancelled == [], "no dispatcher had it, so none is waited for"
 
 
 def test_a_video_that_cannot_be_cancelled_either_is_told_as_there(ask: Ask, api: Api, monkeypatch: pytest.MonkeyPatch) -> None:

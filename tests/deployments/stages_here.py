@@ -1,21 +1,25 @@
 """stages without weights and without a cluster, in this process -> a real dispatcher over a real database and folder works on jobs"""
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Generator
+from collections.abc import AsyncIterator, Awaitable, Callable, Container, Generator, Iterable
 from contextlib import asynccontextmanager
 from typing import Any
 
 import pytest
+from ray.exceptions import TaskCancelledError
 
 from aiprod_components.families import make_family
 from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.storage import dump_request
-from aiprod_components.stages import stages_of
+from aiprod_components.stages import STAGES, stages_of
 from aiprod_components.values import Finding
 from deployments.config.settings import ApiArgs
 from deployments.dispatcher import dispatcher as module
+from deployments.dispatcher import known_stages
 from deployments.dispatcher.dispatcher import Dispatcher
+from deployments.head.survey import Survey
 from deployments.jobs.records import Job, NewJob
+from deployments.jobs.work import graph_of, to_text
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import KeptStep, Order, Published, Report
 from deployments.stage.step_cache import StepCache
@@ -37,6 +41,7 @@ class Stages:
         self.act, self.runs = act, list[str]()
         self.cache = StepCache()
         self.dispatcher: Dispatcher | None = None
+        self.absent: set[str] = set()  # stages without a node: calls to them wait
         self.late_by = 0.0  # seconds that the message of a step's end takes
         self._later: list[asyncio.Future[None]] = []
         self.failures: list[Exception] = []  # of the question for the fingerprint, one each time
@@ -100,14 +105,18 @@ class _Handle:
         self._name, self._stages = name, stages
         self.run, self.fingerprint = self, _Question(stages.fingerprint)
 
-    def remote(self, order: Order, **inputs: Any) -> "_Response":
+    def remote(self, order: Order, **inputs: Any) -> "Response":
         stop = asyncio.Event()
 
         async def work() -> Sealed:
+            while self._name in self._stages.absent:
+                if stop.is_set():
+                    raise TaskCancelledError
+                await asyncio.sleep(0.01)
             there = {name: source if isinstance(source, KeptStep) else await source for name, source in inputs.items()}
             return await self._stages.run(self._name, order, there, stop)
 
-        return _Response(asyncio.ensure_future(work()), stop)
+        return Response(work(), stop.set)
 
 
 class _Question:
@@ -115,18 +124,36 @@ class _Question:
         self.remote = ask
 
 
-class _Response:
-    """Cancelled, its stage is told, and it ends when the stage does, as a replica's does."""
+class Response:
+    """A stand-in for Serve's response. Cancelled, its stage is told, and it ends when the stage does, as a replica's does."""
 
-    def __init__(self, task: "asyncio.Task[Sealed]", stop: asyncio.Event) -> None:
-        self._task, self._stop = task, stop
-        task.add_done_callback(lambda done: done.cancelled() or done.exception())
+    def __init__(self, work: Awaitable[Any], stop: Callable[[], object] | None = None) -> None:
+        self._task = asyncio.ensure_future(work)
+        self.cancel = stop or self._task.cancel
+        self._task.add_done_callback(lambda done: done.cancelled() or done.exception())
 
-    def __await__(self) -> Generator[Any, None, Sealed]:
+    def __await__(self) -> Generator[Any, None, Any]:
         return asyncio.shield(self._task).__await__()
 
-    def cancel(self) -> None:
-        self._stop.set()
+    async def _fetch_future_result_async(self) -> "Response":
+        return self
+
+    def add_done_callback(self, callback: Callable[[BaseException | None], None]) -> None:
+        self._task.add_done_callback(lambda done: callback(TaskCancelledError() if done.cancelled() else done.exception()))
+
+
+def stand_in_for_serve(
+    patch: pytest.MonkeyPatch, handles: Callable[[], dict[str, Any]], families: Iterable[str], *, absent: Container[str] = ()
+) -> None:
+    """Let dispatchers find these handles for each family, and all stages serving but those that are `absent` at the time."""
+
+    def survey() -> Survey:
+        serving = frozenset(f"{family}.{stage}" for family in families for stage in STAGES if stage not in absent)
+        return Survey(dict.fromkeys(families, "RUNNING"), dict.fromkeys(serving, 1), serving=serving)
+
+    patch.setattr(module, "check_shared_storage", lambda args: None)
+    patch.setattr(known_stages, "take_survey", survey)
+    patch.setattr(known_stages, "find_stages", lambda family, stages: handles())
 
 
 def claim_nothing(patch: pytest.MonkeyPatch, dispatcher: Dispatcher) -> None:
@@ -137,9 +164,8 @@ def claim_nothing(patch: pytest.MonkeyPatch, dispatcher: Dispatcher) -> None:
 @asynccontextmanager
 async def working(args: ApiArgs, stages: Stages, monkeypatch: pytest.MonkeyPatch, **config: Any) -> AsyncIterator[Dispatcher]:
     """A dispatcher that works on the jobs of these arguments."""
-    monkeypatch.setattr(module, "check_shared_storage", lambda args: None)
     monkeypatch.setattr("aiprod_components.families._with_sound", lambda family: family)  # steps are a chain, as in `FAMILY`
-    monkeypatch.setattr(module, "find_stages", lambda family, stages_wanted=(), **names: stages.handles())
+    stand_in_for_serve(monkeypatch, stages.handles, [family.name for family in args.families], absent=stages.absent)
     dispatcher = stages.dispatcher = Dispatcher(args)
     await dispatcher.reconfigure({"slots": 2, "lease_seconds": 15, **config})
     try:
@@ -148,10 +174,17 @@ async def working(args: ApiArgs, stages: Stages, monkeypatch: pytest.MonkeyPatch
         await dispatcher.__del__()
 
 
-def new_job(number: int, *, traceparent: str | None = None, webhook_url: str | None = None, **fields: Any) -> NewJob:
-    record, _ = dump_request(parse_request({**RECORD, **fields}, family=FAMILY))
-    known: dict[str, Any] = {"traceparent": traceparent, "webhook_url": webhook_url}
-    return NewJob(f"video_{number:032x}", "a", "miniature", "ti2vid_two_stages", record, {}, 1.0, 0, **known)
+def new_job(
+    number: int, *, traceparent: str | None = None, webhook_url: str | None = None, with_work: bool = False, **fields: Any
+) -> NewJob:
+    request = parse_request({**RECORD, **fields}, family=FAMILY)
+    record, _ = dump_request(request)
+    known: dict[str, Any] = {
+        "traceparent": traceparent,
+        "webhook_url": webhook_url,
+        "work": to_text(graph_of(request.plan(FAMILY))) if with_work else None,
+    }
+    return NewJob(f"video_{number:032x}", "a", "miniature", request.pipeline, record, {}, 1.0, 0, **known)
 
 
 def ask(dispatcher: Dispatcher, number: int, **known: Any) -> str:

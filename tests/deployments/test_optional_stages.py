@@ -2,6 +2,7 @@
 
 import asyncio
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import yaml
@@ -92,7 +93,7 @@ def test_options_of_an_optional_stage_that_nobody_asked_for_are_named(tmp_path):
 
 
 def test_handles_are_made_only_for_the_familys_stages(monkeypatch):
-    monkeypatch.setattr(runner.serve, "get_deployment_handle", lambda stage, app_name: (app_name, stage))
+    monkeypatch.setattr(runner.serve, "get_deployment_handle", lambda stage, app_name: SimpleNamespace(options=lambda: (app_name, stage)))
     assert find_stages("miniature") == {stage: ("miniature", stage) for stage in REQUIRED}
     assert find_stages("miniature", stages=AIPROD_STAGES)["prompt_enhancer"] == ("miniature", "prompt_enhancer")
 

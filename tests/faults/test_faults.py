@@ -1,5 +1,6 @@
 """processes killed under load: every job ends completed, once, and none does again what it had finished (the long run: make faults)"""
 
+import sys
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
@@ -7,7 +8,6 @@ from concurrent.futures import ThreadPoolExecutor
 import httpx2
 import pytest
 import ray
-from ray import serve
 
 from tests.api.receiver import receiving
 from tests.faults.chaos import Blow, await_all, beaten, pids_of, request, strike, submit
@@ -63,23 +63,16 @@ def test_a_job_whose_dispatcher_dies_goes_on_where_it_was(graph: Graph):
     assert attempts["draft"] == 1 and attempts["video"] == 2
 
 
-def test_a_dispatcher_whose_router_has_lost_a_stage_is_replaced(graph: Graph):
-    def lose_upsampler(_):
-        dispatcher = serve.get_replica_context().servable_object
-        dispatcher._config = dispatcher._config.model_copy(update={"stall_seconds": 2})
-        router = dispatcher._handles["miniature"]["upsampler"]._router._asyncio_router.request_router
-        router.update_replicas = lambda replicas: None
-        for replica in list(router.curr_replicas):
-            router.on_replica_actor_died(replica)
+def test_cancelling_a_job_with_finished_steps_does_not_load_torch_into_the_dispatcher(graph: Graph):
+    def modules(_):
+        return set(sys.modules)
 
     with graph.client() as client:
-        assert client.post("/v1/videos/sync", json=SMALL | {"seed": 1001}).status_code == 200  # so that there is a router
-        (before,) = serve_client().get_serve_details()["applications"]["api"]["deployments"]["dispatcher"]["replicas"]
-        ray.get(ray.get_actor(before["actor_name"], "serve").__ray_call__.remote(lose_upsampler))
-        video_id = client.post("/v1/videos", json=SMALL | {"seed": 1002}).json()["id"]
-        (video,) = await_all(graph, [video_id], patience=PATIENCE).values()
-    attempts = {line["step"]: line["attempt"] for line in video["stages"]}
-    assert video["status"] == "completed" and attempts["doubled"] == 2, video
+        video_id = client.post("/v1/videos", json=SLOW | {"prompt": f"a red ball {time.time_ns()}"}).json()["id"]
+        wait_for(client, video_id, stage="denoiser", done=0)
+        (replica,) = serve_client().get_serve_details()["applications"]["api"]["deployments"]["dispatcher"]["replicas"]
+        assert client.post(f"/v1/videos/{video_id}/cancel").json()["status"] == "cancelled"
+    assert "torch" not in ray.get(ray.get_actor(replica["actor_name"], "serve").__ray_call__.remote(modules))
 
 
 def test_a_cancelled_job_takes_at_most_one_further_step_and_its_replica_takes_the_next(graph: Graph):

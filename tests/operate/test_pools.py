@@ -11,10 +11,10 @@ from ray.serve.schema import ServeDeploySchema
 from aiprod_components.errors import ConfigError
 from aiprod_components.families import make_family
 from aiprod_components.stages import stages_of
-from deployments.api.unplaced import matches, unplaced
 from deployments.config.autoscaling import POLICY
 from deployments.config.settings import ApiArgs
 from deployments.graph import check_config
+from deployments.head.unplaced import matches, unplaced
 from deployments.storage import stores as storage
 from k8s.render import OVERLAYS, POOL
 from tests.graph import ROOT

@@ -27,7 +27,8 @@ SLOW_DOWN = GenericError("503 Slow Down")
 def _impatient(monkeypatch):
     """The same pauses, shorter."""
     monkeypatch.setattr(module, "RETRY_SECONDS", 0.1)
-    monkeypatch.setattr(module, "POLL_SECONDS", 0.05)
+    for pause in ("POLL_SECONDS", "SURVEY_SECONDS", "MISSING_SECONDS"):
+        monkeypatch.setattr(module, pause, 0.05)
     for pause in ("WAIT_SECONDS", "REPLICA_SECONDS", "MOST_SECONDS"):
         monkeypatch.setattr(retry_rules, pause, 0.1)
 

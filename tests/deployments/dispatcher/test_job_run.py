@@ -69,19 +69,22 @@ def test_the_active_stages_are_those_that_compute_or_have_the_job_in_their_queue
     assert run.active_stages() == (["denoiser"], [])
 
 
-def test_a_job_awaits_all_stages_that_it_has_not_heard_end_but_only_while_it_calls_them(run, monkeypatch):
+def test_a_job_awaits_the_stages_that_it_has_called_and_not_heard_begin(run, monkeypatch):
     seen = []
 
-    async def calling(*_, **__):
-        end(run, "prompt")
-        say(run, "draft")
-        seen.extend(run.awaited_stages())
+    async def calling(plan, *, order, **_):
+        order(plan.steps[0])
+        seen.append(run.awaited_stages())
+        say(run, "prompt")
+        seen.append(run.awaited_stages())
+        order(plan.steps[1])
+        seen.append(run.awaited_stages())
         raise TimeoutError
 
     monkeypatch.setattr("deployments.dispatcher.job_run.run_plan", calling)
     with pytest.raises(TimeoutError):
         asyncio.run(run.walk({}))
-    assert seen[:3] == ["denoiser", "upsampler", "refiner"] and seen[-1] == "vae_decoder" and run.awaited_stages() == []
+    assert seen == [["text_encoder"], [], ["denoiser"]] and run.awaited_stages() == []
 
 
 def test_each_order_names_its_job_and_only_the_last_publishes(run):

@@ -23,7 +23,7 @@ def test_weights_survive_a_jobs_row(weights):
 
 
 def test_a_stage_has_the_weights_published_last_and_the_others_have_the_familys():
-    known = KnownWeights("miniature")
+    known = KnownWeights("miniature", ["denoiser"])
     assert known.of_family("family") == Weights("family")
     known.update(published("new"))
     assert known.of_family("family") == Weights("family", {"denoiser": "new"})
@@ -33,7 +33,7 @@ def test_a_stage_has_the_weights_published_last_and_the_others_have_the_familys(
 
 
 def test_a_refusal_counts_until_the_stage_publishes_again_or_for_a_while(monkeypatch):
-    known = KnownWeights("miniature")
+    known = KnownWeights("miniature", ["denoiser"])
     known.update(published("new"))
     known.note_refusal(refusal("old"))
     known.update(published("new"))

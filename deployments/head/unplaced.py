@@ -4,23 +4,11 @@ The reason is worked out from labels and sizes: Serve's own message comes after 
 whose machines are yet to come.
 """
 
-import time
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-import ray
-
-# The source of `serve.status()`. With labels and nodes it has no public name.
-from ray.serve.context import _get_global_client  # pyright: ignore[reportPrivateUsage]
-
 PATIENCE_SECONDS = 30.0  # in which a replica starts where there is room; Serve does not know its node before
 NAMES = {"num_cpus": "CPU", "num_gpus": "GPU"}  # options -> resources
-
-
-def find_unplaced_stages() -> dict[str, str]:
-    """Return the reason for each FAMILY.STAGE without a node. Blocks: asks Serve's controller and Ray's head."""
-    client = _get_global_client(raise_if_no_controller_running=False)
-    return {} if client is None else dict(unplaced(client.get_serve_details()["applications"], ray.nodes(), now=time.time()))
 
 
 def unplaced(applications: Mapping[str, Any], nodes: Sequence[Mapping[str, Any]], *, now: float) -> Iterator[tuple[str, str]]:

@@ -1,0 +1,80 @@
+"""surveys of the cluster -> handles to the stages, and the stages for which this dispatcher takes no jobs
+
+Another cluster may share the job table, as during an upgrade, and can do what this one cannot.
+"""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+
+from ray.serve.handle import DeploymentHandle
+
+from aiprod_components.errors import UnavailableError
+from aiprod_components.families.base import Family
+from aiprod_components.stages import stages_of
+from deployments.dispatcher.plan_runner import find_stages
+from deployments.head.drain import is_draining
+from deployments.head.last_answer import LastAnswer
+from deployments.head.survey import take_survey
+
+SILENT_SECONDS = 10.0  # after which the head counts as lost
+
+
+@dataclass(frozen=True)
+class Stages:
+    """What the cluster can do. Stages are named FAMILY.STAGE.
+
+    absent    stages that cannot answer, each with the reason: a job that waits for one is given back
+    missing   these, and stages that load for the first time: a job that needs one is not claimed
+    empty     stages without a replica, which only the head can start
+    families  those of which some stage is not missing
+    """
+
+    absent: Mapping[str, str] = field(default_factory=dict[str, str])
+    missing: frozenset[str] = frozenset()
+    empty: frozenset[str] = frozenset()
+    families: tuple[str, ...] = ()
+    is_draining: bool = False
+
+
+class KnownStages(LastAnswer[Stages]):
+    """The last answer about the stages of these families."""
+
+    def __init__(self, families: Mapping[str, Family]) -> None:
+        super().__init__(self._look, unknown=Stages())
+        self._stages = {name: stages_of(family) for name, family in families.items()}
+        self._handles: dict[str, dict[str, DeploymentHandle]] = {}
+        self._started: set[str] = set()
+
+    @property
+    def now(self) -> Stages:
+        """The last answer, and what follows if the head is lost since."""
+        last = self.value
+        if self.silent_seconds < SILENT_SECONDS:
+            return last
+        lost = dict.fromkeys(last.empty, "none can start without the head")
+        return replace(last, absent={**last.absent, **lost}, missing=last.missing | last.empty)
+
+    def handles(self, family: str) -> dict[str, DeploymentHandle]:
+        """Return handles to a family's stages. Raises UnavailableError when it has never been deployed."""
+        if family not in self._handles:
+            raise UnavailableError(f"model {family} is not running yet; wait until /readyz answers 200")
+        return self._handles[family]
+
+    def _look(self) -> Stages:
+        survey = take_survey()
+        for family in (self._stages.keys() & survey.applications.keys()) - self._handles.keys():
+            with suppress(UnavailableError):  # its application is still being built
+                self._handles[family] = find_stages(family, stages=self._stages[family])
+        places = {f"{family}.{stage}": family for family, stages in self._stages.items() for stage in stages}
+        there = {place for place in survey.serving | survey.loading if places.get(place) in self._handles}
+        self._started |= there & survey.serving
+        # A stage that has served and loads again is waited for: without calls, autoscaling could stop it before it is ready.
+        usable = there & self._started
+        return Stages(
+            absent={place: survey.unplaced.get(place, "it is not deployed, or fails to start") for place in places.keys() - there},
+            missing=frozenset(places.keys() - usable),
+            empty=frozenset(there - survey.replicas.keys()),
+            families=tuple(sorted({places[place] for place in usable})),
+            is_draining=is_draining(),
+        )

@@ -1,0 +1,58 @@
+"""a question to the head -> its last answer, shared by all who ask
+
+Ray's calls wait for a lost head until a new one is there, and `serve.status()` is not thread-safe. So a question has one thread of its own.
+"""
+
+import asyncio
+import math
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Generic, TypeVar
+
+from deployments.telemetry.logs import logger
+
+log = logger(__name__)
+
+ANSWER_SECONDS = 1.0  # after a question was sent, its callers go on with the last answer
+
+T = TypeVar("T")
+
+
+class LastAnswer(Generic[T]):
+    """Asks one question at a time. `value` is `unknown` until the first answer comes. Use it in one event loop."""
+
+    def __init__(self, ask: Callable[[], T], *, unknown: T) -> None:
+        self._ask, self.value = ask, unknown
+        self._thread = ThreadPoolExecutor(1, "head")
+        self._asking: asyncio.Future[None] | None = None
+        self._asked_at = self._answered_at = -math.inf
+        self._is_failing = False
+
+    async def get(self, *, max_age: float = 0.0) -> T:
+        """Return an answer that is at most `max_age` seconds old, or the last one if the head gives none in time."""
+        if time.monotonic() - self._answered_at >= max_age:
+            asking = self.refresh()
+            await asyncio.wait([asking], timeout=max(self._asked_at + ANSWER_SECONDS - time.monotonic(), 0.0))
+        return self.value
+
+    def refresh(self) -> asyncio.Future[None]:
+        """Send the question, unless it is under way."""
+        if self._asking is None or self._asking.done():
+            self._asked_at = time.monotonic()
+            self._asking = asyncio.get_running_loop().run_in_executor(self._thread, self._update)
+        return self._asking
+
+    @property
+    def silent_seconds(self) -> float:
+        """The age of `value` while the head does not answer, otherwise 0."""
+        is_late = self._asking is not None and not self._asking.done() and time.monotonic() - self._asked_at >= ANSWER_SECONDS
+        return time.monotonic() - self._answered_at if is_late or self._is_failing else 0.0
+
+    def _update(self) -> None:
+        try:
+            self.value, self._answered_at, self._is_failing = self._ask(), time.monotonic(), False
+        except Exception:  # Ray has many errors for a lost head, and nobody waits for this thread
+            if not self._is_failing:
+                log.warning("the head does not answer; going on with its last answer", exc_info=True)
+            self._is_failing = True

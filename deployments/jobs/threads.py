@@ -1,0 +1,39 @@
+"""Threads for calls to the job database, and the limit on how long an event loop waits for one."""
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager
+from contextvars import copy_context
+from functools import partial
+from typing import TypeVar
+
+from aiprod_components.errors import DatabaseUnavailableError
+from deployments.jobs.database import COMMIT_BY, UNREACHABLE
+
+THREADS = 12  # fewer than the 15 connections of SQLAlchemy's pool: heartbeats and the artifact store's threads need some too
+WAIT_SECONDS = 10.0
+COMMIT_SECONDS = 1.0  # of these, for the answer to a commit
+
+T = TypeVar("T")
+
+_threads = ThreadPoolExecutor(THREADS, "database")
+
+
+async def in_database_thread(call: Callable[..., T], /, *arguments: object, seconds: float | None = None) -> T:
+    """Like `asyncio.to_thread`. Raises DatabaseUnavailableError after `seconds`; the call then commits nothing more."""
+    seconds, context = seconds or WAIT_SECONDS, copy_context()
+    context.run(COMMIT_BY.set, time.monotonic() + seconds - COMMIT_SECONDS)
+    async with database_limit(seconds):
+        return await asyncio.get_running_loop().run_in_executor(_threads, partial(context.run, call, *arguments))
+
+
+@asynccontextmanager
+async def database_limit(seconds: float | None = None) -> AsyncIterator[None]:
+    """End a block that waits for the database with DatabaseUnavailableError after `seconds`."""
+    try:
+        async with asyncio.timeout(seconds or WAIT_SECONDS):
+            yield
+    except TimeoutError as error:
+        raise DatabaseUnavailableError(UNREACHABLE) from error
