@@ -3,7 +3,7 @@
 import asyncio
 import json
 import time
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Container, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 from functools import cache, partial
@@ -282,9 +282,10 @@ class Routes:
         return JSONResponse({"status": "alive"})
 
     async def get_readiness(self) -> Response:
-        """Check readiness: 200 when every application runs or is scaled to zero. `unplaced` names stages that no node can host, and why.
+        """Check readiness: 200 when every application runs or is scaled to zero, also while it replaces one of several replicas.
 
-        While Ray's head does not answer, this is its last answer, with a `warning`.
+        `unplaced` names stages that no node can host, and why.
+        `warning` is there while the cluster is drained, and while Ray's head does not answer: then this is its last answer.
         """
         health = await self._cluster.readiness()
         return JSONResponse(health, 200 if health["status"] == "ready" else 503)
@@ -312,9 +313,10 @@ def _check_local(request: Request, allowed_origins: Sequence[str]) -> None:
         raise UnauthenticatedError(refuse_origin(origin))
 
 
-def health_of(applications: dict[str, str]) -> dict[str, Any]:
-    """The answer of `/readyz`, from Ray Serve's status of each application."""
-    return {"status": "ready" if set(applications.values()) == {"RUNNING"} else "starting", "applications": applications}
+def health_of(applications: dict[str, str], *, weakened: Container[str] = ()) -> dict[str, Any]:
+    """The answer of `/readyz`, from Ray Serve's status of each application. Those that are `weakened` serve with fewer replicas."""
+    is_ready = all(status == "RUNNING" or name in weakened for name, status in applications.items())
+    return {"status": "ready" if is_ready else "starting", "applications": applications}
 
 
 def _failure(video: dict[str, Any]) -> Response:

@@ -1,7 +1,7 @@
 """The deployment that answers HTTP and gRPC requests, and reports on the cluster."""
 
 import asyncio
-import math
+from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
@@ -21,6 +21,7 @@ from deployments.api.request_reader import RequestReader
 from deployments.api.service import Dispatchers, VideoService
 from deployments.config.families import load_families
 from deployments.config.settings import ApiArgs
+from deployments.head.drain import is_draining
 from deployments.head.last_answer import LastAnswer
 from deployments.head.peer import connected
 from deployments.head.survey import Survey, take_survey
@@ -40,10 +41,11 @@ CANCEL_SECONDS = 35.0  # to wait until a cancelled job's replica has finished it
 
 @dataclass(frozen=True)
 class Known:
-    """What the head said last: the cluster, and the weights by family and stage."""
+    """What the head said last: the cluster, and the weights by family and stage, and whether it is drained."""
 
     survey: Survey = field(default_factory=Survey)
     weights: Mapping[str, Mapping[str, StageWeights]] = field(default_factory=dict[str, Mapping[str, StageWeights]])
+    is_draining: bool = False
 
 
 @serve.ingress()
@@ -62,7 +64,7 @@ class Ingress:
         self._head = LastAnswer(self._ask_head, unknown=Known())
         self._waking: set[asyncio.Future[None]] = set()
         storage = open_storage(args)
-        self._args, self._gauges = args, storage.gauges
+        self._args, self._gauges, self._jobs = args, storage.gauges, storage.jobs
         self._service = VideoService(args, self._reader, storage, Dispatchers(self._wake, self._cancel))
         self.grpc_service = GrpcService(self._service, health=self._health, local_only=not args.keys)
 
@@ -74,7 +76,7 @@ class Ingress:
 
     async def check_health(self) -> None:
         """Follow the cluster until it is ready: otherwise the last answer of a head that is lost later could be that it starts."""
-        if health_of(self._states(self._head.value))["status"] != "ready":
+        if self._health_of(self._head.value)["status"] != "ready":
             self._head.refresh()
 
     async def look_at_jobs(self) -> None:
@@ -95,20 +97,27 @@ class Ingress:
             log.warning("telling the dispatcher to cancel %s failed: %s", job_id, type(error).__name__)
 
     def _ask_head(self) -> Known:
-        return Known(take_survey(), {name: fetch_weights(name, stages_of(family)) for name, family in self._loaded.families.items()})
+        weights = {name: fetch_weights(name, stages_of(family)) for name, family in self._loaded.families.items()}
+        return Known(take_survey(), weights, is_draining())
 
     def _states(self, known: Known) -> dict[str, str]:
         return {**dict.fromkeys(self._loaded.names, "ABSENT"), **known.survey.applications}
 
+    def _health_of(self, known: Known) -> dict[str, Any]:
+        return health_of(self._states(known), weakened=known.survey.weakened)
+
     async def _health(self) -> dict[str, Any]:
-        return health_of(self._states(await self._head.get()))
+        return self._health_of(await self._head.get())
 
     async def _readiness(self) -> dict[str, Any]:
         known = await self._head.get()
         silent = self._head.silent_seconds
-        # Still ready: without the head, jobs are accepted and completed.
-        warning = {"warning": f"Ray's head does not answer; this is the state of {silent:.0f} s ago"} if 0 < silent < math.inf else {}
-        return {**health_of(self._states(known)), "unplaced": dict(known.survey.unplaced), **warning}
+        warnings = {  # it is ready all the same: jobs are accepted
+            f"Ray's head does not answer; this is the state of {silent:.0f} s ago": silent > 0,
+            "this cluster is drained, and leaves all jobs to another; `aiprod drain --undo` reverses that": known.is_draining,
+        }
+        warning = "; ".join(text for text, holds in warnings.items() if holds)
+        return {**self._health_of(known), "unplaced": dict(known.survey.unplaced), **({"warning": warning} if warning else {})}
 
     async def _graph(self) -> dict[str, Any]:
         return (await self._survey())[0]
@@ -116,7 +125,18 @@ class Ingress:
     async def _survey(self) -> tuple[dict[str, Any], dict[str, str]]:
         """Return the graph and the applications' states."""
         known, activities = await asyncio.gather(self._head.get(), self._ask("activity"))
+        activities.append(await self._count_unclaimed(known.survey))
         return {name: self._describe(name, known, activities) for name in self._loaded.names}, self._states(known)
+
+    async def _count_unclaimed(self, survey: Survey) -> dict[str, Any]:
+        """Count, as a dispatcher's activity, the queued jobs that need a stage which does not serve."""
+        places = [f"{name}.{stage}" for name, family in self._loaded.families.items() for stage in stages_of(family)]
+        counts: dict[str, Any] = defaultdict(dict)
+        if missing := [place for place in places if place not in survey.serving]:
+            for place, count in (await in_database_thread(self._jobs.count_waiting_for, missing)).items():
+                family, _, stage = place.rpartition(".")
+                counts[family][stage] = {"queued": count}
+        return counts
 
     def _describe(self, family: str, known: Known, activities: list[dict[str, Any]]) -> dict[str, Any]:
         status = self._states(known)[family]
@@ -136,7 +156,9 @@ class Ingress:
     async def _metrics(self) -> bytes:
         reading = in_database_thread(self._gauges.read)
         gauges, (graph, applications), counters = await asyncio.gather(reading, self._survey(), self._ask("figures"))
-        return page(gauges, args=self._args, applications=applications, graph=graph, counters=counters)
+        return page(
+            gauges, args=self._args, applications=applications, graph=graph, counters=counters, head_silence=self._head.silent_seconds
+        )
 
     async def _ask(self, method: str) -> list[Any]:
         """Ask all dispatchers. Returns an empty list when one does not answer in time."""

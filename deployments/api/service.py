@@ -51,6 +51,7 @@ MOST_LISTED = 100
 LONGEST_KEY = 255
 PREVIEW_SECONDS = 2.0  # to read one: the job's next status must not wait for a bucket that hangs
 ANALYTICS_SECONDS = 60.0
+CONTENT_SECONDS = 10.0  # to find a file, however many requests wait for a bucket that hangs
 MOST_STREAMS = 200  # of one tenant, with requests that wait for a video: each takes one of the ingress's concurrent requests
 
 
@@ -237,7 +238,7 @@ class VideoService:
 
     async def content(self, video_id: str, *, caller: Caller, variant: str = "video") -> Content:
         job = await self._find_job(video_id, caller)
-        return await in_store_thread(find_content, job, variant, self._storage)
+        return await in_store_thread(find_content, job, variant, self._storage, seconds=CONTENT_SECONDS)
 
     async def models(self) -> dict[str, Any]:
         """The answer of `GET /v1/models`, made anew each time: LoRAs are trained while the server runs."""
@@ -343,9 +344,8 @@ class VideoService:
 
     async def _preview(self, job: Job) -> str | None:
         try:
-            async with asyncio.timeout(PREVIEW_SECONDS):
-                data = await in_store_thread(self._storage.artifacts.get, preview_key(job.id, job.attempt))
-        except (MissingArtifactError, StoreUnavailableError, TimeoutError):  # a missing preview must not end the stream
+            data = await in_store_thread(self._storage.artifacts.get, preview_key(job.id, job.attempt), seconds=PREVIEW_SECONDS)
+        except (MissingArtifactError, StoreUnavailableError):  # a missing preview must not end the stream
             return None
         return f"data:image/webp;base64,{base64.b64encode(data).decode()}"
 

@@ -71,7 +71,6 @@ class Dispatcher:
         self.files = JobFiles(args, self._families, self.storage)
         self._weights = {name: KnownWeights(name, stages_of(family)) for name, family in self._families.items()}
         self._stages = KnownStages(self._families)
-        self._is_draining = False
         self._config = DispatcherConfig()
         self.owner = f"{os.uname().nodename}-{os.getpid()}-{os.urandom(4).hex()}"
         self._attempts: dict[Claim, Attempt] = {}
@@ -140,7 +139,7 @@ class Dispatcher:
         return counts
 
     async def drain_state(self) -> DrainState:
-        return DrainState(self._is_draining, len(self._attempts))
+        return DrainState(self._maintenance.is_draining, len(self._attempts))
 
     async def figures(self) -> list[Metric]:
         return self._telemetry.figures()
@@ -194,7 +193,9 @@ class Dispatcher:
     async def _claim_due(self) -> None:
         """Claim as many jobs as there are slots for, then wait for a `wake` or POLL_SECONDS."""
         # Noted here, where no claim is under way: who is told that this dispatcher drains can rely on its count of jobs.
-        self._is_draining = self._maintenance.is_draining = self._stages.now.is_draining
+        if (is_draining := self._stages.now.is_draining) != self._maintenance.is_draining:
+            log.warning("the dispatcher %s", "claims no jobs until `aiprod drain --undo`" if is_draining else "claims jobs again")
+            self._maintenance.is_draining = is_draining
         while free := self._families_with_slots():
             job = await in_database_thread(self.storage.jobs.claim, self.owner, self._config.lease_seconds, free, self._stages.now.missing)
             if job is None:

@@ -56,7 +56,7 @@ class Maintenance:
 
     async def sweep(self) -> None:
         """Remove expired videos, the step results beyond the cache's size, and old records."""
-        await in_store_thread(self._sweep)
+        await in_store_thread(self._sweep, seconds=None)
 
     async def publish(self) -> None:
         if not self.is_draining:  # else the work in the table is another cluster's, and no reason to start replicas here
@@ -64,7 +64,7 @@ class Maintenance:
 
     async def clear(self) -> None:
         """Remove files that no row names: a process died between writing the two, or a step's report was lost."""
-        await in_store_thread(self._clear)
+        await in_store_thread(self._clear, seconds=None)
 
     def _clear(self) -> None:
         artifacts, before = self._storage.artifacts, self._unowned

@@ -55,7 +55,7 @@ async def run_plan(
     calls: dict[asyncio.Task[BaseException | None], tuple[Step, Any]] = {}
     try:
         while plan.output not in results:
-            # Only inputs that were made: Serve's router takes a failed one for an outage of the next replica, and resends for ever.
+            # No input whose replica was lost: Serve's router would take that for an outage of the next one, and resend for ever.
             for step in [step for step in unsent if results.keys() >= set(step.inputs)]:
                 unsent.remove(step)
                 response = handles[step.place].run.remote(order(step), **{name: results[name] for name in step.inputs})
@@ -87,7 +87,10 @@ def steps_to_run(plan: Plan, *, kept: Iterable[str]) -> list[Step]:
 
 
 async def _end_of(response: Any) -> BaseException | None:
-    """Wait until a call has ended, and return its error if it failed. Does not fetch its result, for which Serve has no public way."""
+    """Wait until a call has ended, without fetching its result; Serve has no public way to that.
+
+    Return the error if it could not be sent or has lost its replica. What a stage raises is its result, and ends the call that gets it.
+    """
     try:
         call = await response._fetch_future_result_async()
     except Exception as error:  # noqa: BLE001 - the call could not be sent; the caller raises this

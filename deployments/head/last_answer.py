@@ -27,7 +27,7 @@ class LastAnswer(Generic[T]):
         self._thread = ThreadPoolExecutor(1, "head")
         self._asking: asyncio.Future[None] | None = None
         self._asked_at = self._answered_at = -math.inf
-        self._is_failing = False
+        self._made_at, self._is_failing = time.monotonic(), False
 
     async def get(self, *, max_age: float = 0.0) -> T:
         """Return an answer that is at most `max_age` seconds old, or the last one if the head gives none in time."""
@@ -47,7 +47,7 @@ class LastAnswer(Generic[T]):
     def silent_seconds(self) -> float:
         """The age of `value` while the head does not answer, otherwise 0."""
         is_late = self._asking is not None and not self._asking.done() and time.monotonic() - self._asked_at >= ANSWER_SECONDS
-        return time.monotonic() - self._answered_at if is_late or self._is_failing else 0.0
+        return time.monotonic() - max(self._answered_at, self._made_at) if is_late or self._is_failing else 0.0
 
     def _update(self) -> None:
         try:

@@ -22,6 +22,7 @@ class Survey:
     """The cluster at one time. Deployments are named APPLICATION.DEPLOYMENT.
 
     applications  Serve's status of each
+    weakened      applications that have lost replicas, while all of their deployments still serve
     replicas      the number that take calls, of each deployment that has any
     unplaced      why replicas of a deployment have no node
     serving       deployments that have a replica, or are scaled to zero and start one for a call
@@ -33,6 +34,7 @@ class Survey:
     unplaced: Mapping[str, str] = field(default_factory=dict[str, str])
     serving: frozenset[str] = frozenset()
     loading: frozenset[str] = frozenset()
+    weakened: frozenset[str] = frozenset()
 
 
 def take_survey() -> Survey:
@@ -49,7 +51,9 @@ def survey_of(applications: Mapping[str, Any], nodes: Sequence[Mapping[str, Any]
     at_zero = {name for name, details in deployments.items() if not details["target_num_replicas"]}
     replicas = Counter(name for name, details in deployments.items() for replica in details["replicas"] if replica["state"] in SERVING)
     serving = at_zero | replicas.keys()
+    unhealthy = {name: app["deployments"] for name, app in applications.items() if app["status"] == "UNHEALTHY"}
     return Survey(
+        weakened=frozenset(name for name, own in unhealthy.items() if all(f"{name}.{each}" in serving for each in own)),
         applications={name: getattr(app["status"], "value", app["status"]) for name, app in applications.items()},
         replicas=replicas,
         unplaced=reasons,

@@ -58,8 +58,11 @@ def claim_next(
     connection: Connection, owner: str, *, lease_seconds: float, families: Collection[str], missing: frozenset[str], limits: QueueArgs
 ) -> Job | None:
     """Claim for `owner` the next job of these families that needs no `missing` FAMILY.STAGE. Return None if none may run now."""
-    virtual_time = connection.scalars(VIRTUAL_TIME).one()
     turns = _turns(tuple(sorted(set(families))), missing, limits.max_running)
+    # Most looks find nothing, and take no lock: a dispatcher whose host vanishes while it has this one holds up all claims and creations.
+    if connection.execute(turns, {"virtual_time": 0.0}).first() is None and _time_without_debts(connection) is None:
+        return None
+    virtual_time = connection.scalars(VIRTUAL_TIME).one()
     for turn in connection.execute(turns, {"virtual_time": virtual_time}).all():
         # `skip_locked`: somebody may be cancelling the job right now.
         where = _waiting(turn.tenant, turn.family, missing)
@@ -68,8 +71,15 @@ def claim_next(
             if job.attempt == 1:  # the tenant does not pay for lost workers
                 _charge(connection, job, start=turn.start, weight=turn.weight)
             return job
-    _reset_debts(connection, virtual_time)
+    if (later := _time_without_debts(connection)) is not None:
+        connection.execute(update(fairness).values(virtual_time=later))
     return None
+
+
+def count_waiting_for(connection: Connection, places: Sequence[str]) -> dict[str, int]:
+    """Count the queued jobs that need each FAMILY.STAGE."""
+    counts = select(*(func.count().filter(_needs(place)) for place in places)).select_from(jobs).where(is_queued)
+    return dict(zip(places, connection.execute(counts).one(), strict=True))
 
 
 def queue_order(connection: Connection) -> list[Waiting]:
@@ -148,15 +158,14 @@ def _charge(connection: Connection, job: Job, *, start: float, weight: float) ->
     connection.execute(update(fairness).values(virtual_time=start))
 
 
-def _reset_debts(connection: Connection, virtual_time: float) -> None:
-    """If the queue is empty, start all tenants from the same time again (the end of a busy period).
+def _time_without_debts(connection: Connection) -> float | None:
+    """If the queue is empty and a tenant is ahead, return the virtual time from which all start equally (the end of a busy period).
 
     Otherwise a tenant that had used an idle machine would later wait behind another one's whole backlog.
     """
-    waits = connection.scalar(select(literal_column("1")).select_from(jobs).where(is_queued).limit(1))
-    latest = connection.scalar(select(func.max(tenants.c.finish_tag)))
-    if waits is None and latest is not None and latest > virtual_time:
-        connection.execute(update(fairness).values(virtual_time=latest))
+    waits = select(literal_column("1")).select_from(jobs).where(is_queued).exists()
+    latest = select(func.max(tenants.c.finish_tag)).scalar_subquery()
+    return connection.scalar(select(latest).select_from(fairness).where(~waits, latest > fairness.c.virtual_time))
 
 
 def _later(one: ColumnElement[float], other: ColumnElement[float]) -> ColumnElement[float]:

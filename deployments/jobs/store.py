@@ -1,6 +1,6 @@
 """JobStore: all queries and changes of jobs, each in one transaction."""
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Literal
 
 from sqlalchemy import ColumnElement, Connection, and_, case, delete, func, not_, select, tuple_, update
@@ -81,6 +81,11 @@ class JobStore:
         with self._database.read() as connection:
             queued, in_progress = connection.execute(select(waiting + claimed - begun, begun)).one()
         return {QUEUED: queued, IN_PROGRESS: in_progress}
+
+    def count_waiting_for(self, places: Sequence[str]) -> dict[str, int]:
+        """Count the queued jobs that need each FAMILY.STAGE. Reads the whole queue."""
+        with self._database.read() as connection:
+            return claiming.count_waiting_for(connection, places)
 
     def queue_order(self) -> list[claiming.Waiting]:
         """Return the queued jobs, the next one first. It is an estimate: new jobs, busy stages and limits on running jobs change it."""

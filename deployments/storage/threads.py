@@ -7,13 +7,20 @@ from contextvars import copy_context
 from functools import partial
 from typing import TypeVar
 
+from aiprod_components.errors import StoreUnavailableError
+
 THREADS = 32  # they mostly wait
+WAIT_SECONDS = 120.0  # the largest upload, over a slow line
 
 T = TypeVar("T")
 
 _threads = ThreadPoolExecutor(THREADS, "artifact-store")
 
 
-async def in_store_thread(call: Callable[..., T], /, *arguments: object) -> T:
-    """Like `asyncio.to_thread`, in threads of its own."""
-    return await asyncio.get_running_loop().run_in_executor(_threads, partial(copy_context().run, call, *arguments))
+async def in_store_thread(call: Callable[..., T], /, *arguments: object, seconds: float | None = WAIT_SECONDS) -> T:
+    """Like `asyncio.to_thread`, in threads of its own. Raises StoreUnavailableError after `seconds`, the wait for a thread included."""
+    try:
+        async with asyncio.timeout(seconds):
+            return await asyncio.get_running_loop().run_in_executor(_threads, partial(copy_context().run, call, *arguments))
+    except TimeoutError as error:
+        raise StoreUnavailableError("the artifact store does not answer in time; try again in a few seconds") from error

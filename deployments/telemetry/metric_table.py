@@ -31,6 +31,7 @@ KEPT_BYTES = Metric("aiprod_kept_bytes", "gauge", "Bytes in the step cache.")
 KEPT_LIMIT = Metric("aiprod_kept_limit_bytes", "gauge", "Bytes that the step cache may take before old steps are deleted.")
 RUNNING = Metric("aiprod_application_running", "gauge", "1 if Serve reports the application as RUNNING, otherwise 0.", ("application",))
 DISPATCHERS = Metric("aiprod_dispatchers", "gauge", "Dispatchers that answered the last scrape.")
+HEAD_SILENCE = Metric("aiprod_head_silent_seconds", "gauge", "Seconds since Ray's head last answered the ingress; 0 while it answers.")
 REPLICAS = Metric("aiprod_stage_replicas", "gauge", "Running replicas of a stage.", ("family", "stage"))
 STAGE_JOBS = Metric("aiprod_stage_jobs", "gauge", "Jobs at a stage by state: running, or queued for it.", ("family", "stage", "state"))
 
@@ -80,5 +81,5 @@ DELIVERIES = Metric(
 METRICS = (
     *(QUEUE_JOBS, OLDEST_WAIT, QUEUE_LIMIT, WEBHOOKS, KEPT_BYTES, KEPT_LIMIT, RUNNING, DISPATCHERS, REPLICAS, STAGE_JOBS),
     *(JOBS_ENDED, ATTEMPTS, JOB_SECONDS, WAIT_SECONDS, STAGE_SECONDS, STAGE_WAIT, BATCH_SIZE, GPU_SECONDS, CACHE_HITS, STORED_BYTES),
-    *(FINDINGS, LEASE_LOSSES, DELIVERIES),
+    *(HEAD_SILENCE, FINDINGS, LEASE_LOSSES, DELIVERIES),
 )

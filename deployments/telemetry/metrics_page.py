@@ -27,6 +27,7 @@ def page(
     applications: Mapping[str, str],
     graph: Mapping[str, Any],
     counters: Sequence[Iterable[Family]],
+    head_silence: float = 0.0,
 ) -> bytes:
     """Return the page in Prometheus' text format. `graph` is `families` of GET /v1/graph, `counters` has the metrics of each dispatcher."""
     gauges = {
@@ -36,6 +37,7 @@ def page(
         metric_table.KEPT_LIMIT: {(): args.cache.max_bytes},
         metric_table.RUNNING: {(name,): float(status == "RUNNING") for name, status in applications.items()},
         metric_table.DISPATCHERS: {(): len(counters)},
+        metric_table.HEAD_SILENCE: {(): head_silence},
     }
     return generate_latest(_Page([*(_family(metric, values) for metric, values in gauges.items()), *merged(counters)]))
 

@@ -42,6 +42,8 @@ def test_a_job_is_not_claimed_while_one_of_its_stages_is_missing_and_others_pass
             needs_it = ask(dispatcher, 1, with_work=True)
             other = await ended(dispatcher, ask(dispatcher, 2, with_work=True, pipeline="ti2vid_one_stage"))
             passed = dispatcher.storage.jobs.get(needs_it)
+            places = {"miniature.refiner": 1, "miniature.reward": 0, "other.refiner": 0}
+            assert dispatcher.storage.jobs.count_waiting_for(list(places)) == places
             stages.absent.clear()
             return other.status, (passed.status, passed.attempt), (await ended(dispatcher, needs_it)).status
 
