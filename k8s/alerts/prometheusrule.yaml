@@ -33,6 +33,14 @@ spec:
       annotations:
         summary: No dispatcher answers; jobs are accepted, but nobody works on them.
         runbook: docs/runbook.md#aiprodnodispatcher
+    - alert: AiprodHeadIsLost
+      expr: min(aiprod_head_silent_seconds) > 30
+      for: 1m
+      labels:
+        severity: page
+      annotations:
+        summary: Ray's head does not answer; nothing scales or is replaced, and workers end after ten minutes without it.
+        runbook: docs/runbook.md#aiprodheadislost
     - alert: AiprodQueueIsOld
       expr: max by (family) (aiprod_queue_oldest_wait_seconds) > 600
       for: 5m

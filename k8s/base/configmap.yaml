@@ -6,6 +6,15 @@ metadata:
   labels:
     app.kubernetes.io/part-of: aiprod
 data:
+  # The head declares a node dead after four checks without an answer, which is 12 s; by default it is a minute. The node then ends with
+  # all of its replicas, so this is also the longest that a node may stand still (docs/reliability.md).
+  RAY_health_check_period_ms: "1000"
+  RAY_health_check_timeout_ms: "2000"
+  RAY_health_check_failure_threshold: "4"
+  # A connection to a lost host ends after 5 s without an answer; by default after two to seven minutes. Until then a replica that owes
+  # that host a result answers nobody, and none finds a new head, whose controller replaces them all.
+  RAY_grpc_client_keepalive_time_ms: "10000"
+  RAY_grpc_client_keepalive_timeout_ms: "5000"
   # Seconds for the start of Serve's HTTP proxy, tried three times; the default is too short for a busy node.
   RAY_SERVE_PROXY_READY_CHECK_TIMEOUT_S: "60"
   RAY_SERVE_PROXY_HEALTH_CHECK_TIMEOUT_S: "60"
@@ -14,8 +23,8 @@ data:
   RAY_SERVE_METRICS_EXPORT_INTERVAL_MS: "1000"
   # Serve's default would accept gRPC messages of two gigabytes.
   RAY_SERVE_GRPC_MAX_MESSAGE_SIZE: "40000000"
-  # HAProxy instead of Serve's own proxies, for HTTP and gRPC with its streams.
-  RAY_SERVE_ENABLE_HA_PROXY: "1"
+  # "1" puts HAProxy in place of Serve's own proxies. It is faster, but requests hang in it when the host of an ingress is lost.
+  RAY_SERVE_ENABLE_HA_PROXY: "0"
   # Each change of the API's replicas starts a new HAProxy. The old one keeps its connections for so many seconds, then cuts them; a cut
   # POST /v1/videos/sync cancels its video. Serve holds back the ports of ended replicas 30 s longer (RAY_SERVE_PORT_QUARANTINE_S).
   RAY_SERVE_HAPROXY_HARD_STOP_AFTER_S: "3600"

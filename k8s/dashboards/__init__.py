@@ -77,7 +77,11 @@ SERVICE = Dashboard(
         Panel(
             "Running",
             "bool",
-            (("min by (application) (aiprod_application_running)", "{{application}}"), ("max(aiprod_dispatchers)", "dispatchers")),
+            (
+                ("min by (application) (aiprod_application_running)", "{{application}}"),
+                ("max(aiprod_dispatchers)", "dispatchers"),
+                ("min(aiprod_head_silent_seconds) == bool 0", "head"),
+            ),
         ),
         Panel(
             "Webhooks",

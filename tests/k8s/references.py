@@ -17,6 +17,8 @@ VARIABLES = {
     *("PGHOST", "PGUSER", "PGDATABASE", "PGSSLMODE", "PGDATA", "AWS_REGION", "AWS_ENDPOINT_URL", "AWS_ALLOW_HTTP"),
     *("HOME", "AIPROD_DATA", "TRITON_CACHE_DIR", "TORCHINDUCTOR_CACHE_DIR", "RAY_USAGE_STATS_ENABLED", "RAY_LOG_TO_STDERR"),
     "RAY_AUTH_SKIP_METRICS",
+    *("RAY_health_check_period_ms", "RAY_health_check_timeout_ms", "RAY_health_check_failure_threshold"),
+    *("RAY_grpc_client_keepalive_time_ms", "RAY_grpc_client_keepalive_timeout_ms"),
     *("POSTGRES_USER", "POSTGRES_DB", "POSTGRES_PASSWORD", "ROOT_ACCESS_KEY", "ROOT_SECRET_KEY"),
     *("VGW_PORT", "VGW_HEALTH", "VGW_META_SIDECAR"),
 }

@@ -85,6 +85,8 @@ CASES = [
     ("AiprodApplicationNotRunning", {'aiprod_application_running{application="m"}': "1x20 0x20"}, True),
     ("AiprodNoDispatcher", {"aiprod_dispatchers": "1x40"}, False),
     ("AiprodNoDispatcher", {"aiprod_dispatchers": "1x20 0x20"}, True),
+    ("AiprodHeadIsLost", {"aiprod_head_silent_seconds": "2x40"}, False),
+    ("AiprodHeadIsLost", {"aiprod_head_silent_seconds": "0x20 60+60x20"}, True),
     ("AiprodQueueIsOld", {'aiprod_queue_oldest_wait_seconds{family="m"}': "600x40"}, False),
     ("AiprodQueueIsOld", {'aiprod_queue_oldest_wait_seconds{family="m"}': "0+60x40"}, True),
     (
