@@ -8,13 +8,13 @@ DEVELOPMENT := $(VENV)/.development
 # By the environment, so that it counts for build tools too; newer pips have a variable of their own for those.
 INSTALL := PIP_CONSTRAINT=constraints.txt PIP_BUILD_CONSTRAINT=constraints.txt $(BIN)/pip install --disable-pip-version-check -qq --editable
 
-.PHONY: venv help demo serve check test test-slow faults loadtest bench quality lock clean
+.PHONY: venv help demo serve check test test-slow test-cluster test-central faults faults-cluster loadtest bench quality lock clean
 
 venv: $(DEVELOPMENT)  ## install everything into .venv, developers' tools included
 	@echo "$(VENV) is ready; next: make serve (make help lists the rest), or: source $(BIN)/activate && aiprod --help"
 
 help:  ## list these targets
-	@awk -F ':.*  ## ' '/^[a-z-]+:.*  ## / {printf "make %-10s %s\n", $$1, $$2}' Makefile
+	@awk -F ':.*  ## ' '/^[a-z-]+:.*  ## / {printf "make %-14s %s\n", $$1, $$2}' Makefile
 
 $(RUNTIME): pyproject.toml constraints.txt
 	@$(PYTHON) -m venv $(VENV)
@@ -46,8 +46,18 @@ test: $(DEVELOPMENT)  ## the tests; no GPU needed
 test-slow: $(DEVELOPMENT)  ## more versions, sizes and failures than `make test` tries
 	$(BIN)/pytest -m slow
 
+test-cluster: $(DEVELOPMENT)  ## hosts in network namespaces, and a real Kubernetes API server; Linux, as root, with micromamba
+	tests/cluster/run $(BIN)/pytest -m hosts tests/cluster
+
+test-central: $(DEVELOPMENT)  ## of the last two, one test for each kind
+	$(BIN)/pytest -m "central and not hosts"
+	tests/cluster/run $(BIN)/pytest -m "central and hosts" tests/cluster
+
 faults: $(DEVELOPMENT)  ## 200 jobs under kill -9 and SIGSTOP on both databases: docs/reliability.json, in some twelve minutes
 	$(BIN)/python -m tests.faults.long
+
+faults-cluster: $(DEVELOPMENT)  ## lose hosts, links and the head under a trickle of jobs: docs/reliability_hosts.json, in some 50 minutes
+	tests/cluster/run $(BIN)/python -m tests.cluster.measure
 
 loadtest: $(DEVELOPMENT)  ## two minutes of traffic against a latency target: docs/loadtest; HOST=URL (GRPC=HOST:PORT OUT=FOLDER) tests a running server
 	$(BIN)/python -m loadtests $(if $(HOST),--host $(HOST) --out $(or $(OUT),build/loadtest)) $(if $(GRPC),--grpc $(GRPC))

@@ -80,6 +80,7 @@ class PooledCluster:
 
     url: str
     ask: Ask
+    config: dict[str, Any]
 
     def client(self) -> httpx2.Client:
         return httpx2.Client(base_url=self.url, timeout=PATIENCE, trust_env=False)
@@ -123,7 +124,7 @@ class PooledCluster:
 def pooled_cluster(config: dict[str, Any], *, pools: Mapping[str, int], data: Path) -> Iterator[PooledCluster]:
     """Raises RuntimeError when it does not get ready."""
     with held(_pooled, config, dict(pools), data) as (url, ask):
-        yield PooledCluster(url, ask)
+        yield PooledCluster(url, ask, config)
 
 
 @contextmanager
@@ -148,6 +149,9 @@ def _raylets(config: dict[str, Any], pools: Mapping[str, int]) -> Iterator[dict[
         more: dict[str, Any] = {"include_dashboard": False, "dashboard_agent_listen_port": None, "node_ip_address": "127.0.0.1"}
         raylets.add_node(num_cpus=1, num_gpus=gpus, labels={LABEL: pool}, object_store_memory=100_000_000, **more)
 
+    def deploy(changed: dict[str, Any]) -> None:
+        serve_client().deploy_apps(ServeDeploySchema.model_validate(changed))
+
     try:
         for pool, gpus in pools.items():
             add(pool, gpus)
@@ -155,8 +159,9 @@ def _raylets(config: dict[str, Any], pools: Mapping[str, int]) -> Iterator[dict[
         ray.init(address=raylets.address, namespace="serve", log_to_driver=False, runtime_env=forked)
         with suppress(TimeoutError):  # as in tests/graph.py
             serve.start(proxy_location="HeadOnly", http_options=config["http_options"], grpc_options=config["grpc_options"])
-        serve_client().deploy_apps(ServeDeploySchema.model_validate(config))
+        deploy(config)
         yield {
+            "deploy": deploy,
             "add": add,
             "details": lambda: _plain(serve_client().get_serve_details()["applications"]),
             "call": lambda body, count: calls.extend(_call_family(body, count)),

@@ -4,6 +4,7 @@ The tests share one cluster and depend on their order; it starts without the poo
 docs/measurements.md.
 """
 
+import copy
 import logging
 import os
 import signal
@@ -14,7 +15,8 @@ from itertools import pairwise
 import httpx2
 import pytest
 
-from tests.graph import PATIENCE
+from tests.faults.counting import wait_for
+from tests.graph import PATIENCE, deployment_of
 from tests.operate.cluster import POOLS, STAGES, PooledCluster, pooled_cluster, pooled_config
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(2 * PATIENCE)]
@@ -54,18 +56,13 @@ def ask(client, **more):
     return client.post("/v1/videos", json={**JOB, **more}).raise_for_status().json()["id"]
 
 
-def await_videos(client, ids, *, drafted=None):
-    """As they are at their end; `drafted` notes when each replica was last seen to have made a draft."""
-    videos = {}
-    seen, deadline = set(), time.monotonic() + PATIENCE
+def await_videos(client, ids):
+    """As they are at their end."""
+    videos, deadline = {}, time.monotonic() + PATIENCE
     while len(videos) < len(ids):
         assert time.monotonic() < deadline, videos
         for each in set(ids) - videos.keys():
             video = client.get(f"/v1/videos/{each}").json()
-            for line in video["stages"]:
-                if drafted is not None and line["stage"] == "denoiser" and each not in seen:
-                    seen.add(each)
-                    drafted[line["replica"]] = time.monotonic()
             if video["status"] not in ("queued", "in_progress"):
                 videos[each] = video
         time.sleep(0.3)
@@ -86,6 +83,7 @@ def assert_in_pools(cluster: PooledCluster, samples):
         assert {pool_of[node] for sample in samples for node in sample.nodes[stage]} == {STAGES[stage][0]}, stage
 
 
+@pytest.mark.central
 def test_a_job_waits_for_a_missing_pool_and_is_made_when_it_starts(cluster: PooledCluster):
     assert set(cluster.sample().targets.values()) == {0} and readiness(cluster)["unplaced"] == {}
     with cluster.client() as client, cluster.watched() as samples:
@@ -96,18 +94,22 @@ def test_a_job_waits_for_a_missing_pool_and_is_made_when_it_starts(cluster: Pool
             time.sleep(0.5)
         assert "no node of the cluster has the label aiprod-pool=refine" in unplaced["miniature.refiner"]
         told("missing pool named", began)
+        while (found := client.get(f"/v1/videos/{video}").json())["status"] != "queued" or not found["stages"]:  # until it is given back
+            assert time.monotonic() - began < PATIENCE
+            time.sleep(0.5)
         cluster.ask("add", "refine", POOLS["refine"])
-        assert_made_once(await_videos(client, [video]))
+        (made,) = await_videos(client, [video]).values()
+        assert made["status"] == "completed" and set(Counter(line["step"] for line in made["stages"]).values()) == {1}, made
+        assert max(line["attempt"] for line in made["stages"]) > 1
         told("first video from zero", began)
         assert readiness(cluster)["unplaced"] == {}
     assert_in_pools(cluster, samples)
 
 
-def test_a_burst_gets_replicas_by_its_work_and_loses_nothing_when_they_stop(cluster: PooledCluster):
-    drafted = {}
+def test_a_burst_gets_replicas_by_its_work(cluster: PooledCluster):
     with cluster.client() as client, cluster.watched() as samples:
         began = time.monotonic()
-        videos = await_videos(client, [ask(client, seed=seed) for seed in range(2, 2 + BURST)], drafted=drafted)
+        videos = await_videos(client, [ask(client, seed=seed) for seed in range(2, 2 + BURST)])
         ended = time.monotonic()
     told("the burst's videos", began)
     for before, sample in pairwise(samples):
@@ -124,14 +126,35 @@ def test_a_burst_gets_replicas_by_its_work_and_loses_nothing_when_they_stop(clus
     # A stage that waits for what feeds it stays.
     there = [sample.targets["vae_decoder"] for sample in samples if sample.at < ended - 3]
     assert 0 not in there[there.index(1) :]
-    # A replica that was on its way out made its draft to the end. What it tells is seen within 0.8 s.
-    ending = {}
-    for sample in samples:
-        for replica in sample.stopping["denoiser"]:
-            ending.setdefault(replica, sample.at)
-    drained = [drafted[replica] - at for replica, at in ending.items() if replica in drafted]
-    log.info("drained within %s s", [round(seconds, 1) for seconds in drained])
-    assert max(drained) > 0.8
+
+
+@pytest.mark.central
+def test_a_replica_that_is_scaled_away_in_a_draft_finishes_it(cluster: PooledCluster):
+    def scale(count):
+        config = copy.deepcopy(cluster.config)
+        deployment_of(config, "denoiser")["autoscaling_config"] |= {"min_replicas": count, "max_replicas": count}
+        cluster.ask("deploy", config)
+
+    scale(2)
+    cluster.wait_until(lambda sample: sample.states["denoiser"] == {"RUNNING": 2})
+    pids = [replica["pid"] for replica in cluster.deployments()["denoiser"]["replicas"]]
+    with cluster.client() as client:
+        ids = []
+        for seed in (20, 21):  # the second goes to the replica that has none
+            ids.append(ask(client, seed=seed, num_frames=33))
+            wait_for(client, ids[-1], stage="denoiser", done=0)
+        try:
+            for pid in pids:  # so that both drafts last until Serve has chosen one, however fast this machine is
+                os.kill(pid, signal.SIGSTOP)
+            scale(1)
+            (leaving,) = cluster.wait_until(lambda sample: sample.stopping["denoiser"]).stopping["denoiser"]
+        finally:
+            for pid in pids:
+                os.kill(pid, signal.SIGCONT)
+        videos = await_videos(client, ids)
+    cluster.ask("deploy", cluster.config)
+    assert_made_once(videos)
+    assert leaving in {line["replica"] for video in videos.values() for line in video["stages"] if line["stage"] == "denoiser"}
 
 
 def test_while_the_dispatcher_is_silent_serves_own_count_of_calls_decides(cluster: PooledCluster):

@@ -46,6 +46,7 @@ def _own_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.cluster
 @pytest.mark.slow
+@pytest.mark.central
 def test_a_run_ends_though_a_worker_is_killed(clips: Path, tmp_path: Path) -> None:
     wishes = QUICK | {"trigger": "zorb", "steps": 60, "save_every_seconds": 0.1}
     run = plan_run(clips, wishes, folder=tmp_path / "run", watcher=Quiet(), workers=2)
