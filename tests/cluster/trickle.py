@@ -136,7 +136,7 @@ class Trickle:
         return max(pairwise(self.completions()), key=lambda pause: pause[1] - pause[0])
 
     def longest_wait_for_a_ready_stage(self):
-        """Return the longest time in which a claimed job did not change, though the stage at which it went on had a replica, busy or idle."""
+        """Return the longest time in which a claimed job did not change, though its next stage had a replica, busy or idle."""
         ready, waits = self._cluster.ready_times(), []
         for before, after in (pair for changes in self.changes().values() for pair in pairwise(changes)):
             waits.append(after.at - max([before.at, *(at for at in ready[after.stage] if at < after.at)]))
