@@ -8,6 +8,7 @@ import threading
 import time
 from concurrent.futures import Future
 
+import ray
 from ray import serve
 from ray.exceptions import RayError
 from ray.serve.exceptions import RayServeException
@@ -39,13 +40,15 @@ class Peer:
         return self._found
 
     async def handle(self) -> DeploymentHandle:
-        """Wait for the handle. The caller sets the limit."""
+        """Wait for the handle. The caller sets the limit. Raises RayServeException outside of a cluster."""
         found = self.connect()
         return found.result() if found.done() else await asyncio.wrap_future(found)
 
     def _find(self, found: Future[DeploymentHandle]) -> None:
-        while not found.done():
+        while ray.is_initialized():  # otherwise Serve would start a cluster
             try:
                 found.set_result(connected(serve.get_deployment_handle(self._name, app_name=API)))
+                return
             except (RayError, RayServeException, KeyError):  # KeyError: no such deployment
                 time.sleep(LOOK_SECONDS)
+        found.set_exception(RayServeException("this process is in no cluster"))

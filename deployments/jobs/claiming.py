@@ -55,7 +55,13 @@ class Waiting(NamedTuple):
 
 
 def claim_next(
-    connection: Connection, owner: str, *, lease_seconds: float, families: Collection[str], missing: frozenset[str], limits: QueueArgs
+    connection: Connection,
+    owner: str,
+    *,
+    lease_seconds: float,
+    families: Collection[str],
+    limits: QueueArgs,
+    missing: frozenset[str] = frozenset(),
 ) -> Job | None:
     """Claim for `owner` the next job of these families that needs no `missing` FAMILY.STAGE. Return None if none may run now."""
     turns = _turns(tuple(sorted(set(families))), missing, limits.max_running)

@@ -38,7 +38,7 @@ class World:
         monkeypatch.setattr(module, "POLL_SECONDS", 0.02)
         monkeypatch.setattr(dispatching, "POLL_SECONDS", 0.05)
         stand_in_for_serve(monkeypatch, lambda: {"engine": self.stage}, ["h3"])
-        monkeypatch.setattr(staging.serve, "get_deployment_handle", lambda *names, **more: self)
+        monkeypatch.setattr(staging, "Peer", lambda name: self)
 
     async def start(self) -> Dispatcher:
         replica = StageReplica(self.family, "engine")
@@ -48,7 +48,7 @@ class World:
         await self.dispatcher.reconfigure({"slots": 2})
         return self.dispatcher
 
-    def options(self) -> "World":
+    async def handle(self) -> "World":
         return self
 
     def broadcast(self, name: str, report: Any) -> Any:

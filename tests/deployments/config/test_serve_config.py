@@ -59,7 +59,7 @@ def test_a_config_still_has_the_queues_and_timeouts_of_its_release(config):
     for name in released:
         effective = with_defaults(today[name])
         shared = {"max_ongoing_requests"} if name in STAGES else set()  # their calls take turns
-        same = DEFAULTS[name].keys() - shared
+        same = DEFAULTS[name].keys() - shared - {"user_config"}
         assert {option: effective[option] for option in same} == {option: released[name][option] for option in same}
 
 

@@ -101,9 +101,7 @@ def test_running_calls_keep_the_old_weights_and_the_next_call_has_the_new(replic
     assert NamesItsFolder.thread.startswith("denoiser") and NamesItsFolder.there == 1
 
 
-def test_a_call_is_refused_when_the_weights_change_while_it_waits(replica, other, monkeypatch):
-    monkeypatch.setattr(module.serve, "get_deployment_handle", lambda *names, **more: None)
-
+def test_a_call_is_refused_when_the_weights_change_while_it_waits(replica, other):
     async def late():
         family = replica._stage.prepare(str(other))
         busy = asyncio.ensure_future(asked(replica, 0.2))
