@@ -152,6 +152,16 @@ def test_a_drained_cluster_finishes_its_jobs_and_claims_no_more(cluster, key, tr
     assert seen == (True, [("queued", 0)]) and said.endswith("the cluster holds no job\n")
 
 
+def test_cancelling_a_job_with_finished_steps_loads_no_torch_into_a_dispatcher(cluster, key):
+    cluster.await_running()
+    with cluster.client(key) as client:
+        job = client.post("/v1/videos", json={"prompt": "a green ring", **SMALL, "num_inference_steps": 100}).json()["id"]
+        until(lambda: client.get(f"/v1/videos/{job}").json()["stages"], "a step is finished", pause=0.05)
+        assert client.post(f"/v1/videos/{job}/cancel").json()["status"] == "cancelled"
+    dispatchers = [process for name in ("api1", "api2") for process in cluster[name].find("ray::ServeReplica:api:dispatcher")]
+    assert len(dispatchers) == 2 and not [each.path for process in dispatchers for each in process.memory_maps() if "libtorch" in each.path]
+
+
 def test_the_manuals_commands_make_a_video(cluster):
     cluster.await_running()
     create_key, generate = documented("an `api` host")

@@ -1,18 +1,16 @@
 """processes killed under load: every job ends completed, once, and none does again what it had finished (the long run: make faults)"""
 
-import sys
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
 import httpx2
 import pytest
-import ray
 
 from tests.api.receiver import receiving
 from tests.faults.chaos import Blow, await_all, beaten, pids_of, request, strike, submit
 from tests.faults.counting import SLOW, steps_of, wait_for
-from tests.graph import PATIENCE, Graph, serve_client
+from tests.graph import PATIENCE, Graph
 
 pytestmark = pytest.mark.timeout(2 * PATIENCE + 60)
 
@@ -61,18 +59,6 @@ def test_a_job_whose_dispatcher_dies_goes_on_where_it_was(graph: Graph):
     assert video["status"] == "completed" and steps_of("denoiser") == denoised, video
     attempts = {line["step"]: line["attempt"] for line in video["stages"]}
     assert attempts["draft"] == 1 and attempts["video"] == 2
-
-
-def test_cancelling_a_job_with_finished_steps_does_not_load_torch_into_the_dispatcher(graph: Graph):
-    def modules(_):
-        return set(sys.modules)
-
-    with graph.client() as client:
-        video_id = client.post("/v1/videos", json=SLOW | {"prompt": f"a red ball {time.time_ns()}"}).json()["id"]
-        wait_for(client, video_id, stage="denoiser", done=0)
-        (replica,) = serve_client().get_serve_details()["applications"]["api"]["deployments"]["dispatcher"]["replicas"]
-        assert client.post(f"/v1/videos/{video_id}/cancel").json()["status"] == "cancelled"
-    assert "torch" not in ray.get(ray.get_actor(replica["actor_name"], "serve").__ray_call__.remote(modules))
 
 
 def test_a_cancelled_job_takes_at_most_one_further_step_and_its_replica_takes_the_next(graph: Graph):
