@@ -11,6 +11,7 @@ from concurrent.futures import Future
 import ray
 from ray import serve
 from ray.exceptions import RayError
+from ray.serve._private.usage import ServeUsageTag
 from ray.serve.exceptions import RayServeException
 from ray.serve.handle import DeploymentHandle
 
@@ -21,6 +22,8 @@ LOOK_SECONDS = 2.0  # between two looks for a deployment that does not exist yet
 
 def connected(handle: DeploymentHandle) -> DeploymentHandle:
     """Make the handle's router now, which its first call would do in the event loop. Waits for the head."""
+    # Serve notes this at the head when a response is first passed on, even without usage statistics, and all routers wait meanwhile.
+    ServeUsageTag.DEPLOYMENT_HANDLE_TO_OBJECT_REF_API_USED.record("1")
     return handle.options()
 
 
