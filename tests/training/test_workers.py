@@ -12,7 +12,7 @@ import pytest
 from aiprod_components.errors import AiprodError, CheckpointError, InvalidRequestError
 from aiprod_components.training.tuning.planning import plan_run
 from deployments.training import _Story, _Teller, carry_out_together
-from tests.graph import ENVIRONMENT
+from tests.graph import ENVIRONMENT, SHARED
 from tests.training.test_tuning import QUICK, Quiet
 
 
@@ -39,7 +39,9 @@ class Killer:
 
 
 @pytest.fixture(autouse=True)
-def _own_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
+def _own_cluster(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    if request.node.get_closest_marker("cluster"):
+        SHARED.close()  # a process is in one cluster at a time; all tests of the shared one come before this folder
     for name, value in ENVIRONMENT.items():
         monkeypatch.setenv(name, value)
 
