@@ -9,13 +9,11 @@ from itertools import combinations
 from typing import Any
 
 from aiprod_capacity.cards import CARDS, OFFLOADED, CardKind, format_bytes
-from aiprod_capacity.fit import savings_of, with_saving
+from aiprod_capacity.fit import with_saving
 from aiprod_capacity.placed_stages import Group, PlacedStage, describe_group
 from aiprod_capacity.rehearsal import Rehearsal, StageNeeds, cut_after
-from aiprod_components.errors import ConfigError
 from aiprod_components.families.base import Family
-from aiprod_components.families.diffusers import DiffusersFamily
-from aiprod_components.families.ltx2 import GROUP, LTX2Family
+from aiprod_components.families.options import GROUP
 from aiprod_components.pipelines import default_pipeline, fields_of, parse_request, pipelines_of
 from aiprod_components.pipelines.video_request import VideoRequest
 
@@ -103,9 +101,9 @@ def _way_out(group: Group, family: Family, rehearsal: Rehearsal, card: CardKind)
 def _fitting_options(group: Group, family: Family, rehearsal: Rehearsal, card: CardKind) -> str | None:
     """Return the fewest of the family's options that make room, or None. Offloading is the slowest, and comes last."""
     stages = {each.stage for each in group if each.family == family.name}
-    savings = [each for each in savings_of(family) if stages & set(each.stages)]
+    savings = [each for each in family.options.savings() if stages & set(each.stages)]
     choices = [chosen for count in range(len(savings) + 1) for chosen in combinations(savings, count)]
-    for offloads in (False, True) if _can_offload(family) else (False,):
+    for offloads in (False, True) if family.options.can_offload else (False,):
         for chosen in choices:
             changed = {stage: with_saving(family, saving) for saving in chosen for stage in saving.stages}
             placed = [
@@ -114,16 +112,6 @@ def _fitting_options(group: Group, family: Family, rehearsal: Rehearsal, card: C
             if (chosen or offloads) and _fits(_needs_of(placed, family, rehearsal, changed), card):
                 return " and ".join([*map(str, chosen), *([f"offload: {GROUP}"] if offloads else [])])
     return None
-
-
-def _can_offload(family: Family) -> bool:
-    if not isinstance(family, LTX2Family | DiffusersFamily) or family.options.offload == GROUP:
-        return False
-    try:
-        replace(family.options, offload=GROUP)
-    except ConfigError:  # it does not go with the other options
-        return False
-    return True
 
 
 def _title(card: CardKind) -> str:

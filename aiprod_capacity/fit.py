@@ -7,43 +7,14 @@ from typing import Any
 from aiprod_capacity.cards import CARDS, OFFLOADED, CardKind, format_bytes
 from aiprod_capacity.rehearsal import Rehearsal, StageNeeds
 from aiprod_components.families.base import Family
-from aiprod_components.families.diffusers import DiffusersFamily
-from aiprod_components.families.ltx2 import FLOAT8, GROUP, PRODUCTS, LTX2Family
+from aiprod_components.families.options import GROUP, Saving
 
-SHARED = ("denoiser", "refiner")  # whose work several GPUs can share
 RANKS = (2, 4, 8)
-
-
-@dataclass(frozen=True)
-class Saving:
-    """An option that saves memory, and the stages that it helps."""
-
-    option: str
-    value: str
-    stages: tuple[str, ...]
-
-    def __str__(self) -> str:
-        return f"{self.option}: {self.value}"
-
-
-def savings_of(family: Family) -> list[Saving]:
-    """Return the options with which a family would take less memory than it does. No two help the same stage."""
-    if not isinstance(family, LTX2Family | DiffusersFamily):
-        return [] if family.backbone.precision == "bfloat16" else [Saving("precision", "bfloat16", SHARED)]
-    options, savings = family.options, list[Saving]()
-    if options.precision not in (FLOAT8, PRODUCTS):
-        savings.append(Saving("precision", PRODUCTS if options.compile else FLOAT8, ("text_encoder", *SHARED)))
-    if options.tiling != "always":
-        savings.append(Saving("tiling", "always", ("vae_encoder", "vae_decoder")))
-    return savings
 
 
 def with_saving(family: Family, saving: Saving) -> Family:
     """Return the family with this option."""
-    options: dict[str, Any] = {saving.option: saving.value}
-    if isinstance(family, LTX2Family | DiffusersFamily):
-        return replace(family, options=replace(family.options, **options))
-    return replace(family, backbone=replace(family.backbone, **options))
+    return replace(family, options=family.options.changed(**{saving.option: saving.value}))
 
 
 @dataclass(frozen=True)
@@ -69,16 +40,15 @@ def fit(rehearsal: Rehearsal, family: Family, card: CardKind) -> list[StageFit]:
 
 
 def _ways_out(stage: str, needs: StageNeeds, rehearsal: Rehearsal, family: Family, card: CardKind) -> Iterator[str]:
-    for saving in savings_of(family):
+    for saving in family.options.savings():
         if stage in saving.stages and card.fits(peak := rehearsal.needs_of(stage, with_saving(family, saving)).peak):
             yield f"{saving} ({format_bytes(peak)})"
-    if isinstance(family, LTX2Family | DiffusersFamily):
-        if stage in OFFLOADED and card.fits(needs.peak - (1 - OFFLOADED[stage]) * needs.weights):
-            yield f"offload: {GROUP}"
-        if stage in SHARED and isinstance(family, LTX2Family):
-            working = needs.peak - needs.weights
-            if ranks := next((count for count in RANKS if card.fits(needs.weights + working / count)), None):
-                yield f"{ranks} GPUs for each video"
+    if family.options.can_offload and stage in OFFLOADED and card.fits(needs.peak - (1 - OFFLOADED[stage]) * needs.weights):
+        yield f"offload: {GROUP}"
+    if family.sharing_fault(stage) is None:
+        working = needs.peak - needs.weights
+        if ranks := next((count for count in RANKS if card.fits(needs.weights + working / count)), None):
+            yield f"{ranks} GPUs for each video"
     if larger := next((each.name for each in CARDS if each.memory_gb > card.memory_gb and each.fits(needs.peak)), None):
         yield f"a pool of {larger}"
 

@@ -7,14 +7,12 @@ from typing import Any
 
 from aiprod_capacity.cards import OFFLOADED
 from aiprod_components.families.base import Family
-from aiprod_components.families.diffusers import DiffusersFamily
-from aiprod_components.families.ltx2 import FLOAT8, GROUP, PRODUCTS
+from aiprod_components.families.options import FLOAT8, GROUP, PRODUCTS
 from aiprod_components.stages import stages_of
 from deployments.config.defaults import FAMILY_BUILDER
 from deployments.config.serve_config import applications_of
 
 BYTES = 2  # of a weight in bfloat16
-IN_FLOAT8: Mapping[str, float] = {"text_encoder": 0.65, "denoiser": 0.5, "refiner": 0.5}  # of LTX-2
 
 
 @dataclass(frozen=True)
@@ -53,7 +51,7 @@ def find_placed_stages(config: Mapping[str, Any], families: Sequence[Family]) ->
     for application in applications_of(FAMILY_BUILDER, config):
         args = application["args"]
         family = next(each for each in families if each.name == args["name"])
-        shares = float8_shares(family) if args.get("precision") in (FLOAT8, PRODUCTS) else {}
+        shares = family.float8_shares if args.get("precision") in (FLOAT8, PRODUCTS) else {}
         offloaded = OFFLOADED if args.get("offload") == GROUP else {}
         for deployment in application.get("deployments") or ():
             stage, gpus = deployment["name"], float((deployment.get("ray_actor_options") or {}).get("num_gpus") or 0)
@@ -93,10 +91,3 @@ def weight_bytes(family: Family, stage: str) -> int:
     """Add up a stage's weights in bfloat16, by the headers of its files."""
     networks = [name for name in family.networks_of(stage) if family.has(name)]
     return BYTES * sum(math.prod(shape) for name in networks for shape in family.describe(name, family.weights).shapes.values())
-
-
-def float8_shares(family: Family) -> Mapping[str, float]:
-    """Return the share of its bytes in bfloat16 that each stage keeps in float8. Stages that keep all are left out."""
-    if isinstance(family, DiffusersFamily):
-        return dict(zip(("text_encoder", "denoiser"), family.kind.in_float8, strict=True))
-    return IN_FLOAT8

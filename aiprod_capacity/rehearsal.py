@@ -21,12 +21,9 @@ from torch.utils.flop_counter import flop_registry
 
 from aiprod_capacity import onednn
 from aiprod_capacity.cards import CardKind
-from aiprod_capacity.outlines import outlined
 from aiprod_components.calls import DecodeVideo, Denoise, DenoiseSound, Refine, Sample
 from aiprod_components.errors import ConfigError
 from aiprod_components.families.base import Family
-from aiprod_components.families.diffusers import DiffusersFamily
-from aiprod_components.families.ltx2 import LTX2Family
 from aiprod_components.local import NoProgress
 from aiprod_components.plan import Call, Plan, fill
 from aiprod_components.stages import make_stage, stages_of
@@ -113,7 +110,7 @@ class Rehearsal:
             return reduce(StageNeeds.beside, (self.steps[name] for name in own))
         needs = next((needs for *tried, needs in self._tried if tried == [stage, family]), None)
         if needs is None:
-            if _dtype_of(family) == _dtype_of(self._family):
+            if family.options.dtype_name == self._family.options.dtype_name:
                 needs = reduce(StageNeeds.beside, (rehearse(outlined(family), self._calls[name])[0] for name in own))
             else:  # the stage's inputs change too
                 needs = Rehearsal(family, cut_after(self._plan, {stage})).needs_of(stage)
@@ -127,9 +124,11 @@ def cut_after(plan: Plan, stages: Collection[str]) -> Plan:
     return replace(plan, steps=plan.steps[:count])
 
 
-def _dtype_of(family: Family) -> torch.dtype | None:
-    """Return the dtype of what the stages pass on, where an option changes it."""
-    return family.options.dtype if isinstance(family, LTX2Family | DiffusersFamily) else None
+def outlined(family: Family) -> Family:
+    """Return the family on the meta device. Raises ConfigError for a model that another server has."""
+    if (outline := family.architecture.outline) is None:
+        raise ConfigError(f"{family.name} is on another server, and needs nothing of the GPUs here; its engine says what it needs there")
+    return outline.load()(family)
 
 
 def rehearse(family: Family, call: Call[Any]) -> tuple[StageNeeds, Any]:

@@ -13,7 +13,7 @@ from aiprod_capacity.pools import Monolith, Pools
 from aiprod_capacity.times import Times
 from aiprod_capacity.traffic import Columns, Traffic
 from aiprod_components.families.base import Family
-from aiprod_components.stages import STAGES
+from aiprod_components.stage_table import order_of
 from deployments.jobs.work import Graph, Task
 
 Deployment = tuple[str, str]  # family, stage
@@ -41,7 +41,7 @@ class Setting:
         """
         named, families = {stage for pool in self.pools.pools for stage in pool.stages}, dict(self.families)
         if "audio_decoder" not in named:
-            families |= {name: family.without_sound() for name, family in families.items() if family.architecture == "aiprod"}
+            families |= {name: family.without_sound() for name, family in families.items() if family.architecture.sound_is_optional}
         if "reward" not in named:
             families |= {name: family.without_reward() for name, family in families.items() if family.has_reward and family.reward is None}
         return graphs_of(self.traffic, families)
@@ -50,7 +50,7 @@ class Setting:
     def deployments(self) -> tuple[Deployment, ...]:
         """The deployments that the traffic needs, in the order of a video's steps."""
         needed = {(task.family, task.stage) for graph in self.graphs for task in graph.tasks}
-        return tuple(sorted(needed, key=lambda each: (each[0], STAGES.index(each[1]))))
+        return tuple(sorted(needed, key=lambda each: (each[0], order_of(each[1]))))
 
     @property
     def is_shared(self) -> bool:

@@ -2,7 +2,6 @@
 
 import json
 import math
-import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -12,18 +11,15 @@ import yaml
 
 from aiprod_capacity.model import UNLIMITED
 from aiprod_capacity.pools import LABEL, Pools
+from aiprod_components.architectures import family_without_weights
 from aiprod_components.errors import CheckpointError, ConfigError, InvalidRequestError, UnknownModelError
-from aiprod_components.families.aiprod import RANDOM
-from aiprod_components.families.base import Family
-from aiprod_components.families.ltx2 import ltx2_without_weights
-from aiprod_components.families.ltx2_folder import VERSIONS
+from aiprod_components.families.base import RANDOM, Family
 from deployments.config.defaults import DISPATCHER, with_defaults
 from deployments.config.serve_config import API_BUILDER, FAMILY_BUILDER, applications_of, load_config, total_slots
 from deployments.config.settings import FamilyArgs
 
 MOST_SLOTS = 1000  # per dispatcher
 ROOM = 1.25  # planned slots for each slot that the simulation used
-DEFAULT_VERSION = "2.3"
 
 
 @dataclass(frozen=True)
@@ -69,11 +65,8 @@ def _family_of(args: FamilyArgs) -> tuple[Family, str | None]:
     """Make the family. When its folder does not exist here, also return a note on how it is planned."""
     if args.weights is None or Path(args.weights).exists() or args.weights == RANDOM:
         return args.make(), None
-    if args.name == "ltx2":
-        named = re.search("|".join(map(re.escape, VERSIONS)), args.weights)
-        version = named[0] if named else DEFAULT_VERSION
-        variant = args.variant or ("distilled" if "distilled" in args.weights.lower() else "dev")
-        return ltx2_without_weights(version, variant), f"{args.weights} does not exist here; planned as LTX-2 {version}, {variant}"
+    if published := family_without_weights(args.name, hint=args.weights, options=args.model_dump()):
+        return published, f"{args.weights} does not exist here; planned as {published.title}"
     try:
         return args.model_copy(update={"weights": RANDOM}).make(), f"{args.weights} does not exist here; planned without weights"
     except (CheckpointError, UnknownModelError) as error:

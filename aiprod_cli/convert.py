@@ -36,24 +36,18 @@ def convert(source: Source, folder: Folder, base: Base = None, variant: Variant 
         return
     if source.suffix != ".safetensors":
         raise InvalidRequestError(f"{source} is not a .safetensors file; download the checkpoint in that format", field="source")
-    chosen = variant or _variant_in(source.stem)
-    from aiprod_components.families.diffusers_folder import read_shapes
-    from aiprod_components.families.ltx2_convert import convert as write
-    from aiprod_components.families.ltx2_convert import version_of_names
+    from aiprod_components.architectures import ARCHITECTURES
 
-    found = version_of_names(list(read_shapes(source)))
-    if None not in (version, found) and version != found:
-        raise InvalidRequestError(f"{source} is of LTX-2 {found}, not {version}; leave out --version", field="version")
+    converter = next(each.convert for each in ARCHITECTURES.values() if each.convert is not None)
     with interruptible(), Progress(*COLUMNS, console=err) as bars:
         bar = bars.add_task("reading", total=None)
 
         def show(part: str, done: int, total: int) -> None:
             bars.update(bar, description=part, completed=done, total=total)
 
-        write(source, folder, base=base, variant=chosen, watch=show)
-    err.say(f"{folder}: LTX-2 {found}, {chosen}; serve it with args: {{name: ltx2, weights: {folder}}}")
-    if chosen == "dev" and not (place := folder / "loras" / "distilled.safetensors").is_file():
-        err.say(f"its refiner needs the distilled LoRA at {place}")
+        lines = converter.load()(source, folder, base=base, variant=variant, version=version, watch=show)
+    for line in lines:
+        err.say(line)
 
 
 def _convert_raft(source: Path, folder: Path, options: Mapping[str, object]) -> None:
@@ -63,11 +57,3 @@ def _convert_raft(source: Path, folder: Path, options: Mapping[str, object]) -> 
 
     size = convert_raft(source, folder)
     err.say(f"{folder / 'raft.safetensors'}: {size}; a family with this folder as its weights now estimates optical flow")
-
-
-def _variant_in(name: str) -> str:
-    """Return dev or distilled from a file's name. Raises InvalidRequestError if it has neither or both."""
-    said = [variant for variant in ("dev", "distilled") if variant in name.lower()]
-    if len(said) != 1:
-        raise InvalidRequestError(f"the name {name} does not say whether it is distilled; add --variant dev or distilled", field="variant")
-    return said[0]

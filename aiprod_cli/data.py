@@ -81,7 +81,7 @@ def cache(
 ) -> None:
     """Encode the clips as training does, which then starts at once."""
     with err.status("loading"):
-        from aiprod_components.families import make_family
+        from aiprod_components.architectures import make_family
         from aiprod_components.local import best_device
         from aiprod_components.training.data.buckets import make_buckets
         from aiprod_components.training.data.cache import Cache, default_cache

@@ -7,8 +7,8 @@ from importlib.metadata import PackageNotFoundError, version
 import av
 import torch
 
+from aiprod_components.architectures import FAMILIES, make_family
 from aiprod_components.errors import CheckpointError
-from aiprod_components.families import FAMILIES, make_family
 from aiprod_components.kernels.attention import backend_for
 from aiprod_components.local import best_device
 
@@ -70,5 +70,6 @@ def _weights(name: str) -> dict[str, int | None]:
     except CheckpointError:  # the family ships no weights
         return {}
     assert family.weights is not None, "random weights are used only where they are asked for"
-    files = {component: (family.weights / component).with_suffix(".safetensors") for component in family.components}
+    networks = [network for stage in family.architecture.stages for network in family.networks_of(stage)]
+    files = {network: family.file_of(network, family.weights) for network in networks}
     return {component: file.stat().st_size if file.is_file() else None for component, file in files.items()}

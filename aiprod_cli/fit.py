@@ -81,23 +81,20 @@ def fit(
 
 
 def _family(model: str, weights: Path | None) -> "Family":
-    """Make the family; LTX-2 without a folder is 2.3, and distilled where the pipeline is."""
+    """Make the family. Without a folder it is a published one that has the pipeline."""
     from aiprod_cli.inprocess import family_named
-    from aiprod_components.families import FAMILIES, make_family
-    from aiprod_components.families.aiprod import RANDOM
-    from aiprod_components.families.ltx2 import ltx2_without_weights
+    from aiprod_components.architectures import FAMILIES, make_family
+    from aiprod_components.families.base import RANDOM
 
     name, _, pipeline = model.partition("/")
     if weights is not None:
         if not weights.is_dir() and str(weights) != RANDOM:
             raise InvalidRequestError(f"--weights {weights} is not a folder; name the one with the weights of {name}", field="weights")
         return make_family(name, weights=str(weights))
-    if name == "ltx2" and pipeline == "distilled":
-        return ltx2_without_weights("2.3", "distilled")
     if name not in FAMILIES:
         way_out = "name the folder of a model of diffusers with --weights; a model on another server needs no GPU here"
         raise InvalidRequestError(f"model {name} is none of {', '.join(FAMILIES)}; {way_out}", field="model")
-    return family_named(name)
+    return family_named(name, hint=pipeline)
 
 
 def _save(model: str, weights: Path | None, needs: "dict[str, StageNeeds]", *, card: CardKind, count: int, path: Path) -> str:

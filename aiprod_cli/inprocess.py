@@ -11,10 +11,8 @@ from typing import TYPE_CHECKING, Any
 
 from aiprod_client.settings import VideoSettings
 from aiprod_client.video import GeneratedVideo, StageTime
-from aiprod_components.families import make_family
-from aiprod_components.families.aiprod import RANDOM
-from aiprod_components.families.base import Family
-from aiprod_components.families.ltx2 import ltx2_without_weights
+from aiprod_components.architectures import family_without_weights, make_family
+from aiprod_components.families.base import RANDOM, Family
 from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.plan import Plan, Step
 from deployments.api.body import parse_json
@@ -33,9 +31,9 @@ def family_name(settings: VideoSettings) -> str:
     return (settings.model or DEFAULT_FAMILY).partition("/")[0]
 
 
-def family_named(name: str) -> Family:
-    """Describe a family without weights of the user's, which planning does not read. LTX-2 is the guided 2.3."""
-    return ltx2_without_weights("2.3", "dev") if name == "ltx2" else make_family(name, weights=None if name == DEFAULT_FAMILY else RANDOM)
+def family_named(name: str, *, hint: str = "") -> Family:
+    """Describe a family without weights of the user's, which planning does not read."""
+    return family_without_weights(name, hint=hint) or make_family(name, weights=None if name == DEFAULT_FAMILY else RANDOM)
 
 
 def models() -> list[dict[str, Any]]:

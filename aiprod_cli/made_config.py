@@ -17,21 +17,21 @@ from typing import Any
 import yaml
 
 from aiprod_capacity.cards import OFFLOADED, CardKind
-from aiprod_capacity.placed_stages import IN_FLOAT8, float8_shares, weight_bytes
+from aiprod_capacity.placed_stages import weight_bytes
 from aiprod_cli.local_server import CONFIG, ServerError
-from aiprod_components.families import make_family
-from aiprod_components.families.ltx2 import FLOAT8, GROUP
+from aiprod_components.architectures import make_family
+from aiprod_components.families.options import FLOAT8, GROUP, IN_FLOAT8
 from aiprod_components.stages import stages_of
 from deployments.config.defaults import MOST_TOGETHER
 
 GUIDED_RATIO, DISTILLED_RATIO = 8, 0.5  # denoisers that keep one refiner busy, computed in docs/ltx2.md
 WORKING = 0.05  # of a GPU's memory is left for what stages compute, where that is not known
 NOTHING: Mapping[str, float] = {}
-STEPPED, BATCHING = ("denoiser", "refiner"), ("aiprod", "ltx2")  # stages whose requests share sampler steps, in these architectures
+SAMPLING = ("denoiser", "refiner")  # the stages whose memory grows with their batch
 BLIND_BATCH = 2  # on a shared GPU that the weights fill by half at most, where it is not known what stages need besides
 BATCH_SLOTS = MOST_TOGETHER + 2  # a full batch, while one job is encoded and one decoded
 
-# What LTX-2 and models of diffusers can do about memory, the fastest first.
+# What families that can offload do about memory, the fastest first.
 SAVINGS: tuple[Mapping[str, str], ...] = ({}, {"precision": FLOAT8}, {"offload": GROUP})
 
 # Asked in a process of its own, since torch and CUDA would stay in this one for as long as the server runs.
@@ -81,11 +81,11 @@ def make_config(
     options, whole, stepped, batch = {}, {}, [], MOST_TOGETHER
     if cards:
         weights_of = {stage: sizes.get(stage) or weight_bytes(family, stage) for stage in stages if stage not in family.missing_weights}
-        in_float8, saves_memory = float8_shares(family), family.architecture != "aiprod"
+        in_float8, saves_memory = family.float8_shares, family.options.can_offload
         options, whole = place_stages(
             weights_of, cards, is_distilled=family.is_distilled, saves_memory=saves_memory, working=working, in_float8=in_float8
         )
-        stepped = [stage for stage in STEPPED if stage in weights_of and family.architecture in BATCHING]
+        stepped = [stage for stage in weights_of if family.architecture.stages[stage].batches]
         sharing = {stage: size for stage, size in weights_of.items() if stage not in whole}
         batch = choose_shared_batch(sharing, cards, options, working, in_float8=in_float8)
     config = yaml.safe_load(CONFIG.read_text(encoding="utf-8"))
@@ -173,7 +173,7 @@ def choose_shared_batch(
     alone = sum(_needs(weights, options, working, in_float8=in_float8).values())
     if not working:
         return BLIND_BATCH if alone <= smallest.memory_gb * 1e9 / 2 else 1
-    another = sum(working.get(stage, 0) for stage in STEPPED if stage in weights)
+    another = sum(working.get(stage, 0) for stage in SAMPLING if stage in weights)
     batch = MOST_TOGETHER
     while batch > 1 and not smallest.fits(alone + (batch - 1) * another, processes=len(weights)):
         batch //= 2  # a replica tries powers of two

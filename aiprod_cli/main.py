@@ -216,7 +216,7 @@ def _key_command(config: Path | None, data: Path | None) -> str:
 
 
 def _make_config(model: str, weights: str | None, path: Path) -> None:
-    from aiprod_components.families.aiprod import RANDOM
+    from aiprod_components.families.base import RANDOM
 
     if weights not in (None, RANDOM) and not Path(weights).is_dir():
         raise InvalidRequestError(f"--weights {weights} is not a folder; name the one with the weights of {model}", field="weights")
@@ -281,7 +281,7 @@ def _ask(server: str, prompt: str, settings: VideoSettings) -> GeneratedVideo:
 def _run_here(prompt: str, settings: VideoSettings, *, weights: str | None) -> GeneratedVideo:
     with err.status("loading"):
         from aiprod_cli import inprocess
-        from aiprod_components.families import make_family
+        from aiprod_components.architectures import make_family
 
         family = make_family(inprocess.family_name(settings), weights=weights)
         asked = inprocess.understand(prompt, settings, family=family)

@@ -47,7 +47,7 @@ def check_memory(config: Mapping[str, Any], families: Sequence[Family]) -> CardK
             "see `aiprod fit` for the cards that they need, or set precision: float8 or offload: group in the family's args "
             "where it has them"
         )
-    if tight := [group for group in groups if _most_weights(group, config, families) + ROOM > card.memory_gb * 1e9]:
+    if tight := [group for group in groups if _most_weights(group, families) + ROOM > card.memory_gb * 1e9]:
         with _rehearsing(SMALLEST, config, tight, card) as answers:
             refusals = answers()
         # A family that has room is served, though another one has none.
@@ -70,10 +70,9 @@ def warning_of_memory(config: Mapping[str, Any], families: Sequence[Family], car
         yield
 
 
-def _most_weights(group: Group, config: Mapping[str, Any], families: Sequence[Family]) -> float:
+def _most_weights(group: Group, families: Sequence[Family]) -> float:
     """Add up the weights of a group, twice for the families that may keep them in float32."""
-    wide = {family.name for family in families if family.architecture == "aiprod"}
-    wide |= {each["args"]["name"] for each in applications_of(FAMILY_BUILDER, config) if each["args"].get("precision") == "float32"}
+    wide = {family.name for family in families if family.options.dtype_name == "float32"}
     return sum(each.weights * (2 if each.family in wide else 1) for each in group)
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from aiprod_client.settings import VideoSettings
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.miniature.vocabulary import words_in
+from aiprod_components.words import words_in
 
 ENDINGS = {
     "video/mp4": ".mp4",

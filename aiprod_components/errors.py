@@ -184,3 +184,16 @@ class MissingArtifactError(AiprodError):
     """The stored result of a step no longer exists."""
 
     code = "artifact_missing"
+
+
+@contextmanager
+def checkpoint_errors(folder: Path) -> Iterator[None]:
+    """Turn everything that reading a folder can raise into CheckpointError."""
+    try:
+        yield
+    except OSError as error:
+        raise CheckpointError(
+            f"{error.filename or folder} cannot be read ({error.strerror or error}); let the server's user read it, or name another folder"
+        ) from error
+    except (ArithmeticError, AttributeError, LookupError, RecursionError, TypeError, ValueError) as error:
+        raise CheckpointError(f"{folder} is not as checkpoints are ({type(error).__name__}: {error}); fetch it again") from error

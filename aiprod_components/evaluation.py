@@ -19,8 +19,8 @@ from einops import rearrange
 from jaxtyping import Float, UInt8
 from torch import Tensor
 
+from aiprod_components.architectures import make_family
 from aiprod_components.errors import CheckpointError, InvalidMediaError, InvalidRequestError
-from aiprod_components.families import make_family
 from aiprod_components.media.films import read_film
 from aiprod_components.media.frames import to_unit
 from aiprod_components.models.lpips import load_lpips

@@ -23,7 +23,7 @@ from aiprod_capacity.pools import Pools
 from aiprod_capacity.scenario import Setting
 from aiprod_capacity.times import Times
 from aiprod_capacity.traffic import Traffic
-from aiprod_components.families.ltx2 import ltx2_without_weights
+from aiprod_components.architectures.ltx2.family import ltx2_without_weights
 from aiprod_components.written_values import read_model
 from benchmarks.elastic import Elastic, Line
 from benchmarks.measuring import ROOT, save

@@ -16,10 +16,10 @@ from typing import Any
 
 import torch
 
-from aiprod_components.families import make_family
+from aiprod_components.architectures import make_family
+from aiprod_components.architectures.aiprod.state import FlowState
+from aiprod_components.lab.quality.examiner import Examiner, Sample, held_out_scenes, likeness, summarize
 from aiprod_components.stages.base import Progress, run_steps
-from aiprod_components.stages.flow_state import FlowState
-from aiprod_components.training.quality import Examiner, Sample, held_out_scenes, likeness, summarize
 from benchmarks.measuring import read_options, save
 
 
@@ -62,7 +62,7 @@ class Trial:
         psnr = [likeness(*pair) for pair in pairs if not torch.equal(*pair)]
         seconds, exact_seconds = (fmean(trial.metered["denoiser"].seconds) for trial in (self, exact))
         return {
-            "threshold": self.examiner.family.backbone.cache,
+            "threshold": self.examiner.family.options.cache,
             "skipped": {name: round(stage.passes[True] / stage.passes.total(), 4) for name, stage in self.metered.items()},
             "cpu_seconds": round(seconds, 3),
             "relative_seconds": round(seconds / exact_seconds, 3),

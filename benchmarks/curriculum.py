@@ -20,17 +20,17 @@ from typing import Any, cast
 import torch
 import yaml
 
-from aiprod_components.families import make_family
+from aiprod_components.architectures import make_family
+from aiprod_components.lab.dataset import FIRST_HELD_OUT_SEED, FRAME_RATE, clips_of, scenes_of
+from aiprod_components.lab.world.captions import write_caption
+from aiprod_components.lab.world.scenes import SceneMix
 from aiprod_components.media.encode import encode_chunks
-from aiprod_components.miniature.captions import write_caption
-from aiprod_components.miniature.world import SceneMix
 from aiprod_components.models.backbone import HybridBackbone
 from aiprod_components.models.checkpoint import save_model
 from aiprod_components.models.lora import read_lora
 from aiprod_components.training.data.cache import Cache, Example, default_cache
 from aiprod_components.training.data.check import check_clips
 from aiprod_components.training.data.rows import read_rows
-from aiprod_components.training.dataset import FIRST_HELD_OUT_SEED, FRAME_RATE, clips_of, scenes_of
 from aiprod_components.training.tuning.adapters import Adapters
 from aiprod_components.training.tuning.flow import Flow
 from aiprod_components.training.tuning.networks import open_network, pattern_of

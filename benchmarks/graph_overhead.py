@@ -18,7 +18,7 @@ import httpx2
 import torch
 
 from aiprod_cli.local_server import free_port, running_server
-from aiprod_components.families import make_family
+from aiprod_components.architectures import make_family
 from aiprod_components.kernels.freed_memory import keep_freed_memory
 from aiprod_components.local import LocalStages, best_device
 from aiprod_components.local import run_plan as run_here

@@ -14,7 +14,7 @@ from typing import Any
 
 import torch
 
-from aiprod_components.families import make_family
+from aiprod_components.architectures import make_family
 from aiprod_components.families.base import Family
 from aiprod_components.local import LocalStages, NoProgress, best_device, run_plan
 from aiprod_components.pipelines import parse_request

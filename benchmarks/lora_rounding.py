@@ -15,8 +15,8 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
+from aiprod_components.architectures.hf.fusion import fuse_erased_layers, kept_share
 from aiprod_components.kernels.float8 import NARROW, narrow, round_stochastically
-from aiprod_components.stages.ltx2.fusion import fuse_erased_layers, kept_share
 from benchmarks.measuring import medians
 
 WIDTH, RANK, DEVIATION = 1024, 16, 0.02

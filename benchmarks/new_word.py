@@ -20,12 +20,12 @@ from typing import Any
 
 import torch
 
-from aiprod_components.families import make_family
+from aiprod_components.architectures import make_family
+from aiprod_components.lab.dataset import FRAME_RATE, clips_of
+from aiprod_components.lab.judge.reading import read_clip
+from aiprod_components.lab.quality.examiner import NUM_FRAMES, SIZE, Examiner, follow_prompts, summarize
+from aiprod_components.lab.world.scenes import Scene, SceneMix, sample_scene
 from aiprod_components.media.encode import encode_chunks
-from aiprod_components.miniature.judge import read_clip
-from aiprod_components.miniature.world import Scene, SceneMix, sample_scene
-from aiprod_components.training.dataset import FRAME_RATE, clips_of
-from aiprod_components.training.quality import NUM_FRAMES, SIZE, Examiner, follow_prompts, summarize
 from benchmarks.measuring import RESULTS, circumstances
 
 WORD, PAIR = "zorb", ("triangle", "purple")

@@ -14,8 +14,9 @@ from ray import serve
 from ray.serve.handle import DeploymentHandle
 from torch import Tensor
 
+from aiprod_components.architectures import ARCHITECTURES
+from aiprod_components.families.architecture import StageCode
 from aiprod_components.plan import Call, Input, Plan, PlanBuilder, Ref, Step
-from aiprod_components.stages import AIPROD_STAGES
 from aiprod_components.stages.base import Progress
 from aiprod_components.tensors import Latents
 from aiprod_components.values import LatentGrid
@@ -63,7 +64,8 @@ class WaitingReplica(StageReplica):
     """The replica that serves real stages, with one that sleeps."""
 
     def __init__(self, stage: str) -> None:
-        AIPROD_STAGES[stage] = Waiting
+        stages: Any = ARCHITECTURES["aiprod"].stages
+        stages[stage] = StageCode(Waiting)
         super().__init__(FamilyArgs(name="miniature"), stage)
 
 

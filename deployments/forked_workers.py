@@ -41,8 +41,8 @@ PRELOADED = (
     "aiprod_components.models.networks",
     "aiprod_components.stages.reward",
     *(
-        f"aiprod_components.stages.{module}"
-        for module in ("text_encoder", "vae_encoder", "audio_encoder", "flow", "upsampler", "audio_decoder", "vae_decoder", "optical_flow")
+        f"aiprod_components.architectures.aiprod.{module}"
+        for module in ("text_encoder", "vae_encoder", "audio", "denoiser", "upsampler", "vae_decoder")
     ),
 )
 # Family -> what its stages import besides. For ltx2 that takes eight seconds of CPU time, which each of its nine processes would spend.

@@ -25,7 +25,7 @@ if "PYTEST_XDIST_WORKER" in os.environ:
     # Ray's workers stand back for all others by default, which here are the tests beside them.
     os.environ.setdefault("RAY_worker_niceness", "0")
 
-CHECKED = ("values", "tensors", "diffusion", "kernels", "media", "models", "stages", "watermarks")
+CHECKED = ("values", "tensors", "diffusion", "kernels", "media", "models", "stages", "watermarks", "architectures")
 ROOT = Path(__file__).parents[1]
 # How a file says that its tests need a cluster: by a fixture that starts one, or by the mark.
 NEEDS_CLUSTER = re.compile(r"\b(graph: Graph|cluster: [A-Z])|mark\.cluster\b")

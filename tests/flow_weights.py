@@ -3,7 +3,8 @@
 from dataclasses import replace
 from typing import Any
 
-from aiprod_components.families.base import Component, Family
+from aiprod_components.families.base import Family
+from aiprod_components.families.components import Component
 from aiprod_components.models.configs import RAFT_SMALL, RAFTConfig
 
 

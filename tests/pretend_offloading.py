@@ -12,13 +12,13 @@ import torch
 from diffusers.hooks.group_offloading import ModuleGroup
 from torch import Tensor
 
-from aiprod_components.stages.ltx2 import prepare
+from aiprod_components.architectures.hf import placement
 
 
 @contextmanager
 def offloading_on_the_cpu() -> Iterator[None]:
     away: dict[Tensor, Tensor] = {}
-    offload_blocks, check_device = prepare.offload_blocks, prepare.check_device
+    offload_blocks, check_device = placement.offload_blocks, placement.check_device
 
     def offload(group: Any) -> None:
         for weight in _weights_of(group) - away.keys():
@@ -31,8 +31,8 @@ def offloading_on_the_cpu() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(ModuleGroup, "offload_", offload)
         patch.setattr(ModuleGroup, "onload_", onload)
-        patch.setattr(prepare, "offload_blocks", lambda network, device, in_stream: offload_blocks(network, device, in_stream=False))
-        patch.setattr(prepare, "check_device", lambda options, device: options.offload == "group" or check_device(options, device))
+        patch.setattr(placement, "offload_blocks", lambda network, device, in_stream: offload_blocks(network, device, in_stream=False))
+        patch.setattr(placement, "check_device", lambda options, device: options.offload == "group" or check_device(options, device))
         yield
 
 

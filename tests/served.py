@@ -19,7 +19,7 @@ from fastapi import FastAPI
 from fastapi.testclient import TestClient
 
 from aiprod_cli.local_server import free_port
-from aiprod_components.families import make_family
+from aiprod_components.architectures import make_family
 from aiprod_components.pipelines.first_frame import plan_video
 from aiprod_components.pipelines.video_request import VideoRequest
 from deployments.api import watching

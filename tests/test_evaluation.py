@@ -11,11 +11,11 @@ from torchmetrics.functional.image import lpips
 from aiprod_components import evaluation
 from aiprod_components.errors import CheckpointError, InvalidMediaError, InvalidRequestError
 from aiprod_components.evaluation import compare_videos, frechet, motion_features, pair_up
+from aiprod_components.lab.dataset import clips_of, scenes_of
+from aiprod_components.lab.world.scenes import SceneMix
 from aiprod_components.media.encode import encode_mp4
-from aiprod_components.miniature.world import SceneMix
 from aiprod_components.models.lpips import LPIPS, load_lpips
 from aiprod_components.tensors import Frames
-from aiprod_components.training.dataset import clips_of, scenes_of
 from tests.client.test_cli import run
 
 

@@ -8,8 +8,6 @@ from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
 
-from aiprod_components.families.source import parse
-
 ROOT = Path(__file__).parents[1]
 FOLDERS = ("aiprod_capacity", "aiprod_cli", "aiprod_client", "aiprod_components", "benchmarks", "deployments", "k8s", "loadtests", "tests")
 GENERATED = "_pb2"
@@ -28,7 +26,7 @@ LEFT_OVER = re.compile(r"TO(?:)DO|FIX(?:)ME")  # the groups keep this line from 
 def trees() -> dict[Path, ast.Module]:
     gc.disable()  # it would look through millions of nodes again and again
     try:
-        return {path: parse(source) for path, source in SOURCES.items()}
+        return {path: ast.parse(source) for path, source in SOURCES.items()}
     finally:
         gc.freeze()
         gc.enable()

@@ -9,7 +9,7 @@ from tests.bodies import image_url, picture
 
 PLANNING = (
     *("errors", "values", "calls", "plan", "stages", "pipelines.storage", "media.uploads", "media.thumbnails"),
-    *("families", "families.stage_weights"),
+    *("architectures", "families.stage_weights"),
 )
 SERVING = ("deployments.api.ingress", "deployments.dispatcher.dispatcher", "deployments.family_root", "deployments.graph")
 SCRIPT = """
@@ -20,7 +20,7 @@ planning, serving, folder, body = sys.argv[1:]
 for name in planning.split():
     importlib.import_module(f"aiprod_components.{name}")
     assert "torch" not in sys.modules, name
-family = sys.modules["aiprod_components.families"].make_family("miniature")
+family = sys.modules["aiprod_components.architectures"].make_family("miniature")
 assert family.loras and family.fingerprint
 assert "torch" not in sys.modules, "a family is described"
 for name in serving.split():

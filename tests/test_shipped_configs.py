@@ -20,15 +20,15 @@ import yaml
 from aiprod_capacity.cards import CardKind
 from aiprod_capacity.placed_stages import weight_bytes
 from aiprod_cli.made_config import make_config
-from aiprod_components.families import make_family
-from aiprod_components.families.aiprod import COMPONENTS, RANDOM
-from aiprod_components.families.base import Family
-from aiprod_components.families.diffusers import DiffusersFamily
+from aiprod_components.architectures import make_family
+from aiprod_components.architectures.aiprod.sizes import COMPONENTS
+from aiprod_components.architectures.diffusers.family import DiffusersFamily
+from aiprod_components.architectures.ltx2 import text_encoder
+from aiprod_components.families.base import RANDOM, Family
 from aiprod_components.media.decode import decode_video
 from aiprod_components.models.checkpoint import save_model
 from aiprod_components.models.networks import random_network
 from aiprod_components.stages import stages_of
-from aiprod_components.stages.ltx2 import text_encoder
 from aiprod_components.stages.rank_group import Ranks
 from deployments.config.defaults import API_BUILDER, FAMILY_BUILDER
 from deployments.config.serve_config import applications_of, check_config, load_config
@@ -133,7 +133,7 @@ def make_video(family: Family, replicas: Mapping[str, Replica]) -> dict[str, Any
         stages: Any = {}
         for name in stages_of(family):
             count, weights = replicas.get(name, Replica())
-            ranks = Ranks(count, partial(RankProcess, modules=("aiprod_components.stages.ltx2.flow",))) if count > 1 else None
+            ranks = Ranks(count, partial(RankProcess, modules=("aiprod_components.architectures.ltx2.denoiser",))) if count > 1 else None
             stage = SwappableStage(family, name, device=CPU, ranks=ranks)
             stack.callback(stage.close)
             stage.load(stage.prepare(weights), weights)

@@ -13,9 +13,9 @@ from aiprod_capacity.pools import Pools
 from aiprod_capacity.times import Times
 from aiprod_capacity.traffic import Traffic
 from aiprod_components.errors import ConfigError, InvalidRequestError
-from aiprod_components.miniature.grammar import read_lexicon
+from aiprod_components.lab.recipe_files import read_recipe
+from aiprod_components.lab.world.grammar import read_lexicon
 from aiprod_components.text_files import read_json, read_text
-from aiprod_components.training.recipe_files import read_recipe
 from aiprod_components.written_values import read_model
 from deployments.config.serve_config import load_config
 from k8s.render import Pools as WorkerPools

@@ -1,22 +1,23 @@
-"""Describe a model family: its latent grid, limits, sampling defaults, networks, and where their weights are.
+"""Describe a model family: its latent grid, limits, sampling defaults and LoRAs. Each architecture has a subclass that knows its weights.
 
 Planning needs only this description. torch is loaded when a stage loads the first network.
 """
 
-import math
 from collections.abc import Iterable, Mapping
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import dataclass, field, fields, replace
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple
+from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
 
 from aiprod_components.calls import Guidance
 from aiprod_components.diffusion.schedulers import TokenShift
-from aiprod_components.errors import CheckpointError, ConfigError, InvalidRequestError
-from aiprod_components.families.fingerprint import files_below, files_in, fingerprint_of, sample_of_file
-from aiprod_components.families.loras import COMPONENTS, LoraFile, Shapes, by_control, describe_lora, layers_in
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.families.architecture import Architecture
+from aiprod_components.families.components import Description
+from aiprod_components.families.fingerprint import files_below
+from aiprod_components.families.loras import COMPONENTS, LoraFile, Shapes, by_control, describe_lora
+from aiprod_components.families.options import IN_FLOAT8, Options
 from aiprod_components.families.trained_loras import published, version_named
-from aiprod_components.models.configs import read_config, shapes_in
 from aiprod_components.models.lora_headers import read_shapes
 from aiprod_components.models.token_counts import count_tokens
 from aiprod_components.values import LatentGrid, VideoShape
@@ -24,6 +25,9 @@ from aiprod_components.values import LatentGrid, VideoShape
 if TYPE_CHECKING:
     from torch import nn
 
+F = TypeVar("F", bound="Family")
+
+RANDOM = "random"  # the name that selects random weights, which are good for measurements only
 VIDEO_REWARD_FILES = ("model_config.json", "checkpoint-*/model.pth", "prompt_template.py", "base/config.json", "base/tokenizer.json")
 
 
@@ -102,6 +106,7 @@ class Chaining:
         return spans
 
 
+UNCHAINED = Chaining(window=2**31, overlap=0)  # for models that make every video in one piece
 # For models with a schedule of their own, which AIPROD's samplers never see.
 UNSHIFTED = TokenShift(few_tokens=1, few_shift=1.0, many_tokens=2, many_shift=1.0)
 
@@ -121,77 +126,18 @@ class SamplingDefaults:
     negative_prompt: str = ""
 
 
-@dataclass(frozen=True)
-class Component:
-    """One network of a family: the class of its config, and the config for random weights (None: it needs trained weights)."""
-
-    config_class: Any
-    config: Any = None
-
-
-@dataclass(frozen=True)
-class BackboneOptions:
-    """How the denoiser and the refiner of AIPROD v2 compute their blocks. Raises ConfigError for a value that they cannot take.
-
-    `cache` is the threshold of first-block caching (`stages/block_cache.py`; 0: off).
-    """
-
-    precision: str = "float32"
-    compile: bool = False
-    cache: float = 0.0
-
-    def __post_init__(self) -> None:
-        if self.precision not in ("float32", "bfloat16"):
-            raise ConfigError(f"precision {self.precision!r} is unknown to this family; it is float32 or bfloat16")
-        check_cache_threshold(self.cache)
-
-
-def check_cache_threshold(cache: float) -> None:
-    """Raise ConfigError unless the option `cache` is 0 or a finite number above it."""
-    if not 0 <= cache < math.inf:
-        raise ConfigError(f"cache {cache} is no threshold; it is 0 (none) or more, such as 0.05")
-
-
-class Description(NamedTuple):
-    """A network's config and the shapes of its weights, which are empty for random weights."""
-
-    config: Mapping[str, Any]
-    shapes: Shapes
-
-
-# Stage -> the networks that it loads. The first is required, the others are used where they exist.
-NETWORKS: dict[str, tuple[str, ...]] = {
-    "text_encoder": ("text_encoder",),
-    "vae_encoder": ("vae",),
-    "audio_encoder": ("audio_vae",),
-    "denoiser": ("denoiser", "preview", "sound_stream"),
-    "reward": ("reward", "vae"),
-    "upsampler": ("upsampler", "temporal_upsampler", "upsampler_3_2", "upsampler_3_4", "upsampler_4_1"),
-    "refiner": ("refiner", "preview"),
-    "audio_decoder": ("audio_vae", "vocoder"),
-    "vae_decoder": ("vae",),
-    "optical_flow": ("raft",),
-}
-
-TOKENIZER_ENDINGS = (".json", ".model", ".txt")  # its folder may have weights too, such as those of mT5
-
-# What a family needs to make sound. Weights without one of these are served silent.
-SOUND = ("audio_vae", "sound_stream", "vocoder")
-
 # The stages that only some pipelines use. A family can be served without their weights.
 REFINING = ("upsampler", "refiner")
 FLOW = "optical_flow"
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, kw_only=True)
 class Family:
     """Everything that stages and pipelines need to know about a model."""
 
-    architecture: ClassVar[str] = "aiprod"  # selects the stages that run its networks
+    architecture: ClassVar[Architecture[Any]]
     encodes_alone: ClassVar[bool] = False  # whether a prompt's embeds differ when a negative prompt is encoded with it
-    antialiases_keyframes: ClassVar[bool] = (
-        True  # whether pictures beside other conditions are downscaled with antialiasing, as in training
-    )
+    antialiases_keyframes: ClassVar[bool] = True  # whether pictures beside other conditions are downscaled so, as in training
 
     name: str
     title: str
@@ -199,11 +145,11 @@ class Family:
     grid: LatentGrid
     limits: Limits
     sampling: SamplingDefaults
-    chaining: Chaining
-    attention_blocks: int  # of the denoiser
     video: VideoShape  # the default video, and the shape of drafts that the model makes best
-    components: Mapping[str, Component]
-    weights: Path | None  # a folder of NAME.safetensors + NAME.json; None: random weights
+    options: Options
+    weights: Path | None = None  # its folder; None: random weights, or none
+    chaining: Chaining = UNCHAINED
+    attention_blocks: int = 0  # of the denoiser, that skip guidance can choose from
     frame_rates: tuple[float, ...] = ()  # that the model was trained at (empty: any)
     refined: VideoShape | None = None  # the default video of pipelines that refine a draft (None: `video`)
     prompt_enhancer: Path | None = None  # a `transformers` folder with a causal language model; None: prompts are not enhanced
@@ -216,12 +162,6 @@ class Family:
     is_distilled: bool = False  # whether the denoiser samples in a few predefined steps without a LoRA
     warning: str | None = None  # what the operator should know at start
     replaced: Mapping[str, Path] = field(default_factory=dict[str, Path])  # network -> its folder, where that is not `weights`
-    backbone: BackboneOptions = field(default_factory=BackboneOptions)  # of architecture aiprod; the others have `options`
-
-    @property
-    def absent_stages(self) -> frozenset[str]:
-        """The stages that this model does not have. One whose weights alone are missing idles (`missing_weights`)."""
-        return frozenset()
 
     @property
     def absent_fields(self) -> Mapping[str, str]:
@@ -248,10 +188,25 @@ class Family:
 
     def without_reward(self) -> "Family":
         """Return the family as it is planned for pools that have no stage `reward`."""
-        return replace(self, reward=None, components={name: part for name, part in self.components.items() if name != "reward"})
+        return replace(self, reward=None)
+
+    def recast(self, kind: type[F], **changes: Any) -> F:
+        """Return the family as one of a subclass, with these fields changed."""
+        return kind(**{each.name: getattr(self, each.name) for each in fields(self)} | changes)
+
+    @property
+    def float8_shares(self) -> Mapping[str, float]:
+        """The share of its bytes in bfloat16 that each stage keeps in float8. Stages that keep all are left out."""
+        return IN_FLOAT8
+
+    def replicas_fault(self, stage: str) -> str | None:
+        """Return why a stage cannot have several replicas, or None."""
+        return None
 
     def sharing_fault(self, stage: str) -> str | None:
         """Return why several processes cannot share a stage's work, or None."""
+        if stage in self.architecture.stages and self.architecture.stages[stage].shards:
+            return None
         return f"stage {stage} of {self.name} works in one process; leave placement_group_bundles out"
 
     def language_model(self) -> Path:
@@ -316,11 +271,7 @@ class Family:
 
     def changeable_shapes(self, name: str) -> Shapes:
         """Return the shapes of the weights that a LoRA can change in the network `name`, by module."""
-        if (folder := self.folder_of(name)) is None:
-            from aiprod_components.models.networks import changeable_shapes
-
-            return changeable_shapes(self.components[name].config)
-        return layers_in(shapes_in((folder / name).with_suffix(".safetensors")))
+        return {}
 
     def read_lora(self, file: Path) -> Shapes:
         """Return the shapes that a LoRA file changes, by the family's names of modules. Raises CheckpointError."""
@@ -339,29 +290,8 @@ class Family:
 
     @cached_property
     def fingerprint(self) -> str:
-        """Hash everything that results depend on: weights, LoRAs, the prompt enhancer, these tables, the code and its packages."""
-        tables = {name: getattr(self, name) for name in ("limits", "sampling", "chaining", "grid", "video", "backbone")}
-        networks = {name: (part.config_class.__name__, _as_table(part.config)) for name, part in self.components.items()}
-        weights = dict(files_in("weights", self.weights, "*.safetensors", "*.json", "loras/*.safetensors", "loras/*.json"))
-        for name, folder in self.replaced.items():  # by content: the same files in another folder are the same weights
-            weights |= files_in("weights", folder, f"{name}.safetensors", f"{name}.json")
-        # Models that are fetched as they are. Weights trained here can differ in one small layer, which samples may miss.
-        fetched = [*files_below("prompt_enhancer", self.prompt_enhancer, ""), *self.estimator_files()]
-        return fingerprint_of(
-            {"name": self.name, "attention_blocks": self.attention_blocks, "watermark": self.watermark, "networks": networks}
-            | {"fetched": {name: sample_of_file(file) for name, file in fetched}}
-            | {name: asdict(table) for name, table in tables.items()},
-            [
-                *weights.items(),
-                *files_in("loras", self.lora_folder, "*.safetensors", "*.json"),
-                *files_below("tokenizer", self._tokenizer_folder(), *TOKENIZER_ENDINGS),
-            ],
-        )
-
-    def _tokenizer_folder(self) -> Path | None:
-        """Return the folder that the text encoder's config names as tokenizer (None: it reads bytes)."""
-        tokenizer = None if self.text_window is None else self.text_window[0]
-        return Path(tokenizer) if tokenizer and Path(tokenizer).is_dir() else None
+        """Hash everything that results depend on (`fingerprint.py`)."""
+        raise NotImplementedError
 
     def folder_of(self, name: str) -> Path | None:
         """Return the folder that holds the network `name` (None: random weights)."""
@@ -373,24 +303,19 @@ class Family:
 
     def networks_of(self, stage: str) -> tuple[str, ...]:
         """Return the networks that a stage loads from the family's folder, the required one first."""
-        return ("vae",) if stage == "reward" and self.reward is not None else NETWORKS.get(stage, ())
-
-    def describe(self, name: str, folder: Path | None) -> Description:
-        """Read the config and shapes of the network `name` in a folder. Raises CheckpointError when it is missing or damaged."""
-        if folder is None:
-            return Description(_as_table(self.components[name].config) or {}, {})
-        file = folder / name
-        return Description(
-            asdict(read_config(self.components[name].config_class, file.with_suffix(".json"))), shapes_in(file.with_suffix(".safetensors"))
-        )
+        return self.architecture.stages[stage].networks if stage in self.architecture.stages else ()
 
     def has(self, name: str) -> bool:
         """Return whether there are weights for the network `name`."""
-        if name not in self.components:
-            return False
-        if (folder := self.folder_of(name)) is None:
-            return self.components[name].config is not None
-        return self.file_of(name, folder).is_file()
+        return False
+
+    def describe(self, name: str, folder: Path | None) -> Description:
+        """Read the config and shapes of the network `name` in a folder. Raises CheckpointError when it is missing or damaged."""
+        raise NotImplementedError
+
+    def load(self, name: str) -> "nn.Module":
+        """Load the network `name` for inference. Raises CheckpointError naming the file and the way out."""
+        raise NotImplementedError
 
     @cached_property
     def text_window(self) -> tuple[str, int] | None:
@@ -398,13 +323,7 @@ class Family:
 
         None: the text encoder cannot be read, or a program that is not ours reads the prompt, and cuts it in its own way.
         """
-        if "text_encoder" not in self.components:
-            return None
-        try:
-            config = self.describe("text_encoder", self.folder_of("text_encoder")).config
-        except CheckpointError:  # raised again when the stage loads the text encoder
-            return None
-        return config["tokenizer"], config["max_tokens"]
+        return None
 
     def truncation(self, text: str) -> str | None:
         """Return a sentence on a prompt whose end is not read, or None."""
@@ -418,7 +337,7 @@ class Family:
     @cached_property
     def missing_weights(self) -> Mapping[str, str]:
         """What `REFINING` stages and `FLOW` lack, and the way to get it. Stages that lack nothing are left out."""
-        required = {stage: self.networks_of(stage)[0] for stage in REFINING if stage not in self.absent_stages}
+        required = {stage: self.networks_of(stage)[0] for stage in REFINING if stage in self.architecture.stages}
         missing = {
             stage: f"weights of {network}, which {self.name} lacks; train them, or name a folder that has them"
             for stage, network in required.items()
@@ -430,23 +349,9 @@ class Family:
     def missing_flow(self) -> dict[str, str]:
         """What `FLOW` lacks, if anything."""
         way_out = "convert torchvision's into the folder of its weights: aiprod convert raft_large.pth FOLDER"
-        return {} if FLOW in self.absent_stages or self.has("raft") else {FLOW: f"weights of raft, which {self.name} lacks; {way_out}"}
+        is_missing = FLOW in self.architecture.stages and not self.has("raft")
+        return {FLOW: f"weights of raft, which {self.name} lacks; {way_out}"} if is_missing else {}
 
     def missing_for(self, stages: Iterable[str]) -> str:
         """Say what these stages lack together, and the way to get it; an empty text if nothing."""
         return ", and ".join(self.missing_weights[stage] for stage in stages if stage in self.missing_weights)
-
-    def load(self, name: str) -> "nn.Module":
-        """Load the network `name` for inference. Raises CheckpointError naming the file and the way out."""
-        from aiprod_components.models.networks import load_network, random_network
-
-        component = self.components[name]
-        if (folder := self.folder_of(name)) is not None:
-            return load_network(component.config_class, folder / name)
-        if component.config is None:
-            raise CheckpointError(f"family {self.name} has no random form of {name}; name a folder of weights")
-        return random_network(component.config)
-
-
-def _as_table(config: Any) -> dict[str, Any] | None:
-    return None if config is None else asdict(config)

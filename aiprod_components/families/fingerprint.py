@@ -4,23 +4,24 @@ Two processes with equal fingerprints compute equal results from equal calls, on
 videos that were kept before $AIPROD_WATERMARK_KEY changed, or before an operator's own watermark did, have the mark of their time.
 """
 
-import ast
 import hashlib
 import json
 from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from functools import cache
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from typing import Any
 
-from aiprod_components.families.source import parse
-
 CODE = Path(__file__).parents[1]
 # Training makes weights, and pipelines make calls; both are hashed by themselves.
-NOT_EXECUTED_BY_STAGES = ("training", "miniature", "pipelines")
+NOT_EXECUTED_BY_STAGES = ("training", "lab", "miniature", "pipelines")
 # The packages whose arithmetic, pictures and videos end up in results.
 PACKAGES = ("torch", "numpy", "transformers", "tokenizers", "av", "pillow", "diffusers", "peft", "ftfy")
-BEGINNING, BLOCK, SAMPLES = 1 << 20, 1 << 16, 256  # of what is read of a large file
+WHOLE, BLOCK, STRIDE = 16 << 20, 4 << 10, 2 << 20  # see `sample_of_file`
+LONGEST_HEADER = 100_000_000  # that safetensors reads
+READERS = 16
 
 Files = Iterable[tuple[str, Path]]
 
@@ -53,54 +54,48 @@ def digest_of_file(file: Path) -> str:
 
 
 def sample_of_file(file: Path) -> str:
-    """Hash a file's size, its beginning (in safetensors the names and shapes) and 256 blocks from all over it; small files whole.
+    """Hash a file of up to 16 MiB whole, and a larger one by samples, read once per process unless the file has changed since.
 
-    To read 80 GB of LTX-2 whole at every start would take longer than to load them.
+    The samples are the header of a safetensors file, the first 4 KiB of each of its tensors, and 4 KiB of every 2 MiB. So every tensor
+    counts, and so does every change of a little more than 2 MiB in a row. A smaller change inside a large tensor can go unnoticed: to
+    read 80 GB of LTX-2 whole at every start would take longer than to load them.
     """
-    size = file.stat().st_size
-    if size <= SAMPLES * BLOCK:
-        return digest_of_file(file)
-    digest = hashlib.sha256(str(size).encode())
-    with file.open("rb") as content:
-        digest.update(content.read(BEGINNING))
-        for number in range(SAMPLES):
-            content.seek(number * (size - BLOCK) // (SAMPLES - 1))
-            digest.update(content.read(BLOCK))
-    return digest.hexdigest()
+    status = file.stat()
+    return digest_of_file(file) if status.st_size <= WHOLE else _sample(file.resolve(), status.st_size, status.st_mtime_ns)
+
+
+@cache
+def _sample(file: Path, size: int, modified: int) -> str:
+    header, tensors = _read_header(file, size)
+    places = sorted({*range(0, size, STRIDE), *tensors, size - BLOCK})
+
+    def read(share: int) -> bytes:
+        digest = hashlib.sha256()
+        with file.open("rb", buffering=0) as content:
+            for place in places[share::READERS]:
+                content.seek(place)
+                digest.update(content.read(BLOCK))
+        return digest.digest()
+
+    with ThreadPoolExecutor(READERS) as readers:  # on a network disk each read waits for its answer
+        return hashlib.sha256(b"".join([str(size).encode(), header, *readers.map(read, range(READERS))])).hexdigest()
+
+
+def _read_header(file: Path, size: int) -> tuple[bytes, list[int]]:
+    """Return the header of a safetensors file, and where its tensors begin; nothing for a file of another kind."""
+    with file.open("rb") as content, suppress(ValueError, LookupError, TypeError, AttributeError):
+        if (length := int.from_bytes(content.read(8), "little")) <= LONGEST_HEADER:
+            header = content.read(length)
+            begins = [int(entry["data_offsets"][0]) for name, entry in json.loads(header).items() if name != "__metadata__"]
+            return header, [8 + length + begin for begin in begins if 0 <= begin < size]
+    return b"", []
 
 
 @cache
 def digest_of_code(folder: Path) -> str:
-    """Hash what stages execute of the package in `folder`: its syntax trees and its TOML files.
-
-    Comments, formatting, docstrings, annotations of functions and the texts of errors do not count, so that rewording them keeps the
-    step cache valid.
-    """
+    """Hash the bytes of what stages execute of the package in `folder`: its Python and TOML files."""
     files = [(name, file) for name, file in files_below("code", folder, ".py", ".toml") if name.split("/")[1] not in NOT_EXECUTED_BY_STAGES]
-    digest = hashlib.sha256()
-    for name, file in sorted(files):
-        content = file.read_bytes()
-        digest.update(f"{name}\n{_executed(parse(content)) if file.suffix == '.py' else hashlib.sha256(content).hexdigest()}\n".encode())
-    return digest.hexdigest()
-
-
-def _executed(node: Any) -> str:
-    """Write a syntax tree as text. `ast.dump` would write it differently in other versions of Python, and takes twice as long."""
-    if isinstance(node, list):
-        statements: list[Any] = node
-        return f"[{','.join([_executed(item) for item in statements if not _is_docstring(item)])}]"
-    if isinstance(node, ast.arg):
-        return node.arg
-    if isinstance(node, ast.Raise) and isinstance(node.exc, ast.Call):
-        return f"raise {_executed(node.exc.func)}"
-    if isinstance(node, ast.AST):
-        fields = [(name, getattr(node, name, None)) for name in node._fields if name not in ("ctx", "returns")]
-        return f"{type(node).__name__}({','.join([f'{name}={_executed(value)}' for name, value in fields if value not in (None, [])])})"
-    return repr(node)
-
-
-def _is_docstring(node: Any) -> bool:
-    return isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant)
+    return hashlib.sha256(json.dumps(sorted((name, digest_of_file(file)) for name, file in files)).encode()).hexdigest()
 
 
 def walk(folder: Path, above: frozenset[Path] = frozenset()) -> Iterator[Path]:

@@ -9,9 +9,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeVar
 
-from aiprod_components.errors import CheckpointError
-from aiprod_components.families.base import Description, Family
-from aiprod_components.families.diffusers_folder import checkpoint_errors
+from aiprod_components.errors import CheckpointError, checkpoint_errors
+from aiprod_components.families.base import Family
+from aiprod_components.families.components import Description
 
 F = TypeVar("F", bound=Family)
 

@@ -8,11 +8,10 @@ from functools import cache
 from importlib.resources import files
 from typing import Any
 
+from aiprod_components.words import WORDS, words_in
+
 MOST_NAMED = 12
 EXAMPLE = "a red star spinning above a blue ring"
-# Marks on letters, such as the vowels of Hindi, which `\w` leaves out, and the joiners of Persian.
-MARKS = "".join(character for character in map(chr, range(0x300, 0x3000)) if unicodedata.category(character)[0] == "M") + "\u200c\u200d"
-WORDS = re.compile(rf"(?:[^\W_]|[{MARKS}])+")
 # Scripts without spaces between words: Thai, Lao, Burmese, Khmer, Chinese characters, kana and their marks.
 UNSPACED = re.compile(
     r"[\u0e01-\u0eff\u1000-\u1049\u1780-\u17d3"
@@ -74,11 +73,6 @@ def warn_of_prompts(prompts: Iterable[str], *, loras: Iterable[str] = ()) -> str
         f'This demo model draws one or two coloured shapes that move ({shapes}), such as "{EXAMPLE}". '
         f"It did not understand: {', '.join(unknown[:MOST_NAMED])}{more}"
     )
-
-
-def words_in(text: str) -> list[str]:
-    """Return the words of a text in any script. Marks that stand alone, as between emoji, are none."""
-    return [word for word in WORDS.findall(text) if any(map(str.isalnum, word))]
 
 
 def unknown_words(prompt: str) -> list[str]:

@@ -14,7 +14,6 @@ from aiprod_components.plan import PlanBuilder
 class Native(VideoRequest, frozen=True):
     """Text (and a first frame) to a video or a picture, as the model's own pipeline makes it."""
 
-    architectures: ClassVar[tuple[str, ...]] = ("diffusers",)
     refines: ClassVar[bool] = False
     unused: ClassVar[frozenset[str]] = frozenset(("double_frame_rate", "next_prompts", "extends", *JUDGED))
     pipeline: Literal["native"] = "native"

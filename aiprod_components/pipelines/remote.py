@@ -17,7 +17,6 @@ BLANK = " "
 class Remote(VideoRequest, frozen=True):
     """Text (and a first frame) to a video, as the server of the model makes it."""
 
-    architectures: ClassVar[tuple[str, ...]] = ("remote",)
     refines: ClassVar[bool] = False
     unused: ClassVar[frozenset[str]] = frozenset(
         ("loras", "camera", "double_frame_rate", "next_prompts", "extends", "output_format", *JUDGED)

@@ -48,7 +48,6 @@ class VideoRequest(BaseModel, frozen=True):
     """
 
     model_config = ConfigDict(extra="forbid")
-    architectures: ClassVar[tuple[str, ...]] = ("aiprod", "ltx2")  # of the families that have this pipeline
     needs_sound: ClassVar[bool] = False  # whether only families with sound have it
     has_pictures: ClassVar[bool] = True  # False: the result is a sound file
     refines: ClassVar[bool] = True  # whether a draft is upsampled and refined
@@ -140,7 +139,7 @@ class VideoRequest(BaseModel, frozen=True):
     @classmethod
     def family_fault(cls, family: Family) -> str | None:
         """Return why a family does not have this pipeline, or None."""
-        if family.architecture not in cls.architectures:
+        if cls.model_fields["pipeline"].default not in family.architecture.pipelines:
             return f"is not for {family.name}; leave pipeline out, or name another model"
         if cls.needs_sound and not family.makes_sound:
             return f"is for families with sound, and {family.name} has none; name another model"

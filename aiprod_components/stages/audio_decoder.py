@@ -14,7 +14,9 @@ from aiprod_components.tensors import AudioLatents, Latents, Waveform
 from aiprod_components.values import Video
 
 
-class AudioDecoder:
+class SoundDecoder:
+    """Each architecture with sound has a subclass with `_decode`."""
+
     def __init__(self, family: Family, *, device: torch.device) -> None:
         self._vae: Any = family.load("audio_vae").to(device)
         self._vocoder: Any = family.load("vocoder").to(device)
@@ -28,7 +30,7 @@ class AudioDecoder:
         return made
 
     def _decode(self, audio: Float[Tensor, "1 A L F"]) -> Waveform:
-        return Waveform(self._vocoder(self._vae.decode(audio.to(self._device))).cpu(), self._vocoder.config.sample_rate)
+        raise NotImplementedError
 
 
 def _audio_of(call: DecodeAudio | DecodeSound) -> Float[Tensor, "1 A L F"]:

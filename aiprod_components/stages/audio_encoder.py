@@ -15,7 +15,9 @@ from aiprod_components.tensors import AudioLatents, Waveform
 PLAYED_RATE = 48_000
 
 
-class AudioEncoder:
+class SoundEncoder:
+    """Each architecture with sound has a subclass with `_encode`."""
+
     def __init__(self, family: Family, *, device: torch.device) -> None:
         self._vae: Any = family.load("audio_vae").to(device)
         self._grid, self._device = family.grid, device
@@ -32,10 +34,7 @@ class AudioEncoder:
         return made
 
     def _encode(self, call: EncodeSound, progress: Progress) -> Float[Tensor, "1 A L F"]:
-        config = self._vae.config
-        seconds = self._grid.audio_tokens_of(call.video) / config.latent_rate
-        samples = read_samples(call, rate=config.sample_rate, start=call.start, seconds=seconds, progress=progress)
-        return self._vae.encode(self._vae.spectrogram(samples[None].to(self._device))).cpu()
+        raise NotImplementedError
 
 
 def read_samples(call: EncodeSound | ReadSound, *, rate: int, start: float, seconds: float, progress: Progress) -> Float[Tensor, "2 N"]:

@@ -1,6 +1,6 @@
 """The interfaces of stages, and of the progress that they report."""
 
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from typing import Any, Protocol, TypeVar, runtime_checkable
 
 from jaxtyping import UInt8
@@ -136,3 +136,12 @@ def run_steps(
         watch(before, state)
         progress.advance(state.done, state.total)
     return stage.finish(state)
+
+
+def take_steps(steps: Sequence[Any], predict: Callable[[list[Any]], Iterable[Any]]) -> list[Any]:
+    """Take the steps of several requests together: what their samplers ask goes through the network as rows of one batch."""
+    while waiting := [step for step in steps if step.is_waiting]:
+        predicted = iter(predict([row for step in waiting for row in step.rows()]))
+        for step in waiting:
+            step.answer({kind: next(predicted) for kind in step.passes})
+    return [step.result() for step in steps]

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from itertools import chain
-from typing import Any, ClassVar, Protocol, cast
+from typing import Protocol, cast
 
 import torch
 from jaxtyping import UInt8
@@ -12,8 +12,9 @@ from torch import Tensor
 from aiprod_components.calls import ChooseByReward, DecodeVideo
 from aiprod_components.families.base import Family
 from aiprod_components.models.reward import RewardHead
+from aiprod_components.stages import make_stage
 from aiprod_components.stages.base import Progress
-from aiprod_components.stages.vae_decoder import VAEDecoder
+from aiprod_components.stages.vae_decoder import VideoDecoder
 from aiprod_components.stages.video_reward import VideoReward
 from aiprod_components.tensors import Latents
 from aiprod_components.values import VideoShape
@@ -34,10 +35,8 @@ class Scorer(Protocol):
 class Reward:
     """Chooses by the operator's VideoReward where the family names one, else by the network `reward` of its weights."""
 
-    decoder: ClassVar[Any] = VAEDecoder
-
     def __init__(self, family: Family, *, device: torch.device) -> None:
-        self._decoder: VAEDecoder = self.decoder(replace(family, watermark=None), device=device)
+        self._decoder: VideoDecoder = make_stage("vae_decoder", replace(family, watermark=None), device=device)
         self._scorer: Scorer = (
             cast(RewardHead, family.load("reward")).to(device) if family.reward is None else VideoReward(family.reward, device=device)
         )

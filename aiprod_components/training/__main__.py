@@ -4,10 +4,10 @@ import argparse
 from pathlib import Path
 
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.families.miniature import SHIPPED_WEIGHTS
+from aiprod_components.lab.objectives.preview import PreviewObjective
+from aiprod_components.lab.recipe_files import read_recipe
+from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.training.devices import check_device
-from aiprod_components.training.objectives.preview import PreviewObjective
-from aiprod_components.training.recipe_files import read_recipe
 from aiprod_components.training.trainer import Trainer
 
 

@@ -15,10 +15,11 @@ import torch
 from einops import rearrange
 from PIL import Image, ImageDraw
 
-from aiprod_components.families import make_family
-from aiprod_components.families.miniature import SHIPPED_WEIGHTS
-from aiprod_components.miniature.world import SceneMix
-from aiprod_components.training.quality import (
+from aiprod_components.architectures import make_family
+from aiprod_components.lab.quality.cameras import cameras, patterns
+from aiprod_components.lab.quality.controls import controls, paths
+from aiprod_components.lab.quality.drafts import best_of, choices, distances
+from aiprod_components.lab.quality.examiner import (
     Examiner,
     Figures,
     Sample,
@@ -28,13 +29,12 @@ from aiprod_components.training.quality import (
     refinement,
     summarize,
 )
-from aiprod_components.training.quality_cameras import cameras, patterns
-from aiprod_components.training.quality_controls import controls, paths
-from aiprod_components.training.quality_drafts import best_of, choices, distances
-from aiprod_components.training.quality_page import render_page, sheet_files
-from aiprod_components.training.quality_pipelines import canny, chained, flow_errors, keyframes, upsamplers
-from aiprod_components.training.quality_sampling import guider_table, language_table, sampler_table, schedule_table
-from aiprod_components.training.quality_sound import sound_in_time, sound_reconstruction
+from aiprod_components.lab.quality.page import render_page, sheet_files
+from aiprod_components.lab.quality.pipelines import canny, chained, flow_errors, keyframes, upsamplers
+from aiprod_components.lab.quality.sampling import guider_table, language_table, sampler_table, schedule_table
+from aiprod_components.lab.quality.sound import sound_in_time, sound_reconstruction
+from aiprod_components.lab.world.scenes import SceneMix
+from aiprod_components.miniature import SHIPPED_WEIGHTS
 
 DOCS = Path(__file__).parents[2] / "docs"
 # Networks that ordinary videos do not depend on.

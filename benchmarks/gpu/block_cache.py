@@ -19,8 +19,8 @@ import torch
 
 from aiprod_cli.inprocess import understand
 from aiprod_client.settings import VideoSettings
-from aiprod_components.families import make_family
-from aiprod_components.families.ltx2 import LTX2Family
+from aiprod_components.architectures import make_family
+from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.local import NoProgress, best_device
 from aiprod_components.plan import fill
 from aiprod_components.stages import make_stage

@@ -31,14 +31,16 @@ import torch
 from torch import nn
 
 from aiprod_capacity.cards import CardKind, find_card
-from aiprod_capacity.outlines import OutlinedLTX2
 from aiprod_capacity.rehearsal import Rehearsal
 from aiprod_cli.inprocess import family_named, understand
 from aiprod_client.settings import VideoSettings
+from aiprod_components.architectures.aiprod.options import BackboneOptions
+from aiprod_components.architectures.ltx2.family import LTX2Family, ltx2_without_weights
+from aiprod_components.architectures.ltx2.options import LTX2Options
+from aiprod_components.architectures.ltx2.outline import OutlinedLTX2
 from aiprod_components.calls import DecodeVideo, Denoise, Refine
 from aiprod_components.errors import ConfigError, InvalidRequestError
-from aiprod_components.families.base import BackboneOptions, Family
-from aiprod_components.families.ltx2 import ComputeOptions, LTX2Family, ltx2_without_weights
+from aiprod_components.families.base import Family
 from aiprod_components.kernels.blocks import PLAIN, kernel, trial_of, works
 from aiprod_components.kernels.float8 import Float8Linear, multiplies
 from aiprod_components.local import NoProgress
@@ -49,10 +51,10 @@ from benchmarks.measuring import RESULTS, circumstances, medians
 
 PROMPT = "waves break on black rocks"
 OPTIONS = {
-    "bfloat16": ComputeOptions(),
-    "float8": ComputeOptions(precision="float8"),
-    "compiled": ComputeOptions(compile=True),
-    "float8_products": ComputeOptions(precision="float8_products", compile=True),
+    "bfloat16": LTX2Options(),
+    "float8": LTX2Options(precision="float8"),
+    "compiled": LTX2Options(compile=True),
+    "float8_products": LTX2Options(precision="float8_products", compile=True),
 }
 OWN_OPTIONS = {"bfloat16": BackboneOptions("bfloat16"), "compiled": BackboneOptions("bfloat16", compile=True)}
 BATCHES = (1, 2, 4, 8)
@@ -160,7 +162,7 @@ def measure(settings: VideoSettings, device: torch.device, *, model: str, repeat
     yield from stages(family, plan, device, forms=forms_of(family, device), repeats=repeats)
     if isinstance(family, LTX2Family):
         try:
-            yield from by_diffusers(drawn(family, ComputeOptions()), settings, device, repeats=repeats)
+            yield from by_diffusers(drawn(family, LTX2Options()), settings, device, repeats=repeats)
         except torch.OutOfMemoryError as error:
             yield {"what": "the rest", "how": "diffusers", "seconds": None, "fault": str(error).partition(". ")[0]}
     yield from kernels(device, tokens=4 if device.type == "cpu" else TOKENS, repeats=repeats)
@@ -208,7 +210,7 @@ def forms_of(family: Family, device: torch.device) -> dict[str, Family]:
     if isinstance(family, LTX2Family):
         return {how: drawn(family, options) for how, options in OPTIONS.items()}
     others = {} if device.type == "cpu" else OWN_OPTIONS
-    return {"float32": family} | {how: replace(family, backbone=options) for how, options in others.items()}
+    return {"float32": family} | {how: replace(family, options=options) for how, options in others.items()}
 
 
 def card_of(device: torch.device) -> CardKind | None:
@@ -239,7 +241,7 @@ def run(family: Family, call: Any, device: torch.device, *, repeats: int) -> tup
     return made, {"seconds": seconds, "peak_gb": peak, "steps_a_second_by_batch": rates}
 
 
-def drawn(family: LTX2Family, options: ComputeOptions) -> DrawnLTX2:
+def drawn(family: LTX2Family, options: LTX2Options) -> DrawnLTX2:
     given: dict[str, Any] = {field.name: getattr(family, field.name) for field in fields(family)}
     given["options"] = options
     return DrawnLTX2(**given)

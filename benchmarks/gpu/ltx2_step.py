@@ -20,14 +20,16 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
+from aiprod_components.architectures.ltx2.denoiser import LTX2FlowStage
+from aiprod_components.architectures.ltx2.family import AUDIO_RATE, DISTILLED_SIGMAS, REFINEMENT_SIGMAS, LTX2Family
+from aiprod_components.architectures.ltx2.folder import VERSIONS
+from aiprod_components.architectures.ltx2.options import LTX2Options
+from aiprod_components.architectures.ltx2.prepare import attention_works, choose_attention, compile_blocks, use_attention
 from aiprod_components.calls import Denoise, Guidance, Refine, Sampling
 from aiprod_components.diffusion.schedulers import TokenShift
 from aiprod_components.families.base import Chaining, Limits, SamplingDefaults
-from aiprod_components.families.ltx2 import AUDIO_RATE, AUTO, DISTILLED_SIGMAS, FLOAT8, REFINEMENT_SIGMAS, ComputeOptions, LTX2Family
-from aiprod_components.families.ltx2_folder import VERSIONS
+from aiprod_components.families.options import AUTO, FLOAT8
 from aiprod_components.models.lora import weight_shapes
-from aiprod_components.stages.ltx2.flow import LTX2FlowStage
-from aiprod_components.stages.ltx2.prepare import attention_works, choose_attention, compile_blocks, use_attention
 from aiprod_components.tensors import Latents, PromptEmbeds
 from aiprod_components.values import LatentGrid, VideoShape
 from benchmarks.gpu.ltx2_flops import Tokens, flops_of
@@ -121,7 +123,7 @@ def measure(precision: str, device: torch.device, *, tiny: bool, repeats: int) -
     """Measure the stage and the network alone, then both compiled if the precision allows it."""
     # One network serves all cases, since two would not fit; only its attention changes.
     network = drawn(blank({**MODEL_23, **(TINY if tiny else {})}), device)
-    family = family_of(ComputeOptions(precision=precision), network)
+    family = family_of(LTX2Options(precision=precision), network)
     stage = LTX2FlowStage(family, transformer="transformer", device=device)
     fastest = choose_attention(AUTO, works=lambda name: attention_works(name, device, dtype=family.dtype))
     cases = cases_of(family)
@@ -173,7 +175,7 @@ def passes_of(stage: LTX2FlowStage, network: Any, case: Case) -> Callable[[], An
     return lambda: [network(**question) for question in asked]
 
 
-def family_of(options: ComputeOptions, network: Any) -> RandomLTX2:
+def family_of(options: LTX2Options, network: Any) -> RandomLTX2:
     """Return what a step needs of the family."""
     layers = network.config["num_layers"]
     return RandomLTX2(

@@ -21,7 +21,8 @@ from typing import Any
 import torch
 from safetensors.torch import save_file
 
-from aiprod_components.families.ltx2 import ComputeOptions, ltx2_without_weights
+from aiprod_components.architectures.ltx2.family import ltx2_without_weights
+from aiprod_components.architectures.ltx2.options import LTX2Options
 from aiprod_components.training.data.cache import Example
 from aiprod_components.training.data.check import Clip
 from aiprod_components.training.data.rows import Row
@@ -52,11 +53,11 @@ def main(arguments: list[str] | None = None) -> int:
     device = torch.device("cpu" if options.tiny else "cuda")
     wishes = {"data": "random", "layers": "both", "device": device.type, "memory": options.memory, "steps": options.steps + UNTIMED}
     recipe = make_recipe(wishes | ({"size": asdict(TINY_VIDEO)} if options.tiny else {}), ltx2_without_weights("2.3", "dev"))
-    family, video = family_of(ComputeOptions(), blank(MODEL_23 | (TINY if options.tiny else {}))), VideoShape(**recipe.size.model_dump())
+    family, video = family_of(LTX2Options(), blank(MODEL_23 | (TINY if options.tiny else {}))), VideoShape(**recipe.size.model_dump())
     recipe, needs = fit_memory(recipe, family, [Clip(Row("random", Path()), bucket=video, with_sound=True)])
     draw_in_main_memory(family.network, device)
     with TemporaryDirectory() as folder:
-        stored = replace(family, options=ComputeOptions(precision=recipe.stored_as or "bfloat16"))
+        stored = replace(family, options=LTX2Options(precision=recipe.stored_as or "bfloat16"))
         figures = {"seconds_a_step": compare(time_steps(recipe, stored, video, folder=Path(folder)), needs.seconds / recipe.steps)}
     if device.type == "cuda":
         figures["memory_gb"] = compare(torch.cuda.max_memory_allocated() / 1e9, needs.memory / 1e9)

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from aiprod_components.families import make_family
+from aiprod_components.architectures import make_family
 from deployments.api.catalogue import UPLOAD_LIMITS
 from deployments.api.documents import ALWAYS, MEANINGS, PROBLEM
 from deployments.api.http import ClusterStatus, make_app

@@ -27,18 +27,12 @@ from pydantic import (
 from pydantic.fields import FieldInfo
 from pydantic_core import from_json
 
-from aiprod_components.calls import EncodePicture, EncodePrompt
 from aiprod_components.errors import InvalidRequestError, UnavailableError, UnknownModelError, shown
 from aiprod_components.families.base import Family
-from aiprod_components.families.miniature import SHIPPED_WEIGHTS
-from aiprod_components.miniature.given_pictures import warn_of_pictures
-from aiprod_components.miniature.small_drafts import warn_of_draft
-from aiprod_components.miniature.vocabulary import warn_of_prompts
 from aiprod_components.pipelines import PIPELINES, build_request, choose_pipeline, defaults_of, explain, fields_of, pipelines_of
 from aiprod_components.pipelines.first_frame import makes_stills, plan_video
 from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.plan import Plan
-from aiprod_components.values import Picture
 from deployments.api.body import Body, check_count, check_marks, drop_blanks, drop_unknown_empty, whole_numbers
 from deployments.api.uploads import MEDIA, MEDIA_NAMES, Uploads, unwrap_media
 
@@ -105,18 +99,14 @@ class PlannedRequest:
 def plan_request(
     request: VideoRequest, *, family: Family, families: Mapping[str, Family], options: JobFields, warnings: Iterable[str] = ()
 ) -> PlannedRequest:
-    """Plan a request, and add what its client should know of it to the `warnings`. Decodes pictures for the miniature.
+    """Plan a request, and add what its client should know of it to the `warnings`. May decode its pictures.
 
     One of the `families` may make its first frame.
     """
     plan = plan_video(request, family=family, families=families)
     said = [*warnings, *request.warnings_for(family)]
-    if family.weights == SHIPPED_WEIGHTS:
-        encoded = [step.call.picture for step in plan.steps if isinstance(step.call, EncodePicture)]
-        pictures = [picture for picture in encoded if isinstance(picture, Picture)]
-        prompts = [request.prompt, *request.next_prompts] if any(isinstance(step.call, EncodePrompt) for step in plan.steps) else []
-        said += filter(None, (warn_of_prompts(prompts, loras=[lora.name for lora in request.loras]), warn_of_pictures(pictures)))
-        said += filter(None, [warn_of_draft(plan, video=request.video, sides=request.sides(family))])
+    if (warn := family.architecture.warnings) is not None:
+        said += warn.load()(family, request, plan)
     return PlannedRequest(family, request, plan, options.priority, options.webhook_url or None, tuple(said))
 
 

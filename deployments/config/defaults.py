@@ -1,11 +1,13 @@
 """Options of each Serve deployment that serve_config.yaml need not repeat; an option that it sets replaces the one here.
 
 `deployments/graph.py` gives these to Serve, so this table holds only what an operator seldom decides. Replicas, CPUs, GPUs, pools and
-threads belong in serve_config.yaml. The autoscaling policy imports this module in Serve's controller: keep it free of other imports.
+threads belong in serve_config.yaml. The autoscaling policy imports this module in Serve's controller: keep its imports small.
 """
 
 from collections.abc import Mapping
 from typing import Any
+
+from aiprod_components.stage_table import STAGES, StageKind
 
 FAMILY, INGRESS, DISPATCHER = "family", "ingress", "dispatcher"  # the deployments beside the stages
 FAMILY_BUILDER, API_BUILDER = "deployments.graph:family", "deployments.graph:api"  # import paths of the applications
@@ -23,26 +25,15 @@ def _options(*, ongoing: int, queued: int, drain: float = 60, health_period: flo
     }
 
 
-# Configs may leave out the stages for sound, reward and optical flow: these must fit beside what the config plans for.
-LIGHT = {"ray_actor_options": {"num_cpus": 0.02}}
+def _stage_options(stage: StageKind) -> dict[str, Any]:
+    light = {"ray_actor_options": {"num_cpus": 0.02}} if stage.is_light else {}
+    return _options(ongoing=stage.ongoing, queued=stage.queued, drain=stage.drain) | light
 
-# Of the calls that a replica accepts, one computes while the others fetch their inputs, publish or wait. It takes urgent ones first, and
-# denoiser and refiner choose anew after each step. More calls wait in their caller in the order of their arrival, where any replica that
-# becomes free takes them. Draining must outlast the longest step: Serve also stops busy replicas.
+
+# A replica takes urgent calls first, and denoiser and refiner choose anew after each step. More calls wait in their caller in the order of
+# their arrival, where any replica that becomes free takes them.
 DEFAULTS: Mapping[str, Mapping[str, Any]] = {
-    "prompt_enhancer": _options(ongoing=1, queued=32, drain=300),
-    "text_encoder": _options(ongoing=2, queued=64),
-    "vae_encoder": _options(ongoing=2, queued=64),
-    "audio_encoder": _options(ongoing=2, queued=64) | LIGHT,
-    "denoiser": _options(ongoing=4, queued=32, drain=300),
-    "reward": _options(ongoing=1, queued=32, drain=300) | LIGHT,
-    "upsampler": _options(ongoing=1, queued=32),
-    "refiner": _options(ongoing=4, queued=32, drain=300),
-    "audio_decoder": _options(ongoing=1, queued=32) | LIGHT,
-    "vae_decoder": _options(ongoing=1, queued=32, drain=120),
-    "optical_flow": _options(ongoing=1, queued=64, drain=300) | LIGHT,
-    # It waits for other servers: so many videos at once, and a process that ends leaves them there.
-    "engine": _options(ongoing=64, queued=64),
+    **{name: _stage_options(stage) for name, stage in STAGES.items()},
     # No `autoscaling_config` here: it would win over a `num_replicas` that a config sets.
     FAMILY: {
         "max_ongoing_requests": 64,

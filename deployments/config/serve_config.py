@@ -23,9 +23,9 @@ from ray.serve.schema import (
 
 from aiprod_components.errors import AiprodError, ConfigError
 from aiprod_components.families.base import VIDEO_REWARD_FILES, Family
-from aiprod_components.families.remote import RemoteFamily
 from aiprod_components.families.stage_weights import with_weights
-from aiprod_components.stages import STAGES, stages_of
+from aiprod_components.stage_table import STAGES
+from aiprod_components.stages import stages_of
 from aiprod_components.text_files import YamlFile, read_yaml
 from aiprod_components.written_values import correct, describe, meant_or_all, named
 from deployments.config.autoscaling import policy_faults, slot_faults
@@ -223,8 +223,8 @@ def _stage_faults(application: Mapping[str, Any], family: Family) -> Iterator[st
             yield f"{at}.user_config.prompts: this stage encodes no prompts; move them to text_encoder"
         if len(deployment.get("placement_group_bundles") or []) > 1 and (fault := family.sharing_fault(stage)):
             yield f"{at}: {fault}"
-        if stage == "engine" and isinstance(family, RemoteFamily) and family.engine.swaps_results and _may_have_several(deployment):
-            yield f"{at} may have several replicas, and {family.engine.title} swaps videos that overlap; set num_replicas: 1"
+        if _may_have_several(deployment) and (fault := family.replicas_fault(stage)):
+            yield f"{at} may have several replicas, and {fault}; set num_replicas: 1"
 
 
 def _may_have_several(deployment: Mapping[str, Any]) -> bool:

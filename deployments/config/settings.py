@@ -4,14 +4,13 @@ import math
 import os
 import re
 from pathlib import Path
-from typing import Annotated, Self
+from typing import TYPE_CHECKING, Annotated, Any, Self, get_args, get_origin, get_type_hints
 
 from limits import parse
-from pydantic import BaseModel, ConfigDict, Field, ValidationError, ValidatorFunctionWrapHandler, field_validator, model_validator
+from pydantic import BaseModel, ConfigDict, Field, create_model, field_validator, model_validator
 
-from aiprod_components.families import make_family
+from aiprod_components.architectures import ARCHITECTURES, make_family
 from aiprod_components.families.base import Family
-from aiprod_components.written_values import SWITCHES
 from deployments.outgoing import OutgoingPolicy
 
 MOST_DAYS = 400  # of analytics
@@ -22,73 +21,42 @@ class _Strict(BaseModel):
     model_config = ConfigDict(extra="forbid", frozen=True)
 
 
-class VideoDefaults(_Strict):
-    """The video that a request without these fields gets."""
+class CommonArgs(_Strict):
+    """The args of a family in every architecture."""
 
-    size: str = Field(pattern=r"^[1-9]\d{1,4}x[1-9]\d{1,4}$")
-    num_frames: int = Field(ge=1)
-    fps: float = Field(ge=1, le=120)
+    name: str = Field(description="The model's name in requests, and that of its application.")
+    weights: str | None = Field(default=None, description="A folder, or `random`; by default the weights that the family ships with.")
+    loras: str | None = Field(default=None, description="A folder with LoRAs beside those in the weights' folder.")
+    prompt_enhancer: str | None = Field(default=None, description="A `transformers` folder of a causal language model.")
+    depth_estimator: str | None = Field(
+        default=None, description="A `transformers` folder of a depth estimation model, for control `depth`."
+    )
+    pose_estimator: str | None = Field(default=None, description="A `transformers` folder of a ViTPose model, for control `pose`.")
+    reward: str | None = Field(
+        default=None, description="A folder of VideoReward, which chooses between drafts; by default the weights' own, or the denoiser."
+    )
+    watermark: str | None = Field(default=None, description="In every frame: visible, invisible, or your own as package.module:factory.")
 
 
-class FamilyArgs(_Strict):
-    """A model family to serve.
+def _option_fields() -> dict[str, Any]:
+    """Return the options of all architectures as fields that may be left out."""
+    hints = {
+        name: get_type_hints(architecture.options, include_extras=True)[name]
+        for architecture in ARCHITECTURES.values()
+        for name in architecture.options.names()
+    }
+    parts = {name: get_args(hint) if get_origin(hint) is Annotated else (hint, Field()) for name, hint in hints.items()}
+    return {name: (Annotated[kind | None, *notes], None) for name, (kind, *notes) in parts.items()}
 
-    weights          folder, or `random`; default: the weights that the family ships with
-    loras            folder with LoRAs beside those in the weights' folder
-    prompt_enhancer  `transformers` folder of a causal language model; default: prompts stay as they are
-    depth_estimator  `transformers` folder of a depth estimation model, for control `depth` of pipeline ic_lora
-    pose_estimator   `transformers` folder of a ViTPose model, for control `pose`
-    reward           folder of VideoReward, which chooses between drafts; default: the weights' own reward model, or the denoiser
-    watermark        put into every frame: "visible", "invisible", or an operator's own as package.module:factory
 
-    Options of ltx2, the first value being the default: `variant` (by the checkpoint, dev, distilled), `precision` (bfloat16, float32,
-    float8, float8_products), `compile` (false, true), `attention` (auto, flash3, xformers, native), `offload` (none, group), `tiling` of
-    the VAE (auto, always, never) and `cache` (0: off; otherwise a threshold).
+if TYPE_CHECKING:
+    WithOptions = CommonArgs
+else:
+    WithOptions = create_model("WithOptions", __base__=CommonArgs, **_option_fields())
 
-    Options of aiprod and the miniature: `precision` (float32, bfloat16), `compile` (false, true) and `cache` (0: off; else a threshold).
 
-    Options of a model on other servers:
-
-    url              address of its server up to /v1, or a list of several, each of one server
-    engine           what answers there, such as vllm-omni
-    model            the model's name there; default: the server's own
-    key_variable     environment variable with the API key, present on every node that runs `engine`
-    in_flight        videos that each server gets at once from each replica of `engine`; default: 1
-    defaults         size, num_frames and fps of requests that name none
-    """
-
-    name: str
-    weights: str | None = None
-    loras: str | None = None
-    prompt_enhancer: str | None = None
-    depth_estimator: str | None = None
-    pose_estimator: str | None = None
-    reward: str | None = None
-    watermark: str | None = None
-    variant: str | None = None
-    precision: str | None = None
-    compile: bool | None = None
-    attention: str | None = None
-    offload: str | None = None
-    tiling: str | None = None
-    cache: float | None = None
-    url: str | list[str] | None = None
-    engine: str | None = None
-    model: str | None = None
-    key_variable: str | None = None
-    in_flight: int | None = Field(default=None, ge=1, le=64)
-    defaults: VideoDefaults | None = None
-
-    @field_validator("cache", mode="wrap")
-    @classmethod
-    def _check_cache(cls, given: object, check: ValidatorFunctionWrapHandler) -> float | None:
-        # Only rewords a refusal: Serve itself validates leniently, and takes false as 0.
-        try:
-            return check(given)
-        except ValidationError as error:
-            if str(given).casefold() in SWITCHES:
-                raise ValueError("must be a number: write 0 for off, or a threshold such as 0.1") from error
-            raise
+class FamilyArgs(WithOptions):
+    """A model family to serve: `CommonArgs`, and the options of its architecture."""
 
     def make(self) -> Family:
         """Build the family. Raises AiprodError for an unknown name or unusable weights."""

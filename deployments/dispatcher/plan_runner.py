@@ -13,7 +13,6 @@ from ray.serve.handle import DeploymentHandle
 
 from aiprod_components.errors import CancelledError, UnavailableError
 from aiprod_components.plan import Plan, Step
-from aiprod_components.stages import REQUIRED
 from deployments.head.peer import connected
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import KeptStep, Order
@@ -22,7 +21,7 @@ REPLICA_LOST = (RayActorError, ObjectLostError, NodeDiedError, WorkerCrashedErro
 STOP_SECONDS = 30.0  # that cancelled stages have to end their current step
 
 
-def find_stages(family: str, *, stages: Iterable[str] = REQUIRED) -> dict[str, DeploymentHandle]:
+def find_stages(family: str, *, stages: Iterable[str]) -> dict[str, DeploymentHandle]:
     """Return handles to these stages of a family. Asks Serve's controller. Raises UnavailableError when the family is not deployed."""
     try:
         return {stage: connected(serve.get_deployment_handle(stage, app_name=family)) for stage in stages}

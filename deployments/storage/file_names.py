@@ -3,8 +3,8 @@
 import re
 from urllib.parse import quote
 
-from aiprod_components.miniature.vocabulary import words_in
 from aiprod_components.values import SOUND_TYPES
+from aiprod_components.words import words_in
 
 LONGEST_WORDS, ID_DIGITS = 40, 6
 EXTENSIONS = {media_type: extension for extension, media_type in SOUND_TYPES.items()}  # of others the type's own name

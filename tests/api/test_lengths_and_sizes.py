@@ -9,10 +9,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.families import make_family
-from aiprod_components.families.aiprod import RANDOM
-from aiprod_components.families.base import Limits
+from aiprod_components.families.base import RANDOM, Limits
 from aiprod_components.values import VideoShape
 from deployments.api.body import Body
 from deployments.api.catalogue import describe_plan

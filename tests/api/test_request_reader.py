@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from aiprod_components.families import make_family
+from aiprod_components.architectures import make_family
 from aiprod_components.pipelines import pipelines_of
 from aiprod_components.pipelines.guided_request import GuidedRequest
 from deployments.api.body import Body, parse_json

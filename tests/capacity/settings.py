@@ -6,7 +6,7 @@ from aiprod_capacity.pools import Pools
 from aiprod_capacity.scenario import Setting
 from aiprod_capacity.times import Times
 from aiprod_capacity.traffic import Traffic
-from aiprod_components.families import make_family
+from aiprod_components.architectures import make_family
 
 DRAFT = {"model": "miniature", "pipeline": "distilled", "size": "64x64", "num_frames": 5}
 STAGES = ("text_encoder", "denoiser", "upsampler", "refiner", "vae_decoder")

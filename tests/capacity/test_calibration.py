@@ -15,8 +15,8 @@ from aiprod_capacity.serve_config import Served
 from aiprod_capacity.simulate import simulate
 from aiprod_capacity.times import Contention, Hop, Overhead, StageTime
 from aiprod_capacity.traffic import Traffic
+from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.families import make_family
 from deployments.api.body import Body
 from deployments.api.request_reader import RequestReader
 from deployments.jobs.work import graph_of

@@ -18,8 +18,8 @@ from aiprod_cli import made_config
 from aiprod_cli.inprocess import understand
 from aiprod_cli.main import app
 from aiprod_client.settings import VideoSettings
+from aiprod_components.architectures import make_family
 from aiprod_components.errors import ConfigError, InvalidRequestError
-from aiprod_components.families import make_family
 from aiprod_components.kernels.convolution import WITH_ONEDNN, Conv3d
 from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import OtherFamily

@@ -16,7 +16,7 @@ from aiprod_cli import made_config
 from aiprod_cli.local_server import ServerError, free_port, running_server
 from aiprod_cli.made_config import make_config
 from aiprod_cli.memory_check import check_memory, warning_of_memory
-from aiprod_components.families import make_family
+from aiprod_components.architectures import make_family
 from aiprod_components.families.base import Family
 from aiprod_components.stages import stages_of
 from tests.diffusers.models import write_model

@@ -17,9 +17,9 @@ from aiprod_capacity.simulate import simulate
 from aiprod_capacity.slo import parse_slo
 from aiprod_capacity.times import Overhead
 from aiprod_capacity.traffic import Columns, Traffic
+from aiprod_components.architectures import make_family
+from aiprod_components.architectures.ltx2.family import ltx2_without_weights
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.families import make_family
-from aiprod_components.families.ltx2 import ltx2_without_weights
 from tests.capacity.lines import arrivals, tandem
 from tests.capacity.settings import DRAFT, SECONDS, STAGES, cpu_pools, gpu_pools, setting, times, traffic
 

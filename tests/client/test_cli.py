@@ -15,7 +15,7 @@ from typer.testing import CliRunner, Result
 
 from aiprod_cli.main import app
 from aiprod_cli.outputs import write_output
-from aiprod_components.families import make_family
+from aiprod_components.architectures import make_family
 from aiprod_components.pipelines import pipelines_of
 from tests.bodies import footage, picture
 from tests.nobody import NOBODY

@@ -4,9 +4,9 @@ import pytest
 
 from aiprod_cli import inprocess
 from aiprod_client import Keyframe, VideoSettings
+from aiprod_components.architectures import make_family
 from aiprod_components.calls import Denoise, LoraUse
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.families import make_family
 from tests.bodies import picture
 
 FAMILY = make_family("miniature")

@@ -20,8 +20,8 @@ from aiprod_cli import made_config, memory_check
 from aiprod_cli import main as cli
 from aiprod_cli.local_server import LOOPBACK, Server, ServerError, free_port, hold_port, running_server
 from aiprod_client import Client
+from aiprod_components.architectures import make_family
 from aiprod_components.errors import ConfigError
-from aiprod_components.families import make_family
 from deployments.config.settings import FamilyArgs
 
 ROOT = Path(__file__).parents[2]

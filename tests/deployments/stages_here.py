@@ -9,10 +9,11 @@ import pytest
 from ray.exceptions import RayError, RayTaskError, TaskCancelledError
 from ray.serve.exceptions import RayServeException
 
-from aiprod_components.families import make_family
+from aiprod_components.architectures import make_family
 from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.storage import dump_request
-from aiprod_components.stages import STAGES, stages_of
+from aiprod_components.stage_table import STAGES
+from aiprod_components.stages import stages_of
 from aiprod_components.values import Finding
 from deployments.config.settings import ApiArgs
 from deployments.dispatcher import dispatcher as module
@@ -171,7 +172,9 @@ def claim_nothing(patch: pytest.MonkeyPatch, dispatcher: Dispatcher) -> None:
 @asynccontextmanager
 async def working(args: ApiArgs, stages: Stages, monkeypatch: pytest.MonkeyPatch, **config: Any) -> AsyncIterator[Dispatcher]:
     """A dispatcher that works on the jobs of these arguments."""
-    monkeypatch.setattr("aiprod_components.families._with_sound", lambda family: family)  # steps are a chain, as in `FAMILY`
+    monkeypatch.setattr(
+        "aiprod_components.architectures.aiprod.sizes._with_sound", lambda family: family
+    )  # steps are a chain, as in `FAMILY`
     stand_in_for_serve(monkeypatch, stages.handles, [family.name for family in args.families], absent=stages.absent)
     dispatcher = stages.dispatcher = Dispatcher(args)
     await dispatcher.reconfigure({"slots": 2, "lease_seconds": 15, **config})

@@ -11,8 +11,8 @@ import pytest
 from ray import serve
 from ray.util.state import list_actors
 
+from aiprod_components.architectures import make_family
 from aiprod_components.errors import UnavailableError
-from aiprod_components.families import make_family
 from aiprod_components.families.trained_loras import publish
 from aiprod_components.local import LocalStages, best_device
 from aiprod_components.local import run_plan as run_here
@@ -116,7 +116,7 @@ def test_both_denoisers_make_the_same_frames(graph: Graph):
 @pytest.mark.usefixtures("graph")
 def test_a_family_that_is_not_deployed_may_come():
     with pytest.raises(UnavailableError, match="model ltx2 is not running yet"):
-        find_stages("ltx2")
+        find_stages("ltx2", stages=["denoiser"])
 
 
 BAD = {

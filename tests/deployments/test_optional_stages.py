@@ -9,13 +9,13 @@ import yaml
 
 from aiprod_components.calls import EnhancePrompt
 from aiprod_components.errors import ConfigError
-from aiprod_components.stages import AIPROD_STAGES, REQUIRED
 from deployments.config.settings import FamilyArgs
 from deployments.dispatcher import plan_runner as runner
 from deployments.dispatcher.plan_runner import find_stages
 from deployments.graph import check_config, family
 from deployments.messages.orders import Order
 from deployments.stage.replica import StageReplica
+from tests.stage_classes import REQUIRED, stand_in
 from tests.video_reward import make_video_reward
 
 CONFIG = Path(__file__).parents[2] / "serve_config.yaml"
@@ -94,12 +94,12 @@ def test_options_of_an_optional_stage_that_nobody_asked_for_are_named(tmp_path):
 
 def test_handles_are_made_only_for_the_familys_stages(monkeypatch):
     monkeypatch.setattr(runner.serve, "get_deployment_handle", lambda stage, app_name: SimpleNamespace(options=lambda: (app_name, stage)))
-    assert find_stages("miniature") == {stage: ("miniature", stage) for stage in REQUIRED}
-    assert find_stages("miniature", stages=AIPROD_STAGES)["prompt_enhancer"] == ("miniature", "prompt_enhancer")
+    assert find_stages("miniature", stages=REQUIRED) == {stage: ("miniature", stage) for stage in REQUIRED}
+    assert find_stages("miniature", stages=["prompt_enhancer"])["prompt_enhancer"] == ("miniature", "prompt_enhancer")
 
 
 def test_an_enhanced_prompt_travels_from_replica_to_replica(monkeypatch):
-    monkeypatch.setitem(AIPROD_STAGES, "prompt_enhancer", Shouting)
+    stand_in(monkeypatch, "prompt_enhancer", Shouting)
     replica = StageReplica(FamilyArgs(name="miniature"), "prompt_enhancer")
     sealed = asyncio.run(replica.run(Order("enhanced", EnhancePrompt("ein Ball"))))
     assert sealed.open() == "ein Ball!" and type(sealed.open()) is str

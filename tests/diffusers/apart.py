@@ -19,8 +19,8 @@ import torch
 from PIL import Image
 from safetensors.torch import load_file, save_file
 
-from aiprod_components.families import make_family
-from aiprod_components.families.diffusers import DiffusersFamily
+from aiprod_components.architectures import make_family
+from aiprod_components.architectures.diffusers.family import DiffusersFamily
 from aiprod_components.local import run_plan
 from aiprod_components.pipelines import parse_request
 from aiprod_components.stages import make_stage, stages_of

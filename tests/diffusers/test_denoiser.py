@@ -10,15 +10,15 @@ import torch.nn.functional as F
 from einops import rearrange
 from torch import nn
 
+from aiprod_components.architectures import make_family
+from aiprod_components.architectures.diffusers import preview
+from aiprod_components.architectures.diffusers.preview import fit_colours, photographic_noise
 from aiprod_components.calls import Sample
 from aiprod_components.errors import CancelledError, ConfigError, NumericalError
-from aiprod_components.families import make_family
 from aiprod_components.local import LocalStages, NoProgress
 from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import fill
 from aiprod_components.stages import make_stage
-from aiprod_components.stages.diffusers import preview
-from aiprod_components.stages.diffusers.preview import fit_colours, photographic_noise
 from deployments.stage.progress import CallProgress
 from tests.diffusers.conftest import FolderOf
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from aiprod_components.families import make_family
+from aiprod_components.architectures import make_family
 from aiprod_components.stages import stages_of
 from deployments.graph import check_config
 from k8s.render import POOL

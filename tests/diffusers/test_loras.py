@@ -11,11 +11,11 @@ import pytest
 import torch
 from safetensors.torch import save_file
 
+from aiprod_components.architectures import make_family
+from aiprod_components.architectures.hf.adapters import Adapters
 from aiprod_components.calls import LoraUse
 from aiprod_components.errors import ConfigError, InvalidRequestError
-from aiprod_components.families import make_family
 from aiprod_components.families.base import Family
-from aiprod_components.stages.ltx2.adapters import Adapters
 from deployments.api.body import parse_json
 from deployments.api.catalogue import list_models
 from deployments.api.request_reader import RequestReader

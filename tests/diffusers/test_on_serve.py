@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from openai import OpenAI
 
-from aiprod_components.families import make_family
+from aiprod_components.architectures import make_family
 from aiprod_components.stages import stages_of
 from tests.diffusers.conftest import FolderOf
 from tests.faults.chaos import await_all, pids_of

@@ -8,20 +8,20 @@ import pytest
 import torch
 from torch import nn
 
-from aiprod_capacity.placed_stages import float8_shares
 from aiprod_capacity.rehearsal import Rehearsal, cut_after
-from aiprod_components.families import make_family
-from aiprod_components.families.diffusers import DiffusersFamily
-from aiprod_components.families.ltx2 import FLOAT8, PRECISIONS, PRODUCTS
+from aiprod_components.architectures import make_family
+from aiprod_components.architectures.diffusers.family import DiffusersFamily
+from aiprod_components.architectures.hf import placement
+from aiprod_components.architectures.hf.options import PRECISIONS
+from aiprod_components.families.options import FLOAT8, PRODUCTS
 from aiprod_components.local import LocalStages
-from aiprod_components.stages.ltx2 import prepare
 from tests.diffusers import test_loras
 from tests.diffusers.conftest import FolderOf
 from tests.diffusers.models import MODELS
 from tests.diffusers.true_sizes import bytes_in_bfloat16, true_networks
 from tests.small_videos import CPU, NEAR, distances, plan_small_video, run_steps
 
-PREPARE = {"text_encoder": prepare.prepare_encoder, "denoiser": prepare.place_transformer}
+PREPARE = {"text_encoder": placement.prepare_encoder, "denoiser": placement.place_transformer}
 
 
 def models(*, quick: Collection[str], of: Iterable[str] = MODELS) -> list[Any]:
@@ -39,7 +39,7 @@ def bytes_of(networks: Iterable[nn.Module]) -> int:
 @pytest.fixture(autouse=True)
 def _any_width(monkeypatch: pytest.MonkeyPatch) -> None:
     """Cards multiply layers in float8 whose widths are multiples of 16, as the real ones are and few of the tiny ones."""
-    monkeypatch.setattr(prepare, "MULTIPLE", 1)
+    monkeypatch.setattr(placement, "MULTIPLE", 1)
 
 
 # Quick: UMT5; T5 beside CLIP; Qwen with eyes, whose first layer is no embedding.
@@ -87,4 +87,4 @@ def test_the_share_that_float8_leaves_of_a_true_model_is_that_of_its_row(name: s
     for stage, prepared in PREPARE.items():
         networks = [prepared(each, family.options, device=torch.device("meta")) for each in true_networks(name, family, stage)]
         shares[stage] = bytes_of(networks) / bytes_in_bfloat16(networks)
-    assert float8_shares(family) == pytest.approx(shares, abs=0.01)
+    assert family.float8_shares == pytest.approx(shares, abs=0.01)

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 import torch
 
+from aiprod_components.architectures import make_family
 from aiprod_components.errors import AiprodError, InvalidRequestError
-from aiprod_components.families import make_family
 from aiprod_components.local import LocalStages, run_plan
 from aiprod_components.pipelines import parse_request
 from aiprod_components.stages import make_stage

@@ -6,8 +6,8 @@ from typing import Any
 import torch
 from torch import nn
 
-from aiprod_capacity.outlines import build_network
-from aiprod_components.families.diffusers import DiffusersFamily
+from aiprod_components.architectures.diffusers.family import DiffusersFamily
+from aiprod_components.architectures.hf.outline import build_network
 
 Sizes = Mapping[str, Any]  # where a config differs from the defaults of its class
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import torch
 from safetensors.torch import load_file, save_file
 
-from aiprod_components.families.miniature import SHIPPED_WEIGHTS
+from aiprod_components.miniature import SHIPPED_WEIGHTS
 
 
 def perturbed(folder: Path, network: str, *, seed: int = 1, by: float = 0.05) -> Path:

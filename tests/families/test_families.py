@@ -6,10 +6,10 @@ import shutil
 import pytest
 import torch
 
+from aiprod_components.architectures import make_family
+from aiprod_components.architectures.aiprod.sizes import BACKBONE
 from aiprod_components.errors import CheckpointError, UnknownModelError
-from aiprod_components.families import make_family
-from aiprod_components.families.aiprod import BACKBONE
-from aiprod_components.families.miniature import SHIPPED_WEIGHTS
+from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.models.backbone import BackboneConfig, HybridBackbone
 from aiprod_components.models.networks import NETWORKS
 

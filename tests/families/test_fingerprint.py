@@ -1,18 +1,20 @@
 """A family's fingerprint changes with everything that results depend on, and with nothing else."""
 
-import ast
 import json
 import os
 import shutil
 from collections.abc import Callable
 from dataclasses import replace
+from itertools import accumulate
 from pathlib import Path
 
 import pytest
+from safetensors import safe_open
 
-from aiprod_components.families import fingerprint, make_family
+from aiprod_components.architectures import make_family
+from aiprod_components.families import fingerprint
 from aiprod_components.families.base import Family
-from aiprod_components.families.miniature import SHIPPED_WEIGHTS
+from aiprod_components.miniature import SHIPPED_WEIGHTS
 
 
 @pytest.fixture
@@ -55,7 +57,7 @@ def test_another_file_is_another_fingerprint(change: str, folders: Path):
 
 def test_a_large_language_model_is_not_read_whole(folders: Path, monkeypatch: pytest.MonkeyPatch):
     with (folders / "llm/model.safetensors").open("r+b") as file:
-        file.truncate(2 * fingerprint.SAMPLES * fingerprint.BLOCK)
+        file.truncate(2 * fingerprint.WHOLE)
     whole: list[str] = []
     monkeypatch.setattr(fingerprint, "digest_of_file", lambda file: whole.append(file.name) or "")
     before = family_in(folders).fingerprint
@@ -129,54 +131,53 @@ def test_every_family_has_its_own_and_a_change_of_its_tables_is_another(folders:
     assert len({family.fingerprint, *(other.fingerprint for other in others)}) == 1 + len(others)
 
 
-SOURCE = """
-'''Blend two tensors.'''
-from dataclasses import dataclass
+def test_every_byte_of_the_code_counts(tmp_path: Path):
+    for name, argument in (("one", "value"), ("other", "None")):
+        write(tmp_path / name / "pipeline.py", f"def reach(value):\n    raise Reached({argument})\n")
+    assert fingerprint.digest_of_code(tmp_path / "one") != fingerprint.digest_of_code(tmp_path / "other")
 
 
-@dataclass
-class Blend:
-    share: float = 0.5
-
-    def mix(self, one, other):
-        if self.share < 0:
-            raise ValueError("share is below 0")
-        return one * self.share + other
-"""
-REWORDINGS: dict[str, tuple[str, str]] = {
-    "a docstring": ("Blend two tensors.", "Mix two tensors."),
-    "a new docstring": ("    share: float", "    '''Their weights.'''\n\n    share: float"),
-    "a comment": ("return one", "# the sum\n        return one"),
-    "formatting": ("one * self.share + other", "(one*self.share\n            + other)"),
-    "an annotation": ("mix(self, one, other)", "mix(self, one: float, other: float) -> float"),
-    "the text of an error": ("share is below 0", "share must be positive"),
-}
-REWRITINGS: dict[str, tuple[str, str]] = {
-    "an operator": ("* self.share +", "* self.share -"),
-    "a default": ("0.5", "0.25"),
-    "a field": ("share: float = 0.5", "share: float = 0.5\n    more: int = 0"),
-    "a condition": ("self.share < 0", "self.share <= 0"),
-    "the kind of an error": ("ValueError", "KeyError"),
-}
+@pytest.fixture
+def checkpoint(tmp_path: Path) -> tuple[Path, dict[str, int]]:
+    """A file of 2 GB without content on the disk, and where its tensors begin: small ones lie between large ones."""
+    sizes = {f"{kind}.{number}": size for number in range(4) for kind, size in (("weight", 500_000_123), ("norm", 64))}
+    ends = list(accumulate(sizes.values()))
+    entries = {
+        name: {"dtype": "U8", "shape": [size], "data_offsets": [end - size, end]}
+        for (name, size), end in zip(sizes.items(), ends, strict=True)
+    }
+    header = json.dumps({"__metadata__": {"format": "pt"}, **entries}).encode()
+    with (file := tmp_path / "model.safetensors").open("wb") as content:
+        content.write(len(header).to_bytes(8, "little") + header)
+        content.truncate(8 + len(header) + ends[-1])
+    with safe_open(file, "np") as tensors:
+        assert len(tensors.keys()) == len(sizes)
+    return file, {name: 8 + len(header) + entry["data_offsets"][0] for name, entry in entries.items()}
 
 
-def digest_of_source(folder: Path, source: str) -> str:
-    write(folder / "blend.py", source)
-    return fingerprint.digest_of_code(folder)
+def overwrite(file: Path, place: int, size: int) -> None:
+    modified = file.stat().st_mtime_ns
+    with file.open("r+b") as content:
+        content.seek(place)
+        content.write(b"\1" * size)
+    os.utime(file, ns=(1, modified + 1))
 
 
-@pytest.mark.parametrize("change", REWORDINGS)
-def test_reworded_code_keeps_the_fingerprint(change: str, tmp_path: Path):
-    before, after = REWORDINGS[change]
-    assert before in SOURCE
-    assert digest_of_source(tmp_path / "new", SOURCE.replace(before, after)) == digest_of_source(tmp_path / "old", SOURCE)
+def test_every_tensor_of_a_large_checkpoint_counts(checkpoint):
+    file, begins = checkpoint
+    digests = {fingerprint.sample_of_file(file)}
+    for place in begins.values():
+        overwrite(file, place + 10, 1)
+        digests.add(fingerprint.sample_of_file(file))
+    assert len(digests) == 1 + len(begins)
 
 
-@pytest.mark.parametrize("change", REWRITINGS)
-def test_other_code_is_another_fingerprint(change: str, tmp_path: Path):
-    before, after = REWRITINGS[change]
-    assert before in SOURCE
-    assert digest_of_source(tmp_path / "new", SOURCE.replace(before, after)) != digest_of_source(tmp_path / "old", SOURCE)
+@pytest.mark.parametrize("place", [3_000_000, 700_000_001, 1_990_000_000])
+def test_four_megabytes_count_anywhere_in_a_large_checkpoint(checkpoint, place):
+    file, _ = checkpoint
+    before = fingerprint.sample_of_file(file)
+    overwrite(file, place, 4_000_000)
+    assert fingerprint.sample_of_file(file) != before
 
 
 def test_the_fingerprint_covers_what_stages_execute(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
@@ -210,16 +211,3 @@ def test_a_file_is_read_once_in_a_process_until_it_changes(tmp_path: Path, monke
     write(file, "Large")
     os.utime(file, ns=(1, file.stat().st_mtime_ns + 1))  # clocks of file systems tick slowly
     assert fingerprint.digest_of_file(file) != first
-
-
-def test_code_is_hashed_while_other_threads_parse(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    undisturbed = digest_of_source(tmp_path / "one", SOURCE)
-    parse, faults = ast.parse, [SystemError("AST constructor recursion depth mismatch")]
-
-    def disturbed(source: bytes) -> ast.Module:
-        if faults:
-            raise faults.pop()
-        return parse(source)
-
-    monkeypatch.setattr(ast, "parse", disturbed)
-    assert digest_of_source(tmp_path / "other", SOURCE) == undisturbed and not faults

@@ -6,9 +6,9 @@ import pytest
 import torch
 from safetensors.torch import save_file
 
+from aiprod_components.architectures import make_family
+from aiprod_components.architectures.ltx2.family import ltx2_without_weights
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.families import make_family
-from aiprod_components.families.ltx2 import ltx2_without_weights
 from aiprod_components.families.trained_loras import publish
 from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.video_request import VideoRequest

@@ -9,12 +9,12 @@ import pytest
 import torch
 from safetensors.torch import load_file, save_file
 
+from aiprod_components.architectures import make_family
 from aiprod_components.errors import CheckpointError
-from aiprod_components.families import make_family
-from aiprod_components.families.miniature import SHIPPED_WEIGHTS
 from aiprod_components.families.stage_weights import with_weights
-from aiprod_components.stages import REQUIRED
+from aiprod_components.miniature import SHIPPED_WEIGHTS
 from tests.families.other_weights import perturbed
+from tests.stage_classes import REQUIRED
 
 FAMILY = make_family("miniature")
 

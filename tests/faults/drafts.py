@@ -12,8 +12,8 @@ from typing import Any
 import httpx2
 import torch
 
+from aiprod_components.architectures import make_family
 from aiprod_components.errors import MissingArtifactError
-from aiprod_components.families import make_family
 from aiprod_components.local import LocalStages, NoProgress, run_plan
 from aiprod_components.media.frames import digest_of
 from aiprod_components.plan import Plan, identify

@@ -11,8 +11,8 @@ import av
 import pytest
 from PIL import Image
 
+from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidMediaError
-from aiprod_components.families import make_family
 from aiprod_components.media import video_probe
 from aiprod_components.media.video_probe import measure_video
 from aiprod_components.pipelines.ic_lora import ICLora

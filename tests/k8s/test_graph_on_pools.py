@@ -8,8 +8,9 @@ import pytest
 from ray.autoscaler._private.kuberay.autoscaling_config import _derive_autoscaling_config_from_ray_cr
 
 from aiprod_cli.local_server import ENVIRONMENT
-from aiprod_components.families import make_family
-from aiprod_components.stages import STAGES, stages_of
+from aiprod_components.architectures import make_family
+from aiprod_components.stage_table import STAGES
+from aiprod_components.stages import stages_of
 from deployments.config.defaults import with_defaults
 from k8s.render import POOL
 from tests.graph import ROOT

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from aiprod_components.families import ltx2
-from aiprod_components.stages.ltx2 import text_encoder
+from aiprod_components.architectures.ltx2 import family as ltx2
+from aiprod_components.architectures.ltx2 import text_encoder
 from tests.ltx2.desk import Desk, family_of
 from tests.ltx2.folders import VERSIONS, make_folder, make_lora
 from tests.threads import torch_threads

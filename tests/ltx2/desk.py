@@ -5,8 +5,8 @@ from typing import Any, cast
 
 import torch
 
-from aiprod_components.families import make_family
-from aiprod_components.families.ltx2 import LTX2Family
+from aiprod_components.architectures import make_family
+from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.local import LocalStages, NoProgress
 from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.video_request import VideoRequest

@@ -20,9 +20,9 @@ from diffusers.schedulers.scheduling_flow_match_euler_discrete import FlowMatchE
 from PIL import Image
 from torch import Tensor
 
+from aiprod_components.architectures.ltx2 import text_encoder
+from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.calls import Guidance, Sampling
-from aiprod_components.families.ltx2 import LTX2Family
-from aiprod_components.stages.ltx2 import text_encoder
 
 # What a call of the few predefined steps must say, or it asks the network three times a step.
 UNGUIDED = {

@@ -10,7 +10,7 @@ from typing import Any
 import torch
 from torch import nn
 
-from aiprod_components.families.ltx2 import LTX2Family
+from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.local import NoProgress
 from aiprod_components.plan import Call, fill
 from aiprod_components.stages import make_stage

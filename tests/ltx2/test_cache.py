@@ -15,17 +15,18 @@ import yaml
 from torch import Tensor, nn
 from torch.utils._python_dispatch import TorchDispatchMode
 
+from aiprod_components.architectures.ltx2.cache import BlockCache, CachedPass
+from aiprod_components.architectures.ltx2.denoiser import LTX2Denoiser
+from aiprod_components.architectures.ltx2.family import LTX2Family
+from aiprod_components.architectures.ltx2.network import JointNetwork
+from aiprod_components.architectures.ltx2.options import LTX2Options
+from aiprod_components.architectures.ltx2.state import JointState
 from aiprod_components.calls import Denoise, LoraUse, Pass
 from aiprod_components.errors import CancelledError, ConfigError
-from aiprod_components.families.ltx2 import ComputeOptions, LTX2Family
 from aiprod_components.local import NoProgress
 from aiprod_components.pipelines import parse_request
 from aiprod_components.stages.base import run_steps
 from aiprod_components.stages.block_cache import Computed, Streams
-from aiprod_components.stages.ltx2.cache import BlockCache, CachedPass
-from aiprod_components.stages.ltx2.flow import LTX2Denoiser
-from aiprod_components.stages.ltx2.flow_state import JointState
-from aiprod_components.stages.ltx2.network import JointNetwork
 from aiprod_components.tensors import Latents, PromptEmbeds, TensorTree
 from deployments.config.serve_config import check_config
 from deployments.config.settings import FamilyArgs
@@ -312,14 +313,14 @@ def test_a_pass_looks_at_the_device_once_more(cached: Cached):
 def test_the_option_comes_from_the_config_and_is_in_the_fingerprint(folder_of: FolderOf):
     weights = str(folder_of("2.3"))
     made, plain, none = (FamilyArgs(name="ltx2", weights=weights, cache=given).make() for given in (0.05, None, 0))
-    assert cast(LTX2Family, made).options == ComputeOptions(cache=0.05) and cast(LTX2Family, plain).options == ComputeOptions()
+    assert cast(LTX2Family, made).options == LTX2Options(cache=0.05) and cast(LTX2Family, plain).options == LTX2Options()
     assert made.fingerprint != plain.fingerprint == none.fingerprint
 
 
 @pytest.mark.parametrize("threshold", [-0.1, float("nan"), float("inf")])
 def test_what_is_no_threshold_is_refused(threshold: float):
     with pytest.raises(ConfigError, match=r"cache .* is no threshold; it is 0 \(none\) or more"):
-        ComputeOptions(cache=threshold)
+        LTX2Options(cache=threshold)
 
 
 def test_a_config_with_ranks_is_refused_as_well(folder_of: FolderOf, tmp_path: Path):

@@ -14,9 +14,9 @@ from torch import Tensor
 from typer.testing import CliRunner, Result
 
 from aiprod_cli.main import app
-from aiprod_components.families import make_family
-from aiprod_components.families.ltx2 import LTX2Family
-from aiprod_components.families.ltx2_convert import convert
+from aiprod_components.architectures import make_family
+from aiprod_components.architectures.ltx2.convert import convert
+from aiprod_components.architectures.ltx2.family import LTX2Family
 from tests.ltx2.conftest import FolderOf
 
 Weights = dict[str, Tensor]

@@ -12,13 +12,13 @@ import torch
 from diffusers.pipelines.ltx2.utils import apply_image_conditioning_crf
 from PIL import Image
 
+from aiprod_components.architectures.ltx2.denoiser import LTX2FlowStage
+from aiprod_components.architectures.ltx2.state import JointState, Pinned, Stream
+from aiprod_components.architectures.ltx2.vae_encoder import LTX2VAEEncoder
 from aiprod_components.calls import Denoise, EncodePicture, EncodeSound, Guidance, Sampling
 from aiprod_components.local import NoProgress
 from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.plan import fill
-from aiprod_components.stages.ltx2.flow import LTX2FlowStage
-from aiprod_components.stages.ltx2.flow_state import JointState, Pinned, Stream
-from aiprod_components.stages.ltx2.vae_encoder import LTX2VAEEncoder
 from aiprod_components.tensors import AudioLatents, Latents
 from aiprod_components.values import Picture, Sound, Video, VideoShape
 from tests.ltx2.desk import Desk, calls_of

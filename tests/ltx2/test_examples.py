@@ -11,10 +11,11 @@ from ray.serve.schema import ServeDeploySchema
 from aiprod_capacity.cards import CardKind
 from aiprod_capacity.fit import Saving, with_saving
 from aiprod_capacity.rehearsal import Rehearsal
-from aiprod_components.families import make_family
-from aiprod_components.families.ltx2 import ltx2_without_weights
+from aiprod_components.architectures import make_family
+from aiprod_components.architectures.ltx2.family import ltx2_without_weights
 from aiprod_components.pipelines import default_pipeline, parse_request
-from aiprod_components.stages import STAGES, stages_of
+from aiprod_components.stage_table import STAGES
+from aiprod_components.stages import stages_of
 from deployments.config.defaults import MOST_TOGETHER, with_defaults
 from deployments.config.serve_config import total_slots
 from deployments.graph import check_config

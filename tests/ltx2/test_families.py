@@ -10,12 +10,12 @@ import torch
 from diffusers.pipelines.ltx2.utils import DEFAULT_NEGATIVE_PROMPT
 from safetensors.torch import load_file, save_file
 
+from aiprod_components.architectures import make_family
+from aiprod_components.architectures.hf.folder import UNKNOWN_LICENCE, licence_of
+from aiprod_components.architectures.ltx2.family import DISTILLED_SIGMAS, DRAFT_SHIFT, REFINEMENT_SIGMAS
 from aiprod_components.calls import Guidance
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.families import make_family
 from aiprod_components.families.base import Family
-from aiprod_components.families.diffusers_folder import UNKNOWN_LICENCE, licence_of
-from aiprod_components.families.ltx2 import DISTILLED_SIGMAS, DRAFT_SHIFT, REFINEMENT_SIGMAS
 from aiprod_components.pipelines import defaults_of, parse_request
 from tests.ltx2.conftest import FolderOf
 from tests.ltx2.desk import family_of

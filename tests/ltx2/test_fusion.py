@@ -10,12 +10,12 @@ import torch
 from safetensors.torch import load_file, save_file
 from torch import Tensor
 
-from aiprod_components.families import make_family
-from aiprod_components.families.ltx2 import LTX2Family
+from aiprod_components.architectures import make_family
+from aiprod_components.architectures.hf import fusion
+from aiprod_components.architectures.hf.fusion import kept_share
+from aiprod_components.architectures.ltx2.family import LTX2Family
+from aiprod_components.architectures.ltx2.network import JointNetwork
 from aiprod_components.kernels.float8 import NARROW, narrow
-from aiprod_components.stages.ltx2 import fusion
-from aiprod_components.stages.ltx2.fusion import kept_share
-from aiprod_components.stages.ltx2.network import JointNetwork
 from tests.ltx2.conftest import FolderOf
 from tests.threads import torch_threads
 

@@ -13,12 +13,12 @@ from diffusers.pipelines.ltx2.pipeline_ltx2 import LTX2Pipeline
 from safetensors.torch import save_file
 from torch import Tensor
 
+from aiprod_components.architectures import make_family
+from aiprod_components.architectures.ltx2.family import LTX2Family
+from aiprod_components.architectures.ltx2.loras import lora_factors
+from aiprod_components.architectures.ltx2.network import JointNetwork
 from aiprod_components.calls import LoraUse, Pin
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.families import make_family
-from aiprod_components.families.ltx2 import LTX2Family
-from aiprod_components.families.ltx2_loras import lora_factors
-from aiprod_components.stages.ltx2.network import JointNetwork
 from aiprod_components.tensors import Latents
 from tests.ltx2.conftest import FolderOf
 from tests.ltx2.folders import LORA_STRENGTH, VERSIONS, seeded, sized

@@ -19,7 +19,7 @@ import av
 import httpx2
 import pytest
 
-from aiprod_components.families import make_family
+from aiprod_components.architectures import make_family
 from aiprod_components.stages import stages_of
 from deployments.api.body import Body
 from deployments.api.request_reader import RequestReader

@@ -12,17 +12,19 @@ from einops import repeat
 from torch import Tensor, nn
 from torch._dynamo.utils import counters
 
+from aiprod_components.architectures import make_family
+from aiprod_components.architectures.hf import placement
+from aiprod_components.architectures.ltx2 import prepare as fits
+from aiprod_components.architectures.ltx2 import tiles
+from aiprod_components.architectures.ltx2.family import LTX2Family
+from aiprod_components.architectures.ltx2.network import JointNetwork
+from aiprod_components.architectures.ltx2.options import ATTENTIONS, LTX2Options
+from aiprod_components.architectures.ltx2.text_encoder import LTX2PromptEncoder
+from aiprod_components.architectures.ltx2.tiles import LATENTS, PIXELS, TileSize, run_tiled
+from aiprod_components.architectures.ltx2.vae_decoder import LTX2VAEDecoder
 from aiprod_components.calls import DecodeVideo, EncodePrompt, LoraUse
 from aiprod_components.errors import ConfigError
-from aiprod_components.families import make_family
-from aiprod_components.families.ltx2 import ATTENTIONS, OPTIONS, ComputeOptions, LTX2Family
 from aiprod_components.local import NoProgress
-from aiprod_components.stages.ltx2 import prepare as fits
-from aiprod_components.stages.ltx2 import tiles
-from aiprod_components.stages.ltx2.network import JointNetwork
-from aiprod_components.stages.ltx2.text_encoder import LTX2PromptEncoder
-from aiprod_components.stages.ltx2.tiles import LATENTS, PIXELS, TileSize, run_tiled
-from aiprod_components.stages.ltx2.vae_decoder import LTX2VAEDecoder
 from aiprod_components.tensors import Latents
 from aiprod_components.values import VideoShape
 from deployments.config.settings import FamilyArgs
@@ -30,7 +32,7 @@ from tests.ltx2.conftest import FolderOf
 from tests.ltx2.folders import AUDIO_WIDTH, TEXT_WIDTH, VERSIONS, WIDTH, make_lora
 
 CPU = torch.device("cpu")
-WHOLE_FITTING = ComputeOptions()
+WHOLE_FITTING = LTX2Options()
 FamilyOf = Callable[..., LTX2Family]
 
 TIGHT = TileSize(frames=9, side=5, shared_frames=4, shared_side=2)
@@ -91,14 +93,14 @@ def transformer_of(family: LTX2Family, **fused: str) -> Any:
 def test_options_come_from_the_config_as_they_are(folder_of: FolderOf):
     weights = str(folder_of("2.3"))
     made = cast(LTX2Family, FamilyArgs(name="ltx2", weights=weights, precision="float8", attention="native", tiling="always").make())
-    assert made.options == ComputeOptions(precision="float8", attention="native", tiling="always") and made.dtype == torch.bfloat16
+    assert made.options == LTX2Options(precision="float8", attention="native", tiling="always") and made.dtype == torch.bfloat16
     assert cast(LTX2Family, FamilyArgs(name="ltx2", weights=weights).make()).options == WHOLE_FITTING
 
 
-@pytest.mark.parametrize("option", OPTIONS)
+@pytest.mark.parametrize("option", LTX2Options.choices)
 def test_an_unknown_value_is_refused_with_those_there_are(option: str):
-    with pytest.raises(ConfigError, match=f"{option} 'fast' is unknown; it is one of .*{OPTIONS[option][-1]}"):
-        ComputeOptions(**{option: "fast"})  # type: ignore[arg-type]
+    with pytest.raises(ConfigError, match=f"{option} 'fast' is unknown; it is one of .*{LTX2Options.choices[option][-1]}"):
+        LTX2Options(**{option: "fast"})  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize(
@@ -123,7 +125,7 @@ def test_other_families_have_no_such_options(option: dict[str, Any]):
 
 @pytest.mark.parametrize("option", ["precision", "compile", "attention", "tiling"])
 def test_what_changes_the_last_bits_changes_the_fingerprint(option: str, family_of: FamilyOf):
-    other = True if option == "compile" else OPTIONS[option][-1]
+    other = True if option == "compile" else LTX2Options.choices[option][-1]
     assert asdict(family_of(**{option: other}).options) != asdict(WHOLE_FITTING)
     assert family_of(**{option: other}).fingerprint != family_of().fingerprint
 
@@ -131,10 +133,10 @@ def test_what_changes_the_last_bits_changes_the_fingerprint(option: str, family_
 def test_every_card_can_keep_weights_in_float8_and_only_cards_can_offload():
     """An A100 too: weights are widened before it computes with them."""
     for device in ("cpu", "cuda"):
-        fits.check_device(ComputeOptions(precision="float8"), torch.device(device))
-    fits.check_device(ComputeOptions(offload="group"), torch.device("cuda"))
+        placement.check_device(LTX2Options(precision="float8"), torch.device(device))
+    placement.check_device(LTX2Options(offload="group"), torch.device("cuda"))
     with pytest.raises(ConfigError, match="leave offload out"):
-        fits.check_device(ComputeOptions(offload="group"), CPU)
+        placement.check_device(LTX2Options(offload="group"), CPU)
 
 
 def test_a_stage_that_cannot_offload_does_not_start(family_of: FamilyOf):
@@ -260,7 +262,7 @@ def test_only_attention_without_a_mask_is_replaced(family_of: FamilyOf, monkeypa
 
 def test_blocks_that_come_and_go_compute_the_same(family_of: FamilyOf):
     plain, offloaded = transformer_of(family_of()), transformer_of(family_of())
-    fits.offload_blocks(offloaded, CPU, in_stream=False)
+    placement.offload_blocks(offloaded, CPU, in_stream=False)
     assert all(torch.equal(one, other) for one, other in zip(answers(offloaded), answers(plain), strict=True))
 
 

@@ -11,13 +11,13 @@ import torch.distributed as dist
 from diffusers.models.transformers.transformer_ltx2 import LTX2VideoTransformer3DModel
 from torch import Tensor
 
+from aiprod_components.architectures.ltx2.family import LTX2Family
+from aiprod_components.architectures.ltx2.parallel import share_tokens
 from aiprod_components.errors import ConfigError, InvalidRequestError
-from aiprod_components.families.ltx2 import LTX2Family
 from aiprod_components.local import LocalStages, NoProgress
 from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import fill
 from aiprod_components.stages import make_stage
-from aiprod_components.stages.ltx2.parallel import share_tokens
 from aiprod_components.stages.rank_group import Factory, RankGroup, Ranks
 from aiprod_components.values import Picture
 from tests.ltx2.conftest import ONE_VERSION, FolderOf

@@ -12,15 +12,15 @@ from diffusers.pipelines.ltx2.pipeline_ltx2_condition import LTX2VideoCondition
 from diffusers.pipelines.ltx2.pipeline_ltx2_ic_lora import LTX2ReferenceCondition
 from PIL import Image
 
+from aiprod_components.architectures import make_family
+from aiprod_components.architectures.ltx2.family import LTX2Family
+from aiprod_components.architectures.ltx2.latents import Normalization
 from aiprod_components.calls import Denoise, EncodeFootage, Refine
-from aiprod_components.families import make_family
-from aiprod_components.families.ltx2 import LTX2Family
 from aiprod_components.local import LocalStages, NoProgress
 from aiprod_components.media.encode import encode_mp4
 from aiprod_components.media.footage import check_footage
 from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import Plan
-from aiprod_components.stages.ltx2.latents import Normalization
 from aiprod_components.stages.reference import read_control
 from aiprod_components.tensors import Frames, Latents, Waveform
 from aiprod_components.values import Picture, Video

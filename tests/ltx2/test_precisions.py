@@ -2,7 +2,8 @@
 
 import pytest
 
-from aiprod_components.families.ltx2 import FLOAT8, PRECISIONS, PRODUCTS
+from aiprod_components.architectures.hf.options import PRECISIONS
+from aiprod_components.families.options import FLOAT8, PRODUCTS
 from aiprod_components.local import LocalStages
 from tests.ltx2.conftest import ONE_VERSION, FolderOf
 from tests.ltx2.desk import family_of

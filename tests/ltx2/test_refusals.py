@@ -11,9 +11,9 @@ import pytest
 import torch
 from safetensors.torch import load_file, save_file
 
+from aiprod_components.architectures import make_family
+from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.errors import CheckpointError, ConfigError, InvalidRequestError
-from aiprod_components.families import make_family
-from aiprod_components.families.ltx2 import LTX2Family
 from aiprod_components.local import LocalStages, NoProgress
 from aiprod_components.pipelines import PIPELINES, parse_request, pipelines_of
 from tests.ltx2.conftest import FolderOf

@@ -10,8 +10,8 @@ from torch.nn.attention import SDPBackend, sdpa_kernel
 from torch.utils.flop_counter import FlopCounterMode
 
 from aiprod_client.settings import VideoSettings
-from aiprod_components.families.ltx2 import ComputeOptions
-from aiprod_components.stages.ltx2.flow import LTX2FlowStage
+from aiprod_components.architectures.ltx2.denoiser import LTX2FlowStage
+from aiprod_components.architectures.ltx2.options import LTX2Options
 from benchmarks.gpu import block_cache, every_stage, ltx2_step
 from benchmarks.gpu.ltx2_step import MODEL_23, TINY, blank, cases_of, drawn, family_of, main, step_of
 from tests.ltx2 import desk
@@ -22,7 +22,7 @@ CPU = torch.device("cpu")
 
 @pytest.mark.parametrize("case", ["guided draft", "distilled draft", "refinement"])
 def test_operations_are_counted_as_torch_counts_them(case: str):
-    family = family_of(ComputeOptions(), drawn(blank({**MODEL_23, **TINY}), CPU))
+    family = family_of(LTX2Options(), drawn(blank({**MODEL_23, **TINY}), CPU))
     stage = LTX2FlowStage(family, transformer="transformer", device=CPU)
     (counted,) = (each for each in cases_of(family) if each.name == case)
     step = step_of(stage, counted)
@@ -34,7 +34,7 @@ def test_operations_are_counted_as_torch_counts_them(case: str):
 def test_the_full_size_is_that_of_2_3():
     network = blank(MODEL_23)
     assert sum(weight.numel() for weight in network.parameters()) == pytest.approx(18.99e9, rel=1e-3)
-    flops = {case.name: case.flops / 1e12 for case in cases_of(family_of(ComputeOptions(), network))}
+    flops = {case.name: case.flops / 1e12 for case in cases_of(family_of(LTX2Options(), network))}
     assert flops["distilled draft"] == pytest.approx(109, rel=0.02) and flops["refinement"] == pytest.approx(537, rel=0.02)
 
 

@@ -12,15 +12,15 @@ from diffusers.loaders.lora_pipeline import LTX2LoraLoaderMixin
 from diffusers.models.transformers.transformer_ltx2 import LTX2VideoTransformer3DModel
 from safetensors.torch import load_file
 
+from aiprod_components.architectures.ltx2.family import LTX2Family
+from aiprod_components.architectures.ltx2.training import LTX2Network
 from aiprod_components.errors import AiprodError
-from aiprod_components.families.ltx2 import LTX2Family
+from aiprod_components.kernels.float8 import NARROW
 from aiprod_components.models.lora import read_lora, weight_shapes
-from aiprod_components.stages.ltx2.prepare import NARROW
 from aiprod_components.tensors import PromptEmbeds
 from aiprod_components.training.data.check import Clip
 from aiprod_components.training.data.rows import Row
 from aiprod_components.training.tuning.adapters import Adapters
-from aiprod_components.training.tuning.ltx2 import LTX2Network
 from aiprod_components.training.tuning.networks import pattern_of
 from aiprod_components.training.tuning.planning import fit_memory, make_recipe, plan_run
 from aiprod_components.training.tuning.run import carry_out

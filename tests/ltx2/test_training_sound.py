@@ -11,17 +11,17 @@ import pytest
 import torch
 from safetensors.torch import load_file, save_file
 
+from aiprod_components.architectures.ltx2.denoiser import LTX2FlowStage
+from aiprod_components.architectures.ltx2.family import LTX2Family
+from aiprod_components.architectures.ltx2.latents import Normalization, audio_tokens_of, grid_of, tokens_of
+from aiprod_components.architectures.ltx2.training import LTX2Network
 from aiprod_components.calls import Denoise, EncodeSound, Guidance, Sampling
 from aiprod_components.errors import AiprodError
-from aiprod_components.families.ltx2 import LTX2Family
 from aiprod_components.local import LocalStages, NoProgress
 from aiprod_components.media.films import watch_film
 from aiprod_components.models.lora import read_lora
-from aiprod_components.stages.ltx2.flow import LTX2FlowStage
-from aiprod_components.stages.ltx2.latents import Normalization, audio_tokens_of, grid_of, tokens_of
 from aiprod_components.training.data.cache import Cache, Example, default_cache, read_embeds
 from aiprod_components.training.tuning.flow import Flow
-from aiprod_components.training.tuning.ltx2 import LTX2Network
 from aiprod_components.training.tuning.planning import Run, plan_run
 from aiprod_components.training.tuning.run import carry_out
 from aiprod_components.values import Footage

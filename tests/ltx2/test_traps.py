@@ -10,16 +10,16 @@ import av
 import pytest
 import torch
 
+from aiprod_components.architectures import make_family
+from aiprod_components.architectures.ltx2.audio import LTX2AudioDecoder
+from aiprod_components.architectures.ltx2.denoiser import LTX2FlowStage
+from aiprod_components.architectures.ltx2.network import JointNetwork
+from aiprod_components.architectures.ltx2.text_encoder import LTX2PromptEncoder
 from aiprod_components.calls import DecodeAudio, Denoise, EncodePrompt, Refine
 from aiprod_components.errors import CheckpointError
-from aiprod_components.families import ltx2, make_family
 from aiprod_components.local import NoProgress
 from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import Ref, fill
-from aiprod_components.stages.ltx2.audio_decoder import LTX2AudioDecoder
-from aiprod_components.stages.ltx2.flow import LTX2FlowStage
-from aiprod_components.stages.ltx2.network import JointNetwork
-from aiprod_components.stages.ltx2.text_encoder import LTX2PromptEncoder
 from aiprod_components.tensors import Latents, PromptEmbeds, Waveform
 from tests.ltx2.conftest import SHORT, FolderOf
 from tests.ltx2.desk import Desk, Results
@@ -174,7 +174,7 @@ def test_the_refiner_has_its_lora_in_its_weights_and_the_denoiser_only_beside_th
 
 @pytest.mark.parametrize("package", ["diffusers", "transformers", "peft", "accelerate"])
 def test_without_its_packages_the_family_says_how_to_get_them(package: str, folder_of: FolderOf, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(ltx2, "is_installed", lambda name: name != package)
+    monkeypatch.setattr("aiprod_components.architectures.hf.family.is_installed", lambda name: name != package)
     with pytest.raises(CheckpointError, match=rf"family ltx2 needs {package}; install it with: pip install 'aiprod\[ltx2\]'"):
         make_family("ltx2", weights=str(folder_of("2.3")))
 

@@ -9,8 +9,8 @@ import torch
 from diffusers.pipelines.ltx2.pipeline_ltx2_condition import LTX2VideoCondition
 from torch import Tensor
 
+from aiprod_components.architectures.ltx2.family import DISTILLED, LTX2Family
 from aiprod_components.calls import Denoise, Refine, Sampling
-from aiprod_components.families.ltx2 import DISTILLED, LTX2Family
 from aiprod_components.plan import Plan
 from tests.ltx2.monolith import Made, Monolith
 

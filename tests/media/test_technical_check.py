@@ -9,11 +9,11 @@ import pytest
 import torch
 from torch import Tensor
 
-from aiprod_components.families import make_family
+from aiprod_components.architectures import make_family
+from aiprod_components.lab.world.render import render_frames
+from aiprod_components.lab.world.scenes import MOTIONS, Scene, Thing
 from aiprod_components.media.frames import to_bytes, to_unit
 from aiprod_components.media.technical_check import TechnicalCheck, cells_of
-from aiprod_components.miniature.render import render_frames
-from aiprod_components.miniature.world import MOTIONS, Scene, Thing
 from aiprod_components.models.video_vae import VideoVAE
 from aiprod_components.tensors import Waveform
 

@@ -8,9 +8,9 @@ from importlib.resources import files
 
 import pytest
 
-from aiprod_components.miniature import world
-from aiprod_components.miniature.captions import DROPPABLE, Caption, write_caption
-from aiprod_components.miniature.grammar import (
+from aiprod_components.lab.world import scenes as world
+from aiprod_components.lab.world.captions import DROPPABLE, Caption, write_caption
+from aiprod_components.lab.world.grammar import (
     LANGUAGES,
     OBJECT_SLOTS,
     PHRASINGS,
@@ -21,7 +21,7 @@ from aiprod_components.miniature.grammar import (
     load_lexicon,
     read_lexicon,
 )
-from aiprod_components.miniature.world import Scene, Thing
+from aiprod_components.lab.world.scenes import Scene, Thing
 
 FIRST_LANGUAGES = {"en", "zh-Hans", "zh-Hant", "es", "fr", "ja", "de", "it", "pt", "ru"}
 UNTIDY = re.compile(r"[{}\[\]|~]|\s\s|^\s|\s$|\s[,.;:、。，]|[,;:、，—-]$|^[,.;:、。，—-]|[,、，]\s*[,、，。.]|[.。]{2}")

@@ -8,9 +8,9 @@ import pytest
 from matplotlib.cbook import get_sample_data
 from PIL import Image
 
+from aiprod_components.lab.world.render import render_frames
+from aiprod_components.lab.world.scenes import SceneMix, sample_scene
 from aiprod_components.miniature.given_pictures import SIDE, shows_world
-from aiprod_components.miniature.render import render_frames
-from aiprod_components.miniature.world import SceneMix, sample_scene
 
 
 def is_known(image: Image.Image) -> bool:

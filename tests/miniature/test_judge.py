@@ -15,10 +15,10 @@ from PIL import Image
 from scipy import ndimage
 from torch import Tensor
 
-from aiprod_components.miniature.judge import find_onsets, read_clip, score
-from aiprod_components.miniature.render import render, render_frames
-from aiprod_components.miniature.sound import bounces_in, render_sound
-from aiprod_components.miniature.world import BACKGROUNDS, BOUNCE_HEIGHT, COLOURS, MOTIONS, SHAPES, Scene, SceneMix, Thing, sample_scene
+from aiprod_components.lab.judge.reading import find_onsets, read_clip, score
+from aiprod_components.lab.world.render import render, render_frames
+from aiprod_components.lab.world.scenes import BACKGROUNDS, BOUNCE_HEIGHT, COLOURS, MOTIONS, SHAPES, Scene, SceneMix, Thing, sample_scene
+from aiprod_components.lab.world.sound import bounces_in, render_sound
 from tests.parameters import slow_but
 
 torch.set_num_threads(1)

@@ -6,10 +6,10 @@ import sys
 
 import pytest
 
-from aiprod_components.miniature.captions import write_caption
-from aiprod_components.miniature.grammar import PHRASINGS
+from aiprod_components.lab.world.captions import write_caption
+from aiprod_components.lab.world.grammar import PHRASINGS
+from aiprod_components.lab.world.scenes import SceneMix, sample_scene
 from aiprod_components.miniature.vocabulary import EXAMPLE, unknown_words, warn_of_prompts
-from aiprod_components.miniature.world import SceneMix, sample_scene
 from tests.miniature.test_captions import every_language
 
 

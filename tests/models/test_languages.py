@@ -4,8 +4,8 @@ import random
 
 import pytest
 
-from aiprod_components.miniature.captions import write_caption
-from aiprod_components.miniature.world import SceneMix, sample_scene
+from aiprod_components.lab.world.captions import write_caption
+from aiprod_components.lab.world.scenes import SceneMix, sample_scene
 from aiprod_components.models.languages import find_language, find_script, languages
 
 

@@ -4,14 +4,14 @@ from typing import cast
 
 import torch
 
-from aiprod_components.families import make_family
+from aiprod_components.architectures import make_family
+from aiprod_components.lab.dataset import FIRST_HELD_OUT_SEED, clips_of, scenes_of
+from aiprod_components.lab.objectives.preview import preview_target
+from aiprod_components.lab.quality.examiner import psnr
+from aiprod_components.lab.world.scenes import SceneMix
 from aiprod_components.media.frames import to_unit
-from aiprod_components.miniature.world import SceneMix
 from aiprod_components.models.preview import LatentPreview, PreviewConfig
 from aiprod_components.models.video_vae import VideoVAE
-from aiprod_components.training.dataset import FIRST_HELD_OUT_SEED, clips_of, scenes_of
-from aiprod_components.training.objectives.preview import preview_target
-from aiprod_components.training.quality import psnr
 
 
 def test_a_preview_has_a_patch_for_every_position_and_a_frame_for_every_latent_frame():

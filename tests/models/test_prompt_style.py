@@ -2,7 +2,7 @@
 
 import pytest
 
-from aiprod_components.families import make_family
+from aiprod_components.architectures import make_family
 from aiprod_components.models.prompt_style import fault_in, make_instruction, read_answer
 
 MAX_BYTES = make_family("miniature").limits.max_prompt_bytes

@@ -9,7 +9,7 @@ from safetensors.torch import load_file
 from typer.testing import CliRunner
 
 from aiprod_cli.main import app
-from aiprod_components.families import make_family
+from aiprod_components.architectures import make_family
 from aiprod_components.models.configs import RAFT_LARGE, RAFT_SMALL
 from aiprod_components.models.raft import RAFT
 from tests.models.torchvision_raft import EVERY, FILE, SIZES, UPDATES, fill, pictures

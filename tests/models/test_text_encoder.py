@@ -2,7 +2,7 @@
 
 import torch
 
-from aiprod_components.families import make_family
+from aiprod_components.architectures import make_family
 from aiprod_components.models.text_encoder import ByteTokenizer, Tokens
 from aiprod_components.models.video_vocabulary import match_terms
 

@@ -8,10 +8,11 @@ import torch
 from einops import rearrange
 from torch import Tensor
 
+from aiprod_components.architectures import make_family
 from aiprod_components.errors import ConfigError
-from aiprod_components.families import make_family
+from aiprod_components.lab.dataset import clips_of
+from aiprod_components.lab.world.scenes import SceneMix, sample_scene
 from aiprod_components.media.frames import to_unit
-from aiprod_components.miniature.world import SceneMix, sample_scene
 from aiprod_components.models.tiling import (
     Tiling,
     blend_weights,
@@ -24,7 +25,6 @@ from aiprod_components.models.tiling import (
     trapezoid,
 )
 from aiprod_components.models.video_vae import VideoVAE
-from aiprod_components.training.dataset import clips_of
 
 LENGTHS = [(1, 8, 2), (7, 8, 4), (8, 8, 2), (9, 8, 4), (16, 8, 0), (16, 8, 1), (17, 8, 4), (31, 7, 3), (120, 32, 4)]
 

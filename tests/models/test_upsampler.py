@@ -5,8 +5,8 @@ import torch
 import torch.nn.functional as F
 from einops import rearrange, repeat
 
+from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.families import make_family
 from aiprod_components.models.upsampler import LatentUpsampler, UpsamplerConfig, blur_down
 
 SCALES = [(2, 1), (3, 2), (3, 4), (4, 1), (1, 1)]

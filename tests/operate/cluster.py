@@ -178,7 +178,7 @@ def _call_family(body: Mapping[str, Any], count: int) -> list[Any]:
     from ray import serve
 
     from aiprod_capacity.graph import plan_of
-    from aiprod_components.families import make_family
+    from aiprod_components.architectures import make_family
     from deployments.api.request_reader import RequestReader
 
     plan = plan_of(dict(body), reader=RequestReader({"miniature": make_family("miniature")}))

@@ -8,8 +8,8 @@ import pytest
 import yaml
 from ray.serve.schema import ServeDeploySchema
 
+from aiprod_components.architectures import make_family
 from aiprod_components.errors import ConfigError
-from aiprod_components.families import make_family
 from aiprod_components.stages import stages_of
 from deployments.config.autoscaling import POLICY
 from deployments.config.settings import ApiArgs

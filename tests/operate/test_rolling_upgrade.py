@@ -10,7 +10,7 @@ import pytest
 import torch
 from ray import serve
 
-from aiprod_components.families import make_family
+from aiprod_components.architectures import make_family
 from aiprod_components.families.stage_weights import with_weights
 from aiprod_components.local import LocalStages, run_plan
 from aiprod_components.pipelines import parse_request

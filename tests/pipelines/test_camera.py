@@ -4,12 +4,12 @@ import random
 
 import pytest
 
+from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.families import make_family
 from aiprod_components.families.cameras import MOVES
-from aiprod_components.miniature.captions import write_caption
-from aiprod_components.miniature.grammar import LANGUAGES
-from aiprod_components.miniature.world import SceneMix, sample_scene
+from aiprod_components.lab.world.captions import write_caption
+from aiprod_components.lab.world.grammar import LANGUAGES
+from aiprod_components.lab.world.scenes import SceneMix, sample_scene
 from aiprod_components.models.lora import read_lora, save_lora
 from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.camera import cameras_of, choose_camera

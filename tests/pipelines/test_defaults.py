@@ -5,11 +5,11 @@ from typing import Any, cast
 
 import pytest
 
+from aiprod_components.architectures.ltx2.family import ltx2_without_weights
 from aiprod_components.calls import EVALUATIONS, DecodeAudio, Denoise, Guidance
 from aiprod_components.diffusion import samplers
 from aiprod_components.errors import AiprodError
 from aiprod_components.families.base import Family
-from aiprod_components.families.ltx2 import ltx2_without_weights
 from aiprod_components.pipelines import parse_request
 from aiprod_components.values import Sound
 from tests.pipelines.planning import calls_of

@@ -4,9 +4,9 @@ from typing import Any, cast
 
 import pytest
 
+from aiprod_components.architectures import make_family
 from aiprod_components.calls import DecodeVideo, Denoise, EncodeTail
 from aiprod_components.errors import InvalidMediaError, InvalidRequestError
-from aiprod_components.families import make_family
 from aiprod_components.pipelines import parse_request, pipelines_of
 from aiprod_components.pipelines.derived import extend_request, remix_request
 from aiprod_components.pipelines.video_request import VideoRequest

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
+from aiprod_components.architectures import make_family
 from aiprod_components.calls import EncodeMoved
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.families import make_family
 from aiprod_components.local import LocalStages, NoProgress, best_device, run_plan
 from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.first_frame import plan_video

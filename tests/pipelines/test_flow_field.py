@@ -9,15 +9,15 @@ import numpy as np
 import pytest
 from torch.nn.functional import avg_pool2d
 
+from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.families import make_family
+from aiprod_components.lab.judge.reading import read_clip
+from aiprod_components.lab.quality.examiner import Examiner
+from aiprod_components.lab.world.render import render
+from aiprod_components.lab.world.scenes import Scene, Thing
 from aiprod_components.media.flow_files import read_flow
-from aiprod_components.miniature.judge import read_clip
-from aiprod_components.miniature.render import render
-from aiprod_components.miniature.world import Scene, Thing
 from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.storage import dump_request, load_request
-from aiprod_components.training.quality import Examiner
 from tests.pipelines.planning import needed
 
 FAMILY = make_family("miniature")

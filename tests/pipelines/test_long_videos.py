@@ -6,14 +6,14 @@ import pytest
 import torch
 from torch import Tensor
 
+from aiprod_components.architectures import make_family
+from aiprod_components.architectures.aiprod.vae_decoder import VAEDecoder
 from aiprod_components.calls import DecodeVideo
-from aiprod_components.families import make_family
 from aiprod_components.local import LocalStages, NoProgress
 from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.derived import extend_request
 from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.plan import fill, identify
-from aiprod_components.stages.vae_decoder import VAEDecoder
 from tests.parameters import slow_but
 
 FAMILY = make_family("miniature")

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
+from aiprod_components.architectures import make_family
 from aiprod_components.calls import DrawFlow, EstimateFlow
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.families import make_family
 from aiprod_components.pipelines import default_pipeline, parse_request, pipelines_of
 from aiprod_components.pipelines import optical_flow as pipeline
 from aiprod_components.pipelines.derived import extend_request, remix_request

@@ -9,6 +9,9 @@ from typing import Any, cast
 
 import pytest
 
+from aiprod_components.architectures import make_family
+from aiprod_components.architectures.diffusers.family import describe_model
+from aiprod_components.architectures.diffusers.kinds import KINDS
 from aiprod_components.calls import (
     DecodeAudio,
     Denoise,
@@ -23,10 +26,7 @@ from aiprod_components.calls import (
 )
 from aiprod_components.diffusion.schedulers import SCHEDULERS
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.families import make_family
 from aiprod_components.families.base import Family
-from aiprod_components.families.diffusers import describe_model
-from aiprod_components.families.diffusers_kinds import KINDS
 from aiprod_components.models.lora import read_lora, save_lora
 from aiprod_components.pipelines import PIPELINES, parse_request, pipelines_of
 from aiprod_components.pipelines.derived import extend_request

@@ -6,14 +6,14 @@ from typing import Any
 import pytest
 import torch
 
+from aiprod_components.architectures import make_family
 from aiprod_components.calls import Denoise, EncodeFootage
-from aiprod_components.families import make_family
+from aiprod_components.lab.world.render import render_frames
+from aiprod_components.lab.world.scenes import Scene, Thing
 from aiprod_components.local import LocalStages, NoProgress
 from aiprod_components.media.decode import decode_video
 from aiprod_components.media.encode import encode_mp4
 from aiprod_components.media.footage import check_footage
-from aiprod_components.miniature.render import render_frames
-from aiprod_components.miniature.world import Scene, Thing
 from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.derived import extend_request
 from aiprod_components.plan import Plan, fill

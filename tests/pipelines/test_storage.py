@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
+from aiprod_components.architectures import make_family
+from aiprod_components.architectures.diffusers.family import describe_model
+from aiprod_components.architectures.diffusers.kinds import KINDS
 from aiprod_components.errors import InvalidRequestError, UnknownModelError
-from aiprod_components.families import make_family
 from aiprod_components.families.base import Family
-from aiprod_components.families.diffusers import describe_model
-from aiprod_components.families.diffusers_kinds import KINDS
 from aiprod_components.pipelines import PIPELINES, fields_of, parse_request
 from aiprod_components.pipelines.derived import extend_request
 from aiprod_components.pipelines.storage import dump_request, load_request, needs_media

@@ -5,10 +5,10 @@ from functools import cache
 
 import torch
 
+from aiprod_components.lab.world.render import render_frames
+from aiprod_components.lab.world.scenes import BACKGROUNDS, COLOURS, MOTIONS, SHAPES, SIZES, Scene, Thing
 from aiprod_components.media.encode import encode_mp4, encode_sound, encode_still
 from aiprod_components.media.thumbnails import thumbnail_and_sheet
-from aiprod_components.miniature.render import render_frames
-from aiprod_components.miniature.world import BACKGROUNDS, COLOURS, MOTIONS, SHAPES, SIZES, Scene, Thing
 from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.tensors import Frames, Waveform
 from tests.served import Files

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from aiprod_components.miniature.grammar import LANGUAGES
+from aiprod_components.lab.world.grammar import LANGUAGES
 from deployments.api.playground.greetings import FOLDER, GREETINGS, make_files, write_ideas
 from tests.playground.actions import expect
 from tests.playground.conftest import Open

@@ -7,11 +7,11 @@ import re
 
 import pytest
 
-from aiprod_components.families import make_family
-from aiprod_components.miniature.judge import read_clip, score
-from aiprod_components.miniature.world import BACKGROUNDS, COLOURS, MOTIONS, SHAPES, SIZES, SPEEDS
-from aiprod_components.training.dataset import FRAME_RATE
-from aiprod_components.training.quality import Examiner
+from aiprod_components.architectures import make_family
+from aiprod_components.lab.dataset import FRAME_RATE
+from aiprod_components.lab.judge.reading import read_clip, score
+from aiprod_components.lab.quality.examiner import Examiner
+from aiprod_components.lab.world.scenes import BACKGROUNDS, COLOURS, MOTIONS, SHAPES, SIZES, SPEEDS
 from deployments.api.playground.greetings import write_ideas
 
 SEEDS = range(6)

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from aiprod_components.families.diffusers import describe_model
-from aiprod_components.families.diffusers_kinds import KINDS
+from aiprod_components.architectures.diffusers.family import describe_model
+from aiprod_components.architectures.diffusers.kinds import KINDS
 from deployments.api.request_reader import RequestReader
 from tests.playground.actions import ask_for, expect, fill, play
 from tests.playground.conftest import Open, drawing_server, picture

@@ -26,10 +26,10 @@ from aiprod_capacity.times import Times
 from aiprod_capacity.traffic import Traffic
 from aiprod_cli.main import app
 from aiprod_components import errors
-from aiprod_components.families import make_family
+from aiprod_components.architectures import make_family
+from aiprod_components.lab.objectives import COMPONENTS
 from aiprod_components.pipelines import PIPELINES, fields_of, parse_request
 from aiprod_components.plan import describe
-from aiprod_components.training.objectives import COMPONENTS
 from deployments.api.catalogue import list_models
 from deployments.api.documents import PROBLEM
 from deployments.api.errors import CODES, status_of

@@ -14,7 +14,7 @@ import pytest
 
 from aiprod_cli.local_server import free_port, running_server
 from aiprod_client import Client
-from aiprod_components.stages.remote.made_video import read_made_video
+from aiprod_components.architectures.remote.made_video import read_made_video
 from aiprod_components.values import VideoShape
 from deployments.config.settings import ApiArgs
 from tests.deployments.stages_here import Stages, ended, working

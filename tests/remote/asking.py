@@ -4,7 +4,7 @@ from typing import Any
 
 import torch
 
-from aiprod_components.families import make_family
+from aiprod_components.architectures import make_family
 from aiprod_components.pipelines import parse_request
 from aiprod_components.stages import make_stage
 from aiprod_components.values import Video

@@ -2,7 +2,7 @@
 
 import pytest
 
-from aiprod_components.stages.remote import engine, overlaps, places
+from aiprod_components.architectures.remote import engine, overlaps, places
 from tests.remote.engines import SECOND
 
 

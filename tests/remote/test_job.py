@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
+from aiprod_components.architectures.remote import engine as module
 from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.storage import dump_request
-from aiprod_components.stages.remote import engine as module
 from deployments.config.settings import ApiArgs, FamilyArgs
 from deployments.dispatcher import dispatcher as dispatching
 from deployments.dispatcher.dispatcher import Dispatcher

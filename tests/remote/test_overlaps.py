@@ -10,9 +10,9 @@ import httpx2
 import pytest
 import yaml
 
+from aiprod_components.architectures.remote import engine as module
+from aiprod_components.architectures.remote.made_video import read_made_video
 from aiprod_components.errors import CancelledError, ConfigError, EngineError
-from aiprod_components.stages.remote import engine as module
-from aiprod_components.stages.remote.made_video import read_made_video
 from deployments.graph import check_config
 from tests.graph import ROOT
 from tests.remote.asking import Notes, Until, family_at, make, start

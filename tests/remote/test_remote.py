@@ -11,13 +11,13 @@ import pytest
 import torch
 from PIL import Image
 
+from aiprod_components.architectures import make_family
+from aiprod_components.architectures.remote import engine as module
+from aiprod_components.architectures.remote.engines import ENGINES
 from aiprod_components.errors import CancelledError, ConfigError, EngineError, InvalidRequestError, UnavailableError
-from aiprod_components.families import make_family
-from aiprod_components.families.engines import ENGINES
 from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.storage import dump_request, load_request
 from aiprod_components.stages import make_stage
-from aiprod_components.stages.remote import engine as module
 from aiprod_components.values import Picture
 from deployments.api.body import Body
 from deployments.api.catalogue import list_models

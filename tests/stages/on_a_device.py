@@ -11,8 +11,9 @@ import torch
 from PIL import Image
 from torch.utils._pytree import tree_leaves
 
+from aiprod_components.architectures import make_family
+from aiprod_components.architectures.ltx2 import text_encoder
 from aiprod_components.calls import EnhancePrompt, LoraUse
-from aiprod_components.families import make_family
 from aiprod_components.families.base import Family
 from aiprod_components.kernels import attention
 from aiprod_components.kernels.convolution import WITH_ONEDNN
@@ -22,9 +23,7 @@ from aiprod_components.media.encode import encode_chunks
 from aiprod_components.models.backbone import READ_AT_ONCE
 from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import fill
-from aiprod_components.stages import ARCHITECTURES
 from aiprod_components.stages.base import SteppedStage, WatchedStage, run_steps
-from aiprod_components.stages.ltx2 import text_encoder
 from aiprod_components.tensors import TensorTree, Waveform
 from aiprod_components.values import Footage, Picture, Video
 from tests.diffusers.models import write_model
@@ -98,8 +97,8 @@ def differing_steps(model: str, requests: list[dict[str, Any]], folder: str) -> 
     found: dict[str, list[str]] = {"classes": [], "differ": []}
     for request in requests:
         made = [dict(results_of(request, family, each)) for each in stages]
-        found["classes"] += [str(ARCHITECTURES[family.architecture][step.partition(".")[0]]) for step in made[0]]
-        exactly = family.architecture != "diffusers"
+        found["classes"] += [family.architecture.stages[step.partition(".")[0]].code for step in made[0]]
+        exactly = family.architecture.name != "diffusers"
         found["differ"] += [step for step in made[0] if not are_alike(made[0][step], made[1][step], exactly=exactly)]
     return found
 
@@ -119,7 +118,7 @@ def is_mixed_batch_alike(model: str, folder: str) -> bool:
 
 def results_of(asked: Mapping[str, Any], family: Family, stages: LocalStages) -> Iterator[tuple[str, list[torch.Tensor]]]:
     """Yield the stage and name of each step, with its result and previews."""
-    if family.architecture == "diffusers":
+    if family.architecture.name == "diffusers":
         needed = {"image"} & family.required_fields
         smallest = {"height": family.limits.min_side, "width": family.limits.min_side}
         frames = min(family.grid.frames_in(2), family.limits.max_frames)
@@ -141,7 +140,7 @@ def results_of(asked: Mapping[str, Any], family: Family, stages: LocalStages) ->
             assert results[step.name] == GOOD
         yield (
             f"{step.call.stage}.{step.name}",
-            list(numbers_in((results[step.name], *previews), exactly=family.architecture != "diffusers")),
+            list(numbers_in((results[step.name], *previews), exactly=family.architecture.name != "diffusers")),
         )
 
 

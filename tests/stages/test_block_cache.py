@@ -7,12 +7,12 @@ from typing import Any
 import pytest
 import torch
 
+from aiprod_components.architectures import make_family
+from aiprod_components.architectures.aiprod.denoiser import Denoiser, FlowStage, Refiner
+from aiprod_components.architectures.aiprod.state import FlowState
 from aiprod_components.calls import Denoise, DenoiseSound, Guidance, LoraUse, Pin, Refine, Sampling, SoundPin
 from aiprod_components.errors import ConfigError
-from aiprod_components.families import make_family
 from aiprod_components.local import NoProgress
-from aiprod_components.stages.flow import Denoiser, FlowStage, Refiner
-from aiprod_components.stages.flow_state import FlowState
 from aiprod_components.tensors import AudioLatents, Latents
 from benchmarks.block_cache import Metered
 from deployments.config.settings import FamilyArgs

@@ -7,11 +7,11 @@ import pytest
 import torch
 from safetensors.torch import save_file
 
+from aiprod_components.architectures import make_family
+from aiprod_components.architectures.aiprod.denoiser import Denoiser
 from aiprod_components.calls import LoraUse
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.families import make_family
 from aiprod_components.local import NoProgress
-from aiprod_components.stages.flow import Denoiser
 from tests.families.test_loras import QKV
 from tests.stages.test_flow import some_call
 

@@ -14,18 +14,18 @@ from transformers import (
     GLPNImageProcessorPil,
 )
 
+from aiprod_components.architectures import make_family
 from aiprod_components.calls import EncodeFootage
 from aiprod_components.errors import CheckpointError, InvalidRequestError
-from aiprod_components.families import make_family
+from aiprod_components.lab.dataset import scenes_of
+from aiprod_components.lab.world.render import render
+from aiprod_components.lab.world.scenes import SceneMix
 from aiprod_components.local import NoProgress
 from aiprod_components.media.encode import encode_mp4
-from aiprod_components.miniature.render import render
-from aiprod_components.miniature.world import SceneMix
 from aiprod_components.models.depth_model import UNUSED
 from aiprod_components.pipelines import parse_request
 from aiprod_components.stages.reference import read_control
 from aiprod_components.tensors import Frames
-from aiprod_components.training.dataset import scenes_of
 from aiprod_components.values import Footage, VideoShape
 from tests.bodies import footage
 from tests.pipelines.planning import needed

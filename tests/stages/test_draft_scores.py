@@ -6,17 +6,17 @@ from typing import Any, cast
 import pytest
 import torch
 
+from aiprod_components.architectures import make_family
 from aiprod_components.calls import ChooseByReward, ChooseDraft, DecodeVideo, Denoise, EncodePrompt
 from aiprod_components.errors import CancelledError
-from aiprod_components.families import make_family
 from aiprod_components.families.base import Family
+from aiprod_components.lab.dataset import clips_of
+from aiprod_components.lab.world.scenes import Scene, Thing
 from aiprod_components.local import LocalStages, NoProgress, run_plan
 from aiprod_components.media.frames import to_unit
-from aiprod_components.miniature.world import Scene, Thing
 from aiprod_components.models.video_vae import VideoVAE
 from aiprod_components.pipelines import parse_request
 from aiprod_components.tensors import Latents, PromptEmbeds
-from aiprod_components.training.dataset import clips_of
 from aiprod_components.values import Video, VideoShape
 from deployments.stage.progress import CallProgress
 from deployments.stage.stage_thread import StageThread, Turn

@@ -9,16 +9,16 @@ import jaxtyping
 import pytest
 import torch
 
+from aiprod_components.architectures import make_family
+from aiprod_components.architectures.aiprod.denoiser import PREVIEW_FRAMES, Denoiser, Refiner
+from aiprod_components.architectures.aiprod.network import Predicted, Row
+from aiprod_components.architectures.aiprod.state import FlowState
 from aiprod_components.calls import EVALUATIONS, Denoise, Guidance, Guide, LoraUse, Pin, Projection, Refine, Sampling
 from aiprod_components.errors import CancelledError, ConfigError, NumericalError
-from aiprod_components.families import make_family
 from aiprod_components.local import NoProgress
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.models.lora import extract_lora, inject, save_lora
 from aiprod_components.stages.base import SteppedStage, run_steps
-from aiprod_components.stages.flow import PREVIEW_FRAMES, Denoiser, Refiner
-from aiprod_components.stages.flow_network import Predicted, Row
-from aiprod_components.stages.flow_state import FlowState
 from aiprod_components.tensors import Latents, PromptEmbeds
 from aiprod_components.values import VideoShape
 from tests.stages.watching import Counter

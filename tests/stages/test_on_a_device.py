@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from aiprod_components.stages import ARCHITECTURES, REMOTE_STAGES
+from aiprod_components.architectures import ARCHITECTURES
 from tests.forked import forked_after
 
 Compare = Callable[[str], dict[str, list[str]]]
@@ -71,9 +71,9 @@ def test_every_stage_gives_the_cpu_s_results_on_another_device(model: str, compa
 
 
 def test_no_stage_of_any_family_is_left_out(compare: Compare) -> None:
-    classes = {each for stages in ARCHITECTURES.values() for each in stages.values()}
+    classes = {stage.code for each in ARCHITECTURES.values() for stage in each.stages.values()}
     compared = {each for model in MODELS for each in compare(model)["classes"]}
-    assert classes - compared == {REMOTE_STAGES["engine"]}  # it asks another server, and computes nothing
+    assert classes - compared == {ARCHITECTURES["remote"].stages["engine"].code}  # it asks another server, and computes nothing
 
 
 @pytest.mark.parametrize("model", ["miniature-cached", "ltx2-2.3"])

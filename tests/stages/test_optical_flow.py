@@ -4,14 +4,14 @@ import pytest
 import torch
 from torch import Tensor
 
+from aiprod_components.architectures import make_family
 from aiprod_components.calls import DrawFlow, EstimateFlow
 from aiprod_components.errors import CancelledError
-from aiprod_components.families import make_family
+from aiprod_components.lab.world.render import Clip, render
+from aiprod_components.lab.world.scenes import Scene, Thing
 from aiprod_components.local import LocalStages, NoProgress, run_plan
 from aiprod_components.media.decode import decode_video
 from aiprod_components.media.encode import encode_mp4
-from aiprod_components.miniature.render import Clip, render
-from aiprod_components.miniature.world import Scene, Thing
 from aiprod_components.pipelines import parse_request
 from aiprod_components.stages import optical_flow
 from aiprod_components.stages.optical_flow import FlowEstimator, find_hidden

@@ -6,17 +6,17 @@ import pytest
 import torch
 from transformers import VitPoseBackboneConfig, VitPoseConfig, VitPoseForPoseEstimation, VitPoseImageProcessorPil
 
+from aiprod_components.architectures import make_family
 from aiprod_components.errors import CheckpointError
-from aiprod_components.families import make_family
+from aiprod_components.lab.control_clips import VIEWS
+from aiprod_components.lab.world.render import render
+from aiprod_components.lab.world.scenes import Scene, Thing
 from aiprod_components.local import NoProgress
 from aiprod_components.media.control_pictures import draw_pose_of, draw_skeletons, find_main_thing
 from aiprod_components.media.encode import encode_mp4
-from aiprod_components.miniature.render import render
-from aiprod_components.miniature.world import Scene, Thing
 from aiprod_components.pipelines import parse_request
 from aiprod_components.stages.reference import read_control
 from aiprod_components.tensors import Frames
-from aiprod_components.training.control_clips import VIEWS
 from aiprod_components.values import Footage
 from tests.bodies import footage
 from tests.pipelines.planning import calls_of

@@ -14,18 +14,19 @@ import torch
 from tokenizers import Tokenizer, decoders, models, pre_tokenizers, trainers
 from transformers import GPT2Config, GPT2LMHeadModel, LlamaConfig, LlamaForCausalLM, PreTrainedTokenizerFast, T5Config, T5EncoderModel
 
+from aiprod_components.architectures import make_family
 from aiprod_components.calls import ENHANCED_BYTES, ENHANCED_TOKENS, INSTRUCTION_BYTES, EncodePrompt, EnhancePrompt
 from aiprod_components.errors import CancelledError, CheckpointError, InvalidRequestError
-from aiprod_components.families import make_family
 from aiprod_components.families.base import Family
 from aiprod_components.local import LocalStages, NoProgress, run_plan
 from aiprod_components.models import language_model
 from aiprod_components.models.language_model import load_language_model
 from aiprod_components.models.prompt_style import as_plain_text, make_instruction
 from aiprod_components.plan import PlanBuilder, Ref
-from aiprod_components.stages import REQUIRED, stages_of
+from aiprod_components.stages import stages_of
 from aiprod_components.stages.prompt_enhancer import PromptEnhancer
 from aiprod_components.tensors import PromptEmbeds
+from tests.stage_classes import REQUIRED
 from tests.stages.watching import Counter
 
 torch.set_num_threads(1)

@@ -8,19 +8,19 @@ from typing import cast
 import pytest
 import torch
 
+from aiprod_components.architectures import make_family
 from aiprod_components.calls import ChooseByReward
 from aiprod_components.errors import CancelledError
-from aiprod_components.families import make_family
-from aiprod_components.families.miniature import SHIPPED_WEIGHTS
+from aiprod_components.lab.dataset import clips_of
+from aiprod_components.lab.world.scenes import Scene, Thing
 from aiprod_components.local import NoProgress
 from aiprod_components.media.frames import to_unit
-from aiprod_components.miniature.world import Scene, Thing
+from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.models.video_vae import VideoVAE
 from aiprod_components.pipelines import parse_request
 from aiprod_components.stages import stages_of
 from aiprod_components.stages.reward import Reward
 from aiprod_components.tensors import Latents
-from aiprod_components.training.dataset import clips_of
 from aiprod_components.values import VideoShape
 from deployments.stage.progress import CallProgress
 

@@ -7,8 +7,8 @@ import torch
 from jaxtyping import TypeCheckError
 from PIL import Image
 
+from aiprod_components.architectures import make_family
 from aiprod_components.diffusion.conditioning import add_noise
-from aiprod_components.families import make_family
 from aiprod_components.local import LocalStages, run_plan
 from aiprod_components.media.decode import decode_video
 from aiprod_components.pipelines import parse_request, pipelines_of

@@ -7,14 +7,14 @@ from pathlib import Path
 import pytest
 import torch
 
+from aiprod_components.architectures import make_family
 from aiprod_components.calls import DecodeSound, Denoise, DenoiseSound, EncodeSound, Guidance, Refine, Sampling, SoundPin
-from aiprod_components.families import make_family
 from aiprod_components.families.base import Family
-from aiprod_components.families.miniature import SHIPPED_WEIGHTS
+from aiprod_components.lab.judge.reading import find_onsets
 from aiprod_components.local import LocalStages, NoProgress
 from aiprod_components.media.encode import encode_sound
 from aiprod_components.media.sounds import read_sound
-from aiprod_components.miniature.judge import find_onsets
+from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.stages import stages_of
 from aiprod_components.tensors import AudioLatents, Latents, Waveform
 from aiprod_components.values import Sound, VideoShape

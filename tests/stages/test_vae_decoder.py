@@ -9,19 +9,19 @@ import torch
 from PIL import Image
 from torch import Tensor
 
+from aiprod_components.architectures import make_family
+from aiprod_components.architectures.aiprod import vae_decoder
+from aiprod_components.architectures.aiprod.vae_decoder import VAEDecoder
+from aiprod_components.architectures.aiprod.vae_encoder import VAEEncoder
 from aiprod_components.calls import DecodeVideo, EncodePicture
 from aiprod_components.errors import CancelledError
-from aiprod_components.families import make_family
+from aiprod_components.lab.quality.examiner import png
 from aiprod_components.local import NoProgress
 from aiprod_components.media.decode import decode_video
 from aiprod_components.media.encode import encode_mp4
 from aiprod_components.media.frames import digest_of, to_bytes
 from aiprod_components.models import tiling
-from aiprod_components.stages import vae_decoder
-from aiprod_components.stages.vae_decoder import VAEDecoder
-from aiprod_components.stages.vae_encoder import VAEEncoder
 from aiprod_components.tensors import Frames, Latents
-from aiprod_components.training.quality import png
 from aiprod_components.values import Picture, VideoShape
 from tests.stages.watching import Counter
 

@@ -4,19 +4,19 @@ import pytest
 import torch
 from torch import Tensor
 
+from aiprod_components.architectures import make_family
+from aiprod_components.architectures.aiprod.vae_encoder import VAEEncoder
 from aiprod_components.calls import EncodeFootage, EncodeTail, EncodeTracks
 from aiprod_components.errors import CancelledError
-from aiprod_components.families import make_family
+from aiprod_components.lab.dataset import clips_of
+from aiprod_components.lab.quality.examiner import psnr
+from aiprod_components.lab.world.scenes import Scene, Thing
 from aiprod_components.local import NoProgress
 from aiprod_components.media.canny import edge_frames
 from aiprod_components.media.encode import encode_mp4
 from aiprod_components.media.footage import read_footage
 from aiprod_components.media.frames import to_unit
-from aiprod_components.miniature.world import Scene, Thing
-from aiprod_components.stages.vae_encoder import VAEEncoder
 from aiprod_components.tensors import Frames, Latents
-from aiprod_components.training.dataset import clips_of
-from aiprod_components.training.quality import psnr
 from aiprod_components.values import Footage, VideoShape
 from tests.stages.watching import Counter
 

@@ -11,8 +11,8 @@ import torch
 from transformers import AutoTokenizer
 from transformers.models.qwen2_vl.image_processing_pil_qwen2_vl import Qwen2VLImageProcessorPil
 
+from aiprod_components.architectures import make_family
 from aiprod_components.errors import CheckpointError, ConfigError
-from aiprod_components.families import make_family
 from aiprod_components.stages import stages_of
 from aiprod_components.stages.video_reward import CHAT, TOKENS, VideoReward
 from aiprod_components.values import VideoShape

@@ -15,17 +15,17 @@ from PIL import Image
 from torch import Tensor
 
 from aiprod_components import watermarks
+from aiprod_components.architectures import make_family
+from aiprod_components.architectures.aiprod.vae_decoder import VAEDecoder
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.errors import ConfigError
-from aiprod_components.families import make_family
+from aiprod_components.lab.world.render import render_frames
+from aiprod_components.lab.world.scenes import SceneMix, sample_scene
 from aiprod_components.local import NoProgress
 from aiprod_components.media.decode import decode_video
 from aiprod_components.media.encode import encode_mp4
 from aiprod_components.media.frames import digest_of
-from aiprod_components.miniature.render import render_frames
-from aiprod_components.miniature.world import SceneMix, sample_scene
 from aiprod_components.models import tiling
-from aiprod_components.stages.vae_decoder import VAEDecoder
 from aiprod_components.tensors import Frames, Latents
 from aiprod_components.values import VideoShape
 from aiprod_components.watermarks import DETECTED, WATERMARKS, Invisible, Visible, Watermark, detect, make_watermark

@@ -14,8 +14,8 @@ from safetensors.torch import load_file
 from typer.testing import CliRunner
 
 from aiprod_cli.main import app
+from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.families import make_family
 from aiprod_components.media.decode import decode_video
 from aiprod_components.media.films import Film
 from aiprod_components.training.data.buckets import choose_bucket, make_buckets

@@ -4,8 +4,8 @@ from collections.abc import Iterable
 
 import torch
 
+from aiprod_components.architectures import make_family
 from aiprod_components.calls import EncodePrompt
-from aiprod_components.families import make_family
 from aiprod_components.local import NoProgress
 from aiprod_components.stages import make_stage
 from aiprod_components.tensors import PromptEmbeds

@@ -12,20 +12,21 @@ import torch
 import yaml
 from einops import rearrange
 
-from aiprod_components.families.miniature import SHIPPED_WEIGHTS, make_miniature
-from aiprod_components.miniature.world import BACKGROUNDS, SceneMix
+from aiprod_components.architectures import make_family
+from aiprod_components.lab.dataset import scenes_of
+from aiprod_components.lab.objectives import COMPONENTS
+from aiprod_components.lab.objectives.clips import CaptionEncoder, Captions
+from aiprod_components.lab.objectives.distillation import DistillationObjective
+from aiprod_components.lab.objectives.flow import FlowObjective
+from aiprod_components.lab.objectives.own_steps import learn_steps
+from aiprod_components.lab.objectives.reading import BackboneReader
+from aiprod_components.lab.trajectories import TrajectorySet
+from aiprod_components.lab.world.scenes import BACKGROUNDS, SceneMix
+from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.models.backbone import Context, Tokens
 from aiprod_components.models.lora import read_lora
 from aiprod_components.pipelines.camera import cameras_of
-from aiprod_components.training.dataset import scenes_of
-from aiprod_components.training.objectives import COMPONENTS
-from aiprod_components.training.objectives.clips import CaptionEncoder, Captions
-from aiprod_components.training.objectives.distillation import DistillationObjective
-from aiprod_components.training.objectives.flow import FlowObjective
-from aiprod_components.training.objectives.own_steps import learn_steps
-from aiprod_components.training.objectives.reading import BackboneReader
 from aiprod_components.training.trainer import Trainer
-from aiprod_components.training.trajectories import TrajectorySet
 from aiprod_components.values import VideoShape
 
 RECIPES = Path(__file__).parents[2] / "aiprod_components" / "training" / "recipes"
@@ -74,12 +75,12 @@ def test_a_recipe_trains_and_writes_weights_that_load(name: str, recipe_of, weig
     before = target.read_bytes()
     train(recipe, weights=weights)
     assert target.read_bytes() != before
-    assert make_miniature(weights=str(weights)).load(recipe.component) is not None
+    assert make_family("miniature", weights=str(weights)).load(recipe.component) is not None
 
 
 def test_the_lora_of_a_move_learns_from_its_own_clips_alone(recipe_of, weights: Path):
     train(recipe_of("patterns"), weights=weights)
-    files = cameras_of(make_miniature(weights=str(weights)))
+    files = cameras_of(make_family("miniature", weights=str(weights)))
     changed = {move.replace("_", " ") for move, file in files.items() if read_lora(file.path).factors["leave"].up.any()}
     assert changed and changed <= {scene.camera for scene in scenes_of(range(4), mix=SceneMix(cameras=1))}
 
@@ -117,7 +118,7 @@ def test_a_smaller_reference_covers_the_same_area(recipe_of, weights: Path):
     assert (full.values.shape[1], small.values.shape[1]) == (3 * 4, 3 * 1)
     assert full.positions[0, :4, 1:].mean(dim=0).tolist() == small.positions[0, :1, 1:].mean(dim=0).tolist() == [16.0, 16.0]
     half.finish(half.model)
-    assert make_miniature(weights=str(weights)).loras["canny"].downscale == 2
+    assert make_family("miniature", weights=str(weights)).loras["canny"].downscale == 2
 
 
 @pytest.mark.parametrize("name", ["canny", "distilled"])
@@ -126,7 +127,7 @@ def test_training_a_lora_leaves_its_network_unchanged(name: str, recipe_of, weig
     own = (weights / "denoiser.safetensors").read_bytes()
     train(recipe_of(name), weights=weights)
     assert (weights / "denoiser.safetensors").read_bytes() == own
-    file = make_miniature(weights=str(weights)).loras[name]
+    file = make_family("miniature", weights=str(weights)).loras[name]
     assert (file.fault, file.component, file.control) == (None, "denoiser", "canny" if name == "canny" else None)
     assert any(pair.up.abs().max() > 0 for pair in read_lora(file.path).factors.values())
 
@@ -136,7 +137,7 @@ def test_a_control_goes_on_learning_in_the_steps_of_a_request(recipe_of, weights
     before = file.read_bytes()
     train(recipe_of("depth_steps"), weights=weights)
     assert file.read_bytes() != before
-    assert make_miniature(weights=str(weights)).loras["depth"].control == "depth"
+    assert make_family("miniature", weights=str(weights)).loras["depth"].control == "depth"
     assert "held_out" in (weights / "run" / "log.jsonl").read_text()
 
 
@@ -177,9 +178,9 @@ def test_a_student_learns_the_mean_velocity_between_two_noise_levels(recipe_of):
 
 
 def test_a_frozen_encoder_does_not_change(recipe_of, weights: Path):
-    before = make_miniature(weights=str(weights)).load("vae").state_dict()
+    before = make_family("miniature", weights=str(weights)).load("vae").state_dict()
     train(recipe_of("vae_decoder"), weights=weights)
-    after = make_miniature(weights=str(weights)).load("vae").state_dict()
+    after = make_family("miniature", weights=str(weights)).load("vae").state_dict()
     changed = {name.split(".")[0] for name in before if not torch.equal(before[name], after[name])}
     assert changed == {"decoder"}
 
@@ -226,6 +227,6 @@ def test_a_refiner_starts_from_noised_drafts(recipe_of):
     noise = objective.add_draft_error(batch, plain, torch.Generator().manual_seed(2), first=first)
     assert objective.drafts is not None
     half = objective.drafts.halves[batch.kind][batch.rows].float()
-    draft = make_miniature(weights=str(SHIPPED_WEIGHTS)).load("upsampler")(half)
+    draft = make_family("miniature", weights=str(SHIPPED_WEIGHTS)).load("upsampler")(half)
     assert (first >= 0.25).all() and (first <= 0.75).all()
     torch.testing.assert_close((1 - first) * batch.latents + first * noise, (1 - first) * draft + first * plain, rtol=1e-3, atol=1e-3)

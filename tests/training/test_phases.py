@@ -7,11 +7,11 @@ import pytest
 import torch
 import yaml
 
-from aiprod_components.families import make_family
+from aiprod_components.architectures import make_family
+from aiprod_components.lab.dataset import FRAME_RATE, clips_of
+from aiprod_components.lab.world.captions import write_caption
+from aiprod_components.lab.world.scenes import SceneMix, sample_scene
 from aiprod_components.media.encode import encode_chunks
-from aiprod_components.miniature.captions import write_caption
-from aiprod_components.miniature.world import SceneMix, sample_scene
-from aiprod_components.training.dataset import FRAME_RATE, clips_of
 from aiprod_components.training.tuning.flow import _changes
 from aiprod_components.training.tuning.phases import plan_phases
 from aiprod_components.training.tuning.recipe import Stress, TuningRecipe

@@ -8,9 +8,10 @@ import pytest
 import torch
 import yaml
 
-from aiprod_components.families.miniature import SHIPPED_WEIGHTS, make_miniature
+from aiprod_components.architectures import make_family
+from aiprod_components.lab.objectives.preview import PreviewObjective, PreviewRecipe
+from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.models.preview import LatentPreview
-from aiprod_components.training.objectives.preview import PreviewObjective, PreviewRecipe
 
 RECIPE = Path(__file__).parents[2] / "aiprod_components" / "training" / "recipes" / "preview.yaml"
 
@@ -38,9 +39,9 @@ def test_the_fit_finds_the_linear_map_behind_the_pictures(tmp_path: Path, monkey
 
 def test_the_recipe_writes_a_preview_that_the_family_loads(tmp_path: Path):
     objective = objective_of(tmp_path, clips=[{"size": 32, "num_frames": 9, "count": 2}])
-    assert not make_miniature(weights=str(tmp_path)).has("preview")
+    assert not make_family("miniature", weights=str(tmp_path)).has("preview")
     objective.solve()
-    family = make_miniature(weights=str(tmp_path))
+    family = make_family("miniature", weights=str(tmp_path))
     assert family.has("preview")
     assert family.load("preview")(torch.zeros(1, 64, 3, 2, 2)).shape == (1, 3, 3, 16, 16)
     assert (tmp_path / "preview.safetensors").stat().st_size < 200_000

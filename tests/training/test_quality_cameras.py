@@ -2,10 +2,10 @@
 
 import pytest
 
-from aiprod_components.families import make_family
-from aiprod_components.miniature.world import CAMERAS, Scene, Thing
-from aiprod_components.training.quality import Examiner
-from aiprod_components.training.quality_cameras import ground_shows
+from aiprod_components.architectures import make_family
+from aiprod_components.lab.quality.cameras import ground_shows
+from aiprod_components.lab.quality.examiner import Examiner
+from aiprod_components.lab.world.scenes import CAMERAS, Scene, Thing
 from tests.parameters import slow_but
 
 SCENE = Scene((Thing("ball", "red", "big", "stays still", "slowly", (0.0, 0.0)),), "teal", "dots")

@@ -3,10 +3,10 @@
 import pytest
 import torch
 
-from aiprod_components.miniature.render import render
-from aiprod_components.miniature.world import Scene, Thing
-from aiprod_components.training.quality_blend import blend
-from aiprod_components.training.quality_controls import COMPARED, distance_from_path
+from aiprod_components.lab.quality.blend import blend
+from aiprod_components.lab.quality.controls import COMPARED, distance_from_path
+from aiprod_components.lab.world.render import render
+from aiprod_components.lab.world.scenes import Scene, Thing
 
 
 def clip(motion: str, *, start: tuple[float, float] = (0.1, 0.0), shape: str = "triangle"):

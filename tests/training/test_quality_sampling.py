@@ -5,14 +5,14 @@ from dataclasses import replace
 import pytest
 import torch
 
+from aiprod_components.architectures import make_family
 from aiprod_components.calls import Guidance
 from aiprod_components.diffusion.samplers import SAMPLERS
 from aiprod_components.diffusion.schedulers import SCHEDULERS
-from aiprod_components.families import make_family
-from aiprod_components.training import quality_sampling
-from aiprod_components.training.quality import Examiner
-from aiprod_components.training.quality_page import render_page
-from aiprod_components.training.quality_sampling import (
+from aiprod_components.lab.quality import sampling as quality_sampling
+from aiprod_components.lab.quality.examiner import Examiner
+from aiprod_components.lab.quality.page import render_page
+from aiprod_components.lab.quality.sampling import (
     Drafts,
     Setup,
     guidance_settings,

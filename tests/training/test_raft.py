@@ -8,10 +8,11 @@ import pytest
 import torch
 import yaml
 
-from aiprod_components.families.miniature import SHIPPED_WEIGHTS, make_miniature
-from aiprod_components.miniature.render import Clip, render
-from aiprod_components.miniature.world import Scene, Thing
-from aiprod_components.training.objectives.raft import RAFTObjective, RAFTRecipe, crop_clip, visible_motion
+from aiprod_components.architectures import make_family
+from aiprod_components.lab.objectives.raft import RAFTObjective, RAFTRecipe, crop_clip, visible_motion
+from aiprod_components.lab.world.render import Clip, render
+from aiprod_components.lab.world.scenes import Scene, Thing
+from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.training.trainer import Trainer
 
 RECIPES = Path(__file__).parents[2] / "aiprod_components" / "training" / "recipes"
@@ -27,14 +28,14 @@ def test_the_recipe_trains_and_writes_weights_that_load(tmp_path: Path):
     record |= {"size": 64, "crops": [32], "batch": 2, "updates": 2, "schedule": {**record["schedule"], "steps": 2}}
     recipe = RAFTRecipe.model_validate(record)
     Trainer(RAFTObjective(recipe, output=tmp_path), folder=tmp_path / "run").run()
-    trained = make_miniature(weights=str(tmp_path)).load("raft")
+    trained = make_family("miniature", weights=str(tmp_path)).load("raft")
     assert sum(weight.numel() for weight in trained.state_dict().values()) * 2 < 3_000_000, "bytes in float16"
 
 
 def test_the_second_round_begins_with_the_weights_that_are_there():
     recipe = RAFTRecipe.model_validate(yaml.safe_load((RECIPES / "raft_whole.yaml").read_text()))
     begun = RAFTObjective(recipe, output=SHIPPED_WEIGHTS).model.state_dict()
-    shipped = make_miniature(weights=str(SHIPPED_WEIGHTS)).load("raft").state_dict()
+    shipped = make_family("miniature", weights=str(SHIPPED_WEIGHTS)).load("raft").state_dict()
     assert begun.keys() == shipped.keys() and all(torch.equal(begun[name], weight) for name, weight in shipped.items())
 
 

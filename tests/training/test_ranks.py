@@ -9,7 +9,7 @@ import torch
 import torch.distributed as dist
 from safetensors.torch import load_file
 
-from aiprod_components.families import make_family
+from aiprod_components.architectures import make_family
 from aiprod_components.training.tuning.networks import open_network
 from aiprod_components.training.tuning.planning import Run, plan_run
 from aiprod_components.training.tuning.run import carry_out

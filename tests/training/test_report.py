@@ -11,9 +11,12 @@ from typing import Any
 
 import pytest
 
-from aiprod_components.families import make_family
-from aiprod_components.families.miniature import SHIPPED_WEIGHTS
-from aiprod_components.training import quality, quality_drafts, quality_pipelines, report
+from aiprod_components.architectures import make_family
+from aiprod_components.lab.quality import drafts as quality_drafts
+from aiprod_components.lab.quality import examiner as quality
+from aiprod_components.lab.quality import pipelines as quality_pipelines
+from aiprod_components.miniature import SHIPPED_WEIGHTS
+from aiprod_components.training import report
 from tests.parameters import slow_but
 
 RECIPES = Path(report.__file__).parent / "recipes"

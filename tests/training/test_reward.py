@@ -7,12 +7,13 @@ import pytest
 import torch
 import yaml
 
-from aiprod_components.families.miniature import SHIPPED_WEIGHTS, make_miniature
-from aiprod_components.miniature.world import SHAPES, Scene, Thing
+from aiprod_components.architectures import make_family
+from aiprod_components.lab.dataset import clips_of
+from aiprod_components.lab.labelled_drafts import measure_frames
+from aiprod_components.lab.objectives import reward
+from aiprod_components.lab.world.scenes import SHAPES, Scene, Thing
+from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.models.reward import STATISTICS
-from aiprod_components.training.dataset import clips_of
-from aiprod_components.training.labelled_drafts import measure_frames
-from aiprod_components.training.objectives import reward
 from aiprod_components.training.trainer import Trainer
 
 RECIPE = Path(reward.__file__).parents[1] / "recipes" / "reward.yaml"
@@ -25,7 +26,7 @@ def test_the_recipe_labels_drafts_and_writes_small_weights_that_load(tmp_path: P
     record |= {"cache": str(tmp_path), "drafts": 1, "validation_prompts": 1, "draft_steps": 2, "batch": 2}
     record["schedule"]["steps"] = 2
     Trainer(reward.RewardObjective(reward.RewardRecipe.model_validate(record), output=weights), folder=tmp_path / "run").run()
-    trained = make_miniature(weights=str(weights)).load("reward")
+    trained = make_family("miniature", weights=str(weights)).load("reward")
     assert all(weight.isfinite().all() for weight in trained.parameters()) and (weights / "reward.safetensors").stat().st_size < 1e6
 
 

@@ -11,13 +11,13 @@ import torch
 import yaml
 from torch import Tensor, nn
 
+from aiprod_components.lab.dataset import clips_of
+from aiprod_components.lab.objectives import COMPONENTS
+from aiprod_components.lab.quality.examiner import held_out_caption, held_out_scenes, judge_clip, summarize
+from aiprod_components.lab.quality.page import render_page
 from aiprod_components.training.config import BaseRecipe, Schedule
-from aiprod_components.training.dataset import clips_of
 from aiprod_components.training.objective import Objective
-from aiprod_components.training.objectives import COMPONENTS
 from aiprod_components.training.optimizer import MatrixOptimizer, Muon
-from aiprod_components.training.quality import held_out_caption, held_out_scenes, judge_clip, summarize
-from aiprod_components.training.quality_page import render_page
 from aiprod_components.training.trainer import Trainer, learning_rate
 
 RECIPES = sorted((Path(__file__).parents[2] / "aiprod_components" / "training" / "recipes").glob("*.yaml"))

@@ -22,9 +22,9 @@ from safetensors.torch import load_file, save_file
 from typer.testing import CliRunner, Result
 
 from aiprod_cli.main import app
+from aiprod_components.architectures import make_family
 from aiprod_components.calls import Denoise, Refine
 from aiprod_components.errors import AiprodError
-from aiprod_components.families import make_family
 from aiprod_components.media.decode import decode_video
 from aiprod_components.models.lora import read_lora
 from aiprod_components.pipelines import parse_request

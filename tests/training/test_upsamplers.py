@@ -8,17 +8,17 @@ import pytest
 import torch
 import yaml
 
-from aiprod_components.families import make_family
-from aiprod_components.families.miniature import SHIPPED_WEIGHTS
+from aiprod_components.architectures import make_family
+from aiprod_components.lab.dataset import FIRST_HELD_OUT_SEED, clips_of, scenes_of
+from aiprod_components.lab.latent_cache import ClipSet
+from aiprod_components.lab.objectives import COMPONENTS
+from aiprod_components.lab.quality.examiner import psnr
+from aiprod_components.lab.world.scenes import SceneMix
 from aiprod_components.media.frames import to_unit
-from aiprod_components.miniature.world import SceneMix
+from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.models.checkpoint import load_model
 from aiprod_components.models.upsampler import LatentUpsampler, UpsamplerConfig
 from aiprod_components.models.video_vae import VideoVAE
-from aiprod_components.training.dataset import FIRST_HELD_OUT_SEED, clips_of, scenes_of
-from aiprod_components.training.latent_cache import ClipSet
-from aiprod_components.training.objectives import COMPONENTS
-from aiprod_components.training.quality import psnr
 from aiprod_components.training.trainer import Trainer
 from tests.parameters import slow_but
 

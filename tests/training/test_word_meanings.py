@@ -2,10 +2,10 @@
 
 import random
 
-from aiprod_components.miniature.world import SceneMix
+from aiprod_components.lab.dataset import scenes_of
+from aiprod_components.lab.word_meanings import VALUES, find_meanings
+from aiprod_components.lab.world.scenes import SceneMix
 from aiprod_components.models.known_words import words_in
-from aiprod_components.training.dataset import scenes_of
-from aiprod_components.training.word_meanings import VALUES, find_meanings
 
 
 def test_words_mean_what_captions_with_them_state():

@@ -17,20 +17,20 @@ from jaxtyping import Float
 from safetensors.torch import load_file
 from torch import Tensor
 
+from aiprod_components.architectures.ltx2.family import LTX2Family
+from aiprod_components.architectures.ltx2.latents import Normalization, audio_grid_of, audio_tokens_of
+from aiprod_components.architectures.ltx2.state import AUDIO_CHANNELS
 from aiprod_components.calls import DecodeAudio, DecodeVideo, EncodeFrames, EncodePrompt, EncodeSound
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.families.fingerprint import digest_of_file, files_below, files_in, fingerprint_of, sample_of_file
-from aiprod_components.families.ltx2 import LTX2Family
+from aiprod_components.lab.latent_cache import save_whole
 from aiprod_components.local import LocalStages, NoProgress
 from aiprod_components.media.controls import CONTROLS
 from aiprod_components.media.encode import encode_sound
 from aiprod_components.media.films import SAMPLE_RATE, read_film, read_film_sound
-from aiprod_components.stages.ltx2.flow_state import AUDIO_CHANNELS
-from aiprod_components.stages.ltx2.latents import Normalization, audio_grid_of, audio_tokens_of
 from aiprod_components.tensors import Frames, Latents, PromptEmbeds, Waveform
 from aiprod_components.training.data.check import Clip
-from aiprod_components.training.latent_cache import save_whole
 from aiprod_components.values import LatentGrid, Sound, VideoShape
 
 Watch = Callable[[int], None]

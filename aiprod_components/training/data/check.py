@@ -56,7 +56,7 @@ class Clip:
 
 def trains_sound(family: Family) -> bool:
     """Return whether the family learns the sound of clips together with their video."""
-    return family.architecture == "ltx2"
+    return family.architecture.name == "ltx2"
 
 
 def check_clips(

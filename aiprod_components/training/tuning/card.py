@@ -9,9 +9,9 @@ from typing import Any
 
 import yaml
 
+from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
-from aiprod_components.families.ltx2 import LTX2Family
 from aiprod_components.training.tuning.planning import ROWS
 from aiprod_components.training.tuning.recipe import TuningRecipe, is_run, open_family, read_tuning
 from aiprod_components.training.tuning.samples import FOLDER, WITHOUT

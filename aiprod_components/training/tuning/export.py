@@ -63,7 +63,7 @@ def export_weights(network: Any, folder: Path, *, family: Family) -> Family:
     partial = folder / "partial"  # a run has ended when its weights are there, so they come whole
     shutil.rmtree(partial, ignore_errors=True)
     partial.mkdir(parents=True)
-    if family.architecture == "ltx2":
+    if family.architecture.name == "ltx2":
         whole.save_pretrained(partial / name)
     else:
         save_model(whole, partial / name, dtype=torch.float16)
@@ -111,8 +111,8 @@ def _check_file(file: Path, lora: Lora, *, family: Family) -> None:
     for module, pair in lora.factors.items():
         if module not in again or not torch.allclose(again[module].up.float(), pair.up.cpu().float(), rtol=1e-2, atol=1e-6):
             raise CheckpointError(f"{file} was written, and reads otherwise at {module}; look at the disk, and export it again")
-    if family.architecture == "ltx2":
-        from aiprod_components.training.tuning.ltx2 import check_in_diffusers
+    if family.architecture.name == "ltx2":
+        from aiprod_components.architectures.ltx2.training import check_in_diffusers
 
         check_in_diffusers(file, family)
 

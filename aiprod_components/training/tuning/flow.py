@@ -23,8 +23,8 @@ from torch import Tensor
 
 from aiprod_components.diffusion.conditioning import add_noise
 from aiprod_components.families.base import Family
+from aiprod_components.lab.dataset import step_rng
 from aiprod_components.training.data.cache import Example, read_embeds, read_latents
-from aiprod_components.training.dataset import step_rng
 from aiprod_components.training.tuning.adapters import Adapters
 from aiprod_components.training.tuning.batches import Batches
 from aiprod_components.training.tuning.networks import TrainedNetwork

@@ -64,8 +64,8 @@ def open_network(
 
     If `divided`, they wait there until `ranks.divide` moves them block by block: no GPU may have room for all.
     """
-    if family.architecture == "ltx2":
-        from aiprod_components.training.tuning.ltx2 import LTX2Network
+    if family.architecture.name == "ltx2":
+        from aiprod_components.architectures.ltx2.training import LTX2Network
 
         return LTX2Network(family, device=device, checkpointing=checkpointing, fetched=fetched, divided=divided)
     return AiprodNetwork(family, device=device, checkpointing=checkpointing, divided=divided)
@@ -74,7 +74,7 @@ def open_network(
 def layers_of(architecture: str) -> Mapping[str, str]:
     """Return the groups of layers that can be trained."""
     if architecture == "ltx2":
-        from aiprod_components.training.tuning.ltx2 import LTX2Network
+        from aiprod_components.architectures.ltx2.training import LTX2Network
 
         return LTX2Network.layers
     return AiprodNetwork.layers

@@ -2,9 +2,9 @@
 
 import random
 
-from aiprod_components.miniature.captions import write_caption
-from aiprod_components.miniature.world import SceneMix
-from aiprod_components.training.dataset import scenes_of
+from aiprod_components.lab.dataset import scenes_of
+from aiprod_components.lab.world.captions import write_caption
+from aiprod_components.lab.world.scenes import SceneMix
 
 OF_THE_WORLD = 64  # the miniature's prompts
 ORDINARY = (

@@ -7,8 +7,8 @@ from typing import Any
 import torch
 from pydantic import Field
 
+from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.families import make_family
 from aiprod_components.models.backbone import HybridBackbone
 from aiprod_components.models.checkpoint import save_model
 from aiprod_components.training.config import Strict
@@ -65,7 +65,8 @@ def _begin_anew(curriculum: Curriculum, folder: Path) -> Path | None:
     family, place = make_family(curriculum.model, weights=curriculum.weights), folder / BEGINNING
     if family.has(COMPONENT):
         return None
-    config: Any = family.components[COMPONENT].config if COMPONENT in family.components else None
+    config: Any = getattr(family, "components", {}).get(COMPONENT)
+    config = config and config.config
     if config is None:
         raise InvalidRequestError(f"{curriculum.weights} has no denoiser, and {family.name} cannot begin without one", field="weights")
     if not family.file_of(COMPONENT, place).exists():

@@ -12,8 +12,8 @@ from typing import Any, Protocol
 
 import torch
 
+from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.families import make_family
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines import pipelines_of
 from aiprod_components.training.data.buckets import make_buckets, trained_shape
@@ -119,7 +119,7 @@ def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> 
         "batch": max(suited.batch, workers),
         "learning_rate": suited.learning_rate * (FULL_RATE if wishes.get("kind") == "full" else 1),
         "rank": suited.rank,
-        "layers": list(layers_of(family.architecture))[:3],
+        "layers": list(layers_of(family.architecture.name))[:3],
         "sound": trains_sound(family),  # until the clips are heard
         "checkpointing": family.name != "miniature",
         "optimizer": "muon" if suited.uses_muon and kind != "full" else "adamw8bit" if has_small_optimizer else "adamw",
@@ -128,7 +128,7 @@ def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> 
         "device": device,
         **wishes,
     }
-    if kind == "full" and family.architecture == "ltx2":
+    if kind == "full" and family.architecture.name == "ltx2":
         content.setdefault("trained_as", "float32")  # bfloat16 rounds small updates away
     if isinstance(content["layers"], str):
         content["layers"] = [content["layers"]]
@@ -154,14 +154,14 @@ def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> 
 def _check_options(recipe: TuningRecipe, family: Family) -> None:
     """Raise InvalidRequestError for options that the family lacks, or that contradict each other."""
     for name in ("stored_as", "trained_as", "fetched"):
-        if getattr(recipe, name) and family.architecture != "ltx2":
+        if getattr(recipe, name) and family.architecture.name != "ltx2":
             raise InvalidRequestError(f"{name} is for ltx2 alone, not for {family.name}; leave it out", field=name)
     if recipe.kind == "full" and recipe.fetched:
         raise InvalidRequestError("fetched weights cannot be trained, and --full trains all; leave one of them out", field="fetched")
     if recipe.kind != "full" and recipe.trained_as:
         raise InvalidRequestError("trained_as is for --full, since a LoRA is always trained in float32; leave it out", field="trained_as")
     if recipe.kind != "full" and not recipe.layers:
-        raise InvalidRequestError(f"layers is empty; choose from {', '.join(layers_of(family.architecture))}", field="layers")
+        raise InvalidRequestError(f"layers is empty; choose from {', '.join(layers_of(family.architecture.name))}", field="layers")
     if "pipeline" in recipe.samples.model_fields_set and recipe.samples.pipeline not in (known := pipelines_of(family)):
         raise InvalidRequestError(
             f"samples.pipeline {recipe.samples.pipeline!r} is none of {family.name}; there are {', '.join(known)}", field="samples.pipeline"
@@ -274,7 +274,7 @@ def fit_memory(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, w
     ways = [recipe]
     if workers > 1:
         ways.append(recipe.model_copy(update={"divided": True}))
-    if family.architecture == "ltx2" and recipe.kind != "full" and recipe.stored_as in (None, "float8"):
+    if family.architecture.name == "ltx2" and recipe.kind != "full" and recipe.stored_as in (None, "float8"):
         ways += [recipe.model_copy(update={"stored_as": "float8", "fetched": fetched}) for fetched in (False, True)]
     needs = [estimate(way, family, clips, workers=workers) for way in ways]
     for way, need in zip(ways, needs, strict=True):

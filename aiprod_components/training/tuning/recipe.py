@@ -8,10 +8,10 @@ from typing import Any, Literal
 import yaml
 from pydantic import Field, PositiveFloat, PositiveInt, model_validator
 
+from aiprod_components.architectures import make_family
+from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.families import make_family
 from aiprod_components.families.base import Family
-from aiprod_components.families.ltx2 import LTX2Family
 from aiprod_components.families.stage_weights import with_weights
 from aiprod_components.media.controls import CONTROLS
 from aiprod_components.training.config import Strict

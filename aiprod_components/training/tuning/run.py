@@ -14,8 +14,8 @@ from torch import Tensor, nn
 
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.trained_loras import publish
+from aiprod_components.lab.dataset import step_rng
 from aiprod_components.training.data.cache import Cache, Control, Example, default_cache, read_embeds
-from aiprod_components.training.dataset import step_rng
 from aiprod_components.training.devices import check_device
 from aiprod_components.training.precision import autocast
 from aiprod_components.training.tuning.adapters import Adapters
@@ -145,7 +145,7 @@ def _attach_adapters(run: Run, network: TrainedNetwork, prompts: Mapping[str, Pa
     Where other prompts are preserved, a new word gets factors of its own, which see nothing but the word.
     """
     torch.manual_seed(run.recipe.seed)
-    modules, fixed = pattern_of(run.recipe.layers, layers_of(run.family.architecture)), dict[str, Tensor]()
+    modules, fixed = pattern_of(run.recipe.layers, layers_of(run.family.architecture.name)), dict[str, Tensor]()
     preservation = run.recipe.preservation
     if preservation.share and preservation.word_factors and network.reader is not None:
         captions = {clip.row.caption for clip in run.used}

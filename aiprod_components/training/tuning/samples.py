@@ -7,8 +7,9 @@ from typing import Any, cast
 
 import torch
 
+from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.families.base import Family
-from aiprod_components.families.ltx2 import GROUP, LTX2Family
+from aiprod_components.families.options import GROUP
 from aiprod_components.local import NoProgress
 from aiprod_components.media.video_probe import MAX_BYTES
 from aiprod_components.pipelines import parse_request, pipelines_of

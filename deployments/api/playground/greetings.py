@@ -9,9 +9,9 @@ import tomllib
 import unicodedata
 from pathlib import Path
 
-from aiprod_components.miniature.captions import write_caption
-from aiprod_components.miniature.grammar import LANGUAGES
-from aiprod_components.miniature.world import Scene, Thing
+from aiprod_components.lab.world.captions import write_caption
+from aiprod_components.lab.world.grammar import LANGUAGES
+from aiprod_components.lab.world.scenes import Scene, Thing
 from deployments.api.playground import STATIC
 
 FOLDER = STATIC / "greetings"

@@ -3,7 +3,7 @@
 import pytest
 
 from aiprod_capacity.graph import plan_of
-from aiprod_components.families import make_family
+from aiprod_components.architectures import make_family
 from deployments.api.request_reader import RequestReader
 from deployments.autoscaling.demand import Rates, group, seconds_left
 from deployments.jobs.work import from_text, graph_of, to_text

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
+from aiprod_components.architectures import make_family
 from aiprod_components.errors import CheckpointError, UnavailableError, UnknownModelError
-from aiprod_components.families import FAMILIES, make_family
 from deployments.api.body import Body
 from deployments.api.catalogue import list_models
 from deployments.api.request_reader import RequestReader
@@ -56,10 +56,10 @@ def test_paths_of_loras_and_prompt_enhancer_are_not_shown():
 
 
 def test_any_error_of_one_family_leaves_the_others_served(damaged, tmp_path, monkeypatch):
-    def break_down(**_options):
+    def break_down(*_args):
         raise ZeroDivisionError("division by zero")
 
-    monkeypatch.setitem(FAMILIES, "ltx2", break_down)
+    monkeypatch.setattr("aiprod_components.architectures.ltx2.family.make", break_down)
     loaded = load_families(args_of({"name": "miniature"}, damaged, data=tmp_path))
     assert set(loaded.families) == {"miniature"}
     assert loaded.faults["ltx2"] == (

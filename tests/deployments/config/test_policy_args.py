@@ -3,7 +3,7 @@
 import pytest
 import yaml
 
-from aiprod_components.stages import STAGES
+from aiprod_components.stage_table import STAGES
 from deployments.config.autoscaling import POLICY, policy_faults
 from deployments.config.defaults import with_defaults
 from deployments.config.serve_config import check_config

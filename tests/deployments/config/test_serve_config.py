@@ -9,10 +9,11 @@ from ray.serve._private.deployment_info import DeploymentInfo
 from ray.serve.schema import ServeApplicationSchema
 
 from aiprod_components.errors import ConfigError
-from aiprod_components.stages import REQUIRED, STAGES
+from aiprod_components.stage_table import STAGES
 from deployments.config.defaults import DEFAULTS, with_defaults
 from deployments.graph import FamilyArgs, check_config, default_api, default_family
 from tests.graph import CONFIG, ROOT
+from tests.stage_classes import REQUIRED
 
 RELEASED = ROOT / "tests/promises/released/129f7f1/configs"  # they set every option that has a default today
 

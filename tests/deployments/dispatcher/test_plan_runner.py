@@ -7,11 +7,11 @@ import pytest
 from ray.exceptions import ActorDiedError, ActorUnavailableError, OwnerDiedError, RayTaskError
 from ray.serve.exceptions import BackPressureError, RequestCancelledError
 
+from aiprod_components.architectures import make_family
 from aiprod_components.calls import Denoise
 from aiprod_components.errors import AiprodError, CancelledError, InvalidMediaError, StoreUnavailableError, UnavailableError
-from aiprod_components.families import make_family
 from aiprod_components.pipelines import parse_request
-from aiprod_components.stages import STAGES
+from aiprod_components.stage_table import STAGES
 from deployments.dispatcher.plan_runner import run_plan, steps_to_run
 from deployments.messages.orders import KeptStep
 from tests.deployments.stages_here import Response

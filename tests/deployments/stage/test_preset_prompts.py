@@ -9,7 +9,7 @@ import yaml
 from safetensors.torch import load_file, save_file
 
 from aiprod_components.errors import ConfigError
-from aiprod_components.families.miniature import SHIPPED_WEIGHTS
+from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.pipelines import parse_request
 from deployments.config.serve_config import check_config
 from deployments.config.settings import FamilyArgs

@@ -11,11 +11,11 @@ import torch
 
 from aiprod_components.errors import UnavailableError
 from aiprod_components.plan import Call
-from aiprod_components.stages import AIPROD_STAGES
 from deployments.config.settings import FamilyArgs
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import Order
 from deployments.stage.replica import StageReplica
+from tests.stage_classes import stand_in
 
 STEP = 0.05  # seconds
 
@@ -57,7 +57,7 @@ class Counter:
 
 @pytest.fixture
 def replica(monkeypatch):
-    monkeypatch.setitem(AIPROD_STAGES, "counter", Counter)
+    stand_in(monkeypatch, "counter", Counter)
     monkeypatch.setattr(Counter, "fails", None)
     return StageReplica(FamilyArgs(name="miniature"), "counter")
 

@@ -15,12 +15,11 @@ import pytest
 import torch
 from pydantic import ValidationError
 
+from aiprod_components.architectures import make_family
 from aiprod_components.errors import CheckpointError, WeightsChangedError
-from aiprod_components.families import make_family
 from aiprod_components.families.base import Family
 from aiprod_components.families.stage_weights import with_weights
 from aiprod_components.plan import Call
-from aiprod_components.stages import AIPROD_STAGES
 from deployments.config.settings import FamilyArgs
 from deployments.jobs.records import Claim
 from deployments.messages.orders import ForJob, Order
@@ -28,6 +27,7 @@ from deployments.stage import replica as module
 from deployments.stage.replica import StageReplica
 from deployments.stage.weight_swap import SwappableStage
 from tests.families.other_weights import perturbed
+from tests.stage_classes import stand_in
 
 FAMILY = make_family("miniature")
 
@@ -66,7 +66,7 @@ class NamesItsFolder:
 
 @pytest.fixture
 def replica(monkeypatch):
-    monkeypatch.setitem(AIPROD_STAGES, "denoiser", NamesItsFolder)
+    stand_in(monkeypatch, "denoiser", NamesItsFolder)
     monkeypatch.setattr(NamesItsFolder, "made", [])
     monkeypatch.setattr(NamesItsFolder, "fails", staticmethod(lambda family: False))
     gc.collect()  # what earlier tests left

@@ -1,6 +1,5 @@
 // The analytics page: jobs per day, times of stages, usage and failures, as tables with bars
 import { read } from "./api.js";
-import { placeOf } from "./graph.js";
 import { Button, Select, count, duration, html, useEffect, useRef, useResult, useState, words } from "./view.js";
 
 export const ANALYTICS = "analytics"; // in the page's address
@@ -111,10 +110,9 @@ function Column({ day, x, scale }) {
 }
 
 function Times({ family, waited, completed, stages }) {
-  const own = stages.toSorted((one, other) => placeOf(one.stage) - placeOf(other.stage));
   const rows = [
     { name: "Waiting for its turn", times: waited },
-    ...own.map(({ stage, ran, cache_hits: hits }) => ({ name: words(stage), times: ran, hits })),
+    ...stages.map(({ stage, ran, cache_hits: hits }) => ({ name: words(stage), times: ran, hits })),
     { name: "Whole job, when completed", times: completed },
   ];
   const most = Math.max(...rows.map(({ times }) => times.p95_seconds ?? 0), 1e-9);

@@ -1,10 +1,7 @@
 // The graph of a plan: a lane for each stage with its queue, a column for each step
 import { count, html, plain, useEffect, useRef, useState, words } from "./view.js";
 
-const ORDER = ["prompt_enhancer", "text_encoder", "vae_encoder", "audio_encoder", "denoiser", "reward", "upsampler", "refiner",
-  "audio_decoder", "vae_decoder", "optical_flow", "engine"];
 const LANE = 46, BOX = 34, PAD = 8, ROUND = 6, LETTER = 6.4;
-export const placeOf = name => (ORDER.includes(name) ? ORDER.indexOf(name) : ORDER.length);
 
 /** `steps`: the plan's steps ({name, stage, inputs}). `done`: names of finished steps. `current`: the step that runs. */
 export function Graph({ family, steps, done, current }) {
@@ -31,7 +28,7 @@ function useWidth() {
 function lanesOf(family, steps) {
   const known = family?.stages ?? [];
   const missing = [...new Set(steps.map(({ stage }) => stage))].filter(name => !known.some(stage => stage.name === name));
-  return [...known, ...missing.map(name => ({ name }))].sort((one, other) => placeOf(one.name) - placeOf(other.name));
+  return [...known, ...missing.map(name => ({ name }))];
 }
 
 const stateOf = (step, done, current) => (current?.step === step.name ? "running" : done.has(step.name) ? "done" : "to-come");

@@ -1,0 +1,88 @@
+"""a family's args -> the architecture that claims them -> the family
+
+Each architecture is a folder here, with a record `ARCHITECTURE` (`families/architecture.py`). Nothing outside imports from these folders.
+`hf/` is no architecture: it has what those on diffusers and transformers share.
+"""
+
+import re
+from collections.abc import Mapping
+from dataclasses import replace
+from importlib import import_module
+from pathlib import Path
+from typing import Any
+
+from aiprod_components.errors import ConfigError, UnknownModelError
+from aiprod_components.families.architecture import EXTRAS, Architecture
+from aiprod_components.families.base import REFINING, Family
+
+FOLDERS = ("remote", "aiprod", "ltx2", "diffusers")  # the first that claims a family serves it
+ARCHITECTURES: dict[str, Architecture[Family]] = {name: import_module(f"{__name__}.{name}").ARCHITECTURE for name in FOLDERS}
+FAMILIES = {name: architecture for architecture in ARCHITECTURES.values() for name in architecture.names}  # those with fixed names
+
+NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,62}")
+RESERVED = ("api",)  # the application of the API
+LARGE_CACHE = 0.5  # the miniature loses quality from 0.2 on; other weights get some room
+
+
+def make_family(name: str, **args: Any) -> Family:
+    """Make a family of `EXTRAS` and the options of its architecture, as `FamilyArgs` describes them. None leaves one at its default.
+
+    Raises UnknownModelError naming the known families, CheckpointError for weights that cannot be served, and ConfigError for options.
+    """
+    given = {key: value for key, value in args.items() if value is not None}
+    architecture = _architecture_for(name, given)
+    options = architecture.options(**{key: value for key, value in given.items() if key not in EXTRAS})
+    family = architecture.make.load()(name, given.get("weights"), options)
+    if "loras" in given and (way_out := family.absent_fields.get("loras")):
+        raise ConfigError(f"model {way_out}")
+    if "reward" in given and "reward" not in architecture.stages:
+        raise ConfigError(f"reward chooses between drafts, and {name} makes none; leave it out")
+    folders = {key: Path(given[key]) for key in ("prompt_enhancer", "depth_estimator", "pose_estimator", "reward") if key in given}
+    family = replace(family, lora_folder=Path(given["loras"]) if "loras" in given else None, watermark=given.get("watermark"), **folders)
+    missing = family.missing_for(REFINING)
+    warnings = [family.warning, f"pipelines that refine are off: they need {missing}" if missing else None]
+    warnings += [_replaced_loras(family), _large_cache(given.get("cache", 0.0))]
+    return replace(family, warning="; ".join(filter(None, warnings)) or None)
+
+
+def family_without_weights(name: str, *, hint: str = "", options: Mapping[str, Any] | None = None) -> Family | None:
+    """Describe a published model that is not here, so that requests can be planned but not run. None: it is known only by its weights.
+
+    `hint` may tell its version, as the name of a folder or a pipeline does.
+    """
+    describe = FAMILIES[name].without_weights if name in FAMILIES else None
+    return None if describe is None else describe.load()(hint, options or {})
+
+
+def _architecture_for(name: str, given: Mapping[str, Any]) -> Architecture[Family]:
+    """Return the architecture that serves a family. Raises UnknownModelError, and ConfigError for args that it does not take."""
+    found = next((each for each in ARCHITECTURES.values() if name in each.names or each.claims(given)), None)
+    if found is None:
+        raise UnknownModelError(f"model family {name!r} is unknown; the families are {', '.join(FAMILIES)}", field="model")
+    own = found.options.names()
+    if unknown := next((option for option in given if option not in (*own, *found.extras)), None):
+        claimed = next((option for option in own if option in given), None)
+        raise ConfigError(found.refusal.format(option=unknown, name=name, options=", ".join(own), claimed=claimed))
+    if FAMILIES.get(name, found) is not found:
+        raise ConfigError(f"{name} is the name of a family that is served here; give this model a name of its own")
+    if not NAME.fullmatch(name) or name in RESERVED:
+        raise ConfigError(f"name {name!r} cannot be a model's; take small letters, digits, dots and dashes, such as wan-2.2")
+    return found
+
+
+def _replaced_loras(family: Family) -> str | None:
+    """Say which LoRAs beside the weights are replaced by the operator's own; None: none."""
+    if family.weights is None or family.lora_folder is None:
+        return None
+    beside, own = (
+        {file.name: file.resolve() for file in folder.glob("*.safetensors")} for folder in (family.weights / "loras", family.lora_folder)
+    )
+    replaced = sorted(name for name in own if name in beside and own[name] != beside[name])
+    return f"{', '.join(replaced)} in {family.lora_folder} replace LoRAs beside its weights; rename them to have both" if replaced else None
+
+
+def _large_cache(cache: float) -> str | None:
+    """Return a warning for a threshold of the block cache that is far above the useful ones, or None."""
+    if cache <= LARGE_CACHE:
+        return None
+    return f"cache {cache:g} skips most blocks in nearly every step, which spoils videos; write a threshold such as 0.1, or 0 for off"

@@ -1,0 +1,32 @@
+"""AIPROD v2: the families `aiprod` and `miniature`. Their networks are in `models/`."""
+
+from aiprod_components.architectures.aiprod.options import BackboneOptions
+from aiprod_components.families.architecture import SAMPLED, Architecture, Lazy, StageCode
+from aiprod_components.families.base import Family
+from aiprod_components.stages import OPTICAL_FLOW, PROMPT_ENHANCER, REWARD
+
+UPSAMPLERS = ("upsampler", "temporal_upsampler", "upsampler_3_2", "upsampler_3_4", "upsampler_4_1")
+
+ARCHITECTURE = Architecture[Family](
+    name="aiprod",
+    names=("miniature", "aiprod"),
+    options=BackboneOptions,
+    make=Lazy(f"{__name__}.sizes:make"),
+    stages={
+        "prompt_enhancer": PROMPT_ENHANCER,
+        "text_encoder": StageCode(f"{__name__}.text_encoder:PromptEncoder", ("text_encoder",)),
+        "vae_encoder": StageCode(f"{__name__}.vae_encoder:VAEEncoder", ("vae",)),
+        "audio_encoder": StageCode(f"{__name__}.audio:AudioEncoder", ("audio_vae",), exists=lambda family: family.makes_sound),
+        "denoiser": StageCode(f"{__name__}.denoiser:Denoiser", ("denoiser", "preview", "sound_stream"), batches=True),
+        "reward": REWARD,
+        "upsampler": StageCode(f"{__name__}.upsampler:Upsampler", UPSAMPLERS),
+        "refiner": StageCode(f"{__name__}.denoiser:Refiner", ("refiner", "preview"), batches=True),
+        "audio_decoder": StageCode(f"{__name__}.audio:AudioDecoder", ("audio_vae", "vocoder"), exists=lambda family: family.makes_sound),
+        "vae_decoder": StageCode(f"{__name__}.vae_decoder:VAEDecoder", ("vae",)),
+        "optical_flow": OPTICAL_FLOW,
+    },
+    pipelines=SAMPLED,
+    outline=Lazy(f"{__name__}.family:outline"),
+    warnings=Lazy(f"{__name__}.warnings:warn_of_request"),
+    sound_is_optional=True,
+)

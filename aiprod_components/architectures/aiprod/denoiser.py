@@ -1,0 +1,145 @@
+"""The denoiser and the refiner of AIPROD v2: sampler steps with the backbone.
+
+In a step the samplers of pictures and sound ask for velocities. Each question becomes one row per guidance pass, all rows go through the
+networks together, and guidance combines the answers. Requests of one shape can take their steps together: the LoRAs that all of
+them have are fused into the weights, and the others are computed beside the weights for their own rows.
+"""
+
+from collections.abc import Hashable, Sequence
+from contextlib import AbstractContextManager
+from dataclasses import replace
+from functools import partial
+from typing import cast
+
+import torch
+from jaxtyping import UInt8
+from torch import Tensor
+
+from aiprod_components.architectures.aiprod.family import AiprodFamily
+from aiprod_components.architectures.aiprod.network import FlowNetwork, Predicted, Row
+from aiprod_components.architectures.aiprod.prepare import prepare_backbone
+from aiprod_components.architectures.aiprod.state import FlowState, start_flow
+from aiprod_components.architectures.aiprod.step import RunningStep
+from aiprod_components.calls import ChooseDraft, Denoise, DenoiseSound, LoraUse, Refine
+from aiprod_components.errors import NumericalError
+from aiprod_components.families.loras import lora_errors
+from aiprod_components.media.frames import to_bytes
+from aiprod_components.models.backbone import HybridBackbone
+from aiprod_components.models.lora import Lora, LoraFuser, read_lora
+from aiprod_components.models.sound_stream import SoundStream
+from aiprod_components.stages.base import Progress, run_steps, take_steps
+from aiprod_components.stages.block_cache import Computed
+from aiprod_components.stages.draft_scores import choose_draft
+from aiprod_components.stages.kept_state import keep, resume
+from aiprod_components.tensors import AudioLatents, Latents, TensorTree
+from aiprod_components.values import VideoShape
+
+PREVIEW_FRAMES = 9
+
+
+class FlowStage:
+    """Samples latents with one of the family's backbones, and with `sound` also audio latents with that network."""
+
+    def __init__(self, family: AiprodFamily, *, component: str, sound: str | None = None, device: torch.device) -> None:
+        if device.type == "cuda":
+            torch.set_float32_matmul_precision("high")  # tensor cores multiply the float32 weights as TF32, many times faster
+        backbone = prepare_backbone(cast(HybridBackbone, family.load(component)), family.options).to(device)
+        # In the order of tokens, in which the volumes come: else every call copies the convolutions' weights.
+        backbone.to(memory_format=torch.channels_last_3d)  # pyright: ignore[reportCallIssue]  # missing in torch's stubs
+        self._family, self._device = family, device
+        self._sound = None if sound is None or not family.makes_sound else cast(SoundStream, family.load(sound)).to(device)
+        if self._sound is not None:
+            prepare_backbone(self._sound.sound, family.options)
+        self._network = FlowNetwork(backbone, self._sound, grid=family.grid, device=device)
+        self._fuser = LoraFuser(backbone)
+        self._loras: dict[str, Lora] = {}
+        self._preview = family.load("preview").to(device) if family.has("preview") else None
+
+    def run(self, call: Denoise | DenoiseSound | Refine | ChooseDraft, progress: Progress) -> Latents | AudioLatents:
+        return choose_draft(self, call, progress) if isinstance(call, ChooseDraft) else run_steps(self, call, progress)
+
+    def start(self, call: Denoise | DenoiseSound | Refine) -> FlowState:
+        sound = None if self._sound is None or isinstance(call, Refine) else self._sound.config
+        return start_flow(call, grid=self._family.grid, sound=sound, device=self._device)
+
+    def kind(self, state: FlowState) -> Hashable:
+        loras = state.loras if self._family.options.compile else ()  # compiled blocks do not see LoRAs beside the weights
+        return state.video, state.pictures is None, state.follows_sound, state.guides.values.shape, loras
+
+    @torch.inference_mode()
+    def step(self, states: Sequence[FlowState]) -> list[FlowState]:
+        """Take one sampler step for each state. Raises ValueError unless all are of one kind."""
+        if len({self.kind(state) for state in states}) != 1:
+            raise ValueError(
+                "states of one step need one video shape, as many guide tokens, all or none a given sound, and if compiled the same LoRAs"
+            )
+        first = states[0]
+        fused = [use for use in first.loras if all(state.loras.count(use) == first.loras.count(use) for state in states)]
+        self._fuser.fuse([(self._lora(use.name), use.scale) for use in fused])
+        return take_steps([RunningStep(state) for state in states], partial(self._predict, fused=fused, video=first.video))
+
+    def _predict(self, rows: Sequence[Row], *, fused: Sequence[LoraUse], video: VideoShape) -> list[Predicted]:
+        scales: dict[str, list[float]] = {}
+        for number, row in enumerate(rows):
+            for use in row.loras:
+                if use not in fused:
+                    scales.setdefault(use.name, [0.0] * len(rows))[number] += use.scale
+
+        def loras_of(numbers: Sequence[int]) -> AbstractContextManager[None]:
+            return self._fuser.beside([(self._lora(name), [by_row[number] for number in numbers]) for name, by_row in scales.items()])
+
+        if threshold := self._family.options.cache:
+            return self._network.predict_cached(rows, video=video, threshold=threshold, loras_of=loras_of)
+        with loras_of(range(len(rows))):
+            return self._network.predict(rows, video=video)
+
+    def finish(self, state: FlowState) -> Latents | AudioLatents:
+        """Return the latents. Raises NumericalError when numbers overflowed, which would show as a black video."""
+        if not all(stream.x.isfinite().all() for stream in (state.pictures, state.sound) if stream is not None):
+            raise NumericalError(
+                "the latents are not finite after the last step; lower guidance_scale or the scales of loras and skip_guidance"
+            )
+        sound = state.made_sound if state.sound is None else state.sound.x.cpu()
+        if state.pictures is not None:
+            return Latents(state.pictures.x.cpu(), sound)
+        assert sound is not None, "a request without pictures is for sound"
+        return AudioLatents(sound)
+
+    def keep(self, state: FlowState) -> TensorTree:
+        """Keep the block cache too: without it the request would go on to another video."""
+        return keep(state, block_cache={kind: (each.changed, each.added) for kind, each in state.block_cache.items()})
+
+    def resume(self, state: FlowState, kept: TensorTree) -> FlowState:
+        resumed, more = resume(state, kept, device=self._device)
+        return replace(resumed, block_cache={kind: Computed(*each) for kind, each in more["block_cache"].items()})
+
+    @torch.inference_mode()
+    def preview(self, before: FlowState, after: FlowState) -> UInt8[Tensor, "T h w 3"] | None:
+        """Return small frames of the clean latents that the step predicted, evenly spaced from the first to the last."""
+        if self._preview is None or before.pictures is None or after.pictures is None:
+            return None
+        velocity = None if after.done == after.total else after.pictures.velocity
+        data = after.pictures.x if velocity is None else before.pictures.x - before.pictures.levels(before.done) * velocity
+        count = data.shape[2]
+        chosen = torch.linspace(0, count - 1, min(count, PREVIEW_FRAMES)).round().long()
+        return to_bytes(self._preview(data[:, :, chosen.to(data.device)]).cpu())[0]
+
+    def _lora(self, name: str) -> Lora:
+        if name not in self._loras:
+            with lora_errors(file := self._family.lora(name)):
+                self._loras[name] = read_lora(file.path)
+        return self._loras[name]
+
+
+class Denoiser(FlowStage):
+    """Stage 1: makes latents from noise, with their sound where the family makes it."""
+
+    def __init__(self, family: AiprodFamily, *, device: torch.device) -> None:
+        super().__init__(family, component="denoiser", sound="sound_stream", device=device)
+
+
+class Refiner(FlowStage):
+    """Stage 2: adds detail to upsampled latents. Their sound stays as it is."""
+
+    def __init__(self, family: AiprodFamily, *, device: torch.device) -> None:
+        super().__init__(family, component="refiner", device=device)

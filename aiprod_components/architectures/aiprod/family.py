@@ -1,0 +1,97 @@
+"""A family of AIPROD v2, whose folder has NAME.safetensors and NAME.json for each network."""
+
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass, replace
+from functools import cached_property
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from aiprod_components.architectures.aiprod import ARCHITECTURE
+from aiprod_components.architectures.aiprod.options import BackboneOptions
+from aiprod_components.errors import CheckpointError
+from aiprod_components.families.base import Family
+from aiprod_components.families.components import Component, Description
+from aiprod_components.families.fingerprint import files_below, files_in, fingerprint_of, sample_of_file
+from aiprod_components.families.loras import Shapes, layers_in
+from aiprod_components.models.configs import shapes_in
+
+if TYPE_CHECKING:
+    from torch import nn
+
+TOKENIZER_ENDINGS = (".json", ".model", ".txt")  # its folder may have weights too, such as those of mT5
+
+
+@dataclass(frozen=True, kw_only=True)
+class AiprodFamily(Family):
+    architecture = ARCHITECTURE
+
+    options: BackboneOptions
+    components: Mapping[str, Component]
+
+    def without_reward(self) -> Family:
+        return replace(self, reward=None, components={name: part for name, part in self.components.items() if name != "reward"})
+
+    def networks_of(self, stage: str) -> tuple[str, ...]:
+        own = ("reward",) if stage == "reward" and self.reward is None else ()
+        return (*own, *super().networks_of(stage))
+
+    def has(self, name: str) -> bool:
+        return name in self.components and self.components[name].exists(name, self.folder_of(name))
+
+    def describe(self, name: str, folder: Path | None) -> Description:
+        return self.components[name].describe(name, folder)
+
+    def load(self, name: str) -> "nn.Module":
+        return self.components[name].load(name, self.folder_of(name))
+
+    def changeable_shapes(self, name: str) -> Shapes:
+        if (folder := self.folder_of(name)) is None:
+            from aiprod_components.models.networks import changeable_shapes
+
+            return changeable_shapes(self.components[name].config)
+        return layers_in(shapes_in(folder / f"{name}.safetensors"))
+
+    @cached_property
+    def text_window(self) -> tuple[str, int] | None:
+        try:
+            config = self.describe("text_encoder", self.folder_of("text_encoder")).config
+        except CheckpointError:  # raised again when the stage loads the text encoder
+            return None
+        return config["tokenizer"], config["max_tokens"]
+
+    @cached_property
+    def fingerprint(self) -> str:
+        """Hash everything that results depend on: weights, LoRAs, the prompt enhancer, these tables, the code and its packages."""
+        tables = {name: getattr(self, name) for name in ("limits", "sampling", "chaining", "grid", "video", "options")}
+        networks = {name: (part.config_class.__name__, part.config and asdict(part.config)) for name, part in self.components.items()}
+        weights = dict(files_in("weights", self.weights, "*.safetensors", "*.json", "loras/*.safetensors", "loras/*.json"))
+        for name, folder in self.replaced.items():  # by content: the same files in another folder are the same weights
+            weights |= files_in("weights", folder, f"{name}.safetensors", f"{name}.json")
+        # Models that are fetched as they are. Weights trained here can differ in one small layer, which samples may miss.
+        fetched = [*files_below("prompt_enhancer", self.prompt_enhancer, ""), *self.estimator_files()]
+        return fingerprint_of(
+            {"name": self.name, "attention_blocks": self.attention_blocks, "watermark": self.watermark, "networks": networks}
+            | {"fetched": {name: sample_of_file(file) for name, file in fetched}}
+            | {name: asdict(table) for name, table in tables.items()},
+            [
+                *weights.items(),
+                *files_in("loras", self.lora_folder, "*.safetensors", "*.json"),
+                *files_below("tokenizer", self._tokenizer_folder(), *TOKENIZER_ENDINGS),
+            ],
+        )
+
+    def _tokenizer_folder(self) -> Path | None:
+        """Return the folder that the text encoder's config names as tokenizer (None: it reads bytes)."""
+        tokenizer = None if self.text_window is None else self.text_window[0]
+        return Path(tokenizer) if tokenizer and Path(tokenizer).is_dir() else None
+
+
+class OutlinedFamily(AiprodFamily):
+    """The family on the meta device."""
+
+    def load(self, name: str) -> "nn.Module":
+        return self.components[name].outline(name, self.folder_of(name))
+
+
+def outline(family: AiprodFamily) -> Family:
+    return family.recast(OutlinedFamily, options=replace(family.options, compile=False, cache=0.0))

@@ -1,0 +1,124 @@
+"""The two sizes of AIPROD v2: `aiprod`, for weights that users train themselves, and `miniature`, whose weights are part of the package."""
+
+from dataclasses import replace
+from pathlib import Path
+
+from aiprod_components.architectures.aiprod.family import AiprodFamily
+from aiprod_components.architectures.aiprod.options import BackboneOptions
+from aiprod_components.calls import Guidance
+from aiprod_components.diffusion.schedulers import TokenShift, shifted_flow
+from aiprod_components.errors import CheckpointError
+from aiprod_components.families.base import RANDOM, Chaining, Family, Limits, SamplingDefaults
+from aiprod_components.families.components import Component
+from aiprod_components.miniature import SHIPPED_WEIGHTS
+from aiprod_components.models.configs import (
+    RAFT_LARGE,
+    AudioVAEConfig,
+    BackboneConfig,
+    PreviewConfig,
+    RAFTConfig,
+    RewardConfig,
+    SoundStreamConfig,
+    TextEncoderConfig,
+    UpsamplerConfig,
+    VideoVAEConfig,
+    VocoderConfig,
+)
+from aiprod_components.values import LatentGrid, VideoShape
+
+SOUND = ("audio_vae", "sound_stream", "vocoder")  # weights without one of these are served silent
+
+BACKBONE = BackboneConfig(latent_channels=256, width=768, heads=12, attention_blocks=30, convolution_blocks=18)
+VAE = VideoVAEConfig(widths=(64, 128, 256, 512), latent_channels=256, attention_heads=8, attention_window=8, residual_blocks=(2, 2, 2, 2))
+UPSAMPLER = UpsamplerConfig(latent_channels=256, width=512, blocks=4)
+AUDIO_VAE = AudioVAEConfig(sample_rate=24_000, window=1024, hop=240, bands=80, latent_channels=64, width=512, halvings=2)
+VOCODER = VocoderConfig(sample_rate=24_000, window=1024, hop=240, bands=80, width=512, blocks=4)
+SOUND_STREAM = SoundStreamConfig(
+    sound=BackboneConfig(latent_channels=64, width=384, heads=6, attention_blocks=30, convolution_blocks=0, periods=(0.08, 20.0)),
+    video_width=BACKBONE.width,
+    bridge_width=192,
+    lag=4.0,
+)
+# The size of google/mt5-base. Random weights read bytes, because a vocabulary comes only with a folder.
+TEXT_ENCODER = TextEncoderConfig(
+    tokenizer="bytes", vocabulary=250_112, hidden=768, layers=12, heads=12, head_width=64, feed_forward=2048, max_tokens=512
+)
+COMPONENTS = {
+    "text_encoder": Component(TextEncoderConfig, TEXT_ENCODER),
+    "vae": Component(VideoVAEConfig, VAE),
+    "denoiser": Component(BackboneConfig, BACKBONE),
+    "upsampler": Component(UpsamplerConfig, UPSAMPLER),
+    "temporal_upsampler": Component(UpsamplerConfig, replace(UPSAMPLER, numerator=1, temporal=True)),
+    "upsampler_3_2": Component(UpsamplerConfig, replace(UPSAMPLER, numerator=3, denominator=2)),
+    "upsampler_3_4": Component(UpsamplerConfig, replace(UPSAMPLER, numerator=3, denominator=4)),
+    "upsampler_4_1": Component(UpsamplerConfig, replace(UPSAMPLER, numerator=4)),
+    "refiner": Component(BackboneConfig, BACKBONE),
+    "preview": Component(PreviewConfig),
+    "reward": Component(RewardConfig),
+    "raft": Component(RAFTConfig, RAFT_LARGE),
+    "audio_vae": Component(AudioVAEConfig, AUDIO_VAE),
+    "sound_stream": Component(SoundStreamConfig, SOUND_STREAM),
+    "vocoder": Component(VocoderConfig, VOCODER),
+}
+
+
+def make(name: str, weights: str | None, options: BackboneOptions) -> Family:
+    return _with_sound((_miniature if name == "miniature" else _full_size)(weights, options))
+
+
+def _with_sound(family: Family) -> Family:
+    """Let a family make sound when it has all networks for that."""
+    if not all(family.has(network) for network in SOUND):
+        return family
+    config = AudioVAEConfig(**family.describe("audio_vae", family.folder_of("audio_vae")).config)
+    return replace(family, grid=replace(family.grid, audio_rate=config.latent_rate))
+
+
+def _full_size(weights: str | None, options: BackboneOptions) -> Family:
+    """Raises CheckpointError without `weights`, so that random ones are never served by accident."""
+    if weights is None:
+        raise CheckpointError(f"family aiprod ships no weights: name a folder of trained ones, or {RANDOM!r} for random ones")
+    return AiprodFamily(
+        name="aiprod",
+        title="AIPROD v2: 30 attention + 18 convolution blocks, width 768",
+        licence="© Averroes, all rights reserved",
+        grid=LatentGrid(time=4, space=16, channels=256),
+        limits=Limits(max_frames=481, min_side=64, max_side=1920, max_pixels=1920 * 1088, max_steps=100, max_prompt_bytes=4000),
+        sampling=SamplingDefaults(
+            num_inference_steps=40,
+            guidance=Guidance(scale=4.0),
+            shift=TokenShift(few_tokens=1024, few_shift=0.95, many_tokens=4096, many_shift=2.05),
+            refinement_sigmas=(0.909375, 0.725, 0.421875, 0.0),
+            distilled_sigmas=(1.0, 0.99375, 0.9875, 0.98125, 0.975, 0.909375, 0.725, 0.421875, 0.0),
+        ),
+        chaining=Chaining(window=97, overlap=3),
+        attention_blocks=BACKBONE.attention_blocks,
+        video=VideoShape(num_frames=97, height=512, width=768, frame_rate=24.0),
+        components=COMPONENTS,
+        weights=None if weights == RANDOM else Path(weights),
+        options=options,
+    )
+
+
+def _miniature(weights: str | None, options: BackboneOptions) -> Family:
+    return AiprodFamily(
+        name="miniature",
+        title="AIPROD v2 miniature: a procedural world, 128x128, two seconds",
+        licence="© Averroes, all rights reserved",
+        grid=LatentGrid(time=4, space=16, channels=64),
+        limits=Limits(max_frames=241, min_side=32, max_side=256, max_pixels=256 * 256, max_steps=100, max_prompt_bytes=500),
+        sampling=SamplingDefaults(
+            num_inference_steps=30,
+            guidance=Guidance(scale=3.0),
+            shift=TokenShift(few_tokens=144, few_shift=0.5, many_tokens=576, many_shift=1.0),
+            refinement_sigmas=(0.4, 0.25, 0.1, 0.0),
+            distilled_sigmas=shifted_flow(8, shift=0.5),
+        ),
+        chaining=Chaining(window=33, overlap=3),
+        attention_blocks=5,
+        has_flat_world=True,
+        video=VideoShape(num_frames=33, height=128, width=128, frame_rate=16.0),
+        components={name: Component(part.config_class) for name, part in COMPONENTS.items()},
+        weights=SHIPPED_WEIGHTS if weights is None else Path(weights),
+        options=options,
+    )

@@ -1,0 +1,30 @@
+"""Wan and the other models of diffusers, told by the `model_index.json` of their folders. `kinds.py` has a row for each.
+
+The stages call diffusers' own pipeline and take it over between its parts (`pipeline.py`).
+"""
+
+from aiprod_components.architectures.hf.options import ComputeOptions
+from aiprod_components.families.architecture import Architecture, Lazy, StageCode
+from aiprod_components.families.base import RANDOM, Family
+from aiprod_components.stages import PROMPT_ENHANCER
+
+# A stage loads every part whose name begins as one of its networks does.
+ARCHITECTURE = Architecture[Family](
+    name="diffusers",
+    claims=lambda args: args.get("weights", RANDOM) != RANDOM,
+    options=ComputeOptions,
+    make=Lazy(f"{__name__}.family:make"),
+    stages={
+        "prompt_enhancer": PROMPT_ENHANCER,
+        "text_encoder": StageCode(f"{__name__}.text_encoder:DiffusersPromptEncoder", ("text_encoder", "tokenizer")),
+        "vae_encoder": StageCode(
+            f"{__name__}.vae_encoder:DiffusersVAEEncoder",
+            ("vae", "image_encoder", "image_processor", "feature_extractor"),
+            exists=lambda family: family.kind.with_picture is not None,
+        ),
+        "denoiser": StageCode(f"{__name__}.denoiser:DiffusersDenoiser", ("transformer",)),
+        "vae_decoder": StageCode(f"{__name__}.vae_decoder:DiffusersVAEDecoder", ("vae",)),
+    },
+    pipelines=("native",),
+    outline=Lazy(f"{__name__}.outline:outline"),
+)

@@ -1,0 +1,60 @@
+"""Load the parts of a model that one stage computes with, and outlines of the others."""
+
+from importlib import import_module
+from typing import Any
+
+import torch
+from torch import nn
+
+from aiprod_components.architectures.diffusers.family import INDEX, DiffusersFamily
+from aiprod_components.architectures.hf.networks import load_tokenizer, read_tensors
+from aiprod_components.errors import CheckpointError
+
+
+def load_parts(family: DiffusersFamily, stage: str, *, device: torch.device) -> dict[str, Any]:
+    """Load all parts of a model for one stage, on the CPU. Raises CheckpointError.
+
+    DiffusionPipeline.from_pretrained would read the weights of all.
+    """
+    own = family.parts_of(stage)
+    return {name: load_part(family, name) if name in own else _outline(family, name, device) for name in family.parts}
+
+
+def load_part(family: DiffusersFamily, name: str) -> Any:
+    """Load a network, a tokenizer or what else a pipeline consists of. Raises CheckpointError."""
+    path = family.part(name)
+    if name.startswith("tokenizer"):
+        return load_tokenizer(path)
+    kind = _class_of(family, name)
+    return family.load(name) if family.has_weights(name) else kind.from_pretrained(path, local_files_only=True)
+
+
+def _outline(family: DiffusersFamily, name: str, device: torch.device) -> Any:
+    """Return what pipelines ask the parts of other stages for. That is nothing for transformers' networks.
+
+    Of diffusers' own they ask the config, the type and the device, and sometimes a small buffer. So each weight is one number here, which
+    looks as if it had the weight's shape.
+    """
+    if not family.has_weights(name):
+        return None if name.startswith("tokenizer") else load_part(family, name)
+    if family.parts[name][0] == "transformers":
+        return None
+    kind, dtype = _class_of(family, name), family.dtype_of(name)
+    with torch.device("meta"):
+        network: nn.Module = kind.from_config(kind.load_config(family.part(name), local_files_only=True))
+    for module in network.modules():
+        for key, weight in list(module.named_parameters(recurse=False)):
+            number = torch.zeros((), dtype=dtype, device=device).expand(weight.shape)
+            module.register_parameter(key, nn.Parameter(number, requires_grad=False))
+    saved = network.state_dict().keys() - dict(network.named_parameters()).keys()
+    for key, value in read_tensors(family.part(name), saved).items():
+        module, _, own = key.rpartition(".")
+        network.get_submodule(module).register_buffer(own, value.to(device))
+    return network.eval()
+
+
+def _class_of(family: DiffusersFamily, name: str) -> Any:
+    library, kind = family.parts[name]
+    if (found := getattr(import_module(library), kind, None)) is None:
+        raise CheckpointError(f"{family.folder / INDEX} has {name} as {kind}, which this version of {library} does not have; update it")
+    return found

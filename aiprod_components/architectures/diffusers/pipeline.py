@@ -1,0 +1,179 @@
+"""Run a part of diffusers' own pipeline.
+
+A pipeline is one function from prompt to pictures. Each stage calls it, and takes over at these places:
+
+    encode_prompt                the text encoder records what it returns; the other stages play that back
+    encode_image, vae.encode     the VAE encoder does the same for a given picture
+    scheduler.step               a step of the denoiser has ended: progress, preview, cancellation
+    vae.decode                   the denoiser's result is what this would be called with
+"""
+
+import copy
+import functools
+from collections.abc import Callable, Mapping
+from dataclasses import asdict
+from importlib import import_module
+from inspect import signature
+from typing import Any, NamedTuple
+
+import torch
+from PIL import Image
+from torch import Tensor
+
+from aiprod_components.architectures.diffusers.family import INDEX, DiffusersFamily
+from aiprod_components.architectures.hf.folder import read_json
+from aiprod_components.calls import EncodeFirstFrame, Sample
+from aiprod_components.values import VideoShape
+
+Arguments = Mapping[str, Any]  # of a pipeline's call
+UNGUIDED, GUIDED = 1.0, 2.0  # scales that tell a pipeline whether to encode a negative prompt
+
+
+class Reached(BaseException):
+    """Ends a pipeline's call where a stage has what it wants: `value`."""
+
+    def __init__(self, value: Any = None) -> None:
+        super().__init__()
+        self.value = value
+
+
+class EncodedPicture(NamedTuple):
+    """What a pipeline's `encode_image` returned, and the distributions of `vae.encode`, in the order of their calls."""
+
+    embeds: list[Any]
+    latents: list[Tensor]
+
+
+class PartialPipeline:
+    """diffusers' pipeline for a family, or its two for text and for pictures, made of these parts."""
+
+    def __init__(self, family: DiffusersFamily, parts: Mapping[str, Any], *, device: torch.device) -> None:
+        self._family, self._parts, self._device = family, parts, device
+        self._settings = {key: value for key, value in read_json(family.folder / INDEX).items() if not isinstance(value, list)}
+
+    def encode_prompt(self, prompt: str, *, negative_prompt: str | None) -> list[Any]:
+        """Return all that the pipeline's `encode_prompt` returns, in the order of its calls: some pipelines call it twice."""
+        kind, made = self._family.kind, list[Any]()
+        scale = UNGUIDED if negative_prompt is None else GUIDED
+        pipeline = self._make((kind.text or kind.pipeline).name, scale=scale)
+        _record(pipeline, "encode_prompt", made)
+        _take_over(pipeline.scheduler, "set_timesteps", _stop)
+        _run(pipeline, self._arguments(self._family.video, scale=scale, prompt=prompt, negative_prompt=negative_prompt))
+        return made
+
+    def encode_picture(self, call: EncodeFirstFrame, prompt: list[Any], picture: Image.Image) -> EncodedPicture:
+        """Return what the pipeline reads in a picture, before its first step."""
+        assert self._family.kind.with_picture is not None, "requests with a picture are refused"
+        pipeline, made = self._make(self._family.kind.with_picture.name, scale=UNGUIDED), EncodedPicture([], [])
+        _play(pipeline, "encode_prompt", prompt)
+        if hasattr(pipeline, "encode_image"):
+            _record(pipeline, "encode_image", made.embeds)
+        encode = pipeline.vae.encode
+
+        def record(*args: Any, **kwargs: Any) -> Any:
+            encoded = encode(*args, **kwargs)
+            made.latents.append(encoded.latent_dist.parameters)
+            return encoded
+
+        pipeline.vae.encode = record
+        pipeline.progress_bar = _stop
+        _run(pipeline, self._arguments(call.video, scale=UNGUIDED, image=picture))
+        return made
+
+    def sample(
+        self, call: Sample, prompt: list[Any], picture: EncodedPicture | None, *, watch: Callable[[Any, Tensor, Tensor], None]
+    ) -> Any:
+        """Return the arguments of `vae.decode`, in place and by name.
+
+        After each step `watch` gets the scheduler, and the latents before and after the step.
+        """
+        kind = self._family.kind
+        name = (kind.pipeline if picture is None or kind.with_picture is None else kind.with_picture).name
+        pipeline = self._make(name, scale=call.guidance_scale)
+        _play(pipeline, "encode_prompt", prompt)
+        if picture is not None:
+            _play(pipeline, "encode_image", picture.embeds)
+            _play(pipeline.vae, "encode", [_as_encoded(parameters) for parameters in picture.latents])
+        step = pipeline.scheduler.step
+
+        def take_step(*args: Any, **kwargs: Any) -> Any:
+            before = signature(step).bind(*args, **kwargs).arguments["sample"]
+            stepped = step(*args, **kwargs)
+            watch(pipeline.scheduler, before, stepped[0])
+            return stepped
+
+        _take_over(pipeline.scheduler, "step", take_step)
+        _take_over(pipeline.vae, "decode", lambda *args, **kwargs: _stop((args, kwargs)))
+        return _run(
+            pipeline,
+            self._arguments(
+                call.video,
+                scale=call.guidance_scale,
+                negative_prompt="-" if call.passes > 1 else None,
+                num_inference_steps=call.num_inference_steps,
+                generator=torch.Generator().manual_seed(call.seed),  # of the CPU: its noise is the same everywhere
+            ),
+        )
+
+    def _make(self, name: str, *, scale: float) -> Any:
+        """Make a pipeline of this class for one call, because it keeps the call's state in itself and in its scheduler."""
+        plain: Any = getattr(import_module("diffusers"), name)
+        takes = [each for each in signature(plain.__init__).parameters if each != "self"]
+        own = {"scheduler": copy.deepcopy(self._parts["scheduler"]), "vae": copy.copy(self._parts["vae"])}
+        if "guider" in self._parts:
+            own["guider"] = self._parts["guider"].new(guidance_scale=scale)
+        given = {**self._settings, **self._parts, **own}
+        # Outlines and offloaded networks would name another device.
+        here = type(name, (plain,), {"_execution_device": property(lambda _: self._device)})
+        pipeline = here(**{each: given.get(each) for each in takes})
+        pipeline.set_progress_bar_config(disable=True)
+        return pipeline
+
+    def _arguments(self, video: VideoShape, *, scale: float, **more: Any) -> Arguments:
+        """Return a pipeline's arguments. What is encoded already, or does not matter to a stage, is a placeholder."""
+        placeholders = {"prompt": "-", "image": Image.new("RGB", (video.width, video.height))}
+        return placeholders | {**self._family.kind.defaults} | asdict(video) | {self._family.kind.scale: scale} | more
+
+
+def _as_encoded(parameters: Tensor) -> Any:
+    from diffusers.models.autoencoders.vae import DiagonalGaussianDistribution
+    from diffusers.models.modeling_outputs import AutoencoderKLOutput
+
+    return AutoencoderKLOutput(latent_dist=DiagonalGaussianDistribution(parameters))
+
+
+def _take_over(target: Any, name: str, function: Callable[..., Any]) -> None:
+    """Replace a method of one object. Its signature stays the same, because pipelines look at it."""
+    setattr(target, name, functools.wraps(getattr(target, name))(function))
+
+
+def _record(target: Any, name: str, made: list[Any]) -> None:
+    """Add whatever a method returns to `made`."""
+    method = getattr(target, name)
+
+    def record(*args: Any, **kwargs: Any) -> Any:
+        made.append(method(*args, **kwargs))
+        return made[-1]
+
+    _take_over(target, name, record)
+
+
+def _play(target: Any, name: str, made: list[Any]) -> None:
+    """Let a method return what it returned in another stage, if it exists."""
+    results = iter(made)
+    setattr(target, name, lambda *args, **kwargs: next(results))
+
+
+def _stop(value: Any = None, *_: Any, **__: Any) -> Any:
+    raise Reached(value)
+
+
+def _run(pipeline: Any, arguments: Arguments) -> Any:
+    takes = signature(pipeline.__call__).parameters
+    if "height" not in takes:  # it would choose a size for the picture
+        pipeline.video_processor.calculate_default_height_width = lambda *_, **__: (arguments["height"], arguments["width"])
+    try:
+        pipeline(**{name: value for name, value in arguments.items() if name in takes})
+    except Reached as reached:
+        return reached.value
+    raise AssertionError(f"{type(pipeline).__name__} never came to where it is taken over; this version of diffusers is not supported")

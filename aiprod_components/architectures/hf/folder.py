@@ -1,0 +1,259 @@
+"""Read folders in the layout of diffusers: configs, the headers of weights, the licence.
+
+Weights themselves are never read: this runs whenever a config is checked or a replica starts. Files that diffusers would not load are
+ignored: a folder may hold weights in other formats.
+"""
+
+import json
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, TypeVar
+
+from safetensors import SafetensorError, safe_open
+
+from aiprod_components.errors import CheckpointError
+from aiprod_components.families.fingerprint import Files, files_below, files_in
+
+Config = dict[str, Any]
+T = TypeVar("T")
+
+LICENCES = ("LICENSE", "LICENSE.txt", "LICENSE.md")
+UNKNOWN_LICENCE = "not said in the checkpoint's folder; see the terms under which it was published"
+
+# How the names of weight files begin: those of transformers' networks, and diffusers' own.
+TRANSFORMERS_STEM, DIFFUSERS_STEM = "model", "diffusion_pytorch_model"
+TRANSFORMERS_PARTS = ("text_encoder", "image_encoder")
+
+# The configs of parts without weights, by the beginning of the part's name.
+CONFIGS = {
+    "tokenizer": "tokenizer_config.json",
+    "scheduler": "scheduler_config.json",
+    "guider": "guider_config.json",
+    "image_processor": "preprocessor_config.json",
+    "feature_extractor": "preprocessor_config.json",
+}
+
+# Formats that diffusers does not load -> how the names of their scales end. The first match names the format.
+SCALED = {"NVFP4": (".weight_scale_2",), "scaled fp8": (".weight_scale", ".scale_weight", "scaled_fp8")}
+PRECISIONS = ("F64", "F32", "F16", "BF16")  # casting any other would change what its numbers mean
+INTEGERS = "position_ids"  # transformers ignores these tensors, so their precision does not matter
+
+# Files that transformers would load instead of the weights beside them, or on top of them.
+OVERRIDES = ("adapter_config.json", "shard-?????-model-*.safetensors")
+GGUF = ".gguf"
+BYTE_ORDER_MARK = b"\xef\xbb\xbf"
+READ_ONLY_HERE = ("model_index.json", "scheduler_config.json")
+
+HASHED_ENDINGS = (".safetensors", ".json", ".model", "merges.txt")  # of the files that results depend on
+# Fields of a config that results do not depend on.
+IGNORED_FIELDS = ("_diffusers_version", "_name_or_path", "transformers_version", "torch_dtype", "dtype")
+
+KINDS: dict[type, str] = {int: "a whole number", list: "a list", dict: "an object"}
+
+
+def read_json(file: Path) -> Config:
+    """Read a JSON object. Raises CheckpointError when the file is missing or damaged."""
+    try:
+        content = file.read_bytes()
+        if content.startswith(BYTE_ORDER_MARK) and file.name not in READ_ONLY_HERE:
+            raise CheckpointError(f"{file} begins with a byte order mark, which the libraries that load it refuse; save it without one")
+        read = json.loads(content.decode("utf-8-sig"))
+    except FileNotFoundError as error:
+        raise CheckpointError(f"{file} is missing; fetch it") from error
+    except (OSError, ValueError, RecursionError) as error:
+        raise CheckpointError(f"{file} is damaged ({error}); fetch it again") from error
+    if not isinstance(read, dict):
+        raise CheckpointError(f"{file} is damaged (it is no JSON object); fetch it again")
+    return read
+
+
+@contextmanager
+def open_weights(file: Path, *, framework: str) -> Iterator[Any]:
+    """Open a safetensors file. "np" is enough for its header, "pt" loads torch. Raises CheckpointError when the file is cut off."""
+    try:
+        with safe_open(file, framework) as tensors:
+            yield tensors
+    except (SafetensorError, OSError) as error:
+        raise CheckpointError(f"{file} is damaged or cut off ({error}); fetch it again") from error
+
+
+def read_shapes(file: Path) -> dict[str, tuple[int, ...]]:
+    """Read the shape of every tensor from a file's header. Raises CheckpointError for a format that diffusers does not load."""
+    with open_weights(file, framework="np") as tensors:
+        slices = {name: tensors.get_slice(name) for name in tensors.keys()}  # noqa: SIM118
+        precisions = {name: piece.get_dtype() for name, piece in slices.items()}
+        shapes = {name: tuple(piece.get_shape()) for name, piece in slices.items()}
+    for kind, endings in SCALED.items():
+        if scale := next((name for name in shapes if name.endswith(endings)), None):
+            raise CheckpointError(f"{file} holds {kind} weights ({scale}), which diffusers does not load; fetch the bfloat16 weights")
+    for name, precision in precisions.items():
+        if precision not in PRECISIONS and name.rpartition(".")[2] != INTEGERS:
+            raise CheckpointError(f"{file} holds {precision} weights ({name}), which mean nothing as they are; fetch the bfloat16 weights")
+    return shapes
+
+
+def stem_of(part: Path) -> str:
+    """Return how the names of a part's weight files begin."""
+    return TRANSFORMERS_STEM if part.name.startswith(TRANSFORMERS_PARTS) else DIFFUSERS_STEM
+
+
+def weight_variant(part: Path) -> str | None:
+    """Return what the weights' names have before or after `.safetensors`, such as bf16, where there are none without it."""
+    stem = stem_of(part)
+    if any((part / f"{stem}.safetensors{ending}").is_file() for ending in ("", ".index.json")):
+        return None
+    named = re.compile(rf"{stem}(\.safetensors\.index)?\.(?P<variant>\w+)\.(safetensors|json)")
+    found = {match["variant"] for path in part.glob(f"{stem}.*") if (match := named.fullmatch(path.name))}
+    return min(found, default=None)
+
+
+def weight_files(part: Path) -> list[Path]:
+    """Return the files that diffusers loads a part's weights from. Raises CheckpointError when there are none."""
+    whole, index = _single_file(part), _index(part)
+    # Where both exist, transformers reads the single file, and diffusers follows the index.
+    if whole.is_file() and (stem_of(part) == TRANSFORMERS_STEM or not index.is_file()):
+        return [whole]
+    if index.is_file():
+        return [part / name for name in sorted(set(_read_index(index).values()))]
+    if other := min(part.glob("*.safetensors"), default=None):
+        raise CheckpointError(f"{part} has {other.name}, but neither {whole.name} nor its index of parts, {index.name}; fetch that as well")
+    if other := min(part.glob(f"*{GGUF}"), default=None):
+        raise CheckpointError(f"{other} is a GGUF file, whose quantized weights are not read; fetch the .safetensors files of {part.name}")
+    raise CheckpointError(f"{part} has no .safetensors file; fetch the weights of this part of the checkpoint")
+
+
+def check_weights(part: Path) -> set[str]:
+    """Return the names of a part's weights. Raises CheckpointError when its config or weights are missing, cut off or not loadable."""
+    _check_config(part)
+    files, index = weight_files(part), _index(part)
+    if files == [_single_file(part)]:
+        return set(read_shapes(files[0]))
+    places = _read_index(index)
+    for file in files:
+        if not file.is_file():
+            raise CheckpointError(f"{file} is missing, which {index.name} names; fetch it")
+    held = {file.name: read_shapes(file) for file in files}
+    for key, name in places.items():
+        if key not in held[name]:
+            raise CheckpointError(f"{part / name} has no {key}, which {index.name} says it has; fetch both again")
+    return set(places)
+
+
+def describe_part(part: Path) -> tuple[Config, dict[str, tuple[int, ...]]]:
+    """Return a part's config and the shapes of its weights. Raises CheckpointError like `check_weights`."""
+    check_weights(part)
+    return {key: value for key, value in read_json(part / "config.json").items() if key not in IGNORED_FIELDS}, shapes_of(part)
+
+
+def shapes_of(part: Path) -> dict[str, tuple[int, ...]]:
+    """Return the shapes of a part's weights, from all of its files."""
+    return {key: shape for file in weight_files(part) for key, shape in read_shapes(file).items()}
+
+
+def files_to_hash(folder: Path, *, replaced: Mapping[str, Path], loras: Path | None, prompt_enhancer: Path | None) -> Files:
+    """Return all files that a family's results depend on, by name. `replaced` are parts that come from other folders."""
+    files = dict(files_below("weights", folder, *HASHED_ENDINGS))
+    for part, other in replaced.items():
+        if not (other / part).is_dir():  # a network of our own, in one file
+            files |= files_in("weights", other, f"{part}.safetensors", f"{part}.json")
+            continue
+        files = {name: file for name, file in files.items() if not name.startswith(f"weights/{part}/")}
+        files |= files_below(f"weights/{part}", other / part, *HASHED_ENDINGS)
+    files |= files_in("loras", loras, "*.safetensors", "*.json")
+    return [*files.items(), *files_below("prompt_enhancer", prompt_enhancer, "")]
+
+
+def check_tokenizer(folder: Path) -> None:
+    """Raise CheckpointError when a file of the tokenizer is missing or damaged."""
+    read_json(folder / "tokenizer_config.json")
+    if (folder / "tokenizer.json").is_file():
+        read_json(folder / "tokenizer.json")
+    elif not (folder / "tokenizer.model").is_file():
+        raise CheckpointError(f"{folder} has neither tokenizer.json nor tokenizer.model; fetch the folder tokenizer of this checkpoint")
+
+
+def _single_file(part: Path) -> Path:
+    variant = weight_variant(part)
+    return part / f"{stem_of(part)}{f'.{variant}' if variant else ''}.safetensors"
+
+
+def _index(part: Path) -> Path:
+    variant = weight_variant(part)
+    return part / f"{stem_of(part)}.safetensors.index{f'.{variant}' if variant else ''}.json"
+
+
+def _read_index(index: Path) -> dict[str, str]:
+    """Return which file beside the index holds each weight."""
+    read = read_json(index)
+    for key in ("weight_map", "metadata"):
+        if not isinstance(read.get(key), dict):
+            raise CheckpointError(f"{index} is damaged (it has no {key}); fetch it again")
+    places = read["weight_map"]
+    if not places:
+        raise CheckpointError(f"{index} is damaged (its weight_map is empty); fetch it again")
+    for key, name in places.items():
+        if not isinstance(name, str) or Path(name).name != name:
+            raise CheckpointError(f"{index} is damaged ({key} is in {repr(name)[:80]}, which is no file beside it); fetch it again")
+    return places
+
+
+def config_of(part: Path) -> Path:
+    """Return the file with a part's config. Parts with weights have a config.json."""
+    return part / next((file for kind, file in CONFIGS.items() if part.name.startswith(kind)), "config.json")
+
+
+def _check_config(part: Path) -> None:
+    """Raise CheckpointError when a part's files make the libraries load other weights than those checked here."""
+    config = read_json(part / "config.json")
+    if config.get("quantization_config") is not None:
+        raise CheckpointError(f"{part} holds quantized weights (quantization_config in config.json); fetch the bfloat16 weights")
+    if config.get("transformers_weights") is not None:
+        raise CheckpointError(f"{part / 'config.json'} names other weights (transformers_weights); take that out, or fetch it again")
+    if stem_of(part) == TRANSFORMERS_STEM and (other := min((path for name in OVERRIDES for path in part.glob(name)), default=None)):
+        raise CheckpointError(f"{other} would be loaded over the weights beside it; take it out of the folder")
+
+
+def value_of(config: Config, key: str, *, kind: type[T], file: Path) -> T | None:
+    """Return a value of `config`, which was read from `file`, or None without one. Raises CheckpointError for another type."""
+    if key not in config:
+        return None
+    # In Python, True is an int.
+    if not isinstance(value := config[key], kind) or isinstance(value, bool):
+        raise CheckpointError(f"{file} is damaged ({key} is {repr(value)[:80]}, and not {KINDS[kind]}); fetch it again")
+    return value
+
+
+def licence_of(folder: Path) -> str:
+    """Return the first line of the licence, or what the model card says, or where to look; printable and at most 200 characters."""
+    return _printable(_read_licence(folder))[:200]
+
+
+def _read_licence(folder: Path) -> str:
+    for name in LICENCES:
+        if (folder / name).is_file():
+            lines = (_printable(line).strip(" #") for line in (folder / name).read_text(errors="replace").splitlines())
+            return next((line for line in lines if line), name)
+    card = _front_matter(folder / "README.md")
+    name = next((card[key] for key in ("license_name", "license") if card.get(key, "other") != "other"), None)
+    link = card.get("license_link", "")
+    return UNKNOWN_LICENCE if name is None else (f"{name} ({link})" if link.startswith("https://") else name)
+
+
+def _printable(text: str) -> str:
+    return "".join(character for character in text if character.isprintable())
+
+
+def _front_matter(card: Path) -> dict[str, str]:
+    """Read the plain fields between the two lines `---` at the start of a model card."""
+    lines = card.read_text(errors="replace").splitlines() if card.is_file() else []
+    if not lines or lines[0].strip() != "---":
+        return {}
+    fields: dict[str, str] = {}
+    for line in lines[1:]:
+        if line.strip() == "---":
+            break
+        key, _, value = line.partition(":")
+        fields |= {key.strip(): text} if (text := value.strip().strip("'\"")) else {}
+    return fields

@@ -1,0 +1,97 @@
+"""Load networks, tokenizers and latent statistics from a diffusers folder.
+
+The networks are diffusers' and transformers' own. Code and pickles in a folder are never executed, whatever its configs ask for.
+"""
+
+from collections.abc import Collection, Iterable
+from importlib import import_module
+from pathlib import Path
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+
+from aiprod_components.architectures.hf.folder import open_weights, weight_files, weight_variant
+from aiprod_components.errors import CheckpointError
+
+# PyTorch's own: a config can name an implementation that transformers would download and run.
+ATTENTION = "sdpa"
+# What a library only reports after loading -> the error that we make of it.
+FAULTS = {
+    "missing_keys": "lacks {name}, which would be random numbers",
+    "unexpected_keys": "holds {name}, for which its config.json has no place",
+    "mismatched_keys": "holds {name} in another shape than its config.json says",
+}
+
+
+def network_class(library: str, name: str) -> Any:
+    """Import a class as `model_index.json` names it. One that diffusers does not export belongs to the pipeline named `library`."""
+    return getattr(import_module(library if library in ("diffusers", "transformers") else f"diffusers.pipelines.{library}"), name)
+
+
+def load_network(path: Path, kind: tuple[str, str], *, dtype: torch.dtype, used: str | None = None) -> nn.Module:
+    """Load a network for inference; `kind` is its library and class. `used` is the only one of its modules that must be complete.
+
+    Raises CheckpointError when weights are missing or do not fit.
+    """
+    library, name = kind
+    options = {"attn_implementation": ATTENTION, "trust_remote_code": False} if library == "transformers" else {}
+    try:
+        network, report = network_class(library, name).from_pretrained(
+            path,
+            dtype=dtype,
+            variant=weight_variant(path),
+            local_files_only=True,
+            use_safetensors=True,
+            output_loading_info=True,
+            **options,
+        )
+    except MemoryError:
+        raise
+    except Exception as error:  # the libraries raise anything for a folder that they do not understand
+        raise _load_error(path, error) from error
+    for key, fault in FAULTS.items():
+        if names := _relevant(report[key], used=used):
+            more = f" and {len(names) - 1} more" if len(names) > 1 else ""
+            raise CheckpointError(
+                f"{path} {fault.format(name=names[0] + more)}; fetch its weights and its config.json again, from one checkpoint"
+            )
+    return network.eval().requires_grad_(False)
+
+
+def load_tokenizer(path: Path) -> Any:
+    """Load a tokenizer. Raises CheckpointError when the folder has none, or it is damaged."""
+    from transformers import AutoTokenizer
+
+    try:
+        return AutoTokenizer.from_pretrained(path, local_files_only=True, trust_remote_code=False)
+    except Exception as error:
+        raise _load_error(path, error) from error
+
+
+def load_statistics(path: Path) -> tuple[Tensor, Tensor]:
+    """Read the mean and deviation of each latent channel from a VAE's weights. Raises CheckpointError when they are missing."""
+    found = read_tensors(path, ("latents_mean", "latents_std"))
+    return found["latents_mean"], found["latents_std"]
+
+
+def read_tensors(path: Path, names: Collection[str]) -> dict[str, Tensor]:
+    """Read some tensors of a part's weights. Raises CheckpointError when one is missing."""
+    found: dict[str, Tensor] = {}
+    for file in weight_files(path) if names else ():
+        with open_weights(file, framework="pt") as tensors:
+            found |= {name: tensors.get_tensor(name) for name in names if name in tensors.keys()}  # noqa: SIM118
+    if missing := next((name for name in names if name not in found), None):
+        raise CheckpointError(f"{path} has no {missing}; fetch the folder {path.name} of this checkpoint again")
+    return found
+
+
+def _relevant(reported: Iterable[Any], *, used: str | None) -> list[str]:
+    """Return the reported names that results depend on. For other shapes the report holds tuples that begin with the name."""
+    names = sorted(each if isinstance(each, str) else each[0] for each in reported)
+    return [name for name in names if used is None or used in name.split(".")]
+
+
+def _load_error(path: Path, error: Exception) -> CheckpointError:
+    reason = " ".join(str(error).split())[:400] or type(error).__name__
+    return CheckpointError(f"{path} cannot be loaded ({reason}); fetch the folder {path.name} of this checkpoint again")

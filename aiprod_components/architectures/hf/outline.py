@@ -1,0 +1,33 @@
+"""Build networks of diffusers and transformers without their weights."""
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import torch
+from torch import nn
+
+from aiprod_components.architectures.hf.networks import ATTENTION, network_class
+
+Sizes = Mapping[str, Any]
+NOTHING: Sizes = {}
+
+
+def build_network(library: str, kind: str, *, folder: Path | None = None, sizes: Sizes = NOTHING, dtype: torch.dtype) -> nn.Module:
+    """Build a network of a library from the config in its folder, or else from these sizes."""
+    network = network_class(library, kind)
+    before = torch.get_default_dtype()
+    torch.set_default_dtype(dtype)
+    try:
+        if library == "transformers":
+            kind_of_config, attention = network.config_class, {"attn_implementation": ATTENTION}
+            made = network(kind_of_config(**sizes, **attention) if folder is None else kind_of_config.from_pretrained(folder, **attention))
+        else:
+            made = network(**sizes) if folder is None else network.from_config(network.load_config(folder, local_files_only=True))
+    finally:
+        torch.set_default_dtype(before)
+    if library != "transformers":  # which keeps the layers that it declares in float32 only beside float16
+        for name, weight in made.named_parameters():
+            if not set(name.split(".")).isdisjoint(made._keep_in_fp32_modules or ()):
+                weight.data = weight.data.float()  # as diffusers loads them
+    return made.eval().requires_grad_(False)

@@ -1,0 +1,35 @@
+"""LTX-2 2.0, 2.3 and 2.5, from a diffusers folder: the family `ltx2`.
+
+Its stages answer the same calls as those of AIPROD v2. Its networks predict video and audio together, in diffusers' order of operations.
+"""
+
+from aiprod_components.architectures.ltx2.options import LTX2Options
+from aiprod_components.families.architecture import SAMPLED, Architecture, Lazy, StageCode
+from aiprod_components.families.base import Family
+from aiprod_components.stages import OPTICAL_FLOW, PROMPT_ENHANCER, REWARD
+
+ARCHITECTURE = Architecture[Family](
+    name="ltx2",
+    names=("ltx2",),
+    options=LTX2Options,
+    make=Lazy(f"{__name__}.family:make"),
+    stages={
+        "prompt_enhancer": PROMPT_ENHANCER,
+        "text_encoder": StageCode(f"{__name__}.text_encoder:LTX2PromptEncoder", ("text_encoder", "connectors")),
+        "vae_encoder": StageCode(f"{__name__}.vae_encoder:LTX2VAEEncoder", ("vae",)),
+        "audio_encoder": StageCode(f"{__name__}.audio:LTX2AudioEncoder", ("audio_vae",), exists=lambda family: family.makes_sound),
+        "denoiser": StageCode(f"{__name__}.denoiser:LTX2Denoiser", batches=True, shards=True),  # its folder depends on the variant
+        "reward": REWARD,
+        "upsampler": StageCode(f"{__name__}.upsampler:LTX2Upsampler", ("latent_upsampler",)),
+        "refiner": StageCode(f"{__name__}.denoiser:LTX2Refiner", ("transformer",), batches=True, shards=True),
+        "audio_decoder": StageCode(
+            f"{__name__}.audio:LTX2AudioDecoder", ("audio_vae", "vocoder"), exists=lambda family: family.makes_sound
+        ),
+        "vae_decoder": StageCode(f"{__name__}.vae_decoder:LTX2VAEDecoder", ("vae",)),
+        "optical_flow": OPTICAL_FLOW,
+    },
+    pipelines=SAMPLED,
+    without_weights=Lazy(f"{__name__}.family:guess_family"),
+    outline=Lazy(f"{__name__}.outline:outline"),
+    convert=Lazy(f"{__name__}.convert:convert_file"),
+)

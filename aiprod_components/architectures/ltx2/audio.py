@@ -1,0 +1,46 @@
+"""Encode and decode sound with LTX-2's networks.
+
+The audio VAE encodes log-mel spectrograms as in AudioLDM (Liu et al. 2023): windows of 1024 samples, Slaney's mel scale, and the sample
+rate, hop and number of bands from the VAE's config.
+"""
+
+import torch
+from jaxtyping import Float
+from torch import Tensor
+
+from aiprod_components.architectures.ltx2.family import LTX2Family
+from aiprod_components.calls import EncodeSound
+from aiprod_components.media.mel import log_mel, mel_filters
+from aiprod_components.stages.audio_decoder import SoundDecoder
+from aiprod_components.stages.audio_encoder import SoundEncoder, read_samples
+from aiprod_components.stages.base import Progress
+from aiprod_components.tensors import Waveform
+from aiprod_components.values import VideoShape
+
+WINDOW = 1024
+
+
+class LTX2AudioEncoder(SoundEncoder):
+    def __init__(self, family: LTX2Family, *, device: torch.device) -> None:
+        super().__init__(family, device=device)
+        self._rate, self._hop = int(self._vae.config.sample_rate), int(self._vae.config.mel_hop_length)
+        self._filters = mel_filters(rate=self._rate, window=WINDOW, bands=int(self._vae.config.mel_bins)).to(device)
+
+    def _encode(self, call: EncodeSound, progress: Progress) -> Float[Tensor, "1 A L F"]:
+        frames = self._frames_of(call.video)
+        length = max(frames * self._hop, WINDOW // 2 + 1)  # shorter sounds cannot be mirrored at their ends
+        samples = read_samples(call, rate=self._rate, start=call.start, seconds=length / self._rate, progress=progress)
+        spectrogram = log_mel(samples.to(self._device), window=WINDOW, hop=self._hop, filters=self._filters)[:, :frames]
+        return self._vae.encode(spectrogram[None].to(self._vae.dtype)).latent_dist.mode().float().cpu()
+
+    def _frames_of(self, video: VideoShape) -> int:
+        """Return how many spectrogram frames a video's audio latents decode to. The first latent is a single frame."""
+        compression = round(self._rate / self._hop / self._grid.audio_rate)
+        return (self._grid.audio_tokens_of(video) - 1) * compression + 1
+
+
+class LTX2AudioDecoder(SoundDecoder):
+    def _decode(self, audio: Float[Tensor, "1 A L F"]) -> Waveform:
+        spectrogram = self._vae.decode(audio.to(self._device, self._vae.dtype), return_dict=False)[0]
+        samples = self._vocoder(spectrogram.float()).float().cpu()
+        return Waveform(samples, int(self._vocoder.config.output_sampling_rate))

@@ -1,0 +1,195 @@
+"""The denoiser and the refiner of LTX-2: sampler steps with its transformer.
+
+The transformer predicts video and audio together; each has its own guidance.
+"""
+
+from collections.abc import Hashable, Sequence
+from dataclasses import replace
+from functools import partial
+
+import torch
+from jaxtyping import Float, UInt8
+from torch import Tensor
+
+from aiprod_components.architectures.hf.adapters import uses_of_batch
+from aiprod_components.architectures.ltx2.cache import BlockCache
+from aiprod_components.architectures.ltx2.family import LTX2Family
+from aiprod_components.architectures.ltx2.latents import Normalization, audio_grid_of, grid_of
+from aiprod_components.architectures.ltx2.network import JointNetwork, Predicted, Row, SharedNetwork
+from aiprod_components.architectures.ltx2.state import AUDIO_CHANNELS, JointState, Stream, placeholder_video, start_joint, start_sound
+from aiprod_components.calls import ChooseDraft, Denoise, DenoiseSound, Pass, Refine, Sampling
+from aiprod_components.diffusion.guiders import combine
+from aiprod_components.diffusion.samplers import Point, Query
+from aiprod_components.errors import NumericalError
+from aiprod_components.stages.base import Progress, run_steps, take_steps
+from aiprod_components.stages.draft_scores import choose_draft
+from aiprod_components.stages.kept_state import keep, resume
+from aiprod_components.stages.rank_group import Ranks
+from aiprod_components.tensors import AudioLatents, Latents, TensorTree
+
+
+class LTX2FlowStage:
+    """Samples video and audio latents with one of LTX-2's transformers."""
+
+    def __init__(
+        self, family: LTX2Family, *, transformer: str, device: torch.device, fused: str | None = None, ranks: Ranks | None = None
+    ) -> None:
+        """With `ranks`, other processes compute a share of every video's tokens. `fused` is a LoRA that is fused into the weights."""
+        self._family, self._device = family, device
+        self._placeholders = 1 if ranks is None else ranks.count  # video tokens for a sound without video: each rank needs one
+        self._network = (
+            JointNetwork(family, transformer, device=device, fused=fused)
+            if ranks is None
+            else SharedNetwork(family, transformer, device=device, fused=fused, ranks=ranks)
+        )
+        self._normalization = Normalization.of_audio(family, device=torch.device("cpu"))  # states start and finish there
+
+    def run(self, call: Denoise | DenoiseSound | Refine | ChooseDraft, progress: Progress) -> Latents | AudioLatents:
+        return choose_draft(self, call, progress) if isinstance(call, ChooseDraft) else run_steps(self, call, progress)
+
+    @torch.inference_mode()
+    def start(self, call: Denoise | DenoiseSound | Refine) -> JointState:
+        grid, tokens = self._family.grid, self._placeholders
+        if isinstance(call, DenoiseSound):
+            positions, audio_positions = self._network.positions(placeholder_video(call.video, grid=grid, tokens=tokens))
+            return start_sound(call, grid=grid, positions=positions, audio_positions=audio_positions, tokens=tokens)
+        positions, audio_positions = self._network.positions(call.video)
+        return start_joint(call, grid=grid, normalization=self._normalization, positions=positions, audio_positions=audio_positions)
+
+    def kind(self, state: JointState) -> Hashable:
+        loras = state.loras if self._family.options.compile else ()  # compiled blocks do not see the scales of rows
+        lengths = state.positions.shape, state.sound.x.shape
+        return state.video, *lengths, state.is_sound_alone, state.pinned is None, state.pinned_sound is None, loras
+
+    @torch.inference_mode()
+    def step(self, states: Sequence[JointState]) -> list[JointState]:
+        """Take one sampler step for each state. Raises ValueError unless all are of one kind."""
+        if len({self.kind(state) for state in states}) != 1:
+            raise ValueError("states of one step must have one video shape, as many guide tokens, and if compiled the same LoRAs")
+        self._network.use_loras(uses_of_batch([state.loras for state in states]))
+        return take_steps([_RunningStep(state) for state in states], partial(self._network.predict, video=states[0].video))
+
+    @torch.inference_mode()
+    def finish(self, state: JointState) -> Latents | AudioLatents:
+        """Return the latents. Raises NumericalError when numbers overflowed, which would show as a black video."""
+        wanted = (state.sound,) if state.is_sound_alone else (state.pictures, state.sound)
+        if not all(stream.x.isfinite().all() for stream in wanted):
+            raise NumericalError("the latents are not finite after the last step; lower guidance_scale or the scales of loras")
+        sound = audio_grid_of(self._normalization.denormalize(state.sound.x.cpu()), channels=AUDIO_CHANNELS)
+        if state.is_sound_alone:
+            return AudioLatents(sound)
+        _, *shape = self._family.grid.shape_of(state.video)
+        return Latents(grid_of(state.pictures.x, shape=(shape[0], shape[1], shape[2])).cpu(), sound, state.noise_state)
+
+    def keep(self, state: JointState) -> TensorTree | None:
+        """Return None with `cache`, whose memory is too large to be kept and changes the video."""
+        return None if state.block_cache.passes else keep(state, noise=state.noise_state)
+
+    def resume(self, state: JointState, kept: TensorTree) -> JointState:
+        resumed, more = resume(state, kept, device=self._device)
+        return replace(resumed, noise_state=more["noise"].cpu())
+
+    @property
+    def failure(self) -> str | None:
+        """Why the stage has stopped working: the loss of a rank (None: it works)."""
+        return self._network.failure if isinstance(self._network, SharedNetwork) else None
+
+    def close(self) -> None:
+        if isinstance(self._network, SharedNetwork):
+            self._network.close()
+
+    def preview(self, before: JointState, after: JointState) -> UInt8[Tensor, "T h w 3"] | None:
+        """Return None: there is no fast decoder for LTX-2's latents."""
+        return None
+
+
+class LTX2Denoiser(LTX2FlowStage):
+    def __init__(self, family: LTX2Family, *, device: torch.device, ranks: Ranks | None = None) -> None:
+        super().__init__(family, transformer=family.transformer, device=device, ranks=ranks)
+
+
+class LTX2Refiner(LTX2FlowStage):
+    """Refines. A guided checkpoint needs the distilled LoRA for that, which is fused: 8 GB per request would take longer than the steps."""
+
+    def __init__(self, family: LTX2Family, *, device: torch.device, ranks: Ranks | None = None) -> None:
+        lora = family.refiner_lora
+        super().__init__(family, transformer="transformer", device=device, fused=None if lora is None else lora.name, ranks=ranks)
+
+
+class _RunningStep:
+    """A sampler step of one state, for video and audio at once: they have the same sampler and noise levels, so they ask together."""
+
+    def __init__(self, state: JointState) -> None:
+        self._state = state
+        self._generator = state.generator
+        sampling: Sampling = state.sampling
+        streams = ((state.pictures, state.pinned), (state.sound, state.pinned_sound))
+        self._samplers = [stream.start_step(sampling, state.done, pinned=pinned, generator=self._generator) for stream, pinned in streams]
+        self.passes: tuple[Pass, ...] = sampling.passes_at(state.sigma)
+        self._queries: list[Query] = [next(sampler) for sampler in self._samplers]
+        self._points: list[Point] = []
+        self._momenta = [state.pictures.momentum, state.sound.momentum]
+        self._computed = dict(state.block_cache.passes)
+
+    @property
+    def is_waiting(self) -> bool:
+        return not self._points
+
+    def rows(self) -> list[Row]:
+        """Return one row for each pass that the samplers' question needs."""
+        pictures, sound = self._queries
+        return [
+            Row(
+                kind=kind,
+                pictures=pictures.x,
+                sound=sound.x,
+                sigma=pictures.sigma,
+                pinned=self._state.pinned,
+                pinned_sound=self._state.pinned_sound,
+                prompt_embeds=self._state.prompt_embeds,
+                positions=self._state.positions,
+                audio_positions=self._state.audio_positions,
+                skipped_blocks=self._state.sampling.guidance.stg_blocks if kind == "perturbed" else (),
+                computed=self._computed.get(kind),
+                is_sound_alone=self._state.is_sound_alone,
+                loras=self._state.loras,
+            )
+            for kind in self.passes
+        ]
+
+    def answer(self, predicted: dict[Pass, Predicted]) -> None:
+        """Take a prediction for each pass, and continue to the next question or the end of the step."""
+        self._computed |= {kind: each.computed for kind, each in predicted.items() if each.computed is not None}
+        velocities = [self._guided(predicted, part) for part in (0, 1)]
+        queries: list[Query] = []
+        for sampler, velocity in zip(self._samplers, velocities, strict=True):
+            try:
+                queries.append(sampler.send(velocity))
+            except StopIteration as end:
+                self._points.append(end.value)
+        self._queries = queries
+
+    def result(self) -> JointState:
+        pictures, sound = (Stream(point.x, point.memory, momentum) for point, momentum in zip(self._points, self._momenta, strict=True))
+        return replace(
+            self._state,
+            pictures=pictures,
+            sound=sound,
+            done=self._state.done + 1,
+            noise_state=self._generator.get_state(),
+            block_cache=BlockCache(self._computed),
+        )
+
+    def _guided(self, predicted: dict[Pass, Predicted], part: int) -> Float[Tensor, "1 S C"]:
+        """Return the guided velocity of the video (part 0) or audio (part 1). Pinned tokens move to their clean value."""
+        x, sigma = self._queries[part]
+        sampling = self._state.sampling
+        guidance = (sampling.guidance, sampling.audio_guidance)[part]
+        denoised: dict[Pass, Tensor] = {kind: x - each.velocities[part] * sigma for kind, each in predicted.items()}
+        stream = (self._state.pictures, self._state.sound)[part]
+        guided = combine(guidance, denoised, momentum=stream.momentum)
+        self._momenta[part] = guided.momentum
+        clean: Tensor = guided.denoised
+        if (pinned := (self._state.pinned, self._state.pinned_sound)[part]) is not None:
+            clean = clean * (1 - pinned.strength) + pinned.clean * pinned.strength
+        return (x - clean) / sigma

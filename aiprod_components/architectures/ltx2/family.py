@@ -1,0 +1,260 @@
+"""The family `ltx2`: what its folder holds, and the defaults of each version."""
+
+import re
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass, replace
+from functools import cached_property
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, ClassVar
+
+from aiprod_components.architectures.hf.family import FolderFamily, check_packages
+from aiprod_components.architectures.hf.folder import (
+    UNKNOWN_LICENCE,
+    files_to_hash,
+    licence_of,
+    read_json,
+    shapes_of,
+)
+from aiprod_components.architectures.ltx2 import ARCHITECTURE
+from aiprod_components.architectures.ltx2.folder import (
+    BLOCKS,
+    FULL,
+    VERSIONS,
+    Version,
+    check_folder,
+    choose_transformer,
+    class_of,
+    detect_variant,
+    detect_version,
+    skippable_blocks,
+    variant_warning,
+)
+from aiprod_components.architectures.ltx2.loras import lora_factors, lora_shapes
+from aiprod_components.architectures.ltx2.negative_prompt import negative_prompt
+from aiprod_components.architectures.ltx2.options import VARIANTS, LTX2Options
+from aiprod_components.calls import Guidance
+from aiprod_components.diffusion.schedulers import TokenShift
+from aiprod_components.errors import CheckpointError, checkpoint_errors
+from aiprod_components.families.base import Chaining, Family, Limits, SamplingDefaults
+from aiprod_components.families.components import Component, Description
+from aiprod_components.families.fingerprint import fingerprint_of, sample_of_file
+from aiprod_components.families.loras import LoraFile, Shapes, layers_in
+from aiprod_components.models.configs import RAFTConfig
+from aiprod_components.values import LatentGrid, VideoShape
+
+if TYPE_CHECKING:
+    import torch
+    from torch import Tensor, nn
+
+DISTILLED_SIGMAS = (1.0, 0.99375, 0.9875, 0.98125, 0.975, 0.909375, 0.725, 0.421875, 0.0)
+REFINEMENT_SIGMAS = (0.909375, 0.725, 0.421875, 0.0)
+DRAFT_SHIFT = 2.05  # of guided drafts, however many tokens they have
+MAX_TOKENS = 1024  # every prompt is padded or cut to this length
+AUDIO_RATE = 25.0  # audio latents per second
+
+USED_HALF = "language_model"  # of the text encoder, whose other parts read images and sound
+
+DISTILLED = "distilled"  # the name of the LoRA that makes a guided transformer refine in a few steps
+DEFAULT_VERSION = "2.3"  # of a folder that is not here, unless its name tells
+# The names that pipelines use for networks -> their folders.
+COMPONENT_FOLDERS = {"denoiser": "transformer", "refiner": "transformer", "upsampler": "latent_upsampler"}
+
+
+@dataclass(frozen=True, kw_only=True)
+class LTX2Family(FolderFamily):
+    """LTX-2 from a diffusers folder, which is `weights`. `components` are networks of our own, in files beside its folders."""
+
+    architecture = ARCHITECTURE
+    encodes_alone: ClassVar[bool] = True
+    antialiases_keyframes: ClassVar[bool] = False
+
+    options: LTX2Options
+    version: Version
+    components: Mapping[str, Component]
+
+    @property
+    def dtype(self) -> "torch.dtype":
+        return self.options.dtype
+
+    @property
+    def transformer(self) -> str:
+        """The folder of stage 1's transformer."""
+        return FULL if (self.folder / FULL).is_dir() and not self.is_distilled else "transformer"
+
+    @property
+    def refines_by_lora(self) -> bool:
+        """Whether the refiner's transformer is a guided one, which refines in a few steps only with the distilled LoRA."""
+        return not self.is_distilled and self.transformer != FULL
+
+    @property
+    def refiner_lora(self) -> LoraFile | None:
+        """The LoRA that is fused into the refiner's transformer (None: it needs none)."""
+        return self.lora(DISTILLED) if self.refines_by_lora else None
+
+    @cached_property
+    def text_window(self) -> tuple[str, int] | None:
+        return (str(self.folder / "tokenizer"), MAX_TOKENS) if self.folder.is_dir() else None
+
+    @cached_property
+    def missing_weights(self) -> Mapping[str, str]:
+        if not self.folder.is_dir():  # the family plans, and computes nothing
+            return {}
+        missing: dict[str, str] = {}
+        if not self.has("upsampler"):
+            missing["upsampler"] = (
+                "the folder latent_upsampler, which this checkpoint lacks; fetch it into the checkpoint's folder: "
+                f"hf download {self.version.upsampler} --include 'latent_upsampler/*' --local-dir FOLDER"
+            )
+        if self.refines_by_lora and DISTILLED not in self.lora_files:
+            missing["refiner"] = (
+                f"the distilled LoRA, which this checkpoint lacks; fetch {self.version.distilled_lora} and save it as "
+                f"loras/{DISTILLED}.safetensors in the checkpoint's folder"
+            )
+        return missing | self.missing_flow
+
+    def sharing_fault(self, stage: str) -> str | None:
+        if fault := super().sharing_fault(stage):
+            return fault
+        # Each rank would decide by its own tokens whether to skip blocks, and wait for ranks that decided otherwise.
+        return "cache and ranks do not go together; leave out cache or placement_group_bundles" if self.options.cache else None
+
+    @property
+    def loras(self) -> dict[str, LoraFile]:
+        return super().loras if self.folder.is_dir() else {}  # without weights nobody can say what fits them
+
+    def changeable_shapes(self, name: str) -> Shapes:
+        return self._transformer_shapes  # both stages have the same transformer
+
+    @cached_property
+    def _transformer_shapes(self) -> Shapes:
+        return layers_in(shapes_of(self.folder / self.transformer))
+
+    def read_lora(self, file: Path) -> Shapes:
+        return lora_shapes(file, known=self._transformer_shapes)
+
+    def lora_factors(self, name: str) -> "dict[str, Tensor]":
+        """Read the factors of a LoRA as diffusers loads them."""
+        return lora_factors(self.lora(name).path, known=self._transformer_shapes)
+
+    @cached_property
+    def fingerprint(self) -> str:
+        """Hash the names, sizes, headers and samples of the weights: reading them whole would take too long whenever a replica starts."""
+        tables: dict[str, Any] = {"name": self.name, "version": self.version.name, "options": asdict(self.options)}
+        tables |= {"is_distilled": self.is_distilled, "watermark": self.watermark}
+        files = files_to_hash(self.folder, replaced=self.replaced, loras=self.lora_folder, prompt_enhancer=self.prompt_enhancer)
+        files = [*files, *self.estimator_files()]
+        return fingerprint_of(tables, files, digest=sample_of_file)
+
+    def networks_of(self, stage: str) -> tuple[str, ...]:
+        """Return the folders that a stage loads. The tokenizer always comes from the checkpoint."""
+        return (self.transformer,) if stage == "denoiser" else super().networks_of(stage)
+
+    def file_of(self, name: str, folder: Path) -> Path:
+        return folder / f"{name}.safetensors" if name in self.components else super().file_of(name, folder)
+
+    def describe(self, name: str, folder: Path | None) -> Description:
+        return self.components[name].describe(name, folder) if name in self.components else super().describe(name, folder)
+
+    def has(self, name: str) -> bool:
+        if name in self.components:
+            return self.components[name].exists(name, self.folder_of(name))
+        part = COMPONENT_FOLDERS.get(name, name)
+        return (self.part(part) / "config.json").is_file()
+
+    def load(self, name: str) -> "nn.Module":
+        """Load the network in the folder `name` for inference. Raises CheckpointError naming the file and the way out."""
+        if name in self.components:
+            return self.components[name].load(name, self.folder_of(name))
+        import torch
+
+        from aiprod_components.architectures.hf.networks import load_network
+
+        # The vocoder sums many small numbers: below float32 the sound is audibly wrong.
+        dtype = torch.float32 if name == "vocoder" else self.dtype
+        used = USED_HALF if name == "text_encoder" else None
+        return load_network(self.part(name), class_of(self.folder, name), dtype=dtype, used=used)
+
+    def tokenizer(self) -> Any:
+        """Load the tokenizer. Raises CheckpointError when it is missing or damaged."""
+        from aiprod_components.architectures.hf.networks import load_tokenizer
+
+        return load_tokenizer(self.folder / "tokenizer")
+
+    def statistics(self, name: str) -> "tuple[Tensor, Tensor]":
+        """Return mean and deviation of each latent channel of `vae` or `audio_vae`, rounded to `dtype` as diffusers' pipelines do."""
+        from aiprod_components.architectures.hf.networks import load_statistics
+
+        mean, deviation = load_statistics(self.part(name))
+        return mean.to(self.dtype), deviation.to(self.dtype)
+
+    def config(self, name: str) -> dict[str, Any]:
+        return read_json(self.part(name) / "config.json")
+
+
+def make(name: str, weights: str | None, options: LTX2Options) -> Family:
+    """Make the family of a folder. Raises CheckpointError when it cannot be served, naming the file at fault and the way out."""
+    if weights is None:
+        raise CheckpointError("family ltx2 ships no weights: name a diffusers folder of LTX-2 2.0, 2.3 or 2.5 as weights")
+    check_packages("family ltx2")
+    if options.variant not in (None, *VARIANTS):
+        raise CheckpointError(f"variant {options.variant!r} of ltx2 is unknown; the variants are {', '.join(VARIANTS)}")
+    with checkpoint_errors(folder := Path(weights)):
+        check_folder(folder)
+        version = detect_version(folder / "transformer")
+        variant = options.variant or detect_variant(folder)
+        blocks = skippable_blocks(choose_transformer(folder, variant))
+        family = _describe(folder, version, variant, blocks=blocks, options=options)
+        return replace(family, licence=licence_of(folder), warning=variant_warning(folder, variant))
+
+
+def ltx2_without_weights(version: str, variant: str) -> Family:
+    """Describe LTX-2 without a folder, so that requests can be planned and their cost estimated, but not run."""
+    return _describe(Path("absent"), VERSIONS[version], variant, blocks=BLOCKS, options=LTX2Options())
+
+
+def guess_family(hint: str, options: Mapping[str, Any]) -> Family:
+    """Describe the version and the variant that a text names, such as the name of a folder."""
+    named = re.search("|".join(map(re.escape, VERSIONS)), hint)
+    return ltx2_without_weights(named[0] if named else DEFAULT_VERSION, options.get("variant") or VARIANTS[DISTILLED in hint.lower()])
+
+
+def _describe(folder: Path, version: Version, variant: str, *, blocks: int, options: LTX2Options) -> Family:
+    guidance = _guidance(version, blocks=blocks, is_distilled=variant == DISTILLED)
+    return LTX2Family(
+        name="ltx2",
+        title=f"LTX-2 {version.name}, {variant}, {options.precision}",
+        licence=UNKNOWN_LICENCE,
+        grid=LatentGrid(time=8, space=32, channels=128, audio_rate=AUDIO_RATE),
+        limits=Limits(
+            max_frames=3601, min_side=64, max_side=3840, max_pixels=3840 * 2176, max_steps=100, max_prompt_bytes=4000, max_seconds=60.1
+        ),
+        sampling=SamplingDefaults(
+            num_inference_steps=version.num_inference_steps,
+            guidance=guidance,
+            audio_guidance=guidance if guidance == Guidance() else replace(guidance, scale=7.0),
+            shift=TokenShift(few_tokens=1024, few_shift=0.95, many_tokens=4096, many_shift=2.05),
+            refinement_sigmas=REFINEMENT_SIGMAS,
+            distilled_sigmas=DISTILLED_SIGMAS,
+            scheduler="stretched_flow",
+            draft_shift=DRAFT_SHIFT,
+            negative_prompt=negative_prompt(),
+        ),
+        chaining=Chaining(window=1201, overlap=3, seconds=20.1),
+        attention_blocks=blocks,
+        video=VideoShape(num_frames=121, height=512, width=768, frame_rate=24.0),
+        frame_rates=(24.0, 25.0, 30.0, 60.0),
+        refined=VideoShape(num_frames=121, height=1024, width=1536, frame_rate=24.0),
+        components={"raft": Component(RAFTConfig)},
+        weights=folder,
+        is_distilled=variant == DISTILLED,
+        version=version,
+        options=replace(options, variant=variant),
+    )
+
+
+def _guidance(version: Version, *, blocks: int, is_distilled: bool) -> Guidance:
+    """Return the default guidance of the video; the audio's differs only in its scale."""
+    if is_distilled:
+        return Guidance()
+    guidance = Guidance(scale=3.0, rescale=0.7, modality_scale=3.0)
+    return replace(guidance, stg_scale=1.0, stg_blocks=(min(version.skipped_block, blocks - 1),)) if blocks else guidance

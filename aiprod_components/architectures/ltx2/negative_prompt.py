@@ -1,0 +1,38 @@
+"""Get LTX-2's default negative prompt from diffusers, without loading torch into a process that only plans.
+
+A child process imports it, once for each version of diffusers: the answer is kept in the user's cache folder.
+"""
+
+import json
+import os
+import subprocess
+import sys
+from contextlib import suppress
+from functools import cache
+from importlib.metadata import PackageNotFoundError, version
+from pathlib import Path
+
+from aiprod_components.errors import CheckpointError
+
+ASK = "import json; from diffusers.pipelines.ltx2.utils import DEFAULT_NEGATIVE_PROMPT as text; print(json.dumps(text))"
+
+
+@cache
+def negative_prompt() -> str:
+    """Return the prompt; without diffusers there is none. Raises CheckpointError when diffusers cannot be imported."""
+    try:
+        name = f"ltx2-negative-prompt-{version('diffusers')}.json"
+    except PackageNotFoundError:
+        return ""
+    file = Path(os.environ.get("XDG_CACHE_HOME") or "~/.cache").expanduser() / "aiprod" / name
+    with suppress(OSError, ValueError):  # a file that another process has half written is no JSON
+        return json.loads(file.read_bytes())
+    asked = subprocess.run([sys.executable, "-c", ASK], capture_output=True, text=True, check=False)
+    if asked.returncode:
+        reason = (asked.stderr.strip().splitlines() or ["it ended"])[-1]
+        raise CheckpointError(f"diffusers cannot be imported ({reason}); install it again with: pip install 'aiprod[ltx2]'")
+    answer = asked.stdout.splitlines()[-1]
+    with suppress(OSError):  # the folder may be read-only
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text(answer)
+    return json.loads(answer)

@@ -1,0 +1,195 @@
+"""Call LTX-2's transformer, in one process or shared by several."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, NamedTuple
+
+import torch
+from einops import rearrange
+from jaxtyping import Float
+from torch import Tensor
+from torch.distributed import ProcessGroup
+
+from aiprod_components.architectures.hf.adapters import Adapters
+from aiprod_components.architectures.ltx2.cache import cached_pass
+from aiprod_components.architectures.ltx2.family import LTX2Family
+from aiprod_components.architectures.ltx2.parallel import share_tokens
+from aiprod_components.architectures.ltx2.prepare import prepare_transformer
+from aiprod_components.architectures.ltx2.state import Pinned
+from aiprod_components.calls import LoraUse, Pass
+from aiprod_components.stages.block_cache import Computed
+from aiprod_components.stages.rank_group import RankGroup, Ranks
+from aiprod_components.tensors import PromptEmbeds
+from aiprod_components.values import VideoShape
+
+TIMESTEPS = 1000  # of noise level 1
+
+
+class Predicted(NamedTuple):
+    """The velocities of video and audio, and what first-block caching remembers of the pass."""
+
+    velocities: tuple[Tensor, Tensor]
+    computed: Computed | None
+
+
+@dataclass(frozen=True)
+class Row:
+    """One pass of one state, as a row of the network's batch."""
+
+    kind: Pass
+    pictures: Float[Tensor, "1 S C"]
+    sound: Float[Tensor, "1 L D"]
+    sigma: Float[Tensor, ""]
+    pinned: Pinned | None
+    pinned_sound: Pinned | None
+    prompt_embeds: PromptEmbeds
+    positions: Float[Tensor, "1 3 S 2"]
+    audio_positions: Float[Tensor, "1 1 L 2"]
+    skipped_blocks: tuple[int, ...]
+    computed: Computed | None
+    is_sound_alone: bool
+    loras: tuple[LoraUse, ...]
+
+
+# Passes that share a batch, in the order of diffusers' pipelines: another size or order of the batch changes the last bits of results.
+BATCHES: tuple[tuple[Pass, ...], ...] = (("unconditional", "conditional"), ("perturbed",), ("isolated",))
+
+
+class JointNetwork:
+    """The transformer and its LoRAs."""
+
+    def __init__(self, family: LTX2Family, transformer: str, *, device: torch.device, fused: str | None = None) -> None:
+        """`fused` is a LoRA that is fused into the weights for good."""
+        self._transformer: Any = family.load(transformer)
+        self._family, self._device = family, device
+        self._loras = Adapters(self._transformer, family)
+        if fused is not None:
+            self._loras.fuse(fused)
+        self._transformer = prepare_transformer(self._transformer, family.options, device=device)
+
+    def share(self, group: ProcessGroup) -> None:
+        """Share the work with the group, whose ranks must all make the same calls from now on.
+
+        Raises ConfigError when the attention heads cannot be divided among them.
+        """
+        share_tokens(self._transformer, group)
+
+    def positions(self, video: VideoShape) -> tuple[Float[Tensor, "1 3 S 2"], Float[Tensor, "1 1 L 2"]]:
+        """Return the start and end of each video and audio token in seconds and pixels."""
+        _, frames, height, width = self._family.grid.shape_of(video)
+        own, sound = self._transformer.rope, self._transformer.audio_rope
+        return (
+            own.prepare_video_coords(1, frames, height, width, self._device, fps=video.frame_rate),
+            sound.prepare_audio_coords(1, self._family.grid.audio_tokens_of(video), self._device),
+        )
+
+    def predict(self, rows: Sequence[Row], *, video: VideoShape) -> list[Predicted]:
+        """Predict the velocities of all rows, in their order."""
+        found: dict[int, Predicted] = {}
+        for kinds in BATCHES:
+            chosen = [number for kind in kinds for number, row in enumerate(rows) if row.kind == kind]
+            for blocks in dict.fromkeys(rows[number].skipped_blocks for number in chosen):  # the transformer skips them for a whole batch
+                numbers = [number for number in chosen if rows[number].skipped_blocks == blocks]
+                found |= zip(numbers, self._forward([rows[number] for number in numbers], video=video), strict=True)
+        return [found[number] for number in range(len(rows))]
+
+    def _forward(self, rows: list[Row], *, video: VideoShape) -> list[Predicted]:
+        kind, (_, frames, height, width) = rows[0].kind, self._family.grid.shape_of(video)
+        prompts = [_prompt(row) for row in rows]
+        dtype = prompts[0][0].dtype
+        timestep = torch.stack([row.sigma for row in rows]) * TIMESTEPS
+        mask = torch.cat([mask for _, _, mask in prompts])
+        arguments = dict[str, Any](
+            hidden_states=_batch([row.pictures for row in rows]).to(dtype),
+            audio_hidden_states=_batch([row.sound for row in rows]).to(dtype),
+            encoder_hidden_states=torch.cat([embeds for embeds, _, _ in prompts]),
+            audio_encoder_hidden_states=torch.cat([embeds for _, embeds, _ in prompts]),
+            timestep=_token_timesteps(timestep, [row.pinned for row in rows]),
+            audio_timestep=_token_timesteps(timestep, [row.pinned_sound for row in rows]),
+            sigma=timestep,
+            audio_sigma=_highest_timestep(timestep, [row.pinned_sound for row in rows]),
+            encoder_attention_mask=mask,
+            audio_encoder_attention_mask=mask,
+            num_frames=frames,
+            height=height,
+            width=width,
+            fps=video.frame_rate,
+            audio_num_frames=rows[0].sound.shape[1],
+            video_coords=torch.cat([row.positions for row in rows]),
+            audio_coords=torch.cat([row.audio_positions for row in rows]),
+            isolate_modalities=kind == "isolated" or rows[0].is_sound_alone,
+            spatio_temporal_guidance_blocks=list(rows[0].skipped_blocks) or None,
+            use_cross_timestep=self._family.version.cross_timestep,
+            return_dict=False,
+        )
+        with (
+            self._loras.by_row([row.loras for row in rows], device=self._device),
+            cached_pass(self._transformer, [row.computed for row in rows]) as cached,
+        ):
+            pictures, sound = self._transformer(**arguments)
+        velocities = zip(pictures.float().split(1), sound.float().split(1), strict=True)
+        return [Predicted(*each) for each in zip(velocities, cached.computed, strict=True)]
+
+    def use_loras(self, uses: tuple[LoraUse, ...]) -> None:
+        """Apply LoRAs without changing the weights."""
+        self._loras.use(uses)
+
+
+class SharedNetwork:
+    """A `JointNetwork` on every rank. Each rank computes some of the video's tokens."""
+
+    def __init__(self, family: LTX2Family, transformer: str, *, device: torch.device, fused: str | None, ranks: Ranks) -> None:
+        """`fused` as for `JointNetwork`. Raises ConfigError when the heads cannot be divided among the ranks."""
+        self._ranks = RankGroup(partial(_make, family, transformer, fused), ranks, device=device)
+
+    @property
+    def failure(self) -> str | None:
+        return self._ranks.failure
+
+    def positions(self, video: VideoShape) -> tuple[Float[Tensor, "1 3 S 2"], Float[Tensor, "1 1 L 2"]]:
+        return self._ranks.local.positions(video)
+
+    def predict(self, rows: Sequence[Row], *, video: VideoShape) -> list[Predicted]:
+        """Predict the velocities of all rows, in their order. Raises UnavailableError when a rank is lost."""
+        return self._ranks.call("predict", rows, video=video)
+
+    def use_loras(self, uses: tuple[LoraUse, ...]) -> None:
+        self._ranks.call("use_loras", uses)
+
+    def close(self) -> None:
+        self._ranks.close()
+
+
+def _make(family: LTX2Family, transformer: str, fused: str | None, device: torch.device) -> JointNetwork:
+    return JointNetwork(family, transformer, device=device, fused=fused)
+
+
+def _batch(rows: list[Tensor]) -> Tensor:
+    """Concatenate rows. A single row is not copied: another memory layout changes the order in which bfloat16 kernels sum."""
+    return rows[0] if len(rows) == 1 else torch.cat(rows)
+
+
+def _prompt(row: Row) -> tuple[Tensor, Tensor, Tensor]:
+    """Return the embeds for video and audio, and their mask."""
+    prompt = row.prompt_embeds
+    if row.kind == "unconditional":
+        parts = prompt.negative_embeds, prompt.negative_audio_embeds, prompt.negative_mask
+    else:
+        parts = prompt.embeds, prompt.audio_embeds, prompt.mask
+    embeds, audio_embeds, mask = parts
+    assert embeds is not None and audio_embeds is not None and mask is not None, "a guided call needs a negative prompt's embeds"
+    return embeds, audio_embeds, mask
+
+
+def _token_timesteps(timestep: Float[Tensor, "B"], pinned: list[Pinned | None]) -> Tensor:
+    """Return each token's timestep where some are pinned, which lowers theirs, else one timestep per row."""
+    if pinned[0] is None:
+        return timestep
+    strength = torch.cat([each.strength for each in pinned if each is not None])
+    return rearrange(timestep, "b -> b 1") * (1 - rearrange(strength, "b s 1 -> b s"))
+
+
+def _highest_timestep(timestep: Float[Tensor, "B"], pinned: list[Pinned | None]) -> Float[Tensor, "B"]:
+    """Return the timestep of each row's noisiest token: 0 where all tokens are completely pinned."""
+    return timestep if pinned[0] is None else _token_timesteps(timestep, pinned).amax(dim=1)

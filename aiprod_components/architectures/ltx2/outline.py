@@ -1,0 +1,118 @@
+"""LTX-2 on the meta device: networks that have the sizes of the real ones, and no weights."""
+
+from collections.abc import Mapping
+from typing import Any, ClassVar
+
+import torch
+from torch import Tensor, nn
+
+from aiprod_components.architectures.hf.outline import Sizes, build_network
+from aiprod_components.architectures.ltx2.family import MAX_TOKENS, LTX2Family
+from aiprod_components.architectures.ltx2.folder import class_of
+from aiprod_components.families.base import Family
+from aiprod_components.families.loras import LoraFile
+
+# LTX-2's parts: library, class, and where its config differs from the defaults of the class. 2.5 has the sizes of 2.3.
+GEMMA: Sizes = {
+    "text_config": {
+        "vocab_size": 262_208,
+        "hidden_size": 3840,
+        "intermediate_size": 15_360,
+        "num_hidden_layers": 48,
+        "num_attention_heads": 16,
+        "num_key_value_heads": 8,
+        "head_dim": 256,
+        "sliding_window": 1024,
+    }
+}
+EARLY: Mapping[str, tuple[str, str, Sizes]] = {
+    "text_encoder": ("transformers", "Gemma3ForConditionalGeneration", GEMMA),
+    "connectors": ("ltx2", "LTX2TextConnectors", {"rope_type": "split"}),
+    "transformer": ("diffusers", "LTX2VideoTransformer3DModel", {"rope_type": "split"}),
+    "vae": ("diffusers", "AutoencoderKLLTX2Video", {"decoder_causal": False}),
+    "audio_vae": ("diffusers", "AutoencoderKLLTX2Audio", {}),
+    "vocoder": ("ltx2", "LTX2Vocoder", {}),
+    "latent_upsampler": ("ltx2", "LTX2LatentUpsamplerModel", {}),
+}
+TRUE: Sizes = dict.fromkeys(("gated_attn", "audio_gated_attn", "cross_attn_mod", "audio_cross_attn_mod", "perturbed_attn"), True)
+LATE: Mapping[str, tuple[str, str, Sizes]] = {
+    **EARLY,
+    "connectors": (
+        "ltx2",
+        "LTX2TextConnectors",
+        {
+            **dict.fromkeys(("video_connector_num_attention_heads", "audio_connector_num_attention_heads"), 32),
+            **dict.fromkeys(("video_connector_num_layers", "audio_connector_num_layers"), 8),
+            **dict.fromkeys(("video_gated_attn", "audio_gated_attn", "per_modality_projections", "proj_bias"), True),
+            "audio_connector_attention_head_dim": 64,
+            "rope_type": "split",
+        },
+    ),
+    "transformer": ("diffusers", "LTX2VideoTransformer3DModel", {**TRUE, "use_prompt_embeddings": False, "rope_type": "split"}),
+    "vae": (
+        "diffusers",
+        "AutoencoderKLLTX2Video",
+        {
+            "block_out_channels": (256, 512, 1024, 1024),
+            "layers_per_block": (4, 6, 4, 2, 2),
+            "decoder_block_out_channels": (256, 512, 512, 1024),
+            "decoder_layers_per_block": (4, 6, 4, 2, 2),
+            "decoder_spatio_temporal_scaling": (True,) * 4,
+            "decoder_inject_noise": (False,) * 5,
+            "upsample_type": ("spatiotemporal", "spatiotemporal", "temporal", "spatial"),
+            "upsample_residual": (False,) * 4,
+            "upsample_factor": (2, 2, 1, 2),
+            "decoder_causal": False,
+            "decoder_spatial_padding_mode": "zeros",
+        },
+    ),
+    "vocoder": ("ltx2", "LTX2VocoderWithBWE", {}),
+}
+PUBLISHED = {"2.0": EARLY, "2.3": LATE, "2.5": LATE}
+
+
+def outline(family: LTX2Family) -> Family:
+    return family if isinstance(family, OutlinedLTX2) else family.recast(OutlinedLTX2, options=family.options.outlined())
+
+
+class OutlinedLTX2(LTX2Family):
+    """LTX-2, with the configs of its folder or, without one, those of the published versions."""
+
+    place: ClassVar[str] = "meta"  # the device on which networks are built, with the random weights that their classes begin with
+
+    @property
+    def refiner_lora(self) -> LoraFile | None:
+        """None: once it is fused, it takes no memory."""
+        return None
+
+    def load(self, name: str) -> nn.Module:
+        if name in self.components:
+            return self.components[name].outline(name, self.folder_of(name))
+        dtype = torch.float32 if name == "vocoder" else self.dtype
+        with torch.device(self.place):
+            if self.folder.is_dir():
+                return build_network(*class_of(self.folder, name), folder=self.part(name), dtype=dtype)
+            library, kind, sizes = PUBLISHED[self.version.name]["transformer" if name == "transformer_full" else name]
+            return build_network(library, kind, sizes=sizes, dtype=dtype)
+
+    def tokenizer(self) -> Any:
+        return super().tokenizer() if self.folder.is_dir() else _Tokenizer()
+
+    def config(self, name: str) -> dict[str, Any]:
+        return super().config(name) if self.folder.is_dir() else {}
+
+    def statistics(self, name: str) -> tuple[Tensor, Tensor]:
+        channels = 128  # of video latents and of audio latents
+        return torch.zeros(channels, dtype=self.dtype), torch.ones(channels, dtype=self.dtype)
+
+
+class _Tokenizer:
+    """Pads every prompt to as many tokens as the stage reads."""
+
+    pad_token = padding_side = ""
+
+    def __call__(self, texts: list[str], **_: Any) -> Any:
+        from transformers import BatchEncoding
+
+        shape = len(texts), MAX_TOKENS
+        return BatchEncoding({"input_ids": torch.zeros(shape, dtype=torch.long), "attention_mask": torch.ones(shape, dtype=torch.long)})

@@ -1,0 +1,273 @@
+"""The state of an LTX-2 request between two sampler steps, and how it starts.
+
+Video ("pictures") and audio ("sound") are sampled together. Noise is drawn exactly as in diffusers' pipelines, with whose results ours are
+compared bit by bit: on the latent grid for drafts from text or a first frame (`LTX2ImageToVideoPipeline`), otherwise token by token, guides
+included (`LTX2ConditionPipeline`, and stage 2). Stage 2 continues stage 1's random generator from `noise_state`.
+"""
+
+from dataclasses import dataclass, field, replace
+from typing import cast
+
+import torch
+from einops import repeat
+from jaxtyping import Float, UInt8
+from torch import Tensor
+
+from aiprod_components.architectures.ltx2.cache import BlockCache
+from aiprod_components.architectures.ltx2.latents import Normalization, audio_tokens_of, tokens_of
+from aiprod_components.calls import Denoise, DenoiseSound, Guide, LoraUse, Refine, Sampling, SoundPin
+from aiprod_components.diffusion.samplers import SAMPLERS, STOCHASTIC, Memory, Query, Step, advance
+from aiprod_components.tensors import AudioLatents, Latents, PromptEmbeds
+from aiprod_components.values import LatentGrid, VideoShape
+
+AUDIO_CHANNELS, AUDIO_BINS = 8, 16  # of audio latents
+
+
+@dataclass(frozen=True)
+class Pinned:
+    """How strongly each token is pinned (1: completely), and its clean value."""
+
+    strength: Float[Tensor, "1 S 1"]
+    clean: Float[Tensor, "1 S C"]
+
+    def to(self, device: torch.device) -> "Pinned":
+        return Pinned(self.strength.to(device), self.clean.to(device))
+
+
+@dataclass(frozen=True)
+class Stream:
+    """The tokens of video or audio, and what their sampler and guidance remember of the last step."""
+
+    x: Float[Tensor, "1 S C"]
+    memory: Memory | None = None
+    momentum: Float[Tensor, "1 S C"] | None = None
+
+    def start_step(self, sampling: Sampling, done: int, *, pinned: Pinned | None, generator: torch.Generator) -> Step:
+        sigma, following = (torch.tensor(level, device=self.x.device) for level in sampling.sigmas[done : done + 2])
+        if pinned is not None and sampling.sampler in STOCHASTIC:
+            return self._step_by_token(sampling, sigma, following, free=1 - pinned.strength, generator=generator)
+        return self._step(sampling, sigma, following, generator=generator)
+
+    def _step(self, sampling: Sampling, sigma: Tensor, following: Tensor, *, generator: torch.Generator) -> Step:
+        return SAMPLERS[sampling.sampler](
+            self.x,
+            sigma=sigma,
+            next_sigma=following,
+            memory=self.memory,
+            draw_noise=lambda: _draw(self.x.shape, generator, dtype=self.x.dtype).to(self.x.device),
+        )
+
+    def _step_by_token(
+        self, sampling: Sampling, sigma: Tensor, following: Tensor, *, free: Float[Tensor, "1 S 1"], generator: torch.Generator
+    ) -> Step:
+        """Step each token from its own noise level, so that completely pinned ones get no fresh noise."""
+        velocity = yield Query(self.x, sigma)
+        own = torch.where(free > 0, velocity / free, 0.0)
+        return advance(self._step(sampling, sigma * free, following * free, generator=generator), velocity=lambda x, level: own)
+
+
+@dataclass(frozen=True)
+class JointState:
+    """A request between two steps.
+
+    Guides are tokens after those of the video. `positions` are each token's start and end in seconds and pixels. With `is_sound_alone`
+    only the audio is wanted, and no pass lets it attend to the video.
+    """
+
+    pictures: Stream
+    sound: Stream
+    done: int
+    sampling: Sampling
+    prompt_embeds: PromptEmbeds
+    pinned: Pinned | None
+    pinned_sound: Pinned | None
+    positions: Float[Tensor, "1 3 S 2"]
+    audio_positions: Float[Tensor, "1 1 L 2"]
+    video: VideoShape
+    loras: tuple[LoraUse, ...]
+    noise_state: UInt8[Tensor, "N"]
+    block_cache: BlockCache = field(default_factory=BlockCache)
+    is_sound_alone: bool = False
+
+    @property
+    def total(self) -> int:
+        return self.sampling.num_inference_steps
+
+    @property
+    def sigma(self) -> float:
+        """The noise level at which the next step starts."""
+        return self.sampling.sigmas[self.done]
+
+    @property
+    def rows(self) -> int:
+        return len(self.sampling.passes_at(self.sigma))
+
+    @property
+    def generator(self) -> torch.Generator:
+        generator = torch.Generator()
+        generator.set_state(self.noise_state)
+        return generator
+
+
+def start_joint(
+    call: Denoise | Refine,
+    *,
+    grid: LatentGrid,
+    normalization: Normalization,
+    positions: Float[Tensor, "1 3 S 2"],
+    audio_positions: Float[Tensor, "1 1 L 2"],
+) -> JointState:
+    """Start a video on the device of its positions. `normalization` is the audio's; `positions` do not include guides."""
+    device, draft = positions.device, cast(Latents, call.latents) if isinstance(call, Refine) else None
+    generator = _generator(call.sampling.seed, draft)
+    tokens, pinned = _pin_tokens(call, grid=grid, draft=draft)
+    sigma = call.sampling.sigmas[0]
+    x = _add_noise(tokens, pinned, sigma, generator=generator, on_grid=grid.shape_of(call.video) if _draws_on_grid(call) else None)
+    pinned_sound = _pin_sound(call.sound_pins, length=grid.audio_tokens_of(call.video), normalization=normalization)
+    if draft is None or draft.audio is None:
+        sound = _draw_sound(grid.audio_tokens_of(call.video), generator=generator, on_grid=_draws_on_grid(call))
+    else:
+        clean = normalization.normalize(audio_tokens_of(draft.audio))
+        sound = (sigma * _draw(clean.shape, generator, dtype=clean.dtype) + (1 - sigma) * clean).float()
+    if pinned_sound is not None:
+        sound = pinned_sound.clean * pinned_sound.strength + sound * (1 - pinned_sound.strength)
+    coordinates = torch.cat([positions, *(guide_positions(guide, video=call.video, grid=grid).to(device) for guide in call.guides)], dim=2)
+    return JointState(
+        pictures=Stream(x.to(device)),
+        sound=Stream(sound.to(device)),
+        done=0,
+        sampling=call.sampling,
+        prompt_embeds=cast(PromptEmbeds, call.prompt_embeds).to(device),
+        pinned=None if pinned is None else pinned.to(device),
+        pinned_sound=None if pinned_sound is None else pinned_sound.to(device),
+        positions=coordinates,
+        audio_positions=audio_positions,
+        video=call.video,
+        loras=call.loras,
+        noise_state=generator.get_state(),
+    )
+
+
+def placeholder_video(video: VideoShape, *, grid: LatentGrid, tokens: int) -> VideoShape:
+    """Return the size of a video with one row of `tokens` tokens, which the network needs beside a sound without video."""
+    return replace(video, height=grid.space, width=grid.space * tokens)
+
+
+def start_sound(
+    call: DenoiseSound,
+    *,
+    grid: LatentGrid,
+    positions: Float[Tensor, "1 3 S 2"],
+    audio_positions: Float[Tensor, "1 1 L 2"],
+    tokens: int,
+) -> JointState:
+    """Start a sound without video. `positions` are those of `placeholder_video`, of which one frame with `tokens` tokens is used."""
+    generator = torch.Generator().manual_seed(call.sampling.seed)
+    # Drawn first, so that the sound depends only on the seed and not on the number of video tokens.
+    sound = torch.randn((1, AUDIO_CHANNELS, grid.audio_tokens_of(call.video), AUDIO_BINS), generator=generator)
+    pictures = torch.randn((1, tokens, grid.channels), generator=generator)
+    return JointState(
+        pictures=Stream(pictures.to(positions.device)),
+        sound=Stream(audio_tokens_of(sound).to(positions.device)),
+        done=0,
+        sampling=replace(call.sampling, audio_guidance=call.sampling.guidance),
+        prompt_embeds=cast(PromptEmbeds, call.prompt_embeds).to(positions.device),
+        pinned=None,
+        pinned_sound=None,
+        positions=positions[:, :, :tokens],
+        audio_positions=audio_positions,
+        video=replace(placeholder_video(call.video, grid=grid, tokens=tokens), num_frames=1),
+        loras=call.loras,
+        noise_state=generator.get_state(),
+        is_sound_alone=True,
+    )
+
+
+def _generator(seed: int, draft: Latents | None) -> torch.Generator:
+    generator = torch.Generator().manual_seed(seed)
+    if draft is not None and draft.noise_state is not None:
+        generator.set_state(draft.noise_state)
+    return generator
+
+
+def _draws_on_grid(call: Denoise | Refine) -> bool:
+    return isinstance(call, Denoise) and not call.guides and all(pin.strength == 1 for pin in call.pins)
+
+
+def _pin_tokens(call: Denoise | Refine, *, grid: LatentGrid, draft: Latents | None) -> tuple[Float[Tensor, "1 S C"], Pinned | None]:
+    """Return the clean tokens, first the video's, then the guides', and how they are pinned."""
+    latents = torch.zeros(1, *grid.shape_of(call.video)) if draft is None else draft.video
+    tokens = tokens_of(latents)
+    guides = [tokens_of(cast(Latents, guide.latents).video).to(tokens.dtype) for guide in call.guides]
+    tokens = torch.cat([tokens, *guides], dim=1)
+    if not call.pins and not call.guides:
+        return tokens, None
+    clean, strength = torch.zeros_like(tokens), torch.zeros_like(tokens[:, :, :1])
+    frame = latents.shape[3] * latents.shape[4]
+    for pin in call.pins:
+        first, end = pin.part or (0, None)
+        values = tokens_of(cast(Latents, pin.latents).video[:, :, first:end]).to(tokens.dtype)
+        start = grid.latent_frame(pin.frame) * frame
+        span = slice(start, start + values.shape[1])
+        tokens[:, span], clean[:, span], strength[:, span] = values, values, pin.strength
+    start = tokens.shape[1] - sum(guide.shape[1] for guide in guides)
+    for guide, values in zip(call.guides, guides, strict=True):
+        span = slice(start, start + values.shape[1])
+        clean[:, span], strength[:, span] = values, guide.strength
+        start += values.shape[1]
+    return tokens, Pinned(strength, clean)
+
+
+def _pin_sound(pins: tuple[SoundPin, ...], *, length: int, normalization: Normalization) -> Pinned | None:
+    if not pins:
+        return None
+    strength, clean = torch.zeros(1, length, 1), torch.zeros(1, length, AUDIO_CHANNELS * AUDIO_BINS)
+    for pin in pins:
+        audio = cast(Latents | AudioLatents, pin.sound).audio
+        assert audio is not None, "pinned latents have sound"
+        values = normalization.normalize(audio_tokens_of(audio.float()[:, :, slice(*pin.part)]))
+        span = slice(pin.at, pin.at + values.shape[1])
+        strength[:, span], clean[:, span] = pin.strength, values
+    return Pinned(strength, clean)
+
+
+def _add_noise(
+    tokens: Float[Tensor, "1 S C"],
+    pinned: Pinned | None,
+    sigma: float,
+    *,
+    generator: torch.Generator,
+    on_grid: tuple[int, int, int, int] | None,
+) -> Float[Tensor, "1 S C"]:
+    """Mix tokens and noise at `sigma`. Noise is drawn in the tokens' precision, the result is float32."""
+    if on_grid is not None:
+        noise = tokens_of(_draw((1, *on_grid), generator, dtype=torch.float32))
+        return noise if pinned is None else pinned.clean * pinned.strength + noise * (1 - pinned.strength)
+    noise = _draw(tokens.shape, generator, dtype=tokens.dtype)
+    if pinned is None:
+        return (sigma * noise + (1 - sigma) * tokens).float()
+    level = (1.0 - pinned.strength) * sigma
+    return (noise * level + tokens * (1 - level)).float()
+
+
+def _draw_sound(length: int, *, generator: torch.Generator, on_grid: bool) -> Float[Tensor, "1 L D"]:
+    if on_grid:
+        return audio_tokens_of(_draw((1, AUDIO_CHANNELS, length, AUDIO_BINS), generator, dtype=torch.float32))
+    return _draw((1, length, AUDIO_CHANNELS * AUDIO_BINS), generator, dtype=torch.float32)
+
+
+def guide_positions(guide: Guide, *, video: VideoShape, grid: LatentGrid) -> Float[Tensor, "1 3 N 2"]:
+    """Return the start and end of a guide's tokens in seconds and pixels. A smaller guide covers the same view."""
+    _, frames, height, width = grid.shape_of(guide.video)
+    steps = torch.meshgrid(*(torch.arange(n, dtype=torch.float32) for n in (frames, height, width)), indexing="ij")
+    begin = torch.stack([step.flatten() for step in steps])
+    scale = torch.tensor([grid.time, grid.space, grid.space], dtype=torch.float32)
+    bounds = torch.stack([begin, begin + 1], dim=-1) * repeat(scale, "d -> d 1 1")
+    bounds[0] = ((bounds[0] + 1 - grid.time).clamp(min=0) + guide.frame) / video.frame_rate
+    bounds[1:] *= video.height // guide.video.height
+    return bounds.unsqueeze(0)
+
+
+def _draw(shape: tuple[int, ...] | torch.Size, generator: torch.Generator, *, dtype: torch.dtype) -> Tensor:
+    """Draw standard normal noise on the CPU."""
+    return torch.randn(tuple(shape), generator=generator, dtype=dtype)

@@ -1,0 +1,49 @@
+"""Encode prompts for LTX-2.
+
+The connectors, which make one input for video and one for audio, run in this stage: their output has 6 MB per prompt, their input 385 MB.
+"""
+
+from typing import Any, cast
+
+import torch
+from einops import rearrange
+from torch import Tensor
+
+from aiprod_components.architectures.hf.placement import prepare_encoder
+from aiprod_components.architectures.ltx2.family import MAX_TOKENS, LTX2Family
+from aiprod_components.calls import EncodePrompt
+from aiprod_components.stages.base import Progress
+from aiprod_components.tensors import PromptEmbeds
+
+
+class LTX2PromptEncoder:
+    def __init__(self, family: LTX2Family, *, device: torch.device) -> None:
+        self._encoder: Any = prepare_encoder(family.load("text_encoder"), family.options, device=device)
+        self._connectors: Any = family.load("connectors").to(device)
+        self._tokenizer = family.tokenizer()
+        # Gemma was trained with padding on the left.
+        self._tokenizer.padding_side = "left"
+        if self._tokenizer.pad_token is None:
+            self._tokenizer.pad_token = self._tokenizer.eos_token
+        self._device = device
+
+    @torch.inference_mode()
+    def run(self, call: EncodePrompt, progress: Progress) -> PromptEmbeds:
+        """Encode a prompt. The negative one shares its batch in the connectors, as in diffusers: another size changes the last bits."""
+        texts = [text for text in (call.negative_prompt, cast(str, call.prompt)) if text is not None]
+        states, masks = zip(*(self._read(text) for text in texts), strict=True)
+        parts = self._connectors(torch.cat(states), torch.cat(masks), padding_side="left")  # for video, for audio, and the mask
+        progress.advance(1, 1)
+        (embeds, audio_embeds, mask), *steered_from = reversed(list(zip(*(part.cpu().split(1) for part in parts), strict=True)))
+        if not steered_from:
+            return PromptEmbeds(embeds, mask.bool(), audio_embeds=audio_embeds)
+        ((negative, negative_audio, negative_mask),) = steered_from
+        return PromptEmbeds(embeds, mask.bool(), negative, negative_mask.bool(), audio_embeds, negative_audio)
+
+    def _read(self, text: str) -> tuple[Tensor, Tensor]:
+        """Return the hidden states of all layers, 1 x tokens x (width x layers), and the mask."""
+        tokens = self._tokenizer(
+            [text.strip()], padding="max_length", max_length=MAX_TOKENS, truncation=True, add_special_tokens=True, return_tensors="pt"
+        ).to(self._device)
+        layers = self._encoder(input_ids=tokens.input_ids, attention_mask=tokens.attention_mask, output_hidden_states=True).hidden_states
+        return rearrange(torch.stack(layers, dim=-1), "b s e l -> b s (e l)"), tokens.attention_mask

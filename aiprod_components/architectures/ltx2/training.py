@@ -1,0 +1,136 @@
+"""LTX-2's transformer in training.
+
+Video and sound have one noise level and attend to each other, as they do when they are served. Without sound the video attends to itself
+alone, so that a muted clip does not teach silence.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, cast
+
+import torch
+from einops import rearrange
+from jaxtyping import Float
+from torch import Tensor, nn
+
+from aiprod_components.architectures.ltx2.family import LTX2Family
+from aiprod_components.architectures.ltx2.latents import tokens_of
+from aiprod_components.architectures.ltx2.network import TIMESTEPS
+from aiprod_components.architectures.ltx2.prepare import prepare_transformer
+from aiprod_components.architectures.ltx2.state import guide_positions
+from aiprod_components.calls import Guide
+from aiprod_components.errors import CheckpointError
+from aiprod_components.families.base import Family
+from aiprod_components.families.options import FLOAT8
+from aiprod_components.kernels.float8 import NARROW
+from aiprod_components.tensors import Latents, PromptEmbeds
+from aiprod_components.training.tuning.networks import fetch_weights
+from aiprod_components.values import VideoShape
+
+PROJECTIONS, FEED_FORWARD = r"to_(q|k|v|out\.0)", r"ff\.net\.(0\.proj|2)"
+VIDEO = rf"(attn[12]\.{PROJECTIONS}|{FEED_FORWARD})"
+SOUND = f"audio_{VIDEO}"
+BETWEEN = rf"(audio_to_video|video_to_audio)_attn\.{PROJECTIONS}"
+# Group -> its layers in each block.
+GROUPS = {
+    "attention": rf"attn1\.{PROJECTIONS}",
+    "text": rf"attn2\.{PROJECTIONS}",
+    "feed_forward": FEED_FORWARD,
+    "video": VIDEO,
+    "sound": SOUND,
+    "both": f"{VIDEO}|{SOUND}|{BETWEEN}",
+}
+
+
+class LTX2Network:
+    """The transformer of stage 1."""
+
+    layers: Mapping[str, str] = {group: rf"^transformer_blocks\.\d+\.({inside})$" for group, inside in GROUPS.items()}
+    gates: str | None = ".to_gate_logits"  # trained, they have turned to NaN
+    reader: str | None = None
+
+    def __init__(self, family: Family, *, device: torch.device, checkpointing: bool, fetched: bool = False, divided: bool = False) -> None:
+        self._family, self._device = cast(LTX2Family, family), device
+        transformer: Any = self._family.load(self._family.transformer)
+        options = self._family.options
+        if fetched:
+            fetch_weights(transformer.transformer_blocks, stored_as=NARROW if options.precision == FLOAT8 else options.dtype)
+            options = replace(options, precision="bfloat16" if options.precision == FLOAT8 else options.precision)
+        transformer = prepare_transformer(transformer, options, device=device, moved=not divided)
+        if checkpointing:
+            transformer.enable_gradient_checkpointing()
+        self.module: nn.Module = transformer
+        self.blocks: Sequence[nn.Module] = tuple(transformer.transformer_blocks)
+
+    def predict(
+        self,
+        noisy: Float[Tensor, "B C T H W"],
+        *,
+        levels: Float[Tensor, "B 1 T H W"],
+        prompts: Sequence[PromptEmbeds],
+        video: VideoShape,
+        reference: Float[Tensor, "B C T h w"] | None,
+        sound: Float[Tensor, "B L C"] | None = None,
+    ) -> Float[Tensor, "B N C"]:
+        transformer: Any = self.module
+        count, grid, dtype = len(noisy), self._family.grid, self._family.dtype
+        _, frames, height, width = grid.shape_of(video)
+        tokens, noise = tokens_of(noisy), rearrange(levels, "b 1 t h w -> b (t h w)")
+        positions = transformer.rope.prepare_video_coords(count, frames, height, width, self._device, fps=video.frame_rate)
+        if reference is not None:
+            size = replace(video, height=reference.shape[3] * grid.space, width=reference.shape[4] * grid.space)
+            beside = guide_positions(Guide(Latents(reference), size, 0, 1.0), video=video, grid=grid).to(self._device)
+            positions = torch.cat([positions, beside.expand(count, -1, -1, -1)], dim=2)
+            clean = tokens_of(reference)
+            tokens, noise = torch.cat([tokens, clean], dim=1), torch.cat([noise, torch.zeros(clean.shape[:2])], dim=1)
+        embeds, audio_embeds, mask = (
+            torch.cat([cast(Tensor, getattr(prompt, part)) for prompt in prompts]).to(self._device, dtype)
+            for part in ("embeds", "audio_embeds", "mask")
+        )
+        timestep = (noise * TIMESTEPS).to(self._device)
+        highest = timestep.amax(dim=1)
+        audio = torch.zeros(count, 1, transformer.config.audio_in_channels) if sound is None else sound
+        velocity, audio_velocity = transformer(
+            hidden_states=tokens.to(self._device, dtype),
+            audio_hidden_states=audio.to(self._device, dtype),
+            encoder_hidden_states=embeds,
+            audio_encoder_hidden_states=audio_embeds,
+            timestep=timestep,
+            audio_timestep=highest,
+            sigma=highest,
+            audio_sigma=highest,
+            encoder_attention_mask=mask,
+            audio_encoder_attention_mask=mask,
+            num_frames=frames,
+            height=height,
+            width=width,
+            fps=video.frame_rate,
+            audio_num_frames=audio.shape[1],
+            video_coords=positions,
+            audio_coords=transformer.audio_rope.prepare_audio_coords(count, audio.shape[1], self._device),
+            isolate_modalities=sound is None,
+            use_cross_timestep=self._family.version.cross_timestep,
+            return_dict=False,
+        )
+        own = velocity[:, : frames * height * width]
+        return own if sound is None else torch.cat([own, audio_velocity], dim=1)
+
+
+def check_in_diffusers(file: Path, family: Family) -> None:
+    """Load a LoRA into diffusers' transformer without weights. Raises CheckpointError when a factor finds no place there."""
+    from diffusers.loaders.lora_pipeline import LTX2LoraLoaderMixin
+    from diffusers.models.transformers.transformer_ltx2 import LTX2VideoTransformer3DModel
+    from safetensors.torch import load_file
+
+    model_class: Any = LTX2VideoTransformer3DModel
+    ltx2 = cast(LTX2Family, family)
+    with torch.device("meta"):
+        transformer = model_class.from_config(ltx2.config(ltx2.transformer))
+    state: Any = LTX2LoraLoaderMixin.lora_state_dict(load_file(file))
+    transformer.load_lora_adapter(state, adapter_name="trained", prefix="transformer", low_cpu_mem_usage=True)
+    loaded = {name.replace(".trained.", ".") for name, _ in transformer.named_parameters() if "lora_" in name}
+    if left := [key for key in state if key.removeprefix("transformer.") not in loaded]:
+        raise CheckpointError(
+            f"{file} has {len(left)} factors for which diffusers has no place, such as {left[0]}; this is a bug of the trainer"
+        )

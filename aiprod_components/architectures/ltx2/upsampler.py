@@ -1,0 +1,27 @@
+"""Double the height and width of LTX-2's latents. Audio stays as it is."""
+
+from typing import cast
+
+import torch
+
+from aiprod_components.architectures.ltx2.family import LTX2Family
+from aiprod_components.architectures.ltx2.latents import Normalization
+from aiprod_components.calls import Upsample
+from aiprod_components.stages.base import Progress
+from aiprod_components.tensors import Latents
+
+
+class LTX2Upsampler:
+    def __init__(self, family: LTX2Family, *, device: torch.device) -> None:
+        self._network = family.load("latent_upsampler").to(device)
+        self._normalization = Normalization.of_video(family, device=device)
+        self._dtype, self._device = family.dtype, device
+
+    @torch.inference_mode()
+    def run(self, call: Upsample, progress: Progress) -> Latents:
+        """Upsample latents. The network works on latents without normalization, like the VAE."""
+        latents = cast(Latents, call.latents)
+        raw = self._normalization.denormalize(latents.video.to(self._device)).to(self._dtype)
+        video = self._normalization.normalize(self._network(raw)).cpu()
+        progress.advance(1, 1)
+        return Latents(video, latents.audio, latents.noise_state)

@@ -1,0 +1,17 @@
+"""Models that other servers have, such as vLLM-Omni: one stage asks their `/v1/videos`. `engines.py` has a row for each kind of server."""
+
+from aiprod_components.architectures.remote.options import RemoteOptions
+from aiprod_components.families.architecture import Architecture, Lazy, StageCode
+from aiprod_components.families.base import Family
+from aiprod_components.stages import PROMPT_ENHANCER
+
+ARCHITECTURE = Architecture[Family](
+    name="remote",
+    claims=lambda args: not args.keys().isdisjoint(RemoteOptions.names()),
+    options=RemoteOptions,
+    extras=("prompt_enhancer",),
+    refusal="{option} is for models that are served here, and {claimed} for one on another server; leave one of them out",
+    make=Lazy(f"{__name__}.family:make"),
+    stages={"prompt_enhancer": PROMPT_ENHANCER, "engine": StageCode(f"{__name__}.engine:RemoteEngine")},
+    pipelines=("remote",),
+)

@@ -1,0 +1,195 @@
+"""Speak with the servers of a model about videos."""
+
+import io
+import os
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, cast
+
+import httpx2
+from PIL import Image
+
+from aiprod_components.architectures.remote.family import RemoteFamily
+from aiprod_components.calls import RequestVideo
+from aiprod_components.errors import ConfigError, EngineError
+from aiprod_components.media.pictures import as_picture, read_picture
+from aiprod_components.values import Picture, VideoShape
+
+CONNECT_SECONDS, ANSWER_SECONDS = 5.0, 60.0
+NOT_TAKEN = (429, 503)  # the server is full or still loading, and has begun nothing
+KEY_REFUSED = (401, 403)
+ENDED_BADLY = ("failed", "cancelled", "canceled", "deleted", "expired")
+MOST_QUOTED = 500  # characters of another server's message
+MOST_LISTED = 100  # jobs; FastVideo refuses a higher limit
+
+
+@dataclass(frozen=True)
+class Status:
+    """What a server says of a job: how far it is, in percent. 100: it has ended, with its file or with a `failure`."""
+
+    percent: int
+    is_known: bool = True
+    failure: str | None = None
+
+
+@dataclass(frozen=True)
+class ListedJob:
+    """A job in a server's list. Its times are whole seconds of the server's clock."""
+
+    id: str
+    has_ended: bool
+    created_at: int
+    completed_at: int | None
+
+
+class EngineClient:
+    """Knows the routes, the fields and the errors of a family's servers."""
+
+    def __init__(self, family: RemoteFamily) -> None:
+        self._family = family
+        headers = {"user-agent": "aiprod"}
+        if (variable := family.options.key_variable) is not None:
+            if not (key := os.environ.get(variable)):
+                raise ConfigError(f"${variable} is empty, which should hold {family.name}'s API key; set it where stage engine runs")
+            headers["authorization"] = f"Bearer {key}"
+        options: dict[str, Any] = {"headers": headers, "timeout": httpx2.Timeout(ANSWER_SECONDS, connect=CONNECT_SECONDS)}
+        self._http = httpx2.Client(**options)
+        # Each on a connection of its own: one that was kept may be closed at this moment, and nobody would know whether a request arrived.
+        self._requests = httpx2.Client(**options, limits=httpx2.Limits(max_keepalive_connections=0))
+
+    def is_ready(self, server: str) -> bool:
+        with suppress(httpx2.RequestError):
+            return self._http.get(f"{server.removesuffix('/v1')}/health", timeout=CONNECT_SECONDS).is_success
+        return False
+
+    def create(self, server: str, call: RequestVideo, *, is_free: Callable[[], bool]) -> str | None:
+        """Ask for a video, and return its job's id; None: the server takes none now. Raises EngineError.
+
+        `is_free` has the last word, once the request is ready to be sent.
+        """
+        name, form = self._family.name, self._form(call)
+        if not is_free():
+            return None
+        try:
+            answer = self._requests.post(f"{server}/videos", files=form)
+        except (httpx2.ConnectError, httpx2.ConnectTimeout):
+            return None
+        except httpx2.RequestError as error:
+            raise answer_lost(name) from error
+        if answer.status_code in NOT_TAKEN:
+            return None
+        self._check(answer)
+        if not isinstance(job := _record(answer).get("id"), str) or not job:
+            raise EngineError(f"{name}'s server took the request, and answered without an id; see that its url leads to its API")
+        return job
+
+    def look(self, server: str, id: str) -> Status | None:
+        """Return how far a job is; None: there is no answer now. Raises EngineError."""
+        if (answer := self._get(f"{server}/videos/{id}")) is None:
+            return None
+        record = _record(answer)
+        if (status := record.get("status")) in ENDED_BADLY:  # vLLM-Omni answers with the status of the error, which may be any
+            return Status(100, failure=_quote(record.get("error")) or status)
+        if answer.status_code >= 500:
+            return None
+        if answer.status_code == 404:
+            return Status(0, is_known=False)
+        self._check(answer)
+        return Status(100 if status == "completed" else min(int(record.get("progress") or 0), 99))
+
+    def list_newest(self, server: str) -> list[ListedJob] | None:
+        """Return the server's newest jobs in the order of their creation; None: there is no answer now. Raises EngineError."""
+        answer = self._get(f"{server}/videos?limit={MOST_LISTED}")
+        if answer is None or answer.status_code >= 500:
+            return None
+        self._check(answer)
+        try:
+            jobs = [
+                ListedJob(job["id"], job["status"] in ("completed", *ENDED_BADLY), int(job["created_at"]), job.get("completed_at"))
+                for job in _record(answer)["data"]
+            ]
+        except (KeyError, TypeError, ValueError) as error:
+            raise EngineError(f"{self._family.name}'s server does not list its jobs; see that its url leads to its API") from error
+        return sorted(jobs, key=lambda job: job.created_at)  # jobs of one second are listed oldest first, and stay so
+
+    def fetch(self, server: str, id: str) -> bytes | None:
+        """Return a finished job's file; None: there is no answer now. Raises EngineError."""
+        answer = self._get(f"{server}/videos/{id}/content")
+        if answer is None or answer.status_code >= 500:
+            return None
+        self._check(answer)
+        return answer.content
+
+    def end(self, server: str, id: str) -> None:
+        """End a job that nobody wants any more, if its server can be reached."""
+        with suppress(httpx2.RequestError):
+            self._http.delete(f"{server}/videos/{id}")
+
+    def _get(self, url: str) -> httpx2.Response | None:
+        with suppress(httpx2.RequestError):
+            return self._http.get(url)
+        return None
+
+    def _form(self, call: RequestVideo) -> dict[str, Any]:
+        video = call.video
+        fields = {
+            "prompt": cast(str, call.prompt),
+            "model": self._family.options.model,
+            "size": f"{video.width}x{video.height}",
+            "num_frames": video.num_frames,
+            "fps": f"{video.frame_rate:g}",
+            "seed": call.seed,
+            "negative_prompt": call.negative_prompt,
+            "num_inference_steps": call.num_inference_steps,
+            "guidance_scale": call.guidance_scale,
+            **self._family.engine.always,
+        }
+        form: dict[str, Any] = {name: (None, str(value)) for name, value in fields.items() if value is not None}
+        if call.picture is not None:
+            form[self._family.engine.picture] = ("picture.png", _as_png(as_picture(call.picture), video), "image/png")
+        return form
+
+    def _check(self, answer: httpx2.Response) -> None:
+        """Raise EngineError for an answer that is none."""
+        name, status = self._family.name, answer.status_code
+        if status in KEY_REFUSED:
+            variable = self._family.options.key_variable
+            way_out = "name the environment variable with its key as key_variable" if variable is None else f"correct ${variable}"
+            raise EngineError(f"{name}'s server refuses AIPROD's key ({status}); its operator can {way_out}")
+        if not answer.is_success:
+            raise EngineError(f"{name}'s server: {_quote(_record(answer)) or f'status {status}'}")
+
+
+def answer_lost(name: str) -> EngineError:
+    """Return the error for a request whose answer never came."""
+    return EngineError(
+        f"{name}'s server was asked for this video, and its answer was lost. It may make it, so it is not asked again; "
+        "send the request again if you want another"
+    )
+
+
+def _as_png(picture: Picture, video: VideoShape) -> bytes:
+    """Crop and resize a picture to the video, as for models that are served here, and convert it to a format that all servers read."""
+    file = io.BytesIO()
+    Image.fromarray(read_picture(picture, height=video.height, width=video.width)[0, 0]).save(file, "PNG")
+    return file.getvalue()
+
+
+def _record(answer: httpx2.Response) -> dict[str, Any]:
+    with suppress(ValueError):
+        if isinstance(body := answer.json(), dict):
+            return cast(dict[str, Any], body)
+    return {"message": answer.text}
+
+
+def _quote(said: Any) -> str:
+    """Return the message in an error of another server, in whichever form: a text, an object, FastAPI's list."""
+    if isinstance(said, dict):
+        record = cast(dict[str, Any], said)
+        inner = next((record[name] for name in ("error", "message", "detail", "msg") if record.get(name)), "")
+        place = [str(part) for part in record.get("loc", ()) if part != "body"]
+        return f"{'.'.join(place)}: {_quote(inner)}" if place else _quote(inner)
+    if isinstance(said, list):
+        return "; ".join(_quote(item) for item in cast(list[Any], said))[:MOST_QUOTED]
+    return "" if said is None else str(said)[:MOST_QUOTED]

@@ -1,0 +1,180 @@
+"""a request -> a job on one of the model's servers, whose id is noted -> its progress -> its file
+
+A video is asked for once. A note is written before the request, and the job's id after it. Who finds the id waits for that job. Who finds
+only the first note cannot know whether there is a job, and says so. It is asked for again only where its job is known to be lost
+or to have overlapped with another (`overlaps.py`).
+"""
+
+import logging
+import time
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+
+import torch
+
+from aiprod_components.architectures.remote.client import ANSWER_SECONDS, EngineClient, Status, answer_lost
+from aiprod_components.architectures.remote.family import RemoteFamily
+from aiprod_components.architectures.remote.made_video import read_made_video
+from aiprod_components.architectures.remote.overlaps import Overlaps
+from aiprod_components.architectures.remote.places import Places
+from aiprod_components.calls import RequestVideo
+from aiprod_components.errors import CancelledError, EngineError, UnavailableError
+from aiprod_components.stages.base import Notes, Progress
+from aiprod_components.values import Video
+
+log = logging.getLogger(__name__)
+
+POLL_SECONDS = 1.0
+SILENT_SECONDS = 900.0  # that a server may be away while it has a job, or keep back a finished file
+ASKING_SECONDS = ANSWER_SECONDS + 10.0  # after which another process that asked has noted the id, or has ended
+MOST_BEGUN = 5  # times that one call begins its video
+
+
+@dataclass(frozen=True)
+class Job:
+    """A job on a server; without an id, one that it was asked for. `after` is the job before it, where jobs must not overlap."""
+
+    server: str
+    id: str = ""
+    after: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.server} {self.id} {self.after}".strip()
+
+
+class NoNotes:
+    """Forgets: where no other process goes on with a call."""
+
+    def read(self) -> str:
+        return ""
+
+    def write(self, text: str) -> None:
+        pass
+
+    def is_over(self) -> bool:
+        return True
+
+
+class RemoteEngine:
+    """Waits for as many videos at once as its family's servers make."""
+
+    def __init__(self, family: RemoteFamily, *, device: torch.device) -> None:
+        self._name, self._client = family.name, EngineClient(family)
+        self._overlaps = Overlaps(self._client) if family.engine.swaps_results else None
+        self._places = Places(family.servers, each=family.options.in_flight if self._overlaps is None else 1)
+        if self._overlaps is not None and family.options.in_flight > 1:
+            log.warning(
+                "in_flight %d of %s counts as 1: %s makes one video at a time", family.options.in_flight, family.name, family.engine.title
+            )
+
+    def run(self, call: RequestVideo, progress: Progress) -> Video:
+        return self.run_noted(call, progress, notes=NoNotes())
+
+    def run_noted(self, call: RequestVideo, progress: Progress, *, notes: Notes) -> Video:
+        """Return the video. Raises EngineError with the server's reason when there is none."""
+        for _ in range(MOST_BEGUN):
+            noted = self._resume(progress, notes)
+            job = noted or self._begin(call, progress, notes)
+            try:
+                data = self._await(job, progress, notes, is_resumed=noted is not None)
+            finally:
+                self._places.give_back(job.server)
+            if data is not None:
+                return read_made_video(data, name=self._name)
+            notes.write("")
+        raise EngineError(
+            f"{self._name}'s server lost this video, or made it beside another, {MOST_BEGUN} times; "
+            "its operator can see that it stays up and has no other clients"
+        )
+
+    def _resume(self, progress: Progress, notes: Notes) -> Job | None:
+        """Return the job that an earlier attempt began, if any. One that is just being asked for gets its id within a minute."""
+        began = time.monotonic()
+        while noted := notes.read().split():
+            if (job := Job(*noted)).id:
+                self._places.take(job.server)
+                return job
+            if time.monotonic() - began > ASKING_SECONDS:
+                raise answer_lost(self._name)
+            self._pause(progress, 0)
+        return None
+
+    def _begin(self, call: RequestVideo, progress: Progress, notes: Notes) -> Job:
+        """Ask a server that has a place. Waits for one as long as it takes."""
+        while True:
+            if (server := self._places.take()) is not None:
+                try:
+                    job = self._ask(server, call, notes)
+                except BaseException:
+                    self._places.give_back(server)
+                    raise
+                if job is not None:
+                    return job
+                self._places.give_back(server, is_away=True)
+                log.info("%s takes no video for %s now", server, self._name)
+            self._pause(progress, 0)
+
+    def _ask(self, server: str, call: RequestVideo, notes: Notes) -> Job | None:
+        if not self._client.is_ready(server):
+            return None
+        if (after := "" if self._overlaps is None else self._overlaps.idle_after(server)) is None:
+            return None
+        notes.write(str(Job(server)))
+        is_free = partial(self._overlaps.is_still_idle, server, after=after) if self._overlaps else lambda: True
+        if (created := self._client.create(server, call, is_free=is_free)) is None:
+            with suppress(UnavailableError):  # a note of the next request takes its place
+                notes.write("")
+            return None
+        job = Job(server, created, after)
+        try:
+            notes.write(str(job))
+        except UnavailableError:  # the first note is there, so nobody asks again
+            log.warning("the id of job %s could not be noted: it is lost if this process ends before the job", job)
+        return job
+
+    def _await(self, job: Job, progress: Progress, notes: Notes, *, is_resumed: bool) -> bytes | None:
+        """Return the job's file; None: it must be begun again."""
+        seen_at, percent, was_away = time.monotonic(), 0, is_resumed
+        while True:
+            if (status := self._client.look(job.server, job.id)) is None:
+                was_away = True
+            elif not status.is_known:
+                if was_away:
+                    log.warning("%s was restarted and has lost job %s", job.server, job.id)
+                    return None
+                raise EngineError(
+                    f"{self._name}'s server does not know the video that it had begun: somebody deleted it there, or one address leads to "
+                    "several servers, and each needs its own in url"
+                )
+            else:
+                percent, was_away = max(percent, status.percent), False
+                if status.percent < 100:
+                    seen_at = time.monotonic()
+                elif (ran_alone := self._overlaps is None or self._overlaps.ran_alone(job.server, job.id, after=job.after)) is False:
+                    log.warning("%s ran job %s beside another: its result is discarded; restart that server", job.server, job.id)
+                    return None
+                elif ran_alone and (data := self._collect(job, status)) is not None:
+                    return data
+            if time.monotonic() - seen_at > SILENT_SECONDS:
+                raise EngineError(
+                    f"{self._name}'s server has not sent this video, nor said how far it is, for {SILENT_SECONDS / 60:g} minutes"
+                )
+            try:
+                self._pause(progress, min(percent, 99))
+            except CancelledError:
+                # Deleting would hide the job from `Overlaps`, while its work goes on.
+                if self._overlaps is None and notes.is_over():
+                    self._client.end(job.server, job.id)
+                raise
+
+    def _collect(self, job: Job, status: Status) -> bytes | None:
+        """Return an ended job's file; None: there is no answer now. Raises EngineError with the reason when it has failed."""
+        if status.failure is not None:
+            raise EngineError(f"{self._name}'s server: {status.failure}")
+        return self._client.fetch(job.server, job.id)
+
+    def _pause(self, progress: Progress, percent: int) -> None:
+        """Report, and wait a moment. Raises CancelledError when the work has been cancelled."""
+        progress.advance(percent, 100)
+        time.sleep(POLL_SECONDS)

@@ -1,0 +1,78 @@
+"""A family whose model is on other servers."""
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import cached_property
+
+from aiprod_components.architectures.remote import ARCHITECTURE
+from aiprod_components.architectures.remote.engines import ENGINES, Engine
+from aiprod_components.architectures.remote.options import RemoteOptions, VideoDefaults
+from aiprod_components.calls import USUAL_STEPS, Guidance
+from aiprod_components.errors import ConfigError, shown
+from aiprod_components.families.base import Family, Limits, SamplingDefaults
+from aiprod_components.families.fingerprint import fingerprint_of
+from aiprod_components.values import LatentGrid, VideoShape
+
+ADDRESS = re.compile(r"https?://[^\s/?#@]+(/[^\s?#]*)?/v1")
+VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
+USUAL = VideoShape(81, 480, 832, 16.0)  # of requests, where the config has no `defaults`
+# What no server is asked for, so that a slip costs no hours. What its model cannot make, each refuses by itself.
+LIMITS = Limits(max_frames=3600, min_side=64, max_side=4096, max_pixels=4096 * 2304, max_steps=200, max_prompt_bytes=20_000)
+
+
+@dataclass(frozen=True, kw_only=True)
+class RemoteFamily(Family):
+    """A model on `servers`, addresses that end in /v1."""
+
+    architecture = ARCHITECTURE
+
+    options: RemoteOptions
+    servers: tuple[str, ...]
+    engine: Engine
+
+    def replicas_fault(self, stage: str) -> str | None:
+        return f"{self.engine.title} swaps videos that overlap" if stage == "engine" and self.engine.swaps_results else None
+
+    @property
+    def absent_fields(self) -> Mapping[str, str]:
+        return {
+            "loras": f"{self.name} is on another server, which AIPROD gives no LoRAs; leave them out",
+            "image_strength": f"{self.name} decides itself how closely it follows the picture; leave it out",
+        }
+
+    @cached_property
+    def fingerprint(self) -> str:
+        """Hash what the config says of the model. When its server gets other weights, nobody here learns of it."""
+        return fingerprint_of({"name": self.name, "engine": self.engine.title, "model": self.options.model, "servers": self.servers}, ())
+
+
+def make(name: str, weights: None, options: RemoteOptions) -> Family:
+    """Describe a model on other servers; nobody is asked for it yet. Raises ConfigError for options."""
+    url, engine, key_variable = options.url or (), options.engine, options.key_variable
+    servers = tuple(address.rstrip("/") for address in ([url] if isinstance(url, str) else url))
+    if not servers or not all(map(ADDRESS.fullmatch, servers)):
+        wrong = [re.sub(r"//.*@", "//…@", server) for server in servers if not ADDRESS.fullmatch(server)]  # which may have a password
+        given = ", ".join(map(shown, wrong)) or "missing"
+        raise ConfigError(f"url is {given}; name the address of {name}'s server up to /v1, such as http://vllm-omni:8000/v1, without a key")
+    if engine not in ENGINES:
+        raise ConfigError(f"engine is {shown(engine)}; say what answers at {name}'s url: {', '.join(ENGINES)}")
+    if key_variable is not None and not VARIABLE.fullmatch(key_variable):  # it may be the key itself, which no message may repeat
+        raise ConfigError("key_variable must be the name of an environment variable that holds the API key, such as H3_KEY, not the key")
+    return RemoteFamily(
+        name=name,
+        title=f"{options.model or name} on {ENGINES[engine].title}",
+        licence="that of its weights, which are on another server",
+        grid=LatentGrid(time=1, space=8, channels=1),  # any length, and sides that every VAE can divide
+        limits=LIMITS,
+        sampling=SamplingDefaults(num_inference_steps=USUAL_STEPS, guidance=Guidance()),
+        video=USUAL if options.defaults is None else _video_of(VideoDefaults.model_validate(options.defaults)),
+        options=options,
+        servers=servers,
+        engine=ENGINES[engine],
+    )
+
+
+def _video_of(defaults: VideoDefaults) -> VideoShape:
+    width, _, height = defaults.size.partition("x")
+    return VideoShape(defaults.num_frames, int(height), int(width), defaults.fps)

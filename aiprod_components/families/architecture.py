@@ -1,0 +1,91 @@
+"""The record by which the rest of the code knows an architecture. Each folder under `architectures/` fills in one.
+
+A record is read without torch. So it names its code by paths, which are imported at their first use.
+"""
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from pkgutil import resolve_name
+from typing import Any, Generic, TypeVar
+
+from aiprod_components.families.options import Options
+from aiprod_components.plan import Plan
+
+F = TypeVar("F")
+T = TypeVar("T")
+
+# What an operator can add to any family, beside the options of its architecture.
+EXTRAS = ("weights", "loras", "prompt_enhancer", "depth_estimator", "pose_estimator", "reward", "watermark")
+# The pipelines for stages that take AIPROD's own samplers, conditioning and guidance.
+SAMPLED = (
+    *("ti2vid_two_stages", "ti2vid_one_stage", "distilled", "ic_lora", "keyframe_interpolation"),
+    *("retake", "audio_to_video", "text_to_audio", "optical_flow"),
+)
+
+
+@dataclass(frozen=True)
+class Lazy(Generic[T]):
+    """A function, class or value, named `package.module:name`."""
+
+    path: str
+
+    def load(self) -> T:
+        return resolve_name(self.path)
+
+
+@dataclass(frozen=True)
+class StageCode:
+    """How an architecture computes a stage.
+
+    code      the class, which takes a family and `device`
+    networks  what it loads from the family's folder; the first is required, the others are used where they exist
+    exists    whether a family has the stage
+    batches   whether requests of one shape share its sampler steps
+    shards    whether several GPUs can share the work of one request
+    """
+
+    code: str | Callable[..., Any]
+    networks: tuple[str, ...] = ()
+    exists: Callable[[Any], bool] = lambda family: True
+    batches: bool = False
+    shards: bool = False
+
+    def load(self) -> Callable[..., Any]:
+        return resolve_name(self.code) if isinstance(self.code, str) else self.code
+
+
+@dataclass(frozen=True)
+class Architecture(Generic[F]):
+    """A kind of model, with the code that serves it. `F` is the class of its families.
+
+    names             its families, where it has a fixed set
+    claims            whether it serves the family with these args; by default those of `names`
+    options           what a family's args can say beside `EXTRAS`
+    extras            those of `EXTRAS` that it takes
+    refusal           the message for an argument that it does not take
+    make              name, folder of weights, options -> a family; reads configs and headers, never weights
+    stages            by their names in `stage_table.py`
+    pipelines         by their names in `pipelines/__init__.py`
+    without_weights   a hint at the version, options -> a family that can be planned but not run (None: it has random weights, or none)
+    outline           a family -> the same on the meta device, for `aiprod fit` (None: it computes nothing here)
+    training          what `aiprod train` needs of it (None: it cannot be trained)
+    convert           turns a single checkpoint file into a folder, for `aiprod convert`
+    warnings          a family, a request and its plan -> what the client should know
+    sound_is_optional whether pools without the stages for sound are planned silent
+    """
+
+    name: str
+    options: type[Options]
+    make: Lazy[Callable[[str, str | None, Any], F]]
+    stages: Mapping[str, StageCode]
+    pipelines: tuple[str, ...]
+    names: tuple[str, ...] = ()
+    claims: Callable[[Mapping[str, Any]], bool] = lambda args: False
+    extras: tuple[str, ...] = EXTRAS
+    refusal: str = "{option} is no option of {name}; its options are {options}"
+    without_weights: Lazy[Callable[[str, Mapping[str, Any]], F]] | None = None
+    outline: Lazy[Callable[[F], F]] | None = None
+    training: Lazy[Any] | None = None
+    convert: Lazy[Callable[..., list[str]]] | None = None
+    warnings: Lazy[Callable[[F, Any, Plan], list[str]]] | None = None
+    sound_is_optional: bool = False

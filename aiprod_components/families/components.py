@@ -1,0 +1,60 @@
+"""Networks of our own (`models/`), as NAME.safetensors and NAME.json in a folder, or with random weights where the folder is None."""
+
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from aiprod_components.errors import CheckpointError
+from aiprod_components.families.loras import Shapes
+from aiprod_components.models.configs import read_config, shapes_in
+
+if TYPE_CHECKING:
+    from torch import nn
+
+
+class Description(NamedTuple):
+    """A network's config and the shapes of its weights, which are empty for random weights."""
+
+    config: Mapping[str, Any]
+    shapes: Shapes
+
+
+@dataclass(frozen=True)
+class Component:
+    """One network of a family: the class of its config, and the config for random weights (None: it needs trained weights)."""
+
+    config_class: Any
+    config: Any = None
+
+    def exists(self, name: str, folder: Path | None) -> bool:
+        return self.config is not None if folder is None else (folder / f"{name}.safetensors").is_file()
+
+    def describe(self, name: str, folder: Path | None) -> Description:
+        """Read config and shapes. Raises CheckpointError when they are missing or damaged."""
+        if folder is None:
+            return Description({} if self.config is None else asdict(self.config), {})
+        return Description(asdict(self._config_in(name, folder)), shapes_in(folder / f"{name}.safetensors"))
+
+    def load(self, name: str, folder: Path | None) -> "nn.Module":
+        """Load the network for inference. Raises CheckpointError naming the file and the way out."""
+        from aiprod_components.models.networks import load_network, random_network
+
+        if folder is not None:
+            return load_network(self.config_class, folder / name)
+        if self.config is None:
+            raise CheckpointError(f"the family has no random form of {name}; name a folder of weights")
+        return random_network(self.config)
+
+    def outline(self, name: str, folder: Path | None) -> "nn.Module":
+        """Build the network on the meta device."""
+        import torch
+
+        from aiprod_components.models.networks import NETWORKS
+
+        config = self.config if folder is None else self._config_in(name, folder)
+        with torch.device("meta"):
+            return NETWORKS[config.network](config).eval().requires_grad_(False)
+
+    def _config_in(self, name: str, folder: Path) -> Any:
+        return read_config(self.config_class, folder / f"{name}.json")

@@ -1,0 +1,81 @@
+"""What the options of all architectures have in common. Each has a subclass, whose fields are the words of a family's `args`."""
+
+import math
+from collections.abc import Mapping
+from dataclasses import dataclass, fields, replace
+from typing import Annotated, Any, Self
+
+from pydantic import Field, ValidationError, ValidatorFunctionWrapHandler, WrapValidator
+
+from aiprod_components.errors import ConfigError
+from aiprod_components.written_values import SWITCHES
+
+FLOAT8 = "float8"  # weights are stored as float8 and computed with in bfloat16
+PRODUCTS = "float8_products"  # the transformer's are multiplied as float8 too
+AUTO, GROUP = "auto", "group"
+# Stage -> the share of its bytes in bfloat16 that float8 leaves, unless the family knows better. Stages that keep all are left out.
+IN_FLOAT8: Mapping[str, float] = {"text_encoder": 0.65, "denoiser": 0.5, "refiner": 0.5}
+
+
+@dataclass(frozen=True)
+class Saving:
+    """An option that saves memory, and the stages that it helps."""
+
+    option: str
+    value: str
+    stages: tuple[str, ...]
+
+    def __str__(self) -> str:
+        return f"{self.option}: {self.value}"
+
+
+@dataclass(frozen=True)
+class Options:
+    """The options of a family. Subclasses raise ConfigError for values that they cannot take."""
+
+    @classmethod
+    def names(cls) -> tuple[str, ...]:
+        return tuple(field.name for field in fields(cls))
+
+    @property
+    def dtype_name(self) -> str:
+        """The dtype in which stages pass on their results, and may keep their weights."""
+        return "float32"
+
+    @property
+    def can_offload(self) -> bool:
+        """Whether `offload: group` is off, and goes with the other options."""
+        try:
+            return "offload" in self.names() and self.changed(offload=GROUP) != self
+        except ConfigError:
+            return False
+
+    def changed(self, **options: Any) -> Self:
+        return replace(self, **options)
+
+    def savings(self) -> list[Saving]:
+        """Return the options with which a family would take less memory than it does. No two help the same stage."""
+        return []
+
+
+def _reword_switch(given: object, check: ValidatorFunctionWrapHandler) -> float | None:
+    # Only rewords a refusal: Serve itself validates leniently, and takes false as 0.
+    try:
+        return check(given)
+    except ValidationError as error:
+        if str(given).casefold() in SWITCHES:
+            raise ValueError("must be a number: write 0 for off, or a threshold such as 0.1") from error
+        raise
+
+
+CacheThreshold = Annotated[
+    float,
+    WrapValidator(_reword_switch),
+    Field(description="Skip the other blocks when the first one's change differs from the last step's by less than this share; 0: never."),
+]
+
+
+def check_cache_threshold(cache: float) -> None:
+    """Raise ConfigError unless the option `cache` is 0 or a finite number above it."""
+    if not 0 <= cache < math.inf:
+        raise ConfigError(f"cache {cache} is no threshold; it is 0 (none) or more, such as 0.05")

@@ -1,0 +1,1 @@
+"""Read from a video what it shows of the procedural world."""

@@ -1,0 +1,81 @@
+"""Render clips, encode them with the VAE once, and keep the latents in a file."""
+
+import hashlib
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import torch
+from jaxtyping import Float, UInt8
+from safetensors.torch import load_file, save_file
+from torch import Tensor
+
+from aiprod_components.lab.control_clips import control_clips
+from aiprod_components.lab.dataset import FRAME_RATE, clips_of, scenes_of
+from aiprod_components.lab.world.scenes import SceneMix
+from aiprod_components.media.frames import to_unit
+from aiprod_components.models.checkpoint import load_model
+from aiprod_components.models.video_vae import VideoVAE, VideoVAEConfig
+from aiprod_components.training.precision import autocast, fastest_dtype
+
+CHUNK = 8
+
+
+@dataclass(frozen=True)
+class ClipSet:
+    """`count` square clips, or what a `control` shows of them. Clip k has seed k, so sets of two sizes show the same scenes."""
+
+    size: int
+    num_frames: int
+    count: int
+    mix: SceneMix
+    control: str | None = None
+    frame_rate: float = FRAME_RATE
+
+    def render(self, seeds: Sequence[int]) -> UInt8[Tensor, "B T H W 3"]:
+        shape: Any = {"num_frames": self.num_frames, "size": self.size, "frame_rate": self.frame_rate}
+        if self.control is None:
+            return clips_of(scenes_of(seeds, mix=self.mix), **shape)
+        return control_clips(self.control, seeds, mix=self.mix, **shape)
+
+    @property
+    def name(self) -> str:
+        """Distinguishes caches of the same scenes and encoder."""
+        rate = "" if self.frame_rate == FRAME_RATE else f"@{self.frame_rate:g}"
+        return f"{self.control or 'latents'}_{self.size}x{self.num_frames}{rate}x{self.count}"
+
+
+def open_cache(folder: Path, clips: ClipSet, *, weights: Path, device: str) -> Float[Tensor, "N C T H W"]:
+    """Read the normalized latents from `folder`, or create them with the VAE in `weights`.
+
+    The file name contains a digest of the encoder and the mix of scenes. It does not cover the code of `miniature`: after a change there,
+    delete the folder.
+    """
+    file = folder / f"{clips.name}_{_digest(weights / 'vae.safetensors', clips.mix)}.safetensors"
+    if not file.is_file():
+        vae = load_model(VideoVAE, VideoVAEConfig, weights / "vae").to(device).to(memory_format=torch.channels_last_3d)  # pyright: ignore[reportCallIssue]  # missing in torch's stubs
+        chunks = list[Tensor]()
+        for start in range(0, clips.count, CHUNK):
+            frames = to_unit(clips.render(range(start, min(start + CHUNK, clips.count))))
+            with torch.inference_mode(), autocast(device, fastest_dtype(device)):
+                chunks.append(vae.encode(frames.to(device)).half().cpu().contiguous())
+        save_whole({"latents": torch.cat(chunks)}, file)
+    return load_file(file)["latents"]
+
+
+def save_whole(tensors: dict[str, Tensor], file: Path) -> None:
+    """Write tensors so that an interrupted run leaves no incomplete file of that name."""
+    file.parent.mkdir(parents=True, exist_ok=True)
+    partial = file.with_suffix(".partial")
+    save_file(tensors, partial)
+    partial.replace(file)
+
+
+def _digest(vae: Path, mix: SceneMix) -> str:
+    """Hash what latents depend on: the encoder, the channel statistics and the scenes."""
+    digest = hashlib.sha256(repr(mix).encode())
+    for name, tensor in sorted(load_file(vae).items()):
+        if not name.startswith("decoder."):
+            digest.update(name.encode() + tensor.numpy().tobytes())
+    return digest.hexdigest()[:12]

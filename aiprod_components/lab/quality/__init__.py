@@ -1,0 +1,1 @@
+"""Measure the shipped weights on held-out seeds, and write the report."""

@@ -1,0 +1,1 @@
+"""The procedural world that the miniature learns: scenes, their pictures, sounds and captions."""

@@ -1,0 +1,46 @@
+"""The stages that there are, in the order of the work. Calls, deployments and `serve_config.yaml` use these names.
+
+An architecture says which of them it has, and by which class (`families/architecture.py`). Serve's controller imports this module: keep it
+free of other imports.
+"""
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True)
+class StageKind:
+    """What holds for a stage in every architecture.
+
+    ongoing   calls that a replica accepts: one computes while the others fetch their inputs, publish or wait
+    queued    calls that may wait in each caller
+    drain     seconds that a replica has to finish when it is stopped, which must outlast its longest step
+    is_light  configs may leave the stage out, so it must fit beside what they plan for
+    offloads  whether `offload: group` keeps its weights in main memory
+    """
+
+    ongoing: int = 1
+    queued: int = 32
+    drain: float = 60
+    is_light: bool = False
+    offloads: bool = False
+
+
+STAGES: dict[str, StageKind] = {
+    "prompt_enhancer": StageKind(drain=300),
+    "text_encoder": StageKind(ongoing=2, queued=64, offloads=True),
+    "vae_encoder": StageKind(ongoing=2, queued=64),
+    "audio_encoder": StageKind(ongoing=2, queued=64, is_light=True),
+    "denoiser": StageKind(ongoing=4, drain=300, offloads=True),
+    "reward": StageKind(drain=300, is_light=True),
+    "upsampler": StageKind(),
+    "refiner": StageKind(ongoing=4, drain=300, offloads=True),
+    "audio_decoder": StageKind(is_light=True),
+    "vae_decoder": StageKind(drain=120),
+    "optical_flow": StageKind(queued=64, drain=300, is_light=True),
+    "engine": StageKind(ongoing=64, queued=64),  # it only waits for other servers
+}
+
+
+def order_of(stage: str) -> int:
+    """Return a stage's place in the order of the work. Unknown ones, as old records may name them, come last."""
+    return list(STAGES).index(stage) if stage in STAGES else len(STAGES)

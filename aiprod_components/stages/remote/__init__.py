@@ -1,1 +1,0 @@
-"""The stage of models that other servers have: it asks for a video, waits for it, and fetches it."""
