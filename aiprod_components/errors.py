@@ -3,6 +3,10 @@
 `deployments.api.errors` maps them to HTTP and gRPC.
 """
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
 
 def shown(value: object) -> str:
     """Return a client's value as an error message shows it: quoted and shortened."""
