@@ -25,7 +25,6 @@ MARKS = {codecs.BOM_UTF8: "utf-8-sig", codecs.BOM_UTF16_LE: "utf-16", codecs.BOM
 WIDE_SPACES = re.compile(r"(?m)^[ -]*[\u00a0\u202f][\u00a0\u202f -]*|(?<=:)[\u00a0\u202f]+")
 # Ten times as fast as yaml.SafeLoader and yaml.SafeDumper; a PyYAML that was built without libyaml lacks them.
 FAST_LOADER: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
-FAST_DUMPER: Any = getattr(yaml, "CSafeDumper", yaml.SafeDumper)
 # A part of the parser's words -> what to do.
 YAML_ADVICE = {
     "mapping values are not allowed": "give each key a line of its own, and put a value that contains ': ' in quotes",

@@ -47,6 +47,7 @@ def kill_replica(cluster: Cluster, stage, replicas, *, late_seconds=0.0):
     if late_seconds:
         head.suspend()
     process.kill()
+    cluster.killed[stage].append(time.time())
     time.sleep(late_seconds)
     head.resume()
 

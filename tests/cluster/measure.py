@@ -53,7 +53,16 @@ def measure(cluster: Cluster, key: str, fault):
         "flows_after": round(end - blow.counts_from, 1),
         "struck_job_after": round(trickle.changes()[blow.job][-1].at - blow.counts_from, 1),
         "noticed_after": blow.noticed and round(blow.noticed - blow.began, 1),
-    } | ({"longest_wait_for_a_ready_stage": round(trickle.longest_wait_for_a_ready_stage(), 1)} if fault is FAULTS["random_kills"] else {})
+    } | (longest_wait(cluster, trickle) if fault is FAULTS["random_kills"] else {})
+
+
+def longest_wait(cluster: Cluster, trickle: Trickle):
+    """Return the figure, and show what the dispatchers said of the job that waited."""
+    seconds, job, stage = trickle.longest_wait_for_a_ready_stage()
+    logs = cluster.network.folder.glob("*/ray/session_2*/logs/serve/replica_api_dispatcher_*.log")
+    said = [line for log in logs for line in log.read_text().splitlines() if job in line]
+    sys.stderr.write("".join(f"{line}\n" for line in (f"{job} waited longest, for {stage}", *trickle.changes()[job], *said)))
+    return {"longest_wait_for_a_ready_stage": round(seconds, 1)}
 
 
 def main():

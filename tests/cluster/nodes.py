@@ -42,6 +42,7 @@ class Cluster:
 
     def __init__(self, network: Network, prefix="", **environment):
         self.network, self.prefix = network, prefix
+        self.killed = defaultdict(list)  # stage -> when its replicas were killed
         shipped = {name: value.replace("CHANGE_ME", SECRET) for name, value in example_environment().items()}
         own = {"RAY_ADDRESS": f"{prefix}head:6379", "RAY_external_storage_namespace": f"{prefix}aiprod"}
         self._environment = shipped | KUBERAY | ONE_MACHINE | own | environment

@@ -21,7 +21,8 @@ SEEDS = count(time.time_ns() % 10**9)  # no two jobs share a result
 WITNESS = """
 CREATE TABLE IF NOT EXISTS witness (id text, at float8, status text, owner text, stage text);
 CREATE OR REPLACE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
-    INSERT INTO witness VALUES (NEW.id, extract(epoch FROM clock_timestamp()), NEW.status, NEW.owner, NEW.progress->>'stage');
+    INSERT INTO witness VALUES (NEW.id, extract(epoch FROM clock_timestamp()), NEW.status, NEW.owner,
+        CASE WHEN NEW.progress::text IS DISTINCT FROM OLD.progress::text THEN NEW.progress->>'stage' END);
     RETURN NULL; END $$;
 CREATE OR REPLACE TRIGGER note AFTER UPDATE OF version ON jobs FOR EACH ROW EXECUTE FUNCTION note();
 """
@@ -40,7 +41,7 @@ class Answer:
 
 @dataclass(frozen=True)
 class Change:
-    """A job's row after a change."""
+    """A job's row after a change. `stage` is the one whose report made it."""
 
     at: float
     status: str
@@ -136,10 +137,15 @@ class Trickle:
         return max(pairwise(self.completions()), key=lambda pause: pause[1] - pause[0])
 
     def longest_wait_for_a_ready_stage(self):
-        """Return the longest time in which a claimed job did not change, though its next stage had a replica, busy or idle."""
-        ready, waits = self._cluster.ready_times(), []
-        for before, after in (pair for changes in self.changes().values() for pair in pairwise(changes)):
-            waits.append(after.at - max([before.at, *(at for at in ready[after.stage] if at < after.at)]))
+        """Return seconds, job and stage of the longest wait of a claimed job for a stage while that had a replica, busy or idle.
+
+        Time in the queue does not count: there a job waits for a slot, which jobs hold that wait for a stage without a replica.
+        """
+        ready, killed, waits = self._cluster.ready_times(), self._cluster.killed, []
+        for job, changes in self.changes().items():
+            for before, after in pairwise(changes):
+                lives = [(at, min((end for end in killed[after.stage] if end > at), default=after.at)) for at in ready[after.stage]]
+                waits += [(min(end, after.at) - max(begin, before.at), job, after.stage) for begin, end in lives]
         return max(waits)
 
     def faults(self):

@@ -22,6 +22,11 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any
 
+from tests.surroundings import settle
+
+settle()  # as for the tests, and before Ray is imported
+
+# ruff: noqa: E402
 import ray
 from prometheus_client.parser import text_string_to_metric_families
 
