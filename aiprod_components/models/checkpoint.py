@@ -20,8 +20,9 @@ M = TypeVar("M", bound=nn.Module)
 def save_model(model: nn.Module, path: Path, *, dtype: torch.dtype = torch.float32) -> None:
     """Write `path`.safetensors and `path`.json, with floating-point tensors stored as `dtype`."""
     path.parent.mkdir(parents=True, exist_ok=True)
+    # Copies, since safetensors refuses tied weights.
     tensors = {
-        name: t.detach().cpu().to(dtype if t.is_floating_point() else t.dtype).contiguous() for name, t in model.state_dict().items()
+        name: t.to("cpu", dtype if t.is_floating_point() else t.dtype, copy=True).contiguous() for name, t in model.state_dict().items()
     }
     config: Any = model.config
     save_file(tensors, path.with_suffix(".safetensors"))

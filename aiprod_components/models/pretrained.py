@@ -11,7 +11,7 @@ from aiprod_components.errors import CheckpointError
 
 Load = Callable[..., Any]  # a class's `from_pretrained`
 # What `transformers` raises for a damaged folder. Pickles are read for their tensors alone; one with more is refused.
-FAULTS = (OSError, ValueError, TypeError, KeyError, AttributeError, ImportError, RuntimeError, SafetensorError, UnpicklingError)
+FAULTS = (OSError, ValueError, TypeError, KeyError, AttributeError, ImportError, RuntimeError, SafetensorError, UnpicklingError, EOFError)
 
 
 def load_pretrained(folder: Path, *, reader: Load, network: Load, what: str, option: str, unused: str = "") -> tuple[Any, Any]:

@@ -5,7 +5,8 @@ tokens of the prompt that name it. The byte-level one also has embeddings for th
 """
 
 from itertools import accumulate
-from typing import NamedTuple, Protocol, runtime_checkable
+from pathlib import Path
+from typing import Any, NamedTuple, Protocol, runtime_checkable
 
 import torch
 import torch.nn.functional as F
@@ -13,9 +14,10 @@ from einops import rearrange
 from jaxtyping import Bool, Float, Int
 from torch import Tensor, nn
 
+from aiprod_components.errors import CheckpointError
 from aiprod_components.models.configs import TextEncoderConfig
 from aiprod_components.models.known_words import KnownWords, words_in
-from aiprod_components.models.t5 import T5Encoder
+from aiprod_components.models.pretrained import load_pretrained
 from aiprod_components.models.video_vocabulary import NUM_TERMS, match_terms
 
 
@@ -97,14 +99,7 @@ class TextEncoder(nn.Module):
     def __init__(self, config: TextEncoderConfig) -> None:
         super().__init__()
         self.config = config
-        self.transformer = T5Encoder(
-            vocabulary=config.vocabulary,
-            hidden=config.hidden,
-            layers=config.layers,
-            heads=config.heads,
-            head_width=config.head_width,
-            feed_forward=config.feed_forward,
-        )
+        self.transformer = _t5(config)
         self.terms = nn.Embedding(NUM_TERMS + 1, config.hidden, padding_idx=0)
         self.words = KnownWords(config.known_words, config.word_width, config.hidden) if config.known_words else None
         self.spell = nn.Conv1d(config.hidden, config.hidden, config.neighbours, padding="same") if config.neighbours else None
@@ -120,5 +115,42 @@ class TextEncoder(nn.Module):
             embeds = embeds + rearrange(F.silu(self.spell(letters)), "b e s -> b s e")
         if self.words is not None:
             embeds = embeds + self.words(tokens.words)
-        hidden = self.transformer(embeds, tokens.mask)
+        hidden = self.transformer(inputs_embeds=embeds, attention_mask=tokens.mask).last_hidden_state
         return F.layer_norm(self.project(hidden), (self.config.output_width,))
+
+    def load_published(self, folder: Path) -> None:
+        """Replace the transformer's weights by those of the T5 or mT5 in a `transformers` folder.
+
+        Raises CheckpointError when there are none, or they are of another size.
+        """
+        from transformers import AutoConfig, AutoModelForTextEncoding
+
+        reader, network = AutoConfig.from_pretrained, AutoModelForTextEncoding.from_pretrained
+        _, published = load_pretrained(folder, reader=reader, network=network, what="a T5 or mT5", option="pretrained")
+        weights: dict[str, Tensor] = published.state_dict()
+        if any(".DenseReluDense.wi." in name for name in weights):
+            raise CheckpointError(
+                f"{folder} is a T5 of 2019, whose feed-forwards have no gate; fetch a later one, such as google/flan-t5-small"
+            )
+        try:
+            self.transformer.load_state_dict({name: weights[name] for name in self.transformer.state_dict() if name in weights})
+        except RuntimeError as error:
+            reason = " ".join(str(error).split())[:400]
+            raise CheckpointError(f"{folder} does not fit the recipe's model ({reason}); give it the sizes in its config.json") from error
+
+
+def _t5(config: TextEncoderConfig) -> Any:
+    from transformers import T5Config, T5EncoderModel  # takes seconds, and the processes of all stages import this module
+
+    return T5EncoderModel(
+        T5Config(
+            vocab_size=config.vocabulary,
+            d_model=config.hidden,
+            num_layers=config.layers,
+            num_heads=config.heads,
+            d_kv=config.head_width,
+            d_ff=config.feed_forward,
+            feed_forward_proj="gated-gelu_pytorch_tanh",  # T5's "gated-gelu" in one kernel
+            dropout_rate=0.0,
+        )
+    )

@@ -1,4 +1,4 @@
-"""Our T5 encoder against that of `transformers`, with its weights and its names for them; and mT5 in the form in which it is published."""
+"""The text encoder begins with the weights of a published T5 or mT5."""
 
 import io
 import json
@@ -11,40 +11,14 @@ from transformers import AutoTokenizer, MT5Config, MT5ForConditionalGeneration, 
 
 from aiprod_components.errors import CheckpointError
 from aiprod_components.models.configs import TextEncoderConfig
-from aiprod_components.models.t5 import T5Encoder
-from aiprod_components.models.t5_weights import load_published
-from aiprod_components.models.text_encoder import make_tokenizer
-
-LENGTH = 200  # beyond the distance from which all positions are one kind
-
-
-@pytest.fixture(scope="module")
-def theirs() -> T5EncoderModel:
-    torch.manual_seed(0)
-    sizes = {"vocab_size": 50, "d_model": 32, "num_heads": 2, "d_kv": 12, "d_ff": 48, "num_layers": 3}
-    return T5EncoderModel(T5Config(**sizes, feed_forward_proj="gated-gelu", dropout_rate=0.0)).eval()
-
-
-def test_it_takes_those_weights_and_gives_the_same_hidden_states(theirs: T5EncoderModel) -> None:
-    ours = T5Encoder(vocabulary=50, hidden=32, heads=2, head_width=12, feed_forward=48, layers=3)
-    ours.load_state_dict(theirs.state_dict())
-    tokens, mask = torch.randint(50, (2, LENGTH)), torch.arange(LENGTH) < torch.tensor([[LENGTH], [70]])
-    with torch.inference_mode():
-        expected = theirs(input_ids=tokens, attention_mask=mask).last_hidden_state
-        found = ours(ours.shared(tokens), mask)
-    # float32 sums in another order: a few units in the last place of values around 1.
-    torch.testing.assert_close(found[mask], expected[mask], atol=1e-5, rtol=1e-5)
-
-
-def test_a_new_one_begins_as_widely_spread(theirs: T5EncoderModel) -> None:
-    torch.manual_seed(1)
-    ours = T5Encoder(vocabulary=50, hidden=32, heads=2, head_width=12, feed_forward=48, layers=3)
-    for name, weights in theirs.state_dict().items():
-        assert ours.state_dict()[name].std().item() == pytest.approx(weights.std().item(), rel=0.35, abs=1e-6), name
-
+from aiprod_components.models.text_encoder import TextEncoder, make_tokenizer
 
 SIZES = {"hidden": 16, "layers": 2, "heads": 4, "head_width": 4, "feed_forward": 24}
 PROMPTS = ["a slow dolly in, golden hour", "ein roter Ball rollt", "赤いボールが転がる"]
+
+
+def encoder(**sizes: int) -> TextEncoder:
+    return TextEncoder(TextEncoderConfig(tokenizer="bytes", max_tokens=64, **{"vocabulary": 64, **SIZES, **sizes}))
 
 
 @pytest.fixture(scope="module")
@@ -75,11 +49,11 @@ def test_the_published_mt5_reads_prompts_as_in_transformers(published: Path) -> 
 
     theirs = MT5ForConditionalGeneration(MT5Config.from_pretrained(published)).eval()
     theirs.load_state_dict(torch.load(published / "pytorch_model.bin"))
-    ours = T5Encoder(vocabulary=64, **SIZES)
-    load_published(ours, published)
+    ours = encoder()
+    ours.load_published(published)
     with torch.inference_mode():
         expected = theirs.get_encoder()(input_ids=tokens.ids, attention_mask=tokens.mask).last_hidden_state
-        found = ours(ours.shared(tokens.ids), tokens.mask)
+        found = ours.transformer(input_ids=tokens.ids, attention_mask=tokens.mask).last_hidden_state
     torch.testing.assert_close(found[tokens.mask], expected[tokens.mask], atol=1e-5, rtol=1e-5)
 
 
@@ -92,22 +66,32 @@ def test_weights_from_the_model_hub_give_the_hidden_states_that_they_give_in_tra
     tokens = make_tokenizer(TextEncoderConfig(tokenizer=str(folder), max_tokens=64, **sizes))(texts)
     words = AutoTokenizer.from_pretrained(folder)(texts)["input_ids"]
     assert [ids[mask].tolist() for ids, mask in zip(tokens.ids, tokens.mask, strict=True)] == words
-    ours = T5Encoder(**sizes)
-    load_published(ours, folder)
+    ours = encoder(**sizes)
+    ours.load_published(folder)
     with torch.inference_mode():
         expected = T5EncoderModel.from_pretrained(folder)(input_ids=tokens.ids, attention_mask=tokens.mask).last_hidden_state
-        found = ours(ours.shared(tokens.ids), tokens.mask)
+        found = ours.transformer(input_ids=tokens.ids, attention_mask=tokens.mask).last_hidden_state
     torch.testing.assert_close(found[tokens.mask], expected[tokens.mask], atol=1e-5, rtol=1e-5)
 
 
-def test_published_weights_of_another_size_are_refused(published: Path, tmp_path: Path) -> None:
-    with pytest.raises(CheckpointError, match="does not fit the recipe's model"):
-        load_published(T5Encoder(vocabulary=64, **{**SIZES, "layers": 3}), published)
-    T5EncoderModel(T5Config(vocab_size=64, d_model=16, num_layers=1, d_ff=24, num_heads=4, d_kv=4)).save_pretrained(tmp_path / "first")
+def test_published_weights_of_another_size_are_refused(published: Path) -> None:
+    for other in ({"layers": 3}, {"feed_forward": 32}):
+        with pytest.raises(CheckpointError, match="does not fit the recipe's model"):
+            encoder(**other).load_published(published)
+
+
+def test_a_t5_without_gates_is_refused(tmp_path: Path) -> None:
+    T5EncoderModel(T5Config(vocab_size=64, d_model=16, num_layers=1, d_ff=24, num_heads=4, d_kv=4)).save_pretrained(tmp_path)
     with pytest.raises(CheckpointError, match="feed-forwards have no gate; fetch a later one, such as google/flan-t5-small"):
-        load_published(T5Encoder(vocabulary=64, **SIZES), tmp_path / "first")
-    with pytest.raises(CheckpointError, match=r"has neither model\.safetensors nor pytorch_model\.bin"):
-        load_published(T5Encoder(vocabulary=64, **SIZES), tmp_path)
-    (tmp_path / "pytorch_model.bin").write_bytes(b"cut off")
-    with pytest.raises(CheckpointError, match="cannot be read"):
-        load_published(T5Encoder(vocabulary=64, **SIZES), tmp_path)
+        encoder().load_published(tmp_path)
+
+
+@pytest.mark.parametrize(
+    "files", [{}, {"pytorch_model.bin": b"cut off"}, {"pytorch_model.bin": b""}, {"model.safetensors": b"cut off"}], ids=str
+)
+def test_a_folder_without_readable_weights_is_refused(files: dict[str, bytes], tmp_path: Path) -> None:
+    MT5Config(vocab_size=64, d_model=16, num_layers=1, num_heads=4, d_kv=4, d_ff=24).save_pretrained(tmp_path)
+    for name, content in files.items():
+        (tmp_path / name).write_bytes(content)
+    with pytest.raises(CheckpointError, match=r"is not a T5 or mT5 .* name a folder that `hf download` fetched"):
+        encoder().load_published(tmp_path)

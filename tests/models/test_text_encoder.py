@@ -1,9 +1,15 @@
 """Byte tokens, video terms and prompt embeds."""
 
+import subprocess
+import sys
+from pathlib import Path
+
 import torch
 
 from aiprod_components.architectures import make_family
-from aiprod_components.models.text_encoder import ByteTokenizer, Tokens
+from aiprod_components.models.checkpoint import load_model, save_model
+from aiprod_components.models.configs import TextEncoderConfig
+from aiprod_components.models.text_encoder import ByteTokenizer, TextEncoder, Tokens
 from aiprod_components.models.video_vocabulary import match_terms
 
 torch.set_num_threads(1)
@@ -55,3 +61,22 @@ def test_prompts_that_differ_in_a_colour_have_different_embeds() -> None:
     with torch.no_grad():
         red, blue = ENCODER(tokens_of("a red ball spins", "a tan ball spins"))
     assert (red - blue).abs().mean() > 0.05
+
+
+def test_the_shipped_weights_give_the_embeds_that_the_other_networks_were_trained_on() -> None:
+    with torch.no_grad():
+        (embeds,) = ENCODER(tokens_of("ein roter Ball rollt nach links, " * 8))
+    known = torch.tensor([[2.63983, 1.19648, -0.63794], [1.06352, 0.64273, 0.19748], [2.117, -0.14407, 0.11397]])
+    torch.testing.assert_close(embeds[[0, 130, 260], :3], known, rtol=0, atol=1e-4)  # five decimals, and float32 sums in any order
+
+
+def test_an_encoder_saved_in_float32_gives_the_same_embeds(tmp_path: Path) -> None:
+    save_model(ENCODER, tmp_path / "text_encoder")
+    again = load_model(TextEncoder, TextEncoderConfig, tmp_path / "text_encoder")
+    assert torch.equal(again(tokens_of("a red ball")), ENCODER(tokens_of("a red ball")))
+
+
+def test_other_stages_do_not_import_transformers() -> None:
+    """It takes seconds, and 150 MB in each process."""
+    script = "import sys, aiprod_components.models.networks; assert 'transformers' not in sys.modules"
+    subprocess.run([sys.executable, "-c", script], check=True)

@@ -22,7 +22,6 @@ from aiprod_components.lab.world.captions import Caption, write_caption
 from aiprod_components.lab.world.grammar import LANGUAGES, SLOTS
 from aiprod_components.lab.world.scenes import Scene, SceneMix
 from aiprod_components.models.checkpoint import load_model, save_model
-from aiprod_components.models.t5_weights import load_published
 from aiprod_components.models.text_encoder import TextEncoder, TextEncoderConfig, make_tokenizer
 from aiprod_components.training.config import BaseRecipe
 from aiprod_components.training.objective import Objective
@@ -78,7 +77,7 @@ class TextObjective(Objective[TextRecipe, SlotReader]):
         super().__init__(recipe, output=output)
         self.model = SlotReader(TextEncoder(recipe.model))
         if recipe.pretrained is not None:
-            load_published(self.model.encoder.transformer, recipe.pretrained)
+            self.model.encoder.load_published(recipe.pretrained)
         self.tokenize = make_tokenizer(recipe.model)
         self.readers = [BackboneReader(name, weights=output, device=self.device) for name in recipe.readers]
         self.teacher = load_model(TextEncoder, TextEncoderConfig, output / "text_encoder").to(self.device) if recipe.readers else None
