@@ -72,13 +72,19 @@ def test_adding_a_class_does_not_change_the_others() -> None:
     ]
 
 
-@pytest.mark.parametrize("each", [STEADY, BURSTS, {**STEADY, "arrival": {"kind": "at", "seconds": [10.0, 20.0]}}])
-def test_denser_traffic_is_the_same_pattern_faster(each: dict[str, Any]) -> None:
-    plain, denser = traffic({**each}).columns().at, traffic({**each}).scaled(2).columns().at
-    if each is STEADY:
-        assert denser[: len(plain)] == pytest.approx(plain / 2)
-    assert len(denser) == pytest.approx(2 * len(plain), rel=0.25) or len(denser) == len(plain) == 2
-    assert denser.max() < 100
+def test_denser_random_traffic_is_the_same_pattern_faster() -> None:
+    plain, denser = traffic(STEADY, seconds=200).columns().at, traffic(STEADY, seconds=100).scaled(2).columns().at
+    assert len(plain) > 300 and denser == pytest.approx(plain / 2)
+
+
+def test_denser_bursts_come_more_often_and_keep_their_size() -> None:
+    at_once = {**BURSTS, "arrival": {"kind": "bursts", "every": 60, "size": 2}}
+    assert traffic(at_once).scaled(2).columns().at.tolist() == [0, 0, 30, 30, 60, 60, 90, 90]
+
+
+def test_denser_recorded_traffic_comes_earlier() -> None:
+    recorded = {**STEADY, "arrival": {"kind": "at", "seconds": [10.0, 20.0, 150.0, 250.0]}}
+    assert traffic(recorded).scaled(2).columns().at.tolist() == [5.0, 10.0, 75.0]
 
 
 def test_every_request_has_its_own_prompt_and_seed() -> None:

@@ -68,7 +68,9 @@ def test_pictures_and_sound_outside_of_the_span_are_held_and_inside_made_anew(ve
         assert (new[:, :, span] != old[:, :, span]).float().mean() > 0.99
     assert (other.video[:, :, INSIDE] != draft[:, :, INSIDE]).any() and torch.equal(other.video[:, :, OUTSIDE], source[:, :, OUTSIDE])
     assert not close(sound_of(other)[:, :, HEARD_FROM:HEARD_TO], made[:, :, HEARD_FROM:HEARD_TO])
-    assert cast(Waveform, results["sound"]).samples.shape[2] > 48_000 or version == "2.0"
+    sound = cast(Waveform, results["sound"])
+    assert sound.sample_rate == (24_000 if version == "2.0" else 48_000)
+    assert sound.samples.shape[2] / sound.sample_rate == pytest.approx(25 / 24, abs=1 / 25)  # within one audio latent
 
 
 def test_what_is_new_hears_what_stays(desk: Callable[..., Desk]) -> None:
