@@ -1,18 +1,14 @@
-"""What to know about each pipeline of diffusers that is served, beyond its configs and the defaults of its call.
+"""What to know about each pipeline of diffusers that is served, beyond its configs.
 
 A new model of a known kind is a row of `FROM_TEXT`, and a case in `models.py` and `true_sizes.py` of `tests/diffusers`.
 """
 
-import ast
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from functools import cache
-from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Literal
 
 from aiprod_components.architectures.hf.folder import Config, config_of, read_json
-from aiprod_components.families.source import parse
 from aiprod_components.values import LatentGrid
 
 Values = Mapping[str, Any]
@@ -23,21 +19,14 @@ NOTHING: Values = {}
 
 @dataclass(frozen=True)
 class Pipeline:
-    """A pipeline class of diffusers, and the module that defines it."""
+    """A pipeline class of diffusers, the class that reads its LoRAs (None: it takes none), and the defaults of its call.
 
-    module: str
+    They stand here since importing diffusers takes seconds and loads torch. A test compares them with the class.
+    """
+
     name: str
-
-    @property
-    def call(self) -> Values:
-        """The defaults of its call."""
-        return defaults_of_call(self.module, self.name)
-
-    @property
-    def lora_loader(self) -> str | None:
-        """The class in `diffusers.loaders.lora_pipeline` that reads its LoRAs (None: it takes none)."""
-        bases = (ast.unparse(base) for base in _source_of(self.module, self.name).bases)
-        return next((base for base in bases if base.endswith("LoraLoaderMixin")), None)
+    lora_loader: str | None
+    call: Values
 
 
 @dataclass(frozen=True)
@@ -75,17 +64,25 @@ class Kind:
         return {**self.pipeline.call, **self.defaults}
 
 
-WAN = Pipeline("wan.pipeline_wan", "WanPipeline")
-WAN_PICTURE = Pipeline("wan.pipeline_wan_i2v", "WanImageToVideoPipeline")
-HUNYUAN = Pipeline("hunyuan_video1_5.pipeline_hunyuan_video1_5", "HunyuanVideo15Pipeline")
-HUNYUAN_PICTURE = Pipeline("hunyuan_video1_5.pipeline_hunyuan_video1_5_image2video", "HunyuanVideo15ImageToVideoPipeline")
-SKYREELS_PICTURE = Pipeline("skyreels_v2.pipeline_skyreels_v2_i2v", "SkyReelsV2ImageToVideoPipeline")
-COGVIDEOX = Pipeline("cogvideo.pipeline_cogvideox", "CogVideoXPipeline")
-COGVIDEOX_PICTURE = Pipeline("cogvideo.pipeline_cogvideox_image2video", "CogVideoXImageToVideoPipeline")
-KANDINSKY = Pipeline("kandinsky5.pipeline_kandinsky", "Kandinsky5T2VPipeline")
-KANDINSKY_PICTURE = Pipeline("kandinsky5.pipeline_kandinsky_i2v", "Kandinsky5I2VPipeline")
-ZIMAGE = Pipeline("z_image.pipeline_z_image", "ZImagePipeline")
-FLUX = Pipeline("flux.pipeline_flux", "FluxPipeline")
+def _call(steps: int, **more: float) -> Values:
+    return {"num_inference_steps": steps, **more}
+
+
+WAN = Pipeline("WanPipeline", "WanLoraLoaderMixin", _call(50, guidance_scale=5.0, height=480, width=832, num_frames=81))
+WAN_PICTURE = replace(WAN, name="WanImageToVideoPipeline")
+HUNYUAN = Pipeline("HunyuanVideo15Pipeline", None, _call(50, num_frames=121))  # its folder's guider has the scale
+HUNYUAN_PICTURE = replace(HUNYUAN, name="HunyuanVideo15ImageToVideoPipeline")
+SKYREELS = Pipeline("SkyReelsV2Pipeline", "SkyReelsV2LoraLoaderMixin", _call(50, guidance_scale=6.0, height=544, width=960, num_frames=97))
+SKYREELS_PICTURE = replace(SKYREELS, name="SkyReelsV2ImageToVideoPipeline", call={**SKYREELS.call, "guidance_scale": 5.0})
+COGVIDEOX = Pipeline("CogVideoXPipeline", "CogVideoXLoraLoaderMixin", _call(50, guidance_scale=6))
+COGVIDEOX_PICTURE = replace(COGVIDEOX, name="CogVideoXImageToVideoPipeline")
+KANDINSKY = Pipeline(
+    "Kandinsky5T2VPipeline", "KandinskyLoraLoaderMixin", _call(50, guidance_scale=5.0, height=512, width=768, num_frames=121)
+)
+KANDINSKY_PICTURE = replace(KANDINSKY, name="Kandinsky5I2VPipeline")
+LTX = Pipeline("LTXPipeline", "LTXVideoLoraLoaderMixin", _call(50, guidance_scale=3, height=512, width=704, num_frames=161))
+ZIMAGE = Pipeline("ZImagePipeline", "ZImageLoraLoaderMixin", _call(50, guidance_scale=5.0))
+FLUX = Pipeline("FluxPipeline", "FluxLoraLoaderMixin", _call(28, guidance_scale=3.5))
 
 STILL = LatentGrid(time=1, space=16, channels=64)  # of models that make pictures
 TWO_MEGAPIXELS = 2 * 1024 * 1024
@@ -156,7 +153,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         defaults={"height": 720, "width": 1280},
     ),
     Kind(
-        Pipeline("qwenimage.pipeline_qwenimage", "QwenImagePipeline"),
+        Pipeline("QwenImagePipeline", "QwenImageLoraLoaderMixin", _call(50, true_cfg_scale=4.0)),
         "Qwen-Image",
         APACHE,
         grid=STILL,
@@ -200,7 +197,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         guidance="embedded",
     ),
     Kind(
-        Pipeline("ltx.pipeline_ltx", "LTXPipeline"),
+        LTX,
         "LTX-Video 0.9",
         "LTX-Video Open Weights License",
         grid=LatentGrid(time=8, space=32, channels=128),
@@ -209,10 +206,10 @@ FROM_TEXT: tuple[Kind, ...] = (
         in_float8=(0.62, 0.5),
         most_frames=257,
         defaults={"decode_timestep": 0.05, "decode_noise_scale": 0.025},  # of VAEs that denoise a little themselves
-        with_picture=Pipeline("ltx.pipeline_ltx_image2video", "LTXImageToVideoPipeline"),
+        with_picture=replace(LTX, name="LTXImageToVideoPipeline"),
     ),
     Kind(
-        Pipeline("skyreels_v2.pipeline_skyreels_v2", "SkyReelsV2Pipeline"),
+        SKYREELS,
         "SkyReels V2",
         SKYWORK,
         grid=LatentGrid(time=4, space=16, channels=64),
@@ -248,7 +245,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         latents="b t c h w",
     ),
     Kind(
-        Pipeline("mochi.pipeline_mochi", "MochiPipeline"),
+        Pipeline("MochiPipeline", "Mochi1LoraLoaderMixin", _call(64, guidance_scale=4.5)),
         "Mochi 1",
         APACHE,
         grid=LatentGrid(time=6, space=16, channels=48),
@@ -304,24 +301,3 @@ def find_kind(folder: Path, index: Config) -> Kind | None:
 def _value_in(folder: Path, index: Config, key: str) -> Any:
     part, _, name = key.rpartition(".")
     return (read_json(config_of(folder / part)) if part else index).get(name)
-
-
-@cache
-def defaults_of_call(module: str, name: str) -> Values:
-    """Read the arguments of a pipeline's `__call__` that have a default from diffusers' source, since importing it takes seconds.
-
-    Arguments without a default, and those whose default is no constant, are None.
-    """
-    body = _source_of(module, name).body
-    (call,) = (node for node in body if isinstance(node, ast.FunctionDef) and node.name == "__call__")
-    names = [argument.arg for argument in call.args.args[1:]]
-    values = [node.value if isinstance(node, ast.Constant) else None for node in call.args.defaults]
-    return dict(zip(names, [None] * (len(names) - len(values)) + values, strict=True))
-
-
-@cache
-def _source_of(module: str, name: str) -> ast.ClassDef:
-    package = find_spec("diffusers")
-    assert package is not None and package.origin is not None, "the caller has checked that diffusers is installed"
-    source = Path(package.origin).parent.joinpath("pipelines", *module.split(".")).with_suffix(".py")
-    return next(node for node in parse(source.read_text(encoding="utf-8")).body if isinstance(node, ast.ClassDef) and node.name == name)
