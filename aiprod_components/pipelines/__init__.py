@@ -6,14 +6,13 @@ A new pipeline joins `PIPELINES`.
 from collections.abc import Collection, Mapping
 from typing import Any
 
-from pydantic import ValidationError
 from pydantic.fields import FieldInfo
 
 from aiprod_components.errors import InvalidRequestError, UnknownModelError, shown
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines.audio_to_video import AudioToVideo
 from aiprod_components.pipelines.distilled import Distilled
-from aiprod_components.pipelines.field_errors import explain, missing_fields, no_field
+from aiprod_components.pipelines.field_errors import missing_fields, no_field, validated
 from aiprod_components.pipelines.field_types import AudioGuidance, SkipGuidance
 from aiprod_components.pipelines.ic_lora import ICLora
 from aiprod_components.pipelines.keyframe_interpolation import KeyframeInterpolation
@@ -49,6 +48,7 @@ PIPELINE_BY_FIELD: dict[str, str] = {
     "flow": "ic_lora",
     "keyframes": "keyframe_interpolation",
 }
+SCHEDULE = {"num_inference_steps", "scheduler"}  # the fields that `sigmas` replaces
 
 
 def pipelines_of(family: Family) -> dict[str, type[VideoRequest]]:
@@ -63,18 +63,16 @@ def default_pipeline(family: Family) -> str:
 
 def fields_of(pipeline: str, family: Family | None = None) -> dict[str, FieldInfo]:
     """The fields that a request of this pipeline may have, for one family or for any."""
-    request = PIPELINES[pipeline]
-    absent = request.unused | (set[str]() if family is None else family.absent_fields.keys())
-    if "image" in absent:
-        absent |= {"first_frame_model"}
-    return {name: info for name, info in request.model_fields.items() if name not in absent}
+    absent = {} if family is None else family.absent_fields
+    return {name: info for name, info in PIPELINES[pipeline].model_fields.items() if name not in absent}
 
 
-def defaults_of(family: Family, pipeline: str | None = None) -> dict[str, Any]:
-    """The family's defaults for a pipeline (None: for its default one), by field."""
-    refines, guidance = PIPELINES[pipeline or default_pipeline(family)].refines, family.sampling.guidance
-    video = family.refined if refines and family.refined is not None else family.video
-    return {
+def defaults_of(family: Family, pipeline: str | None = None, given: Mapping[str, Any] | None = None) -> dict[str, Any]:
+    """The defaults of a pipeline's fields (None: of the default pipeline's): the family's, and those that follow from `given` fields."""
+    pipeline = pipeline or default_pipeline(family)
+    request, known, guidance = PIPELINES[pipeline], fields_of(pipeline, family), family.sampling.guidance
+    video = family.refined if request.refines and family.refined is not None else family.video
+    defaults = {
         "num_frames": video.num_frames,
         "height": video.height,
         "width": video.width,
@@ -88,6 +86,7 @@ def defaults_of(family: Family, pipeline: str | None = None) -> dict[str, Any]:
         "audio_guidance": AudioGuidance.of(family.sampling.audio_guidance),
         "scheduler": family.sampling.scheduler,
     }
+    return {name: value for name, value in (defaults | request.derived_defaults(given or {}, family)).items() if name in known}
 
 
 def choose_pipeline(model: str, *, named: object = None, fields: Collection[str] = (), families: Mapping[str, Family]) -> tuple[str, str]:
@@ -115,40 +114,19 @@ def parse_request(record: dict[str, Any], *, family: Family) -> VideoRequest:
     """Validate a request's fields by name. Raises InvalidRequestError naming the first field at fault, its value and the way out."""
     _, pipeline = choose_pipeline(family.name, named=record.get("pipeline"), fields=record.keys(), families={family.name: family})
     known = fields_of(pipeline, family)
-    if unknown := record.keys() & PIPELINES[pipeline].model_fields.keys() - known.keys():
-        raise no_field(min(unknown), known=list(known), absent=family.absent_fields)
-    if missing := _required(family, record) - record.keys():
-        raise InvalidRequestError(f"{min(missing)} is required", field=min(missing))
-    try:
-        request = PIPELINES[pipeline].model_validate(_with_defaults(record, pipeline, family))
-    except ValidationError as error:
-        raise explain(error, known=list(known)) from error
-    return request.drop_unused_defaults(record.keys())
-
-
-def build_request(pipeline: str, fields: Mapping[str, Any], *, family: Family) -> VideoRequest:
-    """Make a request of fields that have been validated already, as `fields_of` the pipeline describes them; none may be missing."""
-    complete = _with_defaults(fields, pipeline, family)
-    if absent := fields.keys() & family.absent_fields:
-        raise no_field(min(absent), known=[], absent=family.absent_fields)
-    required = _required(family, fields) | {name for name, info in PIPELINES[pipeline].model_fields.items() if info.is_required()}
-    if missing := [name for name in fields_of(pipeline, family) if name in required and name not in complete]:
-        raise missing_fields(missing)
-    return PIPELINES[pipeline].model_construct(**complete).drop_unused_defaults(fields.keys())
-
-
-def _required(family: Family, given: Mapping[str, Any]) -> frozenset[str]:
-    """Return the fields that the family requires beside the given ones: a picture is not, where another model makes it."""
-    return family.required_fields - ({"image"} if given.get("first_frame_model") else set[str]())
-
-
-def _with_defaults(given: Mapping[str, Any], pipeline: str, family: Family) -> dict[str, Any]:
-    """Add the family's defaults, and those that follow from what is given. Raises InvalidRequestError for `sigmas` beside a schedule."""
-    known, schedule = fields_of(pipeline, family), given.keys() & {"num_inference_steps", "scheduler"}
-    if "sigmas" in known and given.get("sigmas") is not None and schedule:
+    if unknown := [name for name in record if name not in known]:
+        raise no_field(unknown[0], known=list(known), absent=family.absent_fields)
+    made = ["image"] if record.get("first_frame_model") else []
+    if missing := family.required_fields.difference(record, made):
+        raise missing_fields(sorted(missing))
+    if record.get("sigmas") is not None and (schedule := record.keys() & SCHEDULE):
         raise InvalidRequestError(f"sigmas are the steps, so {min(schedule)} says nothing; leave one of them out", field="sigmas")
-    defaults = {field: value for field, value in defaults_of(family, pipeline).items() if field in known}
-    defaults |= PIPELINES[pipeline].derived_defaults(given, family)
-    if family.is_distilled and "sigmas" in known and not schedule:
+    return with_defaults(pipeline, record, family=family).drop_unused_defaults(record.keys())
+
+
+def with_defaults(pipeline: str, given: Mapping[str, Any], *, family: Family) -> VideoRequest:
+    """Construct a request, new or stored, from its fields and the defaults of the others. Raises InvalidRequestError for their values."""
+    defaults = defaults_of(family, pipeline, given)
+    if family.is_distilled and "sigmas" in fields_of(pipeline, family) and SCHEDULE.isdisjoint(given):
         defaults["sigmas"] = family.sampling.distilled_sigmas
-    return {**defaults, **given, "pipeline": pipeline}
+    return validated(PIPELINES[pipeline], {**defaults, **given, "pipeline": pipeline})

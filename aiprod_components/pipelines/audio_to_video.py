@@ -12,8 +12,9 @@ from aiprod_components.families.base import Family
 from aiprod_components.media.sounds import probe_sound
 from aiprod_components.pipelines.chunks import Chunk, ChunkRecorder, Conditioning, SoundSource, Stage1, StageChunk, first_frame
 from aiprod_components.pipelines.field_types import GivenSound
-from aiprod_components.pipelines.guided_request import GuidedRequest
-from aiprod_components.pipelines.video_request import Upscaled, frame_rate_of
+from aiprod_components.pipelines.guided_request import GuidedVideo
+from aiprod_components.pipelines.mixins import Upscaled
+from aiprod_components.pipelines.video_request import frame_rate_of
 from aiprod_components.plan import PlanBuilder, Ref
 from aiprod_components.values import LatentGrid
 
@@ -21,7 +22,7 @@ if TYPE_CHECKING:  # so that planning does not load torch
     from aiprod_components.tensors import AudioLatents
 
 
-class AudioToVideo(Upscaled, GuidedRequest, frozen=True):
+class AudioToVideo(Upscaled, GuidedVideo, frozen=True):
     """Sound and text (and a first frame) to video. The video carries the sound unchanged."""
 
     needs_sound: ClassVar[bool] = True

@@ -29,7 +29,8 @@ from aiprod_components.calls import (
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines.field_types import UPSCALES
-from aiprod_components.pipelines.video_request import MAX_SEED, MOST_DRAFTS, TEMPORAL, VideoRequest, at_double_rate
+from aiprod_components.pipelines.mixins import MOST_DRAFTS, TEMPORAL, Chunked, at_double_rate
+from aiprod_components.pipelines.video_request import MAX_SEED
 from aiprod_components.plan import Input, PlanBuilder, Ref
 from aiprod_components.values import VideoShape
 
@@ -96,7 +97,7 @@ class Stage1:
     makes_final_sound: bool = True
 
 
-def distilled_stage1(request: VideoRequest, family: Family, *, condition: Conditioner) -> Stage1:
+def distilled_stage1(request: Chunked, family: Family, *, condition: Conditioner) -> Stage1:
     """Stage 1 in the family's predefined steps, without guidance: with weights that were distilled for them, or a LoRA.
 
     It is a LoRA on the denoiser's own weights, so that one pool of replicas serves every pipeline.
@@ -117,13 +118,13 @@ def distilled_stage1(request: VideoRequest, family: Family, *, condition: Condit
     return Stage1(lambda video, seed: Sampling(sigmas, Guidance(), seed), loras, condition, makes_final_sound=False)
 
 
-def chunks_of(request: VideoRequest, family: Family) -> list[Chunk]:
+def chunks_of(request: Chunked, family: Family) -> list[Chunk]:
     """The chunks of a video: as few as cover it."""
     spans = enumerate(request.spans(family))
     return [Chunk(index, start, replace(request.video, num_frames=end - start)) for index, (start, end) in spans]
 
 
-def first_frame(request: VideoRequest, *, antialias: bool = True) -> Conditioner:
+def first_frame(request: Chunked, *, antialias: bool = True) -> Conditioner:
     """Pin the request's picture, if it has one, to the video's first frame. `antialias`: whether it is filtered when it is made smaller."""
 
     def condition(steps: PlanBuilder, target: StageChunk) -> Conditioning:
@@ -138,7 +139,7 @@ def first_frame(request: VideoRequest, *, antialias: bool = True) -> Conditioner
 class ChunkRecorder:
     """Adds the calls of a request's chunks to a plan."""
 
-    def __init__(self, request: VideoRequest, steps: PlanBuilder, family: Family) -> None:
+    def __init__(self, request: Chunked, steps: PlanBuilder, family: Family) -> None:
         self._request, self._steps, self._family = request, steps, family
         self._chunks = chunks_of(request, family)
         self._texts = request.texts(steps, family)
@@ -194,14 +195,15 @@ class ChunkRecorder:
         try:
             self._family.limits.check(_scaled(self._request.video, denominator, numerator))
         except InvalidRequestError as error:
-            raise InvalidRequestError(f"upscale {upscale:g} makes a draft that cannot be: {error.message}", field="upscale") from error
+            message = f"upscale {upscale:g} gives a draft outside the model's limits: {error.message}; ask for a smaller size, or for 2"
+            raise InvalidRequestError(message, field="upscale") from error
 
     def _denoise(self, target: StageChunk, stage1: Stage1, given: Conditioning) -> Ref["Latents"]:
         chunk = target.chunk
         sampling = stage1.sampling(target.video, self._seed(chunk))
         call = Denoise(self._prompts[chunk.index], target.video, sampling, given.pins, given.guides, stage1.loras, given.sound_pins)
         draft = self._steps.add(chunk.name("draft"), call)
-        if self._request.judges_drafts:
+        if self._request.best_of > 1 or self._request.quality_threshold is not None:
             self._chosen.append(draft := self._choose(chunk, draft, call))
         return draft
 
@@ -225,7 +227,7 @@ class ChunkRecorder:
         return best("best_again", chosen, last)
 
     def _refine(self, chunk: Chunk, prompt: Ref["PromptEmbeds"], doubled: Ref["Latents"], given: Conditioning) -> Ref["Latents"]:
-        sampling = self._request.refinement(self._family, seed=self._seed(chunk))
+        sampling = Sampling(self._family.sampling.refinement_sigmas, Guidance(), self._seed(chunk))
         loras = self._request.loras_of("refiner", self._family)
         call = Refine(prompt, doubled, chunk.video, sampling, given.pins, given.guides, loras, given.sound_pins)
         return self._steps.add(chunk.name("refined"), call)

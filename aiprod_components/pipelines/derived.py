@@ -4,19 +4,17 @@ An extension is the request of the longer video. Its first chunks are those of t
 their results.
 """
 
-from typing import Any
-
-from pydantic import ValidationError
-
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
-from aiprod_components.pipelines.field_errors import explain
+from aiprod_components.pipelines.field_errors import validated
+from aiprod_components.pipelines.mixins import Chunked
 from aiprod_components.pipelines.video_request import VideoRequest, check_text
 
 
 def remix_request(request: VideoRequest, *, prompt: str) -> VideoRequest:
     """Return the request with another prompt for all chunks. Raises InvalidRequestError for an invalid prompt."""
-    return _changed(request, prompt=prompt, next_prompts=())
+    kept = {name: value for name, value in request if name != "next_prompts"}
+    return validated(type(request), kept | {"prompt": prompt})
 
 
 def extend_request(request: VideoRequest, *, prompt: str, num_frames: int, family: Family) -> VideoRequest:
@@ -27,7 +25,7 @@ def extend_request(request: VideoRequest, *, prompt: str, num_frames: int, famil
     """
     if not request.has_pictures:
         raise InvalidRequestError("extends: a sound file cannot be extended; ask for a longer one with the same seed", field="extends")
-    if "extends" in request.unused:
+    if not isinstance(request, Chunked):
         raise InvalidRequestError(f"extends: a video of {request.pipeline} cannot be extended; ask for a longer one", field="extends")
     prompt = remix_request(request, prompt=prompt).prompt  # validated
     check_text(prompt, family=family, field="prompt")
@@ -35,17 +33,10 @@ def extend_request(request: VideoRequest, *, prompt: str, num_frames: int, famil
     if not family.grid.time <= more <= room:
         raise InvalidRequestError(_fault_of(num_frames, room=room, request=request, family=family), field="num_frames")
     longer = {"num_frames": request.num_frames + more, "extends": (*request.extends, request.num_frames), "output_format": "mp4"}
-    return _changed(request, **longer, next_prompts=(*request.chunk_prompts(family)[1:], prompt))
+    return request.model_copy(update=longer | {"next_prompts": (*request.chunk_prompts(family)[1:], prompt)})
 
 
 def _fault_of(num_frames: int, *, room: int, request: VideoRequest, family: Family) -> str:
     if room < family.grid.time:
         return f"num_frames: a video of {request.num_frames} frames is as long as {family.name} makes one, so none can be added"
     return f"num_frames must be {family.grid.time} to {room} more for a video of {request.num_frames} frames, got {num_frames}"
-
-
-def _changed(request: VideoRequest, **fields: Any) -> VideoRequest:
-    try:
-        return type(request).model_validate({**dict(request), **fields})
-    except ValidationError as error:
-        raise explain(error, known=list(type(request).model_fields)) from error

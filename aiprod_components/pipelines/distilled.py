@@ -4,11 +4,11 @@ from typing import Literal
 
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines.chunks import ChunkRecorder, distilled_stage1, first_frame
-from aiprod_components.pipelines.video_request import Upscaled, VideoRequest
+from aiprod_components.pipelines.mixins import Upscaled
 from aiprod_components.plan import PlanBuilder
 
 
-class Distilled(Upscaled, VideoRequest, frozen=True):
+class Distilled(Upscaled, frozen=True):
     """Text (and a first frame) to video in 8 predefined steps without guidance, then refinement."""
 
     pipeline: Literal["distilled"] = "distilled"

@@ -3,8 +3,9 @@
 import re
 from collections.abc import Iterable, Mapping
 from difflib import get_close_matches
+from typing import Any, TypeVar
 
-from pydantic import ValidationError
+from pydantic import BaseModel, ValidationError
 from pydantic_core import ErrorDetails
 
 from aiprod_components.errors import InvalidRequestError, shown
@@ -36,6 +37,16 @@ WAYS_OUT: dict[str, str] = {
     "flow_guidance": "guidance by optical flow is not built; leave it out, or send a reference_video to follow",
     "input": 'send what is in it without it, as in {"prompt": "a red ball"}',
 }
+
+Model = TypeVar("Model", bound=BaseModel)
+
+
+def validated(model: type[Model], fields: Mapping[str, Any]) -> Model:
+    """Validate fields by a model. Raises InvalidRequestError with the first fault."""
+    try:
+        return model.model_validate(fields)
+    except ValidationError as error:
+        raise explain(error, known=list(model.model_fields)) from error
 
 
 def explain(

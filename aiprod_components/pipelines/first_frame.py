@@ -8,6 +8,7 @@ from aiprod_components.pipelines import default_pipeline, fields_of, parse_reque
 from aiprod_components.pipelines.camera import cameras_of
 from aiprod_components.pipelines.field_types import FirstFrame
 from aiprod_components.pipelines.fitting import nearest_size
+from aiprod_components.pipelines.mixins import FromPicture, WithCamera
 from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.plan import Plan, begin_with
 from aiprod_components.values import Picture
@@ -18,7 +19,7 @@ LATER = Picture(b"made by " + FIELD.encode())  # in the place of the picture whi
 
 def plan_video(request: VideoRequest, *, family: Family, families: Mapping[str, Family]) -> Plan:
     """Plan a request. `families` are those that can make its first frame. Raises InvalidRequestError when a model cannot make its part."""
-    if (name := request.first_frame_model) is None:
+    if not isinstance(request, FromPicture) or (name := request.first_frame_model) is None:
         return request.plan(family)
     if request.image is not None:
         raise InvalidRequestError(f"{FIELD} makes the picture that is given already; leave one of them out", field=FIELD)
@@ -39,10 +40,11 @@ def makes_stills(family: Family) -> bool:
     return not family.required_fields and "output_format" in fields_of(default_pipeline(family), family)
 
 
-def _still(request: VideoRequest, family: Family) -> VideoRequest:
+def _still(request: FromPicture, family: Family) -> VideoRequest:
     """Return the request for a picture with the video's prompt and seed, as near to its size as the family makes one."""
     fields = {"prompt": request.prompt, "seed": request.seed, "num_frames": 1, "width": request.width, "height": request.height}
     still = parse_request(fields, family=family)
     width, height = nearest_size(request.width, request.height, sides=still.sides(family), max_pixels=family.limits.max_pixels)
-    camera = request.camera if request.camera in ("auto", *cameras_of(family)) else "none"
+    asked = request.camera if isinstance(request, WithCamera) else "auto"
+    camera = asked if asked in ("auto", *cameras_of(family)) else "none"
     return still.model_copy(update={"width": width, "height": height, "camera": camera})

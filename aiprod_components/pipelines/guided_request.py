@@ -1,6 +1,7 @@
 """Requests of pipelines whose stage 1 has guidance, and a number of steps that the client chooses."""
 
 from collections.abc import Callable, Collection
+from dataclasses import replace
 from typing import Annotated, Any, Self
 
 from pydantic import Field
@@ -10,11 +11,12 @@ from aiprod_components.diffusion.schedulers import SCHEDULERS, explicit
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines.field_types import AudioGuidance, OneOf, ProjectedGuidance, SkipGuidance
-from aiprod_components.pipelines.video_request import VideoRequest, check_steps, check_text
+from aiprod_components.pipelines.mixins import Chunked, Prompted
+from aiprod_components.pipelines.video_request import check_steps, check_text
 from aiprod_components.values import VideoShape
 
 
-class GuidedRequest(VideoRequest, frozen=True):
+class GuidedRequest(Prompted, frozen=True):
     """The fields of guidance, steps and samplers."""
 
     negative_prompt: str = Field(default="", description="What to avoid. Needs guidance.")
@@ -28,10 +30,6 @@ class GuidedRequest(VideoRequest, frozen=True):
     )
     skip_guidance: SkipGuidance | None = Field(default=None, description="Spatiotemporal skip guidance (STG); scale 0 turns it off.")
     projected_guidance: ProjectedGuidance | None = Field(default=None, description="Adaptive projected guidance (APG).")
-    modality_guidance_scale: float = Field(
-        default=1.0, ge=1, le=30, allow_inf_nan=False, description="How closely the pictures follow the sound; 1 turns this off."
-    )
-    audio_guidance: AudioGuidance = Field(default=AudioGuidance(), description="Guidance of the sound, for models that make sound.")
     sampler: Annotated[str, OneOf(tuple(EVALUATIONS))] = Field(default="euler", description="Sampling method.")
     scheduler: Annotated[str, OneOf(tuple(SCHEDULERS))] = Field(default="shifted_flow", description="Noise schedule.")
     sigmas: tuple[float, ...] | None = Field(
@@ -41,8 +39,6 @@ class GuidedRequest(VideoRequest, frozen=True):
     def drop_unused_defaults(self, given: Collection[str]) -> Self:
         skip = self.skip_guidance if self.skip_guidance is not None and self.skip_guidance.scale else None
         fields: dict[str, Any] = {"skip_guidance": skip}
-        if skip is None and "audio_guidance" not in given:
-            fields["audio_guidance"] = self.audio_guidance.model_copy(update={"skip_scale": 0.0})
         if self.negative is None and "negative_prompt" not in given:
             fields["negative_prompt"] = ""
         if self.guidance.is_none and "guidance_rescale" not in given:
@@ -66,7 +62,6 @@ class GuidedRequest(VideoRequest, frozen=True):
                 field="guidance_interval",
             )
         self._check_guidance_is_used()
-        self._check_sound(family)
         if self.skip_guidance is None:
             return
         if not family.attention_blocks:
@@ -92,16 +87,6 @@ class GuidedRequest(VideoRequest, frozen=True):
         if field := next((field for field, is_idle in unguided.items() if is_idle), None):
             raise InvalidRequestError(f"{field} needs guidance, and guidance_scale is 1; raise it or leave {field} out", field=field)
 
-    def _check_sound(self, family: Family) -> None:
-        silent = {"modality_guidance_scale": self.modality_guidance_scale != 1, "audio_guidance": self.audio_guidance != AudioGuidance()}
-        if not family.makes_sound and (field := next((field for field, used in silent.items() if used), None)):
-            raise InvalidRequestError(f"{field} is for sound, and {family.name} makes none; leave it out", field=field)
-        if self.audio_guidance.skip_scale and self.skip_guidance is None:
-            raise InvalidRequestError(
-                "audio_guidance: skip_scale needs the blocks that skip_guidance names; give it, or leave skip_scale out",
-                field="audio_guidance",
-            )
-
     @property
     def guidance(self) -> Guidance:
         skip, projected = self.skip_guidance, self.projected_guidance
@@ -110,22 +95,13 @@ class GuidedRequest(VideoRequest, frozen=True):
             rescale=self.guidance_rescale,
             stg_scale=0.0 if skip is None else skip.scale,
             stg_blocks=() if skip is None else skip.blocks,
-            modality_scale=self.modality_guidance_scale,
             projection=None if projected is None else Projection(projected.parallel, projected.threshold, projected.momentum),
             interval=self.guidance_interval,
         )
 
     @property
     def _audio_guidance(self) -> Guidance:
-        asked, pictures = self.audio_guidance, self.guidance
-        return Guidance(
-            scale=asked.scale,
-            rescale=asked.rescale,
-            stg_scale=asked.skip_scale,
-            stg_blocks=pictures.stg_blocks if asked.skip_scale else (),
-            modality_scale=asked.modality_scale,
-            interval=pictures.interval,
-        )
+        return Guidance()
 
     def sampling_of(self, family: Family, *, is_draft: bool) -> Callable[[VideoShape, int], Sampling]:
         """Return how stage 1 samples latents of a given shape and seed: from pure noise, with the request's steps and guidance."""
@@ -141,4 +117,46 @@ class GuidedRequest(VideoRequest, frozen=True):
 
     @property
     def negative(self) -> str | None:
-        return None if self.guidance_scale == self.audio_guidance.scale == 1.0 else self.negative_prompt
+        return None if self.guidance_scale == self._audio_guidance.scale == 1.0 else self.negative_prompt
+
+
+class GuidedVideo(GuidedRequest, Chunked, frozen=True):
+    """Pictures with guidance, and their sound with its own."""
+
+    modality_guidance_scale: float = Field(
+        default=1.0, ge=1, le=30, allow_inf_nan=False, description="How closely the pictures follow the sound; 1 turns this off."
+    )
+    audio_guidance: AudioGuidance = Field(default=AudioGuidance(), description="Guidance of the sound, for models that make sound.")
+
+    def drop_unused_defaults(self, given: Collection[str]) -> Self:
+        request = super().drop_unused_defaults(given)
+        if request.skip_guidance is not None or "audio_guidance" in given:
+            return request
+        return request.model_copy(update={"audio_guidance": self.audio_guidance.model_copy(update={"skip_scale": 0.0})})
+
+    def check(self, family: Family) -> None:
+        super().check(family)
+        silent = {"modality_guidance_scale": self.modality_guidance_scale != 1, "audio_guidance": self.audio_guidance != AudioGuidance()}
+        if not family.makes_sound and (field := next((field for field, used in silent.items() if used), None)):
+            raise InvalidRequestError(f"{field} is for sound, and {family.name} makes none; leave it out", field=field)
+        if self.audio_guidance.skip_scale and self.skip_guidance is None:
+            raise InvalidRequestError(
+                "audio_guidance: skip_scale needs the blocks that skip_guidance names; give it, or leave skip_scale out",
+                field="audio_guidance",
+            )
+
+    @property
+    def guidance(self) -> Guidance:
+        return replace(super().guidance, modality_scale=self.modality_guidance_scale)
+
+    @property
+    def _audio_guidance(self) -> Guidance:
+        asked, pictures = self.audio_guidance, self.guidance
+        return Guidance(
+            scale=asked.scale,
+            rescale=asked.rescale,
+            stg_scale=asked.skip_scale,
+            stg_blocks=pictures.stg_blocks if asked.skip_scale else (),
+            modality_scale=asked.modality_scale,
+            interval=pictures.interval,
+        )

@@ -15,10 +15,10 @@ from aiprod_components.media.footage import check_length, probe_footage
 from aiprod_components.pipelines.chunks import Chunk, ChunkRecorder, Conditioning, StageChunk, distilled_stage1, first_frame
 from aiprod_components.pipelines.field_types import UPSCALES, Reference
 from aiprod_components.pipelines.flow_field import FlowField, check_flow, guide_by_flow
+from aiprod_components.pipelines.mixins import Upscaled
 from aiprod_components.pipelines.optical_flow import estimate_flow
 from aiprod_components.pipelines.retake import defaults_of_reference
 from aiprod_components.pipelines.tracks import Points, check_tracks, guide_by_lines, guide_by_pictures
-from aiprod_components.pipelines.video_request import Upscaled, VideoRequest
 from aiprod_components.plan import PlanBuilder, Ref
 from aiprod_components.values import Footage, FootageShape, VideoShape
 
@@ -29,7 +29,7 @@ HAVE_EDGES = ("flow", "depth")  # controls whose pictures have the outlines of t
 SMALLEST_FLOW = 128  # shortest side in pixels at which motion is estimated
 
 
-class ICLora(Upscaled, VideoRequest, frozen=True):
+class ICLora(Upscaled, frozen=True):
     """Video to video with an in-context LoRA, in 8 predefined steps: follows what `control` shows of a reference video, or drawn tracks."""
 
     pipeline: Literal["ic_lora"] = "ic_lora"

@@ -12,8 +12,8 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines.chunks import ChunkRecorder, Conditioning, Stage1, StageChunk
 from aiprod_components.pipelines.field_types import Keyframe
-from aiprod_components.pipelines.guided_request import GuidedRequest
-from aiprod_components.pipelines.video_request import Upscaled
+from aiprod_components.pipelines.guided_request import GuidedVideo
+from aiprod_components.pipelines.mixins import Upscaled
 from aiprod_components.plan import PlanBuilder, Ref
 from aiprod_components.values import Picture
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:  # so that planning does not load torch
 MOST_KEYFRAMES = 16
 
 
-class KeyframeInterpolation(Upscaled, GuidedRequest, frozen=True):
+class KeyframeInterpolation(Upscaled, GuidedVideo, frozen=True):
     """Pictures and text to video, in two stages: given frames show the pictures, the model fills in the rest."""
 
     pipeline: Literal["keyframe_interpolation"] = "keyframe_interpolation"

@@ -7,15 +7,15 @@ from pydantic import Field
 from aiprod_components.calls import DecodeVideo, EncodeFirstFrame, EncodePrompt, Sample
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
-from aiprod_components.pipelines.video_request import JUDGED, VideoRequest, check_steps, check_text
+from aiprod_components.pipelines.mixins import FromPicture, Prompted, WithCamera, WithFormat
+from aiprod_components.pipelines.video_request import check_steps, check_text
 from aiprod_components.plan import PlanBuilder
 
 
-class Native(VideoRequest, frozen=True):
+class Native(WithFormat, WithCamera, FromPicture, Prompted, frozen=True):
     """Text (and a first frame) to a video or a picture, as the model's own pipeline makes it."""
 
     refines: ClassVar[bool] = False
-    unused: ClassVar[frozenset[str]] = frozenset(("double_frame_rate", "next_prompts", "extends", *JUDGED))
     pipeline: Literal["native"] = "native"
     negative_prompt: str = Field(default="", description="What to avoid. Needs guidance.")
     num_inference_steps: int = Field(ge=1, description="Denoising steps.")

@@ -11,8 +11,9 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import FLOW, Family
 from aiprod_components.media.footage import check_length, probe_footage
 from aiprod_components.pipelines.field_types import Prompt, Reference
+from aiprod_components.pipelines.mixins import Sized
 from aiprod_components.pipelines.retake import shape_of_reference
-from aiprod_components.pipelines.video_request import JUDGED, MAX_SEED, VideoRequest
+from aiprod_components.pipelines.video_request import MAX_SEED
 from aiprod_components.plan import PlanBuilder, Ref
 from aiprod_components.values import Footage, VideoShape
 
@@ -22,13 +23,11 @@ if TYPE_CHECKING:  # so that planning does not load torch
 PIXELS_AT_ONCE = 2**25  # in the frames of a step, whose result then has 128 MB at most
 
 
-class OpticalFlow(VideoRequest, frozen=True):
+class OpticalFlow(Sized, frozen=True):
     """The motion of a video as colours: the hue is the direction, the brightness the speed."""
 
     refines: ClassVar[bool] = False
-    unused: ClassVar[frozenset[str]] = frozenset(
-        ("image", "loras", "camera", "double_frame_rate", "next_prompts", "extends", "enhance_prompt", "output_format", *JUDGED)
-    )
+    loras: ClassVar[tuple[()]] = ()  # the miniature's warnings read it
     pipeline: Literal["optical_flow"] = "optical_flow"
     prompt: Prompt = Field(default="optical flow", description="A title for the video. It changes nothing.")
     num_frames: int = Field(description="Number of frames, from 2 on. Default: the whole video, as far as the model's limit.")
@@ -47,9 +46,6 @@ class OpticalFlow(VideoRequest, frozen=True):
         if fault := super().family_fault(family):
             return fault
         return f"needs {missing}" if (missing := family.missing_for([FLOW])) else None
-
-    def spans(self, family: Family) -> list[tuple[int, int]]:
-        return _parts_of(self.video)
 
     def lengths(self, family: Family) -> range:
         return range(2, super().lengths(family).stop)
@@ -72,9 +68,6 @@ class OpticalFlow(VideoRequest, frozen=True):
                 f"reference_video: strength {self.reference_video.strength:g} changes nothing in {self.pipeline}; leave it out",
                 field="reference_video",
             )
-
-    def warnings_for(self, family: Family) -> list[str]:
-        return []
 
     def record(self, steps: PlanBuilder, family: Family) -> None:
         flows = estimate_flow(steps, self.reference_video.footage, 0, self.video, both_ways=self.mark_hidden)

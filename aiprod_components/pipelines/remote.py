@@ -7,20 +7,18 @@ from pydantic import Field
 
 from aiprod_components.calls import RequestVideo
 from aiprod_components.families.base import Family
-from aiprod_components.pipelines.video_request import JUDGED, VideoRequest, check_steps, check_text
+from aiprod_components.pipelines.mixins import FromPicture, Prompted
+from aiprod_components.pipelines.video_request import check_steps, check_text
 from aiprod_components.plan import PlanBuilder
 
 # Stands for no negative prompt. Servers take an empty field of a form for a missing one, and so an empty text means the server's own.
 BLANK = " "
 
 
-class Remote(VideoRequest, frozen=True):
+class Remote(FromPicture, Prompted, frozen=True):
     """Text (and a first frame) to a video, as the server of the model makes it."""
 
     refines: ClassVar[bool] = False
-    unused: ClassVar[frozenset[str]] = frozenset(
-        ("loras", "camera", "double_frame_rate", "next_prompts", "extends", "output_format", *JUDGED)
-    )
     pipeline: Literal["remote"] = "remote"
     num_frames: int = Field(description="Number of frames. The model may make a few more or less.")
     negative_prompt: str | None = Field(default=None, description="What to avoid; empty: nothing. Default: the server's.")
@@ -28,7 +26,6 @@ class Remote(VideoRequest, frozen=True):
     guidance_scale: float | None = Field(
         default=None, ge=1, le=20, allow_inf_nan=False, description="How closely to follow the prompt. Default: the server's."
     )
-    output_format: Literal["mp4"] = "mp4"
 
     @classmethod
     def derived_defaults(cls, given: Mapping[str, Any], family: Family) -> dict[str, Any]:

@@ -13,13 +13,13 @@ from aiprod_components.families.base import Family
 from aiprod_components.media.footage import check_length, probe_footage
 from aiprod_components.pipelines.chunks import Chunk, ChunkRecorder, Conditioning, SoundSource, Stage1, StageChunk, first_frame
 from aiprod_components.pipelines.field_types import Reference
-from aiprod_components.pipelines.guided_request import GuidedRequest
+from aiprod_components.pipelines.guided_request import GuidedVideo
 from aiprod_components.pipelines.video_request import frame_rate_of
 from aiprod_components.plan import PlanBuilder
 from aiprod_components.values import FootageShape, LatentGrid, VideoShape
 
 
-class Retake(GuidedRequest, frozen=True):
+class Retake(GuidedVideo, frozen=True):
     """Regenerate a span of a video, in one stage at the video's size. The rest stays as it is."""
 
     refines: ClassVar[bool] = False

@@ -4,16 +4,20 @@ from collections.abc import Callable
 from functools import cache
 from typing import Any
 
-from pydantic import BaseModel, TypeAdapter, ValidationError
+from pydantic import BaseModel, TypeAdapter
 
 from aiprod_components.errors import UnknownModelError, shown
 from aiprod_components.families.base import Family
-from aiprod_components.pipelines import PIPELINES, defaults_of, fields_of
-from aiprod_components.pipelines.field_errors import explain
+from aiprod_components.pipelines import PIPELINES, with_defaults
 from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.values import Footage, Picture, Sound
 
 MEDIA: dict[str, type[Picture | Footage | Sound]] = {"picture": Picture, "footage": Footage, "sound": Sound}
+# Stored jobs may hold these fields although their pipeline does not have them; they then have no effect.
+IN_ANY_RECORD = (
+    *("height", "width", "image", "first_frame_model", "loras", "camera", "double_frame_rate", "next_prompts", "extends"),
+    *("enhance_prompt", "best_of", "quality_threshold", "output_format", "modality_guidance_scale", "audio_guidance"),
+)
 
 
 def dump_request(request: VideoRequest) -> tuple[dict[str, Any], dict[str, bytes]]:
@@ -30,14 +34,10 @@ def load_request(record: dict[str, Any], *, media: Callable[[str], bytes], famil
     name = record.get("pipeline")
     if name not in PIPELINES:
         raise UnknownModelError(f"pipeline {shown(name)} is unknown; the pipelines are {', '.join(PIPELINES)}", field="pipeline")
-    known = fields_of(name, family)
-    defaults = {field: value for field, value in defaults_of(family).items() if field in known}
-    if "camera" in known:  # a job that is older than the field was made without such LoRAs, and so must its extensions be
-        defaults["camera"] = "none"
-    try:
-        return PIPELINES[name].model_validate(defaults | _load(record, media))
-    except ValidationError as error:
-        raise explain(error, known=list(known)) from error
+    # A job that is older than `camera` was made without such LoRAs, and so must its extensions be.
+    fields, own = {"camera": "none", **_load(record, media)}, PIPELINES[name].model_fields
+    kept = {field: value for field, value in fields.items() if field in own or field not in IN_ANY_RECORD}
+    return with_defaults(name, kept, family=family)
 
 
 def _dump(value: Any, media: dict[str, bytes]) -> Any:

@@ -12,39 +12,22 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines.field_types import FrameRate, OneOf, Prompt, SkipGuidance
 from aiprod_components.pipelines.guided_request import GuidedRequest
-from aiprod_components.pipelines.video_request import JUDGED
+from aiprod_components.pipelines.mixins import WithLoras
 from aiprod_components.plan import PlanBuilder
-from aiprod_components.values import SOUND_TYPES
+from aiprod_components.values import SOUND_TYPES, VideoShape
 
 
-class TextToAudio(GuidedRequest, frozen=True):
+class TextToAudio(GuidedRequest, WithLoras, frozen=True):
     """Text to sound only, in one stage. The guidance fields apply to the sound."""
 
     needs_sound: ClassVar[bool] = True
     refines: ClassVar[bool] = False
     has_pictures: ClassVar[bool] = False
-    unused: ClassVar[frozenset[str]] = frozenset(
-        (
-            *(
-                "height",
-                "width",
-                "image",
-                "camera",
-                "double_frame_rate",
-                "next_prompts",
-                "extends",
-                "modality_guidance_scale",
-                "audio_guidance",
-            ),
-            *JUDGED,
-        )
-    )
+    next_prompts: ClassVar[tuple[()]] = ()  # the miniature's warnings read it
     pipeline: Literal["text_to_audio"] = "text_to_audio"
     prompt: Prompt = Field(description="What to hear, in any language.")
     num_frames: int = Field(description="Length in frames, at `frame_rate`. Any number is allowed.")
     frame_rate: FrameRate = Field(description="Frames per second, the unit of the length.")
-    height: int = 0
-    width: int = 0
     output_format: Annotated[str, OneOf(tuple(SOUND_TYPES))] = Field(default="m4a", description="m4a (AAC) or wav (16 bits per sample).")
 
     @classmethod
@@ -53,8 +36,9 @@ class TextToAudio(GuidedRequest, frozen=True):
         sound = family.sampling.audio_guidance
         return {"guidance_scale": sound.scale, "guidance_rescale": sound.rescale, "skip_guidance": SkipGuidance.of(sound)}
 
-    def spans(self, family: Family) -> list[tuple[int, int]]:
-        return [(0, self.num_frames)]
+    @property
+    def video(self) -> VideoShape:
+        return VideoShape(self.num_frames, 0, 0, self.frame_rate)
 
     def lengths(self, family: Family) -> range:
         """Any number of frames that lasts an audio latent at least, and one chunk at most."""
@@ -74,7 +58,7 @@ class TextToAudio(GuidedRequest, frozen=True):
             )
 
     def record(self, steps: PlanBuilder, family: Family) -> None:
-        (prompt,) = self.encode_prompts(steps, family)
+        (prompt,) = self.encode_texts(steps, self.texts(steps, family))
         # Drafts of pictures and sound have noise levels that fit any length; so has sound alone.
         sampling = replace(self.sampling_of(family, is_draft=True)(self.video, self.seed), audio_guidance=Guidance())
         draft = steps.add("draft", DenoiseSound(prompt, self.video, sampling, self.loras_of("denoiser", family)))

@@ -4,11 +4,11 @@ from typing import ClassVar, Literal
 
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines.chunks import ChunkRecorder, Stage1, first_frame
-from aiprod_components.pipelines.guided_request import GuidedRequest
+from aiprod_components.pipelines.guided_request import GuidedVideo
 from aiprod_components.plan import PlanBuilder
 
 
-class TI2VidOneStage(GuidedRequest, frozen=True):
+class TI2VidOneStage(GuidedVideo, frozen=True):
     """Text (and a first frame) to video in one stage, without refinement."""
 
     refines: ClassVar[bool] = False

@@ -4,12 +4,12 @@ from typing import Literal
 
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines.chunks import ChunkRecorder, Stage1, first_frame
-from aiprod_components.pipelines.guided_request import GuidedRequest
-from aiprod_components.pipelines.video_request import Upscaled
+from aiprod_components.pipelines.guided_request import GuidedVideo
+from aiprod_components.pipelines.mixins import Upscaled
 from aiprod_components.plan import PlanBuilder
 
 
-class TI2VidTwoStages(Upscaled, GuidedRequest, frozen=True):
+class TI2VidTwoStages(Upscaled, GuidedVideo, frozen=True):
     """Text (and a first frame) to video in two stages: a draft at half size, then upscaled and refined."""
 
     pipeline: Literal["ti2vid_two_stages"] = "ti2vid_two_stages"

@@ -4,6 +4,7 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from aiprod_components.pipelines.mixins import Chunked
 from aiprod_components.pipelines.video_request import VideoRequest
 from deployments.jobs.records import COMPLETED, IN_PROGRESS, QUEUED, Job, StepReceipt
 
@@ -24,7 +25,7 @@ def describe_request(request: VideoRequest, *, warnings: Sequence[str] = ()) -> 
     video = request.finished_video
     seconds = video.num_frames / video.frame_rate
     return {
-        "prompt": request.next_prompts[-1] if request.extends else request.prompt,
+        "prompt": request.prompts[-1] if isinstance(request, Chunked) and request.extends else request.prompt,
         "seconds": f"{seconds:.4f}".rstrip("0").rstrip("."),
         "size": f"{video.width}x{video.height}" if request.has_pictures else None,
         "num_frames": video.num_frames,

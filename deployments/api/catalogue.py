@@ -7,11 +7,11 @@ from pydantic_core import to_jsonable_python
 
 from aiprod_components.families.base import Family
 from aiprod_components.media import picture_decoder, video_probe
-from aiprod_components.pipelines import PIPELINES, default_pipeline, defaults_of, fields_of, pipelines_of
+from aiprod_components.pipelines import default_pipeline, defaults_of, pipelines_of
 from aiprod_components.pipelines.camera import cameras_of
 from aiprod_components.pipelines.field_types import UPSCALES
 from aiprod_components.pipelines.ic_lora import controls_of
-from aiprod_components.pipelines.video_request import TEMPORAL
+from aiprod_components.pipelines.mixins import TEMPORAL
 from aiprod_components.plan import describe
 from deployments.api.answers import describe_request
 from deployments.api.request_reader import PlannedRequest, RequestReader
@@ -35,8 +35,6 @@ def list_models(reader: RequestReader) -> dict[str, Any]:
 
 
 def _describe_family(family: Family, *, reader: RequestReader) -> dict[str, Any]:
-    pipeline = default_pipeline(family)
-    known, defaults = fields_of(pipeline, family), defaults_of(family) | PIPELINES[pipeline].derived_defaults({}, family)
     return {
         "id": family.name,
         "object": "model",
@@ -44,12 +42,12 @@ def _describe_family(family: Family, *, reader: RequestReader) -> dict[str, Any]
         "owned_by": "aiprod",
         "title": family.title,
         "licence": family.licence,
-        "default_pipeline": pipeline,
+        "default_pipeline": default_pipeline(family),
         "pipelines": {
             name: {"description": request.__doc__, "fields": reader.schemas[family.name, name]}
             for name, request in pipelines_of(family).items()
         },
-        "defaults": {name: value for name, value in to_jsonable_python(defaults).items() if name in known},
+        "defaults": to_jsonable_python(defaults_of(family)),
         "abilities": _abilities(family),
         "loras": [
             {"name": name, "component": lora.component, "control": lora.control, "fault": lora.fault} for name, lora in family.loras.items()

@@ -2,14 +2,13 @@
 
 import math
 from collections.abc import Callable, Mapping
-from typing import Any
 
-from pydantic import Field, ValidationError
+from pydantic import Field
 
 from aiprod_components.errors import InvalidRequestError, MissingArtifactError, NotFoundError, shown
 from aiprod_components.families.base import Family
-from aiprod_components.pipelines import explain
 from aiprod_components.pipelines.derived import extend_request, remix_request
+from aiprod_components.pipelines.field_errors import Model, validated
 from aiprod_components.pipelines.fitting import nearest
 from aiprod_components.pipelines.video_request import VideoRequest
 from deployments.api.body import Body, drop_blanks, drop_unknown_empty
@@ -91,12 +90,8 @@ class DerivedRequests:
             warnings = describe_changes(
                 changed_seconds(fields.seconds, num_frames=num_frames, rate=rate), family=family, strict=fields.strict
             )
-            try:
+            with client_names({"num_frames": "seconds"}):
                 return extend_request(request, prompt=fields.prompt, num_frames=num_frames, family=family), warnings
-            except InvalidRequestError as error:
-                if error.field != "num_frames":
-                    raise
-                raise InvalidRequestError("seconds" + error.message.removeprefix("num_frames"), field="seconds") from error
 
         return self._plan(source, fields, extend)
 
@@ -135,13 +130,10 @@ class DerivedRequests:
             raise NotFoundError(f"the file of video {source.id} does not exist any more", field="video") from error
 
 
-def _validate(kind: type[Any], body: Body) -> Any:
+def _validate(kind: type[Model], body: Body) -> Model:
     """Validate a body's fields. Texts may stand for numbers, since a form has nothing else."""
     body = drop_unknown_empty(drop_blanks(body), known=kind.model_fields)
     if body.files:
         name = next(iter(body.files))
         raise InvalidRequestError(f"{name} is a file, and this request takes none; leave it out", field=name)
-    try:
-        return kind.model_validate(body.fields)
-    except ValidationError as error:
-        raise explain(error, known=list(kind.model_fields)) from error
+    return validated(kind, body.fields)

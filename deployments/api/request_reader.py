@@ -1,6 +1,6 @@
 """request body -> validated fields -> a pipeline's request and its plan
 
-Each field is validated once, by `body_model`: a pydantic model of the request's own fields and OpenAI's. OpenAI's clients send `seconds`,
+A body is validated by `body_model`: a pydantic model of the request's own fields and OpenAI's. OpenAI's clients send `seconds`,
 `size`, `input_reference` and `fps` where a request has num_frames, height and width, image and frame_rate. Media come as data URLs or
 files (`uploads.py`). All other fields have the same names in both, so a new pipeline needs no change here.
 """
@@ -29,7 +29,8 @@ from pydantic_core import from_json
 
 from aiprod_components.errors import InvalidRequestError, UnavailableError, UnknownModelError, shown
 from aiprod_components.families.base import Family
-from aiprod_components.pipelines import PIPELINES, build_request, choose_pipeline, defaults_of, explain, fields_of, pipelines_of
+from aiprod_components.pipelines import PIPELINES, choose_pipeline, defaults_of, fields_of, parse_request, pipelines_of
+from aiprod_components.pipelines.field_errors import explain
 from aiprod_components.pipelines.first_frame import makes_stills, plan_video
 from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.plan import Plan
@@ -114,7 +115,7 @@ Change = tuple[str, str, str]  # a field, what was asked for, and the nearest th
 
 
 @contextmanager
-def client_names() -> Iterator[None]:
+def client_names(renamed: Mapping[str, str] = RENAMED) -> Iterator[None]:
     """Let errors that name a request's field name the client's instead."""
     try:
         yield
@@ -122,14 +123,14 @@ def client_names() -> Iterator[None]:
         field = error.field or ""
         if field in PART_OF:
             raise type(error)(f"{PART_OF[field]}: {error.message}", field=PART_OF[field]) from error
-        if field in RENAMED:
-            raise type(error)(RENAMED[field] + error.message.removeprefix(field), field=RENAMED[field]) from error
+        if field in renamed:
+            raise type(error)(renamed[field] + error.message.removeprefix(field), field=renamed[field]) from error
         raise
 
 
 def body_model(family: Family, pipeline: str) -> type[VideoFields]:
     """Make the model that validates a pipeline's request bodies: its fields under the client's names, with the family's defaults."""
-    defaults, known = defaults_of(family, pipeline) | PIPELINES[pipeline].derived_defaults({}, family), fields_of(pipeline, family)
+    defaults, known = defaults_of(family, pipeline), fields_of(pipeline, family)
     own = {name: info for name, info in known.items() if name not in (*PART_OF, *MEDIA, *INTERNAL)}
     fields = {RENAMED.get(name, name): _with_default(info, defaults.get(name, info.default)) for name, info in own.items()}
     for name in MEDIA:
@@ -143,9 +144,8 @@ def body_model(family: Family, pipeline: str) -> type[VideoFields]:
 
 
 def _with_default(info: FieldInfo, default: Any) -> Any:
-    if info.default_factory is not None:
-        return Annotated[info.annotation, *info.metadata, Field(default_factory=info.default_factory, description=info.description)]
-    return Annotated[info.annotation, *info.metadata, Field(default, description=info.description)]
+    chosen: dict[str, Any] = {"default": default} if info.default_factory is None else {"default_factory": info.default_factory}
+    return Annotated[info.annotation, *info.metadata, Field(**chosen, title=info.title, description=info.description)]
 
 
 class RequestReader:
@@ -184,10 +184,9 @@ class RequestReader:
         family, pipeline = self._choose(body)
         body = drop_unknown_empty(body, known=self.models[family.name, pipeline].model_fields)
         fields = self._validate(body, (family.name, pipeline))
-        given = _request_fields(fields, body, family=family, pipeline=PIPELINES[pipeline])
+        given = _request_fields(fields, body, family=family, pipeline=pipeline)
         with client_names():
-            request = build_request(pipeline, given, family=family)
-            fitted, changes = _fit(request, fields, family=family)
+            fitted, changes = _fit(parse_request(given, family=family), fields, family=family)
             return plan_request(fitted, family=family, families=self.families, options=fields, warnings=changes)
 
     def _choose(self, body: Body) -> tuple[Family, str]:
@@ -299,10 +298,10 @@ def _parse_value(value: Any, schema: Mapping[str, Any], *, field: str) -> Any:
         raise InvalidRequestError(f"{field} is not JSON ({error}): {shown(value)}", field=field) from error
 
 
-def _request_fields(fields: BaseModel, body: Body, *, family: Family, pipeline: type[VideoRequest]) -> dict[str, Any]:
+def _request_fields(fields: BaseModel, body: Body, *, family: Family, pipeline: str) -> dict[str, Any]:
     """Convert the client's fields to the request's, without those that were not sent. Decodes the media."""
     given = {name: value for name in fields.model_fields_set if (value := getattr(fields, name)) is not None}
-    record = {name: value for name, value in given.items() if name not in (*VideoFields.model_fields, *MEDIA_NAMES, "size", "pipeline")}
+    record = {name: value for name, value in given.items() if name not in (*VideoFields.model_fields, *MEDIA_NAMES, "size")}
     if "fps" in record:
         record["frame_rate"] = record.pop("fps")
     if "size" in given:
@@ -312,9 +311,9 @@ def _request_fields(fields: BaseModel, body: Body, *, family: Family, pipeline: 
         raise InvalidRequestError("seconds and num_frames both set the length; leave one out", field="seconds")
     record |= Uploads(given, body.files).read()
     if "seconds" in given:
-        defaults = {"frame_rate": family.video.frame_rate} | pipeline.derived_defaults(record, family)
-        record["num_frames"] = max(round(given["seconds"] * record.get("frame_rate", defaults["frame_rate"])), 1)
-    return record
+        rate = (defaults_of(family, pipeline, record) | record)["frame_rate"]
+        record["num_frames"] = max(round(given["seconds"] * rate), 1)
+    return record | {"pipeline": pipeline}
 
 
 def _fit(request: VideoRequest, asked: VideoFields, *, family: Family) -> tuple[VideoRequest, list[str]]:
@@ -332,7 +331,7 @@ def _fit(request: VideoRequest, asked: VideoFields, *, family: Family) -> tuple[
         changes += changed_seconds(seconds, num_frames=fitted.num_frames, rate=rate)
     elif fitted.num_frames != request.num_frames:
         changes.append(("num_frames", f"{request.num_frames}", f"{fitted.num_frames}"))
-    sizes = [f"{each.width}x{each.height}" for each in (request, fitted)]
+    sizes = [f"{each.width}x{each.height}" for each in (request.video, fitted.video)]
     if "size" in asked.model_fields_set and sizes[0] != sizes[1]:
         changes.append(("size", sizes[0], sizes[1]))
     return fitted, describe_changes(changes, family=family, strict=asked.strict)

@@ -10,7 +10,7 @@ from aiprod_components.calls import DecodeVideo, Denoise, Guidance, Sampling
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines import PIPELINES, pipelines_of
-from aiprod_components.pipelines.video_request import VideoRequest
+from aiprod_components.pipelines.mixins import Prompted, Sized
 from aiprod_components.plan import PlanBuilder
 from deployments.api.body import parse_json
 from deployments.api.catalogue import describe_plan, list_models
@@ -43,7 +43,7 @@ def test_the_models_say_all_that_may_be_asked() -> None:
     )
 
 
-class Sketch(VideoRequest, frozen=True):
+class Sketch(Sized, Prompted, frozen=True):
     """A pipeline that the reader has never heard of: one step, at a size of its own."""
 
     pipeline: Literal["sketch"] = "sketch"
@@ -54,7 +54,7 @@ class Sketch(VideoRequest, frozen=True):
         return 1
 
     def record(self, steps: PlanBuilder, family: Family) -> None:
-        (prompt,) = self.encode_prompts(steps, family)
+        (prompt,) = self.encode_texts(steps, self.texts(steps, family))
         draft = steps.add("draft", Denoise(prompt, self.video, Sampling((1.0, 0.0), Guidance(), self.seed)))
         steps.add("video", DecodeVideo((draft,), self.video))
 

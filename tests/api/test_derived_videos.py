@@ -96,3 +96,12 @@ def test_an_edit_of_a_span_of_ones_own_video_is_a_retake_of_its_size_and_length(
     retake = api.client().post("/v1/videos/edits", json=body).json()
     assert (retake["pipeline"], retake["remixed_from_video_id"]) == ("retake", source["id"])
     assert (retake["size"], retake["seconds"]) == (source["size"], source["seconds"])
+
+
+def test_an_extension_can_be_remixed(api: Api) -> None:
+    client, source = api.client(), made(api, size="96x96", num_frames=33)
+    api.finish(api.claim())
+    longer = client.post("/v1/videos/extensions", json={"prompt": "a cube", "seconds": 1, "video": {"id": source["id"]}}).json()
+    api.finish(api.claim())
+    remix = client.post(f"/v1/videos/{longer['id']}/remix", json={"prompt": "a star"}).json()
+    assert (remix["prompt"], remix["num_frames"]) == ("a star", longer["num_frames"])

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from aiprod_components.errors import InvalidRequestError, UnknownModelError
-from deployments.api.body import parse_json
+from deployments.api.body import Body, parse_json
 from deployments.api.request_reader import client_names
 from tests.api.asking import asked, asked_by_form, data_url
 from tests.bodies import picture
@@ -143,3 +143,9 @@ def test_an_error_names_the_client_s_field(field: str, sent: str) -> None:
     with pytest.raises(InvalidRequestError, match=f"^{sent}") as caught, client_names():
         raise InvalidRequestError(f"{field} is wrong", field=field)
     assert caught.value.field == sent
+
+
+def test_a_file_that_the_pipeline_has_no_field_for_is_refused() -> None:
+    body = Body({"prompt": "a hum", "pipeline": "text_to_audio"}, {"input_reference": picture()}, is_json=False)
+    with pytest.raises(InvalidRequestError, match=r"^input_reference is not a field of this pipeline"):
+        READER.read(body)

@@ -35,7 +35,7 @@ def identities(request: VideoRequest) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("length", [9, 13, 33, 37, 57], ids=lambda length: f"{length} frames")
-@pytest.mark.parametrize("pipeline", [name for name, request in pipelines_of(FAMILY).items() if "extends" not in request.unused])
+@pytest.mark.parametrize("pipeline", [name for name, request in pipelines_of(FAMILY).items() if "extends" in request.model_fields])
 def test_what_is_carried_on_keeps_every_step_but_the_last(pipeline: str, length: int):
     source = request_of(pipeline, num_frames=length)
     longer = carried_on(source)

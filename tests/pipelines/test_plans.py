@@ -256,7 +256,7 @@ def test_a_draft_may_be_of_other_sizes(upscale: float, side: int, draft: int, ne
 def test_a_draft_that_is_larger_than_the_family_makes_is_refused():
     family = make_family("aiprod", weights="random")
     request = parse_request({"prompt": "a ball", "upscale": 0.75, "height": 1056, "width": 1920, "num_frames": 5}, family=family)
-    with pytest.raises(InvalidRequestError, match=r"upscale 0\.75 makes a draft that cannot be: width must be"):
+    with pytest.raises(InvalidRequestError, match=r"upscale 0\.75 gives a draft outside the model's limits: width must be"):
         request.plan(family)
 
 
@@ -307,9 +307,9 @@ def test_an_addition_of_a_pipeline_is_one_file_and_one_line(monkeypatch: pytest.
         '''"""prompt -> latents -> video: a pipeline that this house does not know"""
 from typing import Literal
 from aiprod_components.calls import DecodeVideo, Denoise, Guidance, Sampling
-from aiprod_components.pipelines.video_request import VideoRequest
+from aiprod_components.pipelines.mixins import Prompted, Sized
 
-class Slideshow(VideoRequest, frozen=True):
+class Slideshow(Sized, Prompted, frozen=True):
     """Three steps and no refinement."""
     pipeline: Literal["slideshow"] = "slideshow"
     pace: int = 3
@@ -317,7 +317,7 @@ class Slideshow(VideoRequest, frozen=True):
     def space_multiple(self):
         return 1
     def record(self, steps, family):
-        (prompt,) = self.encode_prompts(steps, family)
+        (prompt,) = self.encode_texts(steps, self.texts(steps, family))
         sigmas = tuple(1 - step / self.pace for step in range(self.pace)) + (0.0,)
         draft = steps.add("draft", Denoise(prompt, self.video, Sampling(sigmas, Guidance(), self.seed)))
         steps.add("video", DecodeVideo((draft,), self.video))

@@ -72,7 +72,7 @@ FULL: dict[str, dict[str, Any]] = {
         "reference_shows": "scene",
     },
     "audio_to_video": {**GUIDED, **UPSCALED, "sound": {"sound": Sound(b"a sound", 3 + THIRD)}},
-    "text_to_audio": {name: value for name, value in GUIDED.items() if name not in TEXT_TO_AUDIO.unused},
+    "text_to_audio": {name: value for name, value in GUIDED.items() if name in TEXT_TO_AUDIO.model_fields},
     "native": {**OWN, "camera": "none"},
     "remote": OWN,
     "optical_flow": {
@@ -183,3 +183,21 @@ def test_what_no_code_understands_any_more_is_refused_by_name():
         load_request({**record, "pipeline": "time_travel"}, media=media.__getitem__, family=FAMILY)
     with pytest.raises(KeyError, match=PICTURE.digest):
         load_request(record, media={}.__getitem__, family=FAMILY)
+
+
+# What a stored job may hold whatever its pipeline is.
+WITHOUT_EFFECT = {
+    **dict.fromkeys(("image", "first_frame_model", "quality_threshold")),
+    **dict.fromkeys(("double_frame_rate", "enhance_prompt"), False),
+    **{"loras": [], "next_prompts": [], "extends": [], "camera": "auto", "best_of": 1, "output_format": "mp4", "height": 0, "width": 0},
+}
+OF_SOUND = {"modality_guidance_scale": 1.0, "audio_guidance": {"scale": 1.0, "skip_scale": 0.0, "modality_scale": 1.0, "rescale": 0.0}}
+
+
+@pytest.mark.parametrize("pipeline", ["text_to_audio", "native", "remote", "optical_flow"])
+def test_a_stored_job_loads_with_fields_that_its_pipeline_lacks(pipeline: str):
+    request = parse_request({"pipeline": pipeline, **FULL[pipeline]}, family=family_of(pipeline))
+    record, media = dump_request(request)
+    stored = WITHOUT_EFFECT | (OF_SOUND if pipeline == "text_to_audio" else {}) | record
+    assert stored.keys() > record.keys()
+    assert load_request(stored, media=media.__getitem__, family=family_of(pipeline)) == request

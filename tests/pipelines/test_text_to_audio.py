@@ -7,7 +7,7 @@ import pytest
 
 from aiprod_components.calls import Guidance
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.pipelines import PIPELINES, parse_request
+from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.derived import extend_request, remix_request
 from aiprod_components.plan import Plan, cost_of
 from tests.pipelines.planning import calls_of
@@ -33,10 +33,16 @@ def test_a_sound_alone_is_guided_as_the_family_guides_sound_and_costs_what_its_a
     assert line(enhanced) == GOLDEN["text_to_audio"], "however long it is"
 
 
+FOR_PICTURES = (
+    *("height", "width", "image", "first_frame_model", "camera", "double_frame_rate", "next_prompts", "extends"),
+    *("modality_guidance_scale", "audio_guidance", "best_of", "quality_threshold"),
+)
+
+
 @pytest.mark.parametrize(
     ("record", "field", "way_out"),
     [
-        *(({field: None}, field, "not a field of this pipeline; the fields are") for field in sorted(PIPELINES["text_to_audio"].unused)),
+        *(({field: None}, field, "not a field of this pipeline; the fields are") for field in FOR_PICTURES),
         ({"upscale": 2}, "upscale", "not a field of this pipeline"),
         ({"output_format": "mp4"}, "output_format", "one of m4a, wav"),
         ({"num_frames": 1, "frame_rate": 120}, "num_frames", "0.04 s at least"),

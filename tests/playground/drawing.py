@@ -32,7 +32,7 @@ def draw(request: VideoRequest) -> Files:
     smaller = -(-max(video.height, video.width) // LONGEST_SIDE)
     height, width = (side // smaller // 2 * 2 for side in (video.height, video.width))
     scene = Scene((thing,), named(BACKGROUNDS, next(iter(BACKGROUNDS))))
-    return _drawn(scene, video.num_frames, height, width, video.frame_rate, request.output_format == "png")
+    return _drawn(scene, video.num_frames, height, width, video.frame_rate, getattr(request, "output_format", "mp4") == "png")
 
 
 @cache

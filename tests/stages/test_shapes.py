@@ -32,7 +32,7 @@ def test_a_function_of_diffusion_refuses_unlike_shapes() -> None:
         add_noise(torch.zeros(1, 2), noise=torch.zeros(1, 3), sigma=level)
 
 
-PICTURED = [name for name, request in pipelines_of(FAMILY).items() if "image" not in request.unused]
+PICTURED = [name for name, request in pipelines_of(FAMILY).items() if "image" in request.model_fields]
 STRENGTHS = {"text": None, "a first frame": 1.0, "half a first frame": 0.5}
 CASES = {f"{name}, {what}": (name, strength) for name in PICTURED for what, strength in STRENGTHS.items()}
 # A picture that is half held passes through all that a text alone does.

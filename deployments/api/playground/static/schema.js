@@ -64,11 +64,14 @@ export const applies = ({ name, schema }, values) => {
   return !isGiven && (!(name in NEEDS) || values[NEEDS[name]] !== undefined);
 };
 
+/** The title that a field was declared with; not the one that pydantic makes of its name. */
+const titleOf = (name, { title }) => (title === name.replaceAll("_", " ").replace(/\b./g, first => first.toUpperCase()) ? undefined : title);
+
 function describe(name, raw, root, required = []) {
   const { schema, nullable } = resolve(raw, root);
   const kind = kindOf(schema);
   const field = { name, kind, schema, nullable, required: required.includes(name), initial: raw.default ?? undefined,
-    label: LABELS[name] ?? words(name), help: raw.description ?? schema.description ?? "" };
+    label: LABELS[name] ?? titleOf(name, raw) ?? words(name), help: raw.description ?? schema.description ?? "" };
   if (kind === "group") field.children = childrenOf(schema, root);
   if (kind === "rows") field.children = childrenOf(resolve(schema.items, root).schema, root);
   return field;

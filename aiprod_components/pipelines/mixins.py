@@ -1,0 +1,276 @@
+"""The groups of fields that a pipeline takes by inheriting from them, each with its checks.
+
+A field is declared here, or in the one pipeline that has it. The schemas of HTTP and the playground's form follow from the declaration,
+whose `title` labels it in the form. gRPC (`settings`), the client (`more`) and the command line (`--set`) pass any field on by its name.
+"""
+
+from collections.abc import Sequence
+from dataclasses import replace
+from itertools import pairwise
+from typing import TYPE_CHECKING, Annotated
+
+from pydantic import Field
+
+from aiprod_components.calls import EncodePrompt, EnhancePrompt, LoraUse
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.families.base import Family
+from aiprod_components.families.loras import LoraFile
+from aiprod_components.pipelines.camera import CAMERAS, choose_camera
+from aiprod_components.pipelines.field_types import UPSCALES, FirstFrame, LoraChoice, OneOf, Prompt, Upscale
+from aiprod_components.pipelines.video_request import VideoRequest, check_text
+from aiprod_components.plan import Input, PlanBuilder, Ref
+from aiprod_components.values import VideoShape
+
+if TYPE_CHECKING:  # so that planning does not load torch
+    from aiprod_components.tensors import PromptEmbeds
+
+MOST_LORAS = 8
+MOST_DRAFTS = 8
+RATE_SLACK = 0.02  # 23.976 counts as 24
+TEMPORAL = "temporal_upsampler"  # the network that puts frames between frames
+
+CONTAINERS = ("mp4", "png", "webp", "jpeg")
+SOUND_ALONE = " (m4a and wav are made by pipeline text_to_audio)"
+
+
+class Sized(VideoRequest, frozen=True):
+    """The result has pictures."""
+
+    height: int = Field(description="Height in pixels.")
+    width: int = Field(description="Width in pixels.")
+
+    @property
+    def video(self) -> VideoShape:
+        return VideoShape(self.num_frames, self.height, self.width, self.frame_rate)
+
+
+class Prompted(VideoRequest, frozen=True):
+    """A model reads the prompt."""
+
+    enhance_prompt: bool = Field(default=False, description="Let a language model rewrite the prompt first.")
+
+    @property
+    def negative(self) -> str | None:
+        """The negative prompt; None without guidance."""
+        return None
+
+    def check(self, family: Family) -> None:
+        super().check(family)
+        if self.enhance_prompt:
+            family.language_model()
+
+    def warnings_for(self, family: Family) -> list[str]:
+        negative = "" if self.negative in (None, family.sampling.negative_prompt) else self.negative
+        texts = dict.fromkeys((*self.prompts, negative))
+        said = [f"{cut}; shorten it: {text[:40]}…" for text in texts if (cut := family.truncation(text))]
+        trained = family.frame_rates
+        if self.has_pictures and trained and not any(abs(self.frame_rate / rate - 1) < RATE_SLACK for rate in trained):
+            rates = ", ".join(f"{rate:g}" for rate in trained)
+            said.append(f"{family.name} was trained at {rates} frames per second; at {self.frame_rate:g} its motion may jump")
+        return said
+
+    def chunk_prompts(self, family: Family) -> list[str]:
+        """The prompt of each chunk."""
+        return [self.prompt]
+
+    def encode_texts(self, steps: PlanBuilder, texts: list[Input[str]], *, alone: bool = False) -> list[Ref["PromptEmbeds"]]:
+        """Encode each different text once; `alone` leaves out the negative prompt."""
+        name, negative = ("prompt_alone", None) if alone else ("prompt", self.negative)
+        encoded: dict[Input[str], Ref[PromptEmbeds]] = {}
+        for text in texts:
+            if text not in encoded:
+                encoded[text] = steps.add(name if not encoded else f"{name}_{len(encoded) + 1}", EncodePrompt(text, negative))
+        return [encoded[text] for text in texts]
+
+    def texts(self, steps: PlanBuilder, family: Family) -> list[Input[str]]:
+        """The text of each chunk. An enhanced prompt continues the enhanced prompts before it."""
+        texts: list[Input[str]] = [*self.chunk_prompts(family)]
+        if not self.enhance_prompt:
+            return texts
+        enhanced: list[Input[str]] = []
+        for index, text in enumerate(texts):
+            name = "enhanced" if index == 0 else f"enhanced_{index + 1}"
+            enhanced.append(steps.add(name, EnhancePrompt(text, tuple(enhanced))))
+        return enhanced
+
+
+class FromPicture(Sized, frozen=True):
+    """The video can begin with a picture."""
+
+    image: FirstFrame | None = Field(default=None, description="Picture to use as the first frame.")
+    first_frame_model: str | None = Field(
+        default=None, description="Another model that makes the first frame, from the same prompt, instead of a given picture."
+    )
+
+    def check(self, family: Family) -> None:
+        super().check(family)
+        if self.first_frame_model is not None:  # `plan_video` takes it out
+            raise InvalidRequestError("first_frame_model needs a server that has both models; leave it out here", field="first_frame_model")
+        if self.image is not None and self.image.strength != 1 and (way_out := family.absent_fields.get("image_strength")):
+            raise InvalidRequestError(f"image_strength: {way_out}", field="image_strength")
+
+
+class WithLoras(VideoRequest, frozen=True):
+    """LoRAs change the pipeline's networks."""
+
+    loras: tuple[LoraChoice, ...] = Field(default=(), max_length=MOST_LORAS, description="LoRAs to apply, each with its scale.")
+
+    def check(self, family: Family) -> None:
+        super().check(family)
+        names = [lora.name for lora in self.loras]
+        if twice := next((name for name in names if names.count(name) > 1), None):
+            raise InvalidRequestError(f"loras names {twice!r} twice; give it one scale", field="loras")
+        for name in names:
+            file = family.lora(name)
+            if file.control is not None:
+                raise InvalidRequestError(
+                    f"lora {name!r} follows a reference video; say control={name!r} with a reference_video instead"
+                    f"{family.other_lora(name)}",
+                    field="loras",
+                )
+            if file.component not in (("denoiser", "refiner") if self.refines else ("denoiser",)):
+                raise InvalidRequestError(f"lora {name!r} changes the {file.component}, which {self.pipeline} does not use", field="loras")
+
+    def warnings_for(self, family: Family) -> list[str]:
+        others = [(lora.name, other) for lora in self.loras if (other := family.other_lora(lora.name))]
+        return super().warnings_for(family) + [f"lora {name!r} is that of {family.name} itself{other}" for name, other in others]
+
+    def camera_lora(self, named: Sequence[LoraFile], family: Family) -> LoraFile | None:
+        """The LoRA that moves the camera, if the request needs one beside those that it has `named`."""
+        return None
+
+    def loras_of(self, component: str, family: Family) -> tuple[LoraUse, ...]:
+        """The request's LoRAs for one network: those that it names, that of its camera, and those that these need."""
+        files = {family.lora(lora.name): lora.scale for lora in self.loras}
+        if camera := self.camera_lora(list(files), family):
+            files[camera] = 1.0
+        files = {family.lora(name): 1.0 for file, scale in files.items() if scale for name in file.needs} | files
+        return tuple(
+            LoraUse(file.name, scale) for file, scale in files.items() if component in (file.component, "refiner" if file.refines else None)
+        )
+
+
+class WithCamera(WithLoras, frozen=True):
+    """A LoRA can move the camera."""
+
+    camera: Annotated[str, OneOf(CAMERAS)] = Field(
+        default="auto", description="How the camera moves, by a LoRA of the model. `auto`: as the prompt says. `none`: without such a LoRA."
+    )
+
+    def camera_lora(self, named: Sequence[LoraFile], family: Family) -> LoraFile | None:
+        return choose_camera(self.camera, prompt=self.prompt, named=named, family=family)
+
+
+class WithFormat(Sized, frozen=True):
+    """A single frame can be a picture file."""
+
+    output_format: Annotated[str, OneOf(CONTAINERS, SOUND_ALONE)] = Field(
+        default_factory=lambda fields: "png" if fields.get("num_frames") == 1 else "mp4",
+        description="mp4; for a single frame png (the default) or webp, both lossless, or jpeg.",
+    )
+
+    def check(self, family: Family) -> None:
+        super().check(family)
+        if self.output_format != "mp4" and self.num_frames != 1:
+            message = f"output_format {self.output_format} is for a single frame; ask for mp4, or for one frame"
+            raise InvalidRequestError(message, field="output_format")
+
+
+class Chunked(WithFormat, WithCamera, FromPicture, Prompted, frozen=True):
+    """`ChunkRecorder` plans the video: it has any length, and the best of several drafts."""
+
+    double_frame_rate: bool = Field(default=False, description="Insert a frame between every two: same duration, twice the frame rate.")
+    next_prompts: tuple[Prompt, ...] = Field(
+        default=(), description="Prompts for the later chunks of a long video. The last one applies to the end."
+    )
+    extends: tuple[int, ...] = Field(
+        default=(),
+        description="Lengths in frames of the videos that this one extends, shortest first. Their frames are kept. Set for extensions.",
+    )
+    best_of: int = Field(
+        default=1,
+        ge=1,
+        le=MOST_DRAFTS,
+        description="Number of drafts, each from other noise. The model judges them, and finishes only the best.",
+    )
+    quality_threshold: float | None = Field(
+        default=None,
+        gt=0,
+        le=1,
+        allow_inf_nan=False,
+        description="Make one more draft if none has this score. The best is finished anyway, and a finding says if its score is lower.",
+    )
+
+    @property
+    def prompts(self) -> tuple[str, ...]:
+        return self.prompt, *self.next_prompts
+
+    @property
+    def finished_video(self) -> VideoShape:
+        return at_double_rate(self.video) if self.double_frame_rate else self.video
+
+    def check(self, family: Family) -> None:
+        super().check(family)
+        for text in self.next_prompts:
+            check_text(text, family=family, field="next_prompts")
+        self._check_extends(family)
+        chunks = len(self.spans(family))
+        if len(self.next_prompts) > chunks - 1:
+            raise InvalidRequestError(
+                f"next_prompts must be at most {chunks - 1} for {self.num_frames} frames, which are {chunks} chunks, "
+                f"got {len(self.next_prompts)}",
+                field="next_prompts",
+            )
+        if self.double_frame_rate and not family.has(TEMPORAL):
+            raise InvalidRequestError(
+                f"double_frame_rate needs weights that {family.name} has not; leave it out", field="double_frame_rate"
+            )
+        if self.double_frame_rate and self.num_frames == 1:
+            raise InvalidRequestError("double_frame_rate needs frames to put one between, and num_frames is 1", field="double_frame_rate")
+
+    def _check_extends(self, family: Family) -> None:
+        least = family.grid.frames_in(family.chaining.overlap)
+        for length, longer in pairwise((*self.extends, self.num_frames)):
+            if length < least:
+                raise InvalidRequestError(
+                    f"extends: an extension needs the last {least} frames of its source, which has only {length}; "
+                    f"choose one of {least} frames or more",
+                    field="extends",
+                )
+            if length >= longer or (length - 1) % family.grid.time:
+                raise InvalidRequestError(
+                    f"extends must be lengths of 1 + a multiple of {family.grid.time} that rise to less than num_frames "
+                    f"{self.num_frames}, got {', '.join(map(str, self.extends))}",
+                    field="extends",
+                )
+
+    def warnings_for(self, family: Family) -> list[str]:
+        said = super().warnings_for(family)
+        if self.camera == "auto" and self.next_prompts:
+            first, *later = (choose_camera("auto", prompt=text, named=(), family=family) for text in self.prompts)
+            if other := next((lora for lora in later if lora and lora != first), None):
+                said.append(f"a later prompt asks for lora {other.name!r}, but the first one decides the camera of the whole video")
+        return said
+
+    def spans(self, family: Family) -> list[tuple[int, int]]:
+        """For each chunk its first frame, and the first frame after it."""
+        return family.chaining.spans(self.num_frames, family.grid, frame_rate=self.frame_rate, extends=self.extends)
+
+    def chunk_prompts(self, family: Family) -> list[str]:
+        """`prompt`, then `next_prompts` in turn. The last one applies to the end."""
+        return [self.prompts[min(index, len(self.next_prompts))] for index in range(len(self.spans(family)))]
+
+
+class Upscaled(Chunked, frozen=True):
+    """A draft is upsampled and refined."""
+
+    upscale: Upscale = Field(default=2.0, description="Size of the video relative to its draft.")
+
+    @property
+    def space_multiple(self) -> int:
+        return UPSCALES[self.upscale][0]
+
+
+def at_double_rate(video: VideoShape) -> VideoShape:
+    """Return the shape with a frame between every two, and the same duration."""
+    return replace(video, num_frames=2 * video.num_frames - 1, frame_rate=2 * video.frame_rate)
