@@ -119,7 +119,7 @@ def download(
     variant: Annotated[Variant, typer.Option(help="Which file of the video.")] = Variant.VIDEO,
     server: ServerUrl = None,
 ) -> None:
-    """Download a finished video. A broken connection is continued."""
+    """Download a finished video. Interrupted downloads resume."""
     if output is not None:
         check_output(output)
     with Client(server) as client:

@@ -1,68 +1,52 @@
-"""The options of `aiprod generate` and `aiprod plan`: one for each field of VideoSettings"""
+"""The options of `aiprod generate` and `aiprod plan`: one for each field of VideoSettings, with its type and its line of the docstring"""
 
 import functools
 import inspect
 import json
 import re
 from collections.abc import Callable, Iterable
+from dataclasses import fields
 from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 
 from aiprod_client.errors import AiprodClientError
-from aiprod_client.settings import Keyframe, VideoSettings
+from aiprod_client.settings import Keyframe, Media, VideoSettings
 from aiprod_components.errors import InvalidRequestError
 
-# Setting -> its option. What is left out is the model family's default.
-OPTIONS: dict[str, Any] = {
-    "pipeline": Annotated[str | None, typer.Option(help="How the video is made; `aiprod plan` shows the steps.")],
-    "image": Annotated[Path | None, typer.Option(help="A picture (PNG, JPEG, WebP, AVIF, GIF) that the video begins with.")],
-    "image_strength": Annotated[float | None, typer.Option(help="How closely the first frame follows --image: above 0, at most 1.")],
-    "first_frame_model": Annotated[str | None, typer.Option(help="Another of the server's models, which makes the first frame.")],
-    "keyframes": Annotated[
-        list[str] | None, typer.Option("--keyframe", metavar="FRAME=FILE", help="A picture for a frame of the video. Can be repeated.")
-    ],
-    "reference_video": Annotated[Path | None, typer.Option(help="A video (mp4, mov, webm) that the new one follows.")],
-    "reference_strength": Annotated[float | None, typer.Option(help="How closely it follows it: above 0, at most 1.")],
-    "control": Annotated[str | None, typer.Option(help="What it follows of that video, such as flow. [default: canny, the edges]")],
-    "tracks": Annotated[
-        list[str] | None,
-        typer.Option("--track", metavar="FRAME:X,Y…", help='A path that a thing follows, in pixels: "0:30,64 32:100,64". Can be repeated.'),
-    ],
-    "control_strength": Annotated[float | None, typer.Option(help="How closely it follows the control, from 0 to 1.")],
-    "sound": Annotated[Path | None, typer.Option(help="A sound (wav, mp3, flac, ogg, m4a, aiff, mp4, …) that the pictures go with.")],
-    "camera": Annotated[str | None, typer.Option(help="A move of the camera, such as dolly_in or jib_up. [default: as the prompt says]")],
-    "loras": Annotated[
-        list[str] | None, typer.Option("--lora", metavar="NAME[=SCALE]", help="A LoRA of the family and its scale. Can be repeated.")
-    ],
-    "size": Annotated[str | None, typer.Option(metavar="WxH", help="Size in pixels, such as 128x128.")],
-    "num_frames": Annotated[int | None, typer.Option("--frames", help="Length in frames; 1 makes a picture.")],
-    "seconds": Annotated[float | None, typer.Option(help="Length in seconds, instead of --frames.")],
-    "fps": Annotated[float | None, typer.Option(help="Frames per second.")],
-    "seed": Annotated[int | None, typer.Option(help="The same seed and settings give the same frames.")],
-    "best_of": Annotated[int | None, typer.Option(help="How many drafts to make; the best is finished.")],
-    "quality_threshold": Annotated[float | None, typer.Option(help="Make one more draft if none has this score, from 0 to 1.")],
-    "num_inference_steps": Annotated[int | None, typer.Option("--steps", help="Denoising steps of the first stage.")],
-    "guidance_scale": Annotated[float | None, typer.Option(help="How closely the video follows the prompt; 1 turns guidance off.")],
-    "negative_prompt": Annotated[str | None, typer.Option(help="What the video should not show; '' turns the model's own off.")],
-    "output_format": Annotated[str | None, typer.Option(help="mp4; png, webp or jpeg for a picture; m4a or wav for sound.")],
-    "more": Annotated[
-        list[str] | None,
-        typer.Option("--set", metavar="FIELD=VALUE", help="Any other field of the API; the value is JSON or text. Can be repeated."),
-    ],
-    "model": Annotated[str | None, typer.Option(help="A model family, or FAMILY/PIPELINE.")],
+SETTINGS = {setting.name: setting.type for setting in fields(VideoSettings)}
+HELP = dict(re.findall(r"^ +(\w+): (.+)$", VideoSettings.__doc__ or "", re.MULTILINE))
+FILES = [name for name, kind in SETTINGS.items() if kind == Media | None]
+RENAMED = {
+    "num_frames": "frames",
+    "num_inference_steps": "steps",
+    "keyframes": "keyframe",
+    "tracks": "track",
+    "loras": "lora",
+    "more": "set",
+}
+FLAGS = {name: f"--{RENAMED.get(name, name).replace('_', '-')}" for name in SETTINGS}
+# Fields of the API -> the options by which a person at the terminal knows them. Plain words in a message stay as they are.
+NAMES = {name: flag for name, flag in FLAGS.items() if "_" in name or name in ("keyframes", "tracks")} | {"input_reference": "--image"}
+# Settings with several values -> how one is written, and the help.
+REPEATED = {
+    "keyframes": ("FRAME=FILE", "A picture for a frame of the video."),
+    "tracks": ("FRAME:X,Y…", 'A path that a thing follows, in pixels: "0:30,64 32:100,64".'),
+    "loras": ("NAME[=SCALE]", "A LoRA of the family and its scale."),
+    "more": ("FIELD=VALUE", "Any other field of the API; the value is JSON or text."),
 }
 
 
-# Fields of the API -> the options by which a person at the terminal knows them, where the names differ.
-NAMES = {name: f"--{name.replace('_', '-')}" for name in OPTIONS if "_" in name} | {
-    "num_frames": "--frames",
-    "num_inference_steps": "--steps",
-    "input_reference": "--image",
-    "keyframes": "--keyframe",
-    "tracks": "--track",
-}
+def _option(name: str) -> Any:
+    if name in REPEATED:
+        written, text = REPEATED[name]
+        return Annotated[list[str] | None, typer.Option(FLAGS[name], metavar=written, help=f"{text} Can be repeated.")]
+    text = re.sub(r"`(.*?)`", lambda quoted: FLAGS.get(quoted[1], quoted[1]), HELP[name])
+    return Annotated[Path | None if name in FILES else SETTINGS[name], typer.Option(FLAGS[name], help=text)]
+
+
+OPTIONS = {name: _option(name) for name in SETTINGS}
 
 
 def with_option_names(message: str) -> str:
@@ -85,7 +69,7 @@ def with_settings(command: Callable[..., None]) -> Callable[..., None]:
     @functools.wraps(command)
     def collect(**arguments: Any) -> None:
         chosen: dict[str, Any] = {name: arguments.pop(name) for name in OPTIONS}
-        chosen |= {name: _read(chosen[name], field=name) for name in ("image", "reference_video", "sound")}
+        chosen |= {name: _read(chosen[name], field=name) for name in FILES}
         chosen["keyframes"] = tuple(map(_keyframe, chosen["keyframes"] or []))
         chosen["tracks"] = tuple(map(_track, chosen["tracks"] or []))
         chosen["loras"] = _once(map(_lora, chosen["loras"] or []), option="--lora")

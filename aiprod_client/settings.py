@@ -1,6 +1,7 @@
 """settings of a video -> the body of an HTTP request
 
-The client needs no code of the server, so this list of settings is its own. tests/client/test_settings.py compares it with the server's.
+The client needs no code of the server: `more` passes any field on. A setting that has a name here is an option of the command line too,
+with its line of the docstring as help. tests/client/test_settings.py checks that the server knows each.
 """
 
 import base64
@@ -34,13 +35,13 @@ class Keyframe:
 
 @dataclass(frozen=True, kw_only=True)
 class VideoSettings:
-    """The settings of a video. What is left out is the model family's default.
+    """The settings of a video. What is left out is the model family's default. A file is given by its bytes or its path.
 
     Args:
-      model: A model family, or `FAMILY/PIPELINE`. `Client.models` lists them.
+      model: A model family, or `FAMILY/PIPELINE`.
       pipeline: How the video is made. By default the settings decide.
       size: `WIDTHxHEIGHT` in pixels, such as `128x128`.
-      num_frames: Length in frames.
+      num_frames: Length in frames; 1 makes a picture.
       seconds: Length in seconds, instead of `num_frames`.
       fps: Frames per second.
       num_inference_steps: Denoising steps of the first stage.
@@ -49,7 +50,7 @@ class VideoSettings:
       seed: The same seed and settings give the same frames.
       best_of: How many drafts to make; the best is finished.
       quality_threshold: Make one more draft if none has this score, from 0 to 1.
-      image: A picture that the video begins with: a PNG, JPEG, WebP, AVIF or GIF file, by its bytes or its path.
+      image: A picture that the video begins with: a PNG, JPEG, WebP, AVIF or GIF file.
       image_strength: How closely the first frame follows `image`: above 0, at most 1.
       first_frame_model: Another model, which makes the first frame instead of a given `image`.
       keyframes: Pictures for other frames.
