@@ -11,7 +11,7 @@ from typing import Any
 
 import httpx2
 
-from aiprod_client.backends import Backend
+from aiprod_client.backends import Backend, T
 from aiprod_client.errors import AiprodClientError, NoAnswerError
 from aiprod_client.responses import error_of
 from aiprod_client.retries import NO_DEADLINE, Deadline, Retries
@@ -69,7 +69,7 @@ class Connection:
     async def open(
         self, request: Request, *, deadline: Deadline = NO_DEADLINE, follow_redirects: bool = True
     ) -> AsyncIterator[httpx2.Response]:
-        """Give an answer whose body is to be read with `chunks`, and close it after the block. Of a refusal the body is there."""
+        """Give an answer to be read with `chunks` or `events`, and close it after the block. Of a refusal the body is there."""
         arguments = {
             "method": request.method,
             "url": request.path,
@@ -88,15 +88,21 @@ class Connection:
         finally:
             await answer.aclose()
 
-    async def chunks(self, answer: httpx2.Response, *, deadline: Deadline = NO_DEADLINE) -> AsyncIterator[bytes]:
+    def chunks(self, answer: httpx2.Response) -> AsyncIterator[bytes]:
         """Yield the body as it arrives."""
-        chunks = answer.aiter_bytes()
+        return self._read(answer, answer.aiter_bytes(), NO_DEADLINE)
+
+    def events(self, answer: httpx2.Response, *, deadline: Deadline) -> AsyncIterator[httpx2.ServerSentEvent]:
+        """Yield the body's server-sent events as they arrive."""
+        return self._read(answer, aiter(httpx2.EventSource(answer, max_event_size=None)), deadline)
+
+    async def _read(self, answer: httpx2.Response, parts: AsyncIterator[T], deadline: Deadline) -> AsyncIterator[T]:
         while True:
             with self._no_answer_errors(), self.backend.time_limit(answer, deadline.cap()):
-                chunk = await anext(chunks, None)
-            if chunk is None:
+                part = await anext(parts, None)
+            if part is None:
                 return
-            yield chunk
+            yield part
 
     @contextmanager
     def _no_answer_errors(self) -> Iterator[None]:

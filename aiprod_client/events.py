@@ -10,8 +10,7 @@ import httpx2
 from aiprod_client import routes
 from aiprod_client.connection import Connection
 from aiprod_client.errors import AiprodClientError, NoAnswerError
-from aiprod_client.event_stream import EventStream
-from aiprod_client.responses import read_video
+from aiprod_client.responses import event_of, read_video
 from aiprod_client.retries import NO_DEADLINE, Deadline
 from aiprod_client.video import Event, VideoEvent, VideoJob
 
@@ -69,9 +68,8 @@ async def _follow_while_there(connection: Connection, video: str | VideoJob, *, 
                 if answer.is_error or not answer.headers.get("content-type", "").startswith("text/event-stream"):
                     refusal = answer
                 else:
-                    events = EventStream()
-                    async for chunk in connection.chunks(answer, deadline=deadline):
-                        for event in events.feed(chunk):
+                    async for sent in connection.events(answer, deadline=deadline):
+                        if event := event_of(sent.event, sent.data):
                             last = event.job if isinstance(event, VideoEvent) else last
                             yield event
                         if last is not None and last.is_final:

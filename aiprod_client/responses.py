@@ -58,8 +58,8 @@ def video_of(record: dict[str, Any]) -> VideoJob:
 
 
 def event_of(kind: str, data: str) -> Event | None:
-    """Return an event, or None for a kind that this version of the client does not know."""
-    if kind not in ("video", "preview"):
+    """Return an event, or None for an empty one and for a kind that this version of the client does not know."""
+    if kind not in ("video", "preview") or not data:
         return None
     try:
         record = json.loads(data)

@@ -5,7 +5,6 @@ adds to the same trace, and the job's own span is written once, at its end. Open
 """
 
 import hashlib
-import re
 import secrets
 import time
 from collections.abc import Iterator, Mapping, Sequence
@@ -14,11 +13,10 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Any
 
-from deployments.telemetry.span_export import exporter
+from opentelemetry.trace import format_span_id, format_trace_id, get_current_span
+from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
-# W3C Trace Context, version 00. Later versions begin with the same fields.
-TRACEPARENT = re.compile(r"([0-9a-f]{2})-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})(-.*)?")
-LONGEST = 512  # characters; a longer header is ignored
+from deployments.telemetry.span_export import exporter
 
 
 @dataclass(frozen=True)
@@ -32,13 +30,8 @@ class TraceContext:
     @classmethod
     def parse(cls, header: str | None) -> "TraceContext | None":
         """Read a traceparent header. Return None if it is missing or invalid; the caller then starts a new trace, as W3C recommends."""
-        found = None if header is None or len(header) > LONGEST else TRACEPARENT.fullmatch(header.strip())
-        if found is None:
-            return None
-        version, trace_id, span_id, flags, more = found.groups()
-        if version == "ff" or (version == "00" and more) or not int(trace_id, 16) or not int(span_id, 16):
-            return None
-        return cls(trace_id, span_id, bool(int(flags, 16) & 1))
+        found = get_current_span(TraceContextTextMapPropagator().extract({"traceparent": header or ""})).get_span_context()
+        return cls(format_trace_id(found.trace_id), format_span_id(found.span_id), found.trace_flags.sampled) if found.is_valid else None
 
     @classmethod
     def new(cls, *, sampled: bool) -> "TraceContext":

@@ -8,7 +8,7 @@ from typing import Any
 import httpx2
 import pytest
 
-from deployments.api import http, watching
+from deployments.api import watching
 from deployments.api.answers import FILE_HEADERS, video_object
 from deployments.api.auth import Caller
 from deployments.jobs.records import Claim
@@ -78,19 +78,26 @@ def test_the_events_end_with_the_final_status(api: Api) -> None:
     name, data = answer.text.strip().split("\n")
     assert name == "event: video" and json.loads(data.removeprefix("data: "))["status"] == "completed"
     assert api.client().get(f"/v1/videos/{NOBODY}/events").status_code == 404
+    assert "no-store" in answer.headers["cache-control"]
+
+
+def test_the_head_of_a_stream_does_not_wait_for_its_video(api: Api) -> None:
+    answer = api.client().head(f"/v1/videos/{made(api)['id']}/events")
+    assert (answer.status_code, answer.headers["content-type"].partition(";")[0]) == (200, "text/event-stream")
+    assert api.client().head(f"/v1/videos/{NOBODY}/events").status_code == 404
 
 
 def test_a_stream_without_news_stays_open_until_its_video_is_deleted(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(http, "HEARTBEAT_SECONDS", 0.05)
+    monkeypatch.setattr("fastapi.routing._PING_INTERVAL", 0.05)  # FastAPI keeps this name for tests
     video, lines, server = made(api), list[str](), Server(api)
     server.start()
     with httpx2.stream("GET", f"{server.url}/v1/videos/{video['id']}/events", trust_env=False, timeout=30) as answer:
         for line in answer.iter_lines():
             lines.append(line)
-            if lines.count(": still here") == 2:
+            if lines.count(": ping") == 2:
                 api.storage.jobs.delete("local", video["id"])
     server.stop()
-    assert lines[0] == "event: video" and lines.count("event: video") == 1 and set(lines[2:]) == {"", ": still here"}
+    assert lines[0] == "event: video" and lines.count("event: video") == 1 and set(lines[2:]) == {"", ": ping"}
 
 
 def test_the_same_key_and_body_give_one_video_in_whatever_order_it_is_written(api: Api) -> None:
