@@ -1,6 +1,7 @@
 """Models say what may be asked of them, and plans what a request will take."""
 
 import json
+from dataclasses import replace
 from typing import Literal
 
 import pytest
@@ -10,7 +11,7 @@ from aiprod_components.calls import DecodeVideo, Denoise, Guidance, Sampling
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines import PIPELINES, pipelines_of
-from aiprod_components.pipelines.mixins import Prompted, Sized
+from aiprod_components.pipelines.mixins import Chunked
 from aiprod_components.plan import PlanBuilder
 from deployments.api.body import parse_json
 from deployments.api.catalogue import describe_plan, list_models
@@ -43,11 +44,11 @@ def test_the_models_say_all_that_may_be_asked() -> None:
     )
 
 
-class Sketch(Sized, Prompted, frozen=True):
+class Sketch(Chunked, frozen=True):
     """A pipeline that the reader has never heard of: one step, at a size of its own."""
 
     pipeline: Literal["sketch"] = "sketch"
-    roughness: int = Field(default=3, ge=1)
+    roughness: int = Field(default=3, ge=1, title="How rough")
 
     @property
     def space_multiple(self) -> int:
@@ -61,6 +62,7 @@ class Sketch(Sized, Prompted, frozen=True):
 
 def test_a_new_pipeline_is_asked_for_and_described_without_a_change_here(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(PIPELINES, "sketch", Sketch)
+    monkeypatch.setattr(type(FAMILY), "architecture", replace(FAMILY.architecture, pipelines=(*FAMILY.architecture.pipelines, "sketch")))
     reader = RequestReader({"miniature": FAMILY})
     body = {"model": "miniature/sketch", "prompt": "a ball", "roughness": 5}
     assert reader.read(parse_json(json.dumps(body).encode())).request.pipeline == "sketch"
@@ -68,6 +70,7 @@ def test_a_new_pipeline_is_asked_for_and_described_without_a_change_here(monkeyp
         reader.read(parse_json(json.dumps({**body, "roughness": 0}).encode()))
     (model,) = list_models(reader)["data"]
     assert model["pipelines"]["sketch"]["fields"]["properties"]["roughness"]["minimum"] == 1
+    assert model["pipelines"]["sketch"]["fields"]["properties"]["roughness"]["title"] == "How rough"
 
 
 def test_a_plan_says_its_work_before_it_is_done() -> None:

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import time
 from contextlib import aclosing
 from typing import Any
 
@@ -98,6 +99,18 @@ def test_a_stream_without_news_stays_open_until_its_video_is_deleted(api: Api, m
                 api.storage.jobs.delete("local", video["id"])
     server.stop()
     assert lines[0] == "event: video" and lines.count("event: video") == 1 and set(lines[2:]) == {"", ": ping"}
+
+
+def test_a_client_that_hangs_up_frees_its_stream(api: Api, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
+    monkeypatch.setattr("deployments.api.service.MOST_STREAMS", 1)
+    video, server, opened, end = made(api), Server(api), 0, time.monotonic() + 30
+    server.start()
+    while opened < 5 and time.monotonic() < end:
+        with httpx2.stream("GET", f"{server.url}/v1/videos/{video['id']}/events", trust_env=False, timeout=30) as answer:
+            opened += answer.status_code == 200 and next(answer.iter_lines()) == "event: video"
+    server.stop()
+    assert opened == 5
+    assert not [record for record in caplog.records if record.levelname == "ERROR"]
 
 
 def test_the_same_key_and_body_give_one_video_in_whatever_order_it_is_written(api: Api) -> None:

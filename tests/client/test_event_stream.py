@@ -1,9 +1,13 @@
 """bytes, cut anywhere -> events"""
 
+import httpx2
 import pytest
 
 from aiprod_client import AiprodClientError, PreviewEvent, VideoEvent
-from aiprod_client.event_stream import EventStream
+from aiprod_client.backends import BlockingBackend, run_each
+from aiprod_client.connection import Connection
+from aiprod_client.responses import event_of
+from aiprod_client.retries import NO_DEADLINE, NO_RETRIES
 
 SENT = (
     b": a comment\r\n\r\n"
@@ -19,9 +23,15 @@ SENT = (
 
 
 def seen(*chunks: bytes) -> list[str | PreviewEvent]:
-    decoder = EventStream()
-    events = [event for chunk in chunks for event in decoder.feed(chunk)]
-    return [f"{event.job.id} {event.job.prompt}" if isinstance(event, VideoEvent) else event for event in events]
+    async def body():
+        for chunk in chunks:
+            yield chunk
+
+    connection = Connection(BlockingBackend, "http://127.0.0.1", api_key="", timeout=1, retries=NO_RETRIES)
+    request = httpx2.Request("GET", connection.server)
+    answer = httpx2.Response(200, headers={"content-type": "text/event-stream"}, content=body(), request=request)
+    events = [event_of(sent.event, sent.data) for sent in run_each(connection.events(answer, deadline=NO_DEADLINE))]
+    return [f"{event.job.id} {event.job.prompt}" if isinstance(event, VideoEvent) else event for event in events if event]
 
 
 EXPECTED = ["video_1 été", "video_2 None", PreviewEvent(b"ABC", "image/png")]
@@ -36,10 +46,9 @@ def test_it_does_not_matter_where_the_bytes_are_cut(size: int) -> None:
     assert seen(*(SENT[start : start + size] for start in range(0, len(SENT), size))) == EXPECTED
 
 
-def test_an_event_is_there_as_soon_as_it_is_whole() -> None:
-    decoder = EventStream()
-    assert list(decoder.feed(b'event: video\ndata: {"id": "video_1", "status": "queued"}\n')) == []
-    assert len(list(decoder.feed(b"\n"))) == 1
+def test_an_event_may_have_megabytes() -> None:
+    (preview,) = seen(b'event: preview\ndata: {"image": "data:image/png;base64,' + b"QUJD" * 500_000 + b'"}\n\n')
+    assert preview == PreviewEvent(b"ABC" * 500_000, "image/png")
 
 
 @pytest.mark.parametrize(
@@ -54,5 +63,5 @@ def test_an_event_is_there_as_soon_as_it_is_whole() -> None:
 )
 def test_an_event_that_says_nothing_is_refused(event: bytes) -> None:
     with pytest.raises(AiprodClientError) as raised:
-        list(EventStream().feed(event))
+        seen(event)
     assert raised.value.code == "not_aiprod"

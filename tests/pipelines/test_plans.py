@@ -301,7 +301,7 @@ def test_a_request_chooses_its_schedule(scheduler: str):
     assert len(sigmas) == 7 and sigmas[0] == 1.0 and sigmas[-1] == 0.0
 
 
-def test_an_addition_of_a_pipeline_is_one_file_and_one_line(monkeypatch: pytest.MonkeyPatch, tmp_path: Path):
+def test_an_addition_of_a_pipeline_is_one_file_and_its_name_in_two_tables(monkeypatch: pytest.MonkeyPatch, tmp_path: Path):
     (tmp_path / "slideshow").mkdir()
     (tmp_path / "slideshow" / "__init__.py").write_text(
         '''"""prompt -> latents -> video: a pipeline that this house does not know"""
@@ -326,6 +326,7 @@ class Slideshow(Sized, Prompted, frozen=True):
     )
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.setitem(PIPELINES, "slideshow", importlib.import_module("slideshow").Slideshow)
+    monkeypatch.setattr(type(FAMILY), "architecture", replace(FAMILY.architecture, pipelines=(*FAMILY.architecture.pipelines, "slideshow")))
     plan = plan_of(pipeline="slideshow", pace=5)
     assert line(plan) == "prompt:text_encoder() draft:denoiser(prompt) video:vae_decoder(draft)"
     assert calls_of(plan)["draft"].sampling.network_calls == 5
