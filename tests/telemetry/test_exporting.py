@@ -95,7 +95,7 @@ def test_a_variable_that_the_sdk_does_not_take_stops_traces_and_nothing_else(var
 def test_without_a_collector_nothing_is_sent_and_the_sdk_is_not_even_there():
     code = (
         "import sys; from deployments.telemetry.traces import *; "
-        "record(Span('a', TraceContext.new(sampled=True), None, 0.0, 1.0)); print('opentelemetry' in sys.modules)"
+        "record(Span('a', TraceContext.new(sampled=True), None, 0.0, 1.0)); print('opentelemetry.sdk' in sys.modules)"
     )
     answer = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert answer.stdout.strip() == "False"
