@@ -114,8 +114,7 @@ def _tell_end(run: "Run", result: Path) -> None:
     err.say(f"{result} is ready; {run.folder / 'report.html'} shows the samples")
     recipe, spoken = run.recipe, shlex.quote(run.used[0].row.caption)
     if recipe.kind == "lora":
-        model = "" if recipe.model == "miniature" else f" --model {recipe.model}"
-        err.say(f"running servers know it already: aiprod generate {spoken} --lora {recipe.name}{model}")
+        err.say(f"running servers know it already: aiprod generate {spoken} --lora {recipe.name} --model {recipe.model}")
 
 
 def _add(wishes: dict[str, Any], setting: str) -> None:

@@ -21,6 +21,7 @@ import torch
 import yaml
 
 from aiprod_components.architectures import make_family
+from aiprod_components.families.training import Placement
 from aiprod_components.lab.dataset import FIRST_HELD_OUT_SEED, FRAME_RATE, clips_of, scenes_of
 from aiprod_components.lab.world.captions import write_caption
 from aiprod_components.lab.world.scenes import SceneMix
@@ -31,9 +32,9 @@ from aiprod_components.models.lora import read_lora
 from aiprod_components.training.data.cache import Cache, Example, default_cache
 from aiprod_components.training.data.check import check_clips
 from aiprod_components.training.data.rows import read_rows
+from aiprod_components.training.hooks import hooks_of, pattern_of
 from aiprod_components.training.tuning.adapters import Adapters
 from aiprod_components.training.tuning.flow import Flow
-from aiprod_components.training.tuning.networks import open_network, pattern_of
 from aiprod_components.training.tuning.phases import plan_phases
 from aiprod_components.training.tuning.planning import make_recipe
 from aiprod_components.training.tuning.recipe import TuningRecipe, open_family
@@ -139,10 +140,10 @@ def errors_of(
     plain = {"data": "held-out", "denoiser": denoiser, "caption_dropout": 0, "given": {"first_frame": 0}}
     recipe = make_recipe(WISHES | plain, make_family("miniature"))
     family, everything = open_family(recipe), [example for examples in held_out.values() for example in examples]
-    network = open_network(family, device=CPU, checkpointing=False)
+    network = hooks_of(family).network(family, Placement(CPU))
     if lora is not None:
         trained, file = lora
-        Adapters(network.module, modules=pattern_of(trained.layers, network.layers), rank=trained.rank).set_lora(read_lora(file))
+        Adapters(network.module, modules=pattern_of(trained.layers, family), rank=trained.rank).set_lora(read_lora(file))
     prompts = Cache(default_cache(), family, device=CPU).encode_texts((each.caption for each in everything), watch=lambda done: None)
     flow = Flow(recipe, family, network, everything, prompts)
     return {

@@ -6,10 +6,13 @@ A record is read without torch. So it names its code by paths, which are importe
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pkgutil import resolve_name
-from typing import Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from aiprod_components.families.options import Options
 from aiprod_components.plan import Plan
+
+if TYPE_CHECKING:
+    from aiprod_components.families.training import Training
 
 F = TypeVar("F")
 T = TypeVar("T")
@@ -85,7 +88,7 @@ class Architecture(Generic[F]):
     refusal: str = "{option} is no option of {name}; its options are {options}"
     without_weights: Lazy[Callable[[str, Mapping[str, Any]], F]] | None = None
     outline: Lazy[Callable[[F], F]] | None = None
-    training: Lazy[Any] | None = None
+    training: "Lazy[Training[F]] | None" = None
     convert: Lazy[Callable[..., list[str]]] | None = None
     warnings: Lazy[Callable[[F, Any, Plan], list[str]]] | None = None
     sound_is_optional: bool = False

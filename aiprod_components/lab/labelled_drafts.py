@@ -22,7 +22,6 @@ from aiprod_components.lab.judge.background import read_background
 from aiprod_components.lab.judge.reading import UNEXPLAINED
 from aiprod_components.lab.judge.segmentation import find_objects, keep_largest_blob, pool
 from aiprod_components.lab.judge.tracker import match_shapes, track_things
-from aiprod_components.lab.latent_cache import save_whole
 from aiprod_components.lab.quality.examiner import Examiner, judge_clip
 from aiprod_components.lab.world.captions import Caption, write_caption
 from aiprod_components.lab.world.scenes import SHAPES, SceneMix
@@ -31,6 +30,7 @@ from aiprod_components.media.frames import to_bytes
 from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import fill
 from aiprod_components.tensors import Latents
+from aiprod_components.training.data.cache import save_whole
 
 BATCH = 8
 

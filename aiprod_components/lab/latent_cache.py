@@ -8,7 +8,7 @@ from typing import Any
 
 import torch
 from jaxtyping import Float, UInt8
-from safetensors.torch import load_file, save_file
+from safetensors.torch import load_file
 from torch import Tensor
 
 from aiprod_components.lab.control_clips import control_clips
@@ -17,6 +17,7 @@ from aiprod_components.lab.world.scenes import SceneMix
 from aiprod_components.media.frames import to_unit
 from aiprod_components.models.checkpoint import load_model
 from aiprod_components.models.video_vae import VideoVAE, VideoVAEConfig
+from aiprod_components.training.data.cache import save_whole
 from aiprod_components.training.precision import autocast, fastest_dtype
 
 CHUNK = 8
@@ -62,14 +63,6 @@ def open_cache(folder: Path, clips: ClipSet, *, weights: Path, device: str) -> F
                 chunks.append(vae.encode(frames.to(device)).half().cpu().contiguous())
         save_whole({"latents": torch.cat(chunks)}, file)
     return load_file(file)["latents"]
-
-
-def save_whole(tensors: dict[str, Tensor], file: Path) -> None:
-    """Write tensors so that an interrupted run leaves no incomplete file of that name."""
-    file.parent.mkdir(parents=True, exist_ok=True)
-    partial = file.with_suffix(".partial")
-    save_file(tensors, partial)
-    partial.replace(file)
 
 
 def _digest(vae: Path, mix: SceneMix) -> str:

@@ -21,7 +21,6 @@ from aiprod_components.calls import Denoise, EncodePrompt, Pin, Sampling
 from aiprod_components.diffusion.schedulers import shifted_flow
 from aiprod_components.families.base import Family
 from aiprod_components.lab.dataset import clips_of, scenes_of, step_rng
-from aiprod_components.lab.latent_cache import save_whole
 from aiprod_components.lab.world.captions import write_caption
 from aiprod_components.lab.world.grammar import LANGUAGES
 from aiprod_components.lab.world.scenes import SceneMix
@@ -29,6 +28,7 @@ from aiprod_components.local import NoProgress
 from aiprod_components.media.frames import to_unit
 from aiprod_components.models.video_vae import VideoVAE
 from aiprod_components.tensors import Latents
+from aiprod_components.training.data.cache import save_whole
 from aiprod_components.training.precision import autocast, fastest_dtype
 from aiprod_components.values import VideoShape
 

@@ -23,13 +23,14 @@ from safetensors.torch import save_file
 
 from aiprod_components.architectures.ltx2.family import ltx2_without_weights
 from aiprod_components.architectures.ltx2.options import LTX2Options
+from aiprod_components.families.training import Placement
 from aiprod_components.training.data.cache import Example
 from aiprod_components.training.data.check import Clip
 from aiprod_components.training.data.rows import Row
+from aiprod_components.training.hooks import hooks_of, pattern_of
 from aiprod_components.training.tuning.adapters import Adapters
 from aiprod_components.training.tuning.flow import UNPROMPTED, Flow
 from aiprod_components.training.tuning.loop import Loop
-from aiprod_components.training.tuning.networks import open_network, pattern_of
 from aiprod_components.training.tuning.planning import fit_memory, make_recipe
 from aiprod_components.training.tuning.recipe import TuningRecipe
 from aiprod_components.values import VideoShape
@@ -89,8 +90,8 @@ def time_steps(recipe: TuningRecipe, family: RandomLTX2, video: VideoShape, *, f
     prompt = prompt_of(family)
     save_file({part: getattr(prompt, part) for part in ("embeds", "audio_embeds", "mask")}, folder / "prompt")
     example = Example("random", UNPROMPTED, video, folder / "video", sound=folder / "sound")
-    network = open_network(family, device=device, checkpointing=recipe.checkpointing, fetched=recipe.fetched)
-    adapters = Adapters(network.module, modules=pattern_of(recipe.layers, network.layers), rank=recipe.rank).to(device)
+    network = hooks_of(family).network(family, Placement(device, recipe.checkpointing, recipe.offloaded))
+    adapters = Adapters(network.module, modules=pattern_of(recipe.layers, family), rank=recipe.rank).to(device)
     flow = Flow(recipe, family, network, [example], {UNPROMPTED: folder / "prompt"}, adapters)
     ends = list[float]()  # a step reads its loss last, and so waits for the GPU
     Loop(recipe, flow, adapters, folder=folder).run(watch=lambda step, figures: ends.append(time.perf_counter()))

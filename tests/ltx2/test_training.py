@@ -13,15 +13,15 @@ from diffusers.models.transformers.transformer_ltx2 import LTX2VideoTransformer3
 from safetensors.torch import load_file
 
 from aiprod_components.architectures.ltx2.family import LTX2Family
-from aiprod_components.architectures.ltx2.training import LTX2Network
+from aiprod_components.architectures.ltx2.training import TRAINING, LTX2Network
 from aiprod_components.errors import AiprodError
+from aiprod_components.families.training import Placement
 from aiprod_components.kernels.float8 import NARROW
 from aiprod_components.models.lora import read_lora, weight_shapes
 from aiprod_components.tensors import PromptEmbeds
 from aiprod_components.training.data.check import Clip
 from aiprod_components.training.data.rows import Row
 from aiprod_components.training.tuning.adapters import Adapters
-from aiprod_components.training.tuning.networks import pattern_of
 from aiprod_components.training.tuning.planning import fit_memory, make_recipe, plan_run
 from aiprod_components.training.tuning.run import carry_out
 from aiprod_components.values import VideoShape
@@ -34,7 +34,7 @@ from tests.training.test_tuning import Quiet
 
 CPU = torch.device("cpu")
 VIDEO = VideoShape(17, 64, 64, 24.0)
-LAYERS = pattern_of(["video"], LTX2Network.layers)
+LAYERS = TRAINING.layers["video"]
 TINY: dict[str, Any] = {
     "model": "ltx2",
     "trigger": "zorb",
@@ -79,9 +79,9 @@ def test_diffusers_loads_the_whole_lora_and_computes_the_same(
     assert [sample.parent.name for sample in sorted(file.parent.rglob("*.mp4"))] == ([] if control else ["000005", "without"])
     family = family_of(weights, precision="float32", loras=str(file.parent))
     assert (family.lora("zorb").control, family.lora("zorb").downscale) == (control, 1 if control is None else 2)
-    ours, theirs = (LTX2Network(family, device=CPU, checkpointing=False) for _ in range(2))
+    ours, theirs = (LTX2Network(family, Placement(CPU)) for _ in range(2))
     before = answer(ours, with_sound=True)
-    Adapters(ours.module, modules=LTX2Network.layers["both"], rank=2).set_lora(read_lora(file))
+    Adapters(ours.module, modules=TRAINING.layers["both"], rank=2).set_lora(read_lora(file))
     state = LTX2LoraLoaderMixin.lora_state_dict(cast(Any, load_file(file)))
     cast(Any, theirs.module).load_lora_adapter(state, prefix="transformer")
     loaded = [name for name, _ in theirs.module.named_parameters() if "lora_" in name]
@@ -92,7 +92,7 @@ def test_diffusers_loads_the_whole_lora_and_computes_the_same(
 
 
 def test_a_reference_is_seen_and_nothing_is_predicted_for_it(folder_of: FolderOf) -> None:
-    network = LTX2Network(family_of(folder_of("2.3"), precision="float32"), device=CPU, checkpointing=False)
+    network = LTX2Network(family_of(folder_of("2.3"), precision="float32"), Placement(CPU))
     plain, following = answer(network), answer(network, reference=torch.randn(1, 128, 3, 1, 1))
     assert plain.shape == following.shape == (1, 12, 128)
     assert not torch.allclose(plain, following, atol=1e-3)
@@ -102,7 +102,7 @@ def test_a_reference_is_seen_and_nothing_is_predicted_for_it(folder_of: FolderOf
 def test_recomputing_blocks_and_keeping_weights_otherwise_leave_gradients_as_they_are(version: str, folder_of: FolderOf) -> None:
     """But for what float8 rounds."""
     gradients = list[torch.Tensor]()
-    for checkpointing, precision, fetched in (
+    for checkpointing, precision, offloaded in (
         (False, "float32", False),
         (True, "float32", False),
         (True, "float32", True),
@@ -110,7 +110,7 @@ def test_recomputing_blocks_and_keeping_weights_otherwise_leave_gradients_as_the
         (True, "float8", True),
     ):
         family = family_of(folder_of(version), precision=precision)
-        network = LTX2Network(family, device=CPU, checkpointing=checkpointing, fetched=fetched)
+        network = LTX2Network(family, Placement(CPU, checkpointing, offloaded))
         assert (cast(Any, network.module).transformer_blocks[0].attn1.to_q.weight.dtype == NARROW) == (precision == "float8")
         torch.manual_seed(0)
         adapters = Adapters(network.module, modules=LAYERS, rank=2)
@@ -145,12 +145,12 @@ def test_small_gpus_have_the_weights_in_float8_or_in_main_memory(
             fit_memory(recipe, family, clips)
     else:
         fitted, _ = fit_memory(recipe, family, clips)
-        assert (fitted.stored_as, fitted.fetched) == way
+        assert (fitted.stored_as, fitted.offloaded) == way
 
 
 @pytest.mark.parametrize(
     ("wishes", "said"),
-    [({"kind": "full", "fetched": True}, "fetched weights cannot be trained"), ({"trained_as": "bfloat16"}, "trained_as is for --full")],
+    [({"kind": "full", "fetched": True}, "offloaded weights cannot be trained"), ({"trained_as": "bfloat16"}, "trained_as is for --full")],
 )
 def test_a_way_to_keep_weights_that_does_not_suit_the_run_is_refused(wishes: dict[str, Any], said: str, folder_of: FolderOf) -> None:
     with pytest.raises(AiprodError, match=said):

@@ -17,6 +17,7 @@ from aiprod_components.architectures.ltx2.latents import Normalization, audio_to
 from aiprod_components.architectures.ltx2.training import LTX2Network
 from aiprod_components.calls import Denoise, EncodeSound, Guidance, Sampling
 from aiprod_components.errors import AiprodError
+from aiprod_components.families.training import Placement
 from aiprod_components.local import LocalStages, NoProgress
 from aiprod_components.media.films import watch_film
 from aiprod_components.models.lora import read_lora
@@ -125,7 +126,7 @@ def test_training_asks_the_network_as_the_denoiser_does(cached: Cached) -> None:
     state = stage.start(Denoise(prompt, VIDEO, Sampling((1.0, 0.5, 0.0), Guidance(), seed=0, audio_guidance=Guidance())))
     (stepped,) = stage.step([state])
     before, after = (torch.cat([each.pictures.x, each.sound.x], dim=1) for each in (state, stepped))
-    noisy, network = grid_of(state.pictures.x, shape=(3, 2, 2)), LTX2Network(run.family, device=CPU, checkpointing=False)
+    noisy, network = grid_of(state.pictures.x, shape=(3, 2, 2)), LTX2Network(run.family, Placement(CPU))
     with torch.no_grad():
         levels = torch.ones_like(noisy[:, :1])
         velocity = network.predict(noisy, levels=levels, prompts=[prompt], video=VIDEO, reference=None, sound=state.sound.x)
@@ -189,9 +190,9 @@ def test_sound_that_cannot_be_learnt_is_refused(wishes: dict[str, Any], said: st
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("divided", [False, True])
-def test_two_ranks_train_loud_and_muted_clips_as_one_process_does(divided: bool, plan: Planner, tmp_path: Path) -> None:
-    alone, together = (plan(tmp_path / name, steps=10, divided=divided) for name in ("one", "two"))
+@pytest.mark.parametrize("sharded", [False, True])
+def test_two_ranks_train_loud_and_muted_clips_as_one_process_does(sharded: bool, plan: Planner, tmp_path: Path) -> None:
+    alone, together = (plan(tmp_path / name, steps=10, sharded=sharded) for name in ("one", "two"))
     carry_out(alone, watcher=Quiet())
     train_together(together, meeting=tmp_path / "meeting")
     assert losses(together.folder) == pytest.approx(losses(alone.folder), rel=1e-4)

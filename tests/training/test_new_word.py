@@ -1,16 +1,30 @@
 """What a LoRA learns of a new word leaves prompts without it as they are."""
 
+import random
 from collections.abc import Iterable
 
 import torch
 
 from aiprod_components.architectures import make_family
 from aiprod_components.calls import EncodePrompt
+from aiprod_components.lab.dataset import scenes_of
+from aiprod_components.lab.world.captions import write_caption
+from aiprod_components.lab.world.scenes import SceneMix
 from aiprod_components.local import NoProgress
 from aiprod_components.stages import make_stage
 from aiprod_components.tensors import PromptEmbeds
 from aiprod_components.training.tuning.new_word import word_direction
-from aiprod_components.training.tuning.ordinary_prompts import ordinary_prompts
+from aiprod_components.training.tuning.planning import make_recipe
+
+
+def ordinary_prompts() -> tuple[str, ...]:
+    return make_recipe({"data": "clips", "trigger": "zorb"}, make_family("miniature")).preservation.prompts
+
+
+def test_the_ordinary_prompts_of_the_miniature_are_those_that_its_world_writes():
+    scenes = scenes_of(range(64), mix=SceneMix(two_objects=0.25, patterns=0.25))
+    written = [write_caption(scene, language="en", rng=random.Random(seed)).text for seed, scene in enumerate(scenes)]
+    assert list(ordinary_prompts()) == written, "write these lines into aiprod_components/miniature/ordinary_prompts.txt"
 
 
 def test_a_new_word_is_told_from_prompts_that_lack_it():
@@ -23,7 +37,7 @@ def test_a_new_word_is_told_from_prompts_that_lack_it():
         f"a {size} zorb {motion} on a {ground} background"
         for size, motion, ground in (("big", "spins", "teal"), ("small", "bounces slowly", "black"), ("medium", "grows", "white"))
     ]
-    direction = word_direction(encode(told * 4), encode(ordinary_prompts("miniature")))
+    direction = word_direction(encode(told * 4), encode(ordinary_prompts()))
     with_it, without = (
         [float((prompt.embeds @ direction.T).abs().max()) for prompt in encode(prompts)]
         for prompts in (

@@ -10,7 +10,8 @@ import torch.distributed as dist
 from safetensors.torch import load_file
 
 from aiprod_components.architectures import make_family
-from aiprod_components.training.tuning.networks import open_network
+from aiprod_components.families.training import Placement
+from aiprod_components.training.hooks import hooks_of
 from aiprod_components.training.tuning.planning import Run, plan_run
 from aiprod_components.training.tuning.run import carry_out
 from tests.forked import forked_after
@@ -29,7 +30,7 @@ def take_part(run: Run, rank: int, meeting: str) -> None:
 
 
 def train_together(run: Run, *, meeting: Path) -> None:
-    # Torch imports the first two when an optimizer is made and weights are divided: seconds in each process.
+    # Torch imports the first two when an optimizer is made and weights are sharded: seconds in each process.
     forked = forked_after("torch._dynamo", "torch.distributed.fsdp", "aiprod_components.training.tuning.run", "tests.training.test_ranks")
     processes = [forked.Process(target=take_part, args=(run, rank, str(meeting))) for rank in range(RANKS)]
     for process in processes:
@@ -47,8 +48,8 @@ def losses(folder: Path) -> list[float]:
     "wishes",
     [
         pytest.param({"steps": 3}, id="lora"),
-        pytest.param({"divided": True, "steps": 2}, id="lora-on-divided-weights"),
-        pytest.param(FULL | {"divided": True}, id="divided-weights", marks=pytest.mark.slow),
+        pytest.param({"sharded": True, "steps": 2}, id="lora-on-sharded-weights"),
+        pytest.param(FULL | {"sharded": True}, id="sharded-weights", marks=pytest.mark.slow),
         pytest.param({"steps": 50}, id="50-steps", marks=pytest.mark.slow),
     ],
 )
@@ -59,7 +60,7 @@ def test_two_ranks_do_what_one_process_does_with_all_clips_of_a_step(wishes: dic
     )
     result = carry_out(alone, watcher=Quiet())
     train_together(together, meeting=tmp_path / "meeting")
-    if together.recipe.kind == "full":  # once more, from the last checkpoint, which is divided anew
+    if together.recipe.kind == "full":  # once more, from the last checkpoint, which is sharded anew
         train_together(together, meeting=tmp_path / "again")
     assert losses(tmp_path / "two") == pytest.approx(losses(tmp_path / "one"), rel=1e-4)
     file = "denoiser.safetensors" if result.is_dir() else result.name
@@ -70,7 +71,8 @@ def test_two_ranks_do_what_one_process_does_with_all_clips_of_a_step(wishes: dic
         torch.testing.assert_close(theirs[name].float(), ours[name].float(), rtol=2e-2, atol=2e-3)
 
 
-@pytest.mark.parametrize(("divided", "place"), [(False, "meta"), (True, "cpu")])
-def test_weights_that_will_be_divided_are_not_moved_to_the_device_whole(divided: bool, place: str):
-    network = open_network(make_family("miniature"), device=torch.device("meta"), checkpointing=False, divided=divided)
+@pytest.mark.parametrize(("sharded", "place"), [(False, "meta"), (True, "cpu")])
+def test_weights_that_will_be_sharded_are_not_moved_to_the_device_whole(sharded: bool, place: str):
+    family = make_family("miniature")
+    network = hooks_of(family).network(family, Placement(torch.device("meta"), sharded=sharded))
     assert {weight.device.type for weight in network.module.parameters()} == {place}

@@ -23,6 +23,7 @@ from typer.testing import CliRunner, Result
 
 from aiprod_cli.main import app
 from aiprod_components.architectures import make_family
+from aiprod_components.architectures.aiprod import training as backbone_training
 from aiprod_components.calls import Denoise, Refine
 from aiprod_components.errors import AiprodError
 from aiprod_components.media.decode import decode_video
@@ -127,6 +128,21 @@ def test_another_recipe_or_other_clips_do_not_go_on_with_a_run(clips: Path, trai
             planned(clips, trained.parent)
     finally:
         (clips / "0.txt").write_text("a square, take 0")
+
+
+def test_sharded_and_offloaded_are_known_by_their_other_names(clips: Path, tmp_path: Path) -> None:
+    write_recipe(planned(clips, tmp_path, sharded=True).recipe, tmp_path)
+    file = tmp_path / "recipe.yaml"
+    file.write_text(file.read_text().replace("sharded:", "divided:").replace("offloaded:", "fetched:"))
+    assert planned(clips, tmp_path, divided=True).recipe.sharded
+    with pytest.raises(AiprodError, match="was begun with sharded True and not False"):
+        planned(clips, tmp_path, divided=False)
+
+
+def test_a_model_without_training_hooks_is_refused() -> None:
+    family = make_family("far", url="http://127.0.0.1:9", engine="vllm-omni", model="wan")
+    with pytest.raises(AiprodError, match="far can be served but not trained here; choose --model from miniature, aiprod, ltx2"):
+        make_recipe({"data": "clips"}, family)
 
 
 def test_a_run_that_was_begun_before_words_had_factors_goes_on(clips: Path, trained: Path, tmp_path: Path) -> None:
@@ -279,9 +295,9 @@ def test_two_commands_do_not_train_in_one_folder(clips: Path, tmp_path: Path) ->
     ("setting", "said"),
     [
         ("steps=[", "'steps=[' has no value that can be read; close its brackets and quotes"),
-        ("sound=true", "sound is trained for ltx2 alone, not for miniature; leave it out"),
-        ("stored_as=bfloat16", "stored_as is for ltx2 alone, not for miniature; leave it out"),
-        ("fetched=true", "fetched is for ltx2 alone, not for miniature; leave it out"),
+        ("sound=true", "miniature cannot be trained with the option sound; leave it out"),
+        ("stored_as=bfloat16", "miniature cannot be trained with the option stored_as; leave it out"),
+        ("fetched=true", "miniature cannot be trained with the option offloaded; leave it out"),
         ("size.num_frames=1", "fits none of the trained sizes; raise size.num_frames"),
         ("layers=[]", "layers is empty; choose from attention, text, "),
         ("size=64 size.width=64", "'size.width=64' sets a part of size, which is 64; leave one out"),
@@ -386,13 +402,13 @@ def test_all_weights_can_be_trained(clips: Path, tmp_path: Path) -> None:
 
 
 def test_a_run_that_is_killed_while_it_writes_its_weights_has_not_ended(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    family, save = make_family("miniature"), export.save_model
+    family, save = make_family("miniature"), backbone_training.save_model
 
     def be_killed(network: Any, path: Path, **options: Any) -> None:
         save(network, path, **options)
         raise Killed
 
-    monkeypatch.setattr(export, "save_model", be_killed)
+    monkeypatch.setattr(backbone_training, "save_model", be_killed)
     with pytest.raises(Killed):
         export.export_weights(family.load("denoiser"), tmp_path, family=family)
     assert not family.file_of("denoiser", tmp_path).exists()

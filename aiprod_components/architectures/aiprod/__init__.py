@@ -27,6 +27,7 @@ ARCHITECTURE = Architecture[Family](
     },
     pipelines=SAMPLED,
     outline=Lazy(f"{__name__}.family:outline"),
+    training=Lazy(f"{__name__}.training:TRAINING"),
     warnings=Lazy(f"{__name__}.warnings:warn_of_request"),
     sound_is_optional=True,
 )

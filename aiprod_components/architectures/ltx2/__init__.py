@@ -31,5 +31,6 @@ ARCHITECTURE = Architecture[Family](
     pipelines=SAMPLED,
     without_weights=Lazy(f"{__name__}.family:guess_family"),
     outline=Lazy(f"{__name__}.outline:outline"),
+    training=Lazy(f"{__name__}.training:TRAINING"),
     convert=Lazy(f"{__name__}.convert:convert_file"),
 )

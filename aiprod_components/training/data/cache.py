@@ -10,27 +10,24 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from functools import cached_property
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
 
 import torch
 from jaxtyping import Float
-from safetensors.torch import load_file
+from safetensors.torch import load_file, save_file
 from torch import Tensor
 
-from aiprod_components.architectures.ltx2.family import LTX2Family
-from aiprod_components.architectures.ltx2.latents import Normalization, audio_grid_of, audio_tokens_of
-from aiprod_components.architectures.ltx2.state import AUDIO_CHANNELS
 from aiprod_components.calls import DecodeAudio, DecodeVideo, EncodeFrames, EncodePrompt, EncodeSound
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.families.fingerprint import digest_of_file, files_below, files_in, fingerprint_of, sample_of_file
-from aiprod_components.lab.latent_cache import save_whole
 from aiprod_components.local import LocalStages, NoProgress
 from aiprod_components.media.controls import CONTROLS
 from aiprod_components.media.encode import encode_sound
 from aiprod_components.media.films import SAMPLE_RATE, read_film, read_film_sound
 from aiprod_components.tensors import Frames, Latents, PromptEmbeds, Waveform
 from aiprod_components.training.data.check import Clip
+from aiprod_components.training.hooks import hooks_of
 from aiprod_components.values import LatentGrid, Sound, VideoShape
 
 Watch = Callable[[int], None]
@@ -79,6 +76,7 @@ class Cache:
 
     def __init__(self, folder: Path, family: Family, *, device: torch.device) -> None:
         self._folder, self._family, self._device = folder, family, device
+        self._sound_tokens = hooks_of(family).sound
 
     def encode_clips(self, clips: Sequence[Clip], *, control: Control | None = None, watch: Watch) -> list[Example]:
         """Encode what is not there yet, and return the clips that are used. Raises InvalidRequestError naming a clip that overflows."""
@@ -116,19 +114,16 @@ class Cache:
         """Keep the sound of the clip's span as the denoiser sees it."""
         file = self._file("sound", [clip.digest, video.num_frames, video.frame_rate, self._fingerprints["audio_encoder"]])
         if not file.is_file():
+            assert self._sound_tokens is not None
             # The stage gets the span alone, since the clip may be longer and larger than an upload.
             samples = torch.from_numpy(read_film_sound(clip.row.video, seconds=clip.seconds))
             span = Sound(encode_sound(Waveform(samples[None], SAMPLE_RATE), container="wav"))
             latents = stages["audio_encoder"].run(EncodeSound(span, 0.0, video), NoProgress()).audio
-            tokens = self._sound_normalization.normalize(audio_tokens_of(latents))
+            tokens = self._sound_tokens.of_latents(self._family, latents)
             if not tokens.isfinite().all():
                 raise InvalidRequestError(f"the latents of the sound of {clip.row.name} are not finite; leave the clip out", field="data")
             save_whole({"latents": tokens.contiguous()}, file)
         return file
-
-    @cached_property
-    def _sound_normalization(self) -> Normalization:
-        return Normalization.of_audio(cast(LTX2Family, self._family), device=torch.device("cpu"))
 
     def _mask(self, path: Path, video: VideoShape) -> Path:
         """Keep how much each latent counts: the share of its pixels that are white in the mask."""
@@ -156,9 +151,9 @@ class Cache:
         for done, example in enumerate(examples, 1):
             latents = Latents(read_latents(example.latents, name=example.name))
             sound = None
-            if example.sound is not None:
-                tokens = self._sound_normalization.denormalize(read_latents(example.sound, name=f"the sound of {example.name}"))
-                latents = Latents(latents.video, audio_grid_of(tokens, channels=AUDIO_CHANNELS))
+            if example.sound is not None and self._sound_tokens is not None:
+                tokens = read_latents(example.sound, name=f"the sound of {example.name}")
+                latents = Latents(latents.video, self._sound_tokens.to_latents(self._family, tokens))
                 sound = stages["audio_decoder"].run(DecodeAudio((latents,), example.video), NoProgress())
             video = stages["vae_decoder"].run(DecodeVideo((latents,), example.video, sound=sound), NoProgress())
             (folder / f"{done:04}-{Path(example.name).stem}.mp4").write_bytes(video.data)
@@ -171,6 +166,14 @@ class Cache:
     def _fingerprints(self) -> Mapping[str, str]:
         """What the results of each encoder depend on: its weights, its options, and the code."""
         return {stage: _fingerprint(self._family, stage) for stage in ("vae_encoder", "audio_encoder", "text_encoder")}
+
+
+def save_whole(tensors: dict[str, Tensor], file: Path) -> None:
+    """Write tensors so that an interrupted run leaves no incomplete file of that name."""
+    file.parent.mkdir(parents=True, exist_ok=True)
+    partial = file.with_suffix(".partial")
+    save_file(tensors, partial)
+    partial.replace(file)
 
 
 def read_embeds(file: Path) -> PromptEmbeds:
@@ -191,6 +194,4 @@ def _fingerprint(family: Family, stage: str) -> str:
         if (folder := family.folder_of(network)) is not None:
             weights += files_in(network, folder, f"{network}.safetensors", f"{network}.json")
             weights += files_below(network, folder / network if (folder / network).is_dir() else None, ".safetensors", ".json")
-    return fingerprint_of(
-        {"family": family.name, "stage": stage, "options": repr(getattr(family, "options", None))}, weights, digest=sample_of_file
-    )
+    return fingerprint_of({"family": family.name, "stage": stage, "options": asdict(family.options)}, weights, digest=sample_of_file)

@@ -17,6 +17,7 @@ from aiprod_components.media.films import Film, read_film_sound, watch_film
 from aiprod_components.training.data.buckets import Misfit, choose_bucket, enlargement, frames_at
 from aiprod_components.training.data.cuts import CutFinder
 from aiprod_components.training.data.rows import Row
+from aiprod_components.training.hooks import hooks_of
 from aiprod_components.values import VideoShape
 
 SIDE = 160  # of the small pictures that are looked at
@@ -55,8 +56,8 @@ class Clip:
 
 
 def trains_sound(family: Family) -> bool:
-    """Return whether the family learns the sound of clips together with their video."""
-    return family.architecture.name == "ltx2"
+    """Return whether the family learns the sound of clips together with their video. Raises InvalidRequestError if it learns nothing."""
+    return hooks_of(family).sound is not None
 
 
 def check_clips(

@@ -9,9 +9,9 @@ from typing import Any
 
 import yaml
 
-from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
+from aiprod_components.training.hooks import hooks_of
 from aiprod_components.training.tuning.planning import ROWS
 from aiprod_components.training.tuning.recipe import TuningRecipe, is_run, open_family, read_tuning
 from aiprod_components.training.tuning.samples import FOLDER, WITHOUT
@@ -55,13 +55,12 @@ def files_to_publish(run: Path, *, repository: str) -> dict[str, Path | bytes]:
 
 def write_card(recipe: TuningRecipe, family: Family, *, clips: int, samples: list[Sample], repository: str) -> str:
     """Write the model card. The hub reads what is above it."""
-    base = family.version.repository if isinstance(family, LTX2Family) else None
+    base = hooks_of(family).repository(family)
     facts: dict[str, Any] = {"license": "other", "license_name": "that-of-the-base-model", "pipeline_tag": "text-to-video"}
     facts |= {"tags": ["lora", "text-to-video", "aiprod"]}
     facts |= {} if base is None else {"base_model": base, "base_model_relation": "adapter"}
     facts |= {} if recipe.trigger is None else {"instance_prompt": recipe.trigger}
     prompt = shlex.quote(samples[0].prompt if samples else recipe.trigger or "a prompt")
-    model = "" if recipe.model == "miniature" else f" --model {recipe.model}"
     chosen = (
         f"--lora {recipe.name}" if recipe.reference is None else f"--pipeline ic_lora --control {recipe.name} --reference-video clip.mp4"
     )
@@ -73,7 +72,7 @@ def write_card(recipe: TuningRecipe, family: Family, *, clips: int, samples: lis
         *(f'<video src="{FOLDER}/{sample.video.name}" controls loop muted></video>\n\n> {sample.prompt}' for sample in samples),
         "## Use",
         f"AIPROD: put `{recipe.name}.safetensors` into the folder `loras` of the model, then",
-        f"```\naiprod generate {prompt} {chosen}{model}\n```",
+        f"```\naiprod generate {prompt} {chosen} --model {recipe.model}\n```",
     ]
     if base is not None:
         lines.append(f'diffusers: `pipeline.load_lora_weights("{repository}")`. ComfyUI: put the file into `models/loras`.')

@@ -11,7 +11,7 @@ import torch
 
 from aiprod_components.families.base import Family
 from aiprod_components.training.data.check import Clip
-from aiprod_components.training.tuning.networks import layers_of, pattern_of
+from aiprod_components.training.hooks import pattern_of
 from aiprod_components.training.tuning.recipe import TuningRecipe
 
 STORED_BYTES = {"float8": 1, "bfloat16": 2, "float32": 4}
@@ -33,7 +33,7 @@ class Estimate:
 def estimate(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, workers: int = 1) -> Estimate:
     """Estimate a run for each worker. Both figures are rough: they say whether it fits, and whether it takes minutes or days."""
     shapes = family.changeable_shapes("denoiser")
-    chosen = re.compile(pattern_of(recipe.layers, layers_of(family.architecture.name)))
+    chosen = re.compile(pattern_of(recipe.layers, family))
     weights = sum(map(prod, shapes.values()))
     factors = sum(recipe.rank * (shape[0] + prod(shape[1:])) for name, shape in shapes.items() if chosen.search(name))
     blocks = {match[1] for name in shapes if (match := re.match(r"(\w+blocks\.\d+)\.", name))}
@@ -42,11 +42,11 @@ def estimate(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, wor
     tokens = [ceil(recipe.batch / workers) * _tokens_of(clip, recipe, family) for clip in clips if clip.bucket is not None]
     held = KEPT + len(blocks) if recipe.checkpointing else KEPT * len(blocks)
     number = 2 if recipe.precision == "bfloat16" else 4  # bytes
-    stored = STORED_BYTES[recipe.stored_as or ("bfloat16" if family.architecture.name == "ltx2" else "float32")]
-    kept, share = stored * weights, workers if recipe.divided else 1
-    if recipe.fetched:
+    stored = STORED_BYTES[recipe.stored_as or family.options.dtype_name]
+    kept, share = stored * weights, workers if recipe.sharded else 1
+    if recipe.offloaded:
         kept = number * (weights - (len(blocks) - 1) * block)  # what is in no block, and one block
-    elif recipe.divided:
+    elif recipe.sharded:
         kept = stored * (weights / workers + block)
     trained = weights / share if recipe.kind == "full" else factors
     passes = PASSES + recipe.checkpointing - (0 if recipe.kind == "full" else 1)  # frozen weights need no gradient

@@ -15,10 +15,10 @@ from aiprod_components.errors import CheckpointError, NumericalError
 from aiprod_components.families.base import Family
 from aiprod_components.families.loras import REFERENCE_FACTOR, describe_lora
 from aiprod_components.families.stage_weights import with_weights
-from aiprod_components.models.checkpoint import save_model
 from aiprod_components.models.lora import Lora, read_lora, save_lora
+from aiprod_components.training.hooks import hooks_of
 from aiprod_components.training.tuning.adapters import Adapters
-from aiprod_components.training.tuning.ranks import count_ranks, gathered, is_first
+from aiprod_components.training.tuning.ranks import gathered, is_first
 from aiprod_components.training.tuning.recipe import Reference
 
 COMPONENT = "denoiser"
@@ -59,29 +59,16 @@ def export_weights(network: Any, folder: Path, *, family: Family) -> Family:
         raise NumericalError(f"the weights of {broken} are not finite; lower learning_rate, and begin anew", field="learning_rate")
     if not is_first():
         return family
-    name, whole = family.networks_of(COMPONENT)[0], network if count_ranks() == 1 else _with_all(weights, network)
     partial = folder / "partial"  # a run has ended when its weights are there, so they come whole
     shutil.rmtree(partial, ignore_errors=True)
     partial.mkdir(parents=True)
-    if family.architecture.name == "ltx2":
-        whole.save_pretrained(partial / name)
-    else:
-        save_model(whole, partial / name, dtype=torch.float16)
+    hooks_of(family).save(network, weights, partial / family.networks_of(COMPONENT)[0])
     for part in sorted(partial.iterdir()):
         if (place := folder / part.name).is_dir():
             shutil.rmtree(place)
         part.replace(place)
     partial.rmdir()
     return with_weights(family, COMPONENT, folder)
-
-
-def _with_all(weights: Mapping[str, Tensor], network: Any) -> Any:
-    """Return a network like this one, of which a rank may have only a part, with all weights."""
-    make = getattr(type(network), "from_config", type(network))  # diffusers' networks take their config by that name
-    with torch.device("meta"):
-        whole = make(network.config)
-    whole.load_state_dict(weights, assign=True)
-    return whole
 
 
 def _check_factors(lora: Lora) -> None:
@@ -101,7 +88,7 @@ def _metadata(family: Family, reference: Reference | None) -> Mapping[str, str]:
 
 
 def _check_file(file: Path, lora: Lora, *, family: Family) -> None:
-    """Read the file as a server does, and in LTX-2's case as diffusers does."""
+    """Read the file as a server does, and as the other programs do that know the model."""
     described = describe_lora(
         file, family=family.name, weights={COMPONENT: family.changeable_shapes(COMPONENT)}, read_shapes=family.read_lora
     )
@@ -111,10 +98,7 @@ def _check_file(file: Path, lora: Lora, *, family: Family) -> None:
     for module, pair in lora.factors.items():
         if module not in again or not torch.allclose(again[module].up.float(), pair.up.cpu().float(), rtol=1e-2, atol=1e-6):
             raise CheckpointError(f"{file} was written, and reads otherwise at {module}; look at the disk, and export it again")
-    if family.architecture.name == "ltx2":
-        from aiprod_components.architectures.ltx2.training import check_in_diffusers
-
-        check_in_diffusers(file, family)
+    hooks_of(family).check_lora(family, file)
 
 
 @torch.no_grad()

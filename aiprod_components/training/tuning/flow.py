@@ -23,11 +23,11 @@ from torch import Tensor
 
 from aiprod_components.diffusion.conditioning import add_noise
 from aiprod_components.families.base import Family
+from aiprod_components.families.training import TrainedNetwork
 from aiprod_components.lab.dataset import step_rng
 from aiprod_components.training.data.cache import Example, read_embeds, read_latents
 from aiprod_components.training.tuning.adapters import Adapters
 from aiprod_components.training.tuning.batches import Batches
-from aiprod_components.training.tuning.networks import TrainedNetwork
 from aiprod_components.training.tuning.ranks import add_up, own_share
 from aiprod_components.training.tuning.recipe import Stress, TuningRecipe
 
@@ -145,7 +145,7 @@ class Flow:
         weights = (levels > 0) * _masks(examples, like=levels) * _changes(clean, self._recipe.stress)
         if compares and self._adapters is not None:
             preserved = [row for row, prompt in enumerate(prompts) if prompt.preserved]
-            rows = preserved or [0]  # a network that is divided among ranks is asked by all of them
+            rows = preserved or [0]  # a network that is sharded is asked by all of them
             with torch.no_grad(), self._adapters.switched_off():
                 heard = None if sound is None else sound[rows]
                 answers = self._predict(noisy[rows], heard, levels[rows], [examples[row] for row in rows], [texts[row] for row in rows])

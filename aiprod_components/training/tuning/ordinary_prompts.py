@@ -1,12 +1,5 @@
-"""Prompts of what a model knows, whose videos a LoRA for something new leaves as they are"""
+"""Prompts of what a model of the real world knows, whose videos a LoRA for something new leaves as they are"""
 
-import random
-
-from aiprod_components.lab.dataset import scenes_of
-from aiprod_components.lab.world.captions import write_caption
-from aiprod_components.lab.world.scenes import SceneMix
-
-OF_THE_WORLD = 64  # the miniature's prompts
 ORDINARY = (
     "a woman walks along a beach at sunset",
     "a man in a suit reads a newspaper at a café table",
@@ -33,11 +26,3 @@ ORDINARY = (
     "a cartoon fox dances under the moon, flat colours",
     "an oil painting of a village, the clouds move",
 )
-
-
-def ordinary_prompts(family: str) -> tuple[str, ...]:
-    """Return prompts that a family follows without any LoRA."""
-    if family != "miniature":
-        return ORDINARY
-    scenes = scenes_of(range(OF_THE_WORLD), mix=SceneMix(two_objects=0.25, patterns=0.25))
-    return tuple(write_caption(scene, language="en", rng=random.Random(seed)).text for seed, scene in enumerate(scenes))

@@ -9,9 +9,9 @@ from pydantic import Field
 
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.models.backbone import HybridBackbone
 from aiprod_components.models.checkpoint import save_model
 from aiprod_components.training.config import Strict
+from aiprod_components.training.hooks import hooks_of
 from aiprod_components.training.tuning.export import COMPONENT
 from aiprod_components.training.tuning.planning import Run, Watcher, plan_run
 from aiprod_components.written_values import read_model
@@ -63,14 +63,14 @@ def plan_phases(file: Path, wishes: Mapping[str, Any], *, folder: Path | None, w
 def _begin_anew(curriculum: Curriculum, folder: Path) -> Path | None:
     """Write a denoiser that has learnt nothing where the weights have none. None: they have one."""
     family, place = make_family(curriculum.model, weights=curriculum.weights), folder / BEGINNING
+    hooks = hooks_of(family)
     if family.has(COMPONENT):
         return None
-    config: Any = getattr(family, "components", {}).get(COMPONENT)
-    config = config and config.config
-    if config is None:
-        raise InvalidRequestError(f"{curriculum.weights} has no denoiser, and {family.name} cannot begin without one", field="weights")
     if not family.file_of(COMPONENT, place).exists():
         with torch.random.fork_rng():
             torch.manual_seed(0)
-            save_model(HybridBackbone(config), place / COMPONENT)
+            network = hooks.untrained(family)
+        if network is None:
+            raise InvalidRequestError(f"{curriculum.weights} has no denoiser, and {family.name} cannot begin without one", field="weights")
+        save_model(network, place / COMPONENT)
     return place

@@ -21,11 +21,11 @@ from aiprod_components.training.data.cache import default_cache
 from aiprod_components.training.data.check import Clip, check_clips, trains_sound
 from aiprod_components.training.data.rows import Row, read_rows
 from aiprod_components.training.devices import check_device, device_fault
+from aiprod_components.training.hooks import hooks_of
 from aiprod_components.training.precision import fastest_dtype
 from aiprod_components.training.tuning.estimate import Estimate, estimate, free_memory
-from aiprod_components.training.tuning.networks import layers_of
-from aiprod_components.training.tuning.ordinary_prompts import ordinary_prompts
-from aiprod_components.training.tuning.recipe import FULL_RATE, TuningRecipe, check_same, defaults_for, is_run, open_family, read_tuning
+from aiprod_components.training.tuning.ordinary_prompts import ORDINARY
+from aiprod_components.training.tuning.recipe import FULL_RATE, TuningRecipe, check_same, is_run, open_family, read_tuning
 from aiprod_components.values import VideoShape
 from aiprod_components.written_values import correct, describe
 
@@ -93,7 +93,7 @@ def plan_run(source: Path, wishes: Mapping[str, Any], *, folder: Path | None, wa
         )
     clips = _check_rows(recipe, family, watcher)
     recipe = _with_sound(recipe, wishes, clips)
-    recipe = _with_steps(recipe, wishes, clips=sum(clip.bucket is not None for clip in clips))
+    recipe = _with_steps(recipe, wishes, family, clips=sum(clip.bucket is not None for clip in clips))
     folder = folder or Path("runs") / recipe.name
     if is_run(folder):
         begun = read_tuning(folder)
@@ -108,7 +108,8 @@ def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> 
     """Complete the wishes by what suits the family. Raises InvalidRequestError naming field, value and way out."""
     kind = wishes.get("kind", "lora")
     teaches_word = kind == "lora" and bool(wishes.get("trigger"))
-    suited = defaults_for(family.name, teaches_word=teaches_word)
+    hooks = hooks_of(family)
+    suited = hooks.defaults(family, teaches_word)
     device = wishes.get("device", "cuda" if torch.cuda.is_available() else "cpu")
     check_device(device, gpu_is_elsewhere=True)
     has_small_optimizer = device.startswith("cuda") and find_spec("bitsandbytes") is not None
@@ -119,23 +120,23 @@ def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> 
         "batch": max(suited.batch, workers),
         "learning_rate": suited.learning_rate * (FULL_RATE if wishes.get("kind") == "full" else 1),
         "rank": suited.rank,
-        "layers": list(layers_of(family.architecture.name))[:3],
+        "layers": list(hooks.layers)[:3],
         "sound": trains_sound(family),  # until the clips are heard
-        "checkpointing": family.name != "miniature",
+        "checkpointing": suited.checkpointing,
         "optimizer": "muon" if suited.uses_muon and kind != "full" else "adamw8bit" if has_small_optimizer else "adamw",
         "precision": str(fastest_dtype(device)).removeprefix("torch."),
         "threads": os.cpu_count() or 1,
         "device": device,
         **wishes,
     }
-    if kind == "full" and family.architecture.name == "ltx2":
+    if kind == "full" and hooks.offloads:
         content.setdefault("trained_as", "float32")  # bfloat16 rounds small updates away
     if isinstance(content["layers"], str):
         content["layers"] = [content["layers"]]
     parts: dict[str, dict[str, Any]] = {"size": asdict(trained_shape(family)), "samples": {"every": 1}}
     if teaches_word:
         parts |= {
-            "preservation": {"share": PRESERVED, "prompts": ordinary_prompts(family.name), "word_factors": True},
+            "preservation": {"share": PRESERVED, "prompts": suited.ordinary_prompts or ORDINARY, "word_factors": True},
             "given": {"first_frame": FIRST_FRAMES},
             "stress": {"composition": suited.composition},
         }
@@ -153,21 +154,21 @@ def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> 
 
 def _check_options(recipe: TuningRecipe, family: Family) -> None:
     """Raise InvalidRequestError for options that the family lacks, or that contradict each other."""
-    for name in ("stored_as", "trained_as", "fetched"):
-        if getattr(recipe, name) and family.architecture.name != "ltx2":
-            raise InvalidRequestError(f"{name} is for ltx2 alone, not for {family.name}; leave it out", field=name)
-    if recipe.kind == "full" and recipe.fetched:
-        raise InvalidRequestError("fetched weights cannot be trained, and --full trains all; leave one of them out", field="fetched")
+    hooks = hooks_of(family)
+    offered = {"sound": trains_sound(family), **dict.fromkeys(("stored_as", "trained_as", "offloaded"), hooks.offloads)}
+    for name, is_offered in offered.items():
+        if getattr(recipe, name) and not is_offered:
+            raise InvalidRequestError(f"{family.name} cannot be trained with the option {name}; leave it out", field=name)
+    if recipe.kind == "full" and recipe.offloaded:
+        raise InvalidRequestError("offloaded weights cannot be trained, and --full trains all; leave one of them out", field="offloaded")
     if recipe.kind != "full" and recipe.trained_as:
         raise InvalidRequestError("trained_as is for --full, since a LoRA is always trained in float32; leave it out", field="trained_as")
     if recipe.kind != "full" and not recipe.layers:
-        raise InvalidRequestError(f"layers is empty; choose from {', '.join(layers_of(family.architecture.name))}", field="layers")
+        raise InvalidRequestError(f"layers is empty; choose from {', '.join(hooks.layers)}", field="layers")
     if "pipeline" in recipe.samples.model_fields_set and recipe.samples.pipeline not in (known := pipelines_of(family)):
         raise InvalidRequestError(
             f"samples.pipeline {recipe.samples.pipeline!r} is none of {family.name}; there are {', '.join(known)}", field="samples.pipeline"
         )
-    if recipe.sound and not trains_sound(family):
-        raise InvalidRequestError(f"sound is trained for ltx2 alone, not for {family.name}; leave it out", field="sound")
     if trains_sound(family) and not recipe.sound and SOUND_LAYERS & set(recipe.layers):
         raise InvalidRequestError("the layers of the sound learn nothing with sound=false; choose layers=video", field="layers")
 
@@ -194,7 +195,8 @@ def _with_sound(recipe: TuningRecipe, wishes: Mapping[str, Any], clips: Sequence
         return recipe if "layers" in wishes else recipe.model_copy(update={"layers": ("both",)})
     if recipe.sound and ("sound" in wishes or SOUND_LAYERS & set(recipe.layers)):
         raise InvalidRequestError(
-            f"{recipe.data}: no clip has sound to train; leave out sound and layers, or see why with `aiprod data check --model ltx2`",
+            f"{recipe.data}: no clip has sound to train; leave out sound and layers, or see why with "
+            f"`aiprod data check --model {recipe.model}`",
             field="sound",
         )
     return recipe.model_copy(update={"sound": False})
@@ -205,9 +207,9 @@ def _as_name(text: object) -> str:
     return re.sub(r"[^\w.-]+", "-", re.sub(r"^\W+|[^\w.-]+$", "", str(text))) or "lora"
 
 
-def _with_steps(recipe: TuningRecipe, wishes: Mapping[str, Any], *, clips: int) -> TuningRecipe:
+def _with_steps(recipe: TuningRecipe, wishes: Mapping[str, Any], family: Family, *, clips: int) -> TuningRecipe:
     """Set the steps by the number of clips, and the samples by that of the steps, unless they were wished."""
-    suited = defaults_for(recipe.model, teaches_word=recipe.teaches_word)
+    suited = hooks_of(family).defaults(family, recipe.teaches_word)
     steps = recipe.steps if "steps" in wishes else suited.steps(clips, batch=recipe.batch * (1 - recipe.preservation.share))
     every = recipe.samples.every if "every" in wishes.get("samples", {}) else max(steps // SAMPLINGS, 1)
     return recipe.model_copy(update={"steps": steps, "samples": recipe.samples.model_copy(update={"every": every})})
@@ -273,9 +275,9 @@ def fit_memory(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, w
     limits = [limit for limit in (free_memory(recipe.device), recipe.memory and recipe.memory * 1e9) if limit]
     ways = [recipe]
     if workers > 1:
-        ways.append(recipe.model_copy(update={"divided": True}))
-    if family.architecture.name == "ltx2" and recipe.kind != "full" and recipe.stored_as in (None, "float8"):
-        ways += [recipe.model_copy(update={"stored_as": "float8", "fetched": fetched}) for fetched in (False, True)]
+        ways.append(recipe.model_copy(update={"sharded": True}))
+    if hooks_of(family).offloads and recipe.kind != "full" and recipe.stored_as in (None, "float8"):
+        ways += [recipe.model_copy(update={"stored_as": "float8", "offloaded": offloaded}) for offloaded in (False, True)]
     needs = [estimate(way, family, clips, workers=workers) for way in ways]
     for way, need in zip(ways, needs, strict=True):
         if not limits or need.memory <= min(limits):

@@ -1,7 +1,7 @@
 """What a run does, complete: written into its folder when it begins, and what counts from then on."""
 
 from collections.abc import Iterable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Literal
 
@@ -9,7 +9,6 @@ import yaml
 from pydantic import Field, PositiveFloat, PositiveInt, model_validator
 
 from aiprod_components.architectures import make_family
-from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.families.stage_weights import with_weights
@@ -18,6 +17,8 @@ from aiprod_components.training.config import Strict
 from aiprod_components.written_values import read_model
 
 FILE = "recipe.yaml"
+FULL_RATE = 0.1  # of a LoRA's learning rate, for all weights
+ALIASES = {"fetched": "offloaded", "divided": "sharded"}  # other names of fields
 TRAINED = tuple(name for name in CONTROLS if name != "flow")  # controls that a clip's own frames can show: motion is between them
 
 
@@ -87,10 +88,10 @@ class TuningRecipe(Strict):
     weights: str | None = None
     denoiser: str | None = None  # a folder with weights for it in place of the family's, such as a run with --full
     memory: PositiveFloat | None = None  # GB of each GPU that the run may use (None: what is free)
-    stored_as: Literal["float32", "bfloat16", "float8"] | None = None  # of ltx2: the precision of weights that are not trained
-    fetched: bool = False  # of ltx2: these weights stay in main memory, and each layer's are fetched when it computes
-    trained_as: Literal["float32", "bfloat16"] | None = None  # of ltx2 with kind full: the trained weights (None: as stored_as)
-    divided: bool = False  # each of several workers keeps a part of the weights
+    stored_as: Literal["float32", "bfloat16", "float8"] | None = None  # the precision of weights that are not trained
+    offloaded: bool = False  # these weights stay in main memory, and each layer's move to the GPU when it computes
+    trained_as: Literal["float32", "bfloat16"] | None = None  # with kind full: the trained weights (None: as stored_as)
+    sharded: bool = False  # each of several workers keeps a part of the weights
     data: str
     kind: Literal["lora", "control", "full"] = "lora"
     reference: Reference | None = None
@@ -104,7 +105,7 @@ class TuningRecipe(Strict):
     weight_decay: float = Field(default=0.01, ge=0)
     rank: PositiveInt
     layers: tuple[str, ...]
-    sound: bool = False  # of ltx2: the sound of clips is trained together with their video
+    sound: bool = False  # the sound of clips is trained together with their video
     caption_dropout: float = Field(default=0.1, ge=0, le=1)
     given: Given = Given()
     preservation: Preservation = Preservation()
@@ -126,6 +127,11 @@ class TuningRecipe(Strict):
     def teaches_word(self) -> bool:
         return self.kind == "lora" and self.trigger is not None
 
+    @model_validator(mode="before")
+    @classmethod
+    def _without_aliases(cls, content: dict[str, Any]) -> dict[str, Any]:
+        return {ALIASES.get(name, name): value for name, value in content.items()}
+
     @model_validator(mode="after")
     def _is_consistent(self) -> "TuningRecipe":
         if (self.kind == "control") != (self.reference is not None):
@@ -135,40 +141,6 @@ class TuningRecipe(Strict):
         if self.kind == "full" and self.optimizer == "muon":
             raise ValueError("optimizer muon is for the factors of a LoRA; leave it out")
         return self
-
-
-@dataclass(frozen=True)
-class Defaults:
-    """What suits a family. `steps_a_clip` counts how often each clip is seen, within `fewest` and `most` steps."""
-
-    learning_rate: float
-    rank: int
-    batch: int
-    steps_a_clip: int
-    fewest: int
-    most: int
-    uses_muon: bool = False
-    composition: float = 0.0
-    noise_spread: float = 1.0
-
-    def steps(self, clips: int, *, batch: float) -> int:
-        return min(max(int(self.steps_a_clip * clips / batch), self.fewest), self.most)
-
-
-LARGE = Defaults(learning_rate=1e-4, rank=32, batch=1, steps_a_clip=80, fewest=1000, most=4000)
-MINIATURE = Defaults(learning_rate=1e-3, rank=32, batch=4, steps_a_clip=200, fewest=300, most=2000, uses_muon=True)
-# A new word gets its meaning from factors of its own, so the others need to change little. In the miniature's few latents, text decides
-# shapes and colours at noise levels from 0.8 to 0.99, which are rarely drawn otherwise.
-NEW_WORD = replace(MINIATURE, learning_rate=3e-4, rank=8, steps_a_clip=80, composition=1.0, noise_spread=1.6)
-
-
-def defaults_for(family: str, *, teaches_word: bool) -> Defaults:
-    if family != "miniature":
-        return LARGE
-    return NEW_WORD if teaches_word else MINIATURE
-
-
-FULL_RATE = 0.1  # of a LoRA's learning rate, for all weights
 
 
 def open_family(recipe: TuningRecipe) -> Family:
@@ -182,9 +154,9 @@ def open_family(recipe: TuningRecipe) -> Family:
 
 def trained_family(recipe: TuningRecipe, family: Family) -> Family:
     """Return the family that loads the trained network. Encoders and samples do not use it: float32 would double their memory."""
-    if recipe.trained_as is None or not isinstance(family, LTX2Family):
+    if recipe.trained_as is None:
         return family
-    return replace(family, options=replace(family.options, precision=recipe.trained_as))
+    return replace(family, options=family.options.changed(precision=recipe.trained_as))
 
 
 def write_recipe(recipe: TuningRecipe, folder: Path) -> None:
@@ -205,7 +177,7 @@ def is_run(folder: Path) -> bool:
 
 def check_same(recipe: TuningRecipe, begun: TuningRecipe, wishes: Iterable[str], *, folder: Path) -> None:
     """Raise InvalidRequestError when a run was begun with other wishes."""
-    for name in ("data", "model", *wishes):
+    for name in ("data", "model", *(ALIASES.get(wish, wish) for wish in wishes)):
         if (now := getattr(recipe, name)) != (then := getattr(begun, name)):
             raise InvalidRequestError(
                 f"{folder} was begun with {name} {_shown(then)} and not {_shown(now)}; go on with `aiprod train {folder}`, or name "

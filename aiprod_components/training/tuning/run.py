@@ -14,15 +14,16 @@ from torch import Tensor, nn
 
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.trained_loras import publish
+from aiprod_components.families.training import Placement, TrainedNetwork
 from aiprod_components.lab.dataset import step_rng
 from aiprod_components.training.data.cache import Cache, Control, Example, default_cache, read_embeds
 from aiprod_components.training.devices import check_device
+from aiprod_components.training.hooks import hooks_of, pattern_of
 from aiprod_components.training.precision import autocast
 from aiprod_components.training.tuning.adapters import Adapters
 from aiprod_components.training.tuning.export import export_lora, export_weights
 from aiprod_components.training.tuning.flow import Flow, texts_of
 from aiprod_components.training.tuning.loop import Figures, Loop
-from aiprod_components.training.tuning.networks import TrainedNetwork, layers_of, open_network, pattern_of
 from aiprod_components.training.tuning.new_word import word_direction
 from aiprod_components.training.tuning.planning import ROWS, Run, Watcher, write_rows
 from aiprod_components.training.tuning.ranks import count_ranks, divide, is_first, own_share, wait_for_all
@@ -57,7 +58,6 @@ def carry_out(run: Run, *, watcher: Watcher) -> Path:
     """
     recipe, family, folder = run.recipe, run.family, run.folder
     check_device(recipe.device)  # the plan may be one for another machine
-    device = torch.device(recipe.device)
     torch.set_num_threads(max(recipe.threads // int(os.environ.get("LOCAL_WORLD_SIZE", "1")), 1))
     if is_first():
         write_recipe(recipe, folder)
@@ -68,13 +68,8 @@ def carry_out(run: Run, *, watcher: Watcher) -> Path:
         watcher.say("making samples without the LoRA")
         sampler.make(0, None)
 
-    network = open_network(
-        trained_family(recipe, family),
-        device=device,
-        checkpointing=recipe.checkpointing,
-        fetched=recipe.fetched,
-        divided=_is_divided(recipe),
-    )
+    placement = Placement(torch.device(recipe.device), recipe.checkpointing, recipe.offloaded, _is_sharded(recipe))
+    network = hooks_of(family).network(trained_family(recipe, family), placement)
     adapters = None if recipe.kind == "full" else _attach_adapters(run, network, prompts)
     flow = Flow(recipe, family, network, examples, prompts, adapters)
     result = _Result(run, flow, network, adapters)
@@ -108,14 +103,14 @@ def carry_out(run: Run, *, watcher: Watcher) -> Path:
     return folder if recipe.kind == "full" else file
 
 
-def _is_divided(recipe: TuningRecipe) -> bool:
-    return recipe.divided and count_ranks() > 1
+def _is_sharded(recipe: TuningRecipe) -> bool:
+    return recipe.sharded and count_ranks() > 1
 
 
 @contextmanager
 def _out_of_the_way(network: nn.Module, recipe: TuningRecipe) -> Iterator[None]:
-    """Leave the GPU to the stages that make samples. Weights that are divided among GPUs take little of it, and stay."""
-    if not recipe.device.startswith("cuda") or _is_divided(recipe):
+    """Leave the GPU to the stages that make samples. Sharded weights take little of it, and stay."""
+    if not recipe.device.startswith("cuda") or _is_sharded(recipe):
         yield
         return
     network.to("cpu")
@@ -145,12 +140,12 @@ def _attach_adapters(run: Run, network: TrainedNetwork, prompts: Mapping[str, Pa
     Where other prompts are preserved, a new word gets factors of its own, which see nothing but the word.
     """
     torch.manual_seed(run.recipe.seed)
-    modules, fixed = pattern_of(run.recipe.layers, layers_of(run.family.architecture.name)), dict[str, Tensor]()
-    preservation = run.recipe.preservation
-    if preservation.share and preservation.word_factors and network.reader is not None:
+    modules, fixed = pattern_of(run.recipe.layers, run.family), dict[str, Tensor]()
+    preservation, reader = run.recipe.preservation, hooks_of(run.family).reader
+    if preservation.share and preservation.word_factors and reader is not None:
         captions = {clip.row.caption for clip in run.used}
         told, known = ([read_embeds(file) for text, file in prompts.items() if (text in captions) == new] for new in (True, False))
-        fixed[network.reader] = word_direction(told, known)
+        fixed[reader] = word_direction(told, known)
     return Adapters(network.module, modules=modules, rank=run.recipe.rank, fixed=fixed).to(run.recipe.device)
 
 
@@ -160,10 +155,11 @@ class _Result:
     def __init__(self, run: Run, flow: Flow, network: TrainedNetwork, adapters: Adapters | None) -> None:
         self._run, self._flow, self._network, self._adapters = run, flow, network.module, adapters
         self.trained = network.module.requires_grad_(True) if adapters is None else adapters
+        frozen = hooks_of(run.family).frozen
         for name, layer in network.module.named_modules():
-            if network.gates is not None and name.endswith(network.gates):
+            if frozen is not None and name.endswith(frozen):
                 layer.requires_grad_(False)
-        if _is_divided(run.recipe):
+        if _is_sharded(run.recipe):
             divide(network.module, network.blocks)
 
     def export(self, place: Path) -> Trained:

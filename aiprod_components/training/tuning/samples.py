@@ -3,11 +3,10 @@
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
 
 import torch
 
-from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.families.base import Family
 from aiprod_components.families.options import GROUP
 from aiprod_components.local import NoProgress
@@ -36,7 +35,7 @@ class Sampler:
 
     def __init__(self, recipe: TuningRecipe, family: Family, examples: Sequence[Example], *, folder: Path) -> None:
         self._family, self._folder, self._device = family, folder / FOLDER, torch.device(recipe.device)
-        self._follows, self._fetched = recipe.reference is not None, recipe.fetched and recipe.device.startswith("cuda")
+        self._follows, self._offloaded = recipe.reference is not None, recipe.offloaded and recipe.device.startswith("cuda")
         count, pipeline = recipe.samples.count, FOLLOWING if self._follows else recipe.samples.pipeline
         if self._follows:
             examples = [
@@ -85,9 +84,9 @@ class Sampler:
 
     def _run(self, plans: Sequence[Plan], family: Family) -> list[Any]:
         """Run all plans side by side, one stage after the other, so that only one is in memory at a time and each is loaded once."""
-        if self._fetched:
+        if self._offloaded:
             # Where training has no room for the weights, the stages have none either.
-            family = replace(cast(LTX2Family, family), options=replace(cast(LTX2Family, family).options, offload=GROUP))
+            family = replace(family, options=family.options.changed(offload=GROUP))
         results = [dict[str, Any]() for _ in plans]
         for position, first in enumerate(plans[0].steps):
             stage = make_stage(first.call.stage, family, device=self._device)

@@ -1,0 +1,103 @@
+"""The backbone of AIPROD v2 in training."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import cast
+
+import torch
+import torch.nn.functional as F
+from einops import rearrange, repeat
+from jaxtyping import Float
+from torch import Tensor, nn
+from torch.utils.checkpoint import checkpoint
+
+from aiprod_components.architectures.aiprod.family import AiprodFamily
+from aiprod_components.diffusion.conditioning import GuideTokens
+from aiprod_components.diffusion.positions import grid_positions, guide_positions
+from aiprod_components.families.training import Defaults, Placement, Training
+from aiprod_components.miniature import SHIPPED_WEIGHTS
+from aiprod_components.models.backbone import BackboneConfig, Context, HybridBackbone, tokens_of
+from aiprod_components.models.checkpoint import save_model
+from aiprod_components.tensors import PromptEmbeds
+from aiprod_components.values import VideoShape
+
+MINIATURE = Defaults(learning_rate=1e-3, batch=4, steps_a_clip=200, fewest=300, most=2000, checkpointing=False, uses_muon=True)
+# A new word gets its meaning from factors of its own, so the others need to change little. In the miniature's few latents, text decides
+# shapes and colours at noise levels from 0.8 to 0.99, which are rarely drawn otherwise.
+NEW_WORD = replace(MINIATURE, learning_rate=3e-4, rank=8, steps_a_clip=80, composition=1.0, noise_spread=1.6)
+ORDINARY_PROMPTS = SHIPPED_WEIGHTS.with_name("ordinary_prompts.txt")
+
+
+class AiprodNetwork:
+    def __init__(self, family: AiprodFamily, placement: Placement) -> None:
+        self._grid, self._device = family.grid, placement.device
+        backbone = cast(HybridBackbone, family.load("denoiser")).to("cpu" if placement.sharded else self._device)
+        self.module: nn.Module = backbone
+        self.blocks: Sequence[nn.Module] = (*backbone.attention_blocks, *backbone.convolution_blocks)
+        for block in self.blocks if placement.checkpointing else ():
+            block.forward = partial(checkpoint, block.forward, use_reentrant=False)
+
+    def predict(
+        self,
+        noisy: Float[Tensor, "B C T H W"],
+        *,
+        levels: Float[Tensor, "B 1 T H W"],
+        prompts: Sequence[PromptEmbeds],
+        video: VideoShape,
+        reference: Float[Tensor, "B C T h w"] | None,
+        sound: Float[Tensor, "B L C"] | None = None,
+    ) -> Float[Tensor, "B N C"]:
+        assert sound is None, "planning refuses sound for this network"
+        tokens = tokens_of(
+            noisy, levels=levels, positions=grid_positions(video, grid=self._grid), guides=self._guides(reference, video=video)
+        )
+        longest = max(prompt.mask.shape[1] for prompt in prompts)
+        context = Context(
+            torch.cat([F.pad(prompt.embeds, (0, 0, 0, longest - prompt.embeds.shape[1])) for prompt in prompts]).to(self._device),
+            torch.cat([F.pad(prompt.mask, (0, longest - prompt.mask.shape[1])) for prompt in prompts]).to(self._device),
+            torch.tensor([[video.height, video.width, video.frame_rate]], device=self._device).float().expand(len(prompts), -1),
+        )
+        return self.module(tokens.to(self._device), context)
+
+    def _guides(self, reference: Tensor | None, *, video: VideoShape) -> GuideTokens | None:
+        if reference is None:
+            return None
+        size = replace(video, height=reference.shape[3] * self._grid.space, width=reference.shape[4] * self._grid.space)
+        positions = guide_positions(size, video=video, frame=0, grid=self._grid)
+        values = rearrange(reference, "b c t h w -> b (t h w) c")
+        return GuideTokens(values, repeat(positions, "n c -> b n c", b=len(values)), torch.zeros(values.shape[:2]))
+
+
+def _save(network: HybridBackbone, weights: Mapping[str, Tensor], path: Path) -> None:
+    with torch.device("meta"):
+        whole = HybridBackbone(network.config)
+    whole.load_state_dict(weights, assign=True)
+    save_model(whole, path, dtype=torch.float16)
+
+
+def _defaults(family: AiprodFamily, teaches_word: bool) -> Defaults:
+    if family.name != "miniature":
+        return Defaults()
+    return replace(NEW_WORD, ordinary_prompts=tuple(ORDINARY_PROMPTS.read_text("utf-8").splitlines())) if teaches_word else MINIATURE
+
+
+def _untrained(family: AiprodFamily) -> nn.Module | None:
+    config = family.components["denoiser"].config
+    return HybridBackbone(config) if isinstance(config, BackboneConfig) else None
+
+
+TRAINING = Training[AiprodFamily](
+    layers={
+        "attention": r"^attention_blocks\.\d+\.self_attention\.(qkv|out)$",
+        "text": r"^attention_blocks\.\d+\.cross_attention\.(q|kv|out)$",
+        "feed_forward": r"_blocks\.\d+\.feed_forward\.\d+$",
+        "convolution": r"^convolution_blocks\.\d+\.convolution$",
+    },
+    network=AiprodNetwork,
+    save=_save,
+    defaults=_defaults,
+    reader="text",
+    untrained=_untrained,
+)

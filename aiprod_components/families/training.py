@@ -1,0 +1,106 @@
+"""The record by which `aiprod train` knows an architecture. One that can be trained fills it in, in its `training.py`."""
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Generic, Protocol, TypeVar
+
+import torch
+from jaxtyping import Float
+from torch import Tensor, nn
+
+from aiprod_components.tensors import PromptEmbeds
+from aiprod_components.values import VideoShape
+
+F = TypeVar("F")
+
+
+@dataclass(frozen=True)
+class Placement:
+    """Where a network keeps its weights while it is trained."""
+
+    device: torch.device
+    checkpointing: bool = False  # blocks are computed again in the backward pass
+    offloaded: bool = False  # the frozen weights stay in main memory
+    sharded: bool = False  # they wait there until FSDP moves them block by block: no GPU may have room for all
+
+
+class TrainedNetwork(Protocol):
+    """A denoiser in training. `blocks` are its repeated parts, which have nearly all of its weights."""
+
+    module: nn.Module
+    blocks: Sequence[nn.Module]
+
+    def predict(
+        self,
+        noisy: Float[Tensor, "B C T H W"],
+        *,
+        levels: Float[Tensor, "B 1 T H W"],
+        prompts: Sequence[PromptEmbeds],
+        video: VideoShape,
+        reference: Float[Tensor, "B C T h w"] | None,
+        sound: Float[Tensor, "B L C"] | None = None,
+    ) -> Float[Tensor, "B N C"]:
+        """Return the velocity of each token. The reference's tokens are clean, and nothing is predicted for them.
+
+        `sound` are tokens at the highest of each clip's `levels`, for a network that trains sound. Their velocities follow the video's.
+        """
+        ...
+
+
+@dataclass(frozen=True)
+class Defaults:
+    """The settings of a run, by default for a large model. Each clip is seen `steps_a_clip` times, within `fewest` and `most` steps."""
+
+    learning_rate: float = 1e-4
+    rank: int = 32
+    batch: int = 1
+    steps_a_clip: int = 80
+    fewest: int = 1000
+    most: int = 4000
+    checkpointing: bool = True
+    uses_muon: bool = False
+    composition: float = 0.0
+    noise_spread: float = 1.0
+    ordinary_prompts: tuple[str, ...] = ()  # that the model follows without a LoRA (empty: scenes of the real world)
+
+    def steps(self, clips: int, *, batch: float) -> int:
+        return min(max(int(self.steps_a_clip * clips / batch), self.fewest), self.most)
+
+
+@dataclass(frozen=True)
+class SoundTokens(Generic[F]):
+    """Converts the audio VAE's latents to the tokens that the denoiser sees, and back."""
+
+    of_latents: Callable[[F, Tensor], Tensor]
+    to_latents: Callable[[F, Tensor], Tensor]
+
+
+@dataclass(frozen=True)
+class Training(Generic[F]):
+    """How the denoiser of an architecture is trained. `F` is the class of its families.
+
+    layers      groups of layers, as patterns of their names; the first three are trained by default
+    network     loads the denoiser
+    save        writes a network with these unsharded weights, laid out as in the family's folder
+    defaults    a family, and whether the run teaches a new word -> its settings
+    offloads    whether its weights can be stored in float8 and offloaded, by the options `precision` and `offload`
+    sound       None: only the video is trained. Otherwise `layers` has the groups `video`, `sound` and `both`
+    reader      the layer through which the whole network sees a prompt's embeds, if there is one
+    frozen      the ending of the names of layers that are never trained
+    untrained   a denoiser with random weights, with which a curriculum begins (None: its sizes are not known)
+    check_lora  raises CheckpointError when other programs would not load a LoRA file
+    repository  the base model on the Hugging Face Hub, whose LoRAs diffusers and ComfyUI load
+    """
+
+    layers: Mapping[str, str]
+    network: Callable[[F, Placement], TrainedNetwork]
+    save: Callable[[Any, Mapping[str, Tensor], Path], None]
+    defaults: Callable[[F, bool], Defaults] = lambda family, teaches_word: Defaults()
+    offloads: bool = False
+    sound: SoundTokens[F] | None = None
+    reader: str | None = None
+    frozen: str | None = None
+    untrained: Callable[[F], nn.Module | None] = lambda family: None
+    check_lora: Callable[[F, Path], None] = lambda family, file: None
+    repository: Callable[[F], str | None] = lambda family: None

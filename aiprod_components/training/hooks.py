@@ -1,0 +1,24 @@
+"""Ask a family's architecture how it is trained."""
+
+from collections.abc import Sequence
+
+from aiprod_components.architectures import FAMILIES
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.families.base import Family
+from aiprod_components.families.training import Training
+
+
+def hooks_of(family: Family) -> Training[Family]:
+    """Return the training hooks of a family. Raises InvalidRequestError when it has none."""
+    if family.architecture.training is None:
+        others = ", ".join(name for name, architecture in FAMILIES.items() if architecture.training is not None)
+        raise InvalidRequestError(f"{family.name} can be served but not trained here; choose --model from {others}", field="model")
+    return family.architecture.training.load()
+
+
+def pattern_of(groups: Sequence[str], family: Family) -> str:
+    """Return one pattern for groups of layers. Raises InvalidRequestError naming one that is unknown."""
+    layers = hooks_of(family).layers
+    if unknown := next((group for group in groups if group not in layers), None):
+        raise InvalidRequestError(f"layers has {unknown!r}, which this model lacks; there are {', '.join(layers)}", field="layers")
+    return "|".join(f"({layers[group]})" for group in groups)
