@@ -19,11 +19,6 @@ def scenes_of(seeds: Sequence[int], *, mix: SceneMix) -> list[Scene]:
     return [sample_scene(random.Random(seed), mix=mix) for seed in seeds]
 
 
-def step_rng(seed: int, step: int) -> random.Random:
-    """Return the random numbers of one training step."""
-    return random.Random(seed * 1_000_003 + step)
-
-
 def draw_seeds(rng: random.Random, count: int) -> list[int]:
     return [rng.randrange(FIRST_HELD_OUT_SEED) for _ in range(count)]
 

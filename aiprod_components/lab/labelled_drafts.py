@@ -17,7 +17,7 @@ from torch import Tensor
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.aiprod.denoiser import Denoiser
 from aiprod_components.calls import Denoise
-from aiprod_components.lab.dataset import FRAME_RATE, scenes_of, step_rng
+from aiprod_components.lab.dataset import FRAME_RATE, scenes_of
 from aiprod_components.lab.judge.background import read_background
 from aiprod_components.lab.judge.reading import UNEXPLAINED
 from aiprod_components.lab.judge.segmentation import find_objects, keep_largest_blob, pool
@@ -31,6 +31,7 @@ from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import fill
 from aiprod_components.tensors import Latents
 from aiprod_components.training.data.cache import save_whole
+from aiprod_components.training.tuning.loop import step_rng
 
 BATCH = 8
 

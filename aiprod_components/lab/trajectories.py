@@ -20,7 +20,7 @@ from aiprod_components.architectures.aiprod.text_encoder import PromptEncoder
 from aiprod_components.calls import Denoise, EncodePrompt, Pin, Sampling
 from aiprod_components.diffusion.schedulers import shifted_flow
 from aiprod_components.families.base import Family
-from aiprod_components.lab.dataset import clips_of, scenes_of, step_rng
+from aiprod_components.lab.dataset import clips_of, scenes_of
 from aiprod_components.lab.world.captions import write_caption
 from aiprod_components.lab.world.grammar import LANGUAGES
 from aiprod_components.lab.world.scenes import SceneMix
@@ -30,6 +30,7 @@ from aiprod_components.models.video_vae import VideoVAE
 from aiprod_components.tensors import Latents
 from aiprod_components.training.data.cache import save_whole
 from aiprod_components.training.precision import autocast, fastest_dtype
+from aiprod_components.training.tuning.loop import step_rng
 from aiprod_components.values import VideoShape
 
 BATCH = 16

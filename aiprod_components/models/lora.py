@@ -1,10 +1,9 @@
-"""Read LoRAs, write and train them, and fuse them into a network's weights: W' = W + scale * up @ down (Hu et al. 2021).
+"""Read and write LoRAs, and fuse them into a network's weights: W' = W + scale * up @ down (Hu et al. 2021).
 
-`lora_files` knows the formats of files.
+`lora_headers` knows the formats of files.
 """
 
 import json
-import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
@@ -17,7 +16,6 @@ from einops import rearrange
 from jaxtyping import Float
 from safetensors.torch import save
 from torch import Tensor, nn
-from torch.nn.utils import parametrize
 
 from aiprod_components.errors import CheckpointError
 from aiprod_components.models.lora_headers import factor_keys, misfit, open_lora, read_alphas
@@ -42,6 +40,14 @@ class LowRank:
     def delta(self) -> Float[Tensor, "o *rest"]:
         up, down = self.up.float().flatten(start_dim=1), self.down.float()
         return ((self.strength * up) @ down.flatten(start_dim=1)).unflatten(1, down.shape[1:])
+
+    def apply(self, layer: nn.Module, x: Tensor, scale: Tensor | float = 1.0) -> Tensor:
+        """Return what the factors add to the result of their layer, without reading its weight."""
+        up, scale = self.up.flatten(start_dim=1), torch.as_tensor(self.strength * scale).to(x.dtype)
+        if isinstance(layer, nn.Conv3d):
+            narrow = F.conv3d(x, self.down, None, layer.stride, layer.padding, layer.dilation)
+            return F.conv3d(scale * narrow, rearrange(up, "o r -> o r 1 1 1"))
+        return F.linear(scale * F.linear(x, self.down), up)
 
 
 @dataclass(frozen=True)
@@ -169,54 +175,4 @@ class LoraFuser:
 
 def _add_to_rows(pair: LowRank, rows: Tensor, scales: Tensor, layer: nn.Module, given: tuple[Tensor, ...], made: Tensor) -> Tensor:
     """Add what the factors change to these rows of a layer's result."""
-    x, up = given[0][rows], pair.up.flatten(start_dim=1)
-    scales = (pair.strength * scales).to(x.dtype).reshape(-1, *[1] * (x.ndim - 1))
-    if isinstance(layer, nn.Conv3d):
-        change = F.conv3d(scales * F.conv3d(x, pair.down, None, layer.stride, layer.padding), rearrange(up, "o r -> o r 1 1 1"))
-    else:
-        change = F.linear(scales * F.linear(x, pair.down), up)
-    return made.index_add_(0, rows, change)
-
-
-class LowRankParametrization(nn.Module):
-    """A weight plus trainable low-rank factors. `up` starts at zero, so at first the weight is unchanged."""
-
-    def __init__(self, weight: Tensor, *, rank: int) -> None:
-        super().__init__()
-        fan_in = weight[0].numel()
-        self.down = nn.Parameter(torch.randn(rank, *weight.shape[1:]) * fan_in**-0.5)
-        self.up = nn.Parameter(torch.zeros(len(weight), rank))
-
-    def forward(self, weight: Tensor) -> Tensor:
-        return weight + (self.up @ rearrange(self.down, "r ... -> r (...)")).unflatten(1, weight.shape[1:])
-
-
-def inject(model: nn.Module, *, rank: int, modules: str) -> None:
-    """Freeze a network and add trainable low-rank factors to modules whose name matches the pattern `modules`."""
-    model.requires_grad_(False)
-    for name, module in lora_targets(model).items():
-        if re.search(modules, name):
-            parametrize.register_parametrization(module, "weight", LowRankParametrization(module.weight, rank=rank))
-
-
-@torch.no_grad()
-def begin_with(model: nn.Module, lora: Lora) -> None:
-    """Set the factors that `inject` added to those of a LoRA of the same modules, whose rank may be lower."""
-    for owner, module in _injected(model).items():
-        pair = lora.factors[owner]
-        module.down[: len(pair.down)] = pair.down.to(module.down)
-        module.up[:, : len(pair.down)] = (pair.up.flatten(start_dim=1) * pair.strength).to(module.up)
-
-
-def _injected(model: nn.Module) -> dict[str, LowRankParametrization]:
-    modules = {name.removesuffix(".parametrizations.weight.0"): module for name, module in model.named_modules()}
-    return {name: module for name, module in modules.items() if isinstance(module, LowRankParametrization)}
-
-
-def extract_lora(model: nn.Module, *, name: str) -> Lora:
-    """Return the factors that were trained on a network after `inject`."""
-    found: dict[str, LowRank] = {}
-    for owner, module in _injected(model).items():
-        ones = (1,) * (module.down.ndim - 2)
-        found[owner] = LowRank(module.down.detach(), module.up.detach().reshape(*module.up.shape, *ones), 1.0)
-    return Lora(name, found)
+    return made.index_add_(0, rows, pair.apply(layer, given[0][rows], scales.reshape(-1, *[1] * (made.ndim - 1))))

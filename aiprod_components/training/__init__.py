@@ -1,1 +1,1 @@
-"""Train the miniature: recipe -> objective -> trainer -> weights."""
+"""Train models on clips of the user's own. `__main__`, `report` and `recipes/` are the entries to the miniature's `lab`."""

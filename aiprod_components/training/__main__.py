@@ -4,11 +4,9 @@ import argparse
 from pathlib import Path
 
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.lab.objectives.preview import PreviewObjective
 from aiprod_components.lab.recipe_files import read_recipe
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.training.devices import check_device
-from aiprod_components.training.trainer import Trainer
 
 
 def main() -> None:
@@ -25,12 +23,7 @@ def main() -> None:
         check_device(recipe.device)
     except InvalidRequestError as error:
         parser.error(error.message)
-    objective = objective_class(recipe, output=arguments.output)
-    if isinstance(objective, PreviewObjective):
-        objective.solve()
-        return
-    folder = arguments.folder or Path("runs") / arguments.recipe.stem
-    Trainer(objective, folder=folder).run()
+    objective_class(recipe, output=arguments.output).train(arguments.folder or Path("runs") / arguments.recipe.stem)
 
 
 main()

@@ -1,14 +1,11 @@
-"""Optimize matrices and kernels with Muon, everything else with AdamW."""
+"""The optimizer Muon."""
 
 import math
 from collections.abc import Iterable
-from typing import Any
 
 import torch
-from einops import rearrange
 from torch import Tensor, nn
 
-SMALLEST_MATRIX = 8  # smaller ones are not worth orthogonalizing
 MOMENTUM = 0.95
 ROUNDS = 5  # of the Newton-Schulz iteration, with these coefficients (Jordan et al. 2024)
 LINEAR, CUBIC, QUINTIC = 3.4445, -4.7750, 2.0315
@@ -49,51 +46,3 @@ def orthogonalize(matrix: Tensor, dtype: torch.dtype) -> Tensor:
         gram = x @ x.T
         x = torch.addmm(x, torch.addmm(gram, gram, gram, beta=CUBIC, alpha=QUINTIC), x, beta=LINEAR)
     return x
-
-
-class MatrixOptimizer:
-    """Muon for matrices and convolution kernels, AdamW for the rest, with one learning rate."""
-
-    def __init__(self, model: nn.Module, *, weight_decay: float, dtype: torch.dtype = torch.bfloat16) -> None:
-        trained = [(name, p) for name, p in model.named_parameters() if p.requires_grad]
-        embeddings = {id(m.weight) for m in model.modules() if isinstance(m, nn.Embedding)}
-        self._matrices = [p for _, p in trained if id(p) not in embeddings and _is_matrix(p)]
-        chosen = {id(p) for p in self._matrices}
-        self._rest = [p for _, p in trained if id(p) not in chosen]
-        # Views of the same storage, so Muon updates the model in place.
-        self._views = [nn.Parameter(_as_matrix(p.data)) for p in self._matrices]
-        optimizers: dict[str, torch.optim.Optimizer] = {"muon": Muon(self._views, weight_decay=weight_decay, dtype=dtype)}
-        if self._rest:  # a LoRA has only matrices
-            optimizers["adamw"] = torch.optim.AdamW(self._rest, lr=1e-4, betas=(0.9, 0.98), weight_decay=weight_decay, fused=True)
-        self._optimizers = optimizers
-
-    def step(self, learning_rate: float) -> None:
-        """Apply the gradients, then drop them."""
-        for view, parameter in zip(self._views, self._matrices, strict=True):
-            view.grad = None if parameter.grad is None else _as_matrix(parameter.grad)
-        for optimizer in self._optimizers.values():
-            for group in optimizer.param_groups:
-                group["lr"] = learning_rate
-            optimizer.step()
-        for parameter in (*self._matrices, *self._rest, *self._views):
-            parameter.grad = None
-
-    def state_dict(self) -> dict[str, Any]:
-        return {name: optimizer.state_dict() for name, optimizer in self._optimizers.items()}
-
-    def load_state_dict(self, state: dict[str, Any]) -> None:
-        for name, optimizer in self._optimizers.items():
-            optimizer.load_state_dict(state[name])
-
-
-def _is_matrix(parameter: Tensor) -> bool:
-    return parameter.ndim >= 2 and min(parameter.shape[0], parameter[0].numel()) > SMALLEST_MATRIX
-
-
-def _as_matrix(tensor: Tensor) -> Tensor:
-    """View a weight as outputs x everything else. The order of columns does not matter to Muon, so any memory format will do."""
-    if tensor.ndim == 2:
-        return tensor
-    if tensor.ndim == 5 and tensor.is_contiguous(memory_format=torch.channels_last_3d):
-        return rearrange(tensor, "o i t h w -> o t h w i").view(tensor.shape[0], -1)
-    return tensor.contiguous().view(tensor.shape[0], -1)

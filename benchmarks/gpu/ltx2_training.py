@@ -30,9 +30,9 @@ from aiprod_components.training.data.rows import Row
 from aiprod_components.training.hooks import hooks_of, pattern_of
 from aiprod_components.training.tuning.adapters import Adapters
 from aiprod_components.training.tuning.flow import UNPROMPTED, Flow
-from aiprod_components.training.tuning.loop import Loop
 from aiprod_components.training.tuning.planning import fit_memory, make_recipe
 from aiprod_components.training.tuning.recipe import TuningRecipe
+from aiprod_components.training.tuning.run import make_loop
 from aiprod_components.values import VideoShape
 from benchmarks.gpu.ltx2_step import MODEL_23, TINY, TINY_VIDEO, RandomLTX2, blank, card_of, family_of, prompt_of
 from benchmarks.measuring import RESULTS, circumstances
@@ -94,7 +94,7 @@ def time_steps(recipe: TuningRecipe, family: RandomLTX2, video: VideoShape, *, f
     adapters = Adapters(network.module, modules=pattern_of(recipe.layers, family), rank=recipe.rank).to(device)
     flow = Flow(recipe, family, network, [example], {UNPROMPTED: folder / "prompt"}, adapters)
     ends = list[float]()  # a step reads its loss last, and so waits for the GPU
-    Loop(recipe, flow, adapters, folder=folder).run(watch=lambda step, figures: ends.append(time.perf_counter()))
+    make_loop(recipe, flow, adapters, folder=folder).run(watch=lambda step, figures: ends.append(time.perf_counter()))
     return median(end - begin for begin, end in pairwise(ends[:-1]))
 
 

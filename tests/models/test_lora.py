@@ -10,8 +10,9 @@ from safetensors.torch import save_file
 from torch import Tensor, nn
 
 from aiprod_components.errors import CheckpointError
-from aiprod_components.models.lora import Lora, LoraFuser, LowRank, extract_lora, inject, read_lora, save_lora
+from aiprod_components.models.lora import Lora, LoraFuser, LowRank, read_lora, save_lora
 from aiprod_components.models.lora_headers import read_metadata, read_shapes
+from aiprod_components.training.tuning.adapters import Adapters
 
 FORMATS = {
     "peft": ("base_model.model.{}.lora_A.weight", "base_model.model.{}.lora_B.weight"),
@@ -131,15 +132,15 @@ def test_a_lora_is_trained_alone_and_survives_a_file(tmp_path: Path):
     network = a_network()
     own, x = weights_of(network), torch.randn(3, 6)
     before = network["enter"](x)  # type: ignore[index]
-    inject(network, rank=2, modules="enter|mix")
+    adapters = Adapters(network, rank=2, modules="enter|mix")
     assert torch.equal(network["enter"](x), before)  # type: ignore[index]
-    assert {name.split(".")[-1] for name, p in network.named_parameters() if p.requires_grad} == {"down", "up"}
+    assert not any(parameter.requires_grad for parameter in network.parameters())
     with torch.no_grad():
-        for name, parameter in network.named_parameters():
+        for name, parameter in adapters.named_parameters():
             if name.endswith("up"):
                 parameter.normal_()
     trained = network["enter"](x)  # type: ignore[index]
-    save_lora(extract_lora(network, name="mine"), tmp_path / "mine.safetensors", metadata={"control": "canny"})
+    save_lora(adapters.as_lora("mine"), tmp_path / "mine.safetensors", metadata={"control": "canny"})
     assert read_metadata(tmp_path / "mine.safetensors")["control"] == "canny"
     assert read_shapes(tmp_path / "mine.safetensors") == {"enter": (8, 6), "mix": (8, 8, 3, 3, 3)}
     again = a_network()

@@ -17,9 +17,10 @@ from aiprod_components.calls import EVALUATIONS, Denoise, Guidance, Guide, LoraU
 from aiprod_components.errors import CancelledError, ConfigError, NumericalError
 from aiprod_components.local import NoProgress
 from aiprod_components.media.frames import to_bytes
-from aiprod_components.models.lora import extract_lora, inject, save_lora
+from aiprod_components.models.lora import save_lora
 from aiprod_components.stages.base import SteppedStage, run_steps
 from aiprod_components.tensors import Latents, PromptEmbeds
+from aiprod_components.training.tuning.adapters import Adapters
 from aiprod_components.values import VideoShape
 from tests.stages.watching import Counter
 
@@ -204,13 +205,13 @@ def test_numbers_that_overflowed_are_an_error_and_no_video(denoiser: Denoiser):
 def test_a_call_s_loras_are_in_the_weights_while_it_runs_and_gone_after(tmp_path: Path):
     family = make_family("miniature", loras=str(tmp_path))
     network = family.load("denoiser")
-    inject(network, rank=4, modules="attention_blocks")
+    adapters = Adapters(network, rank=4, modules="attention_blocks")
     with torch.no_grad():
-        for name, parameter in network.named_parameters():
+        for name, parameter in adapters.named_parameters():
             if name.endswith(".up"):
                 parameter.normal_(std=0.2)
     metadata = {"family": "miniature", "component": "denoiser"}
-    save_lora(extract_lora(network, name="loud"), tmp_path / "loud.safetensors", metadata=metadata)
+    save_lora(adapters.as_lora("loud"), tmp_path / "loud.safetensors", metadata=metadata)
     denoiser = Denoiser(family, device=torch.device("cpu"))
     plain = denoiser.run(some_call(), NoProgress()).video
     loud, quiet = (denoiser.run(replace(some_call(), loras=(LoraUse("loud", scale),)), NoProgress()).video for scale in (1.0, 0.0))

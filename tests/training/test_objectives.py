@@ -26,7 +26,6 @@ from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.models.backbone import Context, Tokens
 from aiprod_components.models.lora import read_lora
 from aiprod_components.pipelines.camera import cameras_of
-from aiprod_components.training.trainer import Trainer
 from aiprod_components.values import VideoShape
 
 RECIPES = Path(__file__).parents[2] / "aiprod_components" / "training" / "recipes"
@@ -65,7 +64,7 @@ def weights(tmp_path: Path) -> Path:
 
 
 def train(recipe: Any, *, weights: Path) -> None:
-    Trainer(COMPONENTS[recipe.component][1](recipe, output=weights), folder=weights / "run").run()
+    COMPONENTS[recipe.component][1](recipe, output=weights).train(weights / "run")
 
 
 @pytest.mark.parametrize("name", ["text_encoder", "vae_motion", "denoiser_long", "refiner"])
@@ -117,7 +116,7 @@ def test_a_smaller_reference_covers_the_same_area(recipe_of, weights: Path):
     assert full is not None and small is not None
     assert (full.values.shape[1], small.values.shape[1]) == (3 * 4, 3 * 1)
     assert full.positions[0, :4, 1:].mean(dim=0).tolist() == small.positions[0, :1, 1:].mean(dim=0).tolist() == [16.0, 16.0]
-    half.finish(half.model)
+    half.finish()
     assert make_family("miniature", weights=str(weights)).loras["canny"].downscale == 2
 
 
@@ -170,8 +169,9 @@ def test_a_student_learns_the_mean_velocity_between_two_noise_levels(recipe_of):
         def forward(self, tokens: Tokens, context: Context) -> torch.Tensor:
             return rearrange(velocity[:2], "b c t h w -> b (t h w) c")
 
-    assert objective.velocity_error(Perfect(), [0, 1], levels=[0, 0]).item() == pytest.approx(0, abs=1e-10)
-    assert objective.velocity_error(Perfect(), [1, 0], levels=[0, 0]).item() > 0.01
+    objective.model = Perfect()
+    assert objective.velocity_error([0, 1], levels=[0, 0]).item() == pytest.approx(0, abs=1e-10)
+    assert objective.velocity_error([1, 0], levels=[0, 0]).item() > 0.01
     # A pinned first frame stays the same at all noise levels.
     for row in kept.pinned.nonzero()[:, 0].tolist():
         assert torch.equal(kept.latents[row, 0, :, 0], kept.latents[row, 2, :, 0])

@@ -32,7 +32,7 @@ def test_the_fit_finds_the_linear_map_behind_the_pictures(tmp_path: Path, monkey
         return latents, maker(latents)
 
     monkeypatch.setattr(objective, "_seen", seen)
-    objective.solve()
+    objective.train(tmp_path)
     torch.testing.assert_close(objective.model.corners.weight, maker.corners.weight, rtol=0, atol=1e-4)
     torch.testing.assert_close(objective.model.corners.bias, maker.corners.bias, rtol=0, atol=1e-4)
 
@@ -40,7 +40,7 @@ def test_the_fit_finds_the_linear_map_behind_the_pictures(tmp_path: Path, monkey
 def test_the_recipe_writes_a_preview_that_the_family_loads(tmp_path: Path):
     objective = objective_of(tmp_path, clips=[{"size": 32, "num_frames": 9, "count": 2}])
     assert not make_family("miniature", weights=str(tmp_path)).has("preview")
-    objective.solve()
+    objective.train(tmp_path)
     family = make_family("miniature", weights=str(tmp_path))
     assert family.has("preview")
     assert family.load("preview")(torch.zeros(1, 64, 3, 2, 2)).shape == (1, 3, 3, 16, 16)

@@ -13,7 +13,6 @@ from aiprod_components.lab.objectives.raft import RAFTObjective, RAFTRecipe, cro
 from aiprod_components.lab.world.render import Clip, render
 from aiprod_components.lab.world.scenes import Scene, Thing
 from aiprod_components.miniature import SHIPPED_WEIGHTS
-from aiprod_components.training.trainer import Trainer
 
 RECIPES = Path(__file__).parents[2] / "aiprod_components" / "training" / "recipes"
 BALL = Thing("ball", "red", "big", "moves right", "quickly", (-0.2, 0.1))
@@ -27,7 +26,7 @@ def test_the_recipe_trains_and_writes_weights_that_load(tmp_path: Path):
     record: dict[str, Any] = yaml.safe_load((RECIPES / "raft.yaml").read_text())
     record |= {"size": 64, "crops": [32], "batch": 2, "updates": 2, "schedule": {**record["schedule"], "steps": 2}}
     recipe = RAFTRecipe.model_validate(record)
-    Trainer(RAFTObjective(recipe, output=tmp_path), folder=tmp_path / "run").run()
+    RAFTObjective(recipe, output=tmp_path).train(tmp_path / "run")
     trained = make_family("miniature", weights=str(tmp_path)).load("raft")
     assert sum(weight.numel() for weight in trained.state_dict().values()) * 2 < 3_000_000, "bytes in float16"
 

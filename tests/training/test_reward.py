@@ -14,7 +14,6 @@ from aiprod_components.lab.objectives import reward
 from aiprod_components.lab.world.scenes import SHAPES, Scene, Thing
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.models.reward import STATISTICS
-from aiprod_components.training.trainer import Trainer
 
 RECIPE = Path(reward.__file__).parents[1] / "recipes" / "reward.yaml"
 
@@ -25,7 +24,7 @@ def test_the_recipe_labels_drafts_and_writes_small_weights_that_load(tmp_path: P
     record = yaml.safe_load(RECIPE.read_text())
     record |= {"cache": str(tmp_path), "drafts": 1, "validation_prompts": 1, "draft_steps": 2, "batch": 2}
     record["schedule"]["steps"] = 2
-    Trainer(reward.RewardObjective(reward.RewardRecipe.model_validate(record), output=weights), folder=tmp_path / "run").run()
+    reward.RewardObjective(reward.RewardRecipe.model_validate(record), output=weights).train(tmp_path / "run")
     trained = make_family("miniature", weights=str(weights)).load("reward")
     assert all(weight.isfinite().all() for weight in trained.parameters()) and (weights / "reward.safetensors").stat().st_size < 1e6
 

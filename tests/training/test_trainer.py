@@ -2,6 +2,7 @@
 
 import json
 import math
+from copy import deepcopy
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -11,14 +12,14 @@ import torch
 import yaml
 from torch import Tensor, nn
 
+from aiprod_components.errors import NumericalError
 from aiprod_components.lab.dataset import clips_of
+from aiprod_components.lab.objective import BaseRecipe, Objective, RecipeSchedule
 from aiprod_components.lab.objectives import COMPONENTS
+from aiprod_components.lab.optimizer import MatrixOptimizer
 from aiprod_components.lab.quality.examiner import held_out_caption, held_out_scenes, judge_clip, summarize
 from aiprod_components.lab.quality.page import render_page
-from aiprod_components.training.config import BaseRecipe, Schedule
-from aiprod_components.training.objective import Objective
-from aiprod_components.training.optimizer import MatrixOptimizer, Muon
-from aiprod_components.training.trainer import Trainer, learning_rate
+from aiprod_components.training.optimizer import Muon
 
 RECIPES = sorted((Path(__file__).parents[2] / "aiprod_components" / "training" / "recipes").glob("*.yaml"))
 
@@ -27,7 +28,7 @@ class Line(Objective):
     """Learns y = 3x - 1 from points that depend only on the step."""
 
     def __init__(self, steps: int = 2, **schedule: Any) -> None:
-        wanted = Schedule(steps=steps, learning_rate=2e-2, **schedule)
+        wanted = RecipeSchedule(steps=steps, learning_rate=2e-2, **schedule)
         super().__init__(BaseRecipe(component="line", schedule=wanted, threads=1), output=Path())
         self.model = nn.Sequential(nn.Linear(1, 16), nn.SiLU(), nn.Linear(16, 16), nn.SiLU(), nn.Linear(16, 1))
 
@@ -35,17 +36,17 @@ class Line(Objective):
         x = torch.rand(32, 1, generator=torch.Generator().manual_seed(step))
         return {"loss": (self.model(x).float() - (3 * x - 1)).square().mean()}
 
-    def finish(self, model: nn.Module) -> None:
-        self.finished = model
+    def finish(self) -> None:
+        self.finished = deepcopy(self.model)
 
 
 def test_a_run_learns_and_finishes_with_the_averaged_weights(tmp_path: Path):
     objective = Line(150)
     before = objective.loss(0)["loss"].item()
-    Trainer(objective, folder=tmp_path).run()
+    objective.train(tmp_path)
     assert objective.loss(0)["loss"].item() < before / 20
-    assert objective.finished is not objective.model
-    assert [json.loads(line)["step"] for line in (tmp_path / "log.jsonl").read_text().splitlines()] == list(range(25, 151, 25))
+    assert not torch.equal(objective.finished[0].weight, objective.model[0].weight)
+    assert [json.loads(line)["step"] for line in (tmp_path / "log.jsonl").read_text().splitlines()] == list(range(10, 151, 10))
 
 
 def test_a_resumed_run_equals_an_uninterrupted_one(tmp_path: Path):
@@ -56,20 +57,20 @@ def test_a_resumed_run_equals_an_uninterrupted_one(tmp_path: Path):
             return super().loss(step)
 
     whole, second = Line(40), Line(40)
-    Trainer(whole, folder=tmp_path / "whole").run()
+    whole.train(tmp_path / "whole")
     with pytest.raises(KeyboardInterrupt):
-        Trainer(Interrupted(40, checkpoint_every_seconds=1e-9), folder=tmp_path / "halves").run()
-    Trainer(second, folder=tmp_path / "halves").run()
-    for expected, got in zip(whole.model.parameters(), second.model.parameters(), strict=True):
+        Interrupted(40, checkpoint_every_seconds=1e-9).train(tmp_path / "halves")
+    second.train(tmp_path / "halves")
+    for expected, got in zip(whole.finished.parameters(), second.finished.parameters(), strict=True):
         torch.testing.assert_close(got, expected, rtol=0, atol=0)
 
 
 def test_finishing_a_run_again_gives_the_same_share_of_its_way(tmp_path: Path):
     start, whole, first, again = Line(), Line(30), Line(30, share=0.25), Line(30, share=0.25)
-    Trainer(whole, folder=tmp_path / "whole").run()
-    Trainer(first, folder=tmp_path / "partly").run()
+    whole.train(tmp_path / "whole")
+    first.train(tmp_path / "partly")
     again.model.load_state_dict(first.finished.state_dict())  # a run may overwrite the weights that it started from
-    Trainer(again, folder=tmp_path / "partly").run()
+    again.train(tmp_path / "partly")
     models = (start.model, whole.finished, first.finished, again.finished)
     for begun, ended, shared, repeated in zip(*(model.parameters() for model in models), strict=True):
         torch.testing.assert_close(shared, begun + 0.25 * (ended - begun))
@@ -83,14 +84,14 @@ def test_an_infinite_gradient_stops_the_run_and_leaves_the_weights(tmp_path: Pat
 
     objective = Broken()
     before = [parameter.clone() for parameter in objective.model.parameters()]
-    with pytest.raises(RuntimeError, match="non-finite"):
-        Trainer(objective, folder=tmp_path).run()
+    with pytest.raises(NumericalError, match="the gradient of the clips of step 1 is not finite"):
+        objective.train(tmp_path)
     assert all(torch.equal(was, now) for was, now in zip(before, objective.model.parameters(), strict=True))
 
 
 def test_the_learning_rate_rises_to_its_peak_and_falls_to_a_hundredth():
-    schedule = Schedule(steps=1000, learning_rate=1.0, warmup=0.1)
-    rates = [learning_rate(schedule, step=step) for step in range(1000)]
+    schedule = RecipeSchedule(steps=1000, learning_rate=1.0, warmup=0.1)
+    rates = [schedule.rate_at(step) for step in range(1000)]
     assert max(rates) == pytest.approx(1.0, abs=1e-3)
     assert rates.index(max(rates)) == pytest.approx(100, abs=2)
     assert rates[-1] == pytest.approx(0.01, abs=1e-3)
@@ -102,7 +103,9 @@ def test_the_optimizer_makes_orthogonal_updates_in_any_memory_format(memory_form
     layer = nn.Conv3d(16, 16, 3).to(memory_format=memory_format)  # pyright: ignore[reportCallIssue]  # missing in torch's stubs
     before = layer.weight.detach().clone()
     layer.weight.grad = torch.randn_like(layer.weight)
-    MatrixOptimizer(layer, weight_decay=0.0).step(1.0)
+    optimizer = MatrixOptimizer(layer, weight_decay=0.0)
+    optimizer.param_groups[0]["lr"] = 1.0
+    optimizer.step()
     update = (layer.weight.detach() - before).flatten(start_dim=1)
     singular = torch.linalg.svdvals(update)
     assert singular.min() > 0.5 * singular.max() > 0

@@ -19,7 +19,6 @@ from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.models.checkpoint import load_model
 from aiprod_components.models.upsampler import LatentUpsampler, UpsamplerConfig
 from aiprod_components.models.video_vae import VideoVAE
-from aiprod_components.training.trainer import Trainer
 from tests.parameters import slow_but
 
 RECIPES = Path(__file__).parents[2] / "aiprod_components" / "training" / "recipes"
@@ -48,7 +47,7 @@ def test_an_upsampler_trains_and_writes_weights_that_load(name: str, tmp_path: P
     recipe = recipe_class.model_validate(record)
     objective = objective_class(recipe, output=tmp_path)
     before = objective.model.leave.weight.detach().clone()
-    Trainer(objective, folder=tmp_path / "run").run()
+    objective.train(tmp_path / "run")
     trained = load_model(LatentUpsampler, UpsamplerConfig, tmp_path / name)
     assert not torch.equal(trained.leave.weight, before)
     assert trained(objective.low[:1].float()).shape == objective.high[:1].shape

@@ -22,8 +22,8 @@ from aiprod_components.models.backbone import Context
 from aiprod_components.models.checkpoint import load_model
 from aiprod_components.models.text_encoder import TextEncoder, TextEncoderConfig, make_tokenizer
 from aiprod_components.models.video_vae import VideoVAE, VideoVAEConfig
-from aiprod_components.training.config import Strict
 from aiprod_components.values import LatentGrid, VideoShape
+from aiprod_components.written_values import Strict
 
 GRID = LatentGrid(time=4, space=16, channels=64)
 ANY_SHAPE = [motion for motion in MOTIONS if motion != "spins"]  # what captions can say of all things

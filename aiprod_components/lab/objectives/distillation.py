@@ -11,20 +11,19 @@ import torch
 from einops import rearrange
 from jaxtyping import Float
 from pydantic import Field, PositiveInt
-from torch import Tensor, nn
+from torch import Tensor
 
 from aiprod_components.architectures import make_family
 from aiprod_components.diffusion.positions import grid_positions
 from aiprod_components.diffusion.schedulers import shifted_flow
-from aiprod_components.lab.dataset import FRAME_RATE, step_rng
+from aiprod_components.lab.dataset import FRAME_RATE
+from aiprod_components.lab.objective import BaseRecipe, Objective
 from aiprod_components.lab.objectives.clips import GRID, CaptionEncoder, Captions
 from aiprod_components.lab.trajectories import TrajectorySet, open_trajectories
 from aiprod_components.lab.world.scenes import SceneMix
 from aiprod_components.models.backbone import BackboneConfig, HybridBackbone, tokens_of
 from aiprod_components.models.checkpoint import load_model
-from aiprod_components.models.lora import extract_lora, inject, save_lora
-from aiprod_components.training.config import BaseRecipe
-from aiprod_components.training.objective import Objective
+from aiprod_components.training.tuning.adapters import Adapters
 from aiprod_components.values import VideoShape
 
 
@@ -50,7 +49,7 @@ class DistillationObjective(Objective[DistillationRecipe, HybridBackbone]):
     def __init__(self, recipe: DistillationRecipe, *, output: Path) -> None:
         super().__init__(recipe, output=output)
         self.model = load_model(HybridBackbone, BackboneConfig, output / recipe.teacher)
-        inject(self.model, rank=recipe.rank, modules=recipe.modules)
+        self.model.lora = self.lora = Adapters(self.model, rank=recipe.rank, modules=recipe.modules)
         family = make_family("miniature", weights=str(output))
         self.video = VideoShape(recipe.num_frames, recipe.size, recipe.size, FRAME_RATE)
         self.wanted = TrajectorySet(
@@ -61,21 +60,19 @@ class DistillationObjective(Objective[DistillationRecipe, HybridBackbone]):
         self.caption_encoder = CaptionEncoder(Captions(english_share=1, dropout=0, attribute_drop=0), weights=output, device=self.device)
 
     def loss(self, step: int) -> dict[str, Tensor]:
-        rng = step_rng(self.recipe.seed, step)
+        rng = self.rng(step)
         rows = [rng.randrange(self.recipe.count - self.recipe.held_out) for _ in range(self.recipe.batch)]
-        return {"loss": self.velocity_error(self.model, rows, levels=[rng.randrange(self.recipe.student_steps) for _ in rows])}
+        return {"loss": self.velocity_error(rows, levels=[rng.randrange(self.recipe.student_steps) for _ in rows])}
 
-    def held_out(self, model: HybridBackbone) -> dict[str, Tensor]:
+    def held_out(self) -> dict[str, Tensor]:
         """Return the loss on the held-out trajectories."""
         rows = list(range(self.recipe.count - self.recipe.held_out, self.recipe.count))
-        with torch.no_grad():
-            return {"held_out": self.velocity_error(model, rows, levels=[row % self.recipe.student_steps for row in rows])}
+        return {"held_out": self.velocity_error(rows, levels=[row % self.recipe.student_steps for row in rows])}
 
-    def finish(self, model: HybridBackbone) -> None:
-        file = self.output / "loras" / f"{self.recipe.component}.safetensors"
-        save_lora(extract_lora(model, name=self.recipe.component), file, metadata={"family": "miniature", "component": self.recipe.teacher})
+    def finish(self) -> None:
+        self.write_lora(self.lora.as_lora(self.recipe.component), component=self.recipe.teacher)
 
-    def velocity_error(self, model: nn.Module, rows: list[int], *, levels: list[int]) -> Float[Tensor, ""]:
+    def velocity_error(self, rows: list[int], *, levels: list[int]) -> Float[Tensor, ""]:
         here = self.trajectories.latents[rows, levels].float()
         there = self.trajectories.latents[rows, [level + 1 for level in levels]].float()
         sigma, next_sigma = (_column([self.sigmas[level + ahead] for level in levels]) for ahead in (0, 1))
@@ -84,7 +81,7 @@ class DistillationObjective(Objective[DistillationRecipe, HybridBackbone]):
         tokens = tokens_of(here, levels=free * sigma, positions=grid_positions(self.video, grid=GRID))
         context = self.caption_encoder.encode_texts([self.wanted.caption(row) for row in rows], video=self.video)
         target, weight = _tokens((there - here) / (next_sigma - sigma)), _tokens(free)[..., 0]
-        error = (model(tokens.to(self.device), context).float() - target.to(self.device)).square().mean(dim=-1)
+        error = (self.model(tokens.to(self.device), context).float() - target.to(self.device)).square().mean(dim=-1)
         return (error * weight.to(self.device)).sum() / weight.sum()
 
 

@@ -18,12 +18,12 @@ import torch
 from einops import rearrange
 from jaxtyping import Float
 from pydantic import Field, PositiveFloat, PositiveInt
-from torch import Tensor, nn
+from torch import Tensor
 
 from aiprod_components.architectures import make_family
 from aiprod_components.diffusion.conditioning import GuideTokens, add_noise
 from aiprod_components.diffusion.positions import grid_positions, guide_positions
-from aiprod_components.lab.dataset import step_rng
+from aiprod_components.lab.objective import BaseRecipe, Objective
 from aiprod_components.lab.objectives.clips import (
     GRID,
     Batch,
@@ -38,10 +38,10 @@ from aiprod_components.lab.objectives.clips import (
 from aiprod_components.lab.objectives.own_steps import learn_steps
 from aiprod_components.models.backbone import BackboneConfig, HybridBackbone, tokens_of
 from aiprod_components.models.checkpoint import load_model
-from aiprod_components.models.lora import LoraFuser, begin_with, extract_lora, inject, read_lora, save_lora
+from aiprod_components.models.lora import LoraFuser, read_lora
 from aiprod_components.models.upsampler import LatentUpsampler, UpsamplerConfig
-from aiprod_components.training.config import BaseRecipe, Strict
-from aiprod_components.training.objective import Objective
+from aiprod_components.training.tuning.adapters import Adapters
+from aiprod_components.written_values import Strict
 
 LONGEST_BEGINNING = 4  # latent frames
 MOST_STILLS = 3
@@ -116,16 +116,14 @@ class _DraftMaker:
 class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
     def __init__(self, recipe: FlowRecipe, *, output: Path) -> None:
         super().__init__(recipe, output=output)
-        self.model = HybridBackbone(recipe.model)
-        if recipe.start_from is not None:
-            self.model.load_state_dict(load_model(HybridBackbone, BackboneConfig, output / recipe.start_from).state_dict())
+        self.begin(HybridBackbone(recipe.model), recipe.start_from)
         self.source = ClipSource(recipe.clips, cache=recipe.cache, weights=output, device=recipe.device)
         if recipe.control is not None:
             if recipe.control.own_steps:
                 LoraFuser(self.model).fuse([(read_lora(output / "loras" / "distilled.safetensors"), 1.0)])
-            inject(self.model, rank=recipe.control.rank, modules=recipe.control.modules)
+            self.model.lora = self.lora = Adapters(self.model, rank=recipe.control.rank, modules=recipe.control.modules)
             if recipe.control.start_from is not None:
-                begin_with(self.model, read_lora(output / "loras" / f"{recipe.control.start_from}.safetensors"))
+                self.lora.set_lora(read_lora(output / "loras" / f"{recipe.control.start_from}.safetensors"))
             for kind in recipe.clips:  # before training, which runs under autocast
                 self.source.open(kind.cached(control=recipe.control.name, downscale=recipe.control.downscale))
         self.caption_encoder = CaptionEncoder(recipe.captions, weights=output, device=self.device)
@@ -134,11 +132,11 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
         self.unseen = None if self.drafts else self.source.held_out(recipe.clips[0], vae=self.vae)
 
     def loss(self, step: int) -> dict[str, Tensor]:
-        rng = step_rng(self.recipe.seed, step)
+        rng = self.rng(step)
         batch = self.source.draw(rng)
         generator = torch.Generator().manual_seed(rng.getrandbits(62))
         if self.recipe.control is not None and self.recipe.control.own_steps:
-            return {"loss": self.walk(self.model, batch, generator, rng=rng)[0]}
+            return {"loss": self.walk(batch, generator, rng=rng)[0]}
         first = self.draw_first_sigmas(len(batch.latents), generator)
         plain = torch.randn(batch.latents.shape, generator=generator)
         levels = self.draw_noise_levels(batch, rng, generator, first=first)
@@ -146,47 +144,42 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
         given_in_part = levels < levels.amax(dim=(2, 3, 4), keepdim=True)
         noise = torch.where(given_in_part, plain, self.add_draft_error(batch, plain, generator, first=first))
         appended = self.append_stills(batch, rng) if self.recipe.control is None else self.append_reference(batch, rng)
-        return {"loss": self.velocity_error(self.model, batch, noise=noise, levels=levels, appended=appended, rng=rng)}
+        return {"loss": self.velocity_error(batch, noise=noise, levels=levels, appended=appended, rng=rng)}
 
-    def held_out(self, model: HybridBackbone) -> dict[str, Tensor]:
+    def held_out(self) -> dict[str, Tensor]:
         """Return the loss on held-out clips at two noise levels; it rises when the network memorizes its clips."""
         if self.unseen is None:
             return {}
         batch = self.unseen
         if self.recipe.control is not None and self.recipe.control.own_steps:
-            with torch.no_grad():
-                reached = self.walk(model, batch, torch.Generator().manual_seed(0))[1]
+            reached = self.walk(batch, torch.Generator().manual_seed(0))[1]
             return {"held_out": (reached - batch.latents).square().mean()}
         noise = torch.randn(batch.latents.shape, generator=torch.Generator().manual_seed(0))
-        with torch.no_grad():
-            return {
-                f"held_out_{level}": self.velocity_error(
-                    model,
-                    batch,
-                    noise=noise,
-                    levels=torch.full((len(noise), 1, *noise.shape[2:]), level),
-                    appended=self.append_reference(batch),
-                    rng=random.Random(0),
-                )
-                for level in HELD_OUT_LEVELS
-            }
+        return {
+            f"held_out_{level}": self.velocity_error(
+                batch,
+                noise=noise,
+                levels=torch.full((len(noise), 1, *noise.shape[2:]), level),
+                appended=self.append_reference(batch),
+                rng=random.Random(0),
+            )
+            for level in HELD_OUT_LEVELS
+        }
 
-    def finish(self, model: HybridBackbone) -> None:
-        recipe = self.recipe
-        if recipe.control is None:
-            super().finish(model)
+    def finish(self) -> None:
+        recipe, control = self.recipe, self.recipe.control
+        if control is None:
+            super().finish()
         else:
-            file = self.output / "loras" / f"{recipe.component}.safetensors"
-            metadata = {"family": "miniature", "component": str(recipe.start_from), "control": recipe.control.name}
-            metadata["downscale"] = str(recipe.control.downscale)
-            save_lora(extract_lora(model, name=recipe.component), file, metadata=metadata)
+            lora = self.lora.as_lora(recipe.component)
+            self.write_lora(lora, component=str(recipe.start_from), control=control.name, downscale=str(control.downscale))
 
     def velocity_error(
-        self, model: nn.Module, batch: Batch, *, noise: Tensor, levels: Tensor, appended: GuideTokens | None, rng: random.Random
+        self, batch: Batch, *, noise: Tensor, levels: Tensor, appended: GuideTokens | None, rng: random.Random
     ) -> Float[Tensor, ""]:
         noisy = add_noise(batch.latents, noise=noise, sigma=levels)
         tokens = tokens_of(noisy, levels=levels, positions=grid_positions(batch.kind.video, grid=GRID), guides=appended)
-        velocity = model(tokens.to(self.device), self.caption_encoder.encode(batch.scenes, rng, video=batch.kind.video))
+        velocity = self.model(tokens.to(self.device), self.caption_encoder.encode(batch.scenes, rng, video=batch.kind.video))
         target = rearrange(noise - batch.latents, "b c t h w -> b (t h w) c").to(self.device)
         weights = rearrange(self.weigh_tokens(batch, levels), "b 1 t h w -> b (t h w)").to(self.device)
         return ((velocity.float() - target).square().mean(dim=-1) * weights).sum() / weights.sum()
@@ -196,7 +189,7 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
         return (levels > 0).float()
 
     def walk(
-        self, model: nn.Module, batch: Batch, generator: torch.Generator, *, rng: random.Random | None = None
+        self, batch: Batch, generator: torch.Generator, *, rng: random.Random | None = None
     ) -> tuple[Float[Tensor, ""], Float[Tensor, "B C T H W"]]:
         """Take all steps of a request; return their error and where they lead. References are clean without `rng`."""
         noise, video = torch.randn(batch.latents.shape, generator=generator), batch.kind.video
@@ -206,7 +199,9 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
         free[torch.rand(len(noise), generator=generator) < (0 if rng is None else self.recipe.given.first), :, 0] = 0
 
         def predict(latents: Tensor, levels: Tensor) -> Tensor:
-            velocity = model(tokens_of(latents, levels=levels, positions=positions, guides=guides).to(self.device), context).float().cpu()
+            velocity = (
+                self.model(tokens_of(latents, levels=levels, positions=positions, guides=guides).to(self.device), context).float().cpu()
+            )
             return rearrange(velocity, "b (t h w) c -> b c t h w", t=noise.shape[2], h=noise.shape[3])
 
         return learn_steps(

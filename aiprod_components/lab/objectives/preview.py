@@ -16,8 +16,8 @@ from aiprod_components.media.frames import to_unit
 from aiprod_components.models.checkpoint import load_model, save_model
 from aiprod_components.models.preview import LatentPreview, PreviewConfig, with_border
 from aiprod_components.models.video_vae import VideoVAE, VideoVAEConfig
-from aiprod_components.training.config import Strict
 from aiprod_components.values import LatentGrid
+from aiprod_components.written_values import Strict
 
 SHOWN = 2  # index of the frame, of the four in a latent frame, that a preview shows: the easiest one by PSNR
 
@@ -53,8 +53,8 @@ class PreviewObjective:
         self.model = LatentPreview(recipe.model)
 
     @torch.no_grad()
-    def solve(self) -> None:
-        """Compute the weights and write them where the family finds them."""
+    def train(self, folder: Path) -> None:
+        """Compute the weights and write them where the family finds them. There are no steps, so `folder` is not used."""
         inputs, outputs = 4 * self.recipe.model.latent_channels + 1, 3 * self.recipe.model.patch**2 // 4
         squares, products = torch.zeros(4, inputs, inputs).double(), torch.zeros(4, inputs, outputs).double()
         for clips in self.recipe.clips:

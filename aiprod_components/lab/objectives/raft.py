@@ -13,15 +13,13 @@ from jaxtyping import Bool, Float
 from pydantic import Field, PositiveFloat, PositiveInt
 from torch import Tensor
 
-from aiprod_components.lab.dataset import FIRST_HELD_OUT_SEED, FRAME_RATE, draw_seeds, scenes_of, step_rng
+from aiprod_components.lab.dataset import FIRST_HELD_OUT_SEED, FRAME_RATE, draw_seeds, scenes_of
+from aiprod_components.lab.objective import BaseRecipe, Objective
 from aiprod_components.lab.world.render import Clip, render
 from aiprod_components.lab.world.scenes import CLIP_SECONDS, Scene, SceneMix
 from aiprod_components.media.frames import to_unit
-from aiprod_components.models.checkpoint import load_model
 from aiprod_components.models.configs import RAFTConfig
 from aiprod_components.models.raft import RAFT
-from aiprod_components.training.config import BaseRecipe
-from aiprod_components.training.objective import Objective
 
 HELD_OUT = 24
 SHOWS_MOTION = ("dots", "checkerboard")  # stripes hide the part of their motion that is along them, plain ground all of it
@@ -45,13 +43,12 @@ class RAFTRecipe(BaseRecipe):
 class RAFTObjective(Objective[RAFTRecipe, RAFT]):
     def __init__(self, recipe: RAFTRecipe, *, output: Path) -> None:
         super().__init__(recipe, output=output)
-        self.model = RAFT(recipe.model)
-        if recipe.start_from is not None:
-            self.model.load_state_dict(load_model(RAFT, RAFTConfig, output / recipe.start_from).state_dict())
+        self.begin(RAFT(recipe.model), recipe.start_from)
 
     def loss(self, step: int) -> dict[str, Tensor]:
         """Things are a small part of a frame, so their mean error counts as much as that of the ground."""
-        rng, recipe = step_rng(self.recipe.seed, step), self.recipe
+        rng, recipe = self.rng(step), self.recipe
+        self.model.train()
         scenes = scenes_of(draw_seeds(rng, recipe.batch), mix=recipe.mix)
         rate = rng.choice(recipe.frame_rates)
         clip = self._render(scenes, start=rng.uniform(0, CLIP_SECONDS - recipe.num_frames / rate), frame_rate=rate)
@@ -70,13 +67,12 @@ class RAFTObjective(Objective[RAFTRecipe, RAFT]):
             total = recipe.decay * total + error + _mean(distance, ground)
         return {"loss": total, "error": error}
 
-    @torch.no_grad()
-    def held_out(self, model: RAFT) -> dict[str, Tensor]:
+    def held_out(self) -> dict[str, Tensor]:
         """Return the end-point error on things of clips that training never sees."""
         scenes = scenes_of(range(FIRST_HELD_OUT_SEED, FIRST_HELD_OUT_SEED + HELD_OUT), mix=self.recipe.mix)
         clip = self._render(scenes, start=CLIP_SECONDS / 2, frame_rate=FRAME_RATE)
         frames = to_unit(clip.frames).to(self.device)
-        flow = model(frames[:, :, 0], frames[:, :, 1]).float().cpu()
+        flow = self.model.eval()(frames[:, :, 0], frames[:, :, 1]).float().cpu()
         return {"held_out_error": (flow - clip.flow[:, 0]).norm(dim=1)[clip.masks[:, 0].any(dim=1)].mean()}
 
     def _render(self, scenes: Sequence[Scene], *, start: float, frame_rate: float) -> Clip:

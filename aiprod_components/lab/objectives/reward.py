@@ -13,12 +13,10 @@ from jaxtyping import Float, UInt8
 from pydantic import PositiveFloat, PositiveInt
 from torch import Tensor
 
-from aiprod_components.lab.dataset import step_rng
 from aiprod_components.lab.labelled_drafts import DraftSet, LabelledDrafts, open_drafts
+from aiprod_components.lab.objective import BaseRecipe, Objective
 from aiprod_components.models.configs import RewardConfig
 from aiprod_components.models.reward import CELL, STATISTICS, RewardHead, summarize
-from aiprod_components.training.config import BaseRecipe
-from aiprod_components.training.objective import Objective
 
 FIRST_SEED, FIRST_VALIDATION_SEED = 1_000_000, 2_000_000  # of scenes; beyond those of the denoiser's clips, and below the report's
 CHOICES = 4  # drafts of each validation prompt
@@ -57,7 +55,7 @@ class RewardObjective(Objective[RewardRecipe, RewardHead]):
 
     def _batch(self, step: int) -> tuple[Tensor, Tensor, Tensor]:
         """Return windows that hold a whole thing, mirrored and with exchanged colours, none of which changes a fault; and their labels."""
-        rng = step_rng(self.recipe.seed, step)
+        rng = self.rng(step)
         frames, cover, faults = (part.flatten(0, 1) for part in (self.drafts.frames, self.drafts.cover, self.drafts.faults))
         sides = self._boxes.diff(dim=2).amax(dim=(1, 2))
         size = rng.choice([crop for crop in self.recipe.crops if crop >= sides.min()] or [frames.shape[1]])
@@ -71,18 +69,16 @@ class RewardObjective(Objective[RewardRecipe, RewardHead]):
         batch = torch.stack(windows)
         return batch[:, :4], F.avg_pool2d(batch[:, 4], CELL), faults[rows].to(self.device)
 
-    @torch.no_grad()
-    def held_out(self, model: RewardHead) -> dict[str, Tensor]:
+    def held_out(self) -> dict[str, Tensor]:
         """Return the share of attributes that is right in any validation draft of a prompt, in the chosen one, and in the best."""
-        weight, _ = fit_verdict(_statistics(model, self.drafts), self.drafts.right, ridge=self.recipe.ridge)
-        scores, right = (_statistics(model, self.validation) @ weight).view(-1, CHOICES), self.validation.right.view(-1, CHOICES)
+        weight, _ = fit_verdict(_statistics(self.model, self.drafts), self.drafts.right, ridge=self.recipe.ridge)
+        scores, right = (_statistics(self.model, self.validation) @ weight).view(-1, CHOICES), self.validation.right.view(-1, CHOICES)
         return {"any": right.mean(), "chosen": right.gather(1, scores.argmax(dim=1, keepdim=True)).mean(), "best": right.amax(dim=1).mean()}
 
-    @torch.no_grad()
-    def finish(self, model: RewardHead) -> None:
-        weight, bias = fit_verdict(_statistics(model, self.drafts), self.drafts.right, ridge=self.recipe.ridge)
-        model.verdict.load_state_dict({"weight": weight[None], "bias": bias[None]})
-        super().finish(model)
+    def finish(self) -> None:
+        weight, bias = fit_verdict(_statistics(self.model, self.drafts), self.drafts.right, ridge=self.recipe.ridge)
+        self.model.verdict.load_state_dict({"weight": weight[None], "bias": bias[None]})
+        super().finish()
 
 
 def _boxes_of(cover: UInt8[Tensor, "N H W"]) -> Tensor:

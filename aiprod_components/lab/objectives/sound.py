@@ -13,7 +13,8 @@ from jaxtyping import Float
 from pydantic import Field, PositiveInt
 from torch import Tensor
 
-from aiprod_components.lab.dataset import draw_seeds, scenes_of, step_rng
+from aiprod_components.lab.dataset import draw_seeds, scenes_of
+from aiprod_components.lab.objective import BaseRecipe, Objective
 from aiprod_components.lab.world.scenes import Scene, SceneMix
 from aiprod_components.lab.world.sound import render_sound
 from aiprod_components.media.mel import log_mel, mel_filters
@@ -21,8 +22,8 @@ from aiprod_components.models.audio_vae import AudioVAE
 from aiprod_components.models.checkpoint import load_model
 from aiprod_components.models.configs import AudioVAEConfig, VocoderConfig
 from aiprod_components.models.vocoder import FAINTEST, Vocoder
-from aiprod_components.training.config import BaseRecipe, Strict
-from aiprod_components.training.objective import Objective
+from aiprod_components.training.tuning.loop import step_rng
+from aiprod_components.written_values import Strict
 
 SOUNDING = ("bounces", "moves left", "moves right", "moves up", "moves down")
 QUIETEST = 0.25  # of a sound's own level, so that uploads of any level are encoded
@@ -124,15 +125,14 @@ class AudioVAEObjective(Objective[AudioVAERecipe, AudioVAE]):
         moved = ((mu[own] - wanted) / self.known.std[:, None]).square().mean()
         return {"loss": loss + self.recipe.kept * moved, "l1": l1, "mse": mse, "kl": kl, "moved": moved}
 
-    def finish(self, model: AudioVAE) -> None:
+    def finish(self) -> None:
         """Store the statistics of the latents in the weights, then write them."""
         if self.known is None:
             steps = self.recipe.schedule.steps
-            with torch.no_grad():
-                latents = torch.cat([model.posterior(self._batch(steps + k))[0] for k in range(self.recipe.statistics_batches)])
-            model.mean.copy_(latents.mean(dim=(0, 2)))
-            model.std.copy_(latents.std(dim=(0, 2)))
-        super().finish(model)
+            latents = torch.cat([self.model.posterior(self._batch(steps + k))[0] for k in range(self.recipe.statistics_batches)])
+            self.model.mean.copy_(latents.mean(dim=(0, 2)))
+            self.model.std.copy_(latents.std(dim=(0, 2)))
+        super().finish()
 
     def _batch(self, step: int) -> Float[Tensor, "B 2 T bands"]:
         recipe, config = self.recipe, self.recipe.model

@@ -17,7 +17,8 @@ from torch import Tensor
 
 from aiprod_components.diffusion.conditioning import add_noise
 from aiprod_components.diffusion.positions import grid_positions
-from aiprod_components.lab.dataset import scenes_of, step_rng
+from aiprod_components.lab.dataset import scenes_of
+from aiprod_components.lab.objective import BaseRecipe, Objective
 from aiprod_components.lab.objectives.clips import GRID, Batch, CachedClips, CaptionEncoder, Captions, ClipSource, load_vae
 from aiprod_components.lab.objectives.flow import NoiseLevels
 from aiprod_components.lab.objectives.sound import foreign_sound, render_sounds
@@ -28,8 +29,6 @@ from aiprod_components.models.backbone import HybridBackbone, Tokens, tokens_of
 from aiprod_components.models.checkpoint import load_model
 from aiprod_components.models.configs import AudioVAEConfig, BackboneConfig, SoundStreamConfig
 from aiprod_components.models.sound_stream import SoundStream, sound_tokens_of
-from aiprod_components.training.config import BaseRecipe
-from aiprod_components.training.objective import Objective
 from aiprod_components.values import VideoShape
 
 OTHER_HITS = 0.5  # share of the given sounds in which something else is heard at each bounce: people clap
@@ -53,9 +52,7 @@ class SoundStreamRecipe(BaseRecipe):
 class SoundStreamObjective(Objective[SoundStreamRecipe, SoundStream]):
     def __init__(self, recipe: SoundStreamRecipe, *, output: Path) -> None:
         super().__init__(recipe, output=output)
-        self.model = SoundStream(recipe.model)
-        if recipe.start_from is not None:
-            self.model.load_state_dict(load_model(SoundStream, SoundStreamConfig, output / recipe.start_from).state_dict())
+        self.begin(SoundStream(recipe.model), recipe.start_from)
         self.model.requires_grad_(not recipe.listening)
         self.model.listen.requires_grad_(recipe.listening)
         self.backbone = load_model(HybridBackbone, BackboneConfig, output / "denoiser").to(self.device)
@@ -66,20 +63,19 @@ class SoundStreamObjective(Objective[SoundStreamRecipe, SoundStream]):
         self.unseen = self.source.held_out(recipe.clips[0], vae=load_vae(output, device=self.device))
 
     def loss(self, step: int) -> dict[str, Tensor]:
-        rng = step_rng(self.recipe.seed, step)
+        rng = self.rng(step)
         drawn = self.source.draw(rng)
         clicking = self.clicking[drawn.kind]
         rows = [rng.choice(clicking) if rng.random() < self.recipe.bouncing else row for row in drawn.rows]
-        return {"loss": self.velocity_error(self.model, self.source.take(drawn.kind, rows), rng=rng)}
+        return {"loss": self.velocity_error(self.source.take(drawn.kind, rows), rng=rng)}
 
-    def held_out(self, model: SoundStream) -> dict[str, Tensor]:
+    def held_out(self) -> dict[str, Tensor]:
         """Return the error on held-out clips, with the same noise every time."""
-        with torch.no_grad():
-            return {"held_out": self.velocity_error(model, self.unseen, rng=random.Random(0))}
+        return {"held_out": self.velocity_error(self.unseen, rng=random.Random(0))}
 
-    def velocity_error(self, model: SoundStream, batch: Batch, *, rng: random.Random) -> Float[Tensor, ""]:
+    def velocity_error(self, batch: Batch, *, rng: random.Random) -> Float[Tensor, ""]:
         """Return the mean squared error of the velocity that is learned: the sound's, or with `listening` the pictures'."""
-        recipe, generator = self.recipe, torch.Generator().manual_seed(rng.getrandbits(62))
+        model, recipe, generator = self.model, self.recipe, torch.Generator().manual_seed(rng.getrandbits(62))
         levels = torch.sigmoid(recipe.sigmas.mean + recipe.sigmas.std * torch.randn(len(batch.rows), generator=generator))
         sound_levels = torch.zeros_like(levels) if recipe.listening else recipe.model.lagging(levels)
         if not recipe.listening:

@@ -15,7 +15,8 @@ from jaxtyping import Bool, Float
 from pydantic import Field, PositiveInt
 from torch import Tensor, nn
 
-from aiprod_components.lab.dataset import draw_seeds, scenes_of, step_rng
+from aiprod_components.lab.dataset import draw_seeds, scenes_of
+from aiprod_components.lab.objective import BaseRecipe, Objective
 from aiprod_components.lab.objectives.reading import BackboneReader
 from aiprod_components.lab.word_meanings import find_meanings
 from aiprod_components.lab.world.captions import Caption, write_caption
@@ -23,8 +24,6 @@ from aiprod_components.lab.world.grammar import LANGUAGES, SLOTS
 from aiprod_components.lab.world.scenes import Scene, SceneMix
 from aiprod_components.models.checkpoint import load_model, save_model
 from aiprod_components.models.text_encoder import TextEncoder, TextEncoderConfig, make_tokenizer
-from aiprod_components.training.config import BaseRecipe
-from aiprod_components.training.objective import Objective
 
 MEANING = 3.0  # size of the embeddings that words begin with
 SILENT = 0  # class of a slot that the caption does not state; value k has class k + 1
@@ -91,7 +90,7 @@ class TextObjective(Objective[TextRecipe, SlotReader]):
             encoder.words.learn(found.hashes, MEANING * found.values, before=self.teacher and self.teacher.words)
 
     def loss(self, step: int) -> dict[str, Tensor]:
-        rng = step_rng(self.recipe.seed, step)
+        rng = self.rng(step)
         pairs = sorted(self._captions(rng), key=lambda pair: len(pair[0].text.encode()))
         # Each pass has captions of similar length: their bytes differ up to threefold by script, and attention grows with the square.
         passes = [self._read(pairs[start : start + self.recipe.pass_size], rng) for start in range(0, len(pairs), self.recipe.pass_size)]
@@ -116,8 +115,8 @@ class TextObjective(Objective[TextRecipe, SlotReader]):
             figures["loss"] = figures["loss"] + self.recipe.reading_weight * figures["reading"]
         return figures
 
-    def finish(self, model: SlotReader) -> None:
-        save_model(model.encoder, self.output / "text_encoder", dtype=torch.float16)
+    def finish(self) -> None:
+        save_model(self.model.encoder, self.output / "text_encoder", dtype=torch.float16)
 
     def _captions(self, rng: random.Random) -> list[tuple[Caption, Caption]]:
         """Return captions, each with an English one that says the same."""

@@ -8,13 +8,13 @@ import torch.nn.functional as F
 from pydantic import PositiveFloat, PositiveInt, model_validator
 from torch import Tensor
 
-from aiprod_components.lab.dataset import FRAME_RATE, step_rng
+from aiprod_components.lab.dataset import FRAME_RATE
 from aiprod_components.lab.latent_cache import ClipSet, open_cache
+from aiprod_components.lab.objective import BaseRecipe, Objective
 from aiprod_components.lab.world.scenes import SceneMix
 from aiprod_components.models.upsampler import LatentUpsampler, UpsamplerConfig
-from aiprod_components.training.config import BaseRecipe, Strict
-from aiprod_components.training.objective import Objective
 from aiprod_components.values import LatentGrid, VideoShape
+from aiprod_components.written_values import Strict
 
 
 class Clips(Strict):
@@ -85,7 +85,7 @@ class UpsamplerObjective(Objective[UpsamplerRecipe | ResamplerRecipe, LatentUpsa
         self.low, self.high = (open_cache(Path(recipe.cache), clips, weights=output, device=recipe.device) for clips in sets)
 
     def loss(self, step: int) -> dict[str, Tensor]:
-        rng = step_rng(self.recipe.seed, step)
+        rng = self.rng(step)
         rows = [rng.randrange(min(len(self.low), len(self.high))) for _ in range(self.recipe.batch)]
         low, high = (latents[rows].float().to(self.device) for latents in (self.low, self.high))
         generator = torch.Generator().manual_seed(rng.getrandbits(62))

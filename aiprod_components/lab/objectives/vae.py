@@ -9,13 +9,12 @@ from einops import rearrange
 from pydantic import Field, PositiveInt
 from torch import Tensor
 
-from aiprod_components.lab.dataset import crops_of, draw_seeds, scenes_of, step_rng
+from aiprod_components.lab.dataset import crops_of, draw_seeds, scenes_of
+from aiprod_components.lab.objective import BaseRecipe, Objective
 from aiprod_components.lab.world.scenes import SceneMix
 from aiprod_components.media.frames import to_unit
-from aiprod_components.models.checkpoint import load_model
 from aiprod_components.models.video_vae import VideoVAE, VideoVAEConfig
-from aiprod_components.training.config import BaseRecipe, Strict
-from aiprod_components.training.objective import Objective
+from aiprod_components.written_values import Strict
 
 
 class ClipShape(Strict):
@@ -52,9 +51,7 @@ class VAERecipe(BaseRecipe):
 class VAEObjective(Objective[VAERecipe, VideoVAE]):
     def __init__(self, recipe: VAERecipe, *, output: Path) -> None:
         super().__init__(recipe, output=output)
-        self.model = VideoVAE(recipe.model)
-        if recipe.start_from is not None:
-            self.model.load_state_dict(load_model(VideoVAE, VideoVAEConfig, output / recipe.start_from).state_dict())
+        self.begin(VideoVAE(recipe.model), recipe.start_from)
         self.model.to(memory_format=torch.channels_last_3d)  # pyright: ignore[reportCallIssue]  # missing in torch's stubs
         self.model.encoder.requires_grad_(not recipe.frozen_encoder)
 
@@ -68,18 +65,17 @@ class VAEObjective(Objective[VAERecipe, VideoVAE]):
         loss = self.recipe.mse_weight * mse + self.recipe.l1_weight * l1 + self.recipe.kl_weight * kl
         return {"loss": loss, "mse": mse, "l1": l1, "kl": kl}
 
-    def finish(self, model: VideoVAE) -> None:
+    def finish(self) -> None:
         """Store the statistics of the latents in the weights, then write them."""
         if not self.recipe.frozen_encoder:
             batches = (self._batch(self.recipe.schedule.steps + k) for k in range(self.recipe.statistics_clips // 8))
-            with torch.no_grad():
-                latents = torch.cat([rearrange(model.posterior(each).mu.float(), "b c t h w -> c (b t h w)") for each in batches], dim=1)
-            model.mean.copy_(latents.mean(dim=1))
-            model.std.copy_(latents.std(dim=1))
-        super().finish(model)
+            latents = torch.cat([rearrange(self.model.posterior(each).mu.float(), "b c t h w -> c (b t h w)") for each in batches], dim=1)
+            self.model.mean.copy_(latents.mean(dim=1))
+            self.model.std.copy_(latents.std(dim=1))
+        super().finish()
 
     def _batch(self, step: int) -> Tensor:
-        recipe, rng = self.recipe, step_rng(self.recipe.seed, step)
+        recipe, rng = self.recipe, self.rng(step)
         progress = min(step / recipe.schedule.steps, 1.0)
         weights = [clip.weight + progress * (clip.final_weight - clip.weight) for clip in recipe.clips]
         shape = rng.choices(recipe.clips, weights=weights)[0]

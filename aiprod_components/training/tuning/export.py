@@ -54,7 +54,7 @@ def export_weights(network: Any, folder: Path, *, family: Family) -> Family:
 
     Raises NumericalError for weights that are not finite, and CheckpointError when the files are not of the same network.
     """
-    weights: dict[str, Tensor] = gathered(network.state_dict())
+    weights = {name: gathered(weight) for name, weight in network.state_dict().items()}
     if broken := next((name for name, weight in weights.items() if not weight.isfinite().all()), None):
         raise NumericalError(f"the weights of {broken} are not finite; lower learning_rate, and begin anew", field="learning_rate")
     if not is_first():

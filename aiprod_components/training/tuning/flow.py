@@ -24,10 +24,10 @@ from torch import Tensor
 from aiprod_components.diffusion.conditioning import add_noise
 from aiprod_components.families.base import Family
 from aiprod_components.families.training import TrainedNetwork
-from aiprod_components.lab.dataset import step_rng
 from aiprod_components.training.data.cache import Example, read_embeds, read_latents
 from aiprod_components.training.tuning.adapters import Adapters
 from aiprod_components.training.tuning.batches import Batches
+from aiprod_components.training.tuning.loop import Loss, not_finite, step_rng
 from aiprod_components.training.tuning.ranks import add_up, own_share
 from aiprod_components.training.tuning.recipe import Stress, TuningRecipe
 
@@ -79,6 +79,14 @@ class Flow:
         self._recipe, self._network, self._prompts, self._adapters = recipe, network, prompts, adapters
         self._shift, self._grid = family.sampling.shift, family.grid
         self.batches = Batches(examples, size=recipe.batch, steps=recipe.steps, seed=recipe.seed)
+
+    def loss(self, step: int) -> Loss:
+        """Return the loss of a step. Raises NumericalError naming the clips whose error is not finite."""
+        errors = self.errors(step)
+        of_clips = errors.of_all_ranks()
+        if broken := tuple(name for name, error in zip(errors.clips, of_clips, strict=True) if not error.isfinite()):
+            raise not_finite("the error", broken)
+        return Loss(errors.loss(of_clips, self._recipe.stress), {"loss": of_clips.mean()}, errors.clips)
 
     def errors(self, step: int) -> Errors:
         return self.errors_of(self.batches.at(step), step_rng(self._recipe.seed, step))

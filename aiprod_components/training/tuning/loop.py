@@ -1,26 +1,38 @@
-"""Take the steps of a run, and go on after a crash as if there had been none.
+"""The training loop, for users' clips and for the miniature's recipes: steps, averaged weights, a log and checkpoints.
 
-The first number that is not finite stops the run and names the clips.
+A step depends only on the recipe and its number, so a resumed run gives the same result as an uninterrupted one. A gradient that is not
+finite stops the run before it reaches the weights.
 """
 
 import json
+import math
+import random
+import shutil
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
+from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import torch
+from pydantic import PositiveFloat, PositiveInt
 from torch import Tensor, nn
+from torch.optim.swa_utils import AveragedModel, get_ema_multi_avg_fn
 
 from aiprod_components.errors import NumericalError
-from aiprod_components.training.config import Schedule
-from aiprod_components.training.optimizer import Muon
 from aiprod_components.training.precision import autocast
-from aiprod_components.training.trainer import learning_rate
-from aiprod_components.training.tuning.flow import Flow
-from aiprod_components.training.tuning.ranks import add_up, decide, divided_like, gathered, is_first
-from aiprod_components.training.tuning.recipe import TuningRecipe
+from aiprod_components.training.tuning.ranks import (
+    add_up,
+    count_ranks,
+    decide,
+    gathered,
+    is_first,
+    is_sharded,
+    sharded_like,
+    without_shards,
+)
+from aiprod_components.written_values import Strict
 
 LOG_EVERY = 10  # steps
 CHECKPOINT, LOG = "checkpoint.pt", "log.jsonl"
@@ -28,55 +40,95 @@ CHECKPOINT, LOG = "checkpoint.pt", "log.jsonl"
 Figures = dict[str, float]
 
 
+class Schedule(Strict):
+    """The length of a run, and how far its steps go."""
+
+    steps: PositiveInt
+    learning_rate: PositiveFloat
+    warmup: float = 0.05
+    gradient_clip: PositiveFloat = 1.0
+    ema_decay: float = 0.999
+    checkpoint_every_seconds: PositiveFloat = 180
+
+    def rate_at(self, step: int) -> float:
+        """Return the learning rate of a step: linear warm-up, then half a cosine down to a hundredth of the peak."""
+        progress = (step + 1) / self.steps
+        if progress < self.warmup:
+            return self.learning_rate * progress / self.warmup
+        fall = (progress - self.warmup) / (1 - self.warmup)
+        return self.learning_rate * (0.01 + 0.99 * 0.5 * (1 + math.cos(math.pi * fall)))
+
+
+class Loss(NamedTuple):
+    """`value` is this rank's share of what a step minimizes. `figures` are logged, and errors name the `clips`."""
+
+    value: Tensor
+    figures: Mapping[str, Tensor]
+    clips: tuple[str, ...] = ()
+
+
+@dataclass
 class Loop:
     """Trains the parameters of `trained`, and keeps their moving average."""
 
-    def __init__(self, recipe: TuningRecipe, flow: Flow, trained: nn.Module, *, folder: Path) -> None:
-        self._recipe, self._flow, self._trained, self._folder = recipe, flow, trained, folder
-        self._parameters = list(trained.parameters())  # frozen ones too: checkpoints know parameters by their place here
-        self._averages = [parameter.detach().clone() for parameter in self._parameters]
-        self._optimizer = _make_optimizer(recipe, self._parameters)
-        self._schedule = Schedule(steps=recipe.steps, learning_rate=recipe.learning_rate, warmup=recipe.warmup)
-        self.step = 0
+    trained: nn.Module
+    loss: Callable[[int], Loss]
+    optimizer: torch.optim.Optimizer
+    schedule: Schedule
+    folder: Path
+    device: torch.device
+    dtype: torch.dtype
+    fills_gradients: bool = False  # whether layers that a step does not use get a gradient of zero, as sharded ones always do
+    kept: Mapping[str, Any] = field(default_factory=dict[str, Any])  # in each checkpoint, for the caller
 
-    def resume(self) -> None:
-        """Go on from the last checkpoint, if there is one."""
-        if not (self._folder / CHECKPOINT).is_file():
-            return
-        state = torch.load(self._folder / CHECKPOINT, map_location="cpu", mmap=self._recipe.divided, weights_only=True)
-        self.step = state["step"]
-        parts = self._trained.state_dict()
-        self._trained.load_state_dict({name: divided_like(whole, parts[name]) for name, whole in state["trained"].items()})
-        self._averages = [
-            divided_like(whole, like).to(like.device) for whole, like in zip(state["averages"], self._parameters, strict=True)
-        ]
-        for index, moments in state["optimizer"]["state"].items():
-            moments.update({name: divided_like(whole, self._parameters[index]) for name, whole in moments.items()})
-        self._optimizer.load_state_dict(state["optimizer"])
-        if not is_first():
-            return
-        log = self._folder / LOG
-        lines = log.read_text().splitlines(keepends=True) if log.is_file() else []
-        log.write_text("".join(line for line in lines if line.endswith("\n") and json.loads(line)["step"] <= self.step))
+    def __post_init__(self) -> None:
+        self.step = self.saved_step = 0
+        self._parameters = nn.ParameterList(self.trained.parameters())  # frozen ones too: checkpoints know them by their place here
+        # Of the parameters alone, since a sharded network cannot be copied. The first update takes them as they are.
+        self._average = AveragedModel(self._parameters, multi_avg_fn=self._update_average)
+        self._average.update_parameters(self._parameters)
+
+    def _update_average(self, averages: Any, parameters: Any, count: Tensor | int) -> None:
+        # The average adapts quickly at first; otherwise a short run would mostly average its start.
+        get_ema_multi_avg_fn(min(self.schedule.ema_decay, (1 + self.step) / (10 + self.step)))(averages, parameters, count)
 
     def run(self, *, watch: Callable[[int, Figures | None], None]) -> None:
         """Take all steps that are left. After each, `watch` is told its number, and now and then the figures that were logged."""
-        saved = time.monotonic()
-        recent = list[Figures]()
-        while self.step < self._recipe.steps:
+        saved, recent = time.monotonic(), list[Figures]()
+        while self.step < self.schedule.steps:
             began = time.monotonic()
             recent.append(self._take_step() | {"seconds": time.monotonic() - began})
             self.step += 1
-            figures = None
-            if self.step % LOG_EVERY == 0 or self.step == self._recipe.steps:
+            figures, is_last = None, self.step == self.schedule.steps
+            if self.step % LOG_EVERY == 0 or is_last:
                 figures = {name: sum(each[name] for each in recent) / len(recent) for name in recent[0]}
                 self.log(figures)
                 recent.clear()
-            is_due = time.monotonic() - saved > self._recipe.save_every_seconds
-            if decide(is_due, device=torch.device(self._recipe.device)) or self.step == self._recipe.steps:
-                self.save()
-                saved = time.monotonic()
+            if decide(time.monotonic() - saved > self.schedule.checkpoint_every_seconds, device=self.device) or is_last:
+                self._save()
+                saved, self.saved_step = time.monotonic(), self.step
             watch(self.step, figures)
+
+    def _take_step(self) -> Figures:
+        with autocast(self.device.type, self.dtype):
+            loss = self.loss(self.step)
+        loss.value.backward()
+        for parameter in self._parameters if self.fills_gradients else ():
+            if parameter.requires_grad and parameter.grad is None:
+                parameter.grad = torch.zeros_like(parameter)
+        gradients = [parameter.grad for parameter in self._parameters if parameter.grad is not None]
+        add_up(gradients)
+        norm = gathered(nn.utils.get_total_norm(gradients))
+        if not norm.isfinite():
+            raise not_finite("the gradient", loss.clips or (f"the clips of step {self.step + 1}",))
+        nn.utils.clip_grads_with_norm_(self._parameters, self.schedule.gradient_clip, norm)
+        rate = self.schedule.rate_at(self.step)
+        for group in self.optimizer.param_groups:
+            group["lr"] = rate
+        self.optimizer.step()
+        self.optimizer.zero_grad()
+        self._average.update_parameters(self._parameters)
+        return {name: value.item() for name, value in loss.figures.items()} | {"gradient_norm": norm.item(), "learning_rate": rate}
 
     @contextmanager
     def averaged(self) -> Iterator[None]:
@@ -89,82 +141,71 @@ class Loop:
 
     @torch.no_grad()
     def _exchange(self) -> None:
-        for parameter, average in zip(self._parameters, self._averages, strict=True):
+        for parameter, average in zip(self._parameters, self._average.parameters(), strict=True):
             own = parameter.clone()
             parameter.copy_(average)
             average.copy_(own)
 
-    def log(self, figures: Mapping[str, Any]) -> None:
-        if not is_first():
-            return
-        with (self._folder / LOG).open("a") as log:
-            log.write(json.dumps({"step": self.step, **{name: _rounded(value) for name, value in figures.items()}}) + "\n")
+    def log(self, figures: Figures) -> None:
+        if is_first():
+            with (self.folder / LOG).open("a") as log:
+                log.write(json.dumps({"step": self.step, **{name: float(f"{value:.5g}") for name, value in figures.items()}}) + "\n")
 
-    def _take_step(self) -> Figures:
-        device = torch.device(self._recipe.device)
-        with autocast(device.type, getattr(torch, self._recipe.precision)):
-            errors = self._flow.errors(self.step)
-        of_clips = errors.of_all_ranks()
-        _check_finite(of_clips, of_clips, errors.clips, what="the error")
-        errors.loss(of_clips, self._recipe.stress).backward()
-        if self._recipe.sound:
-            # Silent clips give the sound's layers no gradient, or zeros where weights are divided. The optimizer must treat both alike.
-            for parameter in self._parameters:
-                if parameter.requires_grad and parameter.grad is None:
-                    parameter.grad = torch.zeros_like(parameter)
-        gradients = [parameter.grad for parameter in self._parameters if parameter.grad is not None]
-        add_up(gradients)
-        norm = gathered(nn.utils.get_total_norm(gradients))
-        _check_finite(norm, of_clips, errors.clips, what="the gradient")
-        nn.utils.clip_grads_with_norm_(self._parameters, self._recipe.gradient_clip, norm)
-        rate = learning_rate(self._schedule, step=self.step)
-        for group in self._optimizer.param_groups:
-            group["lr"] = rate
-        self._optimizer.step()
-        self._optimizer.zero_grad()
-        # The average adapts quickly at first; otherwise a short run would mostly average its start.
-        decay = min(self._recipe.ema_decay, (1 + self.step) / (10 + self.step))
-        with torch.no_grad():
-            for average, parameter in zip(self._averages, self._parameters, strict=True):
-                average.lerp_(parameter, 1 - decay)
-        return {"loss": of_clips.mean().item(), "gradient_norm": norm.item(), "learning_rate": rate}
+    def _save(self) -> None:
+        """Write everything that the next step needs; a crash while writing leaves the checkpoint before.
 
-    def save(self) -> None:
-        """Write everything that the next step needs; a crash while writing leaves the checkpoint before."""
-        state = {
-            "step": self.step,
-            "trained": self._trained.state_dict(),
-            "averages": self._averages,
-            "optimizer": self._optimizer.state_dict(),
-        }
-        state = gathered(state, kept=is_first())
-        if not is_first():
-            return
-        partial = self._folder / f"{CHECKPOINT}.partial"
-        torch.save(state, partial)
-        partial.replace(self._folder / CHECKPOINT)
+        Each rank writes its own shards, into a folder that the checkpoint names.
+        """
+        averages = [average.detach() for average in self._average.parameters()]
+        state = {"step": self.step, "trained": self.trained.state_dict(), "averages": averages, "optimizer": self.optimizer.state_dict()}
+        shards = f"shards-{self.step:06}" if any(map(is_sharded, averages)) else None
+        if shards is not None:
+            from torch.distributed.checkpoint.state_dict_saver import save
+
+            save(_tensors_of(state), checkpoint_id=self.folder / shards)
+        if is_first():
+            partial = self.folder / f"{CHECKPOINT}.partial"
+            torch.save({**without_shards(state), "shards": shards, **self.kept}, partial)
+            partial.replace(self.folder / CHECKPOINT)
+            for older in self.folder.glob("shards-" + "[0-9]" * 6):
+                if int(older.name[-6:]) < self.step:
+                    shutil.rmtree(older)
+
+    @torch.no_grad()
+    def resume(self, state: dict[str, Any]) -> None:
+        """Go on from a checkpoint, which any number of ranks may have written."""
+        self.step, own = state["step"], self.trained.state_dict()
+        state["trained"] = {name: sharded_like(saved, own[name]) for name, saved in state["trained"].items()}
+        state["averages"] = [sharded_like(saved, like) for saved, like in zip(state["averages"], self._parameters, strict=True)]
+        for index, moments in state["optimizer"].get("state", {}).items():
+            moments.update({name: sharded_like(saved, self._parameters[index]) for name, saved in moments.items()})
+        if state.get("shards"):
+            from torch.distributed.checkpoint.state_dict_loader import load
+
+            load(_tensors_of(state), checkpoint_id=self.folder / state["shards"], no_dist=count_ranks() == 1)
+        self.trained.load_state_dict(state["trained"])
+        self.optimizer.load_state_dict(state["optimizer"])
+        for average, saved in zip(self._average.parameters(), state["averages"], strict=True):
+            average.copy_(saved)
+        if is_first() and (log := self.folder / LOG).is_file():
+            lines = log.read_text().splitlines(keepends=True)
+            log.write_text("".join(line for line in lines if line.endswith("\n") and json.loads(line)["step"] <= self.step))
 
 
-def _check_finite(numbers: Tensor, of_clips: Tensor, clips: Sequence[str], *, what: str) -> None:
-    if numbers.isfinite().all():
-        return
-    broken = [name for name, error in zip(clips, of_clips, strict=True) if not error.isfinite()] or list(clips)
-    raise NumericalError(
-        f"{what} of {', '.join(dict.fromkeys(broken))} is not finite; look at these clips, or lower learning_rate. Nothing was written",
-        field="data",
-    )
+def read_checkpoint(folder: Path, *, mmap: bool = False) -> dict[str, Any]:
+    """Read the last checkpoint of a run; it is empty when there is none."""
+    return torch.load(folder / CHECKPOINT, map_location="cpu", mmap=mmap, weights_only=True) if (folder / CHECKPOINT).is_file() else {}
 
 
-def _make_optimizer(recipe: TuningRecipe, parameters: list[nn.Parameter]) -> torch.optim.Optimizer:
-    settings: dict[str, Any] = {"lr": recipe.learning_rate, "betas": (0.9, 0.99), "weight_decay": recipe.weight_decay}
-    if recipe.optimizer == "muon":
-        return Muon(parameters, weight_decay=recipe.weight_decay, dtype=getattr(torch, recipe.precision))
-    if recipe.optimizer == "adamw8bit":
-        from bitsandbytes.optim import AdamW8bit  # pyright: ignore[reportMissingImports]  # optional
-
-        return AdamW8bit(parameters, **settings)
-    return torch.optim.AdamW(parameters, **settings, fused=True)
+def _tensors_of(state: Mapping[str, Any]) -> dict[str, Any]:
+    return {"trained": state["trained"], "averages": state["averages"], "moments": state["optimizer"]["state"]}
 
 
-def _rounded(value: Any) -> Any:
-    return float(f"{value:.5g}") if isinstance(value, float) else value
+def not_finite(what: str, clips: tuple[str, ...]) -> NumericalError:
+    way_out = "look at these clips, or lower learning_rate. Nothing was written"
+    return NumericalError(f"{what} of {', '.join(dict.fromkeys(clips))} is not finite; {way_out}", field="data")
+
+
+def step_rng(seed: int, step: int) -> random.Random:
+    """Return the random numbers of one training step."""
+    return random.Random(seed * 1_000_003 + step)

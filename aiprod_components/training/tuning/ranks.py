@@ -46,10 +46,10 @@ def decide(answer: bool, *, device: torch.device) -> bool:
 
 
 def add_up(tensors: Iterable[Tensor | None]) -> None:
-    """Replace each tensor by its sum over all ranks, in one message. Those that FSDP has divided are summed already."""
+    """Replace each tensor by its sum over all ranks, in one message. Those that FSDP has sharded are summed already."""
     if count_ranks() == 1:
         return
-    own = [tensor for tensor in tensors if tensor is not None and not _is_divided(tensor)]
+    own = [tensor for tensor in tensors if tensor is not None and not is_sharded(tensor)]
     if not own:
         return
     together = torch.cat([tensor.flatten() for tensor in own])
@@ -58,7 +58,7 @@ def add_up(tensors: Iterable[Tensor | None]) -> None:
         tensor.copy_(part.view_as(tensor))
 
 
-def divide(network: nn.Module, blocks: Iterable[nn.Module]) -> None:
+def shard(network: nn.Module, blocks: Iterable[nn.Module]) -> None:
     """Keep a part of the network's weights on each rank, and gather those of a block while it computes (FSDP2)."""
     from torch.distributed.fsdp import FSDPModule, fully_shard
 
@@ -71,27 +71,30 @@ def divide(network: nn.Module, blocks: Iterable[nn.Module]) -> None:
             module.set_force_sum_reduction_for_comms(True)  # gloo has no other
 
 
-def gathered(state: Any, *, kept: bool = True) -> Any:
-    """Return nested values with whole tensors in main memory in place of divided ones, or None unless `kept`. All ranks must ask."""
-    if isinstance(state, Mapping):
-        return {key: gathered(value, kept=kept) for key, value in cast(Mapping[Any, Any], state).items()}
-    if isinstance(state, list):
-        return [gathered(value, kept=kept) for value in cast(list[Any], state)]
-    if not _is_divided(state):
-        return state
-    whole = state.full_tensor()
-    return whole.cpu() if kept else None
+def gathered(tensor: Any) -> Tensor:
+    """Return a sharded tensor whole and in main memory, and any other as it is. All ranks must ask."""
+    return tensor.full_tensor().cpu() if is_sharded(tensor) else tensor
 
 
-def divided_like(whole: Tensor, like: Tensor) -> Tensor:
-    """Divide a whole tensor among the ranks as `like` is, or return it as it is."""
-    if not _is_divided(like) or whole.shape != like.shape:  # an optimizer counts steps in a tensor without dimensions
-        return whole
+def sharded_like(saved: Tensor, like: Any) -> Tensor:
+    """Shard a tensor of a checkpoint as `like` is. For one on the meta device, return an empty one, which the saved shards will fill."""
+    if saved.is_meta:
+        return torch.empty_like(like, dtype=saved.dtype)
+    if not is_sharded(like) or saved.shape != like.shape:  # an optimizer counts steps in a tensor without dimensions
+        return saved
     from torch.distributed.tensor import distribute_tensor
 
-    divided: Any = like
-    return distribute_tensor(whole.to(like.device), divided.device_mesh, divided.placements)
+    return distribute_tensor(saved.to(like.device), like.device_mesh, like.placements)
 
 
-def _is_divided(value: Any) -> bool:
+def without_shards(state: Any) -> Any:
+    """Return nested values with tensors on the meta device in place of sharded ones."""
+    if isinstance(state, Mapping):
+        return {key: without_shards(value) for key, value in cast(Mapping[Any, Any], state).items()}
+    if isinstance(state, list):
+        return [without_shards(value) for value in cast(list[Any], state)]
+    return torch.empty(state.shape, dtype=state.dtype, device="meta") if is_sharded(state) else state
+
+
+def is_sharded(value: Any) -> bool:
     return hasattr(value, "full_tensor")  # a DTensor, whose import takes longer than many a process needs

@@ -13,8 +13,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.families.stage_weights import with_weights
 from aiprod_components.media.controls import CONTROLS
-from aiprod_components.training.config import Strict
-from aiprod_components.written_values import read_model
+from aiprod_components.written_values import Strict, read_model
 
 FILE = "recipe.yaml"
 FULL_RATE = 0.1  # of a LoRA's learning rate, for all weights

@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import Any
 
 import torch
 from torch import Tensor, nn
@@ -15,18 +16,18 @@ from torch import Tensor, nn
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.trained_loras import publish
 from aiprod_components.families.training import Placement, TrainedNetwork
-from aiprod_components.lab.dataset import step_rng
 from aiprod_components.training.data.cache import Cache, Control, Example, default_cache, read_embeds
 from aiprod_components.training.devices import check_device
 from aiprod_components.training.hooks import hooks_of, pattern_of
+from aiprod_components.training.optimizer import Muon
 from aiprod_components.training.precision import autocast
 from aiprod_components.training.tuning.adapters import Adapters
 from aiprod_components.training.tuning.export import export_lora, export_weights
 from aiprod_components.training.tuning.flow import Flow, texts_of
-from aiprod_components.training.tuning.loop import Figures, Loop
+from aiprod_components.training.tuning.loop import Figures, Loop, Schedule, read_checkpoint, step_rng
 from aiprod_components.training.tuning.new_word import word_direction
 from aiprod_components.training.tuning.planning import ROWS, Run, Watcher, write_rows
-from aiprod_components.training.tuning.ranks import count_ranks, divide, is_first, own_share, wait_for_all
+from aiprod_components.training.tuning.ranks import count_ranks, is_first, own_share, shard, wait_for_all
 from aiprod_components.training.tuning.recipe import TuningRecipe, trained_family, write_recipe
 from aiprod_components.training.tuning.report import write_report
 from aiprod_components.training.tuning.samples import Sampler, Trained
@@ -73,8 +74,7 @@ def carry_out(run: Run, *, watcher: Watcher) -> Path:
     adapters = None if recipe.kind == "full" else _attach_adapters(run, network, prompts)
     flow = Flow(recipe, family, network, examples, prompts, adapters)
     result = _Result(run, flow, network, adapters)
-    loop = Loop(recipe, flow, result.trained, folder=folder)
-    loop.resume()
+    loop = make_loop(recipe, flow, result.trained, folder=folder)
 
     def watch_step(step: int, figures: Figures | None) -> None:
         show(step)
@@ -101,6 +101,28 @@ def carry_out(run: Run, *, watcher: Watcher) -> Path:
         if recipe.kind != "full":
             publish(file, family=family.name)
     return folder if recipe.kind == "full" else file
+
+
+def make_loop(recipe: TuningRecipe, flow: Flow, trained: nn.Module, *, folder: Path) -> Loop:
+    """Make the loop of a run, at its last checkpoint if it has one."""
+    schedule = Schedule(**recipe.model_dump(include=set(Schedule.model_fields)), checkpoint_every_seconds=recipe.save_every_seconds)
+    optimizer, dtype = _make_optimizer(recipe, list(trained.parameters())), getattr(torch, recipe.precision)
+    # Silent clips do not use the sound's layers.
+    loop = Loop(trained, flow.loss, optimizer, schedule, folder, torch.device(recipe.device), dtype, fills_gradients=recipe.sound)
+    if state := read_checkpoint(folder, mmap=recipe.sharded):
+        loop.resume(state)
+    return loop
+
+
+def _make_optimizer(recipe: TuningRecipe, parameters: list[nn.Parameter]) -> torch.optim.Optimizer:
+    settings: dict[str, Any] = {"lr": recipe.learning_rate, "betas": (0.9, 0.99), "weight_decay": recipe.weight_decay}
+    if recipe.optimizer == "muon":
+        return Muon(parameters, weight_decay=recipe.weight_decay, dtype=getattr(torch, recipe.precision))
+    if recipe.optimizer == "adamw8bit":
+        from bitsandbytes.optim import AdamW8bit  # pyright: ignore[reportMissingImports]  # optional
+
+        return AdamW8bit(parameters, **settings)
+    return torch.optim.AdamW(parameters, **settings, fused=True)
 
 
 def _is_sharded(recipe: TuningRecipe) -> bool:
@@ -160,7 +182,7 @@ class _Result:
             if frozen is not None and name.endswith(frozen):
                 layer.requires_grad_(False)
         if _is_sharded(run.recipe):
-            divide(network.module, network.blocks)
+            shard(network.module, network.blocks)
 
     def export(self, place: Path) -> Trained:
         """Write it into a folder, checked, and return it as it is served.
