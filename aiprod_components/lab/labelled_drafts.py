@@ -1,9 +1,5 @@
-"""scenes -> captions -> drafts of the denoiser -> their frames, with what the judge measures in each
+"""scenes -> captions -> drafts of the denoiser -> their frames, with what the judge measures in each"""
 
-They are cached, a batch to a file, so making them can be interrupted, and a larger set begins with a smaller one.
-"""
-
-import hashlib
 from dataclasses import dataclass
 from pathlib import Path
 from statistics import fmean
@@ -11,17 +7,16 @@ from typing import cast
 
 import torch
 from jaxtyping import Float, UInt8
-from safetensors.torch import load_file
 from torch import Tensor
 
 from aiprod_components.architectures import make_family
-from aiprod_components.architectures.aiprod.denoiser import Denoiser
 from aiprod_components.calls import Denoise
 from aiprod_components.lab.dataset import FRAME_RATE, scenes_of
 from aiprod_components.lab.judge.background import read_background
 from aiprod_components.lab.judge.reading import UNEXPLAINED
 from aiprod_components.lab.judge.segmentation import find_objects, keep_largest_blob, pool
 from aiprod_components.lab.judge.tracker import match_shapes, track_things
+from aiprod_components.lab.latent_cache import open_sampled
 from aiprod_components.lab.quality.examiner import Examiner, judge_clip
 from aiprod_components.lab.world.captions import Caption, write_caption
 from aiprod_components.lab.world.scenes import SHAPES, SceneMix
@@ -29,8 +24,6 @@ from aiprod_components.local import NoProgress
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import fill
-from aiprod_components.tensors import Latents
-from aiprod_components.training.data.cache import save_whole
 from aiprod_components.training.tuning.loop import step_rng
 
 BATCH = 8
@@ -54,13 +47,6 @@ class DraftSet:
     each: int
     steps: int
 
-    def name(self, weights: Path) -> str:
-        """Name the cache with a digest of everything that the drafts depend on."""
-        digest = hashlib.sha256(repr(self).encode())
-        for network in ("denoiser", "text_encoder", "vae"):
-            digest.update((weights / f"{network}.safetensors").read_bytes())
-        return f"drafts_{digest.hexdigest()[:12]}"
-
     def caption(self, row: int) -> Caption:
         seed = self.first + row // self.each
         return write_caption(scenes_of([seed], mix=SceneMix())[0], language="en", rng=step_rng(13, seed))
@@ -68,30 +54,24 @@ class DraftSet:
 
 def open_drafts(folder: Path, wanted: DraftSet, *, count: int, weights: Path) -> LabelledDrafts:
     """Read the first `count` drafts from `folder`; make and label those that are not there."""
-    examiner, name = Examiner(make_family("miniature", weights=str(weights))), wanted.name(weights)
-    parts = list[dict[str, Tensor]]()
-    for start in range(0, count, BATCH):
-        rows = range(start, min(start + BATCH, count))
-        file = folder / f"{name}_{rows.start}_{rows.stop}.safetensors"
-        if not file.is_file():
-            save_whole(label(_make_drafts(examiner, wanted, rows), [wanted.caption(row) for row in rows]), file)
-        parts.append(load_file(file))
-    return LabelledDrafts(**{key: torch.cat([part[key] for part in parts]) for key in parts[0]})
+    examiner = Examiner(make_family("miniature", weights=str(weights)))
+
+    def make(rows: range) -> dict[str, Tensor]:
+        return label(_make_drafts(examiner, wanted, rows), [wanted.caption(row) for row in rows])
+
+    return LabelledDrafts(**open_sampled(folder / "drafts", wanted, make, count=count, batch=BATCH, weights=weights))
 
 
 @torch.inference_mode()
 def _make_drafts(examiner: Examiner, wanted: DraftSet, rows: range) -> UInt8[Tensor, "N T H W 3"]:
-    family, denoiser = examiner.family, cast(Denoiser, examiner.stages["denoiser"])
+    family = examiner.family
 
     def call_of(row: int) -> Denoise:
         record = {"prompt": wanted.caption(row).text, "seed": wanted.first + row, "num_inference_steps": wanted.steps}
         prompt, draft, *_ = parse_request(record, family=family).plan(family).steps
         return cast(Denoise, fill(draft.call, {prompt.name: examiner.stages[prompt.place].run(prompt.call, NoProgress())}))
 
-    states = [denoiser.start(call_of(row)) for row in rows]
-    while states[0].done < states[0].total:
-        states = denoiser.step(states)
-    return torch.cat([to_bytes(examiner.vae.decode(cast(Latents, denoiser.finish(state)).video)) for state in states])
+    return torch.cat([to_bytes(examiner.vae.decode(draft)) for draft in examiner.denoise(map(call_of, rows)).split(1)])
 
 
 def label(clips: UInt8[Tensor, "N T H W 3"], captions: list[Caption]) -> dict[str, Tensor]:

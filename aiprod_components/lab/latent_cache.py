@@ -1,7 +1,7 @@
 """Render clips, encode them with the VAE once, and keep the latents in a file."""
 
 import hashlib
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -63,6 +63,25 @@ def open_cache(folder: Path, clips: ClipSet, *, weights: Path, device: str) -> F
                 chunks.append(vae.encode(frames.to(device)).half().cpu().contiguous())
         save_whole({"latents": torch.cat(chunks)}, file)
     return load_file(file)["latents"]
+
+
+def open_sampled(
+    stem: Path, settings: object, make: Callable[[range], dict[str, Tensor]], *, count: int, batch: int, weights: Path
+) -> dict[str, Tensor]:
+    """Read `count` rows that the networks in `weights` sample with these settings, and `make` those that are not there.
+
+    Each batch has a file, so making them can be interrupted, and a larger set begins with a smaller one.
+    """
+    digest, parts = hashlib.sha256(repr(settings).encode()), list[dict[str, Tensor]]()
+    for network in ("denoiser", "text_encoder", "vae"):
+        digest.update((weights / f"{network}.safetensors").read_bytes())
+    for start in range(0, count, batch):
+        rows = range(start, min(start + batch, count))
+        file = Path(f"{stem}_{digest.hexdigest()[:12]}_{rows.start}_{rows.stop}.safetensors")
+        if not file.is_file():
+            save_whole(make(rows), file)
+        parts.append(load_file(file))
+    return {key: torch.cat([part[key] for part in parts]) for key in parts[0]}
 
 
 def _digest(vae: Path, mix: SceneMix) -> str:

@@ -4,14 +4,12 @@ The teacher takes `pace` steps for each step of the student, so the student's no
 determines its scene, caption and noise, and whether its first latent frame is given.
 """
 
-import hashlib
 from dataclasses import dataclass
 from pathlib import Path
 from typing import cast
 
 import torch
 from jaxtyping import Bool, Float
-from safetensors.torch import load_file
 from torch import Tensor
 
 from aiprod_components.architectures.aiprod.denoiser import Denoiser
@@ -21,6 +19,7 @@ from aiprod_components.calls import Denoise, EncodePrompt, Pin, Sampling
 from aiprod_components.diffusion.schedulers import shifted_flow
 from aiprod_components.families.base import Family
 from aiprod_components.lab.dataset import clips_of, scenes_of
+from aiprod_components.lab.latent_cache import open_sampled
 from aiprod_components.lab.world.captions import write_caption
 from aiprod_components.lab.world.grammar import LANGUAGES
 from aiprod_components.lab.world.scenes import SceneMix
@@ -28,7 +27,6 @@ from aiprod_components.local import NoProgress
 from aiprod_components.media.frames import to_unit
 from aiprod_components.models.video_vae import VideoVAE
 from aiprod_components.tensors import Latents
-from aiprod_components.training.data.cache import save_whole
 from aiprod_components.training.precision import autocast, fastest_dtype
 from aiprod_components.training.tuning.loop import step_rng
 from aiprod_components.values import VideoShape
@@ -56,13 +54,6 @@ class TrajectorySet:
     english_share: float
     pinned_share: float
 
-    def name(self, weights: Path) -> str:
-        """Name the cache with a digest of everything that the latents depend on."""
-        digest = hashlib.sha256(repr(self).encode())
-        for network in ("denoiser", "text_encoder", "vae"):
-            digest.update((weights / f"{network}.safetensors").read_bytes())
-        return f"trajectories_{self.video.height}x{self.video.num_frames}x{self.count}_{digest.hexdigest()[:12]}"
-
     def pinned(self, row: int) -> bool:
         """Whether the first latent frame is given. Uses random numbers of its own, so it does not correlate with the scene."""
         return step_rng(11, row).random() < self.pinned_share
@@ -78,16 +69,10 @@ def open_trajectories(folder: Path, wanted: TrajectorySet, *, family: Family, de
     """Read the trajectories from `folder`, or let the family's denoiser sample them, which can be interrupted and resumed."""
     if family.weights is None:
         raise ValueError("distillation needs a trained denoiser; name the folder of its weights")
-    name = wanted.name(family.weights)
-    file = folder / f"{name}.safetensors"
-    if not file.is_file():
-        teacher = _Teacher(wanted, family=family, device=device)
-        parts = [teacher.part(start, folder / f"{name}_{start}.part") for start in range(0, wanted.count, BATCH)]
-        save_whole({key: torch.cat([part[key] for part in parts]) for key in parts[0]}, file)
-        for part in folder.glob(f"{name}_*.part"):
-            part.unlink()
-    tensors = load_file(file)
-    return Trajectories(tensors["latents"], tensors["pinned"].bool())
+    teacher = _Teacher(wanted, family=family, device=device)
+    return Trajectories(
+        **open_sampled(folder / "trajectories", wanted, teacher.walk, count=wanted.count, batch=BATCH, weights=family.weights)
+    )
 
 
 class _Teacher:
@@ -97,12 +82,7 @@ class _Teacher:
         self._text = PromptEncoder(family, device=device)
         self._vae = cast(VideoVAE, family.load("vae")).to(device)
 
-    def part(self, start: int, file: Path) -> dict[str, Tensor]:
-        if not file.is_file():
-            save_whole(self._walk(list(range(start, min(start + BATCH, self._wanted.count)))), file)
-        return load_file(file)
-
-    def _walk(self, rows: list[int]) -> dict[str, Tensor]:
+    def walk(self, rows: range) -> dict[str, Tensor]:
         wanted = self._wanted
         pinned = [wanted.pinned(row) for row in rows]
         states = [self._denoiser.start(self._call(row, pinned=given)) for row, given in zip(rows, pinned, strict=True)]
@@ -112,7 +92,7 @@ class _Teacher:
                 states = self._denoiser.step(states)
                 if states[0].done % wanted.pace == 0:
                     seen.append(self._latents(states))
-        return {"latents": torch.stack(seen, dim=1).half(), "pinned": torch.tensor(pinned).to(torch.uint8)}
+        return {"latents": torch.stack(seen, dim=1).half(), "pinned": torch.tensor(pinned)}
 
     def _latents(self, states: list[FlowState]) -> Tensor:
         return torch.cat([cast(Stream, state.pictures).x for state in states]).float().cpu()

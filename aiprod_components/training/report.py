@@ -4,100 +4,13 @@ python -m aiprod_components.training.report [--count 100] [--only NAME ...]
 """
 
 import argparse
-import hashlib
-import json
-from collections.abc import Callable
-from functools import partial
 from pathlib import Path
-from typing import Any
 
 import torch
-from einops import rearrange
-from PIL import Image, ImageDraw
 
-from aiprod_components.architectures import make_family
-from aiprod_components.lab.quality.cameras import cameras, patterns
-from aiprod_components.lab.quality.controls import controls, paths
-from aiprod_components.lab.quality.drafts import best_of, choices, distances
-from aiprod_components.lab.quality.examiner import (
-    Examiner,
-    Figures,
-    Sample,
-    follow_prompts,
-    image_to_video,
-    reconstruction,
-    refinement,
-    summarize,
-)
-from aiprod_components.lab.quality.page import render_page, sheet_files
-from aiprod_components.lab.quality.pipelines import canny, chained, flow_errors, keyframes, upsamplers
-from aiprod_components.lab.quality.sampling import guider_table, language_table, sampler_table, schedule_table
-from aiprod_components.lab.quality.sound import sound_in_time, sound_reconstruction
-from aiprod_components.lab.world.scenes import SceneMix
-from aiprod_components.miniature import SHIPPED_WEIGHTS
+from aiprod_components.lab.quality.report import MEASURES, write_report
 
 DOCS = Path(__file__).parents[2] / "docs"
-# Networks that ordinary videos do not depend on.
-BESIDE = {"controls", "flow", "depth", "detail", "pose", "preview", "raft", "reward", "audio_vae", "sound_stream", "vocoder"}
-SHEET_FRAMES = 9
-
-
-def follow(examiner: Examiner, *, count: int, **fields: Any) -> tuple[Figures, list[Sample]]:
-    samples = follow_prompts(examiner, count=count, **fields)
-    return summarize(samples), samples
-
-
-# Name -> by how much `--count` is divided for it, and the function that measures. Some return samples beside the figures.
-MEASURES: dict[str, tuple[int, Callable[..., Figures | tuple[Figures, list[Sample]]]]] = {
-    "reconstruction": (1, reconstruction),
-    "english": (1, follow),
-    "unseen_combinations": (2, partial(follow, mix=SceneMix(pairs="unseen"))),
-    "two_objects": (2, partial(follow, mix=SceneMix(two_objects=1.0))),
-    "patterns": (2, patterns),
-    "distilled": (1, partial(follow, pipeline="distilled")),
-    "eight_steps": (2, partial(follow, num_inference_steps=8)),
-    "one_stage": (4, partial(follow, pipeline="ti2vid_one_stage")),
-    "best_of": (1, best_of),
-    "choices": (1, choices),
-    "distances": (1, distances),
-    "refinement": (2, refinement),
-    "image_to_video": (4, image_to_video),
-    "keyframes": (4, keyframes),
-    "canny": (4, canny),
-    "paths": (2, paths),
-    "controls": (4, controls),
-    "cameras": (2, cameras),
-    "chained": (8, chained),
-    "audio_vae": (1, sound_reconstruction),
-    "sound": (2, sound_in_time),
-    "samplers": (5, sampler_table),
-    "schedulers": (5, schedule_table),
-    "guiders": (5, guider_table),
-    "upsamplers": (4, upsamplers),
-    "optical_flow": (5, flow_errors),
-    "languages": (5, language_table),
-}
-
-
-def contact_sheet(sample: Sample) -> Image.Image:
-    """Draw nine frames in a row, below the prompt and what the judge missed."""
-    picked = sample.frames[:: len(sample.frames) // (SHEET_FRAMES - 1)][:SHEET_FRAMES]
-    row = Image.fromarray(rearrange(picked, "t h w c -> h (t w) c").contiguous().numpy())
-    sheet = Image.new("RGB", (row.width, row.height + 30), "white")
-    sheet.paste(row, (0, 30))
-    missed = [slot for slot, right in sample.right.items() if not right]
-    verdict = f"judge: {sample.refused or ('missed ' + ', '.join(missed) if missed else 'all right')}"
-    ImageDraw.Draw(sheet).text((4, 2), f"{sample.caption.text}\n{verdict}", fill="black")
-    return sheet
-
-
-def digest_of_weights() -> str:
-    """Hash all shipped weights that influence pictures."""
-    digest = hashlib.sha256()
-    for file in sorted(SHIPPED_WEIGHTS.rglob("*.safetensors")):
-        if file.stem not in BESIDE and not file.stem.startswith(("camera_", "patterns")):
-            digest.update(file.name.encode() + file.read_bytes())
-    return digest.hexdigest()[:12]
 
 
 def main() -> None:
@@ -109,21 +22,7 @@ def main() -> None:
     parser.add_argument("--threads", type=int, default=2)
     arguments = parser.parse_args()
     torch.set_num_threads(arguments.threads)
-    pictures, record, weights = DOCS / "quality", DOCS / "quality.json", digest_of_weights()
-    pictures.mkdir(parents=True, exist_ok=True)
-    figures: Figures = json.loads(record.read_text()) if record.is_file() else {}
-    if figures.get("weights") != weights:
-        figures = {"weights": weights}
-    examiner = Examiner(make_family("miniature"))
-    for name in arguments.only:
-        part, measure = MEASURES[name]
-        found = measure(examiner, count=max(arguments.count // part, 1))
-        figures[name], samples = found if isinstance(found, tuple) else (found, [])
-        for file, sample in zip(sheet_files(name), samples, strict=False):
-            contact_sheet(sample).save(pictures / file)
-        print(name, json.dumps(figures[name]))
-        record.write_text(json.dumps(figures, indent=2) + "\n")
-    (DOCS / "quality.md").write_text(render_page(figures))
+    write_report(arguments.only, count=arguments.count, folder=DOCS)
 
 
 if __name__ == "__main__":

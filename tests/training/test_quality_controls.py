@@ -3,7 +3,6 @@
 import pytest
 import torch
 
-from aiprod_components.lab.quality.blend import blend
 from aiprod_components.lab.quality.controls import COMPARED, distance_from_path
 from aiprod_components.lab.world.render import render
 from aiprod_components.lab.world.scenes import Scene, Thing
@@ -27,9 +26,3 @@ def test_a_pose_is_followed_in_place_and_angle():
 def test_the_distance_from_a_path_is_in_pixels_at_64_rows():
     shifted = clip("moves left", start=(0.1, 0.125))
     assert distance_from_path(shifted.frames[0], clip("moves left")) == pytest.approx(8, abs=0.3)  # the judge's own error
-
-
-def test_the_blend_keeps_half_of_the_latents_and_adds_what_the_flow_shows():
-    latents, flow = torch.randn(1, 64, 9, 4, 4, generator=torch.Generator().manual_seed(0)), clip("moves left").flow
-    torch.testing.assert_close(blend(latents, 0 * flow), latents / 2)
-    assert not torch.allclose(blend(latents, flow), blend(latents, -flow), atol=0.01)

@@ -1,4 +1,4 @@
-"""Samplers, schedulers, guidance and languages are compared on the same drafts."""
+"""Schedulers, guidance and languages are compared on the same drafts."""
 
 from dataclasses import replace
 
@@ -7,7 +7,6 @@ import torch
 
 from aiprod_components.architectures import make_family
 from aiprod_components.calls import Guidance
-from aiprod_components.diffusion.samplers import SAMPLERS
 from aiprod_components.diffusion.schedulers import SCHEDULERS
 from aiprod_components.lab.quality import sampling as quality_sampling
 from aiprod_components.lab.quality.examiner import Examiner
@@ -15,12 +14,9 @@ from aiprod_components.lab.quality.page import render_page
 from aiprod_components.lab.quality.sampling import (
     Drafts,
     Setup,
-    guidance_settings,
     guider_table,
     language_table,
-    sampler_table,
     schedule_table,
-    setups_within,
 )
 
 
@@ -34,16 +30,6 @@ def examiner() -> Examiner:
 def short_clips(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(quality_sampling, "NUM_FRAMES", 5)
     monkeypatch.setattr(quality_sampling, "REFERENCE_STEPS", 6)
-    quality_sampling.drafts_of.cache_clear()
-
-
-def test_a_budget_of_network_calls_gives_the_nearest_number_of_steps(examiner: Examiner, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(quality_sampling, "REFERENCE_STEPS", 50)
-    drafts = Drafts(examiner, count=1)
-    assert [setup.steps for setup in setups_within(drafts, sampler="euler", budgets=(8, 20, 80))] == [4, 10, 40]
-    # Two passes of guidance and two network calls in each step but the last: 4 n - 2.
-    heun = setups_within(drafts, sampler="heun", budgets=(10, 39, 1))
-    assert [(setup.steps, drafts.network_calls(setup)) for setup in heun] == [(3, 10), (10, 38), (1, 2)]
 
 
 def test_drafts_do_not_depend_on_the_batch_size(examiner: Examiner, monkeypatch: pytest.MonkeyPatch):
@@ -52,16 +38,6 @@ def test_drafts_do_not_depend_on_the_batch_size(examiner: Examiner, monkeypatch:
     monkeypatch.setattr(quality_sampling, "BATCH", 2)
     torch.testing.assert_close(Drafts(examiner, count=3).latents(setup), together, atol=1e-3, rtol=1e-3)
     assert (together[0] - together[1]).square().mean() > 0.01
-
-
-def test_every_deterministic_sampler_is_measured(examiner: Examiner, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(quality_sampling, "BUDGETS", (2, 6))
-    rows = sampler_table(examiner, count=1)["samplers"]
-    assert set(rows) == set(SAMPLERS) - {"euler_ancestral"}
-    few, more = rows["euler"].values()
-    assert (few["network_calls"], more["network_calls"]) == (2, 6) and 0 < more["error"] < few["error"]
-    points = [point for lengths in rows.values() for point in lengths.values()]
-    assert all(point["error"] > 0 and 0 <= point["attributes_right"] <= point["attributes_legible"] <= 1 for point in points)
 
 
 def test_every_scheduler_is_measured(examiner: Examiner, monkeypatch: pytest.MonkeyPatch):
@@ -78,15 +54,9 @@ def test_languages_are_compared_with_english(examiner: Examiner, monkeypatch: py
     assert f"| {100 * figures['languages']['de']['of_english']:.0f} % | " in render_page({"weights": "0123", "languages": figures})
 
 
-def test_guidance_is_compared_with_the_best_block_and_bound(examiner: Examiner, monkeypatch: pytest.MonkeyPatch):
+def test_guidance_is_compared_by_its_network_calls(examiner: Examiner, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(quality_sampling, "GUIDED_STEPS", 1)
-    monkeypatch.setattr(quality_sampling, "THRESHOLDS", (0.0, 0.1))
     figures = guider_table(examiner, count=1)
-    block, bound = figures["skipped_block"], figures["threshold"]
-    assert (set(block["tried"]), set(bound["tried"])) == ({"0", "1", "2", "3", "4"}, {"0", "0.1"})
-    for each in (block, bound):
-        assert each["tried"][each["chosen"]]["attributes_right"] == max(tried["attributes_right"] for tried in each["tried"].values())
     calls = {name: row["network_calls"] for name, row in figures["settings"].items()}
-    assert calls["none"] == 1 and calls["CFG 3"] == calls["APG 6"] == 2 and calls[f"CFG 3 + STG 1 in block {block['chosen']}"] == 3
+    assert calls["none"] == 1 and calls["CFG 3"] == calls["APG 6"] == 2 and calls["CFG 3 + STG 1 in block 0"] == 3
     assert all(row["saturation"] > 0 for row in figures["settings"].values())
-    assert len(set(guidance_settings(block=2, threshold=0.1).values())) == len(calls)

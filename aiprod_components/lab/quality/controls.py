@@ -22,7 +22,6 @@ from aiprod_components.lab.judge.background import read_background
 from aiprod_components.lab.judge.reading import read_clip
 from aiprod_components.lab.judge.segmentation import WORK_HEIGHT, ObjectMask, find_objects, pool
 from aiprod_components.lab.judge.tracker import SYMMETRY, track_things
-from aiprod_components.lab.quality.blend import blended_video
 from aiprod_components.lab.quality.examiner import (
     NUM_FRAMES,
     SIZE,
@@ -30,7 +29,6 @@ from aiprod_components.lab.quality.examiner import (
     Figures,
     Sample,
     average,
-    held_out_caption,
     held_out_scenes,
     likeness,
     png,
@@ -62,12 +60,10 @@ def paths(examiner: Examiner, *, count: int) -> Figures:
     missed = defaultdict[str, list[float]](list)
     for index, told, truth in _contradicted(count, STRAIGHT):
         first = {"image": {"picture": Picture(png(truth.frames[0, 0]))}}
-        record = {"prompt": held_out_caption(told, index).text, "seed": index, "pipeline": "distilled"}
         videos = {
             "control `flow`": examiner.ask(told, index, control="flow", **_given(examiner, "flow", truth)).frames,
             "control `tracks`, with the true first frame": examiner.ask(told, index, tracks=[track_of(truth)], **first).frames,
-            "the specification's blend": blended_video(examiner, record, flow=truth.flow),
-            "none": examiner.frames(record),
+            "none": examiner.ask(told, index, pipeline="distilled").frames,
         }
         for way, frames in videos.items():
             missed[way].append(distance_from_path(frames, truth))
@@ -148,7 +144,7 @@ def _overlap(frames: UInt8[Tensor, "T H W 3"], truth: Clip) -> float:
     return ((ours & true).sum() / (ours | true).sum()).item()
 
 
-# Control -> how well a video follows it; `quality_page.CONTROLS` says in which unit.
+# Control -> how well a video follows it; `page.CONTROLS` says in which unit.
 COMPARED: dict[str, Callable[[UInt8[Tensor, "T H W 3"], Clip], float]] = {
     "depth": _overlap,
     "pose": _is_posed,

@@ -20,7 +20,8 @@ from torch import Tensor
 from torch.nn.functional import interpolate
 from torchmetrics.functional.image import peak_signal_noise_ratio, structural_similarity_index_measure
 
-from aiprod_components.calls import EncodePrompt, Guidance, Refine, Sampling, Upsample
+from aiprod_components.architectures.aiprod.denoiser import Denoiser
+from aiprod_components.calls import Denoise, EncodePrompt, Guidance, Refine, Sampling, Upsample
 from aiprod_components.families.base import Family
 from aiprod_components.lab.dataset import FIRST_HELD_OUT_SEED, FRAME_RATE, clips_of, scenes_of
 from aiprod_components.lab.judge.reading import read_clip, score
@@ -89,6 +90,14 @@ class Examiner:
         """Make the video of a scene from its caption. `index` is the seed."""
         caption = held_out_caption(scene, index)
         return judge_clip(self.frames({"prompt": caption.text, "seed": index, **fields}), caption)
+
+    def denoise(self, calls: Iterable[Denoise]) -> Float[Tensor, "N C T H W"]:
+        """Make drafts of one shape in one batch."""
+        denoiser = cast(Denoiser, self.stages["denoiser"])
+        states = [denoiser.start(call) for call in calls]
+        while states[0].done < states[0].total:
+            states = denoiser.step(states)
+        return torch.cat([cast(Latents, denoiser.finish(state)).video for state in states])
 
     @cached_property
     def vae(self) -> VideoVAE:

@@ -93,8 +93,7 @@ Edges of the video against those of the reference, within two pixels; and of the
     "paths": """## Following a motion (goal: ≥ 85 % within 2 px; ≥ 10 px away without a control)
 
 The prompt says the opposite of the given motion. The distance from the given path is the mean over a clip's frames, in pixels at 64
-rows. The specification's blend mixes the draft half and half with flow features that it has attended to, through untrained maps: it
-names no training for them.
+rows.
 
 | guidance | clips | within 2 px | median distance |
 | --- | --- | --- | --- |
@@ -139,14 +138,9 @@ Things that bounce: the moments at which the judge sees them touch the floor, ag
 | a bounce is | clips | bounces | within a frame | median error in frames |
 | --- | --- | --- | --- | --- |
 | {name} | {clips} | {bounces} | {within_a_frame:.1%} | {median_error:.2f} |""",
-    "samplers": """## Samplers ({clips} drafts)
+    "schedulers": """## Schedulers (Euler, {clips} drafts)
 
 The error is the root mean square distance from Heun in 100 steps.
-
-| sampler | steps | network calls | error | attributes legible | attributes right |
-| --- | --- | --- | --- | --- | --- |
-| {name[0]} | {name[1]} | {network_calls} | {error:.4f} | {attributes_legible:.1%} | {attributes_right:.1%} |""",
-    "schedulers": """## Schedulers (Euler, {clips} drafts)
 
 | scheduler | steps | error | attributes legible | attributes right |
 | --- | --- | --- | --- | --- |
@@ -191,7 +185,6 @@ CONTROLS = {
 }
 # The rows of a section by name, where there are several.
 ROWS: dict[str, Callable[[Figures], dict[Any, Figures]]] = {
-    "samplers": lambda figures: _by_steps(figures["samplers"]),
     "schedulers": lambda figures: _by_steps(figures["schedulers"]),
     "distances": lambda figures: figures,
     "guiders": lambda figures: figures["settings"],

@@ -1,19 +1,15 @@
-"""Compare samplers, schedulers, guidance and languages on drafts of held-out prompts.
+"""Compare schedulers, guidance and languages on drafts of held-out prompts.
 
 Only stage 1 runs, at half the size. Prompts and initial noise are the same for every setup.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import lru_cache
-from typing import cast
 
 import torch
 from jaxtyping import Float, UInt8
 from torch import Tensor
 
-from aiprod_components.architectures.aiprod.denoiser import Denoiser
-from aiprod_components.calls import EVALUATIONS, Denoise, EncodePrompt, Guidance, LoraUse, Projection, Sampling
+from aiprod_components.calls import Denoise, EncodePrompt, Guidance, LoraUse, Projection, Sampling
 from aiprod_components.diffusion.schedulers import SCHEDULERS
 from aiprod_components.lab.dataset import clips_of
 from aiprod_components.lab.quality.examiner import (
@@ -29,16 +25,26 @@ from aiprod_components.lab.quality.examiner import (
 from aiprod_components.lab.world.grammar import LANGUAGES, load_lexicon
 from aiprod_components.local import NoProgress
 from aiprod_components.media.frames import to_bytes
-from aiprod_components.tensors import Latents
 
 DRAFT_SIZE = SIZE // 2
 BATCH = 12  # drafts at a time
 REFERENCE_SAMPLER, REFERENCE_STEPS = "heun", 100
-BUDGETS = (12, 20, 40, 80)  # network calls per draft, counting each pass of guidance
-FRESH_NOISE = ("euler_ancestral",)  # these samplers add noise, so they do not converge to the reference
 GUIDED_STEPS = 30
 SCHEDULED_STEPS = (10, 30)
-THRESHOLDS = (0.0, 0.05, 0.1, 0.2)  # bounds of projected guidance, which is about 0.1 to 0.4 at high noise; 0 is no bound
+SKIPPING = Guidance(stg_scale=1.0, stg_blocks=(0,))  # of the miniature's blocks, the first is the best to skip
+# The authors' parameters: no component along the prediction, and negative momentum. The guidance is about 0.1 to 0.4 at high noise.
+PROJECTION = Projection(parallel=0.0, threshold=0.05, momentum=-0.5)
+GUIDERS = {
+    "none": Guidance(),
+    "CFG 3": Guidance(3.0),
+    "CFG 3, rescale 0.7": Guidance(3.0, rescale=0.7),
+    "CFG 3 at noise levels from 0.3": Guidance(3.0, interval=(0.3, 1.0)),
+    "STG 1 in block 0": SKIPPING,
+    "CFG 3 + STG 1 in block 0": replace(SKIPPING, scale=3.0),
+    "APG 3": Guidance(3.0, projection=PROJECTION),
+    "CFG 6": Guidance(6.0),
+    "APG 6": Guidance(6.0, projection=PROJECTION),
+}
 SHARES = ("attributes_legible", "attributes_right", "all_right")
 
 
@@ -62,14 +68,11 @@ class Drafts:
         self.reference = Setup(self.guidance, REFERENCE_STEPS, REFERENCE_SAMPLER)
         self._scenes = held_out_scenes(count)
         self._captions = [held_out_caption(scene, index, language=language) for index, scene in enumerate(self._scenes)]
-        self._examiner, self._denoiser = examiner, cast(Denoiser, examiner.stages["denoiser"])
+        self._examiner = examiner
         self._video = replace(examiner.family.video, num_frames=NUM_FRAMES, height=DRAFT_SIZE, width=DRAFT_SIZE)
         encoder = examiner.stages["text_encoder"]
         self._prompts = [encoder.run(EncodePrompt(caption.text, ""), NoProgress()) for caption in self._captions]
         self._latents = dict[Setup, Float[Tensor, "N C T H W"]]()
-
-    def network_calls(self, setup: Setup) -> int:
-        return self._sampling(setup, seed=0).network_calls
 
     def latents(self, setup: Setup) -> Float[Tensor, "N C T H W"]:
         """Return the drafts before decoding, each made once. The number of a prompt is the seed of its noise."""
@@ -78,7 +81,8 @@ class Drafts:
                 Denoise(prompt, self._video, self._sampling(setup, seed=seed), loras=setup.loras)
                 for seed, prompt in enumerate(self._prompts)
             ]
-            self._latents[setup] = torch.cat([self._denoise(calls[start : start + BATCH]) for start in range(0, len(calls), BATCH)])
+            batches = (calls[start : start + BATCH] for start in range(0, len(calls), BATCH))
+            self._latents[setup] = torch.cat([self._examiner.denoise(batch) for batch in batches])
         return self._latents[setup]
 
     def judge(self, setup: Setup) -> Figures:
@@ -88,7 +92,7 @@ class Drafts:
         figures = summarize([judge_clip(clip, caption) for clip, caption in zip(frames, self._captions, strict=True)])
         truth = clips_of(self._scenes, num_frames=NUM_FRAMES, size=DRAFT_SIZE)
         return {
-            "network_calls": self.network_calls(setup),
+            "network_calls": self._sampling(setup, seed=0).network_calls,
             **{name: figures[name] for name in SHARES},
             "saturation": round(saturation(frames) / saturation(truth), 4),
         }
@@ -103,43 +107,15 @@ class Drafts:
         shift = family.sampling.shift.at(family.grid.tokens_of(self._video))
         return Sampling(SCHEDULERS[setup.scheduler](setup.steps, shift=shift), setup.guidance, seed, setup.sampler)
 
-    def _denoise(self, calls: Sequence[Denoise]) -> Float[Tensor, "N C T H W"]:
-        states = [self._denoiser.start(call) for call in calls]
-        while states[0].done < states[0].total:
-            states = self._denoiser.step(states)
-        return torch.cat([cast(Latents, self._denoiser.finish(state)).video for state in states])
-
-
-@lru_cache(maxsize=1)
-def drafts_of(examiner: Examiner, count: int) -> Drafts:
-    """Cache the drafts for the next measure, since their reference takes longer than everything compared with it."""
-    return Drafts(examiner, count=count)
-
 
 def saturation(frames: UInt8[Tensor, "N F Y X 3"]) -> float:
     """Return the mean difference between a pixel's strongest and weakest channel."""
     return float((frames.amax(dim=-1) - frames.amin(dim=-1)).float().mean())
 
 
-def sampler_table(examiner: Examiner, *, count: int) -> Figures:
-    """Compare the deterministic samplers at the same numbers of network calls."""
-    drafts, samplers = drafts_of(examiner, count), [name for name in EVALUATIONS if name not in FRESH_NOISE]
-    rows = {
-        name: {str(setup.steps): drafts.compare(setup) for setup in setups_within(drafts, sampler=name, budgets=BUDGETS)}
-        for name in samplers
-    }
-    return {"clips": count, "samplers": rows}
-
-
-def setups_within(drafts: Drafts, *, sampler: str, budgets: Iterable[int]) -> list[Setup]:
-    """Return for each budget the number of steps whose network calls are closest to it."""
-    setups = [Setup(drafts.guidance, steps, sampler) for steps in range(1, REFERENCE_STEPS + 1)]
-    return [min(setups, key=lambda setup: abs(drafts.network_calls(setup) - budget)) for budget in budgets]
-
-
 def schedule_table(examiner: Examiner, *, count: int) -> Figures:
     """Compare the schedulers with the Euler sampler, in few steps and in the usual number."""
-    drafts = drafts_of(examiner, count)
+    drafts = Drafts(examiner, count=count)
     rows = {
         name: {str(steps): drafts.compare(Setup(drafts.guidance, steps, scheduler=name)) for steps in SCHEDULED_STEPS}
         for name in SCHEDULERS
@@ -148,52 +124,10 @@ def schedule_table(examiner: Examiner, *, count: int) -> Figures:
 
 
 def guider_table(examiner: Examiner, *, count: int) -> Figures:
-    """Compare kinds of guidance.
-
-    The block for skip guidance and the bound for projected guidance are first chosen on some of the prompts.
-    """
-    drafts, few, fewer = (Drafts(examiner, count=max(count // part, 1)) for part in (1, 2, 4))
-    blocks = {str(block): few.judge(Setup(skipping(block), GUIDED_STEPS)) for block in range(examiner.family.attention_blocks)}
-    thresholds = {f"{bound:g}": fewer.judge(Setup(projecting(6.0, threshold=bound), GUIDED_STEPS)) for bound in THRESHOLDS}
-    block, threshold = pick_best(blocks), pick_best(thresholds)
-    settings = guidance_settings(block=int(block), threshold=float(threshold))
-    return {
-        "clips": count,
-        "steps": GUIDED_STEPS,
-        "skipped_block": {"chosen": block, "clips": few.count, "tried": blocks},
-        "threshold": {"chosen": threshold, "clips": fewer.count, "tried": thresholds},
-        "settings": {name: drafts.judge(Setup(guidance, GUIDED_STEPS)) for name, guidance in settings.items()},
-    }
-
-
-def guidance_settings(*, block: int, threshold: float) -> dict[str, Guidance]:
-    """Return the guidance of every row in the table; skip guidance leaves out attention block `block`."""
-    return {
-        "none": Guidance(),
-        "CFG 3": Guidance(3.0),
-        "CFG 3, rescale 0.7": Guidance(3.0, rescale=0.7),
-        "CFG 3 at noise levels from 0.3": Guidance(3.0, interval=(0.3, 1.0)),
-        f"STG 1 in block {block}": skipping(block),
-        f"CFG 3 + STG 1 in block {block}": replace(skipping(block), scale=3.0),
-        "APG 3": projecting(3.0, threshold=threshold),
-        "CFG 6": Guidance(6.0),
-        "APG 6": projecting(6.0, threshold=threshold),
-    }
-
-
-def skipping(block: int) -> Guidance:
-    """Skip guidance alone."""
-    return Guidance(stg_scale=1.0, stg_blocks=(block,))
-
-
-def projecting(scale: float, *, threshold: float) -> Guidance:
-    """Projected guidance with the authors' parameters: no component along the prediction, and negative momentum."""
-    return Guidance(scale, projection=Projection(parallel=0.0, threshold=threshold, momentum=-0.5))
-
-
-def pick_best(tried: Mapping[str, Figures]) -> str:
-    """Return the name with the most right attributes, then the most legible ones, then the first."""
-    return max(tried, key=lambda name: (tried[name]["attributes_right"], tried[name]["attributes_legible"]))
+    """Compare kinds of guidance."""
+    drafts = Drafts(examiner, count=count)
+    rows = {name: drafts.judge(Setup(guidance, GUIDED_STEPS)) for name, guidance in GUIDERS.items()}
+    return {"clips": count, "steps": GUIDED_STEPS, "settings": rows}
 
 
 def language_table(examiner: Examiner, *, count: int) -> Figures:
