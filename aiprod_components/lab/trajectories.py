@@ -13,6 +13,7 @@ from jaxtyping import Bool, Float
 from torch import Tensor
 
 from aiprod_components.architectures.aiprod.denoiser import Denoiser
+from aiprod_components.architectures.aiprod.family import AiprodFamily
 from aiprod_components.architectures.aiprod.state import FlowState, Stream
 from aiprod_components.architectures.aiprod.text_encoder import PromptEncoder
 from aiprod_components.calls import Denoise, EncodePrompt, Pin, Sampling
@@ -78,7 +79,7 @@ def open_trajectories(folder: Path, wanted: TrajectorySet, *, family: Family, de
 class _Teacher:
     def __init__(self, wanted: TrajectorySet, *, family: Family, device: torch.device) -> None:
         self._wanted, self._family, self._device = wanted, family, device
-        self._denoiser = Denoiser(family, device=device)
+        self._denoiser = Denoiser(cast(AiprodFamily, family), device=device)
         self._text = PromptEncoder(family, device=device)
         self._vae = cast(VideoVAE, family.load("vae")).to(device)
 

@@ -1,6 +1,7 @@
 """Processes that train together come to what one would alone."""
 
 import json
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -15,24 +16,25 @@ from aiprod_components.training.hooks import hooks_of
 from aiprod_components.training.tuning.planning import Run, plan_run
 from aiprod_components.training.tuning.run import carry_out
 from tests.forked import forked_after
-from tests.training.test_tuning import QUICK, Quiet
+from tests.training.test_tuning import QUICK, Killed, Quiet
 
 RANKS = 2
-FULL = {"kind": "full", "learning_rate": 1e-4, "steps": 2}
+FULL = {"kind": "full", "learning_rate": 1e-4, "steps": 3, "save_every_seconds": 1e-6}
 
 
-def take_part(run: Run, rank: int, meeting: str) -> None:
+def take_part(run: Run, rank: int, meeting: str, steps: int | None) -> None:
     dist.init_process_group("gloo", init_method=f"file://{meeting}", rank=rank, world_size=RANKS)
     try:
-        carry_out(run, watcher=Quiet())
+        with suppress(Killed):
+            carry_out(run, watcher=Quiet(steps))
     finally:
         dist.destroy_process_group()
 
 
-def train_together(run: Run, *, meeting: Path) -> None:
+def train_together(run: Run, *, meeting: Path, steps: int | None = None) -> None:
     # Torch imports the first two when an optimizer is made and weights are sharded: seconds in each process.
     forked = forked_after("torch._dynamo", "torch.distributed.fsdp", "aiprod_components.training.tuning.run", "tests.training.test_ranks")
-    processes = [forked.Process(target=take_part, args=(run, rank, str(meeting))) for rank in range(RANKS)]
+    processes = [forked.Process(target=take_part, args=(run, rank, str(meeting), steps)) for rank in range(RANKS)]
     for process in processes:
         process.start()
     for process in processes:
@@ -59,10 +61,17 @@ def test_two_ranks_do_what_one_process_does_with_all_clips_of_a_step(wishes: dic
         for name in ("one", "two")
     )
     result = carry_out(alone, watcher=Quiet())
-    train_together(together, meeting=tmp_path / "meeting")
-    if together.recipe.kind == "full":  # once more, from the last checkpoint, which is sharded anew
-        train_together(together, meeting=tmp_path / "again")
-    assert losses(tmp_path / "two") == pytest.approx(losses(tmp_path / "one"), rel=1e-4)
+    if together.recipe.kind == "full":  # each step begins at the shards of the one before, and one process takes the last
+        for step in (1, 2):
+            train_together(together, meeting=tmp_path / f"meeting-{step}", steps=1)
+        assert [folder.name for folder in together.folder.glob("shards-*")] == ["shards-000002"]
+        assert (together.folder / "checkpoint.pt").stat().st_size < 1e6
+        carry_out(together, watcher=Quiet())
+        ours, theirs = (torch.load(run.folder / "checkpoint.pt") for run in (alone, together))
+        torch.testing.assert_close(theirs["optimizer"]["state"], ours["optimizer"]["state"], rtol=1e-2, atol=1e-5)
+    else:
+        train_together(together, meeting=tmp_path / "meeting")
+        assert losses(tmp_path / "two") == pytest.approx(losses(tmp_path / "one"), rel=1e-4)
     file = "denoiser.safetensors" if result.is_dir() else result.name
     ours, theirs = (load_file(tmp_path / name / file) for name in ("one", "two"))
     assert ours.keys() == theirs.keys()

@@ -15,7 +15,7 @@ from aiprod_components.lab.world.scenes import SHAPES, Scene, Thing
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.models.reward import STATISTICS
 
-RECIPE = Path(reward.__file__).parents[1] / "recipes" / "reward.yaml"
+RECIPE = Path(__file__).parents[2] / "aiprod_components/training/recipes/reward.yaml"
 
 
 def test_the_recipe_labels_drafts_and_writes_small_weights_that_load(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -49,7 +49,8 @@ def test_a_run_learns_and_finishes_with_the_averaged_weights(tmp_path: Path):
     assert [json.loads(line)["step"] for line in (tmp_path / "log.jsonl").read_text().splitlines()] == list(range(10, 151, 10))
 
 
-def test_a_resumed_run_equals_an_uninterrupted_one(tmp_path: Path):
+@pytest.mark.parametrize("averages_by_name", [False, True])
+def test_a_resumed_run_equals_an_uninterrupted_one(averages_by_name: bool, tmp_path: Path):
     class Interrupted(Line):
         def loss(self, step: int) -> dict[str, Tensor]:
             if step == 20:
@@ -60,6 +61,10 @@ def test_a_resumed_run_equals_an_uninterrupted_one(tmp_path: Path):
     whole.train(tmp_path / "whole")
     with pytest.raises(KeyboardInterrupt):
         Interrupted(40, checkpoint_every_seconds=1e-9).train(tmp_path / "halves")
+    if averages_by_name:
+        state = torch.load(file := tmp_path / "halves/checkpoint.pt")
+        weights = state.pop("trained")
+        torch.save({"model": weights, "average": dict(zip(weights, state.pop("averages"), strict=True)), **state}, file)
     second.train(tmp_path / "halves")
     for expected, got in zip(whole.finished.parameters(), second.finished.parameters(), strict=True):
         torch.testing.assert_close(got, expected, rtol=0, atol=0)

@@ -140,7 +140,7 @@ def test_sharded_and_offloaded_are_known_by_their_other_names(clips: Path, tmp_p
 
 
 def test_a_model_without_training_hooks_is_refused() -> None:
-    family = make_family("far", url="http://127.0.0.1:9", engine="vllm-omni", model="wan")
+    family = make_family("far", url="http://127.0.0.1:9/v1", engine="vllm-omni", model="wan")
     with pytest.raises(AiprodError, match="far can be served but not trained here; choose --model from miniature, aiprod, ltx2"):
         make_recipe({"data": "clips"}, family)
 
@@ -299,6 +299,7 @@ def test_two_commands_do_not_train_in_one_folder(clips: Path, tmp_path: Path) ->
         ("stored_as=bfloat16", "miniature cannot be trained with the option stored_as; leave it out"),
         ("fetched=true", "miniature cannot be trained with the option offloaded; leave it out"),
         ("size.num_frames=1", "fits none of the trained sizes; raise size.num_frames"),
+        ("divided=maybe", "divided: Input should be a valid boolean"),
         ("layers=[]", "layers is empty; choose from attention, text, "),
         ("size=64 size.width=64", "'size.width=64' sets a part of size, which is 64; leave one out"),
         ("precision=float12", "precision: Input should be 'float32' or 'bfloat16', got 'float12'"),

@@ -199,9 +199,8 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
         free[torch.rand(len(noise), generator=generator) < (0 if rng is None else self.recipe.given.first), :, 0] = 0
 
         def predict(latents: Tensor, levels: Tensor) -> Tensor:
-            velocity = (
-                self.model(tokens_of(latents, levels=levels, positions=positions, guides=guides).to(self.device), context).float().cpu()
-            )
+            tokens = tokens_of(latents, levels=levels, positions=positions, guides=guides)
+            velocity = self.model(tokens.to(self.device), context).float().cpu()
             return rearrange(velocity, "b (t h w) c -> b c t h w", t=noise.shape[2], h=noise.shape[3])
 
         return learn_steps(

@@ -24,7 +24,6 @@ from aiprod_components.errors import NumericalError
 from aiprod_components.training.precision import autocast
 from aiprod_components.training.tuning.ranks import (
     add_up,
-    count_ranks,
     decide,
     gathered,
     is_first,
@@ -182,7 +181,7 @@ class Loop:
         if state.get("shards"):
             from torch.distributed.checkpoint.state_dict_loader import load
 
-            load(_tensors_of(state), checkpoint_id=self.folder / state["shards"], no_dist=count_ranks() == 1)
+            load(_tensors_of(state), checkpoint_id=self.folder / state["shards"])
         self.trained.load_state_dict(state["trained"])
         self.optimizer.load_state_dict(state["optimizer"])
         for average, saved in zip(self._average.parameters(), state["averages"], strict=True):

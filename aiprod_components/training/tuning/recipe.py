@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 import yaml
-from pydantic import Field, PositiveFloat, PositiveInt, model_validator
+from pydantic import AliasChoices, Field, PositiveFloat, PositiveInt, model_validator
 
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
@@ -88,9 +88,10 @@ class TuningRecipe(Strict):
     denoiser: str | None = None  # a folder with weights for it in place of the family's, such as a run with --full
     memory: PositiveFloat | None = None  # GB of each GPU that the run may use (None: what is free)
     stored_as: Literal["float32", "bfloat16", "float8"] | None = None  # the precision of weights that are not trained
-    offloaded: bool = False  # these weights stay in main memory, and each layer's move to the GPU when it computes
+    # These weights stay in main memory, and each layer's move to the GPU when it computes.
+    offloaded: bool = Field(default=False, validation_alias=AliasChoices("offloaded", "fetched"))
     trained_as: Literal["float32", "bfloat16"] | None = None  # with kind full: the trained weights (None: as stored_as)
-    sharded: bool = False  # each of several workers keeps a part of the weights
+    sharded: bool = Field(default=False, validation_alias=AliasChoices("sharded", "divided"))  # each worker keeps a part of the weights
     data: str
     kind: Literal["lora", "control", "full"] = "lora"
     reference: Reference | None = None
@@ -125,11 +126,6 @@ class TuningRecipe(Strict):
     @property
     def teaches_word(self) -> bool:
         return self.kind == "lora" and self.trigger is not None
-
-    @model_validator(mode="before")
-    @classmethod
-    def _without_aliases(cls, content: dict[str, Any]) -> dict[str, Any]:
-        return {ALIASES.get(name, name): value for name, value in content.items()}
 
     @model_validator(mode="after")
     def _is_consistent(self) -> "TuningRecipe":
