@@ -25,8 +25,13 @@ if "PYTEST_XDIST_WORKER" in os.environ:
     # Ray's workers stand back for all others by default, which here are the tests beside them.
     os.environ.setdefault("RAY_worker_niceness", "0")
 
-CHECKED = ("values", "tensors", "diffusion", "kernels", "media", "models", "stages", "watermarks", "architectures")
+CHECKED = ("values", "tensors", "diffusion", "kernels", "media", "models", "stages", "watermarks")
 ROOT = Path(__file__).parents[1]
+SHAPED = [  # the modules of architectures that state shapes
+    f"architectures.{file.parent.name}.{file.stem}"
+    for file in ROOT.glob("aiprod_components/architectures/*/*.py")
+    if "from jaxtyping import" in file.read_text(encoding="utf-8") and file.stem != "training"
+]
 # How a file says that its tests need a cluster: by a fixture that starts one, or by the mark.
 NEEDS_CLUSTER = re.compile(r"\b(graph: Graph|cluster: [A-Z])|mark\.cluster\b")
 
@@ -35,7 +40,7 @@ CLUSTERS = "clusters"  # the scope of all these files
 TOGETHER = re.compile(r"tests/(ltx2|playground)/")
 
 # Before anything imports them: a module that is loaded already stays unchecked.
-install_import_hook([f"aiprod_components.{name}" for name in CHECKED], "beartype.beartype")
+install_import_hook([f"aiprod_components.{name}" for name in (*CHECKED, *SHAPED)], "beartype.beartype")
 
 from tests.graph import SHARED, graph  # noqa: E402 - every test that needs the cluster shares this one
 

@@ -60,7 +60,7 @@ class FamilyArgs(WithOptions):
 
     def make(self) -> Family:
         """Build the family. Raises AiprodError for an unknown name or unusable weights."""
-        return make_family(**self.model_dump())
+        return make_family(**dict(self))
 
 
 class QueueArgs(_Strict):

@@ -119,7 +119,7 @@ def test_what_does_not_go_together_is_refused_when_the_config_is_read(options: d
 
 @pytest.mark.parametrize("option", [{"attention": "native"}, {"offload": "group"}, {"tiling": "never"}])
 def test_other_families_have_no_such_options(option: dict[str, Any]):
-    with pytest.raises(Exception, match=f"family miniature has the options precision, compile, cache only: leave out {next(iter(option))}"):
+    with pytest.raises(ConfigError, match=f"{next(iter(option))} is no option of miniature; its options are precision, compile, cache"):
         make_family("miniature", **option)
 
 

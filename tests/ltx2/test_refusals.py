@@ -415,5 +415,5 @@ def test_where_a_distilled_transformer_is_no_lora_is_needed(version: str, varian
 
 
 def test_other_families_have_no_variants():
-    with pytest.raises(CheckpointError, match="family miniature has the options precision, compile, cache only: leave out variant"):
+    with pytest.raises(ConfigError, match="variant is no option of miniature; its options are precision, compile, cache"):
         make_family("miniature", variant="dev", precision="float32")

@@ -248,7 +248,7 @@ def _describe(folder: Path, version: Version, variant: str, *, blocks: int, opti
         weights=folder,
         is_distilled=variant == DISTILLED,
         version=version,
-        options=replace(options, variant=variant),
+        options=replace(options, variant=None),  # `is_distilled` says it, whether the args or the folder did
     )
 
 
