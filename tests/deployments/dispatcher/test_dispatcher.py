@@ -334,3 +334,38 @@ def test_a_report_for_another_dispatchers_job_is_answered_and_writes_nothing(arg
             return while_it_is_made, await dispatcher.report(message)
 
     assert asyncio.run(run()) == (True, False)
+
+
+def test_a_job_keeps_its_claim_when_a_stage_is_lost_and_only_then_looks_for_a_kept_state(args, monkeypatch):
+    orders = []
+
+    async def lose_once(order, stop):
+        if order.step == "draft":
+            orders.append((order.job.claim.attempt, order.job.is_repeated))
+            if len(orders) == 1:
+                raise UnavailableError("a stage stopped")
+
+    job = outcome(args, Stages(lose_once), monkeypatch)
+    assert (job.status, job.workers_lost) == (COMPLETED, 1)
+    assert orders == [(1, False), (1, True)]
+
+
+def test_a_stopped_dispatcher_holds_a_job_until_its_stage_has_stopped(args, monkeypatch):
+    """Else the next dispatcher would have the same step computed beside it."""
+    begun, held = asyncio.Event(), []
+
+    async def stop_slowly(order, stop):
+        begun.set()
+        await stop.wait()
+        await asyncio.sleep(0.3)
+        held.append(stages.dispatcher.storage.jobs.is_held(order.job.claim))
+        raise UnavailableError("stopped")
+
+    async def run():
+        async with working(args, stages, monkeypatch) as dispatcher:
+            ask(dispatcher, 1)
+            await asyncio.wait_for(begun.wait(), 20)
+
+    stages = Stages(stop_slowly)
+    asyncio.run(run())
+    assert held == [True]

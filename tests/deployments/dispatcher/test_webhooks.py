@@ -97,7 +97,7 @@ def test_an_event_arrives_signed_and_is_forgotten(database, status):
     assert waiting(database) == {}
 
 
-@pytest.mark.parametrize("status", ["500 Broken", "429 Slow Down", "404 Not Here", "302 Elsewhere"])
+@pytest.mark.parametrize("status", ["500 Broken", "429 Slow Down", "404 Not Here", "300 Choose", "302 Elsewhere"])
 def test_a_refused_event_is_tried_again(database, status):
     delivered(database, saying(status=status))
     assert waiting(database) == {"evt_1": (1, False, f"answered {status[:3]}")}

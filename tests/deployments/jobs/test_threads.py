@@ -40,3 +40,9 @@ def test_calls_that_hang_end_with_an_error_hold_up_no_other_pool_and_write_nothi
 def test_a_calls_own_error_reaches_its_caller():
     with pytest.raises(ZeroDivisionError):
         asyncio.run(in_database_thread(divmod, 1, 0))
+
+
+def test_a_call_may_be_given_more_time_than_others(monkeypatch):
+    """As analytics are, which read many rows."""
+    monkeypatch.setattr("deployments.jobs.threads.WAIT_SECONDS", 0.01)
+    assert asyncio.run(in_database_thread(threading.Event().wait, 0.2, seconds=60)) is False
