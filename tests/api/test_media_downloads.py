@@ -36,7 +36,7 @@ def test_a_picture_at_a_url_is_fetched(way: str, make_api: MakeApi) -> None:
             return planned.request, len(server.heads)
 
     request, fetched = asyncio.run(plan())
-    assert fetched == 1 and (request.image or request.keyframes)
+    assert fetched == 1 and (request.keyframes if "keyframes" in way else request.image)
 
 
 @pytest.mark.parametrize("scheme", ["https", "HTTPS", "Http"])

@@ -33,7 +33,9 @@ from tests.ltx2.folders import make_folder
 def test_the_miniature_takes_the_memory_that_was_rehearsed():
     family = make_family("miniature")
     request = {"prompt": "a red ball", "height": 128, "width": 128, "num_frames": 17, "seed": 1, "num_inference_steps": 2}
-    for row in compare(family, parse_request(request | {"pipeline": "ti2vid_two_stages"}, family=family).plan(family)):
+    rows = list(compare(family, parse_request(request | {"pipeline": "ti2vid_two_stages"}, family=family).plan(family)))
+    assert rows
+    for row in rows:
         assert row["rehearsed"] == pytest.approx(row["taken"], rel=0.1, abs=2e6), row
 
 

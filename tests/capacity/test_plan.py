@@ -39,6 +39,7 @@ def holds(of: Setting, slo: str, replicas: tuple[int, ...]) -> bool:
 def test_one_replica_less_anywhere_breaks_the_slo(slo: str) -> None:
     plan = planned(slo)
     assert plan.verdict.holds and holds(plan.setting, slo, plan.replicas)
+    assert max(plan.replicas) > 1
     for place, count in enumerate(plan.replicas):
         fewer = (*plan.replicas[:place], count - 1, *plan.replicas[place + 1 :])
         assert count == 1 or not holds(plan.setting, slo, fewer), plan.setting.deployments[place]

@@ -66,7 +66,7 @@ def test_a_key_s_id_may_be_typed_in_part(storage: Storage) -> None:
     storage.keys.create("studio", "b", ["read"], None)
     assert run("keys", "revoke", first.id[:-1]).stderr == f"{first.id} is revoked\n"
     assert run("keys", "revoke", "last").exit_code == 0
-    assert all(record.revoked_at for record in storage.keys.list())
+    assert [record.revoked_at is not None for record in storage.keys.list()] == [True, True]
 
 
 @pytest.mark.parametrize("text", ["0d", "soon", "5w", "-1d", "1.5h", ""])

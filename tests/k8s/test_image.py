@@ -28,7 +28,9 @@ def test_it_takes_nothing_from_an_address() -> None:
 
 
 def test_it_ends_as_nobody_in_every_target() -> None:
-    for target in re.split(r"(?m)^FROM ", DOCKERFILE)[2:]:
+    targets = re.split(r"(?m)^FROM ", DOCKERFILE)[2:]
+    assert targets
+    for target in targets:
         users = re.findall(r"(?m)^USER (\S+)$", target)
         assert users[-1] == "10001:10001"
 

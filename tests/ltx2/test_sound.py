@@ -137,6 +137,7 @@ def test_what_is_wholly_held_is_no_noise_to_the_network(desk: Callable[..., Desk
         here.run(here.ask(**ONE_STAGE).plan(here.family))["draft"]
     finally:
         transformer.forward = forward
+    assert given and asked
     for question in given:
         assert not question["audio_timestep"].any() and not question["audio_sigma"].any()
         assert question["timestep"].all() and question["audio_timestep"].shape[1] == 18

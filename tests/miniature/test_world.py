@@ -41,6 +41,7 @@ def test_flow_leads_every_pixel_to_its_place_in_the_next_frame() -> None:
     clip = clip_of(scenes(12, mix=EVERYTHING), size=128, num_frames=17)
     height, width = clip.frames.shape[2:4]
     y, x = torch.meshgrid(torch.arange(height) + 0.5, torch.arange(width) + 0.5, indexing="ij")
+    compared = 0
     for b in range(len(clip.frames)):
         now, following = (rearrange(clip.frames[b, part].float(), "t h w c -> t c h w") for part in (slice(0, -1), slice(1, None)))
         target = torch.stack([x, y]) + clip.flow[b]
@@ -51,10 +52,11 @@ def test_flow_leads_every_pixel_to_its_place_in_the_next_frame() -> None:
             for nearer in range(o + 1, clip.masks.shape[2]):  # exclude what a nearer thing is about to cover
                 covered |= look_up(clip.masks[b, 1:, nearer, None].float(), target)[:, 0] > 0
             sure = core(mask, 2) & inside & ~covered
-            if sure.any():
-                assert error[sure].max() < 1.0
+            assert (error[sure] < 1.0).all()
+            compared += int(sure.sum())
         behind = core(~clip.masks[b, :-1].any(dim=1), 3) & core(~clip.masks[b, 1:].any(dim=1), 3) & inside
         assert error[behind].mean() < 1.0
+    assert compared > 1000, "pixels of things"
 
 
 def test_flow_rotates_with_a_spinning_thing() -> None:

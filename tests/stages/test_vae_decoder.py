@@ -127,6 +127,6 @@ def test_one_frame_is_a_still_where_one_is_asked_for(stage: VAEDecoder, containe
     frame = whole_frames(stage, latents)
     shown = decode_video(video.data)[0] if container == "mp4" else torch.from_numpy(np.array(Image.open(io.BytesIO(video.data))))
     assert shown.shape == (32, 48, 3)
-    assert container == "mp4" or torch.equal(shown, frame[0, 0])
+    assert (shown.float() - frame[0, 0].float()).abs().mean() <= (8 if container == "mp4" else 0)  # of 255; only H.264 is lossy
     assert (video.media_type, video.frames_digest) == (media_type, digest_of(Frames(frame, 16.0)))
     assert counter.seen == [(1, 1)]

@@ -95,7 +95,7 @@ def test_a_run_that_is_killed_five_times_ends_with_the_same_bytes(clips: Path, t
 def test_the_file_is_one_for_comfyui_diffusers_and_aiprod(trained: Path) -> None:
     with safe_open(trained, "pt") as file:
         names = list(file.keys())
-        assert all(name.startswith("diffusion_model.") and name.endswith((".lora_A.weight", ".lora_B.weight")) for name in names)
+        assert names and all(name.startswith("diffusion_model.") and name.endswith((".lora_A.weight", ".lora_B.weight")) for name in names)
     described = replace(make_family("miniature"), lora_folder=trained.parent).lora("zorb")
     assert (described.fault, described.component, described.control) == (None, "denoiser", None)
 

@@ -9,7 +9,7 @@ from ray.serve.exceptions import BackPressureError, RequestCancelledError
 
 from aiprod_components.architectures import make_family
 from aiprod_components.calls import Denoise
-from aiprod_components.errors import AiprodError, CancelledError, InvalidMediaError, StoreUnavailableError, UnavailableError
+from aiprod_components.errors import CancelledError, InvalidMediaError, StoreUnavailableError, UnavailableError
 from aiprod_components.pipelines import parse_request
 from aiprod_components.stage_table import STAGES
 from deployments.dispatcher.plan_runner import run_plan, steps_to_run
@@ -142,7 +142,7 @@ def test_a_stages_error_is_raised_unwrapped(raised, expected):
     with pytest.raises(expected) as caught:
         graph.run(make_plan())
     assert type(caught.value) is expected
-    if isinstance(caught.value, AiprodError) and expected is InvalidMediaError:
+    if expected is InvalidMediaError:
         assert (caught.value.message, caught.value.field) == ("input_reference is damaged", "image")
 
 
