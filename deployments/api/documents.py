@@ -191,8 +191,6 @@ def describe_api(app: FastAPI, reader: RequestReader) -> dict[str, Any]:
         for operation in path.values():
             if "HTTPValidationError" in str(operation["responses"].get("422")):
                 del operation["responses"]["422"]  # the framework's own; here it is a problem with status 400
-            for content in operation["responses"].get("200", {}).get("content", {}).values():
-                content.pop("itemSchema", None)  # of OpenAPI 3.2, and this document is 3.1
     return document
 
 

@@ -1,16 +1,18 @@
 """All HTTP routes. Each calls one operation of the video service; requests and answers follow OpenAI's video API."""
 
+import asyncio
+import json
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Container, Sequence
-from contextlib import aclosing, suppress
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Container, Sequence
+from contextlib import aclosing
 from dataclasses import dataclass
 from functools import cache, partial
 from importlib.metadata import version
 from typing import Annotated, Any, Literal
 
-from fastapi import Depends, FastAPI, Header, Path, Query, Request
+from fastapi import FastAPI, Header, Path, Query, Request
 from fastapi.responses import JSONResponse, RedirectResponse, Response, StreamingResponse
-from fastapi.sse import EventSourceResponse, ServerSentEvent
+from fastapi.sse import format_sse_event
 
 from aiprod_components.errors import AiprodError, UnauthenticatedError
 from aiprod_components.values import SOUND_TYPES
@@ -25,7 +27,7 @@ from deployments.api.etags import is_known
 from deployments.api.local_clients import check_local, is_loopback
 from deployments.api.other_sites import allow_origins, refuse_origin
 from deployments.api.request_reader import RequestReader
-from deployments.api.service import LONGEST_KEY, MOST_LISTED, Created, VideoService
+from deployments.api.service import LONGEST_KEY, MOST_LISTED, Created, Event, VideoService
 from deployments.api.tracing import TracedRequests
 from deployments.api.waiting import created_for_waiting
 from deployments.config.settings import MOST_DAYS
@@ -34,6 +36,7 @@ from deployments.storage.file_names import describe_name
 from deployments.telemetry.metrics_page import CONTENT_TYPE_LATEST
 
 POLL_AFTER_MS = 500
+HEARTBEAT_SECONDS = 15.0
 # A failed job's error code -> the status of `POST /v1/videos/sync`. Other codes: 500.
 FAILURES = {"worker_lost": 503, "store_refused": 503, "not_finite": 400, "invalid_media": 400, "invalid_request": 400}
 
@@ -105,16 +108,14 @@ class Routes:
         }
         plain = answers({JSON: ANY_OBJECT})
         asks = takes("VideoRequest", "VideoForm")
-        streamed = {"response_class": EventSourceResponse, "dependencies": [Depends(self._open_events)]}  # with a comment every 15 s
 
         def add(method: str, path: str, act: Callable[..., Any], responses: dict[int | str, dict[str, Any]], **more: Any) -> None:
             secured = {"security": [{"key": []}]} if self._cluster.keys and path.startswith(SECURED) else {}
             extra, usual = {**secured, **more}, 200 if 200 in responses else 404
             options: dict[str, Any] = {"status_code": usual, "responses": responses, "openapi_extra": extra, "operation_id": act.__name__}
-            kind: dict[str, Any] = streamed if act == self.watch_video else {"response_class": Response}
-            app.add_api_route(path, act, methods=[method], tags=[tag_of(path)], **kind, **options)
+            app.add_api_route(path, act, methods=[method], response_class=Response, tags=[tag_of(path)], **options)
             if method == "GET":  # the server sends no body to HEAD, so the routes differ only where a body costs something
-                app.add_api_route(path, act, methods=["HEAD"], include_in_schema=False, **kind)
+                app.add_api_route(path, act, methods=["HEAD"], response_class=Response, include_in_schema=False)
 
         add("POST", "/v1/videos", self.create_video, CREATED, **asks)
         add("GET", "/v1/videos", self.list_videos, answers({JSON: ref("VideoPage")}, 400, 404))
@@ -228,22 +229,15 @@ class Routes:
             return RedirectResponse(content.link, 302)
         return _file_response(content, wanted if if_range in (None, tag) else None, tag=tag)
 
-    async def watch_video(self, request: Request) -> AsyncIterator[ServerSentEvent]:
+    async def watch_video(self, request: Request, video_id: VideoId) -> Response:
         """Stream a video job's status and previews as server-sent events until it ends."""
-        first, later = request.state.events
+        caller = await self._caller(request, READ)
+        events = self._service.watch(video_id, caller=caller)
+        first = await anext(events)  # an unknown video is a 404, not a stream
         if request.method == "HEAD":
-            return
-        yield ServerSentEvent(event=first.kind, data=first.data)
-        with suppress(AiprodError):  # the video was deleted
-            async for event in later:
-                yield ServerSentEvent(event=event.kind, data=event.data)
-
-    async def _open_events(self, request: Request, response: Response, video_id: VideoId) -> AsyncIterator[None]:
-        """Get the first event before the answer begins, so that an unknown video is a 404 and not a stream."""
-        response.headers["cache-control"] = "no-store"
-        async with aclosing(self._service.watch(video_id, caller=await self._caller(request, READ))) as events:
-            request.state.events = await anext(events), events
-            yield
+            await events.aclose()
+        stream = () if request.method == "HEAD" else _event_stream(first, events)
+        return StreamingResponse(stream, media_type=EVENTS, headers={"cache-control": "no-store", "x-accel-buffering": "no"})
 
     async def create_character(self, request: Request) -> Response:
         """Not supported: this server has no characters."""
@@ -347,3 +341,24 @@ def _file_response(content: Content, wanted: str | None, *, tag: str, is_head: b
         headers["content-range"] = f"bytes {start}-{end - 1}/{content.size}"
     body = content.read(start, start if is_head else end)
     return StreamingResponse(body, 200 if part is None else 206, headers, media_type=content.media_type)
+
+
+async def _event_stream(first: Event, events: AsyncGenerator[Event, None]) -> AsyncIterator[bytes]:
+    """Format server-sent events, with a comment every HEARTBEAT_SECONDS so that proxies keep the connection.
+
+    FastAPI's EventSourceResponse has heartbeats too, but under Ray Serve it can raise when a client hangs up.
+    """
+    async with aclosing(events) as source:
+        event: Event | None = first
+        while event is not None:
+            yield format_sse_event(event=event.kind, data_str=json.dumps(event.data, ensure_ascii=False))
+            coming = asyncio.ensure_future(anext(source, None))
+            try:
+                while not (await asyncio.wait([coming], timeout=HEARTBEAT_SECONDS))[0]:
+                    yield format_sse_event(comment="still here")
+                event = coming.result()
+            except AiprodError:  # the video was deleted
+                return
+            finally:
+                coming.cancel()  # it must have ended before its source can be closed
+                await asyncio.wait([coming])

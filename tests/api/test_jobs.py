@@ -89,16 +89,16 @@ def test_the_head_of_a_stream_does_not_wait_for_its_video(api: Api) -> None:
 
 
 def test_a_stream_without_news_stays_open_until_its_video_is_deleted(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("fastapi.routing._PING_INTERVAL", 0.05)  # FastAPI keeps this name for tests
+    monkeypatch.setattr("deployments.api.http.HEARTBEAT_SECONDS", 0.05)
     video, lines, server = made(api), list[str](), Server(api)
     server.start()
     with httpx2.stream("GET", f"{server.url}/v1/videos/{video['id']}/events", trust_env=False, timeout=30) as answer:
         for line in answer.iter_lines():
             lines.append(line)
-            if lines.count(": ping") == 2:
+            if lines.count(": still here") == 2:
                 api.storage.jobs.delete("local", video["id"])
     server.stop()
-    assert lines[0] == "event: video" and lines.count("event: video") == 1 and set(lines[2:]) == {"", ": ping"}
+    assert lines[0] == "event: video" and lines.count("event: video") == 1 and set(lines[2:]) == {"", ": still here"}
 
 
 def test_a_client_that_hangs_up_frees_its_stream(api: Api, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
