@@ -6,6 +6,7 @@ from contextlib import closing, contextmanager
 from itertools import chain, islice
 from typing import Any, Protocol
 
+import httpx2
 import requests
 from google.protobuf.json_format import MessageToDict
 from locust.clients import HttpSession
@@ -13,8 +14,8 @@ from locust.event import EventHook
 
 from aiprod_client import video_pb2 as pb
 from aiprod_client.errors import AiprodClientError, NoAnswerError
-from aiprod_client.event_stream import EventStream
 from aiprod_client.grpc_client import GrpcClient, ask_for
+from aiprod_client.responses import event_of
 from aiprod_client.settings import VideoSettings
 from aiprod_client.video import VideoEvent
 
@@ -52,13 +53,12 @@ class HttpFace:
         return str(self._ask("POST", "/v1/videos", name="POST /v1/videos", json=body).json()["id"])
 
     def changes(self, video: str) -> Iterator[dict[str, Any]]:
-        events = EventStream()
         name = "GET /v1/videos/{id}/events (first event)"
         with closing(self._ask("GET", f"/v1/videos/{video}/events", name=name, stream=True)) as answer:
-            for piece in _pieces(answer):
-                for event in events.feed(piece):
-                    if isinstance(event, VideoEvent):
-                        yield dict(event.job.record)
+            body = httpx2.Response(200, headers=dict(answer.headers), content=_pieces(answer), request=httpx2.Request("GET", answer.url))
+            for sent in httpx2.EventSource(body, max_event_size=None):
+                if isinstance(event := event_of(sent.event, sent.data), VideoEvent):
+                    yield dict(event.job.record)
 
     def cancel(self, video: str) -> None:
         name = "POST /v1/videos/{id}/cancel"

@@ -27,7 +27,6 @@ class OpticalFlow(Sized, frozen=True):
     """The motion of a video as colours: the hue is the direction, the brightness the speed."""
 
     refines: ClassVar[bool] = False
-    loras: ClassVar[tuple[()]] = ()  # the miniature's warnings read it
     pipeline: Literal["optical_flow"] = "optical_flow"
     prompt: Prompt = Field(default="optical flow", description="A title for the video. It changes nothing.")
     num_frames: int = Field(description="Number of frames, from 2 on. Default: the whole video, as far as the model's limit.")

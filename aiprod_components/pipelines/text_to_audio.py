@@ -23,7 +23,6 @@ class TextToAudio(GuidedRequest, WithLoras, frozen=True):
     needs_sound: ClassVar[bool] = True
     refines: ClassVar[bool] = False
     has_pictures: ClassVar[bool] = False
-    next_prompts: ClassVar[tuple[()]] = ()  # the miniature's warnings read it
     pipeline: Literal["text_to_audio"] = "text_to_audio"
     prompt: Prompt = Field(description="What to hear, in any language.")
     num_frames: int = Field(description="Length in frames, at `frame_rate`. Any number is allowed.")
