@@ -13,7 +13,7 @@ from aiprod_capacity.pools import Monolith, Pools
 from aiprod_capacity.times import Times
 from aiprod_capacity.traffic import Columns, Traffic
 from aiprod_components.families.base import Family
-from aiprod_components.stage_table import order_of
+from aiprod_components.stage_table import STAGES
 from deployments.jobs.work import Graph, Task
 
 Deployment = tuple[str, str]  # family, stage
@@ -50,7 +50,7 @@ class Setting:
     def deployments(self) -> tuple[Deployment, ...]:
         """The deployments that the traffic needs, in the order of a video's steps."""
         needed = {(task.family, task.stage) for graph in self.graphs for task in graph.tasks}
-        return tuple(sorted(needed, key=lambda each: (each[0], order_of(each[1]))))
+        return tuple(sorted(needed, key=lambda each: (each[0], list(STAGES).index(each[1]))))
 
     @property
     def is_shared(self) -> bool:

@@ -39,8 +39,3 @@ STAGES: dict[str, StageKind] = {
     "optical_flow": StageKind(queued=64, drain=300, is_light=True),
     "engine": StageKind(ongoing=64, queued=64),  # it only waits for other servers
 }
-
-
-def order_of(stage: str) -> int:
-    """Return a stage's place in the order of the work. Unknown ones, as old records may name them, come last."""
-    return list(STAGES).index(stage) if stage in STAGES else len(STAGES)

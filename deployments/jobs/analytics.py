@@ -11,7 +11,6 @@ from typing import Any
 
 from sqlalchemy import ColumnElement, Connection, Table, and_, case, delete, func, insert, not_, select
 
-from aiprod_components.stage_table import order_of
 from deployments.jobs.clock import Clock
 from deployments.jobs.database import Database
 from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, Job, StepReceipt
@@ -219,7 +218,7 @@ def _families(connection: Connection, jobs: ColumnElement[bool], steps: ColumnEl
     ran = _spreads(connection, stage, ended_steps.c.run_seconds, and_(steps, not_(ended_steps.c.cache_hit)))
     hits = _counts(connection, stage, and_(steps, ended_steps.c.cache_hit))
     stages: dict[str, list[StageTimes]] = {}
-    for of, name in sorted(ran.keys() | hits.keys(), key=lambda each: (order_of(each[1]), each)):
+    for of, name in sorted(ran.keys() | hits.keys()):
         stages.setdefault(of, []).append(StageTimes(name, ran.get((of, name), NONE), hits.get((of, name), 0)))
     return tuple(
         FamilyTimes(of, waited.get((of,), NONE), completed.get((of,), NONE), tuple(stages.get(of, ())))

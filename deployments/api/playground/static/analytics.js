@@ -11,7 +11,7 @@ const dayOf = text => new Date(`${text}T00:00Z`).toLocaleDateString(undefined, {
 const long = seconds => (seconds >= 7200 ? `${(seconds / 3600).toFixed(1)} h` : duration(seconds));
 const sum = (rows, name) => rows.reduce((all, row) => all + row[name], 0);
 
-export function Analytics() {
+export function Analytics({ graph }) {
   const [days, setDays] = useState(30), [asked, ask] = useState(0), title = useRef(null);
   const { value: found, error } = useResult(() => read(`v1/analytics?days=${days}`), [days, asked]);
   useEffect(() => title.current.focus(), []);
@@ -24,14 +24,14 @@ export function Analytics() {
       </div>
       ${error && html`<p class="alert" role="alert">${error.message}</p>`}
       <p class="away" role="status">${found ? "Counted." : error ? "" : "Counting…"}</p>
-      ${found && html`<${Figures} found=${found} />`}
+      ${found && html`<${Figures} found=${found} graph=${graph} />`}
     </main>`;
 }
 
 const aboutOf = ({ since, until, tenant }) =>
   `${dayOf(since)} to ${dayOf(until)} (UTC), ${tenant === null ? "all tenants" : `tenant ${tenant}`}`;
 
-function Figures({ found: { days, families, usage, failures, findings, gpu_hour_price: price } }) {
+function Figures({ found: { days, families, usage, failures, findings, gpu_hour_price: price }, graph }) {
   if (!ENDS.some(end => sum(days, end))) {
     return html`<p class="hint">No job ended in these days. One is counted when it ends, and stays so when its video is deleted.</p>`;
   }
@@ -39,7 +39,7 @@ function Figures({ found: { days, families, usage, failures, findings, gpu_hour_
     <${Card} id="days" title="Jobs a day"><${Days} days=${days} /><//>
     ${families.length > 0 && html`
       <${Card} id="times" title="Time of each stage">
-        ${families.map(family => html`<${Times} key=${family.family} ...${family} />`)}
+        ${families.map(family => html`<${Times} key=${family.family} ...${family} served=${graph?.families?.[family.family]?.stages ?? []} />`)}
         <p class="help">Half of the steps took no longer than p50, 95 of 100 no longer than p95. Steps found in the cache took no time.</p>
       <//>`}
     <${Card} id="usage" title="Used by each tenant"><${Usage} usage=${usage} price=${price} /><//>
@@ -109,10 +109,11 @@ function Column({ day, x, scale }) {
   });
 }
 
-function Times({ family, waited, completed, stages }) {
+function Times({ family, waited, completed, stages, served }) {
+  const placeOf = ({ stage }) => served.findIndex(({ name }) => name === stage); // in the order of the work
   const rows = [
     { name: "Waiting for its turn", times: waited },
-    ...stages.map(({ stage, ran, cache_hits: hits }) => ({ name: words(stage), times: ran, hits })),
+    ...stages.toSorted((one, other) => placeOf(one) - placeOf(other)).map(({ stage, ran, cache_hits: hits }) => ({ name: words(stage), times: ran, hits })),
     { name: "Whole job, when completed", times: completed },
   ];
   const most = Math.max(...rows.map(({ times }) => times.p95_seconds ?? 0), 1e-9);

@@ -57,7 +57,7 @@ function Page({ families }) {
       <a class="skip" href="#viewer-title" onClick=${e => { e.preventDefault(); viewer.current.focus(); }}>Skip to the video</a>`}
     <${Header} state=${state} jobs=${graph?.jobs} video=${hash} isAnalytics=${isAnalytics} />
     <${Banners} state=${state} notice=${notice} dismiss=${() => setNotice(null)} />
-    ${isAnalytics && html`<${Analytics} />`}
+    ${isAnalytics && html`<${Analytics} graph=${graph} />`}
     <main hidden=${isAnalytics}>
       <${Composer} families=${families} draft=${draft} setDraft=${setDraft} made=${made} onMade=${acts.arrived} />
       <div class="results">
