@@ -33,8 +33,8 @@ applications:
         health_check_timeout_s: 30
         user_config: {threads: 2}
         ray_actor_options: {num_cpus: 0.1}
-      - name: audio_encoder
-        num_replicas: 1
+      - name: audio_encoder  # like reward and optical_flow, it starts with its first call and ends after an hour without one
+        autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 1, downscale_delay_s: 3600}
         max_ongoing_requests: 16
         user_config: {threads: 2}
       - name: denoiser
@@ -43,7 +43,7 @@ applications:
         user_config: {threads: 2}
         ray_actor_options: {num_cpus: 0.5}
       - name: reward
-        num_replicas: 1
+        autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 1, downscale_delay_s: 3600}
         max_ongoing_requests: 16
         user_config: {threads: 2}
       - name: upsampler
@@ -67,7 +67,7 @@ applications:
         user_config: {threads: 2}
         ray_actor_options: {num_cpus: 0.3}
       - name: optical_flow
-        num_replicas: 1
+        autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 1, downscale_delay_s: 3600}
         max_ongoing_requests: 16
         user_config: {threads: 2}
         ray_actor_options: {num_cpus: 0.1}

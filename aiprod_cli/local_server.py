@@ -21,14 +21,15 @@ from typing import IO, TYPE_CHECKING, Any, NoReturn
 
 import yaml
 
+from aiprod_cli.server_setup import CONFIG as CONFIG
+from aiprod_cli.server_setup import ServerError as ServerError
+from aiprod_cli.server_setup import child_environment
 from aiprod_client.async_client import DEPLOY_FAILED, RUNNING
 from aiprod_client.client import Client
 
 if TYPE_CHECKING:
     from aiprod_components.families.base import Family
 
-ROOT = Path(__file__).parents[1]
-CONFIG = Path(__file__).with_name("serve_config.yaml")  # in a checkout a link to the one at its root
 START_SECONDS = 600
 LOOPBACK = "127.0.0.1"
 DEFAULT_PORT, DEFAULT_GRPC_PORT = 8000, 9000
@@ -53,6 +54,7 @@ ENVIRONMENT = {
     # Else every process does something ten times a second, and an idle server takes a tenth of two cores.
     "RAY_SERVE_CONTROL_LOOP_INTERVAL_S": "0.3",
     "RAY_SERVE_METRICS_EXPORT_INTERVAL_MS": "1000",
+    "REPORTER_UPDATE_INTERVAL_MS": "15000",  # after which Ray's agent looks at every process of the machine again
     # From how many log files on Ray looks for new ones twice a second, instead of ten times.
     "RAY_LOG_MONITOR_MANY_FILES_THRESHOLD": "0",
 }
@@ -60,10 +62,6 @@ SHORT_TEMP, LONGEST_TEMP = "/tmp", 35  # a folder whose name is short, and the m
 ANSWER_SECONDS = 10.0  # for the graph to say what is not ready
 # The signals that stop the graph, each with the seconds it then has to end; on the first one Serve drains its replicas.
 STOP_SIGNALS = ((signal.SIGINT, 60.0), (signal.SIGTERM, 15.0))
-
-
-class ServerError(Exception):
-    """The graph did not start; the message says why."""
 
 
 @dataclass(frozen=True)
@@ -117,7 +115,8 @@ def running_server(
         warning = held.enter_context(_claim_data(settings, data, url=url))
         path = Path(folder) / "serve_config.yaml"
         path.write_text(yaml.safe_dump(settings))
-        process = _start(path, log=log, environment=temp | ({} if data is None else {"AIPROD_DATA": str(data)}), dashboard=dashboard)
+        options = [*["--dashboard"] * dashboard, *(module for family in families for module in family.architecture.preloads)]
+        process = _start(path, options, log=log, environment=temp | ({} if data is None else {"AIPROD_DATA": str(data)}))
         try:
             try:
                 seconds = _wait_until_ready(url, process=process, patience=patience)
@@ -238,11 +237,10 @@ def own_cluster() -> dict[str, str]:
     return ENVIRONMENT | chosen | {"RAY_AUTH_TOKEN": secrets.token_hex(32)}
 
 
-def _start(config: Path, *, log: IO[bytes] | None, environment: dict[str, str], dashboard: bool) -> subprocess.Popen[bytes]:
-    modules = os.pathsep.join(filter(None, (str(ROOT), os.environ.get("PYTHONPATH"))))
+def _start(config: Path, options: list[str], *, log: IO[bytes] | None, environment: dict[str, str]) -> subprocess.Popen[bytes]:
     return subprocess.Popen(
-        [sys.executable, "-m", "deployments.local_cluster", config, *(["--dashboard"] if dashboard else [])],
-        env={**os.environ, **own_cluster(), "PYTHONPATH": modules, **environment},
+        [sys.executable, "-m", "deployments.local_cluster", config, *options],
+        env=child_environment() | own_cluster() | environment,
         stdin=subprocess.DEVNULL,
         stdout=log or sys.stderr.fileno(),
         stderr=log or sys.stderr.fileno(),

@@ -18,7 +18,7 @@ import yaml
 
 from aiprod_capacity.cards import OFFLOADED, CardKind
 from aiprod_capacity.placed_stages import weight_bytes
-from aiprod_cli.local_server import CONFIG, ServerError
+from aiprod_cli.server_setup import CONFIG, ServerError
 from aiprod_components.architectures import make_family
 from aiprod_components.families.options import FLOAT8, GROUP, IN_FLOAT8
 from aiprod_components.stages import stages_of

@@ -18,7 +18,7 @@ from typing import Any
 from aiprod_capacity.cards import CardKind
 from aiprod_capacity.placed_stages import Group, PlacedStage, certain_groups, describe_group, find_placed_stages, likely_groups
 from aiprod_cli import made_config
-from aiprod_cli.local_server import ROOT, ServerError
+from aiprod_cli.server_setup import ServerError, child_environment
 from aiprod_components.errors import AiprodError
 from aiprod_components.families.base import Family
 from deployments.config.defaults import FAMILY_BUILDER
@@ -87,13 +87,12 @@ def _rehearsing(
         "groups": [[asdict(each) for each in group] for group in groups],
         "card": asdict(card),
     }
-    modules = os.pathsep.join(filter(None, (str(ROOT), os.environ.get("PYTHONPATH"))))
     with TemporaryFile("w+") as file:
         json.dump(question, file)
         file.seek(0)
         child = subprocess.Popen(
             [sys.executable, "-m", __name__],
-            env={**os.environ, "PYTHONPATH": modules, "CUDA_VISIBLE_DEVICES": ""},  # it must take none of the memory that it counts
+            env=child_environment() | {"CUDA_VISIBLE_DEVICES": ""},  # it must take none of the memory that it counts
             stdin=file,
             stdout=subprocess.PIPE,
             stderr=subprocess.DEVNULL,

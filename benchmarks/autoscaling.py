@@ -11,12 +11,11 @@ import math
 import sys
 from collections.abc import Callable, Mapping
 from types import SimpleNamespace
-from typing import Any
+from typing import Any, cast
 from unittest.mock import patch
 
 import numpy as np
 import ray.serve.autoscaling_policy as serve_policies
-from ray.serve._private.common import DeploymentID
 from ray.serve.config import AutoscalingConfig, AutoscalingContext
 
 from aiprod_capacity.pools import Pools
@@ -27,6 +26,7 @@ from aiprod_components.architectures.ltx2.family import ltx2_without_weights
 from aiprod_components.written_values import read_model
 from benchmarks.elastic import Elastic, Line
 from benchmarks.measuring import ROOT, save
+from deployments import ray_internals
 from deployments.autoscaling.live_work import LiveWork
 from deployments.autoscaling.policy import WorkPolicy
 
@@ -78,7 +78,7 @@ class Policy:
 
 def serves_own(config: AutoscalingConfig) -> Policy:
     """Scale each deployment by itself, as Serve does without an application's policy."""
-    wrapped = serve_policies._apply_autoscaling_config(serve_policies.default_autoscaling_policy)  # pyright: ignore[reportPrivateUsage]
+    wrapped = ray_internals.wrap_policy.load()(serve_policies.default_autoscaling_policy)
     states: dict[Any, Any] = {}
 
     def decide(contexts: Mapping[Any, AutoscalingContext]) -> dict[Any, int]:
@@ -98,7 +98,7 @@ def ours(horizon: float, *, least: int) -> Policy:
         def _live_work(self, family: str | None) -> LiveWork | None:
             return records[-LAG - 1] if len(records) > LAG else ()
 
-    wrapped = serve_policies._apply_app_level_autoscaling_config(DelayedPolicy(horizon_seconds=horizon))  # pyright: ignore[reportPrivateUsage]
+    wrapped = ray_internals.wrap_application_policy.load()(DelayedPolicy(horizon_seconds=horizon))
     states: dict[Any, Any] = {}
 
     def decide(contexts: Mapping[Any, AutoscalingContext]) -> dict[Any, int]:
@@ -128,14 +128,14 @@ def cold_start(setting: Setting, stage: str) -> float:
 
 def scale(run: Elastic, policy: Policy) -> None:
     policy.look(run)
-    contexts = {DeploymentID(name=line.stage, app_name="ltx2"): context(run, line, policy.config) for line in run.lines}
-    for place, count in policy.decide(contexts).items():
-        run.scale(place.name, min(max(math.ceil(count), policy.config.min_replicas), MOST[place.name]))
+    contexts = {line.stage: context(run, line, policy.config) for line in run.lines}
+    for stage, count in policy.decide(contexts).items():
+        run.scale(stage, min(max(math.ceil(count), policy.config.min_replicas), MOST[stage]))
 
 
 def context(run: Elastic, line: Line, config: AutoscalingConfig) -> AutoscalingContext:
     return AutoscalingContext(
-        deployment_id=DeploymentID(name=line.stage, app_name="ltx2"),
+        deployment_id=cast(Any, line.stage),  # no policy reads it
         deployment_name=line.stage,
         app_name="ltx2",
         current_num_replicas=line.ready,

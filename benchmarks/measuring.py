@@ -50,10 +50,11 @@ def serve_running(*, cpus: int) -> Iterator[None]:
     import ray
     from ray import serve
 
-    os.environ.update({"PYTHONPATH": str(ROOT), "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0"})
+    from deployments.local_cluster import start_ray
+
+    os.environ.update({"PYTHONPATH": str(ROOT), "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0", "RAY_USAGE_STATS_ENABLED": "0"})
     with tempfile.TemporaryDirectory(prefix="r", dir="/tmp") as folder:
-        places: Any = {"_node_ip_address": "127.0.0.1", "_temp_dir": folder}
-        ray.init(address="local", num_cpus=cpus, include_dashboard=False, log_to_driver=False, namespace="serve", **places)
+        start_ray(Path(folder), modules=["ray", "fastapi", "pandas"], keep_logs=False, num_cpus=cpus, log_to_driver=False)
         try:
             serve.start(proxy_location="Disabled")
             yield

@@ -2,6 +2,9 @@
 
 Ray runs this file in place of Python, with a list of modules and the worker's command (`py_executable` of a runtime environment). The first
 worker's process imports these modules, and forks that worker and all later ones; it ends with the raylet.
+
+No preloaded module may define an actor, so none may import Ray Serve or Ray Train. That draws Ray's first random id, and workers that are
+forked after it would draw equal ids and get each other's answers.
 """
 
 import fcntl
@@ -16,47 +19,23 @@ import socket
 import sys
 import traceback
 from collections.abc import Iterable
+from contextlib import suppress
 from hashlib import sha256
 from importlib import import_module
-from importlib.util import find_spec
 from pathlib import Path
-from types import SimpleNamespace
-from typing import Any
-from unittest.mock import patch
 
+# What the workers of a server have in common. An architecture names what its stages import besides.
 PRELOADED = (
-    # What Ray and Serve import in each worker.
-    "pyarrow.json",
-    "pydantic.v1",
-    "ray._private.arrow_serialization",
-    "ray.serve",
-    "ray.serve._private.controller",
-    "anyio._backends._asyncio",
-    "uvicorn.protocols.http.auto",
-    "uvicorn.protocols.websockets.auto",
-    "httpcore2",
-    "deployments.stage.replica",
-    "deployments.api.ingress",
-    "deployments.dispatcher.dispatcher",
-    "aiprod_components.models.networks",
-    "aiprod_components.stages.reward",
-    *(
-        f"aiprod_components.architectures.aiprod.{module}"
-        for module in ("text_encoder", "vae_encoder", "audio", "denoiser", "upsampler", "vae_decoder")
-    ),
+    *("ray", "fastapi", "grpc", "pandas", "pyarrow.json", "pydantic.v1", "opentelemetry.sdk.trace"),  # Ray Serve imports these
+    *("anyio._backends._asyncio", "uvicorn.protocols.http.auto", "uvicorn.protocols.websockets.auto", "httpcore2"),
+    *(f"deployments.stage.{name}" for name in ("stage_thread", "step_cache", "weight_swap", "publish")),
+    *("deployments.api.request_reader", "deployments.storage.stores", "aiprod_components.stages.reward"),
 )
-# Family -> what its stages import besides. For ltx2 that takes eight seconds of CPU time, which each of its nine processes would spend.
-PRELOADED_FOR = {"miniature": (), "aiprod": (), "ltx2": ("diffusers.pipelines.ltx2.pipeline_ltx2",)}
-OTHERS = ("diffusers.pipelines.pipeline_utils",)  # of all other families, which are models of diffusers
 SERVE = "--serve"
+FLAGS = ("-s", "-S")  # of the Python that started Ray, which begin a worker's command
 
 
-def modules_for(families: Iterable[str]) -> tuple[str, ...]:
-    """Return the modules that processes of these families have in common."""
-    return (*PRELOADED, *(module for family in families for module in PRELOADED_FOR.get(family, OTHERS)))
-
-
-def runtime_env(folder: Path, modules: Iterable[str] = PRELOADED) -> dict[str, str]:
+def runtime_env(folder: Path, modules: Iterable[str]) -> dict[str, str]:
     """Return Ray's options for workers forked after an import of `modules`; their sockets lie in `folder`, a private one with a short path.
 
     With a GPU there are none, since a CUDA that an import has touched does not survive a fork.
@@ -68,6 +47,7 @@ def runtime_env(folder: Path, modules: Iterable[str] = PRELOADED) -> dict[str, s
 
 def start_worker(folder: Path, modules: str, command: list[str]) -> None:
     """Have the worker forked by its environment's server, or become that server."""
+    flags, command = [each for each in command if each in FLAGS], [each for each in command if each not in FLAGS]
     # Imports read the environment (the raylet, the job, where modules lie), so workers share them only where theirs is the same.
     path = folder / sha256(repr(sorted(os.environ.items())).encode()).hexdigest()[:16]
     with path.with_suffix(".lock").open("w") as lock, socket.socket(socket.AF_UNIX) as server:
@@ -76,25 +56,16 @@ def start_worker(folder: Path, modules: str, command: list[str]) -> None:
             server.connect(str(path))
         except OSError:
             os.set_inheritable(lock.fileno(), True)  # the server unlocks it when it is ready
-            os.execv(sys.executable, [sys.executable, "-P", __file__, SERVE, str(path), str(lock.fileno()), modules, *command])
+            os.execv(sys.executable, [sys.executable, *flags, "-P", __file__, SERVE, str(path), str(lock.fileno()), modules, *command])
         socket.send_fds(server, [b"."], [0, 1, 2])
         server.sendall(json.dumps(command).encode())
 
 
-def import_serve() -> None:
-    """Import Ray Serve without pandas: it takes a second, and only answers that are DataFrames would need it."""
-    modules: dict[str, Any] = sys.modules
-    modules.setdefault("pandas", None)  # an import of it fails
-    try:
-        import_module("ray.serve")
-    finally:
-        if modules["pandas"] is None:
-            del modules["pandas"]
-
-
 def serve(path: Path, lock: int, modules: Iterable[str], command: list[str]) -> None:
     """Fork a worker for this command and for each that is sent, until the raylet has ended."""
-    _preload(modules)
+    for module in modules:
+        with suppress(ImportError):  # some come with extras
+            import_module(module)
     gc.collect()
     gc.freeze()  # a collection would write to, and so copy, the pages that workers share
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
@@ -113,25 +84,6 @@ def serve(path: Path, lock: int, modules: Iterable[str], command: list[str]) -> 
                     _fork(json.load(stream), files=files, inherited=(*own, client.fileno()))
             for file in files:
                 os.close(file)
-
-
-def _preload(modules: Iterable[str]) -> None:
-    """Import these modules without a draw from Ray's random numbers.
-
-    Ray seeds them at the first draw, which it makes where a class becomes an actor's. Workers that are forked after it draw equal ids: they
-    get each other's answers, and Serve's controller crashes on two calls of one id.
-    """
-    from ray import ActorClassID
-
-    drawn_here = SimpleNamespace(from_random=lambda: ActorClassID(os.urandom(ActorClassID.size())))
-    with patch("ray.actor.ActorClassID", drawn_here):
-        for module in modules:
-            if module == "ray.serve":
-                import_serve()
-            elif find_spec(module.partition(".")[0]):  # some come with extras
-                import_module(module)
-    if known := sys.modules.get("aiprod_components.families.fingerprint"):
-        known.digest_of_code(known.CODE)  # takes half a second, which each stage would spend; it is remembered
 
 
 def _fork(command: list[str], *, files: list[int], inherited: tuple[int, ...]) -> None:

@@ -1,26 +1,27 @@
 """serve_config.yaml -> its applications on a Ray cluster of this machine alone, until they are interrupted
 
-python -m deployments.local_cluster serve_config.yaml [--dashboard]
+python -m deployments.local_cluster serve_config.yaml [--dashboard] [MODULE ...]
+
+Each MODULE is imported once, before the workers are forked.
 """
 
 import logging
 import os
 import signal
+import socket
 import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager, suppress
-from importlib import import_module
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
-from unittest.mock import patch
 
 import yaml
 
-from deployments import forked_workers
-from deployments.config.defaults import FAMILY_BUILDER
+from deployments import forked_workers, ray_internals
 from deployments.config.resources import lacking_resources
 
 if TYPE_CHECKING:
@@ -32,76 +33,68 @@ log = logging.getLogger(__name__)
 QUESTION, REASON = "question", "reason"
 FITTING = "name a config that fits this machine, or have one made with: aiprod serve --model NAME --weights FOLDER"
 BUSY = "if the machine is busy or short of memory, stop other programs and start again"
-SETUP_WORKER = str(Path(__file__).with_name("setup_worker.py"))
+LOOPBACK = "127.0.0.1"
 STARTS = 3  # of Ray: a raylet gives up when its agents take more than 15 s to start, which a busy machine may need
-PYTHON_COMMAND = "_build_python_executable_command_memory_profileable"  # Ray's function that begins the command of each Python process
 
 
-def _start_no_api_server(node: Any, **_: Any) -> None:
-    """Note that there is no dashboard: Ray Train would wait 40 s for its address, again and again."""
-    node.get_gcs_client().internal_kv_put(b"dashboard", b"", True, b"dashboard")
+def start_ray(folder: Path, *, modules: Iterable[str], dashboard: bool = False, keep_logs: bool = True, **options: Any) -> None:
+    """Start a cluster whose workers are forked after an import of `modules`. A dashboard is ten more processes.
 
-
-# What Ray's node need not start: one adds machines to a cluster, the other serves the dashboard.
-UNUSED: dict[str, Callable[..., None]] = {"start_monitor": lambda _: None, "start_api_server": _start_no_api_server}
-
-
-@contextmanager
-def _without_agent() -> Iterator[None]:
-    """Have the raylet start a `cat` in place of the dashboard's agent, which looks at all processes again and again.
-
-    A raylet needs some agent that ends with it, and waits for its ports. -1 is what the agent writes where no dashboard is installed.
-    """
-    from ray._private import ray_constants, services
-    from ray._private.node import Node
-
-    raylet: Any = import_module("ray._raylet")  # its stubs lack these names
-    start, build = Node.start_raylet, getattr(services, PYTHON_COMMAND)
-
-    def start_raylet(node: Any, *arguments: Any) -> None:
-        for port in (raylet.DASHBOARD_AGENT_LISTEN_PORT_NAME, raylet.METRICS_AGENT_PORT_NAME, raylet.METRICS_EXPORT_PORT_NAME):
-            raylet.persist_port(node.get_session_dir_path(), node._node_id, port, -1)
-        start(node, *arguments)
-
-    def build_command(component: str, *arguments: Any) -> list[str]:
-        return ["sh", "-c", "exec cat"] if component == ray_constants.PROCESS_TYPE_DASHBOARD_AGENT else build(component, *arguments)
-
-    with patch.object(Node, "start_raylet", start_raylet), patch.object(services, PYTHON_COMMAND, build_command):
-        yield
-
-
-def start_ray(
-    folder: Path, *, families: Iterable[str] = (), modules: Iterable[str] | None = None, dashboard: bool = False, **options: Any
-) -> None:
-    """Start a cluster whose workers are forked, with their sockets in `folder`. A dashboard is ten more processes.
-
-    Stages of `families` start sooner; others can be deployed too. Where no stage is served, `modules` are what workers import.
+    The workers' sockets lie in `folder`, and without `keep_logs` Ray's own files too.
     """
     import ray
 
-    forked = forked_workers.runtime_env(folder, forked_workers.modules_for(families) if modules is None else modules)
+    runtime_env: dict[str, Any] = {**forked_workers.runtime_env(folder, modules)}
+    environment = {} if keep_logs else {"RAY_TMPDIR": str(folder)}
+    if dashboard:
+        # Its server asks the clouds' metadata addresses, even without usage statistics. A proxy that refuses keeps that on this machine.
+        proxy = {"http_proxy": f"http://{LOOPBACK}:{_closed_socket().getsockname()[1]}", "no_proxy": f"{LOOPBACK},localhost"}
+        runtime_env["env_vars"] = {name: os.environ.get(name, os.environ.get(name.upper(), "")) for name in proxy}  # workers keep theirs
+        environment |= proxy
+    options |= {"include_dashboard": True} if dashboard else without_dashboard()
     for starts_left in reversed(range(STARTS)):
         try:
-            with ExitStack() as stack:
-                stack.enter_context(_ending_children_on_error())
-                # Ray joins this name to its own folder, which an absolute path replaces.
-                stack.enter_context(patch("ray._private.ray_constants.SETUP_WORKER_FILENAME", SETUP_WORKER, create=True))
-                for name, instead in () if dashboard else UNUSED.items():
-                    stack.enter_context(patch(f"ray._private.node.Node.{name}", instead, create=True))
-                if not dashboard:
-                    stack.enter_context(_without_agent())
-                ray.init(address="local", namespace="serve", include_dashboard=dashboard, runtime_env=forked, **options)
-            return
+            with _ending_children_on_error(), _inherited(environment):
+                ray.init(address="local", namespace="serve", runtime_env=runtime_env, **options)
+            break
         except Exception as error:
             if not starts_left:
                 raise
             log.warning("Ray did not start; trying again: %s", error)
+    if not dashboard:
+        ray_internals.kv_put.load()(ray_internals.dashboard_key, "", namespace=ray_internals.dashboard_key)
 
 
-def families_run_here(config: Mapping[str, Any]) -> set[str]:
-    """Return the families whose networks run on this machine. One with a `url` runs on another server."""
-    families = [application["args"] for application in config["applications"] if application["import_path"] == FAMILY_BUILDER]
-    return {family["name"] for family in families if "url" not in family}
+def without_dashboard() -> dict[str, Any]:
+    """Return the options with which Ray does not start the dashboard's server.
+
+    With `include_dashboard=False` alone it runs all the same, and asks the clouds' metadata addresses. If its port is taken, Ray goes on
+    without it.
+    """
+    port = _closed_socket().getsockname()[1]
+    logging.getLogger(ray_internals.services_logger).addFilter(lambda record: f"{LOOPBACK}:{port} " not in record.getMessage())
+    return {"include_dashboard": False, "dashboard_host": LOOPBACK, "dashboard_port": port}
+
+
+@cache
+def _closed_socket() -> socket.socket:
+    """Hold a port for the life of this process, at which nobody can listen."""
+    held = socket.socket()
+    held.bind((LOOPBACK, 0))
+    return held
+
+
+@contextmanager
+def _inherited(variables: Mapping[str, str]) -> Iterator[None]:
+    """Give these variables to the processes that the block starts."""
+    before = {name: os.environ[name] for name in variables if name in os.environ}
+    os.environ.update(variables)
+    try:
+        yield
+    finally:
+        for name in variables:
+            del os.environ[name]
+        os.environ.update(before)
 
 
 @contextmanager
@@ -183,13 +176,13 @@ def main() -> None:
     threading.Thread(target=_answer_question, args=[beside], daemon=True).start()
     with noting_errors(beside), tempfile.TemporaryDirectory(prefix="aiprod-") as folder:
         settings = yaml.safe_load(Path(config).read_text(encoding="utf-8"))
-        start_ray(Path(folder), families=families_run_here(settings), dashboard="--dashboard" in options)
+        modules = [*forked_workers.PRELOADED, *(each for each in options if each != "--dashboard")]
+        start_ray(Path(folder), modules=modules, dashboard="--dashboard" in options)
         if faults := list(lacking_resources(settings, ray.cluster_resources())):
             _write_reason(beside, f"{'; '.join(faults)}; {FITTING}")
             sys.exit("; ".join(faults))
         remote: Any = ray.remote
         remote(lambda: None).remote()  # starts the first worker, whose imports take seconds, beside these
-        forked_workers.import_serve()
         from ray.serve.scripts import cli
 
         cli(["run", config])  # Ray runs already, so this starts no other

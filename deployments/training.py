@@ -23,7 +23,7 @@ from deployments.local_cluster import start_ray
 if TYPE_CHECKING:
     from ray.train.torch import TorchTrainer
 
-MODULES = ("ray.train.torch", "aiprod_components.training.tuning.run")  # that each worker imports
+MODULES = ("ray", "pandas", "aiprod_components.training.tuning.run")  # that each worker imports
 LOSSES = 3  # of workers without a new checkpoint between them; one more ends the run
 PATIENCE = 2 * 3600  # seconds that workers wait for each other: the first also makes the samples
 SMALL_STORE = 200_000_000  # bytes for what workers send each other by Ray, which is next to nothing
@@ -116,12 +116,8 @@ def _cluster(workers: int, *, uses_gpu: bool) -> Iterator[None]:
             yield  # its autoscaler may add what it lacks
             return
         folder = Path(stack.enter_context(TemporaryDirectory(prefix="aiprod-", ignore_cleanup_errors=True)))
-        options: dict[str, Any] = {
-            "num_cpus": max(os.cpu_count() or 1, workers),
-            "object_store_memory": SMALL_STORE,
-            "log_to_driver": False,
-        }
-        start_ray(folder, modules=MODULES, _temp_dir=str(folder), **options)
+        cpus = max(os.cpu_count() or 1, workers)
+        start_ray(folder, modules=MODULES, keep_logs=False, num_cpus=cpus, object_store_memory=SMALL_STORE, log_to_driver=False)
         stack.callback(ray.shutdown)
         if uses_gpu and (there := ray.cluster_resources().get("GPU", 0)) < workers:
             raise ConfigError(f"{workers} workers need {workers} GPUs, and this machine has {there:g}; lower --workers")

@@ -5,7 +5,7 @@ import os
 import tempfile
 import time
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager, nullcontext, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -16,6 +16,9 @@ from safetensors import safe_open
 from safetensors.torch import load_file, save_file
 
 from aiprod_cli.local_server import free_port
+from aiprod_components.architectures import ARCHITECTURES
+from deployments import ray_internals
+from deployments.forked_workers import PRELOADED
 from deployments.local_cluster import start_ray
 from tests.collector import Collector, collecting, sent_to
 
@@ -25,15 +28,17 @@ THREADS = 1  # the same everywhere: a sum in another order is another video
 PATIENCE = float(os.environ.get("AIPROD_TEST_PATIENCE", "400"))  # seconds, for the cluster to get ready
 ENVIRONMENT = {
     "PYTHONPATH": str(ROOT),
-    "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0",  # in spite of its name: all addresses on loopback
+    "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0",
     # Every process of an idle cluster does something ten times a second by default, beside all tests.
     "RAY_SERVE_CONTROL_LOOP_INTERVAL_S": "0.3",
     "RAY_SERVE_METRICS_EXPORT_INTERVAL_MS": "1000",
     "REPORTER_UPDATE_INTERVAL_MS": "15000",  # after which Ray's agent looks at every process of the machine again
     "RAY_SERVE_PROXY_READY_CHECK_TIMEOUT_S": "60",  # 5 by default, which a busy machine needs for imports alone
+    "RAY_LOG_MONITOR_MANY_FILES_THRESHOLD": "0",
     "RAY_USAGE_STATS_ENABLED": "0",
     "RAY_prestart_worker_first_driver": "0",
 }
+MODULES = (*PRELOADED, *ARCHITECTURES["aiprod"].preloads)
 NOTHING: Mapping[str, str] = {}
 
 
@@ -72,18 +77,19 @@ SHARED = ExitStack()
 def graph(request: pytest.FixtureRequest) -> Iterator[Graph]:
     """One cluster for the whole session: it takes half a minute to start."""
     # Their imports take seconds.
-    families = [name for name in ("ltx2", "diffusers") if any(f"tests/{name}/" in item.nodeid for item in request.session.items)]
+    tested = [each for name, each in ARCHITECTURES.items() if any(f"tests/{name}/" in item.nodeid for item in request.session.items)]
+    modules = [module for architecture in tested for module in architecture.preloads]
     with SHARED as stack:
         folder, collector = stack.enter_context(tempfile.TemporaryDirectory()), stack.enter_context(collecting())
-        running = stack.enter_context(running_graph(_test_config(Path(folder)), environment=sent_to(collector), families=families))
+        running = stack.enter_context(running_graph(_test_config(Path(folder)), environment=sent_to(collector), modules=modules))
         yield replace(running, collector=collector)
 
 
 @contextmanager
 def running_graph(
-    config: dict[str, Any], *, data: Path | None = None, environment: Mapping[str, str] = NOTHING, families: Iterable[str] = ()
+    config: dict[str, Any], *, data: Path | None = None, environment: Mapping[str, str] = NOTHING, modules: Iterable[str] = ()
 ) -> Iterator[Graph]:
-    """A graph by this config in a cluster of its own; what it keeps, it keeps in `data`. Stages of `families` may be deployed later."""
+    """A graph by this config in a cluster of its own; what it keeps, it keeps in `data`. Its workers have also imported `modules`."""
     import ray
     from ray import serve
     from ray.serve.schema import ServeDeploySchema
@@ -92,10 +98,9 @@ def running_graph(
         kept = data or Path(folder) / "data"
         for name, value in (ENVIRONMENT | {"AIPROD_DATA": str(kept), **environment}).items():
             patch.setenv(name, value)
-        patch.setattr("ray._private.node.Node.start_log_monitor", lambda *_, **__: None)  # nobody reads a terminal
-        patch.setattr("deployments.local_cluster._without_agent", nullcontext)  # it answers for Ray's metrics, which are read, too
-        options: dict[str, Any] = {"_node_ip_address": "127.0.0.1", "_temp_dir": folder, "log_to_driver": False}
-        start_ray(Path(folder), families=families, num_cpus=3, object_store_memory=800_000_000, **options)
+        start_ray(
+            Path(folder), modules=[*MODULES, *modules], keep_logs=False, num_cpus=3, object_store_memory=800_000_000, log_to_driver=False
+        )
         try:
             start = time.monotonic()
             with suppress(TimeoutError):  # Serve waits a minute for its proxy and goes on starting it; whether all is ready is asked below
@@ -104,7 +109,7 @@ def running_graph(
             serve_client().deploy_apps(ServeDeploySchema.model_validate(config))
             url = f"http://127.0.0.1:{config['http_options']['port']}"
             _wait_until_ready(url, {application["name"] for application in config["applications"]})
-            session = Path(folder) / "session_latest"
+            session = Path(folder) / "ray/session_latest"
             yield Graph(url, config["grpc_options"]["port"], time.monotonic() - start, kept, session, config=config)
         finally:
             ray.shutdown()  # and not Serve first, in order: nobody will need it again
@@ -117,10 +122,8 @@ def _drop(record: logging.LogRecord) -> bool:
 
 
 def serve_client() -> Any:
-    """What Serve's own command line talks through; it has no public name."""
-    from ray.serve.context import _get_global_client
-
-    return _get_global_client()
+    """What Serve's own command line talks through."""
+    return ray_internals.serve_client.load()()
 
 
 def graph_config() -> dict[str, Any]:

@@ -23,6 +23,7 @@ SET = {
     # Handles report to Serve from threads that outlive the tests' cluster. At exit such a report would start another cluster, whose
     # half-started process keeps the output open: `make test | tee log` would never end.
     "RAY_ENABLE_AUTO_CONNECT": "0",
+    "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0",  # in spite of its name: all addresses on loopback; Ray reads it when it is imported
     "RAY_AUTH_MODE": "disabled",  # a token file in the home folder would switch it on; Ray may read this once, when it is imported
 }
 

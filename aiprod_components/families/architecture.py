@@ -75,6 +75,7 @@ class Architecture(Generic[F]):
     convert           turns a single checkpoint file into a folder, for `aiprod convert`
     warnings          a family, a request and its plan -> what the client should know
     sound_is_optional whether pools without the stages for sound are planned silent
+    preloads          slow imports that its stages share; `aiprod serve` makes them once, before it forks its workers
     """
 
     name: str
@@ -92,3 +93,4 @@ class Architecture(Generic[F]):
     convert: Lazy[Callable[..., list[str]]] | None = None
     warnings: Lazy[Callable[[F, Any, Plan], list[str]]] | None = None
     sound_is_optional: bool = False
+    preloads: tuple[str, ...] = ()

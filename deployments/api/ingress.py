@@ -9,11 +9,12 @@ from typing import Any
 from fastapi import FastAPI
 from ray import serve
 from ray.exceptions import RayError
-from ray.serve.context import _get_global_client  # pyright: ignore[reportPrivateUsage]
 from ray.serve.exceptions import RayServeException
 from ray.serve.handle import DeploymentHandle
 
+from aiprod_components.plan import split_place
 from aiprod_components.stages import stages_of
+from deployments import ray_internals
 from deployments.api.grpc import GrpcService, add_grpc_methods
 from deployments.api.http import ClusterStatus, health_of, make_app
 from deployments.api.local_clients import check_exposure
@@ -56,7 +57,7 @@ class Ingress:
     def __init__(self, args: ApiArgs, dispatcher: DeploymentHandle) -> None:
         start()
         check_shared_storage(args)
-        if (client := _get_global_client(raise_if_no_controller_running=False)) is not None:  # None in Serve's local mode
+        if (client := ray_internals.serve_client.load()(raise_if_no_controller_running=False)) is not None:  # None in Serve's local mode
             check_exposure(args, host=client.http_config.host or "0.0.0.0")
         self._loaded = load_families(args)
         self._reader = RequestReader(self._loaded.families, faults=self._loaded.faults, default=self._loaded.default)
@@ -134,7 +135,7 @@ class Ingress:
         counts: dict[str, Any] = defaultdict(dict)
         if missing := [place for place in places if place not in survey.serving]:
             for place, count in (await in_database_thread(self._jobs.count_waiting_for, missing)).items():
-                family, _, stage = place.rpartition(".")
+                family, stage = split_place(place, family="")
                 counts[family][stage] = {"queued": count}
         return counts
 

@@ -12,7 +12,7 @@ from ray.serve.handle import DeploymentHandle
 from aiprod_components.errors import UnavailableError
 from aiprod_components.families.base import Family
 from aiprod_components.stages import stages_of
-from deployments.dispatcher.plan_runner import find_stages
+from deployments.dispatcher.plan_runner import find_stages, not_running
 from deployments.head.drain import is_draining
 from deployments.head.last_answer import LastAnswer
 from deployments.head.survey import take_survey
@@ -37,20 +37,25 @@ class Stages:
     is_draining: bool = False
 
 
-class KnownStages(LastAnswer[Stages]):
+class KnownStages:
     """The last answer about the stages of these families."""
 
     def __init__(self, families: Mapping[str, Family]) -> None:
-        super().__init__(self._look, unknown=Stages())
+        self._answer = LastAnswer(self._look, unknown=Stages())
         self._stages = {name: stages_of(family) for name, family in families.items()}
         self._handles: dict[str, dict[str, DeploymentHandle]] = {}
         self._started: set[str] = set()
 
+    async def get(self) -> Stages:
+        """Ask the head, and return `now`."""
+        await self._answer.get()
+        return self.now
+
     @property
     def now(self) -> Stages:
         """The last answer, and what follows if the head is lost since."""
-        last = self.value
-        if self.silent_seconds < SILENT_SECONDS:
+        last = self._answer.value
+        if self._answer.silent_seconds < SILENT_SECONDS:
             return last
         lost = dict.fromkeys(last.empty, "none can start without the head")
         return replace(last, absent={**last.absent, **lost}, missing=last.missing | last.empty)
@@ -58,7 +63,7 @@ class KnownStages(LastAnswer[Stages]):
     def handles(self, family: str) -> dict[str, DeploymentHandle]:
         """Return handles to a family's stages. Raises UnavailableError when it has never been deployed."""
         if family not in self._handles:
-            raise UnavailableError(f"model {family} is not running yet; wait until /readyz answers 200")
+            raise not_running(family)
         return self._handles[family]
 
     def _look(self) -> Stages:

@@ -2,7 +2,6 @@
 
 import asyncio
 
-import ray
 from ray.exceptions import RayError
 from ray.serve.exceptions import RayServeException
 
@@ -21,12 +20,8 @@ class EndNotices:
     def __init__(self) -> None:
         self._ingress = Peer(INGRESS)
         self._sending: set[asyncio.Task[None]] = set()
-        if ray.is_initialized():
-            self._ingress.connect()
 
     def send(self) -> None:
-        if not ray.is_initialized():  # outside of a cluster, where Serve would start one
-            return
         task = asyncio.create_task(self._deliver())
         self._sending.add(task)  # the event loop holds tasks only weakly
         task.add_done_callback(self._sending.discard)

@@ -13,6 +13,7 @@ from ray.serve.handle import DeploymentHandle
 
 from aiprod_components.errors import CancelledError, UnavailableError
 from aiprod_components.plan import Plan, Step
+from deployments import ray_internals
 from deployments.head.peer import connected
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import KeptStep, Order
@@ -26,7 +27,11 @@ def find_stages(family: str, *, stages: Iterable[str]) -> dict[str, DeploymentHa
     try:
         return {stage: connected(serve.get_deployment_handle(stage, app_name=family)) for stage in stages}
     except (RayServeException, KeyError) as error:  # no Serve, or no such application
-        raise UnavailableError(f"model {family} is not running yet; wait until /readyz answers 200") from error
+        raise not_running(family) from error
+
+
+def not_running(family: str) -> UnavailableError:
+    return UnavailableError(f"model {family} is not running yet; wait until /readyz answers 200")
 
 
 def plain_order(step: Step) -> Order:
@@ -86,12 +91,12 @@ def steps_to_run(plan: Plan, *, kept: Iterable[str]) -> list[Step]:
 
 
 async def _end_of(response: Any) -> BaseException | None:
-    """Wait until a call has ended, without fetching its result; Serve has no public way to that.
+    """Wait until a call has ended, without fetching its result.
 
     Return the error if it could not be sent or has lost its replica. What a stage raises is its result, and ends the call that gets it.
     """
     try:
-        call = await response._fetch_future_result_async()
+        call = await getattr(response, ray_internals.accepted_call)()
     except Exception as error:  # noqa: BLE001 - the call could not be sent; the caller raises this
         return error
     except asyncio.CancelledError:  # by Serve, before a replica took it

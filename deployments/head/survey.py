@@ -8,9 +8,7 @@ from typing import Any
 
 import ray
 
-# The source of `serve.status()`. With labels and nodes it has no public name.
-from ray.serve.context import _get_global_client  # pyright: ignore[reportPrivateUsage]
-
+from deployments import ray_internals
 from deployments.head.unplaced import unplaced
 
 # States of a replica that takes calls. A new controller finds the old replicas RECOVERING.
@@ -39,7 +37,7 @@ class Survey:
 
 def take_survey() -> Survey:
     """Ask the controller and the head. Waits for them without a limit: call it through a LastAnswer."""
-    client = _get_global_client(raise_if_no_controller_running=False)
+    client = ray_internals.serve_client.load()(raise_if_no_controller_running=False)
     return Survey() if client is None else survey_of(client.get_serve_details()["applications"], ray.nodes(), now=time.time())
 
 

@@ -27,6 +27,7 @@ from aiprod_components.local import best_device
 from aiprod_components.plan import Call, fill
 from aiprod_components.stages.base import NotedStage, SharedStage
 from aiprod_components.values import Video
+from deployments import ray_internals
 from deployments.config.defaults import DISPATCHER, MOST_TOGETHER
 from deployments.config.settings import FamilyArgs, StageConfig
 from deployments.head.peer import Peer
@@ -78,15 +79,12 @@ class StageReplica:
         configured = _read_user_config()
         weights = (configured or StageConfig()).weights  # so that the family's are not loaded first
         prepared = self._stage.prepare(weights)
-        # In the thread that runs it: each thread with parallel operations has OpenMP workers of its own, and more of them than cores slow
-        # down every operation.
+        # In the stage's own thread, since another would start a second OpenMP pool.
         loaded = self._thread.submit(self._stage.load, prepared, weights)
         _ = prepared.fingerprint  # which takes as long
         loaded.result()
         self._cache, self._presets = StepCache(), PresetPrompts(self._stage)
         self._dispatcher = Peer(DISPATCHER)
-        if _replica_context() is not None:
-            self._dispatcher.connect()
         self._steps = 0
         self._answers = set[asyncio.Future[None]]()  # one for each call that is not answered yet
         self._is_configured = configured is None  # then Serve does not call `reconfigure` before the replica serves
@@ -296,10 +294,10 @@ def _replica_context() -> ReplicaContext | None:
 
 
 def _read_user_config() -> StageConfig | None:
-    """Return what Serve will give to `reconfigure` once the replica is made; None: nothing. Serve has no public way to it."""
+    """Return what Serve will give to `reconfigure` once the replica is made; None: nothing."""
     if (context := _replica_context()) is None:
         return StageConfig()
-    config = context._deployment_config.user_config  # pyright: ignore[reportPrivateUsage]
+    config = getattr(context, ray_internals.deployment_config).user_config
     return None if config is None else StageConfig.model_validate(config)
 
 

@@ -148,7 +148,7 @@ class Turn:
 
 
 class StageThread:
-    """Always the same thread: each with parallel operations has OpenMP workers of its own, and more of them than cores slow down all."""
+    """Runs all of a stage's work in one thread: each thread would start its own OpenMP pool, and these would compete for the cores."""
 
     def __init__(self, name: str) -> None:
         self._pool = ThreadPoolExecutor(max_workers=1, thread_name_prefix=name)

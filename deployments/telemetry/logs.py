@@ -49,12 +49,10 @@ def _is_worth_a_line(record: logging.LogRecord) -> bool:
 
 def _format_stderr_like_file(serve: logging.Logger) -> None:
     """Write JSON to stderr too where the log file has it: Serve writes text there, and in a pod stderr is what log collectors read."""
-    from ray._common.formatters import JSONFormatter  # command-line tools use this module too, and Ray takes seconds to import
-
     for file in [handler for handler in serve.handlers if isinstance(handler, MemoryHandler)]:
-        if isinstance(written := file.target and file.target.formatter, JSONFormatter):
-            for stream in [handler for handler in serve.handlers if type(handler) is logging.StreamHandler]:
-                stream.setFormatter(written)
+        for stream in [handler for handler in serve.handlers if type(handler) is logging.StreamHandler]:
+            if file.target is not None and file.target.formatter is not stream.formatter:  # for text they share one
+                stream.setFormatter(file.target.formatter)
                 stream.filters = list(dict.fromkeys([*stream.filters, *file.filters]))
 
 

@@ -50,7 +50,7 @@ def test_a_plan_is_json_and_a_valid_config(files: dict[str, str], tmp_path: Path
     result = run(*options(files, slo="p95=12s", output=str(tmp_path / "serve_config.yaml")), "--json")
     report = json.loads(result.stdout)
     config = check_config(tmp_path / "serve_config.yaml")
-    replicas = {each["name"]: each["num_replicas"] for each in config["applications"][0]["deployments"] if each["name"] != "family"}
+    replicas = {each["name"]: each.get("num_replicas") for each in config["applications"][0]["deployments"]}
     assert {stage["stage"]: replicas[stage["stage"]] for stage in report["stages"]} == {s["stage"]: s["replicas"] for s in report["stages"]}
     assert report["holds"] and report["breaks_first"]["factor"] > 1 and report["monolith"] is None
 

@@ -29,7 +29,7 @@ class Server(http.server.HTTPServer):
 
 
 def main() -> None:
-    *_, config = sys.argv
+    config = sys.argv[sys.argv.index("deployments.local_cluster") + 1]
     _, _, options = Path(config).read_text().partition("http_options:")
     port = next(int(line.split()[-1]) for line in options.splitlines() if line.strip().startswith("port:"))
     if reason := os.environ.get("STAND_IN_REASON"):

@@ -7,6 +7,7 @@ import time
 from pathlib import Path
 from unittest.mock import Mock
 
+import psutil
 import pytest
 from ray import serve
 from ray.util.state import list_actors
@@ -69,6 +70,12 @@ def test_who_asks_for_rays_dashboard_learns_at_once_that_there_is_none(monkeypat
     monkeypatch.setattr("ray._private.utils.time", Mock(wraps=time, sleep=lambda _: pytest.fail("Ray waits for the dashboard")))
     with pytest.raises(ConnectionError, match="Could not read 'dashboard'"):
         list_actors()
+
+
+@pytest.mark.usefixtures("graph")
+def test_the_dashboards_server_which_asks_the_clouds_metadata_addresses_does_not_run():
+    programs = {Path(word).name for process in psutil.Process().children() for word in process.cmdline()[:3]}
+    assert "raylet" in programs and "dashboard.py" not in programs
 
 
 @pytest.mark.parametrize("pipeline", slow_but(pipelines_of(FAMILY), "ti2vid_two_stages", "keyframe_interpolation", "audio_to_video"))

@@ -1,25 +1,24 @@
 """Workers that one process forks: each has its own environment, folder and arguments, and all end with their raylet."""
 
-import json
 import os
+import shlex
 import subprocess
-import sys
 import time
 
 import psutil
 import pytest
 
-from deployments.config.defaults import API_BUILDER, FAMILY_BUILDER
-from deployments.forked_workers import PRELOADED, modules_for, runtime_env
-from deployments.local_cluster import SETUP_WORKER, families_run_here
-from deployments.setup_worker import CONTEXT
+from aiprod_components.architectures import ARCHITECTURES
+from deployments.forked_workers import PRELOADED, runtime_env
+from deployments.training import MODULES
 from tests.graph import ROOT
 
 WORKER = """
 import os, sys
 ready = "torch" in sys.modules
 import ray
-print(os.getppid(), ray.ObjectRef.from_random().hex(), ready, os.environ["MARK"], os.getcwd(), sys.argv[1:], flush=True)
+drawn = ray.ObjectRef.from_random().hex()
+print(os.getppid(), drawn, ready, os.environ["MARK"], os.getcwd(), sys.flags.no_user_site, sys.argv[1:], flush=True)
 """
 
 
@@ -37,17 +36,13 @@ def sockets(tmp_path_factory):
     return tmp_path_factory.mktemp("s")
 
 
-def as_the_raylet(script, context):
-    """With -s, as where Python was started so or PYTHONNOUSERSITE is set."""
-    return [sys.executable, SETUP_WORKER, "-s", str(script), "--option", "--language=PYTHON", f"{CONTEXT}{json.dumps(context)}"]
-
-
 def run_worker(folder, *, raylet, cwd, mark, modules=("json",)):
     """Workers' own modules take seconds to import, and matter to one test."""
     script = cwd / "worker.py"
     script.write_text(WORKER)
     environment = {**os.environ, "RAY_RAYLET_PID": str(raylet.pid), "RAY_JOB_ID": "01000000", "PYTHONPATH": str(ROOT), "MARK": mark}
-    command = as_the_raylet(script, runtime_env(folder, modules))
+    # With -s, as where Python was started so or PYTHONNOUSERSITE is set.
+    command = [*shlex.split(runtime_env(folder, modules)["py_executable"]), "-s", str(script), "--option"]
     with (cwd / "out").open("w") as out:
         subprocess.Popen(command, env=environment, cwd=cwd, stdout=out)  # the first one stays, as the server
         deadline = time.monotonic() + 300
@@ -57,24 +52,14 @@ def run_worker(folder, *, raylet, cwd, mark, modules=("json",)):
     return said.split(maxsplit=4)
 
 
-pytestmark = pytest.mark.skipif(not runtime_env(ROOT), reason="workers are not forked where there is a GPU, or no Linux")
-
-
-def test_diffusers_is_imported_for_its_models_alone_and_not_for_those_on_other_servers():
-    remote, wan = {"name": "far", "url": "http://127.0.0.1:9/v1"}, {"name": "wan", "weights": "wan"}
-
-    def modules(*families):
-        applications = [{"import_path": FAMILY_BUILDER, "args": family} for family in families]
-        api = {"import_path": API_BUILDER, "args": {"families": families}}
-        return modules_for(families_run_here({"applications": [*applications, api]}))
-
-    assert modules(remote) == PRELOADED != modules(remote, wan)
+pytestmark = pytest.mark.skipif(not runtime_env(ROOT, ()), reason="workers are not forked where there is a GPU, or no Linux")
 
 
 def test_workers_of_one_environment_are_forked_from_one_process_with_an_output_each(raylet, sockets, tmp_path):
-    first, second = (run_worker(sockets, raylet=raylet, cwd=tmp_path, mark="one", modules=PRELOADED) for _ in range(2))
+    modules = [*PRELOADED, *MODULES, *(module for each in ARCHITECTURES.values() for module in each.preloads), "of_a_missing_extra"]
+    first, second = (run_worker(sockets, raylet=raylet, cwd=tmp_path, mark="one", modules=modules) for _ in range(2))
     assert first[0] == second[0] != str(os.getpid())
-    assert first[2:] == second[2:] == ["True", "one", f"{tmp_path} ['--option']\n"]
+    assert first[2:] == second[2:] == ["True", "one", f"{tmp_path} 1 ['--option']\n"]
     assert first[1] != second[1], "workers whose ids are equal take each other's tasks"
 
 
@@ -101,16 +86,3 @@ def test_the_process_that_workers_are_forked_from_ends_with_the_raylet(sockets, 
     while psutil.pid_exists(server) and psutil.Process(server).status() != psutil.STATUS_ZOMBIE:
         assert time.monotonic() < deadline
         time.sleep(0.05)
-
-
-def test_ray_itself_sets_up_a_worker_whose_environment_says_more(tmp_path):
-    (tmp_path / "setup_worker.py").write_text("import sys; print(sys.argv[1:])")
-    command = as_the_raylet(tmp_path / "worker.py", {"py_executable": "/bin/false", "env_vars": {"MARK": "one"}})
-    assert subprocess.check_output(command, text=True).strip() == str(command[3:])
-
-
-def test_a_program_is_found_by_its_name_and_the_flag_of_python_reaches_the_worker(tmp_path):
-    (tmp_path / "worker.py").write_text("import sys; print(sys.flags.no_user_site, sys.argv[1:])")
-    command = as_the_raylet(tmp_path / "worker.py", {"py_executable": f"env {sys.executable}"})
-    environment = {name: value for name, value in os.environ.items() if name != "PYTHONNOUSERSITE"}
-    assert subprocess.check_output(command, text=True, env=environment).strip() == "1 ['--option']"

@@ -63,7 +63,7 @@ def test_a_ray_that_a_busy_machine_starts_too_slowly_is_started_again(tmp_path, 
             raise Exception("The current node timed out during startup.")  # as Ray does
 
     monkeypatch.setattr("ray.init", init)
-    start_ray(tmp_path)
+    start_ray(tmp_path, modules=(), dashboard=True)
     *failed, running = started
     assert [process.wait(10) for process in failed] == [-9, -9] and running.poll() is None
     running.kill()

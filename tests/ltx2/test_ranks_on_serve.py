@@ -14,6 +14,7 @@ from aiprod_components.errors import UnavailableError
 from aiprod_components.local import LocalStages
 from aiprod_components.tensors import Latents
 from deployments.config.settings import FamilyArgs
+from deployments.local_cluster import without_dashboard
 from deployments.messages.orders import Order
 from tests.graph import ENVIRONMENT, PATIENCE
 from tests.ltx2.conftest import FolderOf
@@ -51,7 +52,7 @@ def serve_and_kill(args: dict[str, Any], call: Any) -> tuple[Latents, float, Lat
     os.environ.update(ENVIRONMENT)
     with tempfile.TemporaryDirectory(prefix="r", dir="/tmp") as folder:
         options: Any = {"_node_ip_address": "127.0.0.1", "_temp_dir": folder, "namespace": "serve", "log_to_driver": False}
-        ray.init(address="local", num_cpus=3, include_dashboard=False, object_store_memory=200_000_000, **options)
+        ray.init(address="local", num_cpus=3, object_store_memory=200_000_000, **without_dashboard(), **options)
         try:
             serve.start(proxy_location="Disabled")
             denoiser: Any = serve.deployment(

@@ -17,7 +17,8 @@ from typing import Any
 import httpx2
 
 from deployments.forked_workers import runtime_env
-from tests.graph import ENVIRONMENT, PATIENCE, graph_config, serve_client
+from deployments.local_cluster import without_dashboard
+from tests.graph import ENVIRONMENT, MODULES, PATIENCE, graph_config, serve_client
 from tests.held import Ask, Held, held
 
 LABEL = "aiprod-pool"
@@ -146,7 +147,7 @@ def _raylets(config: dict[str, Any], pools: Mapping[str, int]) -> Iterator[dict[
     raylets, calls = Cluster(shutdown_at_exit=True), list[Any]()
 
     def add(pool: str, gpus: int) -> None:
-        more: dict[str, Any] = {"include_dashboard": False, "dashboard_agent_listen_port": None, "node_ip_address": "127.0.0.1"}
+        more: dict[str, Any] = {**without_dashboard(), "dashboard_agent_listen_port": None, "node_ip_address": "127.0.0.1"}
         raylets.add_node(num_cpus=1, num_gpus=gpus, labels={LABEL: pool}, object_store_memory=100_000_000, **more)
 
     def deploy(changed: dict[str, Any]) -> None:
@@ -155,7 +156,7 @@ def _raylets(config: dict[str, Any], pools: Mapping[str, int]) -> Iterator[dict[
     try:
         for pool, gpus in pools.items():
             add(pool, gpus)
-        forked = runtime_env(Path(os.environ["RAY_TMPDIR"]))
+        forked = runtime_env(Path(os.environ["RAY_TMPDIR"]), MODULES)
         ray.init(address=raylets.address, namespace="serve", log_to_driver=False, runtime_env=forked)
         with suppress(TimeoutError):  # as in tests/graph.py
             serve.start(proxy_location="HeadOnly", http_options=config["http_options"], grpc_options=config["grpc_options"])

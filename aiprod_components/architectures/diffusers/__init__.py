@@ -26,5 +26,6 @@ ARCHITECTURE = Architecture[Family](
         "vae_decoder": StageCode(f"{__name__}.vae_decoder:DiffusersVAEDecoder", ("vae",)),
     },
     pipelines=("native",),
+    preloads=("diffusers.pipelines.pipeline_utils",),
     outline=Lazy(f"{__name__}.outline:outline"),
 )

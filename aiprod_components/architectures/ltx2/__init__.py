@@ -29,6 +29,7 @@ ARCHITECTURE = Architecture[Family](
         "optical_flow": OPTICAL_FLOW,
     },
     pipelines=SAMPLED,
+    preloads=("diffusers.pipelines.ltx2.pipeline_ltx2",),
     without_weights=Lazy(f"{__name__}.family:guess_family"),
     outline=Lazy(f"{__name__}.outline:outline"),
     training=Lazy(f"{__name__}.training:TRAINING"),

@@ -18,7 +18,7 @@ def scaled():
     config = yaml.safe_load(CONFIG.read_text())
     family(config)["autoscaling_policy"] = {"policy_function": POLICY, "policy_kwargs": {"horizon_seconds": 20}}
     for stage in stages(config):
-        del stage["num_replicas"]
+        stage.pop("num_replicas", None)
         stage["autoscaling_config"] = {"min_replicas": 1, "max_replicas": 1}
     denoiser(config)["autoscaling_config"] = {"min_replicas": 0, "max_replicas": 4}
     dispatcher(config).update(num_replicas=2, user_config={"slots": 2})

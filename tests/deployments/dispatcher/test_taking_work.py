@@ -73,8 +73,8 @@ def test_a_stage_that_loads_holds_back_claims_only_until_it_has_served_once(monk
         monkeypatch.setattr(known_stages, "take_survey", lambda: Survey({"miniature": "DEPLOYING"}, **survey))
 
         async def look():
-            await known.refresh()
-            return "miniature.denoiser" in known.value.missing, "miniature.denoiser" in known.value.absent
+            stages = await known.get()
+            return "miniature.denoiser" in stages.missing, "miniature.denoiser" in stages.absent
 
         return asyncio.run(look())
 
@@ -92,7 +92,7 @@ def test_without_the_head_a_stage_that_is_scaled_to_zero_is_absent(monkeypatch):
     known = known_stages.KnownStages({"miniature": FAMILY})
 
     async def look():
-        await known.refresh()
+        await known.get()
         return {"miniature.denoiser", "miniature.reward"} & known.now.missing & known.now.absent.keys()
 
     assert [asyncio.run(look()) for _ in range(2)] == [set(), {"miniature.reward"}]

@@ -1,0 +1,38 @@
+"""Every private name of Ray that the product and its benchmarks use, each with the reason. Nothing of Ray is patched.
+
+A name is imported at its first use, since Serve takes seconds to import. `tests/deployments/test_ray_internals.py` checks that each exists,
+and that no other module has one.
+"""
+
+from collections.abc import Callable
+from typing import Any
+
+from aiprod_components.families.architecture import Lazy
+
+# The key-value store of the head, in which Ray's own libraries keep their records. It has no public functions.
+kv_get = Lazy[Callable[..., bytes | None]]("ray.experimental.internal_kv:_internal_kv_get")
+kv_put = Lazy[Callable[..., bool]]("ray.experimental.internal_kv:_internal_kv_put")
+kv_client = Lazy[Callable[[], Any]]("ray.experimental.internal_kv:internal_kv_get_gcs_client")
+
+# The source of `serve.status()`, which leaves out the replicas' nodes and labels, and the address that the proxy listens on.
+serve_client = Lazy[Callable[..., Any]]("ray.serve.context:_get_global_client")
+
+# Serve records this tag at the head when a response is first passed on, even without usage statistics, and all routers wait meanwhile.
+# Recorded at the start, it lets a dispatcher's first job run without the head.
+passed_response_tag = Lazy[Any]("ray.serve._private.usage:ServeUsageTag.DEPLOYMENT_HANDLE_TO_OBJECT_REF_API_USED")
+
+# Returns a call as a replica took it. Its end can be awaited without fetching its result, which a public `await` would do.
+accepted_call = "_fetch_future_result_async"
+
+# The attribute of a replica's context that has its `user_config`. In public it comes only after the constructor has loaded the weights.
+deployment_config = "_deployment_config"
+
+# The key and namespace of the dashboard's address. Where it is missing, Ray Train waits 40 s for it, again and again.
+dashboard_key = "dashboard"
+
+# The logger that reports the dashboard's port as taken, which `local_cluster.without_dashboard` intends.
+services_logger = "ray._private.services"
+
+# What Serve's controller puts around a deployment's and an application's policy: bounds and delays. The benchmark simulates with them.
+wrap_policy = Lazy[Callable[[Any], Any]]("ray.serve.autoscaling_policy:_apply_autoscaling_config")
+wrap_application_policy = Lazy[Callable[[Any], Any]]("ray.serve.autoscaling_policy:_apply_app_level_autoscaling_config")
