@@ -52,6 +52,8 @@ def look(open_page: Open, server: Server) -> Any:
 
     def look(found: Analytics = FOUND, **window: Any) -> Any:
         server.answers[ROUTE] = figures(found)
+        served = {"ltx2": {"status": "RUNNING", "stages": [{"name": "text_encoder"}, {"name": "denoiser"}]}}
+        server.answers["GET /v1/graph"] = json_answer({"families": served, "jobs": {"queued": 0, "in_progress": 0}})
         page = open_page(server.url, **window)
         page.get_by_role("link", name="Analytics").click()
         return page
