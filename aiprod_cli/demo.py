@@ -7,6 +7,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from tempfile import NamedTemporaryFile, TemporaryDirectory
 
+from aiprod_cli.exits import group
 from aiprod_cli.local_server import CONFIG, free_port, running_server
 from aiprod_cli.terminal import Terminal, job_progress, startup_progress, summary
 from aiprod_client.client import Client
@@ -37,6 +38,7 @@ def make_demo() -> None:
 
 
 if __name__ == "__main__":
-    from aiprod_cli.main import app
-
+    app = group("aiprod", help="Make demo.mp4.")  # which turns errors into messages and exit codes
+    app.callback()(lambda: None)
+    app.command("demo")(make_demo)
     app(["demo"])

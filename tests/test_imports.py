@@ -3,7 +3,10 @@
 import json
 import subprocess
 import sys
+from graphlib import TopologicalSorter
 from pathlib import Path
+
+import grimp
 
 from tests.bodies import image_url, picture
 
@@ -42,3 +45,11 @@ def test_only_stages_load_torch(tmp_path: Path) -> None:
     """Each module is imported after those that it needs."""
     body = json.dumps({"prompt": "a red ball", "input_reference": image_url(picture())})
     subprocess.run([sys.executable, "-c", SCRIPT, " ".join(PLANNING), " ".join(SERVING), str(tmp_path), body], check=True)
+
+
+def test_no_modules_import_each_other_in_a_circle() -> None:
+    """Imports inside functions count too."""
+    graph = grimp.build_graph("aiprod_cli", "aiprod_capacity", "aiprod_client", "deployments", "aiprod_components", cache_dir=None)
+    assert (
+        len(list(TopologicalSorter({name: graph.find_modules_directly_imported_by(name) for name in graph.modules}).static_order())) > 400
+    )

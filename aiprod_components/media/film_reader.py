@@ -21,7 +21,7 @@ from aiprod_components.errors import InvalidMediaError
 from aiprod_components.media.colour_tags import HDR_LIGHT
 from aiprod_components.media.colours import as_shown
 from aiprod_components.media.frame_picker import as_picture, pick_nearest, turn_upright
-from aiprod_components.media.sandbox_child import Answer
+from aiprod_components.media.sandbox_pictures import Answer
 from aiprod_components.media.sound_probe import PCM_CODECS, SOUND_CODECS, find_sound, timed_frames
 from aiprod_components.media.video_probe import (
     DECODERS,

@@ -5,41 +5,12 @@ It imports everything first, then gives up its rights, reports that it is ready,
 
 import os
 from collections.abc import Callable, Iterator
-from typing import Any, NamedTuple
+from typing import Any
 
 from aiprod_components.errors import InvalidMediaError
 from aiprod_components.media.confine import confine
-from aiprod_components.media.picture_decoder import MAX_PIXELS_TOGETHER, decode_picture, fit_picture
 from aiprod_components.media.sandbox_messages import MAX_ERROR, receive, send
-
-Answer = tuple[dict[str, Any], bytes]
-
-
-class Upload(NamedTuple):  # no dataclass: their module takes a third of the child's start to load
-    """The bytes of a task, and the name of the request's field they came in."""
-
-    data: bytes
-    field: str
-
-
-class PictureReaders:
-    """One method for each kind of task. They raise InvalidMediaError, or MemoryError at the limit."""
-
-    def __init__(self) -> None:
-        self._pixels = 0  # of all pictures checked so far
-
-    def check_picture(self, upload: Upload) -> Iterator[Answer]:
-        image = decode_picture(upload.data, field=upload.field, most=MAX_PIXELS_TOGETHER - self._pixels)
-        self._pixels += image.width * image.height
-        yield {}, b""
-
-    def read_picture(self, upload: Upload, *, height: int, width: int) -> Iterator[Answer]:
-        image = decode_picture(upload.data, field=upload.field)
-        yield {}, fit_picture(image, height=height, width=width).tobytes()
-
-    def read_whole_picture(self, upload: Upload) -> Iterator[Answer]:
-        image = decode_picture(upload.data, field=upload.field)
-        yield {"height": image.height, "width": image.width}, image.tobytes()
+from aiprod_components.media.sandbox_pictures import Answer, PictureReaders, Upload
 
 
 def serve(*, cpu_seconds: int, memory_bytes: int, only_pictures: bool = False) -> None:

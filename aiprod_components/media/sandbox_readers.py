@@ -7,7 +7,7 @@ from av.audio.frame import AudioFrame
 
 from aiprod_components.media.film_reader import decode_film_sound, pick_film_frames, watch_film
 from aiprod_components.media.frame_picker import pick_frames
-from aiprod_components.media.sandbox_child import Answer, PictureReaders, Upload
+from aiprod_components.media.sandbox_pictures import Answer, PictureReaders, Upload
 from aiprod_components.media.sound_probe import SAMPLE_BYTES, decode_sound, measure_sound, measure_sound_of_video
 from aiprod_components.media.video_probe import measure_video
 

@@ -16,7 +16,8 @@ from deployments.jobs.threads import in_database_thread
 from deployments.outgoing import Outgoing
 from deployments.telemetry import span_names
 from deployments.telemetry.logs import logger
-from deployments.telemetry.traces import Span, TraceContext, is_recorded, record
+from deployments.telemetry.spans import Span, TraceContext
+from deployments.telemetry.traces import is_recorded, record
 
 log = logger(__name__)
 

@@ -5,7 +5,8 @@ from collections.abc import Sequence
 
 from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, Claim, Job
 from deployments.telemetry import span_names
-from deployments.telemetry.traces import Span, TraceContext, attempt_context, is_recorded, job_context, record
+from deployments.telemetry.spans import Span, TraceContext
+from deployments.telemetry.traces import attempt_context, is_recorded, job_context, record
 
 LOST = "lost"  # the outcome of an attempt whose job another dispatcher has
 

@@ -14,7 +14,7 @@ from deployments.telemetry.logs import logger
 from deployments.telemetry.span_names import ERROR, SERVICE
 
 if TYPE_CHECKING:
-    from deployments.telemetry.traces import Span, TraceContext
+    from deployments.telemetry.spans import Span, TraceContext
 
 log = logger(__name__)
 

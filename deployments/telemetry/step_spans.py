@@ -8,7 +8,8 @@ from typing import Any
 
 from aiprod_components.plan import Work
 from deployments.telemetry import span_names
-from deployments.telemetry.traces import Span, TraceContext, is_recorded, record
+from deployments.telemetry.spans import Span, TraceContext
+from deployments.telemetry.traces import is_recorded, record
 
 Mark = tuple[int, int, int, float]  # first and last of some denoising steps, number of all, time
 

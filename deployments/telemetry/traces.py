@@ -4,61 +4,16 @@ The ids of a job's span and of its attempts' spans are derived from the row, not
 adds to the same trace, and the job's own span is written once, at its end. OpenTelemetry's context managers could do neither.
 """
 
-import hashlib
 import secrets
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any
 
-from opentelemetry.trace import format_span_id, format_trace_id, get_current_span
-from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
-
 from deployments.telemetry.span_export import exporter
-
-
-@dataclass(frozen=True)
-class TraceContext:
-    """The ids of a span, for its children. Spans that are not `sampled` are not exported."""
-
-    trace_id: str
-    span_id: str
-    sampled: bool
-
-    @classmethod
-    def parse(cls, header: str | None) -> "TraceContext | None":
-        """Read a traceparent header. Return None if it is missing or invalid; the caller then starts a new trace, as W3C recommends."""
-        found = get_current_span(TraceContextTextMapPropagator().extract({"traceparent": header or ""})).get_span_context()
-        return cls(format_trace_id(found.trace_id), format_span_id(found.span_id), found.trace_flags.sampled) if found.is_valid else None
-
-    @classmethod
-    def new(cls, *, sampled: bool) -> "TraceContext":
-        return cls(secrets.token_hex(16), secrets.token_hex(8), sampled)
-
-    def child(self, *names: object) -> "TraceContext":
-        """Return the context of a child span. The same names always give the same id; without names it is random."""
-        span_id = hashlib.sha256("/".join(map(str, (self.span_id, *names))).encode()).hexdigest()[:16] if names else secrets.token_hex(8)
-        return TraceContext(self.trace_id, span_id, self.sampled)
-
-    def __str__(self) -> str:
-        return f"00-{self.trace_id}-{self.span_id}-{'01' if self.sampled else '00'}"
-
-
-@dataclass(frozen=True)
-class Span:
-    """A finished operation. `start` and `end` are in seconds since 1970; `error` is the error's type or code."""
-
-    name: str
-    context: TraceContext
-    parent: TraceContext | None
-    start: float
-    end: float
-    attributes: Mapping[str, Any] = field(default_factory=dict)
-    events: Sequence[tuple[str, float]] = ()
-    error: str | None = None
-    kind: str = "internal"
+from deployments.telemetry.spans import Span, TraceContext
 
 
 def record(span: Span) -> None:

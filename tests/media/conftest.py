@@ -8,7 +8,7 @@ import pytest
 
 from aiprod_components.media import footage, pictures, sounds, uploads
 from aiprod_components.media.sandbox import Answers, Task
-from aiprod_components.media.sandbox_child import Upload
+from aiprod_components.media.sandbox_pictures import Upload
 from aiprod_components.media.sandbox_readers import Readers
 
 

@@ -4,7 +4,8 @@ import pytest
 from opentelemetry.semconv._incubating.attributes import gen_ai_attributes
 
 from deployments.telemetry import span_names
-from deployments.telemetry.traces import TraceContext, answering, attempt_context, current, job_context
+from deployments.telemetry.spans import TraceContext
+from deployments.telemetry.traces import answering, attempt_context, current, job_context
 
 TRACE, SPAN = "4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7"
 

@@ -16,7 +16,8 @@ from deployments.dispatcher import retry_rules
 from deployments.jobs.records import COMPLETED
 from deployments.telemetry import span_export, span_names
 from deployments.telemetry.span_export import exporter, flush
-from deployments.telemetry.traces import Span, TraceContext, record
+from deployments.telemetry.spans import Span, TraceContext
+from deployments.telemetry.traces import record
 from tests.deployments.stages_here import Stages, ask, claim_nothing, ended, working
 
 CONTEXT = TraceContext.new(sampled=True)

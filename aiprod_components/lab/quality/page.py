@@ -138,6 +138,13 @@ Things that bounce: the moments at which the judge sees them touch the floor, ag
 | a bounce is | clips | bounces | within a frame | median error in frames |
 | --- | --- | --- | --- | --- |
 | {name} | {clips} | {bounces} | {within_a_frame:.1%} | {median_error:.2f} |""",
+    "samplers": """## Samplers ({clips} drafts)
+
+The error is the root mean square distance from Heun in 100 steps.
+
+| sampler | steps | network calls | error | attributes legible | attributes right |
+| --- | --- | --- | --- | --- | --- |
+| {name[0]} | {name[1]} | {network_calls} | {error:.4f} | {attributes_legible:.1%} | {attributes_right:.1%} |""",
     "schedulers": """## Schedulers (Euler, {clips} drafts)
 
 The error is the root mean square distance from Heun in 100 steps.
@@ -185,6 +192,7 @@ CONTROLS = {
 }
 # The rows of a section by name, where there are several.
 ROWS: dict[str, Callable[[Figures], dict[Any, Figures]]] = {
+    "samplers": lambda figures: _by_steps(figures["samplers"]),
     "schedulers": lambda figures: _by_steps(figures["schedulers"]),
     "distances": lambda figures: figures,
     "guiders": lambda figures: figures["settings"],

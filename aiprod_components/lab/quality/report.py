@@ -27,7 +27,7 @@ from aiprod_components.lab.quality.examiner import (
 )
 from aiprod_components.lab.quality.page import render_page, sheet_files
 from aiprod_components.lab.quality.pipelines import canny, chained, flow_errors, keyframes, upsamplers
-from aiprod_components.lab.quality.sampling import guider_table, language_table, schedule_table
+from aiprod_components.lab.quality.sampling import guider_table, language_table, sampler_table, schedule_table
 from aiprod_components.lab.quality.sound import sound_in_time, sound_reconstruction
 from aiprod_components.lab.world.scenes import SceneMix
 from aiprod_components.miniature import SHIPPED_WEIGHTS
@@ -65,6 +65,7 @@ MEASURES: dict[str, tuple[int, Callable[..., Figures | tuple[Figures, list[Sampl
     "chained": (8, chained),
     "audio_vae": (1, sound_reconstruction),
     "sound": (2, sound_in_time),
+    "samplers": (5, sampler_table),
     "schedulers": (5, schedule_table),
     "guiders": (5, guider_table),
     "upsamplers": (4, upsamplers),

@@ -1,4 +1,4 @@
-"""Compare schedulers, guidance and languages on drafts of held-out prompts.
+"""Compare samplers, schedulers, guidance and languages on drafts of held-out prompts.
 
 Only stage 1 runs, at half the size. Prompts and initial noise are the same for every setup.
 """
@@ -9,7 +9,7 @@ import torch
 from jaxtyping import Float, UInt8
 from torch import Tensor
 
-from aiprod_components.calls import Denoise, EncodePrompt, Guidance, LoraUse, Projection, Sampling
+from aiprod_components.calls import EVALUATIONS, Denoise, EncodePrompt, Guidance, LoraUse, Projection, Sampling
 from aiprod_components.diffusion.schedulers import SCHEDULERS
 from aiprod_components.lab.dataset import clips_of
 from aiprod_components.lab.quality.examiner import (
@@ -31,6 +31,8 @@ BATCH = 12  # drafts at a time
 REFERENCE_SAMPLER, REFERENCE_STEPS = "heun", 100
 GUIDED_STEPS = 30
 SCHEDULED_STEPS = (10, 30)
+BUDGETS = (12, 20, 40, 80)  # network calls per draft, counting each pass of guidance
+FRESH_NOISE = ("euler_ancestral",)  # these samplers add noise, so they do not converge to the reference
 SKIPPING = Guidance(stg_scale=1.0, stg_blocks=(0,))  # of the miniature's blocks, the first is the best to skip
 # The authors' parameters: no component along the prediction, and negative momentum. The guidance is about 0.1 to 0.4 at high noise.
 PROJECTION = Projection(parallel=0.0, threshold=0.05, momentum=-0.5)
@@ -74,6 +76,9 @@ class Drafts:
         self._prompts = [encoder.run(EncodePrompt(caption.text, ""), NoProgress()) for caption in self._captions]
         self._latents = dict[Setup, Float[Tensor, "N C T H W"]]()
 
+    def network_calls(self, setup: Setup) -> int:
+        return self._sampling(setup, seed=0).network_calls
+
     def latents(self, setup: Setup) -> Float[Tensor, "N C T H W"]:
         """Return the drafts before decoding, each made once. The number of a prompt is the seed of its noise."""
         if setup not in self._latents:
@@ -92,7 +97,7 @@ class Drafts:
         figures = summarize([judge_clip(clip, caption) for clip, caption in zip(frames, self._captions, strict=True)])
         truth = clips_of(self._scenes, num_frames=NUM_FRAMES, size=DRAFT_SIZE)
         return {
-            "network_calls": self._sampling(setup, seed=0).network_calls,
+            "network_calls": self.network_calls(setup),
             **{name: figures[name] for name in SHARES},
             "saturation": round(saturation(frames) / saturation(truth), 4),
         }
@@ -111,6 +116,16 @@ class Drafts:
 def saturation(frames: UInt8[Tensor, "N F Y X 3"]) -> float:
     """Return the mean difference between a pixel's strongest and weakest channel."""
     return float((frames.amax(dim=-1) - frames.amin(dim=-1)).float().mean())
+
+
+def sampler_table(examiner: Examiner, *, count: int) -> Figures:
+    """Compare the deterministic samplers at the numbers of steps whose network calls are closest to each budget."""
+    drafts, rows = Drafts(examiner, count=count), dict[str, Figures]()
+    for name in (name for name in EVALUATIONS if name not in FRESH_NOISE):
+        setups = [Setup(drafts.guidance, steps, name) for steps in range(1, REFERENCE_STEPS + 1)]
+        chosen = [min(setups, key=lambda setup, budget=budget: abs(drafts.network_calls(setup) - budget)) for budget in BUDGETS]
+        rows[name] = {str(setup.steps): drafts.compare(setup) for setup in chosen}
+    return {"clips": count, "samplers": rows}
 
 
 def schedule_table(examiner: Examiner, *, count: int) -> Figures:

@@ -1,0 +1,35 @@
+"""What the sandbox's child does for pictures, for which it needs no FFmpeg."""
+
+from collections.abc import Iterator
+from typing import Any, NamedTuple
+
+from aiprod_components.media.picture_decoder import MAX_PIXELS_TOGETHER, decode_picture, fit_picture
+
+Answer = tuple[dict[str, Any], bytes]
+
+
+class Upload(NamedTuple):  # no dataclass: their module takes a third of the child's start to load
+    """The bytes of a task, and the name of the request's field they came in."""
+
+    data: bytes
+    field: str
+
+
+class PictureReaders:
+    """One method for each kind of task. They raise InvalidMediaError, or MemoryError at the limit."""
+
+    def __init__(self) -> None:
+        self._pixels = 0  # of all pictures checked so far
+
+    def check_picture(self, upload: Upload) -> Iterator[Answer]:
+        image = decode_picture(upload.data, field=upload.field, most=MAX_PIXELS_TOGETHER - self._pixels)
+        self._pixels += image.width * image.height
+        yield {}, b""
+
+    def read_picture(self, upload: Upload, *, height: int, width: int) -> Iterator[Answer]:
+        image = decode_picture(upload.data, field=upload.field)
+        yield {}, fit_picture(image, height=height, width=width).tobytes()
+
+    def read_whole_picture(self, upload: Upload) -> Iterator[Answer]:
+        image = decode_picture(upload.data, field=upload.field)
+        yield {"height": image.height, "width": image.width}, image.tobytes()
