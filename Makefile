@@ -8,7 +8,7 @@ DEVELOPMENT := $(VENV)/.development
 # By the environment, so that it counts for build tools too; newer pips have a variable of their own for those.
 INSTALL := PIP_CONSTRAINT=constraints.txt PIP_BUILD_CONSTRAINT=constraints.txt $(BIN)/pip install --disable-pip-version-check -qq --editable
 
-.PHONY: venv help demo serve check test test-slow test-cluster test-central faults faults-cluster loadtest bench quality lock clean
+.PHONY: venv help demo serve check docs test test-slow test-cluster test-central faults faults-cluster loadtest bench quality lock clean
 
 venv: $(DEVELOPMENT)  ## install everything into .venv, developers' tools included
 	@echo "$(VENV) is ready; next: make serve (make help lists the rest), or: source $(BIN)/activate && aiprod --help"
@@ -34,11 +34,14 @@ demo: $(RUNTIME)  ## start the graph, make demo.mp4 over HTTP, stop the graph
 serve: $(RUNTIME)  ## serve on http://127.0.0.1:8000 until Ctrl-C
 	$(BIN)/aiprod serve
 
-check: $(DEVELOPMENT)  ## linter, formatter, type checker and import rules
+check: docs  ## linter, formatter, type checker, import rules and the manual
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/pyright
 	$(BIN)/lint-imports
+
+docs: $(DEVELOPMENT)  ## build the manual as a site: build/site/index.html
+	$(BIN)/mkdocs build --strict
 
 test: $(DEVELOPMENT)  ## the tests; no GPU needed
 	$(BIN)/pytest -n 3

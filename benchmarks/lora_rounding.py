@@ -2,7 +2,7 @@
 
 python -m benchmarks.lora_rounding
 
-Prints the table of docs/ltx2.md. The layer is 1024 x 1024 with normal weights of deviation 0.02, and the LoRA is random, of rank 16. A cell
+Prints a table. The layer is 1024 x 1024 with normal weights of deviation 0.02, and the LoRA is random, of rank 16. A cell
 has the share of the change that is kept, and the distance from the exact sum as a share of the weights' norm.
 Then it times the fusion of one layer of LTX-2's size, with a LoRA of the published rank.
 """

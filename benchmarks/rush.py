@@ -91,7 +91,7 @@ def _whole_pipelines() -> Iterator[Ask]:
 
 @contextmanager
 def _graph(*, is_tuned: bool) -> Iterator[Ask]:
-    """Run serve_config.yaml, on all cores or tuned for many videos as in docs/operations.md."""
+    """Run serve_config.yaml, on all cores or tuned for many videos as in docs/performance.md."""
     config = yaml.safe_load((ROOT / "serve_config.yaml").read_text(encoding="utf-8"))
     for deployment in config["applications"][0]["deployments"]:
         if "user_config" in deployment:

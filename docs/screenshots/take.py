@@ -1,4 +1,4 @@
-"""a server's address -> progress.png beside this file
+"""a server's address -> playground.png beside this file
 
     python docs/screenshots/take.py http://127.0.0.1:8000
 
@@ -8,14 +8,13 @@ It makes a few videos there. Chromium is found as the playground's tests find it
 import argparse
 import io
 import os
-import re
 import shutil
 from pathlib import Path
 
 from PIL import Image
 from playwright.sync_api import Browser, Page, expect, sync_playwright
 
-PICTURE = Path(__file__).with_name("progress.png")
+PICTURE = Path(__file__).with_name("playground.png")
 MOST_BYTES = 200_000
 WAIT = 300_000  # ms, for a video
 PROMPTS = (
@@ -24,7 +23,7 @@ PROMPTS = (
     "a big orange ball moves right slowly on a navy background",
     "a big pink ring moves up slowly on a black background",
 )
-SHOWN = "a big yellow ball orbits slowly on a black background"
+SHOWN = "a big red ball bounces on a navy background"
 
 
 def main() -> None:
@@ -41,16 +40,18 @@ def main() -> None:
 def photograph(browser: Browser, server: str) -> None:
     page = browser.new_page(viewport={"width": 1360, "height": 900}, color_scheme="dark")
     page.goto(server)
-    for prompt in PROMPTS:
-        ask_for(page, prompt)
+    for seed, prompt in enumerate(PROMPTS, start=4):
+        ask_for(page, prompt, seed=seed)
     expect(page.locator(".card.completed")).to_have_count(len(PROMPTS), timeout=WAIT)
-    ask_for(page, SHOWN)
+    ask_for(page, SHOWN, seed=3)
+    expect(page.locator(".card.completed")).to_have_count(len(PROMPTS) + 1, timeout=WAIT)
+    expect(page.locator("video[controls]")).not_to_have_js_property("currentTime", 0, timeout=WAIT)
     page.evaluate("scrollTo(0, 0)")
-    expect(page.locator(".progress .state")).to_contain_text(re.compile(r"step 2\d"), timeout=WAIT)  # of 30
     save(page)
 
 
-def ask_for(page: Page, prompt: str) -> None:
+def ask_for(page: Page, prompt: str, *, seed: int) -> None:
+    page.get_by_label("Seed").fill(str(seed))
     page.get_by_label("What should happen?").fill(prompt)
     page.get_by_role("button", name="Create video").click()
     expect(page.locator(".panel > .prompt")).to_have_text(prompt, timeout=WAIT)

@@ -550,7 +550,7 @@ def test_a_spare_pod_allows_an_eviction_only_when_it_is_ready(serving: StandInKu
 def test_the_commands_of_the_page_empty_a_node_with_protected_pods(serving: StandInKubeRay, tmp_path: Path) -> None:
     elsewhere = serving.start_pod("aiprod-a", "flow", node=OTHER_NODE)
     protect(serving, head=1, cpu=1, denoise=1)
-    (commands,) = re.findall(r"```\n(kubectl cordon .*?)```", PAGE.read_text(encoding="utf-8"), re.DOTALL)
+    (commands,) = re.findall(r"```sh\n(kubectl cordon .*?)```", PAGE.read_text(encoding="utf-8"), re.DOTALL)
     script = commands.replace("-n aiprod", f"-n {serving.namespace}").replace("NODE", NODE)
     for pod in serving.plane.get("/api/v1/pods")["items"]:  # those that other tests have left on the node
         if pod["metadata"]["namespace"] != serving.namespace:

@@ -15,7 +15,7 @@ from aiprod_components.models.networks import NETWORKS
 
 
 def parameters_on_paper(config: BackboneConfig) -> int:
-    """The count worked out in docs/parameters.md, term by term."""
+    """The count worked out on paper, term by term."""
     w, c, e, head = config.width, config.latent_channels, config.text_width, config.width // config.heads
     feed_forward = (w * 4 * w + 4 * w) + (4 * w * w + w)
     table = 6 * w

@@ -1,0 +1,54 @@
+"""Run the commands of videos.md, and write the pictures that it shows: videos/NAME.png has frames of NAME.mp4.
+
+python docs/pictures.py http://127.0.0.1:8000
+"""
+
+import argparse
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import av
+import numpy as np
+from PIL import Image, ImageDraw
+
+DOCS = Path(__file__).parent
+FRAMES, GAP, WAVE = 7, 4, 32  # of a picture; pixels between two frames; the height of a waveform
+WITH_WAVEFORM = ("heard",)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description="Makes the pictures of docs/videos.md.")
+    parser.add_argument("server", help="such as http://127.0.0.1:8000")
+    path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
+    environment = os.environ | {"AIPROD_SERVER": parser.parse_args().server, "PATH": path}
+    page = (DOCS / "videos.md").read_text(encoding="utf-8")
+    with TemporaryDirectory() as folder:
+        subprocess.run(["sh", "-ec", "".join(re.findall(r"```sh\n(.*?)```", page, re.DOTALL))], cwd=folder, env=environment, check=True)
+        for name in re.findall(r"\]\(videos/(\w+)\.png\)", page):
+            picture = strip(Path(folder) / f"{name}.mp4", has_waveform=name in WITH_WAVEFORM)
+            picture.quantize(128, Image.Quantize.FASTOCTREE, dither=Image.Dither.NONE).save(DOCS / f"videos/{name}.png", optimize=True)
+
+
+def strip(video: Path, *, has_waveform: bool) -> Image.Image:
+    """Return evenly spaced frames side by side."""
+    with av.open(video) as container:
+        frames = [frame.to_image() for frame in container.decode(video=0)]
+    width, height = frames[0].size
+    picture = Image.new("RGB", (FRAMES * (width + GAP) - GAP, height + (WAVE if has_waveform else 0)), "white")
+    for place in range(FRAMES):
+        picture.paste(frames[round(place * (len(frames) - 1) / (FRAMES - 1))], (place * (width + GAP), 0))
+    if has_waveform:
+        with av.open(video) as container:
+            samples = np.abs(np.concatenate([frame.to_ndarray()[0] for frame in container.decode(audio=0)]))
+        for x, part in enumerate(np.array_split(samples / samples.max(), picture.width - width), start=width // 2):
+            middle, reach = height + WAVE / 2, float(part.max()) * (WAVE / 2 - 2)
+            ImageDraw.Draw(picture).line([(x, middle - reach), (x, middle + reach)], fill="teal")
+    return picture
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,79 @@
+# `make docs` builds the manual into build/site; `.venv/bin/mkdocs serve` shows it while you write.
+site_name: AIPROD
+site_dir: build/site
+strict: true
+use_directory_urls: false
+exclude_docs: |
+  *.py
+  __pycache__/
+hooks: [docs/site_links.py]
+watch: [README.md, ARCHITECTURE.md]
+
+validation:
+  omitted_files: warn
+  absolute_links: warn
+  unrecognized_links: warn
+  anchors: warn
+
+theme:
+  name: material
+  font: false  # no web fonts
+  features: [navigation.sections, navigation.footer, content.code.copy, search.highlight]
+  palette:
+    - {media: "(prefers-color-scheme: light)", scheme: default, primary: teal}
+    - {media: "(prefers-color-scheme: dark)", scheme: slate, primary: teal}
+
+markdown_extensions:
+  - pymdownx.highlight
+  - pymdownx.superfences
+  - toc: {permalink: true}
+
+nav:
+  - Get started:
+      - Quick start: index.md
+      - installing.md
+      - Status: status.md
+  - Guides:
+      - Make videos:
+          - videos.md
+          - Controls: controls.md
+          - judging.md
+          - playground.md
+          - client.md
+          - ComfyUI: comfyui.md
+      - Serve and train models:
+          - LTX-2: ltx2.md
+          - Other models of diffusers: models.md
+          - other-engines.md
+          - training.md
+      - Run a server:
+          - operations.md
+          - performance.md
+          - upgrades.md
+          - telemetry.md
+          - analytics.md
+      - Run a cluster:
+          - capacity.md
+          - scaling.md
+          - hosts.md
+          - kubernetes.md
+          - load-tests.md
+  - Reference:
+      - HTTP API: api.md
+      - grpc.md
+      - python.md
+      - commands.md
+      - config.md
+      - environment.md
+      - metrics.md
+      - runbook.md
+      - measurements.md
+      - speed.md
+      - quality.md
+  - Internals:
+      - architecture.md
+      - developing.md
+      - scheduling.md
+      - reliability.md
+      - ltx2-internals.md
+      - training-miniature.md
