@@ -11,6 +11,7 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Sequence
+from dataclasses import asdict
 from statistics import fmean
 from typing import Any
 
@@ -62,7 +63,7 @@ class Trial:
         psnr = [likeness(*pair) for pair in pairs if not torch.equal(*pair)]
         seconds, exact_seconds = (fmean(trial.metered["denoiser"].seconds) for trial in (self, exact))
         return {
-            "threshold": self.examiner.family.options.cache,
+            "threshold": asdict(self.examiner.family.options)["cache"],
             "skipped": {name: round(stage.passes[True] / stage.passes.total(), 4) for name, stage in self.metered.items()},
             "cpu_seconds": round(seconds, 3),
             "relative_seconds": round(seconds / exact_seconds, 3),

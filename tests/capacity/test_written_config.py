@@ -143,7 +143,7 @@ def test_families_that_share_their_deployments_are_sized_apart() -> None:
 
 def test_a_family_without_its_folder_is_planned_from_its_config() -> None:
     served = read_served(ROOT / "examples/ltx2/l4-h100.yaml")
-    assert served.absent == {"ltx2": "/models/LTX-2.3-distilled does not exist here; planned as LTX-2 2.3, distilled"}
+    assert served.absent == {"ltx2": "/models/LTX-2.3-distilled does not exist here; planned as LTX-2 2.3, distilled, bfloat16"}
     assert served.families["ltx2"].is_distilled and served.slots == 10
 
 

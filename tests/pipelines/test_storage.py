@@ -189,7 +189,14 @@ def test_what_no_code_understands_any_more_is_refused_by_name():
 WITHOUT_EFFECT = {
     **dict.fromkeys(("image", "first_frame_model", "quality_threshold")),
     **dict.fromkeys(("double_frame_rate", "enhance_prompt"), False),
-    **{"loras": [], "next_prompts": [], "extends": [], "camera": "auto", "best_of": 1, "output_format": "mp4", "height": 0, "width": 0},
+    "loras": [],
+    "next_prompts": [],
+    "extends": [],
+    "camera": "auto",
+    "best_of": 1,
+    "output_format": "mp4",
+    "height": 0,
+    "width": 0,
 }
 OF_SOUND = {"modality_guidance_scale": 1.0, "audio_guidance": {"scale": 1.0, "skip_scale": 0.0, "modality_scale": 1.0, "rescale": 0.0}}
 
