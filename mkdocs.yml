@@ -7,6 +7,7 @@ exclude_docs: |
   *.py
   __pycache__/
 hooks: [docs/site_links.py]
+extra_css: [site.css]
 watch: [README.md, ARCHITECTURE.md]
 
 validation:

@@ -207,7 +207,9 @@ def test_requests_for_large_models_run_against_the_api_with_tiny_folders_and_sta
 @pytest.mark.slow
 def test_the_page_on_training_runs_with_a_few_steps(run_page, tmp_path):
     write(tmp_path / "film.mp4", moving(33), heard=False)
-    run_page("training", more={"train": ["steps=4", "caption=a zorb", "samples.count=0"]})
+    (tmp_path / "clips").mkdir()
+    (tmp_path / "clips/film-0001.txt").write_text("a zorb moves right")  # in place of `aiprod data caption`
+    run_page("training", more={"train": ["steps=4", "samples.count=0"]})
 
 
 @pytest.mark.slow
