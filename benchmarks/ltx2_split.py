@@ -59,9 +59,8 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as folder:
         weights = make_folder(Path(folder) / "2.3", "2.3")
         make_lora(Path(folder) / "loras/distilled.safetensors", weights)
-        args = FamilyArgs.model_validate(
-            {"name": "ltx2", "weights": str(weights), "loras": f"{folder}/loras", "variant": "dev", "precision": "float32"}
-        )
+        given = {"name": "ltx2", "weights": str(weights), "loras": f"{folder}/loras", "variant": "dev", "precision": "float32"}
+        args = FamilyArgs.model_validate(given)
         measured = _measure(args, repeats=options.repeats)
     save("ltx2_split", {"repeats": options.repeats, "threads": 1, **measured}, packages=("ray", "torch", "diffusers", "transformers"))
     for name, figures in measured["requests"].items():
