@@ -42,7 +42,7 @@ def _option(name: str) -> Any:
     if name in REPEATED:
         written, text = REPEATED[name]
         return Annotated[list[str] | None, typer.Option(FLAGS[name], metavar=written, help=f"{text} Can be repeated.")]
-    text = re.sub(r"`(.*?)`", lambda quoted: FLAGS.get(quoted[1], quoted[1]), HELP[name])
+    text = re.sub(r"`(.*?)`", lambda quoted: FLAGS.get(quoted[1], quoted[1]), HELP.get(name, ""))
     return Annotated[Path | None if name in FILES else SETTINGS[name], typer.Option(FLAGS[name], help=text)]
 
 

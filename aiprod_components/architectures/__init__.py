@@ -60,11 +60,15 @@ def _architecture_for(name: str, given: Mapping[str, Any]) -> Architecture[Famil
     if found is None:
         raise UnknownModelError(f"model family {name!r} is unknown; the families are {', '.join(FAMILIES)}", field="model")
     own = found.options.names()
-    if unknown := next((option for option in given if option not in (*own, *found.extras)), None):
-        claimed = next((option for option in own if option in given), None)
-        raise ConfigError(found.refusal.format(option=unknown, name=name, options=", ".join(own), claimed=claimed))
+    claimed = next((option for option in own if option in given), "weights")
+    if unknown := [option for option in given if option not in (*own, *found.extras)]:
+        raise ConfigError(
+            "; ".join(found.refusal.format(option=each, name=name, options=", ".join(own), claimed=claimed) for each in unknown)
+        )
     if FAMILIES.get(name, found) is not found:
-        raise ConfigError(f"{name} is the name of a family that is served here; give this model a name of its own")
+        raise ConfigError(
+            f"{name} is the name of a family that has no option {claimed}; leave that out, or give the model a name of its own"
+        )
     if not NAME.fullmatch(name) or name in RESERVED:
         raise ConfigError(f"name {name!r} cannot be a model's; take small letters, digits, dots and dashes, such as wan-2.2")
     return found

@@ -56,9 +56,9 @@ def digest_of_file(file: Path) -> str:
 def sample_of_file(file: Path) -> str:
     """Hash a file of up to 16 MiB whole, and a larger one by samples, read once per process unless the file has changed since.
 
-    The samples are the header of a safetensors file, the first 4 KiB of each of its tensors, and 4 KiB of every 2 MiB. So every tensor
-    counts, and so does every change of a little more than 2 MiB in a row. A smaller change inside a large tensor can go unnoticed: to
-    read 80 GB of LTX-2 whole at every start would take longer than to load them.
+    The samples are the header of a safetensors file, the first 4 KiB of each of its tensors, and 4,096 or more blocks of 4 KiB
+    from all over it, at most 2 MiB apart. So every tensor counts, and so does every change of 2 MiB in a row. A smaller change inside a
+    large tensor can go unnoticed: to read 80 GB of LTX-2 whole at every start would take longer than to load them.
     """
     status = file.stat()
     return digest_of_file(file) if status.st_size <= WHOLE else _sample(file.resolve(), status.st_size, status.st_mtime_ns)
@@ -67,7 +67,7 @@ def sample_of_file(file: Path) -> str:
 @cache
 def _sample(file: Path, size: int, modified: int) -> str:
     header, tensors = _read_header(file, size)
-    places = sorted({*range(0, size, STRIDE), *tensors, size - BLOCK})
+    places = sorted({*range(0, size, min(size // (WHOLE // BLOCK), STRIDE)), *tensors, size - BLOCK})
 
     def read(share: int) -> bytes:
         digest = hashlib.sha256()

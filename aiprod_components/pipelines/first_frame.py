@@ -4,11 +4,11 @@ from collections.abc import Mapping
 
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
-from aiprod_components.pipelines import default_pipeline, fields_of, parse_request
+from aiprod_components.pipelines import PIPELINES, default_pipeline, parse_request
 from aiprod_components.pipelines.camera import cameras_of
 from aiprod_components.pipelines.field_types import FirstFrame
 from aiprod_components.pipelines.fitting import nearest_size
-from aiprod_components.pipelines.mixins import FromPicture, WithCamera
+from aiprod_components.pipelines.mixins import FromPicture, WithCamera, WithFormat
 from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.plan import Plan, begin_with
 from aiprod_components.values import Picture
@@ -37,7 +37,7 @@ def plan_video(request: VideoRequest, *, family: Family, families: Mapping[str, 
 
 def makes_stills(family: Family) -> bool:
     """Return whether a model makes pictures from text alone."""
-    return not family.required_fields and "output_format" in fields_of(default_pipeline(family), family)
+    return not family.required_fields and issubclass(PIPELINES[default_pipeline(family)], WithFormat)
 
 
 def _still(request: FromPicture, family: Family) -> VideoRequest:

@@ -7,7 +7,7 @@ whose `title` labels it in the form. gRPC (`settings`), the client (`more`) and 
 from collections.abc import Sequence
 from dataclasses import replace
 from itertools import pairwise
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Literal
 
 from pydantic import Field
 
@@ -159,6 +159,12 @@ class WithCamera(WithLoras, frozen=True):
 
     def camera_lora(self, named: Sequence[LoraFile], family: Family) -> LoraFile | None:
         return choose_camera(self.camera, prompt=self.prompt, named=named, family=family)
+
+
+class AsMp4(Sized, frozen=True):
+    """The result is always an mp4, which a request may say: the command line does, for `-o NAME.mp4`."""
+
+    output_format: Literal["mp4"] = Field(default="mp4", description="Always mp4.")
 
 
 class WithFormat(Sized, frozen=True):

@@ -11,7 +11,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import FLOW, Family
 from aiprod_components.media.footage import check_length, probe_footage
 from aiprod_components.pipelines.field_types import Prompt, Reference
-from aiprod_components.pipelines.mixins import Sized
+from aiprod_components.pipelines.mixins import AsMp4
 from aiprod_components.pipelines.retake import shape_of_reference
 from aiprod_components.pipelines.video_request import MAX_SEED
 from aiprod_components.plan import PlanBuilder, Ref
@@ -23,7 +23,7 @@ if TYPE_CHECKING:  # so that planning does not load torch
 PIXELS_AT_ONCE = 2**25  # in the frames of a step, whose result then has 128 MB at most
 
 
-class OpticalFlow(Sized, frozen=True):
+class OpticalFlow(AsMp4, frozen=True):
     """The motion of a video as colours: the hue is the direction, the brightness the speed."""
 
     refines: ClassVar[bool] = False

@@ -7,7 +7,7 @@ from pydantic import Field
 
 from aiprod_components.calls import RequestVideo
 from aiprod_components.families.base import Family
-from aiprod_components.pipelines.mixins import FromPicture, Prompted
+from aiprod_components.pipelines.mixins import AsMp4, FromPicture, Prompted
 from aiprod_components.pipelines.video_request import check_steps, check_text
 from aiprod_components.plan import PlanBuilder
 
@@ -15,7 +15,7 @@ from aiprod_components.plan import PlanBuilder
 BLANK = " "
 
 
-class Remote(FromPicture, Prompted, frozen=True):
+class Remote(AsMp4, FromPicture, Prompted, frozen=True):
     """Text (and a first frame) to a video, as the server of the model makes it."""
 
     refines: ClassVar[bool] = False

@@ -219,12 +219,24 @@ def _stage_faults(application: Mapping[str, Any], family: Family) -> Iterator[st
                 with_weights(family, stage, Path(weights))
             except AiprodError as error:
                 yield f"{at}.user_config.weights: {error.message}"
+        if (deployment.get("autoscaling_config") or {}).get("min_replicas") == 0 and (fault := _damage(family, stage)):
+            yield f"{at}: {fault}"
         if stage != "text_encoder" and (deployment.get("user_config") or {}).get("prompts"):
             yield f"{at}.user_config.prompts: this stage encodes no prompts; move them to text_encoder"
         if len(deployment.get("placement_group_bundles") or []) > 1 and (fault := family.sharing_fault(stage)):
             yield f"{at}: {fault}"
         if _may_have_several(deployment) and (fault := family.replicas_fault(stage)):
             yield f"{at} may have several replicas, and {fault}; set num_replicas: 1"
+
+
+def _damage(family: Family, stage: str) -> str | None:
+    """Say what is wrong with the files of a stage that may start only with its first call, by their headers."""
+    try:
+        for network in filter(family.has, family.networks_of(stage)):
+            family.describe(network, family.folder_of(network))
+    except AiprodError as error:
+        return error.message
+    return None
 
 
 def _may_have_several(deployment: Mapping[str, Any]) -> bool:

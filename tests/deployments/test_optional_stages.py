@@ -1,6 +1,8 @@
 """a language model's folder in a family's args -> a deployment more; without one, none, and a config that says so"""
 
 import asyncio
+import os
+import shutil
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -9,6 +11,7 @@ import yaml
 
 from aiprod_components.calls import EnhancePrompt
 from aiprod_components.errors import ConfigError
+from aiprod_components.miniature import SHIPPED_WEIGHTS
 from deployments.config.settings import FamilyArgs
 from deployments.dispatcher import plan_runner as runner
 from deployments.dispatcher.plan_runner import find_stages
@@ -104,3 +107,10 @@ def test_an_enhanced_prompt_travels_from_replica_to_replica(monkeypatch):
     sealed = asyncio.run(replica.run(Order("enhanced", EnhancePrompt("ein Ball"))))
     assert sealed.open() == "ein Ball!" and type(sealed.open()) is str
     assert [(receipt["step"], receipt["text"]) for receipt in sealed.receipts] == [("enhanced", "ein Ball!")]
+
+
+def test_damaged_weights_of_a_stage_that_starts_with_its_first_call_are_refused_at_the_start(tmp_path):
+    weights = shutil.copytree(SHIPPED_WEIGHTS, tmp_path / "weights", ignore=shutil.ignore_patterns("loras"))
+    os.truncate(weights / "raft.safetensors", 5000)
+    with pytest.raises(ConfigError, match=r"miniature.optical_flow: .*raft.safetensors"):
+        checked(tmp_path, args={"weights": str(weights)}, deployments=[])

@@ -76,3 +76,7 @@ def test_a_family_without_weights_for_it_has_everything_else():
     assert (family.warning, default_pipeline(family)) == (None, default_pipeline(FAMILY))
     with pytest.raises(InvalidRequestError, match="weights of raft, which miniature lacks; convert torchvision's"):
         parse_request({"pipeline": "optical_flow", "reference_video": {"footage": CLIP}}, family=family).plan(family)
+
+
+def test_a_request_may_say_mp4_as_the_command_line_does_for_its_output() -> None:
+    assert calls_of(output_format="mp4") == calls_of()

@@ -151,7 +151,7 @@ class EngineClient:
         return form
 
     def _check(self, answer: httpx2.Response) -> None:
-        """Raise EngineError for an answer that is none."""
+        """Raise EngineError for a response other than 2xx."""
         name, status = self._family.name, answer.status_code
         if status in KEY_REFUSED:
             variable = self._family.options.key_variable
