@@ -87,7 +87,9 @@ def _command(command: Any, name: str) -> Iterator[str]:
         yield f"`{' '.join([name, *command.collect_usage_pieces(context)])}`"
         yield _prose(command.help or "")
     if records:
-        yield _table(("argument", "meaning"), ((f"`{option}`", _prose(meaning)) for option, meaning in records))
+        yield _table(
+            ("argument", "meaning"), ((f"`{option}`", _prose(meaning.replace(f"{DOCS.parent}/", ""))) for option, meaning in records)
+        )
     for part, each in sorted(inner.items()):
         yield from _command(each, f"{name} {part}")
 
@@ -125,7 +127,12 @@ def _model(title: str, model: type[BaseModel]) -> Iterator[str]:
 
 def _fields(schema: dict[str, Any], described: dict[str, str]) -> str:
     rows = [
-        (f"`{name}`", _type(field), "required" if name in schema.get("required", ()) else _default(field), _prose(meaning))
+        (
+            f"`{name}`",
+            _type(field),
+            "required" if name in schema.get("required", ()) else _default(field),
+            _prose(meaning.replace(f"{DOCS.parent}/", "")),
+        )
         for name, field in schema["properties"].items()
         for meaning in [field.get("description") or described.get(name, "See below." if "$ref" in str(field) else "")]
     ]

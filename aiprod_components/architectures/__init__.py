@@ -66,9 +66,7 @@ def _architecture_for(name: str, given: Mapping[str, Any]) -> Architecture[Famil
             "; ".join(found.refusal.format(option=each, name=name, options=", ".join(own), claimed=claimed) for each in unknown)
         )
     if FAMILIES.get(name, found) is not found:
-        raise ConfigError(
-            f"{name} is the name of a family that has no option {claimed}; leave that out, or give the model a name of its own"
-        )
+        raise ConfigError(f"{name} is the name of a family without option {claimed}; leave it out, or give the model a name of its own")
     if not NAME.fullmatch(name) or name in RESERVED:
         raise ConfigError(f"name {name!r} cannot be a model's; take small letters, digits, dots and dashes, such as wan-2.2")
     return found

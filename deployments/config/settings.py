@@ -111,7 +111,7 @@ class ApiArgs(_Strict):
     links            false: files go through the API instead of from the bucket; or the bucket's address for clients (https://HOST)
     keys             true: every request needs an API key
     allowed_origins  other sites whose pages may call the API from a browser, such as https://app.example; "*": any, which needs keys
-    rate             requests that one key may send (without keys: all clients together)
+    rate             requests that one key may send to each ingress replica (without keys: all clients together)
     retention_hours  how long finished videos are kept
     outgoing         whether requests may name URLs, of media and webhooks
     """

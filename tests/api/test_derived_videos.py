@@ -105,12 +105,3 @@ def test_an_extension_can_be_remixed(api: Api) -> None:
     api.finish(api.claim())
     remix = client.post(f"/v1/videos/{longer['id']}/remix", json={"prompt": "a star"}).json()
     assert (remix["prompt"], remix["num_frames"]) == ("a star", longer["num_frames"])
-
-
-def test_an_extension_can_be_remixed(api: Api) -> None:
-    client, source = api.client(), made(api, size="96x96", num_frames=33)
-    api.finish(api.claim())
-    longer = client.post("/v1/videos/extensions", json={"prompt": "a blue ball", "seconds": 1, "video": {"id": source["id"]}}).json()
-    api.finish(api.claim())
-    answer = client.post(f"/v1/videos/{longer['id']}/remix", json={"prompt": "a green ball"})
-    assert (answer.status_code, answer.json()["num_frames"]) == (200, longer["num_frames"])
