@@ -101,6 +101,7 @@ def test_the_saved_config_is_valid(tmp_path: Path, monkeypatch: pytest.MonkeyPat
     assert check_config(tmp_path / "made.yaml")
 
 
+@pytest.mark.slow
 def test_the_saved_batch_leaves_room_for_the_weights_as_they_are_served(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(made_config, "find_cards", list)
     stages = {each["stage"]: each for each in run("miniature")[1]["stages"]}

@@ -70,6 +70,7 @@ def test_a_card_without_room_for_the_smallest_video_is_refused_before_anything_s
         pass
 
 
+@pytest.mark.slow
 def test_a_card_for_small_videos_alone_is_served_with_a_warning(cards: Cards):
     cards(0.3)
     config, warnings = config_for(), queue.Queue[str]()

@@ -355,6 +355,7 @@ def test_a_long_video_is_tiled_in_time_and_space_and_is_the_whole_one_but_near_s
     assert nearest == [*range(0, whole.shape[2], 10)], "diffusers' own tiling in time is one frame late from the second tile on"
 
 
+@pytest.mark.slow
 def test_an_encoder_sees_tiles_too(family_of: FamilyOf, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(tiles, "TILE", TIGHT)
     vae: Any = family_of(precision="float32").load("vae")

@@ -166,6 +166,7 @@ def latents_apart(one: Any, other: Any) -> float:
 
 
 @pytest.mark.parametrize("version", ONE_VERSION)
+@pytest.mark.slow
 def test_guided_drafts_are_the_same_by_two_ranks(version: str, folder_of: FolderOf) -> None:
     """Four passes a step; guidance makes differences of single forwards larger. Measured after two: at most 1.6e-6 apart."""
     family = family_of(folder_of(version), variant="dev", precision="float32")

@@ -5,12 +5,14 @@ import pytest
 from aiprod_components.architectures.hf.options import PRECISIONS
 from aiprod_components.families.options import FLOAT8, PRODUCTS
 from aiprod_components.local import LocalStages
-from tests.ltx2.conftest import ONE_VERSION, FolderOf
+from tests.ltx2.conftest import FolderOf
 from tests.ltx2.desk import family_of
+from tests.ltx2.folders import VERSIONS
 from tests.small_videos import CPU, NEAR, distances, plan_small_video, run_steps
 
 
-@pytest.mark.parametrize("version", ONE_VERSION)
+@pytest.mark.parametrize("version", VERSIONS)
+@pytest.mark.slow
 def test_every_step_in_every_precision_is_near_that_of_the_wider_one(version: str, folder_of: FolderOf) -> None:
     families = {precision: family_of(folder_of(version), precision=precision) for precision in PRECISIONS}
     made = {precision: run_steps(plan_small_video(family), LocalStages(family, device=CPU)) for precision, family in families.items()}

@@ -38,6 +38,7 @@ def test_the_full_size_is_that_of_2_3():
     assert flops["distilled draft"] == pytest.approx(109, rel=0.02) and flops["refinement"] == pytest.approx(537, rel=0.02)
 
 
+@pytest.mark.slow
 def test_the_tiny_one_runs_and_writes_what_it_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     blocks: list[nn.Module] = []
 

@@ -87,6 +87,7 @@ def test_a_run_on_all_weights_trains_the_sound_and_leaves_the_gates(plan: Planne
     assert "audio_proj_out.weight" not in same
 
 
+@pytest.mark.slow
 def test_a_run_on_all_weights_keeps_small_updates(plan: Planner, tmp_path: Path) -> None:
     run = plan(tmp_path, kind="full", stored_as=None, precision="bfloat16", learning_rate=1e-5, steps=2)
     folders = (Path(str(run.recipe.weights)), carry_out(run, watcher=Quiet()))

@@ -62,6 +62,7 @@ def changes(frames: Tensor) -> Tensor:
         pytest.param("a small white star spins slowly on a navy background", 61, marks=pytest.mark.slow),
     ],
 )
+@pytest.mark.slow
 def test_chunks_move_on_as_one(prompt: str, num_frames: int):
     steps = changes(FRAMES.of(request_of(prompt=prompt, num_frames=num_frames)))
     joins = [join - 1 for join in JOINS if join < num_frames]

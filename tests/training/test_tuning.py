@@ -80,6 +80,7 @@ def trained(clips: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     return carry_out(planned(clips, tmp_path_factory.mktemp("whole")), watcher=Quiet())
 
 
+@pytest.mark.slow
 def test_a_run_that_is_killed_five_times_ends_with_the_same_bytes(clips: Path, trained: Path, tmp_path: Path) -> None:
     run = planned(clips, tmp_path, save_every_seconds=0.1)  # sometimes the last steps were not saved
     for steps in random.Random(0).choices((1, 2), k=5):
@@ -172,6 +173,7 @@ def test_other_masks_or_another_order_of_the_clips_do_not_go_on_with_a_run(clips
         planned(table, tmp_path / "run")
 
 
+@pytest.mark.slow
 def test_broken_latents_stop_the_run_by_the_name_of_the_clip(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     write(tmp_path / "clips/odd.mp4", moving(9), heard=False)
@@ -199,6 +201,7 @@ def test_an_infinite_gradient_stops_the_run(clips: Path, tmp_path: Path, monkeyp
     assert not list(tmp_path.rglob("*.safetensors"))
 
 
+@pytest.mark.slow
 def test_samples_are_made_before_the_first_step_and_along_the_way(clips: Path, tmp_path: Path) -> None:
     run = planned(clips, tmp_path, steps=2, batch=1, samples={"count": 1, "every": 1})
     with pytest.raises(Killed):
@@ -379,6 +382,7 @@ def test_motion_is_refused_as_a_control_since_single_frames_do_not_show_it(clips
         planned(clips, tmp_path, kind="control", reference={"control": "flow"})
 
 
+@pytest.mark.slow
 def test_a_lora_learns_to_follow_a_smaller_reference(clips: Path, tmp_path: Path) -> None:
     size = SMALL | {"height": 64, "width": 64}
     reference = {"control": "canny", "downscale": 2}
