@@ -6,9 +6,11 @@ from dataclasses import dataclass
 
 from tests.cluster.network import until
 from tests.cluster.nodes import Cluster
-from tests.cluster.trickle import Trickle
+from tests.cluster.trickle import LONG, Trickle
 
 STAGES = ("text_encoder", "denoiser", "upsampler", "refiner", "audio_decoder", "vae_decoder")
+# Progress is written twice a second, so a draft must last many times as long to be seen before it ends.
+HELD = LONG | {"size": "128x128", "num_frames": 17, "num_inference_steps": 100}
 
 
 @dataclass(frozen=True)
@@ -30,7 +32,7 @@ def process_of(stage, replicas):
 def hold_in_draft(trickle: Trickle, denoiser):
     """Return a job in whose draft the denoiser's process is stopped, however fast this machine is."""
     for _ in range(30):
-        job = trickle.start_draft()
+        job = trickle.start_draft(HELD)
         denoiser.suspend()
         time.sleep(1)  # for what it has reported to be written
         if trickle.sql(

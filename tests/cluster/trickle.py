@@ -99,11 +99,11 @@ class Trickle:
         self.ids.append(answer.json()["id"])
         return answer.json()["id"]
 
-    def start_draft(self, *, owner=""):
+    def start_draft(self, settings=LONG, *, owner=""):
         """Return a new job once the denoiser works on it, for a dispatcher on the host `owner`."""
         at_work = "SELECT owner FROM jobs WHERE id = %s AND progress->>'step' <> 'prompt'"
         for _ in range(30):
-            job = self.create(LONG)
+            job = self.create(settings)
             if until(lambda job=job: self.sql(at_work, job), "the denoiser works on a draft", pause=0.1)[0][0].startswith(owner):
                 return job
             until(lambda job=job: self.completed([job]), "the other dispatcher's job is completed")
