@@ -17,7 +17,7 @@ F = TypeVar("F")
 
 @dataclass(frozen=True)
 class Placement:
-    """Where a network keeps its weights while it is trained."""
+    """Says where a network keeps its weights while it is trained."""
 
     device: torch.device
     checkpointing: bool = False  # blocks are computed again in the backward pass
