@@ -6,11 +6,9 @@ from dataclasses import dataclass
 
 from tests.cluster.network import until
 from tests.cluster.nodes import Cluster
-from tests.cluster.trickle import LONG, Trickle
+from tests.cluster.trickle import Trickle
 
 STAGES = ("text_encoder", "denoiser", "upsampler", "refiner", "audio_decoder", "vae_decoder")
-# Progress is written twice a second, so a draft must last many times as long to be seen before it ends.
-HELD = LONG | {"size": "128x128", "num_frames": 17, "num_inference_steps": 100}
 
 
 @dataclass(frozen=True)
@@ -32,12 +30,12 @@ def process_of(stage, replicas):
 def hold_in_draft(trickle: Trickle, denoiser):
     """Return a job in whose draft the denoiser's process is stopped, however fast this machine is."""
     for _ in range(30):
-        job = trickle.start_draft(HELD)
+        job = trickle.start_draft()
         denoiser.suspend()
         time.sleep(1)  # for what it has reported to be written
-        if trickle.sql(
-            "SELECT id FROM jobs WHERE id = %s AND progress->>'step' = 'draft' AND progress->>'done' <> progress->>'total'", job
-        ):
+        # A step reports 0 of 0 both at its begin and at its end; only the end leaves a receipt.
+        ((step, receipts),) = trickle.sql("SELECT progress->>'step', stages FROM jobs WHERE id = %s", job)
+        if step == "draft" and all(receipt["step"] != "draft" for receipt in receipts):
             return job
         denoiser.resume()
     raise AssertionError("every draft ended before the denoiser could be stopped")

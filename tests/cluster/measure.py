@@ -58,11 +58,11 @@ def measure(cluster: Cluster, key: str, fault):
 
 def longest_wait(cluster: Cluster, trickle: Trickle):
     """Return the figure, and show what the dispatchers said of the job that waited."""
-    seconds, job, stage = trickle.longest_wait_for_a_ready_stage()
+    seconds, job, stage = trickle.longest_wait_for_an_idle_stage()
     logs = cluster.network.folder.glob("*/ray/session_2*/logs/serve/replica_api_dispatcher_*.log")
     said = [line for log in logs for line in log.read_text().splitlines() if job in line]
     sys.stderr.write("".join(f"{line}\n" for line in (f"{job} waited longest, for {stage}", *trickle.changes()[job], *said)))
-    return {"longest_wait_for_a_ready_stage": round(seconds, 1)}
+    return {"longest_wait_for_an_idle_stage": round(seconds, 1)}
 
 
 def main():

@@ -99,11 +99,11 @@ class Trickle:
         self.ids.append(answer.json()["id"])
         return answer.json()["id"]
 
-    def start_draft(self, settings=LONG, *, owner=""):
+    def start_draft(self, *, owner=""):
         """Return a new job once the denoiser works on it, for a dispatcher on the host `owner`."""
         at_work = "SELECT owner FROM jobs WHERE id = %s AND progress->>'step' <> 'prompt'"
         for _ in range(30):
-            job = self.create(settings)
+            job = self.create(LONG)
             if until(lambda job=job: self.sql(at_work, job), "the denoiser works on a draft", pause=0.1)[0][0].startswith(owner):
                 return job
             until(lambda job=job: self.completed([job]), "the other dispatcher's job is completed")
@@ -136,16 +136,19 @@ class Trickle:
         """Return begin and end of the longest time in which no job was completed."""
         return max(pairwise(self.completions()), key=lambda pause: pause[1] - pause[0])
 
-    def longest_wait_for_a_ready_stage(self):
-        """Return seconds, job and stage of the longest wait of a claimed job for a stage while that had a replica, busy or idle.
+    def longest_wait_for_an_idle_stage(self):
+        """Return seconds, job and stage of the longest wait of a claimed job for a stage that had a replica and reported on no job.
 
         Time in the queue does not count: there a job waits for a slot, which jobs hold that wait for a stage without a replica.
         """
-        ready, killed, waits = self._cluster.ready_times(), self._cluster.killed, []
-        for job, changes in self.changes().items():
+        ready, killed, jobs, waits = self._cluster.ready_times(), self._cluster.killed, self.changes(), []
+        reports = sorted((change.at, change.stage) for changes in jobs.values() for change in changes if change.stage)
+        for job, changes in jobs.items():
             for before, after in pairwise(changes):
-                lives = [(at, min((end for end in killed[after.stage] if end > at), default=after.at)) for at in ready[after.stage]]
-                waits += [(min(end, after.at) - max(begin, before.at), job, after.stage) for begin, end in lives]
+                for born in ready[after.stage]:
+                    begin, end = max(born, before.at), min([after.at, *(at for at in killed[after.stage] if at > born)])
+                    busy = [at for at, stage in reports if stage == after.stage and begin < at < end]
+                    waits += [(later - earlier, job, after.stage) for earlier, later in pairwise([begin, *busy, end])]
         return max(waits)
 
     def faults(self):
