@@ -80,6 +80,7 @@ class Player:
         """Create a video, watch it and download it. Raises AiprodClientError unless it completes, or is cancelled as planned."""
         after = request.arrival.cancel_after
         video = face.create(request.arrival.body)
+        gevent.get_hub().loop.update_now()  # a timer counts from the time that the loop has noted, which on a busy machine is long past
         cancellation = None if after is None else gevent.spawn_later(max(due + after - time.perf_counter(), 0.0), face.cancel, video)
         last: dict[str, Any] = {"status": "unknown"}
         try:
