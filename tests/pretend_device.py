@@ -13,6 +13,7 @@ from torch import Tensor
 from torch.utils.backend_registration import _setup_privateuseone_for_python_backend
 
 _setup_privateuseone_for_python_backend("pretend")
+torch.pretend.get_amp_supported_dtype = lambda: [torch.float32, torch.bfloat16, torch.float16]  # SkyReels and Mochi use autocast
 # Modules then move by new parameters; the old ones cannot change their kind.
 torch.__future__.set_overwrite_module_params_on_conversion(True)
 
@@ -127,6 +128,8 @@ def _factory(name: str) -> Callable[..., PretendTensor]:
     return lambda *args, dtype=None, **_: PretendTensor(make(*args, dtype=dtype, device=CPU))
 
 
+AUTOCAST = torch.library.Library("_", "IMPL")  # which changes nothing here
+AUTOCAST.fallback(torch.library.fallthrough_kernel, "AutocastPrivateUse1")
 LIBRARY = torch.library.Library("aten", "IMPL")
 for operation, implementation in {"empty.memory_format": _empty, "empty_strided": _empty_strided, "_copy_from": _copy_from}.items():
     LIBRARY.impl(operation, implementation, "PrivateUse1")
