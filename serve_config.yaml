@@ -26,14 +26,14 @@ applications:
         health_check_timeout_s: 30
         user_config: {threads: 2}
         ray_actor_options: {num_cpus: 0.1}
-      - name: vae_encoder
-        num_replicas: 1
+      - name: vae_encoder  # like audio_encoder, reward and optical_flow, it starts with its first call and ends after an hour without one
+        autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 1, downscale_delay_s: 3600}
         max_ongoing_requests: 16
         graceful_shutdown_timeout_s: 30
         health_check_timeout_s: 30
         user_config: {threads: 2}
         ray_actor_options: {num_cpus: 0.1}
-      - name: audio_encoder  # like reward and optical_flow, it starts with its first call and ends after an hour without one
+      - name: audio_encoder
         autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 1, downscale_delay_s: 3600}
         max_ongoing_requests: 16
         user_config: {threads: 2}

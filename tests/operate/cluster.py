@@ -50,7 +50,7 @@ def pooled_config() -> dict[str, Any]:
         deployment["ray_actor_options"] = {"num_cpus": 0.01, "label_selector": {LABEL: "small"}}
         if deployment["name"] in STAGES:
             pool, share, most = STAGES[deployment["name"]]
-            del deployment["num_replicas"]
+            deployment.pop("num_replicas", None)
             deployment["autoscaling_config"] = {"min_replicas": 0, "max_replicas": most, "target_ongoing_requests": 1, **DELAYS}
             deployment["ray_actor_options"] = {"num_cpus": 0.01, "num_gpus": share, "label_selector": {LABEL: pool}}
     for deployment in api["deployments"]:
