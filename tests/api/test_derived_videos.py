@@ -105,3 +105,12 @@ def test_an_extension_can_be_remixed(api: Api) -> None:
     api.finish(api.claim())
     remix = client.post(f"/v1/videos/{longer['id']}/remix", json={"prompt": "a star"}).json()
     assert (remix["prompt"], remix["num_frames"]) == ("a star", longer["num_frames"])
+
+
+def test_a_remix_drops_blank_fields_of_a_form_and_refuses_a_file(api: Api) -> None:
+    client, source = api.client(), made(api)
+    api.finish(api.claim())
+    route, form = f"/v1/videos/{source['id']}/remix", {"prompt": "a star", "priority": "", "unknown": ""}
+    assert client.post(route, data=form).status_code == 200
+    refused = client.post(route, data=form, files={"input_reference": ("a.mp4", b"bytes")})
+    assert (refused.status_code, refused.json()["error"]["param"]) == (400, "input_reference")

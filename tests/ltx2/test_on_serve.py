@@ -29,7 +29,7 @@ from tests.ltx2.conftest import FolderOf
 from tests.ltx2.whole import Shown, TwoStages
 from tests.threads import torch_threads
 
-pytestmark = [pytest.mark.timeout(PATIENCE + 120), pytest.mark.usefixtures("whole_prompts")]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(PATIENCE + 120), pytest.mark.usefixtures("whole_prompts")]
 
 IDLE = {"vae_encoder", "audio_encoder", "optical_flow"}  # of what a request brings, and these bring nothing
 AAC_FRAME = 1024 / 48_000  # seconds
@@ -159,7 +159,6 @@ def test_ltx2_goes_while_the_miniature_works(graph: Graph, http: httpx2.Client, 
     assert http.delete(f"/v1/videos/{waiting}").status_code == 200
 
 
-@pytest.mark.slow
 def test_ltx2_comes_back(graph: Graph, http: httpx2.Client, config: dict[str, Any], expected: Shown) -> None:
     """What knew its stages before finds the new ones."""
     for seed in (REQUEST["seed"], 7):
@@ -171,7 +170,6 @@ def test_ltx2_comes_back(graph: Graph, http: httpx2.Client, config: dict[str, An
         wait_until(lambda: state_of(http, "ltx2") == "ABSENT")
 
 
-@pytest.mark.slow
 def test_a_folder_that_is_cut_off_leaves_the_miniature_serving_and_ltx2_says_why(
     graph: Graph, http: httpx2.Client, config: dict[str, Any], args: dict[str, Any], tmp_path: Path
 ) -> None:

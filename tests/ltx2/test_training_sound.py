@@ -95,6 +95,7 @@ def test_a_run_on_all_weights_keeps_small_updates(plan: Planner, tmp_path: Path)
     assert (before.to(after.dtype) != after).float().mean() > 0.9
 
 
+@pytest.mark.slow
 def test_a_run_whose_recipe_does_not_name_trained_as_goes_on_in_bfloat16(plan: Planner, tmp_path: Path) -> None:
     wishes: dict[str, Any] = {"kind": "full", "stored_as": None, "steps": 2}
     with pytest.raises(Killed):
@@ -165,6 +166,7 @@ def test_a_killed_run_with_sound_ends_with_the_same_bytes(plan: Planner, tmp_pat
     assert resumed.read_bytes() == whole.read_bytes()
 
 
+@pytest.mark.slow
 def test_a_run_whose_recipe_does_not_name_sound_goes_on_without_it(plan: Planner, tmp_path: Path) -> None:
     with pytest.raises(Killed):
         carry_out(plan(tmp_path, sound=False), watcher=Quiet(2))

@@ -20,7 +20,7 @@ from tests.faults.chaos import pids_of
 from tests.graph import PATIENCE, THREADS, Graph, deployment_of
 from tests.threads import torch_threads
 
-pytestmark = pytest.mark.timeout(PATIENCE + 60)
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(PATIENCE + 60)]
 
 FAMILY = make_family("miniature")
 ASKED = {"prompt": "a red ball", "num_frames": 5, "num_inference_steps": 2, "pipeline": "ti2vid_one_stage"}

@@ -7,7 +7,7 @@ import pytest
 from tests.graph import PATIENCE, Graph
 from tests.playground import test_playground as on_any_server
 
-pytestmark = pytest.mark.timeout(PATIENCE)
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(PATIENCE)]
 
 
 @pytest.fixture(scope="module")
