@@ -56,7 +56,7 @@ test-central: $(DEVELOPMENT)  ## of the last two, one test for each kind
 	$(BIN)/pytest -m "central and not hosts"
 	tests/cluster/run $(BIN)/pytest -m "central and hosts" tests/cluster
 
-faults: $(DEVELOPMENT)  ## 200 jobs under kill -9 and SIGSTOP on both databases: docs/reliability.json, in some twelve minutes
+faults: $(DEVELOPMENT)  ## 200 jobs under kill -9 and SIGSTOP on both databases: docs/reliability.json, in 12 to 35 minutes
 	$(BIN)/python -m tests.faults.long
 
 faults-cluster: $(DEVELOPMENT)  ## lose hosts, links and the head under a trickle of jobs: docs/reliability_hosts.json, in some 50 minutes
