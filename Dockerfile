@@ -1,6 +1,6 @@
 # One image for every pod: the graph, the API and Ray. Non-root, and its file system may be read-only but for /tmp.
 #   docker build --target cpu -t aiprod:0.1.0-cpu --build-arg TORCH_INDEX=URL .
-#   docker build --target gpu -t aiprod:0.1.0-gpu --build-arg EXTRAS=gpu,ltx2,train,postgresql,c2pa,telemetry .
+#   docker build --target gpu -t aiprod:0.1.0-gpu --build-arg EXTRAS=gpu,diffusers,train,postgresql,c2pa,telemetry .
 # TORCH_INDEX is where PyTorch's project serves its builds for CPUs. Without it pip takes the build for CUDA, which is gigabytes larger.
 ARG PYTHON=3.11.13-slim-bookworm
 

@@ -88,6 +88,9 @@ def likely_groups(placed: Sequence[PlacedStage]) -> list[list[PlacedStage]]:
 
 
 def weight_bytes(family: Family, stage: str) -> int:
-    """Add up a stage's weights in bfloat16, by the headers of its files."""
+    """Add up a stage's weights in bfloat16, unless they are quantized, by the headers of its files."""
     networks = [name for name in family.networks_of(stage) if family.has(name)]
-    return BYTES * sum(math.prod(shape) for name in networks for shape in family.describe(name, family.weights).shapes.values())
+    return sum(
+        family.quantized_bytes(name) or BYTES * sum(map(math.prod, family.describe(name, family.weights).shapes.values()))
+        for name in networks
+    )

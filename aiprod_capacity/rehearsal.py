@@ -135,7 +135,7 @@ def rehearse(family: Family, call: Call[Any]) -> tuple[StageNeeds, Any]:
     """Run one call of an outlined family. Its result has zeros for numbers."""
     short = _shortened(call)
     stage, loaded, meter = _prepare(family, call.stage)
-    with meter:
+    with torch.inference_mode(), meter:  # in any other mode PyTorch takes attention apart before the meter sees it
         if isinstance(short, DecodeVideo):
             for _ in stage.frames(short, NoProgress()):  # nothing is encoded
                 pass
@@ -162,7 +162,7 @@ def _shortened(call: Call[Any]) -> Call[Any]:
         case Denoise() | DenoiseSound() | Refine():
             return replace(call, sampling=replace(call.sampling, sigmas=(call.sampling.sigmas[0], 0.0)), loras=())
         case Sample():
-            return replace(call, num_inference_steps=2, loras=())
+            return replace(call, num_inference_steps=2, loras=(), schedule=replace(call.schedule, sigmas=None))
         case _:
             return call
 

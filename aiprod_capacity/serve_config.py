@@ -14,6 +14,7 @@ from aiprod_capacity.pools import LABEL, Pools
 from aiprod_components.architectures import family_without_weights
 from aiprod_components.errors import CheckpointError, ConfigError, InvalidRequestError, UnknownModelError
 from aiprod_components.families.base import RANDOM, Family
+from aiprod_components.hub import is_named
 from deployments.config.defaults import DISPATCHER, with_defaults
 from deployments.config.serve_config import API_BUILDER, FAMILY_BUILDER, applications_of, load_config, total_slots
 from deployments.config.settings import FamilyArgs
@@ -63,7 +64,7 @@ def read_served(path: Path) -> Served:
 
 def _family_of(args: FamilyArgs) -> tuple[Family, str | None]:
     """Make the family. When its folder does not exist here, also return a note on how it is planned."""
-    if args.weights is None or Path(args.weights).exists() or args.weights == RANDOM:
+    if args.weights is None or Path(args.weights).exists() or args.weights == RANDOM or is_named(args.weights):
         return args.make(), None
     if published := family_without_weights(args.name, hint=args.weights, options=args.model_dump()):
         return published, f"{args.weights} does not exist here; planned as {published.title}"

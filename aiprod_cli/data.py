@@ -11,9 +11,9 @@ import typer
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
 from aiprod_cli.exits import FAILED, AsJson, err, group, print_json
-from aiprod_cli.model_hub import find_model
 from aiprod_cli.terminal import Terminal, print_rows
 from aiprod_components.errors import InvalidRequestError
+from aiprod_components.hub import fetch_folder
 
 if TYPE_CHECKING:
     from aiprod_components.training.data.check import Clip
@@ -140,7 +140,7 @@ def caption(
     faults = dict[str, str]()
     if wordless:
         # Fetching and loading show bars of their own.
-        captioner = LocalCaptioner(find_model(model), device=best_device()) if url is None else ServerCaptioner(url, model=model)
+        captioner = LocalCaptioner(fetch_folder(model), device=best_device()) if url is None else ServerCaptioner(url, model=model)
         with counted("describing", len(wordless)) as watch:
             faults = write_captions(wordless, captioner, hint=hint, watch=watch)
     for fault, count in Counter(faults.values()).items():

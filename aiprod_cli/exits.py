@@ -11,6 +11,7 @@ from aiprod_cli.terminal import Terminal, printable
 from aiprod_client.connection import DEFAULT_SERVER
 from aiprod_client.errors import AiprodClientError, NoAnswerError
 from aiprod_components.errors import AiprodError, ConfigError, InvalidRequestError
+from aiprod_components.extras import explain_import
 
 BAD_INPUT, FAILED = 2, 1
 RETURN_SECONDS = 600.0  # that a server which stops while it makes a video has to return
@@ -43,7 +44,9 @@ class Commands(TyperGroup):
             _fail(_for_the_shell(error) + traced, code=BAD_INPUT if error.is_bad_input else FAILED)
         except AiprodError as error:
             _fail(error.message, code=FAILED)
-        except (ServerError, OSError, ImportError, RuntimeError) as error:
+        except ImportError as error:
+            _fail(explain_import(error), code=FAILED)
+        except (ServerError, OSError, RuntimeError) as error:
             _fail(str(error), code=FAILED)
 
 

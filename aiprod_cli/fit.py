@@ -7,6 +7,7 @@ import typer
 
 from aiprod_capacity.cards import CardKind, find_card, format_bytes
 from aiprod_cli.exits import AsJson, err, print_json
+from aiprod_cli.named_models import family_args
 from aiprod_cli.outputs import check_output
 from aiprod_cli.terminal import Terminal, make_table
 from aiprod_client.settings import VideoSettings
@@ -26,17 +27,18 @@ WITH_MEDIA = {
 
 
 def fit(
-    model: Annotated[str, typer.Argument(help="A model family, or FAMILY/PIPELINE, such as ltx2/distilled.", show_default=False)],
+    model: Annotated[str, typer.Argument(help="A family, FAMILY/PIPELINE, a short name, or ORG/NAME on the hub.", show_default=False)],
     card: Annotated[str, typer.Option(help="A GPU, such as H100, or its memory, such as 80GB.")] = "80GB",
     size: Annotated[str | None, typer.Option(metavar="WxH", help="Size in pixels. [default: the model's]")] = None,
     num_frames: Annotated[int | None, typer.Option("--frames", help="Length in frames. [default: the model's]")] = None,
     steps: Annotated[int | None, typer.Option("--steps", help="Denoising steps of the first stage. [default: the model's]")] = None,
-    weights: Annotated[Path | None, typer.Option(help="The folder of weights, of which only configs are read.")] = None,
+    weights: Annotated[str | None, typer.Option(help="The folder of weights, or ORG/NAME, of which only configs are read.")] = None,
     save: Annotated[Path | None, typer.Option(help="Write a serve config for the GPUs of this machine, or for --count of --card.")] = None,
     count: Annotated[int, typer.Option(min=1, help="How many cards --save plans for where this machine has none.")] = 1,
     as_json: AsJson = False,
 ) -> None:
     """Show what each stage of a video needs of a GPU. Exit code 1: one does not fit on the card."""
+    model, weights = _name_and_weights(model, weights)
     if save is not None:
         check_output(save)
         if weights is None and not model.startswith("miniature"):
@@ -80,31 +82,40 @@ def fit(
         raise AiprodError(f"{kind.name} is too small for {', '.join(lacking)}")
 
 
-def _family(model: str, weights: Path | None) -> "Family":
+def _name_and_weights(model: str, weights: str | None) -> tuple[str, str | None]:
+    """Return FAMILY or FAMILY/PIPELINE, and its weights. Of a model on the hub only the configs are fetched."""
+    from aiprod_components.architectures import FAMILIES
+    from aiprod_components.pipelines import PIPELINES
+
+    name, slash, pipeline = model.rpartition("/")
+    if not slash or not (weights or name in FAMILIES or pipeline in PIPELINES):
+        name, slash, pipeline = model, "", ""
+    args = family_args(name, weights)
+    return f"{args['name']}{slash}{pipeline}", args.get("weights")
+
+
+def _family(model: str, weights: str | None) -> "Family":
     """Make the family. Without a folder it is a published one that has the pipeline."""
     from aiprod_cli.inprocess import family_named
     from aiprod_components.architectures import FAMILIES, make_family
-    from aiprod_components.families.base import RANDOM
 
     name, _, pipeline = model.partition("/")
     if weights is not None:
-        if not weights.is_dir() and str(weights) != RANDOM:
-            raise InvalidRequestError(f"--weights {weights} is not a folder; name the one with the weights of {name}", field="weights")
-        return make_family(name, weights=str(weights))
+        return make_family(name, weights=weights)
     if name not in FAMILIES:
-        way_out = "name the folder of a model of diffusers with --weights; a model on another server needs no GPU here"
+        way_out = "name one of `aiprod models`, or a folder with --weights; a model on another server needs no GPU here"
         raise InvalidRequestError(f"model {name} is none of {', '.join(FAMILIES)}; {way_out}", field="model")
     return family_named(name, hint=pipeline)
 
 
-def _save(model: str, weights: Path | None, needs: "dict[str, StageNeeds]", *, card: CardKind, count: int, path: Path) -> str:
+def _save(model: str, weights: str | None, needs: "dict[str, StageNeeds]", *, card: CardKind, count: int, path: Path) -> str:
     """Write a config for the cards of this machine or, where it has none, for `count` of this kind."""
     from aiprod_cli.made_config import find_cards, make_config
 
     cards = find_cards() or [card] * count
     sizes = {stage: each.weights for stage, each in needs.items()}
     working = {stage: each.peak - each.weights for stage, each in needs.items()}
-    made = make_config(model, None if weights is None else str(weights), cards, sizes=sizes, working=working)
+    made = make_config(model, weights, cards, sizes=sizes, working=working)
     made.write(path)
     return made.summary
 

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 from aiprod_client.settings import VideoSettings
 from aiprod_client.video import GeneratedVideo, StageTime
 from aiprod_components.architectures import family_without_weights, make_family
+from aiprod_components.catalogue import CATALOGUE
 from aiprod_components.families.base import RANDOM, Family
 from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.plan import Plan, Step
@@ -33,7 +34,7 @@ def family_name(settings: VideoSettings) -> str:
 
 def family_named(name: str, *, hint: str = "") -> Family:
     """Describe a family without weights of the user's, which planning does not read."""
-    return family_without_weights(name, hint=hint) or make_family(name, weights=None if name == DEFAULT_FAMILY else RANDOM)
+    return family_without_weights(name, hint=hint) or make_family(name, weights=None if name in (DEFAULT_FAMILY, *CATALOGUE) else RANDOM)
 
 
 def models() -> list[dict[str, Any]]:

@@ -105,6 +105,8 @@ def running_server(
     """
     with tempfile.TemporaryDirectory() as folder, interruptible(), _short_temp() as temp, ExitStack() as held:
         settings, families = _config_for(config, host=host, port=port, grpc_port=grpc_port, api_args=api_args)
+        for family in families:
+            family.pull()  # here it shows its progress, and has no limit of time
         held.enter_context(_checking_memory(settings, families, warn))
         chosen: int = settings["http_options"]["port"]
         grpc: int | None = settings.get("grpc_options", {}).get("port")

@@ -19,10 +19,10 @@ import yaml
 from aiprod_capacity.cards import OFFLOADED, CardKind
 from aiprod_capacity.placed_stages import weight_bytes
 from aiprod_cli.server_setup import CONFIG, ServerError
-from aiprod_components.architectures import make_family
-from aiprod_components.families.options import FLOAT8, GROUP, IN_FLOAT8
+from aiprod_components.families.options import FLOAT8, GROUP, IN_FLOAT8, PRODUCTS
 from aiprod_components.stages import stages_of
 from deployments.config.defaults import MOST_TOGETHER
+from deployments.config.settings import FamilyArgs
 
 GUIDED_RATIO, DISTILLED_RATIO = 8, 0.5  # denoisers that keep one refiner busy, computed in docs/ltx2.md
 WORKING = 0.05  # of a GPU's memory is left for what stages compute, where that is not known
@@ -70,26 +70,29 @@ def make_config(
     cpus: int = os.cpu_count() or 1,
     sizes: Mapping[str, float] = NOTHING,
     working: Mapping[str, float] = NOTHING,
+    more: Mapping[str, Any] = NOTHING,
 ) -> MadeConfig:
     """Make a config. `sizes` is what the weights of stages take and `working` what they need besides, in bytes, where that is rehearsed.
 
-    Raises AiprodError for weights that cannot be served, and ServerError if they do not fit the cards.
+    `more` are other args of the family, which no saving overrides. Raises AiprodError for weights that cannot be served, and ServerError
+    if they do not fit the cards.
     """
-    args = {"name": model} | ({} if weights is None else {"weights": _absolute(weights)})
-    family = make_family(**args)
+    args = {"name": model} | ({} if weights is None else {"weights": _absolute(weights)}) | dict(more)
+    family = FamilyArgs.model_validate(args).make()
     stages = stages_of(family)
     options, whole, stepped, batch = {}, {}, [], MOST_TOGETHER
     if cards:
         weights_of = {stage: sizes.get(stage) or weight_bytes(family, stage) for stage in stages if stage not in family.missing_weights}
-        in_float8, saves_memory = family.float8_shares, family.options.can_offload
-        options, whole = place_stages(
-            weights_of, cards, is_distilled=family.is_distilled, saves_memory=saves_memory, working=working, in_float8=in_float8
-        )
+        in_float8 = family.float8_shares
+        known = {"is_distilled": family.is_distilled, "saves_memory": family.options.can_offload or "offload" in more}
+        barred = [name for name in ("precision", "offload") if name in more and more[name] not in (FLOAT8, PRODUCTS, GROUP)]
+        options, whole = place_stages(weights_of, cards, working=working, in_float8=in_float8, barred=barred, **known)
         stepped = [stage for stage in weights_of if family.architecture.stages[stage].batches]
         sharing = {stage: size for stage, size in weights_of.items() if stage not in whole}
         batch = choose_shared_batch(sharing, cards, options, working, in_float8=in_float8)
     config = yaml.safe_load(CONFIG.read_text(encoding="utf-8"))
     served, api = config["applications"]
+    options = {name: value for name, value in options.items() if name not in more}
     args |= options
     threads = max(1, min(8, cpus // 2)) if cards else cpus
     shared = [stage for stage in stages if stage not in whole]
@@ -134,12 +137,13 @@ def place_stages(
     saves_memory: bool,
     working: Mapping[str, float] = NOTHING,
     in_float8: Mapping[str, float] = IN_FLOAT8,
+    barred: Sequence[str] = (),
 ) -> tuple[dict[str, str], dict[str, int]]:
     """Return the options with which all weights fit, and how many replicas of which stages have a GPU of their own.
 
     `weights` are bytes without options, by stage; stages that lack theirs idle, and are left out. `saves_memory`: whether the family has
-    these options. `working` is what they need besides, `in_float8` the share of their bytes that float8 leaves. Raises ServerError if none
-    helps.
+    these options. `working` is what they need besides, `in_float8` the share of their bytes that float8 leaves. The user has set the
+    `barred` options otherwise. Raises ServerError if none helps.
     """
     whole = _whole_cards(len(cards), is_distilled=is_distilled) if "refiner" in weights else {"denoiser": len(cards) - 1}
     whole = {stage: count for stage, count in whole.items() if count}
@@ -148,11 +152,13 @@ def place_stages(
     groups = [[stage for stage in weights if stage not in whole], *([stage] for stage in whole)]  # that share a GPU
     for options in SAVINGS if saves_memory else SAVINGS[:1]:
         needs = _needs(weights, options, working, in_float8=in_float8)
-        if all(smallest.fits(sum(needs[stage] for stage in group) + reserve, processes=len(group)) for group in groups):
+        fits = all(smallest.fits(sum(needs[stage] for stage in group) + reserve, processes=len(group)) for group in groups)
+        if fits and options.keys().isdisjoint(barred):
             return dict(options), whole
+    without = "".join(f"leave out --arg {name}, " for name in barred)
     raise ServerError(
         f"the weights have {sum(weights.values()) / 1e9:.0f} GB, for which a GPU of {smallest.memory_gb:.0f} GB is too small; "
-        "hide the GPUs to use the CPU (CUDA_VISIBLE_DEVICES=), or write a config yourself"
+        f"{without}hide the GPUs to use the CPU (CUDA_VISIBLE_DEVICES=), or write a config yourself"
     )
 
 

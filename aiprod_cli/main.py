@@ -5,6 +5,7 @@ What needs torch or Ray is imported inside the command that needs it, so that he
 
 import os
 import shlex
+from collections.abc import Sequence
 from contextlib import ExitStack
 from dataclasses import asdict, replace
 from functools import partial
@@ -15,13 +16,14 @@ from typing import Annotated, Any
 
 import typer
 
-from aiprod_cli import capacity, convert, data, drain, evaluate, fit, jobs, k8s, keys, publish, train
+from aiprod_cli import capacity, convert, data, drain, evaluate, fit, jobs, k8s, keys, named_models, publish, train
 from aiprod_cli.exits import RETURN_SECONDS, AsJson, err, group, print_json
 from aiprod_cli.local_server import CONFIG, START_SECONDS, ServerError, interruptible, place_of, running_server
 from aiprod_cli.options import with_option_names, with_settings
 from aiprod_cli.outputs import as_named, check_output, for_a_picture, new_file, write_output
 from aiprod_cli.terminal import (
     Terminal,
+    catalogue_table,
     job_lines,
     job_progress,
     models_table,
@@ -43,6 +45,7 @@ app = group("aiprod", help="Make videos from prompts, on this machine or on a se
 app.add_typer(jobs.app)
 app.add_typer(keys.keys)
 app.add_typer(keys.tenants)
+app.command()(named_models.pull)
 app.command()(convert.convert)
 app.command()(evaluate.evaluate)
 app.add_typer(data.data)
@@ -55,7 +58,9 @@ app.add_typer(keys.webhooks)
 app.add_typer(k8s.k8s)
 
 Prompt = Annotated[str, typer.Argument(help="What the video shows, in any language.", show_default=False)]
-Weights = Annotated[str | None, typer.Option(help="A folder of weights for --model. The video is then made in this process.")]
+Weights = Annotated[
+    str | None, typer.Option(help="A folder of weights for --model, or ORG/NAME on the hub. The video is then made in this process.")
+]
 OnlyServer = Annotated[
     str | None, typer.Option("--server", help=f"The server's URL. [default: $AIPROD_SERVER, or {DEFAULT_SERVER} if it answers]")
 ]
@@ -89,6 +94,7 @@ def generate(
     server: OnlyServer = None,
     local: Annotated[bool, typer.Option("--local", help="Make the video in this process, even if a server answers.")] = False,
     weights: Weights = None,
+    arg: named_models.FamilyArg = None,
     as_json: AsJson = False,
     *,
     settings: VideoSettings,
@@ -98,11 +104,12 @@ def generate(
         check_output(output)
         settings = as_named(settings, output)
     settings = for_a_picture(settings)
-    if server and (local or weights):
-        raise InvalidRequestError(f"--server excludes {'--local' if local else '--weights'}; leave one out", field="server")
-    chosen = None if local or weights else _choose(server)
+    here = "--local" if local else "--weights" if weights else "--arg" if arg else None
+    if server and here:
+        raise InvalidRequestError(f"--server excludes {here}; leave one out", field="server")
+    chosen = None if here else _choose(server)
     err.say(f"asking {chosen}" if chosen else "running in this process")
-    video = _ask(chosen, prompt, settings) if chosen else _run_here(prompt, settings, weights=weights)
+    video = _ask(chosen, prompt, settings) if chosen else _run_here(prompt, settings, weights=weights, more=arg or ())
     output = output or new_file(prompt, video.media_type)
     write_output(video.data, output)
     for line in (summary(video, path=str(output)), *map(with_option_names, video.warnings)):
@@ -134,7 +141,7 @@ def plan(prompt: Prompt, as_json: AsJson = False, *, settings: VideoSettings) ->
 
 @app.command()
 def models(server: OnlyServer = None, as_json: AsJson = False) -> None:
-    """List model families: the server's if one answers, or this process's."""
+    """List model families: the server's if one answers, or this process's. Then the published models that have a short name."""
     chosen = _choose(server)
     err.say(f"asking {chosen}" if chosen else "in this process")
     if chosen:
@@ -144,17 +151,22 @@ def models(server: OnlyServer = None, as_json: AsJson = False) -> None:
         from aiprod_cli import inprocess
 
         found = inprocess.models()
+    catalogue = named_models.list_catalogue()
     if as_json:
-        print_json({"server": chosen, "data": found})
+        print_json({"server": chosen, "data": found, "catalogue": catalogue})
     else:
         Terminal().print(models_table(found))
+        err.say("published models, for `aiprod serve NAME`:")
+        err.print(catalogue_table(catalogue))
 
 
 @app.command()
 def serve(
+    name: Annotated[str | None, typer.Argument(metavar="[MODEL]", help=named_models.MODEL, show_default=False)] = None,
     config: Annotated[Path | None, typer.Option(help="The serve config: families, replicas, GPUs. [default: the miniature's]")] = None,
     model: Annotated[str | None, typer.Option(help="Serve this family with a config made for this machine's GPUs, such as ltx2.")] = None,
-    weights: Annotated[str | None, typer.Option(help="The folder of weights for --model.")] = None,
+    weights: Annotated[str | None, typer.Option(help="The folder of weights for --model, or ORG/NAME on the hub.")] = None,
+    arg: named_models.FamilyArg = None,
     save: Annotated[Path | None, typer.Option(help="Write the config that was made for --model to this file.")] = None,
     data: Annotated[Path | None, typer.Option(help="The folder of jobs, videos and keys. [default: the config's]")] = None,
     keys: Annotated[bool, typer.Option("--keys", help="Ask every client for an API key, as `keys: true` in the config does.")] = False,
@@ -173,10 +185,7 @@ def serve(
     ] = False,
 ) -> None:
     """Run the server on this machine until Ctrl-C. Prints a line for each video that is made."""
-    if model is None and (weights or save):
-        raise InvalidRequestError(f"{'--weights' if weights else '--save'} needs --model, such as --model ltx2", field="model")
-    if model is not None and config is not None:
-        raise InvalidRequestError("--model makes a config of its own; leave out --config", field="config")
+    family = _family_to_serve(name, model=model, weights=weights, more=arg or (), config=config, save=save)
     args: dict[str, Any] = {"keys": True} if keys else {}
     if allow_origin:
         args["allowed_origins"] = allow_origin
@@ -184,9 +193,9 @@ def serve(
         args["data"] = str(data.absolute())
     create_key = _key_command(config, data)
     with ExitStack() as stack:
-        if model is not None:
+        if family is not None:
             config = save or Path(stack.enter_context(TemporaryDirectory())) / "serve_config.yaml"
-            _make_config(model, weights, config)
+            _make_config(family, config)
         log = None if verbose else stack.enter_context(NamedTemporaryFile(prefix="aiprod-serve-", suffix=".log", delete=False))
         if log is not None:
             err.say(f"the server's log is {log.name}")
@@ -215,17 +224,31 @@ def _key_command(config: Path | None, data: Path | None) -> str:
     return command if data is None else f"AIPROD_DATA={shlex.quote(str(data.absolute()))} {command}"
 
 
-def _make_config(model: str, weights: str | None, path: Path) -> None:
-    from aiprod_components.families.base import RANDOM
+def _family_to_serve(
+    name: str | None, *, model: str | None, weights: str | None, more: Sequence[str], config: Path | None, save: Path | None
+) -> dict[str, Any] | None:
+    """Return the args of the family for which a config is made, or None where there is one already."""
+    if name is not None and weights is not None:
+        raise InvalidRequestError(f"{name} and --weights both name the weights; leave one out, or write --model {name}", field="weights")
+    if (chosen := model or name) is None:
+        if needing := "--weights" if weights else "--save" if save else "--arg" if more else None:
+            raise InvalidRequestError(f"{needing} needs --model, such as --model ltx2", field="model")
+        return None
+    if config is not None:
+        raise InvalidRequestError(f"{'--model' if model else name} makes a config of its own; leave out --config", field="config")
+    return named_models.family_args(chosen, name if model and name else weights, more)
 
-    if weights not in (None, RANDOM) and not Path(weights).is_dir():
-        raise InvalidRequestError(f"--weights {weights} is not a folder; name the one with the weights of {model}", field="weights")
+
+def _make_config(args: dict[str, Any], path: Path) -> None:
+    family = named_models.make_with(args)
     with err.status("looking at the GPUs and the weights"):
         from aiprod_cli.made_config import find_cards, make_config
 
-        made = make_config(model, weights, find_cards())
+        more = {key: value for key, value in args.items() if key not in ("name", "weights")}
+        made = make_config(args["name"], args.get("weights"), find_cards(), more=more)
     made.write(path)
     err.say(made.summary)
+    family.pull()  # now that it is known to fit
 
 
 @app.command()
@@ -278,13 +301,13 @@ def _ask(server: str, prompt: str, settings: VideoSettings) -> GeneratedVideo:
     return video
 
 
-def _run_here(prompt: str, settings: VideoSettings, *, weights: str | None) -> GeneratedVideo:
-    with err.status("loading"):
-        from aiprod_cli import inprocess
-        from aiprod_components.architectures import make_family
+def _run_here(prompt: str, settings: VideoSettings, *, weights: str | None, more: Sequence[str]) -> GeneratedVideo:
+    from aiprod_cli import inprocess
 
-        family = make_family(inprocess.family_name(settings), weights=weights)
-        asked = inprocess.understand(prompt, settings, family=family)
+    family = named_models.make_with(named_models.family_args(inprocess.family_name(settings), weights, more))
+    asked = inprocess.understand(prompt, settings, family=family)
+    family.pull()
+    with err.status("loading"):
         stages = inprocess.load_stages(family, plan=asked.plan)
     with step_progress([(step.name, step.call.stage) for step in asked.plan.steps], console=err) as start:
         video = inprocess.generate(asked.request, plan=asked.plan, stages=stages, watch=lambda step: start(step.name))

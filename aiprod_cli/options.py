@@ -22,6 +22,7 @@ RENAMED = {
     "num_frames": "frames",
     "num_inference_steps": "steps",
     "keyframes": "keyframe",
+    "reference_images": "reference_image",
     "tracks": "track",
     "loras": "lora",
     "more": "set",
@@ -29,9 +30,11 @@ RENAMED = {
 FLAGS = {name: f"--{RENAMED.get(name, name).replace('_', '-')}" for name in SETTINGS}
 # Fields of the API -> the options by which a person at the terminal knows them. Plain words in a message stay as they are.
 NAMES = {name: flag for name, flag in FLAGS.items() if "_" in name or name in ("keyframes", "tracks")} | {"input_reference": "--image"}
+ALSO_BY_SET = {"seconds", "guidance_scale_2", "boundary_ratio", "flow_shift"}
 # Settings with several values -> how one is written, and the help.
 REPEATED = {
     "keyframes": ("FRAME=FILE", "A picture for a frame of the video."),
+    "reference_images": ("FILE", "A picture of a person or a thing that the video shows."),
     "tracks": ("FRAME:X,Y…", 'A path that a thing follows, in pixels: "0:30,64 32:100,64".'),
     "loras": ("NAME[=SCALE]", "A LoRA of the family and its scale."),
     "more": ("FIELD=VALUE", "Any other field of the API; the value is JSON or text."),
@@ -71,11 +74,12 @@ def with_settings(command: Callable[..., None]) -> Callable[..., None]:
         chosen: dict[str, Any] = {name: arguments.pop(name) for name in OPTIONS}
         chosen |= {name: _read(chosen[name], field=name) for name in FILES}
         chosen["keyframes"] = tuple(map(_keyframe, chosen["keyframes"] or []))
+        chosen["reference_images"] = tuple(_read(Path(file), field="reference_images") for file in chosen["reference_images"] or [])
         chosen["tracks"] = tuple(map(_track, chosen["tracks"] or []))
-        chosen["loras"] = _once(map(_lora, chosen["loras"] or []), option="--lora")
-        seconds = chosen.pop("seconds")  # which programs also give by --set
-        others = [*map(_other, chosen["more"] or []), *([] if seconds is None else [("seconds", seconds)])]
-        chosen["more"] = _once(others, option="--set")
+        chosen["loras"] = once(map(_lora, chosen["loras"] or []), option="--lora")
+        named = [(name, value) for name in ALSO_BY_SET if (value := chosen.pop(name)) is not None]
+        others = [*map(_other, chosen["more"] or []), *named]
+        chosen["more"] = once(others, option="--set")
         try:
             command(**arguments, settings=VideoSettings(**chosen))
         except (InvalidRequestError, AiprodClientError) as error:
@@ -117,7 +121,7 @@ def _lora(text: str) -> tuple[str, float]:
         raise InvalidRequestError(f"lora must be NAME or NAME=SCALE, such as style=0.8, got {text!r}", field="loras") from error
 
 
-def _once(pairs: Iterable[tuple[str, Any]], *, option: str) -> dict[str, Any]:
+def once(pairs: Iterable[tuple[str, Any]], *, option: str) -> dict[str, Any]:
     found: dict[str, Any] = {}
     for name, value in pairs:
         if name in found:
@@ -130,7 +134,7 @@ def _other(text: str) -> tuple[str, Any]:
     name, equals, value = text.partition("=")
     if not equals:
         raise InvalidRequestError(f"--set must be FIELD=VALUE, such as sampler=heun, got {text!r}", field="set")
-    if name in ("prompt", "input_reference") or name in OPTIONS.keys() - {"seconds"}:
+    if name in ("prompt", "input_reference") or name in OPTIONS.keys() - ALSO_BY_SET:
         raise InvalidRequestError(f"--set {name} is an argument of its own; see --help", field=name)
     try:
         return name, json.loads(value)

@@ -271,6 +271,11 @@ def models_table(models: Iterable[dict[str, Any]]) -> Table:
     return make_table(("model", "pipelines", "size", "frames", "most frames"), map(row, models))
 
 
+def catalogue_table(models: Iterable[dict[str, Any]]) -> Table:
+    rows = ((each["name"], each["repository"], str(each["gigabytes"]), each["licence"], f"{each['here_gb'] or ''}") for each in models)
+    return make_table(("name", "on the hub", "GB", "licence", "GB here"), rows, numbers=("GB", "GB here"))
+
+
 def times_table(timings: Iterable[StageTime]) -> Table:
     rows = ((time.step, time.stage, f"{time.seconds:.2f}") for time in timings)
     return make_table(("step", "stage", "seconds"), rows, numbers=("seconds",))

@@ -17,7 +17,7 @@ from types import TracebackType
 from typing import Any, Self
 
 from aiprod_client.errors import AiprodClientError, NoAnswerError
-from aiprod_client.settings import VideoSettings, read_media
+from aiprod_client.settings import FILES, VideoSettings, read_media
 from aiprod_client.transports import is_this_machine
 
 try:
@@ -33,8 +33,8 @@ _TYPED = {field.name for field in pb.CreateVideoRequest.DESCRIPTOR.fields} - {"s
 
 def ask_for(prompt: str, settings: VideoSettings = VideoSettings()) -> pb.CreateVideoRequest:
     """Return the message for `GrpcClient.create`, `generate` and `plan`."""
-    sent = {"input_reference": settings.image, "reference_video": settings.reference_video, "sound": settings.sound}
-    body = replace(settings, image=None, reference_video=None, sound=None).body(prompt)
+    sent = {name: getattr(settings, setting) for setting, (name, _) in FILES.items()}
+    body = replace(settings, **dict.fromkeys(FILES)).body(prompt)
     request = pb.CreateVideoRequest(**{name: value for name, value in body.items() if name in _TYPED})
     request.settings.update({name: value for name, value in body.items() if name not in _TYPED})
     for name, media in sent.items():

@@ -16,6 +16,16 @@ Media = bytes | str | os.PathLike[str]  # the content of a file, or its path
 
 # How a file begins. This only labels the data URL; the server checks the file itself.
 _MEDIA_TYPES = {b"\x89PNG": "image/png", b"\xff\xd8\xff": "image/jpeg", b"RIFF": "image/webp", b"\x1aE\xdf\xa3": "video/webm"}
+_ANY = "application/octet-stream"
+# A setting that is a file -> its field in a body, and the key of its URL there.
+FILES = {
+    "image": ("input_reference", "image_url"),
+    "last_frame": ("last_frame", "image_url"),
+    "mask": ("mask", "image_url"),
+    "reference_video": ("reference_video", "video_url"),
+    "mask_video": ("mask_video", "video_url"),
+    "sound": ("sound", "audio_url"),
+}
 
 
 @dataclass(frozen=True)
@@ -46,6 +56,9 @@ class VideoSettings:
       fps: Frames per second.
       num_inference_steps: Denoising steps of the first stage.
       guidance_scale: How closely the video follows the prompt; 1 turns guidance off.
+      guidance_scale_2: The same for the second transformer of Wan 2.2.
+      boundary_ratio: The noise level below which that transformer denoises.
+      flow_shift: How far the steps crowd towards high noise.
       negative_prompt: What the video should not show. `""` turns the model's own off.
       seed: The same seed and settings give the same frames.
       best_of: How many drafts to make; the best is finished.
@@ -53,6 +66,10 @@ class VideoSettings:
       image: A picture that the video begins with: a PNG, JPEG, WebP, AVIF or GIF file.
       image_strength: How closely the first frame follows `image`: above 0, at most 1.
       first_frame_model: Another model, which makes the first frame instead of a given `image`.
+      last_frame: A picture that the video ends with.
+      reference_images: Pictures of people or things that the video shows.
+      mask: A picture that is white where `reference_video` is made anew, and black where it is kept.
+      mask_video: The same for each frame, as a video.
       keyframes: Pictures for other frames.
       reference_video: A video that the new one follows, cropped to its middle: an mp4, mov or webm file.
       reference_strength: How closely it follows it: above 0, at most 1.
@@ -74,6 +91,9 @@ class VideoSettings:
     fps: float | None = None
     num_inference_steps: int | None = None
     guidance_scale: float | None = None
+    guidance_scale_2: float | None = None
+    boundary_ratio: float | None = None
+    flow_shift: float | None = None
     negative_prompt: str | None = None
     seed: int | None = None
     best_of: int | None = None
@@ -81,6 +101,10 @@ class VideoSettings:
     image: Media | None = None
     image_strength: float | None = None
     first_frame_model: str | None = None
+    last_frame: Media | None = None
+    reference_images: Sequence[Media] = ()
+    mask: Media | None = None
+    mask_video: Media | None = None
     keyframes: tuple[Keyframe, ...] = ()
     reference_video: Media | None = None
     reference_strength: float | None = None
@@ -97,12 +121,11 @@ class VideoSettings:
         """Return the JSON body of a request for this video. Raises ValueError if `more` repeats a setting."""
         plain = [setting.name for setting in fields(self) if setting.name not in _CONVERTED]
         body: dict[str, Any] = {"prompt": prompt, **{name: value for name in plain if (value := getattr(self, name)) is not None}}
-        if self.image is not None:
-            body["input_reference"] = {"image_url": _data_url(self.image, otherwise="application/octet-stream")}
-        if self.reference_video is not None:
-            body["reference_video"] = {"video_url": _data_url(self.reference_video, otherwise="video/mp4")}
-        if self.sound is not None:
-            body["sound"] = {"audio_url": _data_url(self.sound, otherwise="application/octet-stream")}
+        for setting, (name, key) in FILES.items():
+            if (media := getattr(self, setting)) is not None:
+                body[name] = {key: _data_url(media, otherwise="video/mp4" if key == "video_url" else _ANY)}
+        if self.reference_images:
+            body["reference_images"] = [{"image_url": _data_url(picture, otherwise=_ANY)} for picture in self.reference_images]
         if self.keyframes:
             body["keyframes"] = [_keyframe(keyframe) for keyframe in self.keyframes]
         if self.tracks:
@@ -114,12 +137,12 @@ class VideoSettings:
         return body | dict(self.more)
 
 
-_CONVERTED = ("image", "keyframes", "reference_video", "tracks", "sound", "loras", "more")  # settings that a body has in another form
+_CONVERTED = (*FILES, "keyframes", "reference_images", "tracks", "loras", "more")  # settings that a body has in another form
 
 
 def _keyframe(keyframe: Keyframe) -> dict[str, Any]:
     strength = {} if keyframe.strength is None else {"strength": keyframe.strength}
-    return {"frame": keyframe.frame, "image_url": _data_url(keyframe.picture, otherwise="application/octet-stream"), **strength}
+    return {"frame": keyframe.frame, "image_url": _data_url(keyframe.picture, otherwise=_ANY), **strength}
 
 
 def read_media(media: Media) -> bytes:

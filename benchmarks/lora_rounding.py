@@ -15,8 +15,9 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from aiprod_components.architectures.hf.fusion import fuse_erased_layers, kept_share
+from aiprod_components.architectures.hf.fusion import fuse_for_good, kept_share
 from aiprod_components.kernels.float8 import NARROW, narrow, round_stochastically
+from aiprod_components.models.weight_changes import LowRank
 from benchmarks.measuring import medians
 
 WIDTH, RANK, DEVIATION = 1024, 16, 0.02
@@ -55,21 +56,14 @@ def table_rows() -> Iterator[list[str]]:
 
 def fusion_seconds() -> list[float]:
     """Return the seconds that a layer on the grid takes to fuse, rounded to the nearest and stochastically."""
-    from peft import LoraConfig, inject_adapter_in_model
-
-    network: Any = nn.Sequential(nn.Linear(TRUE_WIDTH, TRUE_WIDTH, bias=False, dtype=torch.bfloat16))
-    network._skip_layerwise_casting_patterns = ()
-    inject_adapter_in_model(LoraConfig(r=TRUE_RANK, lora_alpha=TRUE_RANK, target_modules=["0"]), network, "distilled")
-    layer = network.requires_grad_(False)[0]
-    weight = layer.base_layer.weight.to(NARROW).bfloat16()
+    network: Any = nn.Sequential(nn.Linear(TRUE_WIDTH, TRUE_WIDTH, bias=False, dtype=torch.bfloat16)).requires_grad_(False)
+    network._skip_layerwise_casting_patterns = network._keep_in_fp32_modules = ()
+    weight = network[0].weight.to(NARROW).bfloat16()
+    pair = LowRank(torch.randn(TRUE_RANK, TRUE_WIDTH) / TRUE_WIDTH**0.5, torch.randn(TRUE_WIDTH, TRUE_RANK) * 2e-4, 1.0)
 
     def fuse(*, is_stochastic: bool) -> None:
-        layer.base_layer.weight.copy_(weight)
-        layer.lora_B["distilled"].weight.normal_(0, 3e-4)
-        layer.merged_adapters.clear()
-        if is_stochastic:
-            fuse_erased_layers(network, "distilled")
-        layer.merge()
+        network[0].weight.copy_(weight)
+        fuse_for_good(network, {"0": pair}, is_narrowed=is_stochastic)
 
     return [seconds for seconds, _ in medians(partial(fuse, is_stochastic=False), partial(fuse, is_stochastic=True), repeats=5)]
 

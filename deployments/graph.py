@@ -28,6 +28,7 @@ def family(args: FamilyArgs) -> serve.Application:
     from deployments.family_root import FamilyRoot
     from deployments.stage.replica import StageReplica
 
+    args = args.pinned()
     stages = {stage: serve.deployment(name=stage, **DEFAULTS[stage])(StageReplica).bind(args, stage) for stage in stages_of(args.make())}
     return serve.deployment(name=FAMILY, **DEFAULTS[FAMILY])(FamilyRoot).bind(**stages)
 
@@ -37,6 +38,7 @@ def api(args: ApiArgs) -> serve.Application:
     from deployments.api.ingress import Ingress
     from deployments.dispatcher.dispatcher import Dispatcher
 
+    args = args.model_copy(update={"families": [each.pinned() for each in args.families]})
     dispatcher = serve.deployment(name=DISPATCHER, **DEFAULTS[DISPATCHER])(Dispatcher).bind(args)
     return serve.deployment(name=INGRESS, **DEFAULTS[INGRESS])(Ingress).bind(args, dispatcher)
 

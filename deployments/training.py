@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 from aiprod_components import errors
 from aiprod_components.errors import AiprodError, ConfigError, UnavailableError
+from aiprod_components.extras import install_command
 from aiprod_components.training.tuning.loop import CHECKPOINT
 from aiprod_components.training.tuning.planning import Run, Watcher
 from deployments.local_cluster import start_ray
@@ -40,7 +41,7 @@ def carry_out_together(run: Run, *, workers: int, watcher: Watcher) -> Path:
         from ray.train import RunConfig, ScalingConfig, TrainingFailedError
         from ray.train.torch import TorchConfig, TorchTrainer
     except ImportError as error:
-        raise ConfigError("--workers needs Ray Train; install it with: pip install 'aiprod[train]'") from error
+        raise ConfigError(f"--workers needs Ray Train; install it with: {install_command('train')}") from error
 
     folder, uses_gpu = run.folder.absolute(), run.recipe.device.startswith("cuda")
     folder.mkdir(parents=True, exist_ok=True)

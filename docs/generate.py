@@ -50,7 +50,8 @@ VARIABLES = {
     },
     "Other commands": {
         "AIPROD_CAPTION_KEY": "The key for the server of `aiprod data caption --url`.",
-        "HF_TOKEN, HF_ENDPOINT": "The token and the hub of `aiprod publish`.",
+        "HF_TOKEN, HF_ENDPOINT": "The token for the Hugging Face Hub, and a mirror of it.",
+        "HF_HOME, HF_HUB_OFFLINE": "Where fetched models are kept; with 1, only those are used.",
         "KUBECONFIG": "The kubeconfig of `aiprod k8s`.",
     },
     "Tests": {

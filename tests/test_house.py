@@ -58,7 +58,7 @@ def test_the_notice_names_every_dependency() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
     optional = project["optional-dependencies"]
     requirements = [*project["dependencies"], *(package for extra, packages in optional.items() if extra != "dev" for package in packages)]
-    names = {re.split(r"[\[<>=]", requirement)[0] for requirement in requirements}
+    names = {re.split(r"[\[<>=]", requirement)[0] for requirement in requirements} - {project["name"]}
     notice = (ROOT / "NOTICE").read_text(encoding="utf-8")
     assert {name for name in names if not re.search(rf"^  {re.escape(name)}\b", notice, re.MULTILINE)} == set()
 

@@ -53,7 +53,7 @@ SAMPLING = Sampling((1.0, 0.5, 0.0), GUIDANCE, 7, "heun", GUIDANCE)
 GIVEN: dict[str, Any] = {
     "pins": (Pin(Ref("tail"), 4, 0.5, (1, 3)),),
     "guides": (Guide(Ref("picture"), VIDEO, 8, 0.75),),
-    "loras": (LoraUse("canny", 1.5), LoraUse("distilled", 1.0)),
+    "loras": (LoraUse("canny", 1.5, "0123"), LoraUse("distilled", 1.0, "0123")),
     "sound_pins": (SoundPin(Ref("tail"), 4, (1, 3), 0.5),),
 }
 # One of every kind, with something in every field; between them they refer to every step of `SOURCES`.
@@ -66,13 +66,15 @@ SAMPLES: tuple[Call[Any], ...] = (
     EncodeFlow("a flow", 24, 0.5, VIDEO, "flow"),
     EncodeMoved(Picture(b"picture"), (((0, 12.5, 8.0), (8, 30.0, 8.0)),), 8, 64, 32),
     EncodeFrames(Ref("tail"), VIDEO),
-    EncodeFirstFrame(Ref("prompt"), Picture(b"picture"), VIDEO),
+    EncodeFirstFrame(
+        Ref("prompt"), Picture(b"picture"), VIDEO, Picture(b"last"), Footage(b"footage"), Picture(b"mask"), (Picture(b"thing"),)
+    ),
     EncodeSound(Sound(b"sound"), 0.5, VIDEO),
     ReadSound(Footage(b"footage"), VIDEO),
     EncodeTail(Ref("tail"), VIDEO, 3),
     Denoise(Ref("prompt"), VIDEO, SAMPLING, **GIVEN),
     DenoiseSound(Ref("prompt"), VIDEO, SAMPLING, GIVEN["loras"]),
-    Sample(Ref("prompt"), VIDEO, 8, 3.0, 2, 7, Ref("tail"), GIVEN["loras"]),
+    Sample(Ref("prompt"), VIDEO, 8, 3.0, 2, 7, Ref("tail"), GIVEN["loras"], calls.Schedule(5.0, "euler", (1.0, 0.0), 0.9, 3.0)),
     Upsample(Ref("tail"), VIDEO, "upsampler"),
     Refine(Ref("prompt"), Ref("tail"), VIDEO, SAMPLING, **GIVEN),
     DecodeAudio((Ref("tail"), Ref("picture")), VIDEO, (0, 9)),

@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 import yaml
 
 from aiprod_cli.exits import err
+from aiprod_components.extras import install_command
 
 try:
     from kubernetes import client, config
@@ -20,7 +21,7 @@ try:
     from urllib3.exceptions import HTTPError
     from websocket import WebSocketException
 except ImportError as error:
-    raise ImportError(f"aiprod k8s needs the package kubernetes ({error}); install it with: pip install 'aiprod[k8s]'") from error
+    raise ImportError(f"aiprod k8s needs the package kubernetes ({error}); install it with: {install_command('k8s')}") from error
 
 REQUEST_SECONDS = 30.0
 # Only an API server that says it is busy is asked again.

@@ -7,19 +7,25 @@ Each architecture is a folder here, with a record `ARCHITECTURE` (`families/arch
 import re
 from collections.abc import Mapping
 from dataclasses import replace
+from difflib import get_close_matches
 from importlib import import_module
-from pathlib import Path
 from typing import Any
 
+from aiprod_components.architectures.hf.family import check_packages as check_packages
+from aiprod_components.architectures.hf.folder import read_json
+from aiprod_components.architectures.hf.hub_folder import INDEX, open_folder, title_of
+from aiprod_components.catalogue import CATALOGUE
 from aiprod_components.errors import ConfigError, UnknownModelError
 from aiprod_components.families.architecture import EXTRAS, Architecture
 from aiprod_components.families.base import REFINING, Family
+from aiprod_components.hub import fetch_folder, pinned
 
 FOLDERS = ("remote", "aiprod", "ltx2", "diffusers")  # the first that claims a family serves it
 ARCHITECTURES: dict[str, Architecture[Family]] = {name: import_module(f"{__name__}.{name}").ARCHITECTURE for name in FOLDERS}
 FAMILIES = {name: architecture for architecture in ARCHITECTURES.values() for name in architecture.names}  # those with fixed names
 
 NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,62}")
+ON_THE_HUB = (*(key for key in EXTRAS if key != "watermark"), *(key for each in ARCHITECTURES.values() for key in each.options.on_the_hub))
 RESERVED = ("api",)  # the application of the API
 LARGE_CACHE = 0.5  # the miniature loses quality from 0.2 on; other weights get some room
 
@@ -29,7 +35,7 @@ def make_family(name: str, **args: Any) -> Family:
 
     Raises UnknownModelError naming the known families, CheckpointError for weights that cannot be served, and ConfigError for options.
     """
-    given = {key: value for key, value in args.items() if value is not None}
+    given = pin_names(name, args)
     architecture = _architecture_for(name, given)
     options = architecture.options(**{key: value for key, value in given.items() if key not in EXTRAS})
     family = architecture.make.load()(name, given.get("weights"), options)
@@ -37,12 +43,31 @@ def make_family(name: str, **args: Any) -> Family:
         raise ConfigError(f"model {way_out}")
     if "reward" in given and "reward" not in architecture.stages:
         raise ConfigError(f"reward chooses between drafts, and {name} makes none; leave it out")
-    folders = {key: Path(given[key]) for key in ("prompt_enhancer", "depth_estimator", "pose_estimator", "reward") if key in given}
-    family = replace(family, lora_folder=Path(given["loras"]) if "loras" in given else None, watermark=given.get("watermark"), **folders)
+    loras = fetch_folder(given["loras"], ("*.safetensors", "*.json")) if "loras" in given else None
+    folders = {key: fetch_folder(given[key]) for key in ("prompt_enhancer", "depth_estimator", "pose_estimator", "reward") if key in given}
+    family = replace(family, lora_folder=loras, watermark=given.get("watermark"), **folders)
     missing = family.missing_for(REFINING)
     warnings = [family.warning, f"pipelines that refine are off: they need {missing}" if missing else None]
     warnings += [_replaced_loras(family), _large_cache(given.get("cache", 0.0))]
     return replace(family, warning="; ".join(filter(None, warnings)) or None)
+
+
+def pin_names(name: str, args: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the args that are given, with every name on the hub at one commit. A family with a short name has that model's weights."""
+    given = {key: value for key, value in args.items() if value is not None}
+    if name in CATALOGUE and "weights" not in given and not any(each.claims(given) for each in ARCHITECTURES.values()):
+        given["weights"] = CATALOGUE[name].repository
+    return given | {key: pinned(given[key]) for key in ON_THE_HUB if key in given}
+
+
+def name_family(weights: str) -> str:
+    """Return a name for the family of a folder, or of a model on the hub. Raises CheckpointError."""
+    folder, named = open_folder(weights)
+    kind = str(read_json(folder / INDEX).get("_class_name")) if (folder / INDEX).is_file() else ""
+    fixed = [each.names[0] for each in ARCHITECTURES.values() if each.index_classes and kind.startswith(each.index_classes)]
+    short = [name for name, each in CATALOGUE.items() if named is not None and each.repository == named.repository]
+    own = re.sub(r"[^a-z0-9._]+", "-", title_of(folder).lower()).removesuffix("-diffusers").strip("-._")[:63]
+    return next(iter((*fixed, *short, own or "model")))
 
 
 def family_without_weights(name: str, *, hint: str = "", options: Mapping[str, Any] | None = None) -> Family | None:
@@ -58,7 +83,9 @@ def _architecture_for(name: str, given: Mapping[str, Any]) -> Architecture[Famil
     """Return the architecture that serves a family. Raises UnknownModelError, and ConfigError for args that it does not take."""
     found = next((each for each in ARCHITECTURES.values() if name in each.names or each.claims(given)), None)
     if found is None:
-        raise UnknownModelError(f"model family {name!r} is unknown; the families are {', '.join(FAMILIES)}", field="model")
+        near = [each for each in CATALOGUE if each.startswith(name.lower())] or get_close_matches(name, CATALOGUE, n=1, cutoff=0.7)
+        others = f"`aiprod models` lists published ones{f', such as {near[0]}' if near else ''}"
+        raise UnknownModelError(f"model family {name!r} is unknown; the families are {', '.join(FAMILIES)}; {others}", field="model")
     own = found.options.names()
     claimed = next((option for option in own if option in given), "weights")
     if unknown := [option for option in given if option not in (*own, *found.extras)]:

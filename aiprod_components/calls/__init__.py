@@ -16,11 +16,11 @@ footage --EstimateFlow--> optical flow --DrawFlow--> a video of the motion, to b
 prompt, picture --RequestVideo--> a video from another server
 """
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, ClassVar, cast
 
 from aiprod_components.calls.sampling import EVALUATIONS as EVALUATIONS
-from aiprod_components.calls.sampling import Guidance, Guide, LoraUse, Pin, Sampling, SoundPin
+from aiprod_components.calls.sampling import Guidance, Guide, LoraUse, Pin, Sampling, Schedule, SoundPin
 from aiprod_components.calls.sampling import Pass as Pass
 from aiprod_components.calls.sampling import Projection as Projection
 from aiprod_components.plan import Call, Input, Ref, Work
@@ -173,12 +173,17 @@ class EncodeTail(_Encoding):
 class EncodeFirstFrame(_Encoding):
     """Encode a picture as the beginning of `video`, by the model's own pipeline: some models encode the frames after it as well.
 
-    The prompt embeds are an input because these pipelines need them to get as far as the picture.
+    The prompt embeds are an input because these pipelines need them to get as far as the picture. Some models take the `last` frame
+    too, and VACE `footage` to follow, a `mask` for it and pictures of things to show.
     """
 
     prompt_embeds: Input["PromptEmbeds"]
-    picture: Picture | Input[Video]
+    picture: Picture | Input[Video] | None
     video: VideoShape
+    last: Picture | None = None
+    footage: Footage | None = None
+    mask: Picture | Footage | None = None
+    references: tuple[Picture, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -229,7 +234,8 @@ class Denoise(Call["Latents"]):
 class Sample(Call["Latents"]):
     """Turn noise into latents with the model's own pipeline, which has its own schedule and sampler.
 
-    Each step takes `passes` through the network. `first_frame` is the result of `EncodeFirstFrame`.
+    Each step takes `passes` through the network. `first_frame` is the result of `EncodeFirstFrame`; each of its `references`
+    takes a latent frame more.
     """
 
     stage: ClassVar[str] = "denoiser"
@@ -241,9 +247,14 @@ class Sample(Call["Latents"]):
     seed: int
     first_frame: Input["Latents"] | None = None
     loras: tuple[LoraUse, ...] = ()
+    schedule: Schedule = field(default_factory=Schedule)
+    has_last_frame: bool = False
+    references: int = 0
+    control_strength: float = 1.0
 
     def work(self, grid: LatentGrid) -> Work:
-        return _latent_work(grid, self.video, network_calls=self.num_inference_steps * self.passes)
+        video = replace(self.video, num_frames=self.video.num_frames + self.references * grid.time)
+        return _latent_work(grid, video, network_calls=self.num_inference_steps * self.passes)
 
 
 @dataclass(frozen=True)

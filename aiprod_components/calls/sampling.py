@@ -9,6 +9,8 @@ from aiprod_components.values import VideoShape
 if TYPE_CHECKING:  # so that planning does not load torch
     from aiprod_components.tensors import AudioLatents, Latents
 
+DIRECTIONS = ("both", "sound_to_pictures", "pictures_to_sound")  # of the attention between them
+OWN_SAMPLERS = ("unipc", "euler", "lcm")  # of a `Schedule`
 Pass = Literal["conditional", "unconditional", "perturbed", "isolated"]
 
 # Sampler -> its evaluations of the network per step. The last step, to noise level 0, always takes one.
@@ -52,6 +54,7 @@ class Guidance:
     projection: Projection | None = None
     interval: tuple[float, float] = (0.0, 1.0)
     modality_scale: float = 1.0
+    isolated: str = "both"  # the directions that this pass goes without: one of `DIRECTIONS`
 
     @property
     def is_none(self) -> bool:
@@ -138,7 +141,19 @@ class Guide:
 
 @dataclass(frozen=True)
 class LoraUse:
-    """One of the family's LoRAs, at a scale."""
+    """One of the family's LoRAs, at a scale. `digest` is that of its file, so that no result is taken for that of another version."""
 
     name: str
     scale: float
+    digest: str = ""
+
+
+@dataclass(frozen=True)
+class Schedule:
+    """What differs from the schedule of a model's own pipeline. None: nothing. `sigmas` are not shifted any more, and end in 0."""
+
+    flow_shift: float | None = None
+    sampler: str | None = None
+    sigmas: tuple[float, ...] | None = None
+    boundary_ratio: float | None = None
+    guidance_scale_2: float | None = None

@@ -108,6 +108,13 @@ def explicit(sigmas: Sequence[float]) -> tuple[float, ...]:
     return numbers
 
 
+def check_sigmas(sigmas: Sequence[float]) -> tuple[float, ...]:
+    """Check a client's sigmas for a draft, which begins with pure noise. Raises InvalidRequestError."""
+    if (checked := explicit(sigmas))[0] != 1.0:
+        raise _refused(f"must begin with 1, pure noise, got {checked[0]:g}")
+    return checked
+
+
 def _refused(reason: str) -> InvalidRequestError:
     return InvalidRequestError(f"sigmas {reason}", field="sigmas")
 

@@ -62,6 +62,7 @@ class Architecture(Generic[F]):
     """A kind of model, with the code that serves it. `F` is the class of its families.
 
     names             its families, where it has a fixed set
+    index_classes     how `_class_name` in the model_index.json of its folders begins, where it has one fixed name
     claims            whether it serves the family with these args; by default those of `names`
     options           what a family's args can say beside `EXTRAS`
     extras            those of `EXTRAS` that it takes
@@ -84,6 +85,7 @@ class Architecture(Generic[F]):
     stages: Mapping[str, StageCode]
     pipelines: tuple[str, ...]
     names: tuple[str, ...] = ()
+    index_classes: str | None = None
     claims: Callable[[Mapping[str, Any]], bool] = lambda args: False
     extras: tuple[str, ...] = EXTRAS
     refusal: str = "{option} is no option of {name}; its options are {options}"

@@ -15,15 +15,17 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.architecture import Architecture
 from aiprod_components.families.components import Description
 from aiprod_components.families.fingerprint import files_below
-from aiprod_components.families.loras import COMPONENTS, LoraFile, Shapes, by_control, describe_lora
+from aiprod_components.families.loras import COMPONENTS, LoraFile, Shapes, by_control, describe_lora, stamp_of
 from aiprod_components.families.options import IN_FLOAT8, Options
 from aiprod_components.families.trained_loras import published, version_named
-from aiprod_components.models.lora_headers import read_shapes
+from aiprod_components.models.lora_headers import Layout, read_layout
 from aiprod_components.models.token_counts import count_tokens
 from aiprod_components.values import LatentGrid, VideoShape
 
 if TYPE_CHECKING:
     from torch import nn
+
+    from aiprod_components.models.lora import Lora
 
 F = TypeVar("F", bound="Family")
 
@@ -43,6 +45,7 @@ class Limits:
     max_prompt_bytes: int
     max_seconds: float = 3600.0
     min_frames: int = 1
+    min_steps: int = 1
 
     def check(self, video: VideoShape) -> None:
         """Raise InvalidRequestError, naming the field and the range, when a video exceeds the limits."""
@@ -159,6 +162,7 @@ class Family:
     reward: Path | None = None  # a folder of VideoReward; None: the network `reward` of the weights scores drafts, if they have it
     lora_folder: Path | None = None  # NAME.safetensors in PEFT's or diffusers' format
     watermark: str | None = None  # a name that `make_watermark` knows; None: no watermark
+    has_one_size: bool = False  # whether it makes only frames as large as those of `video`
     is_distilled: bool = False  # whether the denoiser samples in a few predefined steps without a LoRA
     warning: str | None = None  # what the operator should know at start
     replaced: Mapping[str, Path] = field(default_factory=dict[str, Path])  # network -> its folder, where that is not `weights`
@@ -172,6 +176,27 @@ class Family:
     def required_fields(self) -> frozenset[str]:
         """Fields that requests must have for this model, though its pipelines do without."""
         return frozenset()
+
+    @property
+    def embeds_guidance(self) -> bool:
+        """Whether the network reads the scale of guidance, and needs no second pass for it."""
+        return False
+
+    @property
+    def always_encodes(self) -> bool:
+        """Whether sampling needs the VAE encoder's result even where no picture is given."""
+        return False
+
+    def published_settings(self, pixels: float) -> Mapping[str, Any]:
+        """Return defaults of requests beside those of `sampling`, for frames of this size."""
+        return {}
+
+    def pull(self) -> None:
+        """Fetch all weights that stages would fetch when they start. Raises CheckpointError."""
+
+    def quantized_bytes(self, name: str) -> int | None:
+        """Return the size of a network that stays quantized in memory, or None."""
+        return None
 
     @property
     def makes_sound(self) -> bool:
@@ -234,9 +259,9 @@ class Family:
             )
         return self.depth_estimator
 
-    @cached_property
+    @property
     def lora_files(self) -> dict[str, Path]:
-        """The files of all LoRAs by name. One in `lora_folder` replaces one of the same name beside the weights."""
+        """The files of all LoRAs by name, as they are now. One in `lora_folder` replaces one of the same name beside the weights."""
         if "loras" in self.absent_fields:
             return {}
         folders = [*([] if self.weights is None else [self.weights / "loras"]), *([] if self.lora_folder is None else [self.lora_folder])]
@@ -244,7 +269,7 @@ class Family:
 
     @property
     def loras(self) -> dict[str, LoraFile]:
-        """All LoRAs by name, also those that do not fit. What `aiprod train` finishes is added while the family is served.
+        """All LoRAs by name, also those that do not fit. Files may come, change and go while the family is served.
 
         One for several controls is there once for each. A trained one whose name is taken is there by the name of its version.
         """
@@ -260,22 +285,38 @@ class Family:
         return {name: lora for stem, file in files.items() for name, lora in by_control(stem, self._describe_lora(file)).items()}
 
     def _describe_lora(self, file: Path) -> LoraFile:
-        if file not in self._described:
+        stamp = stamp_of(file)
+        if (known := self._described.get(file)) is None or known[0] != stamp:
             weights = {name: self.changeable_shapes(name) for name in COMPONENTS}
-            self._described[file] = describe_lora(file, family=self.name, weights=weights, read_shapes=self.read_lora)
-        return self._described[file]
+            known = self._described[file] = stamp, describe_lora(file, family=self.name, weights=weights, read_layout=self.read_lora)
+        return known[1]
 
     @cached_property
-    def _described(self) -> dict[Path, LoraFile]:
+    def _described(self) -> dict[Path, tuple[object, LoraFile]]:
         return {}
 
     def changeable_shapes(self, name: str) -> Shapes:
         """Return the shapes of the weights that a LoRA can change in the network `name`, by module."""
         return {}
 
-    def read_lora(self, file: Path) -> Shapes:
-        """Return the shapes that a LoRA file changes, by the family's names of modules. Raises CheckpointError."""
-        return read_shapes(file)
+    def read_lora(self, file: Path) -> Layout:
+        """Return what a LoRA's file changes, by the family's names of modules. Raises CheckpointError."""
+        return read_layout(file)
+
+    def load_lora(self, file: Path) -> "Lora":
+        """Read a LoRA's tensors, by the same names. Raises CheckpointError."""
+        from aiprod_components.models.lora import read_lora
+
+        return read_lora(file)
+
+    @property
+    def has_two_transformers(self) -> bool:
+        """Whether one transformer denoises high noise, and another low noise."""
+        return False
+
+    def lora_settings(self, lora: LoraFile, *, is_guided: bool = False) -> Mapping[str, Any]:
+        """Return the defaults of requests that name a LoRA. `is_guided`: the request asks for guidance, or for many steps."""
+        return lora.settings
 
     def lora(self, name: str) -> LoraFile:
         """Return a LoRA that fits. Raises InvalidRequestError when there is none of that name, or it does not belong to this family."""

@@ -1,25 +1,45 @@
 """Describe a LoRA file: what it changes, what it is for, and whether it fits its family. Only headers are read."""
 
+import hashlib
+import os
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field, replace
 from pathlib import Path
+from typing import Any
 
+from pydantic import BaseModel, Field, ValidationError
+
+from aiprod_components.calls.sampling import EVALUATIONS, OWN_SAMPLERS, LoraUse
+from aiprod_components.diffusion.schedulers import check_sigmas
 from aiprod_components.errors import CheckpointError, InvalidRequestError
 from aiprod_components.families.cameras import MOVES, move_in_name, searchable, usual_phrases
+from aiprod_components.families.fingerprint import sample_of_file
+from aiprod_components.families.lora_names import noise_in_name, steps_in_name
 from aiprod_components.media.controls import KNOWN
-from aiprod_components.models.lora_headers import misfit, read_metadata
-from aiprod_components.text_files import read_json
+from aiprod_components.models.lora_headers import Layout, Shapes, misfit, names_beside, read_beside, read_metadata
 
 REFERENCE_FACTOR = "reference_downscale_factor"  # LTX-2's name for `downscale`
 COMPONENTS = ("denoiser", "refiner")  # the networks that take LoRAs; a file that names none is for the first
 
-BESIDE = ("component", "control", "downscale", "camera")  # the fields of a header that NAME.json can have instead
+BESIDE = ("component", "control", "downscale", "camera", "transformer")  # the fields of a header that NAME.json can have instead
+NOISES = ("high", "low", "both")
+DIGITS = 12  # of a digest
 
 MOTION_TRACK = "motion-track"
 SEVERAL = "+"  # between the controls of a LoRA for several, and between those that it needs
 
-Shapes = Mapping[str, tuple[int, ...]]
+
+class Settings(BaseModel, allow_inf_nan=False):
+    """The fields of requests whose defaults NAME.json can set."""
+
+    num_inference_steps: int | None = Field(default=None, ge=1, le=100)
+    sigmas: tuple[float, ...] | None = None
+    guidance_scale: float | None = Field(default=None, ge=0, le=30)
+    guidance_scale_2: float | None = Field(default=None, ge=0, le=30)
+    flow_shift: float | None = Field(default=None, gt=0, le=100)
+    sampler: str | None = Field(default=None, pattern=f"^({'|'.join(dict.fromkeys((*OWN_SAMPLERS, *EVALUATIONS)))})$")
+    boundary_ratio: float | None = Field(default=None, ge=0, le=1)
 
 
 @dataclass(frozen=True)
@@ -40,24 +60,74 @@ class LoraFile:
     camera: str | None = None  # the move that it makes
     phrases: tuple[str, ...] = ()  # by which a prompt asks for that move
     needs: tuple[str, ...] = ()  # names of the LoRAs that it was trained beside
+    noise: str = "both"  # which of two transformers it changes: that for high noise, that for low noise, or both
+    skipped: tuple[str, ...] = ()  # its layers that the network lacks
+    few_steps: int | None = None  # that its name says it samples in, without guidance
+    settings: Mapping[str, Any] = field(default_factory=dict[str, Any], compare=False)  # defaults of requests that name it
+
+    def use(self, scale: float = 1.0) -> LoraUse:
+        """Return the LoRA as a call names it."""
+        return LoraUse(self.name, scale, self.digest)
+
+    @property
+    def digest(self) -> str:
+        """A hash of the file and of those beside it, as they are now."""
+        files = (self.path, *map(self.path.with_name, names_beside(self.path.stem)))
+        return hashlib.sha256("".join(sample_of_file(file) for file in files if file.is_file()).encode()).hexdigest()[:DIGITS]
 
 
-def describe_lora(file: Path, *, family: str, weights: Mapping[str, Shapes], read_shapes: Callable[[Path], Shapes]) -> LoraFile:
-    """Describe a file. `weights` are the shapes that each component has, `read_shapes` reads those that the file changes.
+def describe_lora(file: Path, *, family: str, weights: Mapping[str, Shapes], read_layout: Callable[[Path], Layout]) -> LoraFile:
+    """Describe a file. `weights` are the shapes that each component has, `read_layout` reads what the file changes.
 
     Fields that the header leaves out are read from NAME.json beside NAME.safetensors.
     """
     try:
-        metadata = _with_control({**_read_beside(file), **read_metadata(file)}, file)
-        fault = _fault(metadata, family=family, components=weights) or misfit(read_shapes(file), weights[_component(metadata)])
+        beside = read_beside(file)
+        settings = _read_settings(beside)
+        if (noise := beside.get("transformer", "both")) not in NOISES:
+            raise CheckpointError(f"its transformer is {str(noise)[:40]}; write one of {', '.join(NOISES)}")
+        metadata = _with_control({key: str(beside[key]) for key in BESIDE if key in beside} | read_metadata(file), file)
+        fault = _fault(metadata, family=family, components=weights)
+        layout = Layout({}) if fault else read_layout(file)
+        fault = fault or misfit(layout.shapes, weights[_component(metadata)])
     except CheckpointError as error:
-        metadata, fault = {}, _redact_path(error, file)
+        settings, metadata, layout, fault = {}, {}, Layout({}), _redact_path(error, file)
     downscale = int(_downscale(metadata)) if fault is None else 1
     lora = LoraFile(file.stem, file, _component(metadata), metadata.get("control"), downscale, fault, metadata.get("refines") == "yes")
     camera = metadata.get("camera", move_in_name(file.stem))
     if camera in MOVES and lora.control is None:
         lora = replace(lora, camera=camera, phrases=searchable(metadata.get("phrases", "").splitlines() or usual_phrases(camera)))
-    return replace(lora, needs=tuple(filter(None, metadata.get("needs", "").split(SEVERAL))))
+    return replace(
+        lora,
+        needs=tuple(filter(None, metadata.get("needs", "").split(SEVERAL))),
+        noise=metadata["transformer"] if metadata.get("transformer") in NOISES else noise_in_name(file),
+        skipped=layout.skipped,
+        few_steps=steps_in_name(file),
+        settings=settings,
+    )
+
+
+def _read_settings(beside: Mapping[str, Any]) -> dict[str, Any]:
+    try:
+        settings = Settings.model_validate(beside)
+        check_sigmas(settings.sigmas or (1.0, 0.0))
+    except ValidationError as error:
+        first = error.errors()[0]
+        raise CheckpointError(f"its JSON file has {first['loc'][0]} {str(first['input'])[:40]}: {first['msg']}") from error
+    except InvalidRequestError as error:
+        raise CheckpointError(f"in its JSON file, {error.message}") from error
+    return settings.model_dump(exclude_none=True)
+
+
+def stamp_of(file: Path) -> object:
+    """Return what changes when a LoRA's file does, or one beside it. Every request asks, so nothing is read."""
+    folder, name = os.path.split(file)
+    stamps: list[tuple[int, int]] = []
+    for each in (name, *names_beside(file.stem)):
+        with suppress(OSError):
+            status = os.stat(f"{folder or os.curdir}/{each}")  # noqa: PTH116 - a Path takes longer to make than this call
+            stamps.append((status.st_size, status.st_mtime_ns))
+    return stamps
 
 
 @contextmanager
@@ -122,10 +192,3 @@ def _with_control(metadata: dict[str, str], file: Path) -> dict[str, str]:
 
 def _downscale(metadata: Mapping[str, str]) -> str:
     return metadata.get("downscale", metadata.get(REFERENCE_FACTOR, "1")).removesuffix(".0")
-
-
-def _read_beside(file: Path) -> dict[str, str]:
-    """Read our fields from NAME.json, which may also hold PEFT's config."""
-    beside = file.with_suffix(".json")
-    fields = read_json(beside, refuse=CheckpointError) if beside.is_file() else {}
-    return {key: str(fields[key]) for key in BESIDE if isinstance(fields, dict) and key in fields}

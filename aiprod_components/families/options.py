@@ -3,7 +3,7 @@
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, fields, replace
-from typing import Annotated, Any, Self
+from typing import Annotated, Any, ClassVar, Self
 
 from pydantic import Field, ValidationError, ValidatorFunctionWrapHandler, WrapValidator
 
@@ -32,6 +32,8 @@ class Saving:
 @dataclass(frozen=True)
 class Options:
     """The options of a family. Subclasses raise ConfigError for values that they cannot take."""
+
+    on_the_hub: ClassVar[tuple[str, ...]] = ()  # those that can name something there
 
     @classmethod
     def names(cls) -> tuple[str, ...]:

@@ -4,6 +4,7 @@ The networks must be the same, with the same configs and shapes. Only headers ar
 """
 
 import json
+import re
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -12,6 +13,7 @@ from typing import Any, TypeVar
 from aiprod_components.errors import CheckpointError, checkpoint_errors
 from aiprod_components.families.base import Family
 from aiprod_components.families.components import Description
+from aiprod_components.hub import find_name
 
 F = TypeVar("F", bound=Family)
 
@@ -37,6 +39,14 @@ def with_weights(family: F, stage: str, folder: Path) -> F:
             own = family.describe(name, family.folder_of(name))
             _check_same_network(family.describe(name, folder), own, file=family.file_of(name, folder))
     return replace(family, replaced={**family.replaced, **dict.fromkeys(found, folder)})
+
+
+def fetch_stage_weights(family: Family, stage: str, weights: str) -> Path:
+    """Return a folder that is here, or fetch a stage's networks from one on the hub. Raises CheckpointError."""
+    if (name := find_name(weights)) is None:
+        return Path(weights)
+    networks = family.networks_of(stage)
+    return name.fetch([file for file in name.sizes if re.split("[/.]", file)[0] in networks and file.endswith((".json", ".safetensors"))])
 
 
 def _check_same_network(given: Description, own: Description, *, file: Path) -> None:

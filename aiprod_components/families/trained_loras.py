@@ -1,6 +1,6 @@
 """LoRAs that `aiprod train` has finished, in the user's own folder: known at once to every process of this machine.
 
-They are no part of a family's fingerprint, so each is named by its content: NAME@HASH.safetensors. A plan names it so, too.
+Each is named by its content, NAME@HASH.safetensors, and so in plans: a video that was planned with an older version still gets it.
 """
 
 import os

@@ -1,16 +1,13 @@
-"""Check LoRA files by their headers: the modules that a file changes, their shapes, and the strength of its factors.
+"""Check LoRA files by their headers, layer by layer: what a file changes, in which shapes, and how strongly.
 
-Files of PEFT and diffusers have NAME.lora_A.weight with NAME.lora_B.weight (or lora.down / lora.up, lora_down / lora_up), optionally
-prefixed with `base_model.model.`, `transformer.`, `diffusion_model.` or `model.diffusion_model.`. Alphas are tensors NAME.alpha, or part of
-PEFT's config in the file's header or in a JSON file of the same name.
-
-Planning reads these, so nothing here imports torch.
+A key is a prefix, a layer's name and one of `ROLES`. Alphas are tensors, fields of the header, or PEFT's config in the header or in a JSON
+file beside it. Planning reads these, so nothing here imports torch.
 """
 
 import json
 import math
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -20,18 +17,55 @@ from safetensors import SafetensorError, safe_open
 from aiprod_components.errors import CheckpointError
 from aiprod_components.text_files import read_json
 
-PREFIXES = re.compile(r"^(base_model\.model\.|transformer\.|(model\.)?diffusion_model\.)+")
-FACTOR = re.compile(r"^(?P<module>.+?)\.(?P<kind>lora_A|lora_B|lora\.down|lora\.up|lora_down|lora_up)(\.default)?\.weight$")
+Shape = tuple[int, ...]
+Shapes = Mapping[str, Shape]
+# A file's layers -> the network's name of each, or None for one that is skipped. Without one, names stay and only pairs are read.
+Naming = Callable[[Shapes], Mapping[str, str | None]]
+
+PREFIXES = re.compile(r"^(base_model\.model\.|transformer\.|pipe\.dit\.|(model\.)?diffusion_model\.)+")
+ROLES = {
+    **dict.fromkeys(("lora_A", "lora.down", "lora_down"), "down"),
+    **dict.fromkeys(("lora_B", "lora.up", "lora_up"), "up"),
+    **dict.fromkeys(("dora_scale", "lora_magnitude_vector"), "magnitude"),
+    **dict.fromkeys(("diff", "diff_m"), "diff"),
+    **dict.fromkeys(("diff_b", "lora_B.bias"), "bias"),
+    **{f"lokr_{factor}": factor for factor in ("w1", "w1_a", "w1_b", "w2", "w2_a", "w2_b")},
+    "alpha": "alpha",
+}
+PLAIN = ("down", "up", "alpha")
+KEY = re.compile(rf"(?P<layer>.+?)\.(?P<role>{'|'.join(map(re.escape, ROLES))})(\.default)?(\.weight)?")
 ALPHA = ".alpha"
+# Not kohya's `ss_network_alpha`: its files have a tensor for each alpha, and converters that fold those in may keep the header.
+ALPHA_FIELDS = ("lora_alpha", "alpha", "network_alpha")
 CONFIG_KEY = "lora_adapter_metadata"  # diffusers' name for it
-DOWN = ("lora_A", "lora.down", "lora_down")
 
 
-def read_shapes(path: Path) -> dict[str, tuple[int, ...]]:
-    """Read the shapes of the weights that a file changes. Raises CheckpointError unless it is a LoRA in PEFT's or diffusers' format."""
+@dataclass(frozen=True)
+class Layer:
+    """What a file has for one layer: its own name of it, the shape that it changes, and its keys by their roles."""
+
+    name: str
+    shape: Shape
+    keys: Mapping[str, str]
+
+
+@dataclass(frozen=True)
+class Layout:
+    """The layers that a file changes, by the network's names, and the file's names of those that are skipped."""
+
+    layers: Mapping[str, Layer]
+    skipped: tuple[str, ...] = ()
+
+    @property
+    def shapes(self) -> Shapes:
+        return {name: layer.shape for name, layer in self.layers.items()}
+
+
+def read_layout(path: Path, naming: Naming | None = None) -> Layout:
+    """Read what a file changes. Raises CheckpointError unless it is a LoRA."""
     with open_lora(path) as file:
         read_alphas(file, path)
-        return {module: (_shape(file, keys["up"])[0], *_shape(file, keys["down"])[1:]) for module, keys in factor_keys(file, path).items()}
+        return layout_of(shapes_in(file), path, naming)
 
 
 def read_metadata(path: Path) -> dict[str, str]:
@@ -48,55 +82,87 @@ def open_lora(path: Path, *, framework: str = "np") -> Any:
         raise CheckpointError(f"{path} is not a whole safetensors file ({error}); copy it again") from error
 
 
-def factor_keys(file: Any, path: Path) -> dict[str, dict[str, str]]:
-    """Map each changed module to the keys of its two factors, `down` and `up`."""
+def shapes_in(file: Any) -> Shapes:
+    return {key: tuple(file.get_slice(key).get_shape()) for key in file.keys()}  # noqa: SIM118
+
+
+def layout_of(tensors: Shapes, path: Path, naming: Naming | None = None) -> Layout:
+    """Sort the tensors of a file by their layers. Raises CheckpointError for one of no known role, and for those that do not match."""
     found: dict[str, dict[str, str]] = {}
-    for key in file.keys():  # noqa: SIM118
-        name = PREFIXES.sub("", key)
-        if match := FACTOR.match(name):
-            found.setdefault(match["module"], {})["down" if match["kind"] in DOWN else "up"] = key
-        elif not name.endswith(ALPHA):
-            raise CheckpointError(
-                f"{path} contains {key!r}, which is not a LoRA factor; save the LoRA alone, in the format of PEFT or diffusers"
-            )
+    for key in tensors:
+        match = KEY.fullmatch(PREFIXES.sub("", key))
+        if match is None or (naming is None and ROLES[match["role"]] not in PLAIN):
+            kinds = "pairs of low rank" if naming is None else "LoRA, LoKr, DoRA and differences of weights"
+            raise CheckpointError(f"{path} contains {key!r}, which is not a LoRA factor; this model takes files with {kinds} alone")
+        if (role := ROLES[match["role"]]) != "alpha":
+            found.setdefault(match["layer"] + (".modulation" if match["role"] == "diff_m" else ""), {})[role] = key
     if not found:
         raise CheckpointError(f"{path} contains no LoRA factors")
-    for module, keys in found.items():
-        if keys.keys() != {"down", "up"} or not _fit(_shape(file, keys["down"]), _shape(file, keys["up"])):
-            raise CheckpointError(f"{path}: the factors of {module} do not match each other")
-    return found
+    layers: list[Layer] = []
+    for name, keys in found.items():
+        if (shape := _changed_shape({role: tensors[key] for role, key in keys.items()})) is None:
+            raise CheckpointError(f"{path}: the factors of {name} do not match each other")
+        layers.append(Layer(name, shape, keys))
+    names = {name: name for name in found} if naming is None else naming({layer.name: layer.shape for layer in layers})
+    used = {own: layer for layer in layers if (own := names[layer.name]) is not None}
+    if not used:
+        raise CheckpointError(f"{path} changes only layers that take no LoRAs here, such as {layers[0].name}; name one of the transformer")
+    return Layout(used, tuple(name for name in found if names[name] is None))
 
 
-def _fit(down: tuple[int, ...], up: tuple[int, ...]) -> bool:
-    """Check the shapes of a pair: rank x inputs (x kernel), and outputs x rank (x 1s)."""
-    return len(down) in (2, 5) and len(up) == len(down) and down[0] == up[1] > 0 and set(up[2:]) <= {1}
+def _changed_shape(parts: Shapes) -> Shape | None:
+    """Return the shape of the weight that a layer's tensors change; of a bias alone, its own. None: they do not match."""
+    shape = _weight_shape({role: shape for role, shape in parts.items() if role not in ("bias", "magnitude")})
+    if set(parts) == {"bias"}:
+        shape = parts["bias"]
+    if not shape or parts.get("bias", shape[:1]) != shape[:1]:
+        return None
+    magnitude = parts.get("magnitude")
+    return shape if magnitude is None or (len(shape) == 2 and magnitude in (shape[:1], (shape[0], 1), (1, shape[1]))) else None
+
+
+def _weight_shape(parts: Shapes) -> Shape | None:
+    if set(parts) == {"diff"}:
+        return parts["diff"]
+    if set(parts) == {"down", "up"}:
+        return _product(parts["up"], parts["down"])
+    first, second = (parts.get(name) or _product(parts.get(f"{name}_a", ()), parts.get(f"{name}_b", ())) for name in ("w1", "w2"))
+    return (first[0] * second[0], first[1] * second[1]) if first and second and len(first) == len(second) == 2 else None
+
+
+def _product(up: Shape, down: Shape) -> Shape | None:
+    """Multiply outputs x rank (x 1s) by rank x inputs (x kernel)."""
+    fits = len(down) in (2, 4, 5) and len(up) == len(down) and down[0] == up[1] > 0 and set(up[2:]) <= {1}
+    return (up[0], *down[1:]) if fits else None
 
 
 @dataclass(frozen=True)
 class Alphas:
-    """How strong a file's factors are: alphas by module, by PEFT's patterns of module names, and one for all other modules."""
+    """How strong a file's factors are: alphas by layer, by PEFT's patterns of names, and one for all other layers."""
 
     own: Mapping[str, float]
     patterns: Mapping[re.Pattern[str], float]
     common: float | None
     rank_stabilized: bool  # alpha / sqrt(rank) (rsLoRA, Kalajdzievski 2023)
 
-    def strength(self, module: str, *, rank: int) -> float:
-        """Return alpha / rank, or 1 for a module without alpha."""
-        matching = (alpha for pattern, alpha in self.patterns.items() if pattern.fullmatch(module))
-        alpha = self.own[module] if module in self.own else next(matching, self.common)
+    def strength(self, *names: str, rank: int) -> float:
+        """Return alpha / rank, or 1 for a layer without alpha. `names` are the file's for the layer, and others that it has."""
+        matching = (alpha for pattern, alpha in self.patterns.items() if any(map(pattern.fullmatch, names)))
+        alpha = self.own[names[0]] if names[0] in self.own else next(matching, self.common)
         return 1.0 if alpha is None else alpha / (rank**0.5 if self.rank_stabilized else rank)
 
 
 def read_alphas(file: Any, path: Path) -> Alphas:
-    """Read alphas from the tensors NAME.alpha and from PEFT's config. Raises CheckpointError unless all are finite numbers."""
-    keys = [key for key in file.keys() if key.endswith(ALPHA)]  # noqa: SIM118
+    """Read alphas from wherever they stand. Raises CheckpointError unless all are finite numbers."""
+    every = set(file.keys())
+    # LoKr with two whole matrices uses no alpha, and ai-toolkit writes one that is infinite in float16.
+    keys = [key for key in every if key.endswith(ALPHA) and not {key.replace(ALPHA, f".lokr_w{n}") for n in (1, 2)} <= every]
     tensors = open_lora(path, framework="pt") if keys else file
     try:
         own = {PREFIXES.sub("", key).removesuffix(ALPHA): float(tensors.get_tensor(key)) for key in keys}
-        config = {key.split(".")[-1]: value for key, value in _config(file, path).items()}
+        config = {key.split(".")[-1]: value for key, value in _config(file, path).items() if not key.startswith("text_encoder")}
         patterns = {_ending(text): float(alpha) for text, alpha in (config.get("alpha_pattern") or {}).items()}
-        common = float(config["lora_alpha"]) if "lora_alpha" in config else None
+        common = next((float(config[field]) for field in ALPHA_FIELDS if config.get(field) not in (None, "None")), None)
         if not all(map(math.isfinite, (*own.values(), *patterns.values(), common or 0.0))):
             raise ValueError("not a finite number")
     except (ValueError, TypeError, RuntimeError, AttributeError, OverflowError, re.error) as error:
@@ -109,23 +175,28 @@ def _ending(text: str) -> re.Pattern[str]:
     return re.compile(rf"(.*\.)?({PREFIXES.sub('', text)})")
 
 
+def names_beside(stem: str) -> tuple[str, ...]:
+    """Return the names of the JSON files that can say more of a LoRA. A later one overrides an earlier one."""
+    return (*(["adapter_config.json"] if stem == "adapter_model" else []), f"{stem}.json")
+
+
+def read_beside(path: Path) -> dict[str, Any]:
+    """Read the fields of the JSON files beside a LoRA."""
+    read = [read_json(file, refuse=CheckpointError) for file in map(path.with_name, names_beside(path.stem)) if file.is_file()]
+    return {key: value for fields in read if isinstance(fields, dict) for key, value in fields.items()}
+
+
 def _config(file: Any, path: Path) -> dict[str, Any]:
-    """Read PEFT's config from the header, where diffusers keeps it, or from FILE.json beside FILE.safetensors."""
-    if text := (file.metadata() or {}).get(CONFIG_KEY):
-        return dict(json.loads(text))
-    beside = path.with_suffix(".json")
-    return dict(read_json(beside, refuse=CheckpointError)) if beside.is_file() else {}
+    header = file.metadata() or {}
+    plain = {field: header[field] for field in ALPHA_FIELDS if field in header}
+    return read_beside(path) | plain | dict(json.loads(header.get(CONFIG_KEY) or "{}"))
 
 
-def _shape(file: Any, key: str) -> tuple[int, ...]:
-    return tuple(file.get_slice(key).get_shape())
-
-
-def misfit(lora_shapes: Mapping[str, tuple[int, ...]], weights: Mapping[str, tuple[int, ...]]) -> str | None:
+def misfit(lora_shapes: Shapes, weights: Shapes) -> str | None:
     """Return why a LoRA that changes these shapes does not fit a network with these weights; None when it fits."""
     for module, shape in lora_shapes.items():
         if module not in weights:
-            return f"it changes {module}, which this network lacks; save it with the network's own names, like {max(weights)}"
-        if shape != weights[module]:
+            return f"it changes {module}, which this network lacks; name a LoRA that was trained on this model"
+        if shape != weights[module][: len(shape)]:
             return f"its {module} is {'x'.join(map(str, shape))}, the network's {'x'.join(map(str, weights[module]))}"
     return None

@@ -11,6 +11,7 @@ from jaxtyping import Float, UInt8
 from torch import Tensor
 
 from aiprod_components.errors import CheckpointError
+from aiprod_components.extras import install_command
 from aiprod_components.models.pretrained import load_pretrained
 
 JOINTS = 17  # of COCO
@@ -45,7 +46,7 @@ def load_pose_model(folder: Path, device: torch.device) -> PoseModel:
     from transformers import AutoImageProcessor, VitPoseForPoseEstimation
 
     if find_spec("scipy") is None:
-        raise CheckpointError("pose_estimator needs scipy, which is not installed: pip install scipy")
+        raise CheckpointError(f"pose_estimator needs scipy, which is not installed: {install_command('train')}")
     processor, network = load_pretrained(
         folder,
         reader=partial(AutoImageProcessor.from_pretrained, backend="pil"),

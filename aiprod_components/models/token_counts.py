@@ -14,6 +14,11 @@ def count_tokens(text: str, tokenizer: str) -> int:
     return len(text.encode()) + 1 if tokenizer == BYTES else _counter(Path(tokenizer))(text)
 
 
+def can_count(folder: Path) -> bool:
+    """Return whether a folder has a tokenizer in one of the forms that are read here."""
+    return any(next(folder.glob(name), None) for name in ("tokenizer.json", "merges.txt", "*.model"))
+
+
 @cache
 def _counter(folder: Path) -> Callable[[str], int]:
     try:
@@ -24,6 +29,11 @@ def _counter(folder: Path) -> Callable[[str], int]:
             fast.no_truncation()
             fast.no_padding()
             return lambda text: len(fast.encode(text).ids)
+        if (merges := folder / "merges.txt").is_file():
+            from tokenizers import ByteLevelBPETokenizer
+
+            pairs = ByteLevelBPETokenizer(str(folder / "vocab.json"), str(merges))
+            return lambda text: len(pairs.encode(text).ids)
         from sentencepiece import SentencePieceProcessor  # pyright: ignore[reportMissingImports]
 
         pieces = SentencePieceProcessor(model_file=str(min(folder.glob("*.model"))))

@@ -10,10 +10,11 @@ from pydantic.fields import FieldInfo
 
 from aiprod_components.errors import InvalidRequestError, UnknownModelError, shown
 from aiprod_components.families.base import Family
+from aiprod_components.families.lora_names import MOST_STEPS
 from aiprod_components.pipelines.audio_to_video import AudioToVideo
 from aiprod_components.pipelines.distilled import Distilled
 from aiprod_components.pipelines.field_errors import missing_fields, no_field, validated
-from aiprod_components.pipelines.field_types import AudioGuidance, SkipGuidance
+from aiprod_components.pipelines.field_types import AudioGuidance, LoraChoice, SkipGuidance
 from aiprod_components.pipelines.ic_lora import ICLora
 from aiprod_components.pipelines.keyframe_interpolation import KeyframeInterpolation
 from aiprod_components.pipelines.native import Native
@@ -39,7 +40,8 @@ PIPELINES: dict[str, type[VideoRequest]] = {
     "remote": Remote,
     "optical_flow": OpticalFlow,
 }
-# Field -> the pipeline of a request that has the field and names no pipeline. The first field that is there decides.
+# Field -> the pipeline of a request that has the field and names no pipeline, unless the default one has it.
+# The first field that is there decides.
 PIPELINE_BY_FIELD: dict[str, str] = {
     "sound": "audio_to_video",
     "from_seconds": "retake",
@@ -48,7 +50,9 @@ PIPELINE_BY_FIELD: dict[str, str] = {
     "flow": "ic_lora",
     "keyframes": "keyframe_interpolation",
 }
-SCHEDULE = {"num_inference_steps", "scheduler"}  # the fields that `sigmas` replaces
+SCHEDULE = {"num_inference_steps", "scheduler", "flow_shift"}  # the fields that `sigmas` replaces
+# A default -> the fields beside which it does not count, when a LoRA or the request sets one of them.
+YIELDS_TO: dict[str, set[str]] = {"sigmas": SCHEDULE, "guidance_scale_2": {"guidance_scale"}}
 
 
 def pipelines_of(family: Family) -> dict[str, type[VideoRequest]]:
@@ -86,7 +90,30 @@ def defaults_of(family: Family, pipeline: str | None = None, given: Mapping[str,
         "audio_guidance": AudioGuidance.of(family.sampling.audio_guidance),
         "scheduler": family.sampling.scheduler,
     }
-    return {name: value for name, value in (defaults | request.derived_defaults(given or {}, family)).items() if name in known}
+    defaults |= request.derived_defaults(given or {}, family)
+    return {name: value for name, value in (defaults | _carried_defaults(given or {}, family)).items() if name in known}
+
+
+def _carried_defaults(given: Mapping[str, Any], family: Family) -> dict[str, Any]:
+    """Return the settings that the model is published with, and over them those of the LoRAs that a request names.
+
+    The `given` fields are not validated yet: one that is invalid counts as absent here.
+    """
+    numbers = {name: value for name, value in given.items() if isinstance(value, int | float)}
+    pixels = numbers.get("height", family.video.height) * numbers.get("width", family.video.width)
+    named: list[Any] = [*given["loras"]] if isinstance(given.get("loras"), list | tuple) else []
+    chosen = [dict(lora) for lora in named if isinstance(lora, Mapping | LoraChoice)]
+    there = family.loras if chosen else {}
+    files = [there[name] for lora in chosen if (name := str(lora.get("name"))) in there and lora.get("scale") != 0]
+    is_guided = (
+        numbers.get("guidance_scale", 1) > 1 or numbers.get("num_inference_steps", 1) > MOST_STEPS or bool(given.get("negative_prompt"))
+    )
+    carried = [family.lora_settings(file, is_guided=is_guided) for file in files]
+    found: dict[str, Any] = {}
+    for settings in (family.published_settings(pixels), *carried, given):
+        found = {name: value for name, value in found.items() if YIELDS_TO.get(name, set()).isdisjoint(settings)}
+        found |= {} if settings is given else settings
+    return found
 
 
 def choose_pipeline(model: str, *, named: object = None, fields: Collection[str] = (), families: Mapping[str, Family]) -> tuple[str, str]:
@@ -97,7 +124,8 @@ def choose_pipeline(model: str, *, named: object = None, fields: Collection[str]
     """
     family, _, suffix = model.partition("/")
     default = default_pipeline(families[family]) if family in families else next(iter(PIPELINES))
-    implied = next((pipeline for field, pipeline in PIPELINE_BY_FIELD.items() if field in fields), default)
+    own = PIPELINES[default].model_fields
+    implied = next((pipeline for field, pipeline in PIPELINE_BY_FIELD.items() if field in fields and field not in own), default)
     pipeline = (suffix or implied) if named is None else named
     if suffix and pipeline != suffix:
         raise InvalidRequestError(
@@ -128,5 +156,5 @@ def with_defaults(pipeline: str, given: Mapping[str, Any], *, family: Family) ->
     """Construct a request, new or stored, from its fields and the defaults of the others. Raises InvalidRequestError for their values."""
     defaults = defaults_of(family, pipeline, given)
     if family.is_distilled and "sigmas" in fields_of(pipeline, family) and SCHEDULE.isdisjoint(given):
-        defaults["sigmas"] = family.sampling.distilled_sigmas
+        defaults.setdefault("sigmas", family.sampling.distilled_sigmas)
     return validated(PIPELINES[pipeline], {**defaults, **given, "pipeline": pipeline})

@@ -112,7 +112,7 @@ def distilled_stage1(request: Chunked, family: Family, *, condition: Conditioner
         raise InvalidRequestError(
             f"loras names {DISTILLED!r}, which this pipeline adds itself; leave it out{family.other_lora(DISTILLED)}", field="loras"
         )
-    own = () if family.is_distilled else (LoraUse(family.lora(DISTILLED).name, 1.0),)
+    own = () if family.is_distilled else (family.lora(DISTILLED).use(),)
     sigmas = family.sampling.distilled_sigmas
     loras = tuple(dict.fromkeys(own + request.loras_of("denoiser", family)))
     return Stage1(lambda video, seed: Sampling(sigmas, Guidance(), seed), loras, condition, makes_final_sound=False)

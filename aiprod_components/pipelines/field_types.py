@@ -125,7 +125,7 @@ class LoraChoice(Part):
     """A LoRA of the family. A negative scale subtracts its effect."""
 
     name: str = Field(min_length=1, max_length=100)
-    scale: float = Field(default=1.0, ge=-2, le=2, allow_inf_nan=False)
+    scale: float = Field(default=1.0, ge=-10, le=10, allow_inf_nan=False)
 
 
 def _omit_default(schema: JsonDict) -> None:

@@ -7,7 +7,8 @@ from typing import Annotated, Any, Self
 from pydantic import Field
 
 from aiprod_components.calls import EVALUATIONS, Guidance, Projection, Sampling
-from aiprod_components.diffusion.schedulers import SCHEDULERS, explicit
+from aiprod_components.calls.sampling import DIRECTIONS
+from aiprod_components.diffusion.schedulers import SCHEDULERS, check_sigmas
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines.field_types import AudioGuidance, OneOf, ProjectedGuidance, SkipGuidance
@@ -48,13 +49,10 @@ class GuidedRequest(Prompted, frozen=True):
     def check(self, family: Family) -> None:
         super().check(family)
         check_text(self.negative_prompt, family=family, field="negative_prompt")
-        sigmas = None if self.sigmas is None else explicit(self.sigmas)
-        if sigmas is not None and sigmas[0] != 1.0:
-            raise InvalidRequestError(f"sigmas must begin with 1, pure noise, got {sigmas[0]:g}", field="sigmas")
-        if sigmas is None:
+        if self.sigmas is None:
             check_steps(self.num_inference_steps, family=family)
         else:
-            check_steps(len(sigmas) - 1, family=family, field="sigmas")
+            check_steps(len(check_sigmas(self.sigmas)) - 1, family=family, field="sigmas")
         low, high = self.guidance_interval
         if not 0 <= low <= high <= 1:
             raise InvalidRequestError(
@@ -126,6 +124,9 @@ class GuidedVideo(GuidedRequest, Chunked, frozen=True):
     modality_guidance_scale: float = Field(
         default=1.0, ge=1, le=30, allow_inf_nan=False, description="How closely the pictures follow the sound; 1 turns this off."
     )
+    modality_direction: Annotated[str, OneOf(DIRECTIONS)] = Field(
+        default="both", description="The attention between sound and pictures that their guidance skips."
+    )
     audio_guidance: AudioGuidance = Field(default=AudioGuidance(), description="Guidance of the sound, for models that make sound.")
 
     def drop_unused_defaults(self, given: Collection[str]) -> Self:
@@ -139,6 +140,9 @@ class GuidedVideo(GuidedRequest, Chunked, frozen=True):
         silent = {"modality_guidance_scale": self.modality_guidance_scale != 1, "audio_guidance": self.audio_guidance != AudioGuidance()}
         if not family.makes_sound and (field := next((field for field, used in silent.items() if used), None)):
             raise InvalidRequestError(f"{field} is for sound, and {family.name} makes none; leave it out", field=field)
+        if self.modality_direction != "both" and self.modality_guidance_scale == self.audio_guidance.modality_scale == 1:
+            message = "modality_direction needs modality_guidance_scale above 1; raise it or leave modality_direction out"
+            raise InvalidRequestError(message, field="modality_direction")
         if self.audio_guidance.skip_scale and self.skip_guidance is None:
             raise InvalidRequestError(
                 "audio_guidance: skip_scale needs the blocks that skip_guidance names; give it, or leave skip_scale out",
@@ -147,7 +151,7 @@ class GuidedVideo(GuidedRequest, Chunked, frozen=True):
 
     @property
     def guidance(self) -> Guidance:
-        return replace(super().guidance, modality_scale=self.modality_guidance_scale)
+        return replace(super().guidance, modality_scale=self.modality_guidance_scale, isolated=self.modality_direction)
 
     @property
     def _audio_guidance(self) -> Guidance:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from pydantic import Field
 
-from aiprod_components.calls import DrawFlow, EncodeFootage, Guide, LoraUse
+from aiprod_components.calls import DrawFlow, EncodeFootage, Guide
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import FLOW, Family
 from aiprod_components.families.loras import SEVERAL, LoraFile
@@ -176,7 +176,7 @@ class ICLora(Upscaled, frozen=True):
         stage1 = distilled_stage1(self, family, condition=condition)
         if strength and lora is not None:
             # Beside the distilled LoRA, as in LTX-2: that follows the reference better than many guided steps without it.
-            stage1 = replace(stage1, loras=(*stage1.loras, LoraUse(lora.name, self.control_scale)))
+            stage1 = replace(stage1, loras=(*stage1.loras, lora.use(self.control_scale)))
         ChunkRecorder(self, steps, family).two_stages(stage1, upscale=self.upscale, condition_refiner=first)
 
     def _guides(

@@ -133,7 +133,10 @@ class WithLoras(VideoRequest, frozen=True):
 
     def warnings_for(self, family: Family) -> list[str]:
         others = [(lora.name, other) for lora in self.loras if (other := family.other_lora(lora.name))]
-        return super().warnings_for(family) + [f"lora {name!r} is that of {family.name} itself{other}" for name, other in others]
+        said = [f"lora {name!r} is that of {family.name} itself{other}" for name, other in others]
+        skipping = {lora.name: skipped for lora in self.loras if (skipped := family.lora(lora.name).skipped)}
+        said += [f"lora {name!r} is applied without {len(layers)} of its layers, such as {layers[0]}" for name, layers in skipping.items()]
+        return super().warnings_for(family) + said
 
     def camera_lora(self, named: Sequence[LoraFile], family: Family) -> LoraFile | None:
         """The LoRA that moves the camera, if the request needs one beside those that it has `named`."""
@@ -145,9 +148,7 @@ class WithLoras(VideoRequest, frozen=True):
         if camera := self.camera_lora(list(files), family):
             files[camera] = 1.0
         files = {family.lora(name): 1.0 for file, scale in files.items() if scale for name in file.needs} | files
-        return tuple(
-            LoraUse(file.name, scale) for file, scale in files.items() if component in (file.component, "refiner" if file.refines else None)
-        )
+        return tuple(file.use(scale) for file, scale in files.items() if component in (file.component, "refiner" if file.refines else None))
 
 
 class WithCamera(WithLoras, frozen=True):

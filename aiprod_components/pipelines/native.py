@@ -1,15 +1,25 @@
 """The model's own pipeline: text to a video or a picture in one stage, with the model's schedule and guidance."""
 
-from typing import ClassVar, Literal
+import math
+from collections.abc import Collection
+from typing import Annotated, ClassVar, Literal, Self
 
 from pydantic import Field
 
-from aiprod_components.calls import DecodeVideo, EncodeFirstFrame, EncodePrompt, Sample
+from aiprod_components.calls import DecodeVideo, EncodeFirstFrame, EncodePrompt, Sample, Schedule
+from aiprod_components.calls.sampling import OWN_SAMPLERS
+from aiprod_components.diffusion.schedulers import check_sigmas
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
+from aiprod_components.media.footage import check_length, probe_footage
+from aiprod_components.pipelines.field_types import FootageField, OneOf, PictureField, Reference
 from aiprod_components.pipelines.mixins import FromPicture, Prompted, WithCamera, WithFormat
 from aiprod_components.pipelines.video_request import check_steps, check_text
 from aiprod_components.plan import PlanBuilder
+from aiprod_components.values import Footage
+
+MOST_REFERENCES = 5
+Scale = Annotated[float, Field(ge=0, le=30, allow_inf_nan=False)]
 
 
 class Native(WithFormat, WithCamera, FromPicture, Prompted, frozen=True):
@@ -19,24 +29,95 @@ class Native(WithFormat, WithCamera, FromPicture, Prompted, frozen=True):
     pipeline: Literal["native"] = "native"
     negative_prompt: str = Field(default="", description="What to avoid. Needs guidance.")
     num_inference_steps: int = Field(ge=1, description="Denoising steps.")
-    guidance_scale: float = Field(
-        default=1.0, ge=1, le=30, allow_inf_nan=False, description="How closely to follow the prompt; 1 turns guidance off."
+    guidance_scale: Scale = Field(default=1.0, description="How closely to follow the prompt; 0 and 1 turn guidance off.")
+    guidance_scale_2: Scale | None = Field(
+        default=None,
+        title="Guidance at low noise",
+        description="Guidance of the second transformer. Beside guidance_scale by default that.",
     )
+    boundary_ratio: float | None = Field(default=None, ge=0, le=1, description="Noise level below which the second transformer denoises.")
+    flow_shift: float | None = Field(
+        default=None, gt=0, le=100, description="How far the steps crowd towards high noise; 1 spaces them evenly."
+    )
+    sampler: Annotated[str, OneOf(OWN_SAMPLERS)] | None = Field(
+        default=None, description="Sampling method. lcm draws new noise in each step."
+    )
+    sigmas: tuple[float, ...] | None = Field(
+        default=None, description="Explicit noise levels, falling from 1 to 0. Replaces flow_shift and num_inference_steps."
+    )
+    last_frame: PictureField | None = None
+    reference_images: tuple[PictureField, ...] = Field(default=(), max_length=MOST_REFERENCES)
+    reference_video: Reference | None = None
+    mask: PictureField | None = None
+    mask_video: FootageField | None = None
+
+    @property
+    def _is_guided(self) -> bool:
+        return max(self.guidance_scale, self.guidance_scale_2 or 0) > 1
+
+    @property
+    def negative(self) -> str | None:
+        return self.negative_prompt if self._is_guided else None
+
+    def drop_unused_defaults(self, given: Collection[str]) -> Self:
+        return self if self._is_guided or "negative_prompt" in given else self.model_copy(update={"negative_prompt": ""})
+
+    def _footage(self) -> dict[str, Footage]:
+        given = {"reference_video": self.reference_video and self.reference_video.footage, "mask_video": self.mask_video}
+        return {field: footage for field, footage in given.items() if footage is not None}
+
+    def given_frames(self) -> tuple[int, float]:
+        most = min((probe_footage(footage).frames_at(self.frame_rate) for footage in self._footage().values()), default=math.inf)
+        return 1 if self.last_frame is None else 2, most
 
     def check(self, family: Family) -> None:
         super().check(family)
         check_text(self.negative_prompt, family=family, field="negative_prompt")
-        check_steps(self.num_inference_steps, family=family)
-        if self.negative_prompt and self.guidance_scale == 1:
-            raise InvalidRequestError(
-                "negative_prompt needs guidance, and guidance_scale is 1; raise it or leave negative_prompt out", field="negative_prompt"
+        if self.sigmas is None:
+            check_steps(self.num_inference_steps, family=family)
+        else:
+            check_steps(len(check_sigmas(self.sigmas)) - 1, family=family, field="sigmas")
+        if self.negative_prompt and not self._is_guided:
+            message = (
+                f"negative_prompt needs guidance, and guidance_scale is {self.guidance_scale:g}; raise it or leave negative_prompt out"
             )
+            raise InvalidRequestError(message, field="negative_prompt")
+        if self.last_frame is not None and self.num_frames == 1:
+            raise InvalidRequestError("last_frame needs a video, and num_frames is 1; ask for more, or leave it out", field="last_frame")
+        if self.num_frames < (
+            least := family.grid.frames_in(max(len(self.reference_images), 1))
+        ):  # diffusers cuts their mask from the video's
+            message = f"{len(self.reference_images)} reference_images need num_frames {least} or more, got {self.num_frames}"
+            raise InvalidRequestError(message, field="reference_images")
+        if self.mask is not None and self.mask_video is not None:
+            raise InvalidRequestError("mask and mask_video both say what to make anew; leave one out", field="mask")
+        if self.reference_video is None and (self.mask or self.mask_video):
+            field = "mask" if self.mask else "mask_video"
+            raise InvalidRequestError(f"{field} says what to make anew in a video; send reference_video too", field=field)
+        for field, footage in self._footage().items():
+            check_length(probe_footage(footage), num_frames=self.num_frames, frame_rate=self.frame_rate, field=field)
 
     def record(self, steps: PlanBuilder, family: Family) -> None:
         (text,) = self.texts(steps, family)
-        negative = None if self.guidance_scale == 1 or "negative_prompt" in family.absent_fields else self.negative_prompt
-        prompt, passes = steps.add("prompt", EncodePrompt(text, negative)), 1 if negative is None else 2
-        picture = None if self.image is None else steps.add("first_frame", EncodeFirstFrame(prompt, self.image.picture, self.video))
-        loras = self.loras_of("denoiser", family)
-        call = Sample(prompt, self.video, self.num_inference_steps, self.guidance_scale, passes, self.seed, picture, loras)
+        negative = None if family.embeds_guidance else self.negative
+        prompt = steps.add("prompt", EncodePrompt(text, negative))
+        first, footage = self.image and self.image.picture, self._footage().get("reference_video")
+        encode = EncodeFirstFrame(prompt, first, self.video, self.last_frame, footage, self.mask or self.mask_video, self.reference_images)
+        given = steps.add("first_frame", encode) if first is not None or family.always_encodes else None
+        second = None if self.guidance_scale_2 is None else max(self.guidance_scale_2, 1.0)
+        call = Sample(
+            prompt,
+            self.video,
+            num_inference_steps=self.num_inference_steps if self.sigmas is None else len(self.sigmas) - 1,
+            guidance_scale=self.guidance_scale if family.embeds_guidance else max(self.guidance_scale, 1.0),
+            passes=1 if negative is None else 2,
+            seed=self.seed,
+            first_frame=given,
+            loras=self.loras_of("denoiser", family),
+            schedule=Schedule(None if self.sigmas else self.flow_shift, self.sampler, self.sigmas, self.boundary_ratio, second),
+            has_last_frame=self.last_frame is not None,
+            references=len(self.reference_images),
+            control_strength=1.0 if self.reference_video is None else self.reference_video.strength,
+        )
+        picture = None if first is None else given
         steps.add("video", DecodeVideo((steps.add("draft", call),), self.video, container=self.output_format, picture=picture))

@@ -134,6 +134,9 @@ class VideoRequest(BaseModel, frozen=True):
 
     def check_shape(self, family: Family) -> None:
         """Raises InvalidRequestError, naming the nearest possible value, for a length or a size that the family cannot make."""
+        size, own = (f"{each.width}x{each.height}" for each in (self.video, family.video))
+        if family.has_one_size and size != own:
+            raise InvalidRequestError(f"{family.name} makes {own} only, got {size}; leave the size out", field="width")
         try:
             family.limits.check(self.video)
         except InvalidRequestError as error:
@@ -172,6 +175,6 @@ def check_text(text: str, *, family: Family, field: str) -> None:
 
 
 def check_steps(steps: int, *, family: Family, field: str = "num_inference_steps") -> None:
-    """Raises InvalidRequestError for more steps than the family takes."""
-    if steps > family.limits.max_steps:
-        raise InvalidRequestError(f"{field} must be 1 to {family.limits.max_steps} steps, got {steps}", field=field)
+    """Raises InvalidRequestError for more steps than the family takes, or fewer."""
+    if not (least := family.limits.min_steps) <= steps <= family.limits.max_steps:
+        raise InvalidRequestError(f"{field} must be {least} to {family.limits.max_steps} steps, got {steps}", field=field)

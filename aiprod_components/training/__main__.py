@@ -4,7 +4,7 @@ import argparse
 from pathlib import Path
 
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.lab.recipe_files import read_recipe
+from aiprod_components.extras import explain_import
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.training.devices import check_device
 
@@ -19,10 +19,14 @@ def main() -> None:
     parser.add_argument("overrides", nargs="*", help="e.g. schedule.steps=100 device=cuda")
     arguments = parser.parse_intermixed_args()
     try:
+        from aiprod_components.lab.recipe_files import read_recipe
+
         recipe, objective_class = read_recipe(arguments.recipe, arguments.overrides)
         check_device(recipe.device)
     except InvalidRequestError as error:
         parser.error(error.message)
+    except ImportError as error:
+        parser.exit(1, f"{explain_import(error)}\n")
     objective_class(recipe, output=arguments.output).train(arguments.folder or Path("runs") / arguments.recipe.stem)
 
 

@@ -27,6 +27,7 @@ from aiprod_components.architectures.ltx2.options import LTX2Options
 from aiprod_components.architectures.ltx2.prepare import attention_works, choose_attention, compile_blocks, use_attention
 from aiprod_components.calls import Denoise, Guidance, Refine, Sampling
 from aiprod_components.diffusion.schedulers import TokenShift
+from aiprod_components.errors import CheckpointError
 from aiprod_components.families.base import Chaining, Limits, SamplingDefaults
 from aiprod_components.families.options import AUTO, FLOAT8
 from aiprod_components.models.lora import weight_shapes
@@ -77,7 +78,9 @@ class RandomLTX2(LTX2Family):
     def transformer(self) -> str:
         return "transformer"
 
-    def load(self, name: str) -> nn.Module:
+    def load(self, name: str, *, used: str | None = None) -> nn.Module:
+        if name == "vae":
+            raise CheckpointError("there is no VAE, and so no previews")
         return self.network
 
     def changeable_shapes(self, name: str) -> dict[str, tuple[int, ...]]:

@@ -6,6 +6,7 @@ from typing import Any
 from pydantic_core import to_jsonable_python
 
 from aiprod_components.families.base import Family
+from aiprod_components.families.loras import LoraFile
 from aiprod_components.media import picture_decoder, video_probe
 from aiprod_components.pipelines import default_pipeline, defaults_of, pipelines_of
 from aiprod_components.pipelines.camera import cameras_of
@@ -49,12 +50,21 @@ def _describe_family(family: Family, *, reader: RequestReader) -> dict[str, Any]
         },
         "defaults": to_jsonable_python(defaults_of(family)),
         "abilities": _abilities(family),
-        "loras": [
-            {"name": name, "component": lora.component, "control": lora.control, "fault": lora.fault} for name, lora in family.loras.items()
-        ],
+        "loras": [_describe_lora(name, lora, family) for name, lora in family.loras.items()],
         "limits": {**asdict(family.limits), "uploads": UPLOAD_LIMITS},
         "grid": asdict(family.grid),
     }
+
+
+def _describe_lora(name: str, lora: LoraFile, family: Family) -> dict[str, Any]:
+    """Say what a LoRA changes. What few have is left out of the others."""
+    rare = {
+        "transformer": family.has_two_transformers and lora.noise,
+        "settings": family.lora_settings(lora),
+        "skipped": list(lora.skipped),
+    }
+    usual = {"name": name, "component": lora.component, "control": lora.control, "fault": lora.fault}
+    return usual | {key: value for key, value in rare.items() if value}
 
 
 def _abilities(family: Family) -> dict[str, Any]:

@@ -10,6 +10,7 @@ from pydantic.json_schema import models_json_schema
 
 from deployments.api.derived_requests import ExtensionFields, RemixFields
 from deployments.api.request_reader import RequestReader
+from deployments.api.uploads import URL_KEYS
 from deployments.jobs.analytics import Analytics
 
 PROBLEM = "application/problem+json"
@@ -221,7 +222,7 @@ VIDEO_ID = {
 VIDEO_FORM = {
     "type": "object",
     "description": "The fields of VideoRequest as text (objects and lists as JSON, or as object[field] and list[]) and media as files.",
-    "properties": {"prompt": TEXT, "model": TEXT, "input_reference": BINARY, "reference_video": BINARY, "sound": BINARY},
+    "properties": {"prompt": TEXT, "model": TEXT, **dict.fromkeys(URL_KEYS, BINARY)},
     "required": ["prompt"],
     "additionalProperties": True,
 }

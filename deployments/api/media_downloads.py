@@ -11,7 +11,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.media.video_probe import MAX_BYTES
 from aiprod_components.pipelines.keyframe_interpolation import MOST_KEYFRAMES
 from deployments.api.body import Body
-from deployments.api.uploads import URL_KEYS
+from deployments.api.uploads import PICTURE_LISTS, URL_KEYS
 from deployments.outgoing import Outgoing
 
 WEB_URL = re.compile("https?://", re.IGNORECASE)
@@ -36,9 +36,10 @@ async def download_media(body: Body, outgoing: Outgoing) -> Body:
 
 def _web_urls(fields: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     """Each field that names its medium by a web URL, with the URL."""
-    keyframes = fields.get("keyframes")
     media = {name: fields.get(name) for name in URL_KEYS}
-    media |= {f"keyframes.{index}": keyframe for index, keyframe in enumerate(keyframes if isinstance(keyframes, list) else ())}
+    for name in PICTURE_LISTS:
+        if isinstance(pictures := fields.get(name), list):
+            media |= {f"{name}.{index}": picture for index, picture in enumerate(pictures)}
     for field, medium in media.items():
         for name in URL_KEYS.values():
             url = medium.get(name) if isinstance(medium, Mapping) else None

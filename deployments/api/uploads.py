@@ -16,9 +16,15 @@ from aiprod_components.media.uploads import check_media
 from aiprod_components.pipelines.field_errors import near_fields
 from aiprod_components.pipelines.field_types import FirstFrame, GivenSound, Keyframe, Reference, Strength
 from aiprod_components.pipelines.keyframe_interpolation import MOST_KEYFRAMES
+from aiprod_components.pipelines.native import MOST_REFERENCES
 
 # A client's field for a medium -> the key of its URL.
-URL_KEYS = {"input_reference": "image_url", "reference_video": "video_url", "sound": "audio_url"}
+URL_KEYS = {
+    **dict.fromkeys(("input_reference", "last_frame", "mask"), "image_url"),
+    **dict.fromkeys(("reference_video", "mask_video"), "video_url"),
+    "sound": "audio_url",
+}
+PICTURE_LISTS = ("keyframes", "reference_images")
 URL = re.compile(r"(data|https?):", re.IGNORECASE)
 # How files of the kinds that are taken begin, some of them after four bytes of length.
 BEGINNINGS = re.compile(rb"\x89PNG|\xff\xd8\xff|RIFF|....ftyp|\x1a\x45\xdf\xa3|ID3|\xff[\xe2-\xff]|fLaC|OggS", re.DOTALL)
@@ -45,8 +51,9 @@ def unwrap_media(fields: Mapping[str, Any]) -> dict[str, Any]:
     Other servers' clients also send the URL alone, or a part of a chat: {"type": "image_url", "image_url": {"url": URL}}.
     """
     media = {name: unwrap_medium(fields[name], key) for name, key in URL_KEYS.items() if name in fields}
-    if isinstance(keyframes := fields.get("keyframes"), list):
-        media["keyframes"] = [unwrap_medium(keyframe, "image_url") for keyframe in keyframes]
+    for name in PICTURE_LISTS:
+        if isinstance(pictures := fields.get(name), list):
+            media[name] = [unwrap_medium(picture, "image_url") for picture in pictures]
     return {**fields, **media}
 
 
@@ -86,11 +93,16 @@ class SoundReference(_Sent):
     audio_url: DataUrl = Field(description="data:audio/wav;base64,… (or mp3, aac, flac, m4a, ogg, aiff, caf, mp4, webm)")
 
 
-class SentKeyframe(_Sent):
-    """A picture for one frame of the video: as a data URL, or as a file of the same multipart body."""
+class SentPicture(_Sent):
+    """A picture: as a data URL, or as a file of the same multipart body."""
 
     image_url: DataUrl | None = Field(default=None, description="data:image/png;base64,… (or JPEG, WebP, AVIF, GIF)")
     file: str | None = Field(default=None, description="Name of a file in the same multipart body.")
+
+
+class SentKeyframe(SentPicture):
+    """A picture for one frame of the video: as a data URL, or as a file of the same multipart body."""
+
     frame: int = Field(ge=0, description="Number of the frame, counted from 0.")
     strength: Strength = Field(default=1.0, description="How closely the frame matches the picture; 1 is as close as the model can.")
 
@@ -128,10 +140,20 @@ MEDIA: dict[str, dict[str, Any]] = {
         "reference_strength": Annotated[Strength, Field(1.0, description="How closely to follow the video; 1 is closest.")],
     },
     "sound": {"sound": _medium(SoundReference, "audio/wav", "Sound to make the pictures for.")},
+    "last_frame": {"last_frame": _medium(PictureReference, "image/png", "Picture to use as the last frame.")},
+    "reference_images": {
+        "reference_images": Annotated[
+            tuple[SentPicture, ...] | None,
+            Field(None, max_length=MOST_REFERENCES, description="Pictures of people or things that the video shows."),
+        ],
+    },
+    "mask": {"mask": _medium(PictureReference, "image/png", "White where reference_video is made anew, black where it is kept.")},
+    "mask_video": {"mask_video": _medium(FootageReference, "video/mp4", "The same for each frame, instead of mask.")},
 }
 
 
 MEDIA_NAMES = frozenset(name for fields in MEDIA.values() for name in fields)
+ALSO_FILE_NAMES = ("last_frame", "mask", "mask_video", "reference_images")  # released programs may call a keyframe's file so
 
 
 class Uploads:
@@ -146,17 +168,21 @@ class Uploads:
 
         The sandbox decodes all media in one visit, after all checks that need no decoding.
         """
-        first = self._find("input_reference", "image_url", strength="image_strength", what="a picture")
-        keyframes = self._keyframes()
-        reference = self._find("reference_video", "video_url", strength="reference_strength", what="a video")
-        sound = self._find("sound", "audio_url")
+        first = self._find("input_reference", strength="image_strength", what="a picture")
+        keyframes, others = (self._listed(name) for name in PICTURE_LISTS)
+        videos = self._find("reference_video", strength="reference_strength", what="a video") | self._find("mask_video")
+        listed = {at: data for at, (data, _) in (keyframes | others).items()}
+        pictures, sound = first | listed | self._find("last_frame") | self._find("mask"), self._find("sound")
         if self._unused:
             name = next(iter(self._unused))
-            files = "the files are input_reference, reference_video, sound and those that keyframes name"
+            files = f"the files are {', '.join(URL_KEYS)} and those that {' and '.join(PICTURE_LISTS)} name"
             way_out = f"did you mean {near}?" if (near := near_fields(name, list(URL_KEYS))) else files
             raise InvalidRequestError(f"{name} is not a file of a request: {way_out}", field=name)
-        media = check_media(pictures=first | {at: data for at, (data, _) in keyframes.items()}, footage=reference, sounds=sound)
-        fields: dict[str, Any] = {}
+        media = check_media(pictures=pictures, footage=videos, sounds=sound)
+        checked = {**media.pictures, **media.footage}
+        fields: dict[str, Any] = {name: checked[name] for name in ("last_frame", "mask", "mask_video") if name in checked}
+        if others:
+            fields["reference_images"] = tuple(media.pictures[at] for at in others)
         if (picture := media.pictures.get("input_reference")) is not None:
             fields["image"] = FirstFrame(picture=picture, strength=self._given.get("image_strength", 1.0))
         if keyframes:
@@ -168,19 +194,20 @@ class Uploads:
             fields["sound"] = GivenSound(sound=heard)
         return fields
 
-    def _find(self, name: str, url: str, *, strength: str = "", what: str = "") -> dict[str, bytes]:
+    def _find(self, name: str, *, strength: str = "", what: str = "") -> dict[str, bytes]:
         """Return the file or the decoded data URL of a field, if it has one."""
-        sent = self._given.get(name)
+        sent, url = self._given.get(name), URL_KEYS[name]
         data = self._unused.pop(name, None) if sent is None else _decode(getattr(sent, url), field=f"{name}.{url}")
         if data is None and strength in self._given:
             raise InvalidRequestError(f"{strength} needs {what}; send {name} too", field=strength)
         return {} if data is None else {name: data}
 
-    def _keyframes(self) -> dict[str, tuple[bytes, SentKeyframe]]:
-        sent: tuple[SentKeyframe, ...] = self._given.get("keyframes") or ()
-        return {at: (self._keyframe_bytes(k, at=at), k) for at, k in ((f"keyframes.{index}", k) for index, k in enumerate(sent))}
+    def _listed(self, name: str) -> dict[str, tuple[bytes, Any]]:
+        """Return the pictures of a list by their places in the body, each with what was sent for it."""
+        sent = {f"{name}.{index}": each for index, each in enumerate(self._given.get(name) or ())}
+        return {at: (self._listed_bytes(each, at=at), each) for at, each in sent.items()}
 
-    def _keyframe_bytes(self, sent: SentKeyframe, *, at: str) -> bytes:
+    def _listed_bytes(self, sent: SentPicture, *, at: str) -> bytes:
         if sent.image_url is not None and sent.file is None:
             return _decode(sent.image_url, field=f"{at}.image_url")
         if sent.file is not None and sent.image_url is None:
@@ -189,7 +216,7 @@ class Uploads:
 
     def _file(self, name: str, *, field: str) -> bytes:
         """Return the file that a field names. Several fields may name the same file."""
-        if name in MEDIA_NAMES:
+        if name in MEDIA_NAMES and name not in ALSO_FILE_NAMES:
             raise InvalidRequestError(f"{field} names {name}, which is a field itself; give the file another name", field=field)
         if name not in self._files:
             raise InvalidRequestError(f"{field} names {shown(name)}, but the body has no file of that name", field=field)

@@ -4,8 +4,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from aiprod_components.architectures import ON_THE_HUB
 from aiprod_components.errors import AiprodError, CheckpointError
 from aiprod_components.families.base import Family
+from aiprod_components.hub import is_named
 from deployments.config.settings import ApiArgs, FamilyArgs
 from deployments.telemetry.logs import logger
 
@@ -53,8 +55,8 @@ def redact_paths(message: str, family: FamilyArgs) -> str:
     """Shorten the family's folders to their last name: clients need not know the server's paths."""
     names = {
         spelling: Path(folder).name
-        for folder in (family.weights, family.loras, family.prompt_enhancer, family.depth_estimator, family.pose_estimator, family.reward)
-        if folder is not None and Path(folder).name
+        for folder in (getattr(family, name) for name in ON_THE_HUB)
+        if folder is not None and not is_named(folder) and Path(folder).name
         # As in the args, as pathlib prints it, and as libraries resolve it.
         for spelling in (folder.rstrip("/"), str(Path(folder)), str(Path(folder).absolute()))
     }

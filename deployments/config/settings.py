@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Annotated, Any, Self, get_args, get_origin, ge
 from limits import parse
 from pydantic import BaseModel, ConfigDict, Field, create_model, field_validator, model_validator
 
-from aiprod_components.architectures import ARCHITECTURES, make_family
+from aiprod_components.architectures import ARCHITECTURES, make_family, pin_names
+from aiprod_components.errors import CheckpointError
 from aiprod_components.families.base import Family
 from deployments.outgoing import OutgoingPolicy
 
@@ -25,7 +26,9 @@ class CommonArgs(_Strict):
     """The args of a family in every architecture."""
 
     name: str = Field(description="The model's name in requests, and that of its application.")
-    weights: str | None = Field(default=None, description="A folder, or `random`; by default the weights that the family ships with.")
+    weights: str | None = Field(
+        default=None, description="A folder, ORG/NAME[@REVISION] on the Hugging Face Hub, or `random`; by default those of the name."
+    )
     loras: str | None = Field(default=None, description="A folder with LoRAs beside those in the weights' folder.")
     prompt_enhancer: str | None = Field(default=None, description="A `transformers` folder of a causal language model.")
     depth_estimator: str | None = Field(
@@ -61,6 +64,13 @@ class FamilyArgs(WithOptions):
     def make(self) -> Family:
         """Build the family. Raises AiprodError for an unknown name or unusable weights."""
         return make_family(**dict(self))
+
+    def pinned(self) -> Self:
+        """Return the args with each name on the hub at its present commit, for all replicas. `make` says why one cannot be found."""
+        try:
+            return self.model_copy(update=pin_names(self.name, dict(self)))
+        except CheckpointError:
+            return self
 
 
 class QueueArgs(_Strict):

@@ -10,6 +10,7 @@ from sqlalchemy.engine import ExceptionContext
 from sqlalchemy.exc import OperationalError
 
 from aiprod_components.errors import ConfigError
+from aiprod_components.extras import install_command
 
 SETTINGS = {
     # A process that hangs in a transaction must not hold its locks for long.
@@ -59,7 +60,7 @@ def _create(url: URL, query: Mapping[str, Any], to_json: Callable[[Any], str], *
     try:
         return create_engine(url, isolation_level="READ COMMITTED", pool_pre_ping=True, json_serializer=to_json, connect_args=driver)
     except ImportError as error:
-        raise ConfigError("PostgreSQL's driver is not installed; pip install 'aiprod[postgresql]'") from error
+        raise ConfigError(f"PostgreSQL's driver is not installed; {install_command('postgresql')}") from error
 
 
 def _is_direct(engine: Engine) -> bool:

@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from aiprod_components.errors import ConfigError
+from aiprod_components.extras import install_command
 from deployments.config.settings import ProvenanceArgs
 from deployments.messages.orders import Publish
 
@@ -17,7 +18,7 @@ def check_provenance(args: ProvenanceArgs) -> None:
     try:
         _signer(args.certificate, args.key)
     except ImportError as error:
-        raise ConfigError("provenance needs c2pa-python; install it with: pip install 'aiprod[c2pa]'") from error
+        raise ConfigError(f"provenance needs c2pa-python; install it with: {install_command('c2pa')}") from error
 
 
 def sign_video(data: bytes, media_type: str, *, to: Publish, by: ProvenanceArgs) -> bytes:

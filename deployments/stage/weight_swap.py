@@ -2,13 +2,12 @@
 
 import gc
 import traceback
-from pathlib import Path
 from typing import Any
 
 import torch
 
 from aiprod_components.families.base import Family
-from aiprod_components.families.stage_weights import with_weights
+from aiprod_components.families.stage_weights import fetch_stage_weights, with_weights
 from aiprod_components.stages import make_stage
 from aiprod_components.stages.base import SharedStage
 from aiprod_components.stages.rank_group import Ranks
@@ -34,7 +33,9 @@ class SwappableStage:
 
     def prepare(self, weights: str | None) -> Family:
         """Check a folder of weights, and return the family with them in this stage. Call it in any thread. Raises CheckpointError."""
-        return self.family if weights is None else with_weights(self.family, self._name, Path(weights))
+        return (
+            self.family if weights is None else with_weights(self.family, self._name, fetch_stage_weights(self.family, self._name, weights))
+        )
 
     def load(self, family: Family, weights: str | None) -> None:
         """Load prepared weights. Call it in the stage's thread. When it raises, the old stage is back, or `failure` is set."""

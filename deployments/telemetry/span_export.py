@@ -10,6 +10,7 @@ import threading
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any
 
+from aiprod_components.extras import install_command
 from deployments.telemetry.logs import logger
 from deployments.telemetry.span_names import ERROR, SERVICE
 
@@ -39,7 +40,7 @@ def _create() -> "Exporter | None":
     try:
         return Exporter()
     except ImportError as error:
-        log.warning("tracing is off: OTEL_EXPORTER_OTLP_ENDPOINT needs a missing package (%s); pip install 'aiprod[telemetry]'", error)
+        log.warning("tracing is off: OTEL_EXPORTER_OTLP_ENDPOINT needs a missing package (%s); %s", error, install_command("telemetry"))
         return None
     except ValueError as error:  # from the SDK, which reads the variables; a wrong one must not stop the jobs
         names = ", ".join(sorted(name for name in os.environ if name.startswith("OTEL_")))

@@ -84,7 +84,7 @@ REFUSED: dict[str, tuple[dict[str, Any], str | None, str]] = {
     "a thousand noise levels": ({"sigmas": [1] * 3000}, None, "more than 2000 values"),
     "a LoRA that is not there": ({"loras": [{"name": "noir"}]}, "loras", "there is camera_dolly_in, "),
     "a flow that is no file": ({"flow": "A" * 350_000}, "flow", "numpy.save in base64"),
-    "a LoRA's scale": ({"loras": [{"name": "canny", "scale": -3}]}, "loras.0.scale", "greater than or equal to -2"),
+    "a LoRA's scale": ({"loras": [{"name": "canny", "scale": -11}]}, "loras.0.scale", "greater than or equal to -10"),
     "strength without a picture": ({"image_strength": 0.5}, "image_strength", "send input_reference too"),
     "two pipelines": ({"model": "miniature/ti2vid_one_stage", "pipeline": "ti2vid_two_stages"}, "pipeline", "leave one out"),
 }

@@ -84,7 +84,7 @@ def test_a_model_on_another_server_is_refused():
     family = make_family("h3", engine="vllm-omni", url="http://engine.test/v1")
     with pytest.raises(ConfigError, match="h3 is on another server, and needs nothing of the GPUs here"):
         Rehearsal(family, understand("a red ball", VideoSettings(model="h3"), family=family).plan)
-    assert "name the folder of a model of diffusers with --weights" in run("h3")[1]
+    assert "name one of `aiprod models`, or a folder with --weights" in run("h3")[1]
 
 
 def test_a_pipeline_that_begins_with_a_video_is_refused_with_a_way_out():

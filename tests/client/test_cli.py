@@ -93,7 +93,10 @@ def test_a_picture_adds_its_steps(tmp_path: Path) -> None:
             "from_seconds, to_seconds and --reference-video are required; give what has no option by --set, as in --set from_seconds=VALUE",
         ),
         (["--set", "stpes=4"], "stpes is not a field of this pipeline; `aiprod models --json` lists the fields"),
-        (["--model", "sora"], "model family 'sora' is unknown; the families are miniature, aiprod, ltx2"),
+        (
+            ["--model", "sora"],
+            "model family 'sora' is unknown; the families are miniature, aiprod, ltx2; `aiprod models` lists published ones",
+        ),
         (["--image", "no.png"], "image no.png cannot be read: No such file or directory"),
         (["--image", "pyproject.toml"], "--image is not a picture; send one of PNG, JPEG, WEBP, AVIF, GIF"),
         (["--keyframe", "middle.png"], "keyframe must be FRAME=FILE, such as 16=middle.png, got 'middle.png'"),
@@ -306,7 +309,7 @@ def test_models_are_the_server_s_if_one_answers(server: Server) -> None:
 
 def test_models_are_those_of_this_process_otherwise() -> None:
     result = run("models")
-    assert result.stderr == f"{ABSENT}in this process\n"
+    assert result.stderr.startswith(f"{ABSENT}in this process\npublished models") and "Wan-AI/Wan2.2-TI2V-5B-Diffusers" in result.stderr
     (_, row) = result.stdout.splitlines()
     assert row.split()[0] == "miniature"
     assert "ti2vid_two_stages" in row and "128x128" in row

@@ -5,7 +5,7 @@ import pytest
 from aiprod_cli import inprocess
 from aiprod_client import Keyframe, VideoSettings
 from aiprod_components.architectures import make_family
-from aiprod_components.calls import Denoise, LoraUse
+from aiprod_components.calls import Denoise
 from aiprod_components.errors import InvalidRequestError
 from tests.bodies import picture
 
@@ -33,4 +33,4 @@ def test_pictures_in_between_and_loras_and_other_fields_are_in_the_request() -> 
     draft = next(step.call for step in asked.plan.steps if step.name == "draft")
     assert isinstance(draft, Denoise)
     assert [(guide.frame, guide.strength) for guide in draft.guides] == [(16, 0.5)]
-    assert (draft.loras, draft.sampling.sampler) == ((LoraUse("distilled", 0.5),), "heun")
+    assert ([(use.name, use.scale) for use in draft.loras], draft.sampling.sampler) == ([("distilled", 0.5)], "heun")

@@ -6,6 +6,7 @@ from pathlib import Path
 from aiprod_cli.options import OPTIONS
 from aiprod_client import Keyframe, VideoSettings
 from aiprod_client.grpc_client import ask_for
+from aiprod_client.settings import FILES
 from aiprod_components.pipelines import PIPELINES, fields_of
 from deployments.api.request_reader import PART_OF, RENAMED, VideoFields
 from deployments.api.uploads import MEDIA_NAMES
@@ -13,9 +14,10 @@ from tests.bodies import picture
 
 
 def test_the_server_knows_every_setting() -> None:
-    media = ("image", "reference_video", "sound")
-    values = {field.name: b"" if field.name in media else field.name for field in fields(VideoSettings) if field.name != "more"}
-    body = VideoSettings(**{**values, "keyframes": (Keyframe(b"", 1),), "loras": {"canny": 1.0}}).body("a red ball")
+    values = {field.name: b"" if field.name in FILES else field.name for field in fields(VideoSettings) if field.name != "more"}
+    body = VideoSettings(**{**values, "keyframes": (Keyframe(b"", 1),), "loras": {"canny": 1.0}, "reference_images": [b""]}).body(
+        "a red ball"
+    )
     of_pipelines = {RENAMED.get(name, PART_OF.get(name, name)) for pipeline in PIPELINES for name in fields_of(pipeline)}
     assert body.keys() <= of_pipelines | VideoFields.model_fields.keys() | MEDIA_NAMES
 

@@ -7,10 +7,8 @@ import shutil
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, replace
 from functools import cached_property
-from importlib import import_module
 from inspect import signature
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import diffusers
@@ -28,7 +26,13 @@ from aiprod_components.values import Picture
 
 CPU = torch.device("cpu")
 NO_LORAS: Mapping[str, float] = {}
-STATISTICS = ("latents_mean", "latents_std")  # of a VAE, which its denoiser knows too
+STATISTICS = (
+    "latents_mean",
+    "latents_std",
+    "bn.running_mean",
+    "bn.running_var",
+    "bn.num_batches_tracked",
+)  # of a VAE, which its denoiser knows too
 
 
 @dataclass(frozen=True)
@@ -61,6 +65,8 @@ class Apart:
     def make(self, request: "Request", *, loras: Mapping[str, float] = NO_LORAS) -> str:
         """Return the digest of the frames that the stages make, with these LoRAs and their scales."""
         fields = {name: value for name, value in asdict(request).items() if name not in ("with_picture", *self.family.absent_fields)}
+        if self.family.own_shift is not None:
+            fields["flow_shift"] = self.family.own_shift  # test_published.py compares the defaults
         if request.with_picture:
             fields["image"] = {"picture": Picture(_png(picture_for(request)))}
         if loras:
@@ -73,12 +79,17 @@ class Apart:
         if request.with_picture:
             assert self.family.kind.with_picture is not None
             pipeline = getattr(diffusers, self.family.kind.with_picture.name).from_pipe(self.whole)
-        # Some classes cannot do without a package that only cleans prompts.
-        vars(import_module(type(pipeline).__module__)).setdefault("ftfy", SimpleNamespace(fix_text=str))
         if hasattr(pipeline, "guider"):
             pipeline.guider = pipeline.guider.new(guidance_scale=request.guidance_scale)
-        arguments = {**asdict(request), scale: request.guidance_scale, "image": picture_for(request), **more}
+        arguments = {
+            **asdict(request),
+            scale: request.guidance_scale + self.family.kind.unguided - 1,
+            "image": picture_for(request),
+            **more,
+        }
         arguments["generator"] = torch.Generator().manual_seed(request.seed)
+        if self.family.kind.with_picture is None:
+            del arguments["image"]  # FLUX.2 would take it as a reference
         takes = signature(pipeline.__call__).parameters
         made = pipeline(**{name: value for name, value in arguments.items() if name in takes}, output_type="np")[0][0]
         made = made[-request.num_frames :] if made.ndim == 4 else made  # CogVideoX may begin with three frames more

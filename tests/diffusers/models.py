@@ -15,12 +15,15 @@ from transformers import (
     CLIPTokenizer,
     CLIPVisionConfig,
     CLIPVisionModel,
+    Mistral3Config,
+    Mistral3ForConditionalGeneration,
     Qwen2_5_VLConfig,
     Qwen2_5_VLForConditionalGeneration,
     Qwen2_5_VLTextConfig,
     Qwen2_5_VLTextModel,
     Qwen2Tokenizer,
     Qwen3Config,
+    Qwen3ForCausalLM,
     Qwen3Model,
     SiglipImageProcessor,
     SiglipVisionConfig,
@@ -89,6 +92,7 @@ QWEN = {
 QWEN_VL = QWEN | {"rope_theta": 1e6, "rope_scaling": {"mrope_section": [1, 1, 2], "rope_type": "default", "type": "default"}}
 
 
+# As diffusers' conversion scripts write it, whatever the model is published with.
 WAN_SCHEDULE = {"prediction_type": "flow_prediction", "use_flow_sigmas": True, "flow_shift": 3.0}
 
 
@@ -129,6 +133,15 @@ def wan_from_pictures() -> Any:
 def wan_a14b_from_pictures() -> Any:
     transformers = {name: wan_transformer(in_channels=36, seed=seed) for seed, name in enumerate(("transformer", "transformer_2"))}
     return wan(diffusers.WanImageToVideoPipeline, boundary_ratio=0.9, **transformers)
+
+
+def wan_between_pictures() -> Any:
+    """FLF2V has a position for each token that CLIP makes of both pictures."""
+    return wan(diffusers.WanImageToVideoPipeline, transformer=wan_transformer(**WAN_PICTURE_SHAPE, pos_embed_seq_len=10), **eyes())
+
+
+def wan_vace() -> Any:
+    return wan(diffusers.WanVACEPipeline, transformer=lively(diffusers.WanVACETransformer3DModel(**WAN_SIZE, **WAN_SHAPE, vace_layers=[0])))
 
 
 def wan_5b() -> Any:
@@ -201,7 +214,7 @@ def qwen_image() -> Any:
     return diffusers.QwenImagePipeline(
         transformer=lively(transformer),
         vae=lively(diffusers.AutoencoderKLQwenImage(base_dim=24, num_res_blocks=1)),
-        scheduler=diffusers.FlowMatchEulerDiscreteScheduler(),
+        scheduler=diffusers.FlowMatchEulerDiscreteScheduler(use_dynamic_shifting=True, shift_terminal=0.02),
         text_encoder=qwen_vl(),
         tokenizer=qwen_tokenizer(),
     )
@@ -209,7 +222,7 @@ def qwen_image() -> Any:
 
 def z_image(*, shift: float = 6.0) -> Any:
     transformer = diffusers.ZImageTransformer2DModel(
-        dim=32, n_layers=2, n_refiner_layers=1, n_heads=2, n_kv_heads=2, cap_feat_dim=16, axes_dims=[8, 4, 4], axes_lens=[256, 32, 32]
+        dim=32, n_layers=2, n_refiner_layers=1, n_heads=2, n_kv_heads=2, cap_feat_dim=16, axes_dims=[8, 4, 4], axes_lens=[600, 32, 32]
     )
     with torch.no_grad():  # which are not drawn where there are no weights yet
         transformer.x_pad_token.fill_(1.0)
@@ -238,6 +251,32 @@ def flux(*, guidance_embeds: bool = True) -> Any:
         text_encoder_2=t5(),
         tokenizer_2=t5_tokenizer(),
     )
+
+
+def flux_2(pipeline: Any, encoder: Any, *, guidance_embeds: bool, **more: Any) -> Any:
+    """It reads three of the text encoder's layers, the last near the thirtieth."""
+    size = {"num_layers": 1, "num_single_layers": 1, "attention_head_dim": 16, "num_attention_heads": 2, "axes_dims_rope": (4,) * 4}
+    vae = lively(diffusers.AutoencoderKLFlux2(block_out_channels=(8,) * 4, layers_per_block=1, norm_num_groups=4))
+    vae.bn.running_mean.copy_(torch.linspace(-0.5, 0.5, 128))
+    return pipeline(
+        transformer=lively(diffusers.Flux2Transformer2DModel(joint_attention_dim=48, guidance_embeds=guidance_embeds, **size)),
+        vae=vae,
+        scheduler=diffusers.FlowMatchEulerDiscreteScheduler(use_dynamic_shifting=True),
+        text_encoder=lively(encoder),
+        tokenizer=qwen_tokenizer(),
+        **more,
+    )
+
+
+def flux_2_dev() -> Any:
+    eyes = {"model_type": "pixtral", "hidden_size": 16, "intermediate_size": 16, "num_hidden_layers": 1, "num_attention_heads": 2}
+    config = Mistral3Config(text_config=QWEN | {"model_type": "mistral", "num_hidden_layers": 30, "head_dim": 8}, vision_config=eyes)
+    return flux_2(diffusers.Flux2Pipeline, Mistral3ForConditionalGeneration(config), guidance_embeds=True)
+
+
+def klein(*, is_distilled: bool) -> Any:
+    encoder = Qwen3ForCausalLM(Qwen3Config(**QWEN | {"num_hidden_layers": 27, "head_dim": 8}))
+    return flux_2(diffusers.Flux2KleinPipeline, encoder, guidance_embeds=False, is_distilled=is_distilled)
 
 
 def ltx_video(*, denoises: bool = True) -> Any:
@@ -271,7 +310,7 @@ def ltx_video(*, denoises: bool = True) -> Any:
 
 def skyreels(pipeline: Any = diffusers.SkyReelsV2Pipeline, *, shape: Mapping[str, int] = WAN_SHAPE, **parts: Any) -> Any:
     transformer = lively(diffusers.SkyReelsV2Transformer3DModel(**WAN_SIZE, **shape))
-    scheduler = diffusers.UniPCMultistepScheduler(flow_shift=8.0, use_flow_sigmas=True)
+    scheduler = diffusers.UniPCMultistepScheduler(**WAN_SCHEDULE | {"flow_shift": 1.0})
     return wan(pipeline, transformer=transformer, scheduler=scheduler, **parts)
 
 
@@ -347,6 +386,9 @@ MODELS: dict[str, Callable[[], Any]] = {
     "z-image": z_image,
     "flux-dev": flux,
     "flux-schnell": lambda: flux(guidance_embeds=False),
+    "flux-2-dev": flux_2_dev,
+    "flux-2-klein": lambda: klein(is_distilled=True),
+    "flux-2-klein-base": lambda: klein(is_distilled=False),
     "ltx-video-0.9.0": lambda: ltx_video(denoises=False),
     "ltx-video-0.9.1": ltx_video,
     "skyreels-v2": skyreels,
@@ -358,13 +400,22 @@ MODELS: dict[str, Callable[[], Any]] = {
     "kandinsky-5": kandinsky,
     "kandinsky-5-i2v": lambda: kandinsky(diffusers.Kandinsky5I2VPipeline),
 }
+# These take other arguments than diffusers' pipelines above, or are the same networks with other settings.
+VARIANTS: dict[str, Callable[[], Any]] = {
+    "wan-flf2v": wan_between_pictures,
+    "wan-vace": wan_vace,
+    "wan-dmd": wan,
+    "z-image-turbo": lambda: z_image(shift=3.0),
+}
 
 
 def write_model(name: str, folder: Path) -> Path:
     """Write a model's folder; the same name always gives the same weights."""
     with torch.random.fork_rng(devices=[]):
         torch.manual_seed(0)
-        MODELS[name]().save_pretrained(folder)
+        (MODELS | VARIANTS)[name]().save_pretrained(folder)
+    if name == "wan-dmd":
+        (index := folder / "model_index.json").write_text(index.read_text().replace("WanPipeline", "WanDMDPipeline"))
     if "t5" in (text := (folder / "text_encoder/config.json").read_text()):
         # As published, though the weights have one table of embeddings only.
         (folder / "text_encoder/config.json").write_text(text.replace('"tie_word_embeddings": true', '"tie_word_embeddings": false'))

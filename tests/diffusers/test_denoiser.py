@@ -11,8 +11,8 @@ from einops import rearrange
 from torch import nn
 
 from aiprod_components.architectures import make_family
-from aiprod_components.architectures.diffusers import preview
-from aiprod_components.architectures.diffusers.preview import fit_colours, photographic_noise
+from aiprod_components.architectures.hf import preview
+from aiprod_components.architectures.hf.preview import fit_colours, photographic_noise
 from aiprod_components.calls import Sample
 from aiprod_components.errors import CancelledError, ConfigError, NumericalError
 from aiprod_components.local import LocalStages, NoProgress

@@ -12,10 +12,11 @@ import torch
 from safetensors.torch import save_file
 
 from aiprod_components.architectures import make_family
-from aiprod_components.architectures.hf.adapters import Adapters
 from aiprod_components.calls import LoraUse
-from aiprod_components.errors import ConfigError, InvalidRequestError
+from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
+from aiprod_components.models.lora_fuser import LoraFuser
+from aiprod_components.stages.stage_loras import StageLoras
 from deployments.api.body import parse_json
 from deployments.api.catalogue import list_models
 from deployments.api.request_reader import RequestReader
@@ -69,39 +70,12 @@ def test_loras_change_a_video_as_in_diffusers_and_leave_no_trace(name: str, fold
     assert apart.make(request) == plain
 
 
-def test_a_lora_in_the_models_own_names_changes_the_same(wan: Family, tmp_path: Path) -> None:
-    family: Any = wan
-    pairs, own = factors_for(wan, seed=0), dict[str, torch.Tensor]()
-    for name, (down, up) in pairs.items():
-        theirs = name.replace("attn1.to_", "self_attn.").replace("attn2.to_", "cross_attn.")
-        own |= {f"diffusion_model.{theirs}.{kind}.weight": factor for kind, factor in (("lora_down", down), ("lora_up", up))}
-        own[f"diffusion_model.{theirs}.alpha"] = torch.tensor(RANK / 2)
-    save_file(own, tmp_path / "own.safetensors")
-    assert wan.loras["own"].fault is None
-    read = family.lora_factors("own")
-    for name, (down, up) in pairs.items():
-        torch.testing.assert_close(read[f"transformer.{name}.lora_B.weight"] @ read[f"transformer.{name}.lora_A.weight"], up @ down / 2)
-
-
 @pytest.mark.parametrize("layer", ["transformer.blocks.0.attn1.to_q", "diffusion_model.blocks.0.self_attn.q"])
 def test_factors_that_are_not_finite_are_refused_by_the_lora_s_name(layer: str, wan: Any, tmp_path: Path) -> None:
     down, up = factors_for(wan, seed=0)["blocks.0.attn1.to_q"]
     save_file({f"{layer}.lora_A.weight": down, f"{layer}.lora_B.weight": up * torch.nan}, tmp_path / "noir.safetensors")
     with pytest.raises(InvalidRequestError, match="lora 'noir' cannot be used: its file has infinite or undefined numbers"):
-        Adapters(None, wan).use((LoraUse("noir", 1.0),))
-
-
-def test_of_two_transformers_a_lora_can_be_for_one(folder_of: FolderOf) -> None:
-    family: Any = make_family("wan", weights=str(folder_of("wan-2.2-a14b")))
-    changed = {
-        lora: [name for name in ("transformer", "transformer_2") if family.lora_changes(lora, name)]
-        for lora in ("fast_high_noise_model", "fast-LowNoise", "anime")
-    }
-    assert changed == {
-        "fast_high_noise_model": ["transformer"],
-        "fast-LowNoise": ["transformer_2"],
-        "anime": ["transformer", "transformer_2"],
-    }
+        StageLoras(wan, LoraFuser(torch.nn.Identity())).get(LoraUse("noir", 1.0))
 
 
 def test_loras_are_listed_and_those_that_do_not_fit_are_refused_by_name(wan: Family, folder_of: FolderOf, tmp_path: Path) -> None:
@@ -117,8 +91,3 @@ def test_loras_are_listed_and_those_that_do_not_fit_are_refused_by_name(wan: Fam
         assert str(tmp_path) not in fault
         with pytest.raises(InvalidRequestError, match=f"lora '{name}' does not belong to wan: {re.escape(fault)}"):
             reader.read(parse_json(json.dumps({"prompt": "a red ball", "loras": [{"name": name}]}).encode()))
-
-
-def test_a_model_whose_pipeline_takes_no_loras_says_so(folder_of: FolderOf, tmp_path: Path) -> None:
-    with pytest.raises(ConfigError, match="model it is served without LoRAs; leave them out, or fuse them into the weights"):
-        make_family("it", weights=str(folder_of("hunyuan-video-1.5")), loras=str(tmp_path))

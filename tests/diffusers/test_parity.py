@@ -10,7 +10,7 @@ from tests.diffusers.conftest import FolderOf
 from tests.diffusers.models import MODELS
 
 SCALES = {"qwen-image": "true_cfg_scale"}
-MORE = {"ltx-video-0.9.1": {"decode_timestep": 0.05, "decode_noise_scale": 0.025}}
+MORE = {"ltx-video-0.9.1": {"decode_timestep": 0.05, "decode_noise_scale": 0.025}, "cogvideox-i2v": {"use_dynamic_cfg": True}}
 ONE_SIZE = ("hunyuan-video-1.5-i2v",)  # diffusers chooses the size by the picture
 
 

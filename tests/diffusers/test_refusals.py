@@ -10,6 +10,7 @@ import pytest
 import torch
 
 from aiprod_components.architectures import make_family
+from aiprod_components.architectures.diffusers.kinds import WAN_NEGATIVE
 from aiprod_components.errors import AiprodError, InvalidRequestError
 from aiprod_components.local import LocalStages, run_plan
 from aiprod_components.pipelines import parse_request
@@ -132,10 +133,14 @@ def test_a_model_lists_the_fields_that_it_has_and_no_others(reader: RequestReade
     (model,) = list_models(reader)["data"]
     ((name, pipeline),) = model["pipelines"].items()
     assert name == "native" and {"negative_prompt", "guidance_scale"} <= pipeline["fields"]["properties"].keys()
-    assert not {"input_reference", "sampler", "skip_guidance", "double_frame_rate"} & pipeline["fields"]["properties"].keys()
+    assert (
+        not {"input_reference", "last_frame", "boundary_ratio", "skip_guidance", "double_frame_rate"}
+        & pipeline["fields"]["properties"].keys()
+    )
     assert model["defaults"] == {"num_frames": 81, "height": 480, "width": 832, "frame_rate": 16.0, "num_inference_steps": 50} | {
         "guidance_scale": 5.0,
-        "negative_prompt": "",
+        "negative_prompt": WAN_NEGATIVE,
+        "flow_shift": 3.0,
     }
 
 
@@ -144,7 +149,11 @@ def test_a_model_lists_the_fields_that_it_has_and_no_others(reader: RequestReade
     [
         ({"input_reference": image_url(picture())}, "input_reference: wan begins with text alone"),
         ({"loras": [{"name": "anime"}]}, "lora 'anime' is unknown to wan; there is none"),
-        ({"sampler": "heun"}, "sampler is not a field of this pipeline"),
+        ({"sampler": "heun"}, "sampler: must be one of unipc, euler, lcm"),
+        ({"guidance_scale_2": 3}, "guidance_scale_2: wan has one transformer; leave it out"),
+        ({"last_frame": image_url(picture())}, "last_frame: wan takes no last frame; leave it out, or name Wan's I2V"),
+        ({"sigmas": [1, 0], "flow_shift": 5}, "sigmas are the steps, so flow_shift says nothing"),
+        ({"sigmas": [0.9, 0]}, "sigmas must begin with 1, pure noise, got 0.9"),
         ({"pipeline": "distilled"}, "pipeline distilled is not for wan; leave pipeline out, or name another model"),
         ({"keyframes": []}, "pipeline keyframe_interpolation is not for wan"),
         ({"num_frames": 121}, "num_frames must be 1 to 81, got 121; nearest is 81"),

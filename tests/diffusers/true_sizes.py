@@ -18,6 +18,8 @@ CLIP = {"hidden_size": 768, "intermediate_size": 3072, "num_attention_heads": 12
 QWEN = {"hidden_size": 3584, "intermediate_size": 18_944, "num_hidden_layers": 28, "num_attention_heads": 28, "num_key_value_heads": 4}
 QWEN_VL = {"text_config": QWEN, "vision_config": {"hidden_size": 1280, "intermediate_size": 3420}}
 QWEN_3 = {"hidden_size": 2560, "intermediate_size": 9728, "num_hidden_layers": 36, "num_key_value_heads": 8}
+MISTRAL = {"tie_word_embeddings": False}
+KLEIN = {"num_layers": 5, "num_single_layers": 20, "num_attention_heads": 24, "joint_attention_dim": 7680, "guidance_embeds": False}
 WAN_5B = {"num_attention_heads": 24, "num_layers": 30, "ffn_dim": 14_336, "in_channels": 48, "out_channels": 48}
 WAN_5B_VAE = {"base_dim": 160, "decoder_base_dim": 256, "z_dim": 48, "is_residual": True, "in_channels": 12, "out_channels": 12}
 COGVIDEOX = {"num_attention_heads": 48, "num_layers": 42, "use_rotary_positional_embeddings": True}
@@ -30,6 +32,8 @@ PUBLISHED: Mapping[str, Mapping[str, Sizes]] = {
     "hunyuan-video": {"text_encoder": QWEN, "text_encoder_2": BYT5},
     "qwen-image": {"text_encoder": QWEN_VL},
     "z-image": {"text_encoder": QWEN_3},
+    "flux-2-dev": {"text_encoder": MISTRAL},
+    "flux-2-klein": {"text_encoder": QWEN_3 | {"tie_word_embeddings": True}, "transformer": KLEIN},
     "flux": {"text_encoder": CLIP, "text_encoder_2": T5},
     "ltx-video": {"text_encoder": T5},
     "skyreels": {"text_encoder": UMT5, "transformer": {"num_attention_heads": 40, "num_layers": 40, "ffn_dim": 13_824}},

@@ -50,6 +50,7 @@ FOREIGN = (
     *("aws", "cd", "cp", "createdb", "curl", "docker", "export", "git", "grpcurl", "helm", "hf", "install", "kind", "kubectl"),
     *("openssl", "python3", "ray", "serve", "sh", "systemctl", "useradd"),
 )
+TINY = {"wan2.2-5b": "wan-2.2-5b", "wan2.2-t2v": "wan-2.2-a14b", "flux.1-schnell": "flux-schnell"}  # in the place of published models
 OWN_FILE = re.compile(r"(?:/app/)?((?:examples|k8s|compose|docs|aiprod_components)/[\w./-]+)")
 CLI = typer.main.get_command(app)
 COMMANDS = [(block.page, words) for block in blocks("sh") for words in commands(block.code)]
@@ -192,12 +193,15 @@ def test_a_page_runs_on_ray_serve_with_the_miniature(page, run_page, graph: Grap
 @pytest.mark.slow
 def test_requests_for_large_models_run_against_the_api_with_tiny_folders_and_stand_in_stages(run_page, tmp_path):
     from tests.diffusers.models import write_model
+    from tests.diffusers.test_loras import write_lora
     from tests.ltx2.folders import make_folder, make_lora
 
     ltx2 = make_folder(tmp_path / "ltx2", "2.3")
     (ltx2 / "loras").mkdir()
     make_lora(ltx2 / "loras/distilled.safetensors", ltx2)
-    folders = {"ltx2": ltx2, "wan": write_model("wan-2.2-5b", tmp_path / "wan"), "flux": write_model("flux-schnell", tmp_path / "flux")}
+    folders = {"ltx2": ltx2} | {name: write_model(tiny, tmp_path / name) for name, tiny in TINY.items()}
+    for noise in ("high", "low"):
+        write_lora(folders["wan2.2-t2v"] / f"loras/{noise}_noise_model.safetensors", make_family("it", weights=str(folders["wan2.2-t2v"])))
     reader = RequestReader({name: make_family(name, weights=str(folder)) for name, folder in folders.items()})
     with planning_server(tmp_path, reader) as url:
         run_page("ltx2", url)

@@ -39,11 +39,6 @@ def family_in(folder: Path) -> Family:
 CHANGES: dict[str, Callable[[Path], object]] = {
     "a byte of the weights": lambda folder: write(folder / "weights/vae.safetensors", "Weights/vae.safetensors"),
     "a network's config": lambda folder: write(folder / "weights/vae.json", "weights/vae.jsoN"),
-    "a byte of a LoRA with the weights": lambda folder: write(folder / "weights/loras/noir.safetensors", "weights/Loras/noir.safetensors"),
-    "a byte of a LoRA of one's own": lambda folder: write(folder / "loras/own.safetensors", "loras/oWn.safetensors"),
-    "another LoRA": lambda folder: write(folder / "loras/more.safetensors", "more"),
-    "a LoRA's name": lambda folder: (folder / "loras/own.safetensors").rename(folder / "loras/mine.safetensors"),
-    "a LoRA in the other folder": lambda folder: shutil.move(folder / "loras/own.safetensors", folder / "weights/loras/own.safetensors"),
     "a word of the language model": lambda folder: write(folder / "llm/tokenizer/merges.txt", "llm/tokenizer/merges.TXT"),
 }
 
@@ -53,6 +48,13 @@ def test_another_file_is_another_fingerprint(change: str, folders: Path):
     before = family_in(folders).fingerprint
     CHANGES[change](folders)
     assert family_in(folders).fingerprint != before
+
+
+def test_loras_do_not_count_since_each_call_has_the_digests_of_its_own(folders: Path):
+    before = family_in(folders).fingerprint
+    for name in ("weights/loras/noir.safetensors", "loras/own.safetensors", "loras/more.safetensors"):
+        write(folders / name, "another")
+    assert family_in(folders).fingerprint == before
 
 
 def test_a_large_language_model_is_not_read_whole(folders: Path, monkeypatch: pytest.MonkeyPatch):
@@ -77,7 +79,7 @@ def test_a_tokenizer_beside_the_weights_counts(folders: Path):
     assert family_in(folders).fingerprint != before
 
 
-@pytest.mark.parametrize("place", ["llm/model.safetensors", "llm/tokenizer", "weights/vae.safetensors", "weights/loras", "weights", "llm"])
+@pytest.mark.parametrize("place", ["llm/model.safetensors", "llm/tokenizer", "weights/vae.safetensors", "weights", "llm"])
 def test_weights_behind_a_link_count(place: str, folders: Path, tmp_path_factory: pytest.TempPathFactory):
     blobs = tmp_path_factory.mktemp("blobs")
     plain = family_in(folders).fingerprint
@@ -126,7 +128,6 @@ def test_every_family_has_its_own_and_a_change_of_its_tables_is_another(folders:
         replace(family, limits=replace(family.limits, max_prompt_bytes=501)),
         replace(family, components={name: part for name, part in family.components.items() if name != "preview"}),
         replace(family, prompt_enhancer=None),
-        replace(family, lora_folder=None),
     ]
     assert len({family.fingerprint, *(other.fingerprint for other in others)}) == 1 + len(others)
 

@@ -114,7 +114,7 @@ def test_a_pod_needs_the_secrets_of_its_variables_and_volumes_unless_they_are_op
 def test_without_the_package_the_extra_is_named() -> None:
     program = "import sys; sys.modules['kubernetes'] = None; from aiprod_cli.main import app; app(['k8s', 'status'])"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False, timeout=300)
-    assert done.returncode == 1 and done.stderr.endswith("install it with: pip install 'aiprod[k8s]'\n")
+    assert done.returncode == 1 and done.stderr.endswith(" -m pip install 'aiprod[k8s]'\n")
 
 
 @pytest.mark.parametrize("text", [None, "", "{", "words"])

@@ -96,3 +96,11 @@ def desk(folder_of: FolderOf) -> Callable[..., Desk]:
         return Desk(family_of(folder_of(version), **{"precision": "float32", **options}))
 
     return made
+
+
+@pytest.fixture(scope="package", autouse=True)
+def _no_previews() -> Iterator[None]:
+    """Fitting their colours takes a second for each denoiser. test_abilities.py has them."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("aiprod_components.architectures.ltx2.denoiser.fit_colours", lambda vae, side: None)
+        yield

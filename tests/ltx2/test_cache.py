@@ -349,7 +349,7 @@ def test_float8_goes_with_it(cached: Cached):
 def test_loras_go_with_it(cached: Cached):
     plain, careful = cached(0), cached(NOTHING)
     before, with_lora = careful.run(steps=2), careful.run(steps=2, loras=[{"name": "dolly", "scale": 1.0}])
-    assert careful.call(loras=[{"name": "dolly", "scale": 1.0}]).loras == (LoraUse("dolly", 1.0),)
+    assert careful.call(loras=[{"name": "dolly", "scale": 1.0}]).loras == (LoraUse("dolly", 1.0, careful.family.lora("dolly").digest),)
     assert same(plain.run(steps=2, loras=[{"name": "dolly", "scale": 1.0}]), with_lora)
     assert same(careful.run(steps=2), before) and not same(with_lora, before)
 

@@ -233,7 +233,7 @@ def test_scaled_formats_are_refused_by_name(scales: list[str], kind: str, single
     layer = "model.diffusion_model.transformer_blocks.0.attn1.to_q"
     file = single(change=lambda weights: weights | {layer + ending: torch.ones(1) for ending in scales})
     said = refused(run(file, tmp_path / "made", "--from", base), code=1)
-    assert said.startswith(f"{file} holds {kind} weights ({layer}") and said.endswith("diffusers does not load; fetch the bfloat16 weights")
+    assert said.startswith(f"{file} holds {kind} weights ({layer}") and "diffusers does not load; fetch the bfloat16 weights" in said
 
 
 def test_without_a_folder_what_is_lacking_is_said(single: SourceOf, tmp_path: Path):

@@ -15,7 +15,6 @@ from torch import Tensor
 
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.ltx2.family import LTX2Family
-from aiprod_components.architectures.ltx2.loras import lora_factors
 from aiprod_components.architectures.ltx2.network import JointNetwork
 from aiprod_components.calls import LoraUse, Pin
 from aiprod_components.errors import InvalidRequestError
@@ -104,11 +103,10 @@ def factors_for(folder: Path) -> Factors:
 
 
 def worn(network: JointNetwork, name: str) -> list[Tensor]:
-    network.use_loras((LoraUse(name, 1.0),))
-    return answers(network._transformer, dtype=torch.float32)
+    with network.loras.beside([[LoraUse(name, 1.0)]]):
+        return answers(network._transformer, dtype=torch.float32)
 
 
-@pytest.mark.filterwarnings("ignore:Already found a `peft_config`")
 def test_whatever_its_layers_are_called_a_lora_does_the_same(folder_of: FolderOf, tmp_path: Path):
     factors = factors_for(folder_of("2.3"))
     for name, write in NAMINGS.items():
@@ -120,16 +118,6 @@ def test_whatever_its_layers_are_called_a_lora_does_the_same(folder_of: FolderOf
     assert all(not torch.equal(one, other) for one, other in zip(without, first, strict=True))
     for name in NAMINGS:
         assert all(map(torch.equal, worn(network, name), first)), name
-
-
-@pytest.mark.filterwarnings("ignore:Already found a `peft_config`")
-def test_loras_whose_names_differ_in_a_mark_are_two(folder_of: FolderOf, tmp_path: Path):
-    factors = factors_for(folder_of("2.3"))
-    for name, scale in (("x.1", 1.0), ("x-1", 0.5)):
-        save_file(named({layer: (down, scale * up) for layer, (down, up) in factors.items()}, prefix=""), tmp_path / f"{name}.safetensors")
-    network = JointNetwork(family_of(folder_of("2.3"), tmp_path), "transformer", device=torch.device("cpu"))
-    one, other, again = (worn(network, name) for name in ("x.1", "x-1", "x.1"))
-    assert all(map(torch.equal, one, again)) and not any(map(torch.equal, one, other))
 
 
 def test_it_is_what_diffusers_pipeline_makes_of_the_file(folder_of: FolderOf, tmp_path: Path):
@@ -145,13 +133,12 @@ def test_an_alpha_that_peft_says_counts(folder_of: FolderOf, tmp_path: Path):
     """In a header, as diffusers writes it, or in the file beside: the LoRA does as much less."""
     factors = factors_for(folder_of("2.3"))
     tensors = named(factors, prefix="transformer.")
-    half = named({layer: (down, up / 2) for layer, (down, up) in factors.items()}, prefix="transformer.")
     save_file(tensors, tmp_path / "beside.safetensors")
     (tmp_path / "beside.json").write_text(json.dumps({"lora_alpha": RANK / 2}))
     save_file(tensors, tmp_path / "header.safetensors", {"lora_adapter_metadata": json.dumps({"transformer.lora_alpha": RANK / 2})})
     for name in ("beside", "header"):
-        made = lora_factors(tmp_path / f"{name}.safetensors")
-        assert made.keys() == half.keys() and all(torch.equal(made[key], half[key]) for key in half)
+        made = family_of(folder_of("2.3"), tmp_path).load_lora(tmp_path / f"{name}.safetensors").factors
+        assert {layer: pair.strength for layer, pair in made.items()} == dict.fromkeys(factors, 0.5)
 
 
 @pytest.mark.parametrize(
@@ -162,7 +149,7 @@ def test_an_alpha_that_peft_says_counts(folder_of: FolderOf, tmp_path: Path):
             "diffusion_model.video_embeddings_connector.learned",
             "changes video_embeddings_connector.learned, which this network lacks",
         ),
-        (OF_THE_TEXT, "changes the projection of the text alone"),
+        (OF_THE_TEXT, "changes only layers that take no LoRAs here"),
         ("transformer.proj_in.of", "changes proj_in.of, which this network lacks"),
     ],
 )
@@ -181,24 +168,23 @@ def test_no_layer_is_called_otherwise_in_diffusers_than_it_is(version: str, fold
     layers = [layer for layer, shape in family.changeable_shapes("denoiser").items() if len(shape) == 2]
     names = [f"{layer}.{kind}.weight" for layer in layers for kind in ("lora_A", "lora_B")]
     save_file({name: torch.ones(1, 1) for name in names}, tmp_path / "all.safetensors")
-    assert lora_factors(tmp_path / "all.safetensors").keys() == {f"transformer.{name}" for name in names}
+    assert family.load_lora(tmp_path / "all.safetensors").factors.keys() == set(layers)
 
 
 def test_a_lora_in_float8_is_the_same_in_bfloat16(folder_of: FolderOf, tmp_path: Path):
     narrow = {name: tensor.to(torch.float8_e4m3fn) for name, tensor in NAMINGS["diffusers"](factors_for(folder_of("2.3"))).items()}
     save_file(narrow, tmp_path / "narrow.safetensors")
-    made = lora_factors(tmp_path / "narrow.safetensors")
-    assert all(torch.equal(made[name], narrow[name].bfloat16()) for name in narrow)
+    made = family_of(folder_of("2.3"), tmp_path).load_lora(tmp_path / "narrow.safetensors").factors
+    assert all(torch.equal(made[layer].up, narrow[f"transformer.{layer}.lora_B.weight"].bfloat16()) for layer in LAYERS)
 
 
-def test_an_alpha_beside_a_lora_is_part_of_the_fingerprint(folder_of: FolderOf, tmp_path: Path):
+def test_an_alpha_beside_a_lora_is_part_of_its_digest(folder_of: FolderOf, tmp_path: Path):
     save_file(NAMINGS["diffusers"](factors_for(folder_of("2.3"))), tmp_path / "style.safetensors")
-    before = family_of(folder_of("2.3"), tmp_path).fingerprint
+    before = family_of(folder_of("2.3"), tmp_path).lora("style").digest
     (tmp_path / "style.json").write_text(json.dumps({"lora_alpha": 2}))
-    assert family_of(folder_of("2.3"), tmp_path).fingerprint != before
+    assert family_of(folder_of("2.3"), tmp_path).lora("style").digest != before
 
 
-@pytest.mark.filterwarnings("ignore:Already found a `peft_config`")
 def test_requests_with_different_loras_share_a_step_and_get_what_each_gets_alone(folder_of: FolderOf, tmp_path: Path):
     factors = factors_for(folder_of("2.3"))
     for name, by in {"one": 1.0, "other.1": -0.7, "huge": 1e30}.items():

@@ -1,5 +1,6 @@
 """Compute options save memory or time: what stays equal, what is refused, and where tiles can be seen."""
 
+import inspect
 import itertools
 from collections.abc import Callable, Iterator
 from dataclasses import asdict
@@ -25,6 +26,7 @@ from aiprod_components.architectures.ltx2.vae_decoder import LTX2VAEDecoder
 from aiprod_components.calls import DecodeVideo, EncodePrompt, LoraUse
 from aiprod_components.errors import ConfigError
 from aiprod_components.local import NoProgress
+from aiprod_components.models import lora_fuser
 from aiprod_components.tensors import Latents
 from aiprod_components.values import VideoShape
 from deployments.config.settings import FamilyArgs
@@ -202,15 +204,10 @@ def test_a_requests_lora_stays_wide_beside_narrow_weights_and_leaves_no_trace(pr
     make_lora(folder_of("2.3").parent / "loras/style.safetensors", folder_of("2.3"), seed=2)
     wide, narrow = (JointNetwork(family_of(precision=each), "transformer", device=CPU) for each in ("bfloat16", precision))
     before = answers(narrow._transformer)
-    for network in (wide, narrow):
-        network.use_loras((LoraUse("style", 1.0),))
-    with_lora = answers(narrow._transformer)
+    with wide.loras.beside([[LoraUse("style", 1.0)]]), narrow.loras.beside([[LoraUse("style", 1.0)]]):
+        with_lora, expected = answers(narrow._transformer), answers(wide._transformer)
     near = {"float8": 0.1, "float8_products": 0.2}[precision]
-    assert max(differences(with_lora, answers(wide._transformer))) < near < min(differences(with_lora, before))
-    factors, wide_factors = (dict(each._transformer.named_parameters()) for each in (narrow, wide))
-    loras = [key for key in factors if "lora_" in key]
-    assert loras and all(torch.equal(factors[key], wide_factors[key]) for key in loras)
-    narrow.use_loras(())
+    assert max(differences(with_lora, expected)) < near < min(differences(with_lora, before))
     assert all(torch.equal(now, then) for now, then in zip(answers(narrow._transformer), before, strict=True))
 
 
@@ -271,6 +268,7 @@ def uncompiled(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """What is captured runs as it is: a C++ compiler takes half a minute."""
     compile_module = nn.Module.compile
     monkeypatch.setattr(nn.Module, "compile", lambda module, **options: compile_module(module, backend="eager", **options))
+    monkeypatch.setattr(lora_fuser, "_add", inspect.unwrap(lora_fuser._add))  # the tests' checks of types would break the graph
     torch._dynamo.reset()
     counters.clear()
     yield
@@ -293,10 +291,9 @@ def test_compiled_blocks_are_captured_whole_but_for_the_pass_that_skips_attentio
 def test_a_lora_in_compiled_blocks_is_heard_and_gone_again(family_of: FamilyOf):
     network, plain = (JointNetwork(family_of(compile=compiled), "transformer", device=CPU) for compiled in (True, False))
     before = answers(network._transformer)
-    for each in (network, plain):
-        each.use_loras((LoraUse("distilled", 0.5),))
-    assert max(differences(answers(network._transformer), answers(plain._transformer))) < 1e-6
-    network.use_loras(())
+    with network.loras.beside([[LoraUse("distilled", 0.5)]]), plain.loras.beside([[LoraUse("distilled", 0.5)]]):
+        heard = answers(network._transformer)
+        assert max(differences(heard, answers(plain._transformer))) < 1e-6 < min(differences(heard, before))
     assert max(differences(answers(network._transformer), before)) < 1e-6
 
 

@@ -171,7 +171,7 @@ HARMS: dict[str, tuple[Harm, str]] = {
     ),
     "quantized weights of llama.cpp": (
         renamed(f"vae/{WEIGHTS}", "vae/Q4_K_M.gguf"),
-        "{at}/vae/Q4_K_M.gguf is a GGUF file, whose quantized weights are not read; fetch the .safetensors files of vae",
+        "{at}/vae/Q4_K_M.gguf is a GGUF file; fetch the .safetensors files of vae",
     ),
     "no weights": (without(f"vae/{WEIGHTS}"), "{at}/vae has no .safetensors file; fetch the weights of this part of the checkpoint"),
     **{
@@ -362,7 +362,7 @@ def test_what_is_not_known_is_refused_with_what_is(folder_of: FolderOf):
 
 def test_a_gguf_file_is_refused_by_name(tmp_path: Path):
     (tmp_path / "LTX-2.3-Q4_K_M.gguf").write_bytes(b"GGUF")
-    assert "is a GGUF file, whose quantized weights are not read" in refusal(tmp_path / "LTX-2.3-Q4_K_M.gguf")
+    assert "is a GGUF file; name a diffusers folder" in refusal(tmp_path / "LTX-2.3-Q4_K_M.gguf")
 
 
 def test_the_guided_transformer_is_refused_where_only_the_distilled_one_is(copy_of: FolderOf):

@@ -24,9 +24,9 @@ pytestmark = [pytest.mark.timeout(280), pytest.mark.usefixtures("whole_prompts")
 NETWORKS = {
     "text_encoder": ["text_encoder", "connectors"],
     "vae_encoder": ["vae"],
-    "denoiser": ["transformer"],
+    "denoiser": ["vae", "transformer"],  # the VAE gives the colours of previews, and is dropped
     "upsampler": ["latent_upsampler"],
-    "refiner": ["transformer"],
+    "refiner": ["vae", "transformer"],
     "audio_decoder": ["audio_vae", "vocoder"],
     "vae_decoder": ["vae"],
 }

@@ -168,14 +168,13 @@ def test_the_refiner_has_its_lora_in_its_weights_and_the_denoiser_only_beside_th
     fused = refiner.state_dict()
     assert fused.keys() == plain.keys() and any(not torch.equal(fused[key], plain[key]) for key in plain)
     run(here, pipeline="distilled", height=128)["draft"]
-    worn = {name: tensor for name, tensor in denoiser.state_dict().items() if "base_layer" in name}
-    assert worn and all(torch.equal(tensor, plain[name.replace(".base_layer", "")]) for name, tensor in worn.items())
+    assert all(torch.equal(tensor, plain[name]) for name, tensor in denoiser.state_dict().items())
 
 
-@pytest.mark.parametrize("package", ["diffusers", "transformers", "peft", "accelerate"])
+@pytest.mark.parametrize("package", ["diffusers", "transformers", "accelerate"])
 def test_without_its_packages_the_family_says_how_to_get_them(package: str, folder_of: FolderOf, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("aiprod_components.architectures.hf.family.is_installed", lambda name: name != package)
-    with pytest.raises(CheckpointError, match=rf"family ltx2 needs {package}; install it with: pip install 'aiprod\[ltx2\]'"):
+    with pytest.raises(CheckpointError, match=rf"family ltx2 needs {package}; install it with: .* -m pip install 'aiprod\[diffusers\]'"):
         make_family("ltx2", weights=str(folder_of("2.3")))
 
 

@@ -10,8 +10,10 @@ from safetensors.torch import save_file
 from torch import Tensor, nn
 
 from aiprod_components.errors import CheckpointError
-from aiprod_components.models.lora import Lora, LoraFuser, LowRank, read_lora, save_lora
-from aiprod_components.models.lora_headers import read_metadata, read_shapes
+from aiprod_components.models.lora import Lora, read_lora, save_lora
+from aiprod_components.models.lora_fuser import LoraFuser
+from aiprod_components.models.lora_headers import read_layout, read_metadata
+from aiprod_components.models.weight_changes import LowRank
 from aiprod_components.training.tuning.adapters import Adapters
 
 FORMATS = {
@@ -142,7 +144,7 @@ def test_a_lora_is_trained_alone_and_survives_a_file(tmp_path: Path):
     trained = network["enter"](x)  # type: ignore[index]
     save_lora(adapters.as_lora("mine"), tmp_path / "mine.safetensors", metadata={"control": "canny"})
     assert read_metadata(tmp_path / "mine.safetensors")["control"] == "canny"
-    assert read_shapes(tmp_path / "mine.safetensors") == {"enter": (8, 6), "mix": (8, 8, 3, 3, 3)}
+    assert read_layout(tmp_path / "mine.safetensors").shapes == {"enter": (8, 6), "mix": (8, 8, 3, 3, 3)}
     again = a_network()
     assert all(torch.equal(own[name], tensor) for name, tensor in again.state_dict().items())
     LoraFuser(again).fuse([(read_lora(tmp_path / "mine.safetensors"), 1.0)])

@@ -19,7 +19,6 @@ from aiprod_components.calls import (
     EncodePrompt,
     EnhancePrompt,
     Guidance,
-    LoraUse,
     Pin,
     Projection,
     SoundPin,
@@ -123,7 +122,7 @@ def test_distilled_asks_the_network_eight_times_where_guided_asks_sixty():
     guided, distilled = calls_of(plan_of())["draft"], calls_of(plan_of(pipeline="distilled"))
     assert guided.sampling.network_calls == 60
     assert distilled["draft"].sampling.network_calls == 8
-    assert distilled["draft"].loras == (LoraUse("distilled", 1.0),)
+    assert distilled["draft"].loras == (FAMILY.lora("distilled").use(),)
     assert distilled["prompt"].negative_prompt is None
 
 
@@ -132,7 +131,7 @@ def test_a_reference_guides_stage_one_alone_and_a_first_frame_is_pinned_beside_i
     (guide,) = calls["draft"].guides
     assert (guide.video.num_frames, guide.video.height, guide.frame, guide.strength) == (33, 64, 0, 1.0)
     assert calls["reference"].control == "canny"
-    assert calls["draft"].loras == (LoraUse("distilled", 1.0), LoraUse("canny", 1.0))
+    assert calls["draft"].loras == (FAMILY.lora("distilled").use(), FAMILY.lora("canny").use())
     assert calls["draft"].sampling.network_calls == 8
     assert [len(calls[name].pins) for name in ("draft", "refined")] == [1, 1]
     assert calls["refined"].guides == ()
@@ -153,7 +152,7 @@ def test_without_a_lora_for_motion_the_edges_of_its_pictures_are_followed(tmp_pa
     weights = shutil.copytree(FAMILY.weights, tmp_path / "weights", copy_function=os.symlink)
     (weights / "loras" / "flow.safetensors").unlink()
     calls = calls_of(plan_of(replace(FAMILY, weights=weights), **NEEDED["ic_lora"], control="flow"))
-    assert (calls["reference"].control, calls["draft"].loras[1]) == ("flow+canny", LoraUse("canny", 1.0))
+    assert (calls["reference"].control, calls["draft"].loras[1]) == ("flow+canny", FAMILY.lora("canny").use())
 
 
 @pytest.mark.parametrize(("control", "seen"), [("flow", "flow"), ("depth", None), ("canny", None)])
@@ -167,7 +166,7 @@ def test_tracks_are_drawn_for_a_lora_that_follows_them_in_every_chunk(tmp_path: 
     calls = calls_of(plan_of(replace(FAMILY, lora_folder=tmp_path), tracks=TRACKS, num_frames=57))
     assert calls["reference"].tracks == (((0, 15, 32), (32, 50, 32)),)
     assert calls["reference_2"].tracks == (((-24, 15, 32), (8, 50, 32)),)
-    assert calls["draft"].loras[1] == LoraUse("tracks", 1.0)
+    assert (calls["draft"].loras[1].name, calls["draft"].loras[1].scale) == ("tracks", 1.0)
 
 
 def test_tracks_move_the_things_of_a_first_frame_where_no_lora_follows_them():
@@ -406,7 +405,7 @@ def test_a_video_costs_more_with_every_frame_step_and_pixel_and_as_much_with_eac
         ({"skip_guidance": {"scale": 1, "blocks": []}}, "skip_guidance.blocks", "at least 1"),
         ({"projected_guidance": {"momentum": 1}}, "projected_guidance.momentum", "less than 1"),
         ({"loras": [{"name": "noir"}]}, "loras", "there is camera_dolly_in, "),
-        ({"loras": [{"name": "distilled", "scale": 3}]}, "loras.0.scale", "less than or equal to 2"),
+        ({"loras": [{"name": "distilled", "scale": 11}]}, "loras.0.scale", "less than or equal to 10"),
         ({"loras": [{"name": "distilled"}, {"name": "distilled"}]}, "loras", "twice"),
         ({"loras": [{"name": "distilled"}], "pipeline": "distilled"}, "loras", "this pipeline adds itself"),
         ({"loras": [{"name": "canny"}]}, "loras", "with a reference_video instead"),

@@ -73,7 +73,7 @@ FULL: dict[str, dict[str, Any]] = {
     },
     "audio_to_video": {**GUIDED, **UPSCALED, "sound": {"sound": Sound(b"a sound", 3 + THIRD)}},
     "text_to_audio": {name: value for name, value in GUIDED.items() if name in TEXT_TO_AUDIO.model_fields},
-    "native": {**OWN, "camera": "none"},
+    "native": {**OWN, "camera": "none", "sampler": "euler", "flow_shift": 7.5},
     "remote": OWN,
     "optical_flow": {
         **{name: SHARED[name] for name in ("prompt", "num_frames", "height", "width", "frame_rate", "seed")},
@@ -136,7 +136,7 @@ def test_a_request_with_every_field_comes_back_as_it_was(pipeline: str):
 
 @pytest.mark.parametrize("pipeline", PIPELINES)
 def test_every_field_of_a_pipeline_is_among_those(pipeline: str):
-    unsaid = UNSAID | ({"image"} if pipeline == "retake" else set())
+    unsaid = UNSAID | {"retake": {"image"}, "native": {"sigmas"}}.get(pipeline, set())
     assert fields_of(pipeline, family_of(pipeline)).keys() - FULL[pipeline].keys() <= unsaid
 
 

@@ -9,10 +9,10 @@ import pytest
 from aiprod_components.architectures.diffusers.family import describe_model
 from aiprod_components.architectures.diffusers.kinds import KINDS
 from deployments.api.request_reader import RequestReader
-from tests.playground.actions import ask_for, expect, fill, play
+from tests.playground.actions import ask_for, choose, expect, fill, play
 from tests.playground.conftest import Open, drawing_server, picture
 
-MODELS = {"wan": "Wan 2.1", "wan-i2v": "Wan 2.1, from pictures", "flux": "FLUX.1 schnell"}
+MODELS = {"wan": "Wan 2.1", "wan-i2v": "Wan 2.1, from pictures", "flux": "FLUX.1 schnell", "vace": "Wan VACE"}
 SMALL = {"num_inference_steps": 2, "seconds": 0.3}  # a shorter one is a still
 
 
@@ -59,3 +59,16 @@ def test_a_given_picture_or_another_models_becomes_a_video(page: Any) -> None:
     ask_for(page, "a green ball", **SMALL)
     play(page)
     expect(page.locator(".timings")).to_contain_text(re.compile("still", re.IGNORECASE))
+
+
+def test_vace_gets_a_last_frame_and_reference_pictures(page: Any) -> None:
+    page.get_by_label("Model").select_option("vace")
+    choose(page, "Image")
+    for field in ("input_reference", "last_frame"):
+        page.locator(f"#field-{field}").set_input_files(picture("red"))
+    page.locator("[data-path=reference_images] .add").click()
+    page.locator("[data-path='reference_images.0'] input[type=file]").set_input_files(picture("blue"))
+    with page.expect_response(lambda answer: answer.request.method == "POST" and answer.url.endswith("/v1/videos")) as created:
+        ask_for(page, "a red ball", **SMALL)
+    assert created.value.ok, created.value.text()
+    play(page)

@@ -12,6 +12,7 @@ from PIL import Image
 from torch.utils._pytree import tree_leaves
 
 from aiprod_components.architectures import make_family
+from aiprod_components.architectures.hf.family import FolderFamily
 from aiprod_components.architectures.ltx2 import text_encoder
 from aiprod_components.calls import EnhancePrompt, LoraUse
 from aiprod_components.families.base import Family
@@ -38,6 +39,18 @@ attention.BACKENDS[PRETEND.type] = attention.BACKENDS["cpu"]
 READ_AT_ONCE.append(PRETEND.type)
 if WITH_ONEDNN:
     WITH_ONEDNN.append(PRETEND.type)
+load_part = FolderFamily.load
+
+
+def load_aligned(family, name, **options):
+    """On the CPU weights stay where their file lies in memory, and some processors round products by that. The device has copies."""
+    network = load_part(family, name, **options)
+    for weight in network.parameters():
+        weight.data = weight.data.clone()
+    return network
+
+
+FolderFamily.load = load_aligned
 text_encoder.MAX_TOKENS = 128  # an eighth of LTX-2's padding, which takes as long as words do
 
 PICTURE_SIDE, RATE, SAMPLE_RATE = 64, 16.0, 16_000

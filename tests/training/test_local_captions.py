@@ -20,6 +20,7 @@ from transformers import (
 from typer.testing import CliRunner
 
 from aiprod_cli.main import app
+from tests.hub import running_hub
 from tests.training.awkward import moving, write
 
 ANSWER = "this video shows a square."
@@ -73,17 +74,14 @@ def test_a_clip_is_described_by_eight_whole_pictures_of_it(folder: Path, seen: l
 
 
 def test_a_model_is_fetched_by_its_name_on_the_hub(folder: Path, seen: list[int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def fetch(name: str, **_: Any) -> str:
-        if name != "org/seer":
-            raise FileNotFoundError(f"404: there is no {name}")
-        return str(folder)
-
-    monkeypatch.setattr(huggingface_hub, "snapshot_download", fetch)
-    write(tmp_path / "new.mp4", moving(9), caption=None)
-    refused = caption(tmp_path, "org/blind")
-    assert refused.exit_code != 0 and "org/blind is neither a folder here nor a model that the Hugging Face Hub gives" in refused.stderr
-    assert caption(tmp_path, "org/seer").exit_code == 0
-    assert (tmp_path / "new.txt").read_text() == "A square.\n"
+    (clips := tmp_path / "clips").mkdir()
+    write(clips / "new.mp4", moving(9), caption=None)
+    with running_hub(tmp_path / "cache", monkeypatch) as hub:
+        hub.publish("org/seer", folder)
+        refused = caption(clips, "org/blind")
+        assert refused.exit_code != 0 and "org/blind is neither a folder here nor a model on the Hugging Face Hub" in refused.stderr
+        assert caption(clips, "org/seer").exit_code == 0
+    assert (clips / "new.txt").read_text() == "A square.\n"
 
 
 def test_clips_that_have_captions_need_no_model(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -22,15 +22,15 @@ from aiprod_components.architectures.aiprod.state import FlowState, start_flow
 from aiprod_components.architectures.aiprod.step import RunningStep
 from aiprod_components.calls import ChooseDraft, Denoise, DenoiseSound, LoraUse, Refine
 from aiprod_components.errors import NumericalError
-from aiprod_components.families.loras import lora_errors
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.models.backbone import HybridBackbone
-from aiprod_components.models.lora import Lora, LoraFuser, read_lora
+from aiprod_components.models.lora_fuser import LoraFuser
 from aiprod_components.models.sound_stream import SoundStream
 from aiprod_components.stages.base import Progress, run_steps, take_steps
 from aiprod_components.stages.block_cache import Computed
 from aiprod_components.stages.draft_scores import choose_draft
 from aiprod_components.stages.kept_state import keep, resume
+from aiprod_components.stages.stage_loras import StageLoras
 from aiprod_components.tensors import AudioLatents, Latents, TensorTree
 from aiprod_components.values import VideoShape
 
@@ -51,8 +51,7 @@ class FlowStage:
         if self._sound is not None:
             prepare_backbone(self._sound.sound, family.options)
         self._network = FlowNetwork(backbone, self._sound, grid=family.grid, device=device)
-        self._fuser = LoraFuser(backbone)
-        self._loras: dict[str, Lora] = {}
+        self._loras = StageLoras(family, LoraFuser(backbone))
         self._preview = family.load("preview").to(device) if family.has("preview") else None
 
     def run(self, call: Denoise | DenoiseSound | Refine | ChooseDraft, progress: Progress) -> Latents | AudioLatents:
@@ -75,18 +74,13 @@ class FlowStage:
             )
         first = states[0]
         fused = [use for use in first.loras if all(state.loras.count(use) == first.loras.count(use) for state in states)]
-        self._fuser.fuse([(self._lora(use.name), use.scale) for use in fused])
+        self._loras.load([use for state in states for use in state.loras])
+        self._loras.fuse(fused)
         return take_steps([RunningStep(state) for state in states], partial(self._predict, fused=fused, video=first.video))
 
     def _predict(self, rows: Sequence[Row], *, fused: Sequence[LoraUse], video: VideoShape) -> list[Predicted]:
-        scales: dict[str, list[float]] = {}
-        for number, row in enumerate(rows):
-            for use in row.loras:
-                if use not in fused:
-                    scales.setdefault(use.name, [0.0] * len(rows))[number] += use.scale
-
         def loras_of(numbers: Sequence[int]) -> AbstractContextManager[None]:
-            return self._fuser.beside([(self._lora(name), [by_row[number] for number in numbers]) for name, by_row in scales.items()])
+            return self._loras.beside([[use for use in rows[number].loras if use not in fused] for number in numbers])
 
         if threshold := self._family.options.cache:
             return self._network.predict_cached(rows, video=video, threshold=threshold, loras_of=loras_of)
@@ -123,12 +117,6 @@ class FlowStage:
         count = data.shape[2]
         chosen = torch.linspace(0, count - 1, min(count, PREVIEW_FRAMES)).round().long()
         return to_bytes(self._preview(data[:, :, chosen.to(data.device)]).cpu())[0]
-
-    def _lora(self, name: str) -> Lora:
-        if name not in self._loras:
-            with lora_errors(file := self._family.lora(name)):
-                self._loras[name] = read_lora(file.path)
-        return self._loras[name]
 
 
 class Denoiser(FlowStage):

@@ -28,6 +28,10 @@ class AiprodFamily(Family):
     options: BackboneOptions
     components: Mapping[str, Component]
 
+    @property
+    def absent_fields(self) -> Mapping[str, str]:
+        return {"modality_direction": f"in {self.name} only one of sound and pictures follows the other; leave it out"}
+
     def without_reward(self) -> Family:
         return replace(self, reward=None, components={name: part for name, part in self.components.items() if name != "reward"})
 
@@ -61,10 +65,10 @@ class AiprodFamily(Family):
 
     @cached_property
     def fingerprint(self) -> str:
-        """Hash everything that results depend on: weights, LoRAs, the prompt enhancer, these tables, the code and its packages."""
+        """Hash everything that results depend on: weights, the prompt enhancer, these tables, the code and its packages."""
         tables = {name: getattr(self, name) for name in ("limits", "sampling", "chaining", "grid", "video", "options")}
         networks = {name: (part.config_class.__name__, part.config and asdict(part.config)) for name, part in self.components.items()}
-        weights = dict(files_in("weights", self.weights, "*.safetensors", "*.json", "loras/*.safetensors", "loras/*.json"))
+        weights = dict(files_in("weights", self.weights, "*.safetensors", "*.json"))
         for name, folder in self.replaced.items():  # by content: the same files in another folder are the same weights
             weights |= files_in("weights", folder, f"{name}.safetensors", f"{name}.json")
         # Models that are fetched as they are. Weights trained here can differ in one small layer, which samples may miss.
@@ -75,7 +79,6 @@ class AiprodFamily(Family):
             | {name: asdict(table) for name, table in tables.items()},
             [
                 *weights.items(),
-                *files_in("loras", self.lora_folder, "*.safetensors", "*.json"),
                 *files_below("tokenizer", self._tokenizer_folder(), *TOKENIZER_ENDINGS),
             ],
         )

@@ -1,7 +1,6 @@
 """The two sizes of AIPROD v2: `aiprod`, for weights that users train themselves, and `miniature`, whose weights are part of the package."""
 
 from dataclasses import replace
-from pathlib import Path
 
 from aiprod_components.architectures.aiprod.family import AiprodFamily
 from aiprod_components.architectures.aiprod.options import BackboneOptions
@@ -10,6 +9,7 @@ from aiprod_components.diffusion.schedulers import TokenShift, shifted_flow
 from aiprod_components.errors import CheckpointError
 from aiprod_components.families.base import RANDOM, Chaining, Family, Limits, SamplingDefaults
 from aiprod_components.families.components import Component
+from aiprod_components.hub import fetch_folder
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.models.configs import (
     RAFT_LARGE,
@@ -95,7 +95,7 @@ def _full_size(weights: str | None, options: BackboneOptions) -> Family:
         attention_blocks=BACKBONE.attention_blocks,
         video=VideoShape(num_frames=97, height=512, width=768, frame_rate=24.0),
         components=COMPONENTS,
-        weights=None if weights == RANDOM else Path(weights),
+        weights=None if weights == RANDOM else fetch_folder(weights),
         options=options,
     )
 
@@ -119,6 +119,6 @@ def _miniature(weights: str | None, options: BackboneOptions) -> Family:
         has_flat_world=True,
         video=VideoShape(num_frames=33, height=128, width=128, frame_rate=16.0),
         components={name: Component(part.config_class) for name, part in COMPONENTS.items()},
-        weights=SHIPPED_WEIGHTS if weights is None else Path(weights),
+        weights=SHIPPED_WEIGHTS if weights is None else fetch_folder(weights),
         options=options,
     )

@@ -1,53 +1,52 @@
 """A family from the folder of a model of diffusers: which model it is, and its parts."""
 
 import math
-import re
 from collections.abc import Iterator, Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from aiprod_components.architectures.diffusers import ARCHITECTURE
-from aiprod_components.architectures.diffusers.kinds import KINDS, Kind, find_kind
-from aiprod_components.architectures.diffusers.loras import lora_factors, lora_shapes
-from aiprod_components.architectures.hf.family import FolderFamily, check_packages
-from aiprod_components.architectures.hf.folder import (
-    GGUF,
-    UNKNOWN_LICENCE,
-    Config,
-    check_weights,
-    config_of,
-    files_to_hash,
-    licence_of,
-    read_json,
-)
+from aiprod_components.architectures.diffusers.kinds import EDITING, KINDS, RARE_FIELDS, WAN_VACE, Kind, find_kind
+from aiprod_components.architectures.diffusers.loras import LoraReader
+from aiprod_components.architectures.hf.family import FolderFamily, check_packages, check_single_files
+from aiprod_components.architectures.hf.folder import GGUF, UNKNOWN_LICENCE, Config, check_weights, config_of, licence_of, read_json
+from aiprod_components.architectures.hf.hub_folder import INDEX, open_folder, title_of
 from aiprod_components.architectures.hf.options import ComputeOptions
 from aiprod_components.calls import Guidance
 from aiprod_components.errors import CheckpointError, checkpoint_errors
 from aiprod_components.families.base import Family, Limits, SamplingDefaults
-from aiprod_components.families.fingerprint import fingerprint_of, sample_of_file
-from aiprod_components.families.loras import Shapes, layers_in
+from aiprod_components.families.loras import LoraFile
+from aiprod_components.models.lora_headers import Layout, Shapes
+from aiprod_components.models.token_counts import can_count
 from aiprod_components.values import VideoShape
 
 if TYPE_CHECKING:
     import torch
-    from torch import Tensor, nn
+
+    from aiprod_components.models.lora import Lora
 
 LIBRARIES = ("diffusers", "transformers")
-INDEX, WEIGHTED = "model_index.json", "config.json"  # which only parts with weights have
+WEIGHTED = "config.json"  # which only parts with weights have
 # Fields of requests -> what a model does without them, and the way out.
 ABSENT = {
-    "loras": "is served without LoRAs; leave them out, or fuse them into the weights of its folder",
     "image": "begins with text alone; leave it out, or name a model that takes a picture",
     "first_frame_model": "begins with text alone; leave it out, or name a model that takes a picture",
     "image_strength": "keeps the picture as it is; leave it out",
     "negative_prompt": "reads no negative prompt; say in the prompt what should be there instead",
     "guidance_scale": "was trained to do without guidance; leave it out",
+    "sampler": "has one sampler, its own; leave it out",
+    "last_frame": "takes no last frame; leave it out, or name Wan's I2V, FLF2V or VACE",
+    **dict.fromkeys(EDITING[1:], "does not follow or edit a video; leave it out, or name Wan VACE"),
+    **dict.fromkeys(("flow_shift", "sigmas"), "has a fixed schedule; leave it out"),
+    **dict.fromkeys(("guidance_scale_2", "boundary_ratio"), "has one transformer; leave it out"),
 }
 # The networks that LoRAs change. Of two, the second denoises what little noise is left.
 TRANSFORMER, TRANSFORMER_2 = "transformer", "transformer_2"
-NOISE = re.compile(r"(?P<noise>high|low)[ _.-]?noise")  # in the names of LoRAs for one of two transformers
+NOISES = {TRANSFORMER: "high", TRANSFORMER_2: "low"}
+VAE_SPACE = 8  # pixels of a latent of CogVideoX, whose learned positions are for one size
+FEW_STEPS_SHIFT = 5.0  # at which lightx2v distilled Wan's LoRAs, with Euler's sampler
 Part = tuple[str, str]  # library and class
 NOTHING: Mapping[str, Part] = {}
 DEFAULTS = ComputeOptions()
@@ -61,59 +60,85 @@ class DiffusersFamily(FolderFamily):
 
     kind: Kind
     parts: Mapping[str, Part]
+    has_boundary: bool = False  # between two transformers, of which the folder may leave one out
+    own_shift: float | None = None  # in the scheduler's config
 
     @property
     def float8_shares(self) -> Mapping[str, float]:
-        return dict(zip(("text_encoder", "denoiser"), self.kind.in_float8, strict=True))
+        return {"text_encoder": self.kind.in_float8[0]} | ({} if self.is_quantized(TRANSFORMER) else {"denoiser": self.kind.in_float8[1]})
 
     @property
     def absent_fields(self) -> Mapping[str, str]:
         """What the model has no use for."""
         return {name: f"{self.name} {ABSENT[name]}" for name in self._absent()}
 
-    def changeable_shapes(self, name: str) -> Shapes:
-        return self._transformer_shapes
-
-    @cached_property
-    def _transformer_shapes(self) -> Shapes:
-        return layers_in(self.describe(TRANSFORMER, self.folder_of(TRANSFORMER)).shapes)
-
-    def read_lora(self, file: Path) -> Shapes:
-        return lora_shapes(file, loader=self._lora_loader, known=self._transformer_shapes)
-
-    def lora_factors(self, name: str) -> "dict[str, Tensor]":
-        """Read the factors of a LoRA as diffusers loads them."""
-        return lora_factors(self.lora(name).path, loader=self._lora_loader, known=self._transformer_shapes)
-
-    @property
-    def _lora_loader(self) -> str:
-        loader = self.kind.pipeline.lora_loader
-        assert loader is not None, "requests with LoRAs are refused"
-        return loader
-
-    def lora_changes(self, name: str, transformer: str) -> bool:
-        """Return whether a LoRA is for this transformer. Where there are two, its name can say for which noise it was trained."""
-        named = NOISE.search(name.lower())
-        return named is None or TRANSFORMER_2 not in self.parts or (named["noise"] == "low") is (transformer == TRANSFORMER_2)
-
     def _absent(self) -> Iterator[str]:
-        if self.kind.pipeline.lora_loader is None:
-            yield "loras"
-        yield from ("image", "first_frame_model") if self.kind.with_picture is None else ("image_strength",)
-        if self.kind.guidance != "prompts":
-            yield "negative_prompt"
-        if self.kind.guidance == "none":
-            yield "guidance_scale"
+        kind = self.kind
+        yield from ("image", "first_frame_model") if kind.with_picture is None else ("image_strength",)
+        yield from (name for name in RARE_FIELDS if name not in kind.takes)
+        lacks = {
+            "negative_prompt": kind.guidance != "prompts",
+            "guidance_scale": kind.guidance == "none",
+            **dict.fromkeys(("flow_shift", "sigmas"), not kind.is_flow),
+            **dict.fromkeys(("guidance_scale_2", "boundary_ratio"), not self.parts.keys() >= NOISES.keys()),
+        }
+        yield from (name for name, is_absent in lacks.items() if is_absent)
 
     @property
     def required_fields(self) -> frozenset[str]:
-        return frozenset(("image",) if self.kind.with_picture == self.kind.pipeline else ())
+        return frozenset(self.kind.needs)
+
+    @property
+    def has_two_transformers(self) -> bool:
+        return self.has_boundary
+
+    @property
+    def embeds_guidance(self) -> bool:
+        return self.kind.guidance == "embedded"
+
+    @property
+    def always_encodes(self) -> bool:
+        return self.kind.pipeline == WAN_VACE
+
+    def published_settings(self, pixels: float) -> Mapping[str, Any]:
+        shift = self.kind.shift_at(pixels, own=self.own_shift)
+        return {**self.kind.settings, **({} if shift is None else {"flow_shift": shift})}
+
+    def lora_settings(self, lora: LoraFile, *, is_guided: bool = False) -> Mapping[str, Any]:
+        """Add the few steps that a LoRA's name promises, unless the request wants guidance: people add such LoRAs to long runs, too."""
+        if lora.few_steps is None or is_guided:
+            return lora.settings
+        schedule = {"sampler": "euler", "flow_shift": FEW_STEPS_SHIFT} if "sampler" in self.kind.takes else {}
+        guidance = {} if self.embeds_guidance else {"guidance_scale": 1.0}
+        return {"num_inference_steps": lora.few_steps, **guidance, **schedule, **lora.settings}
+
+    @cached_property
+    def text_window(self) -> tuple[str, int] | None:
+        tokenizer = self.part(self.kind.tokenizer)
+        return (str(tokenizer), self.kind.call["max_sequence_length"]) if can_count(tokenizer) else None
+
+    def changeable_shapes(self, name: str) -> Shapes:
+        return self._lora_reader.known
+
+    @cached_property
+    def _lora_reader(self) -> LoraReader:
+        shapes = self.shapes(self.networks_of("denoiser")[0])
+        known = {key.removesuffix(".weight"): shape for key, shape in shapes.items() if not key.endswith(".bias")}
+        return LoraReader(known, self.kind.pipeline.lora_loader)
+
+    def read_lora(self, file: Path) -> Layout:
+        return self._lora_reader.layout(file)
+
+    def load_lora(self, file: Path) -> "Lora":
+        return self._lora_reader.load(file)
+
+    def lora_changes(self, name: str, transformer: str) -> bool:
+        """Return whether a LoRA is for this transformer."""
+        return not self.has_boundary or self.lora(name).noise in ("both", NOISES[transformer])
 
     @cached_property
     def fingerprint(self) -> str:
-        tables: dict[str, Any] = {"options": asdict(self.options), "watermark": self.watermark}
-        files = files_to_hash(self.folder, replaced=self.replaced, loras=self.lora_folder, prompt_enhancer=self.prompt_enhancer)
-        return fingerprint_of(tables, files, digest=sample_of_file)
+        return self.fingerprint_with({})
 
     def networks_of(self, stage: str) -> tuple[str, ...]:
         """Return the parts with weights that a stage loads."""
@@ -129,11 +154,8 @@ class DiffusersFamily(FolderFamily):
     def has(self, name: str) -> bool:
         return name in self.parts
 
-    def load(self, name: str) -> "nn.Module":
-        """Load a part with weights for inference. Raises CheckpointError when they are missing or do not fit."""
-        from aiprod_components.architectures.hf.networks import load_network
-
-        return load_network(self.part(name), self.parts[name], dtype=self.dtype_of(name))
+    def class_of(self, name: str) -> Part:
+        return self.parts[name]
 
     def dtype_of(self, name: str) -> "torch.dtype":
         """Return the dtype in which a part computes."""
@@ -145,18 +167,20 @@ class DiffusersFamily(FolderFamily):
 def make(name: str, weights: str, options: ComputeOptions) -> Family:
     """Make the family `name` of a folder. Raises CheckpointError when it cannot be served, naming the file at fault and the way out."""
     check_packages(f"model {name}")
-    with checkpoint_errors(folder := Path(weights)):
+    folder, hub = open_folder(weights)
+    with checkpoint_errors(folder):
         index = _read_index(folder)
         kind, parts = _kind_of(index, folder), _parts_of(index, folder)
-        _check_parts(folder, parts)
-        licence = licence_of(folder)
-        scale = read_json(config_of(folder / "guider")).get("guidance_scale") if "guider" in parts else None
-    return describe_model(name, kind, folder, parts=parts, options=options, licence=licence, guidance_scale=scale)
+        family = describe_model(name, kind, folder, parts=parts, options=options)
+        family = replace(family, hub=hub, has_boundary=index.get("boundary_ratio") is not None)
+        _check_parts(family)
+        check_single_files(family)
+        return _with_configs(family)
 
 
 def _read_index(folder: Path) -> Config:
     if folder.suffix == GGUF or folder.is_file():
-        raise CheckpointError(f"{folder} is a single file; name a folder in the layout of diffusers, which has a {INDEX}")
+        raise CheckpointError(f"{folder} is a single file; name the whole model as weights, and this file as its transformer")
     if not (folder / INDEX).is_file():
         what = "has no" if folder.is_dir() else "does not exist, and so has no"
         raise CheckpointError(f"{folder} {what} {INDEX}; name a folder in the layout of diffusers, as `hf download` fetches it")
@@ -172,10 +196,10 @@ def _kind_of(index: Config, folder: Path) -> Kind:
         raise CheckpointError(f"{folder / INDEX} is of LTX-2, which has a family of its own; set name: ltx2")
     if not isinstance(name, str):
         raise CheckpointError(f"{folder / INDEX} names code of its own ({name}), which is never run; name a folder of a known pipeline")
-    if forms := [kind.where for kind in KINDS if kind.pipeline.name == name]:
+    if forms := [kind.where for kind in KINDS if (kind.class_name or kind.pipeline.name) == name]:
         served = " or ".join(", ".join(f"{key}: {value}" for key, value in form.items()) for form in forms)
         raise CheckpointError(f"{folder / INDEX} is of a {name}, of which only those with {served} are served; fetch one of them")
-    known = ", ".join(dict.fromkeys(kind.pipeline.name for kind in KINDS))
+    known = ", ".join(dict.fromkeys(kind.class_name or kind.pipeline.name for kind in KINDS))
     raise CheckpointError(f"{folder / INDEX} is of a {name[:80]}, which is not served; those that are: {known}")
 
 
@@ -194,15 +218,17 @@ def _parts_of(index: Config, folder: Path) -> dict[str, Part]:
     return parts
 
 
-def _check_parts(folder: Path, parts: Mapping[str, Part]) -> None:
+def _check_parts(family: DiffusersFamily) -> None:
     """Raise CheckpointError that names all parts which are missing or damaged."""
-    faults: list[str] = []
-    for name in parts:
+    folder, faults = family.folder, list[str]()
+    if not family.networks_of("denoiser"):
+        raise CheckpointError(f"{folder / INDEX} names no transformer; fetch it again")
+    for name in family.parts:
         try:
             if not (folder / name).is_dir():
                 raise CheckpointError(f"{folder} has no folder {name}, which {INDEX} names; fetch it as well")
             _refuse_code(config := config_of(folder / name))
-            if config.name == WEIGHTED:
+            if config.name == WEIGHTED and not family.is_deferred(name):
                 check_weights(folder / name)
         except CheckpointError as error:
             faults.append(error.message)
@@ -216,23 +242,31 @@ def _refuse_code(file: Path) -> None:
         raise CheckpointError(f"{file} names code of its own (auto_map: {str(code)[:80]}), which is never run; fetch the official folder")
 
 
+def _with_configs(family: DiffusersFamily) -> DiffusersFamily:
+    """Add what the configs of a folder's parts say."""
+    configs = {name: read_json(config_of(family.folder / name)) for name in family.parts if not name.startswith("tokenizer")}
+    if (licence := licence_of(family.folder)) != UNKNOWN_LICENCE:
+        family = replace(family, licence=licence)
+    if (scale := configs.get("guider", {}).get("guidance_scale")) is not None:
+        family = replace(family, sampling=replace(family.sampling, guidance=Guidance(scale=scale)))
+    if (transformer := configs.get(TRANSFORMER, {})).get("use_learned_positional_embeddings"):
+        height, width = (VAE_SPACE * transformer[f"sample_{side}"] for side in ("height", "width"))
+        family = replace(family, video=replace(family.video, height=height, width=width), has_one_size=True)
+    if configs.get("scheduler", {}).get("shift_terminal"):  # it stretches the levels between the first and the last
+        family = replace(family, limits=replace(family.limits, min_steps=2))
+    return replace(family, own_shift=configs.get("scheduler", {}).get("flow_shift"))
+
+
 def describe_model(
-    name: str,
-    kind: Kind,
-    folder: Path = Path("absent"),
-    *,
-    parts: Mapping[str, Part] = NOTHING,
-    options: ComputeOptions = DEFAULTS,
-    licence: str = UNKNOWN_LICENCE,
-    guidance_scale: float | None = None,
-) -> Family:
-    """Describe a model of a kind; `guidance_scale` is the folder's own default. Without a folder requests can be planned, but not run."""
-    call = kind.call
+    name: str, kind: Kind, folder: Path = Path("absent"), *, parts: Mapping[str, Part] = NOTHING, options: ComputeOptions = DEFAULTS
+) -> DiffusersFamily:
+    """Describe a model of a kind. Without a folder requests can be planned, but not run."""
+    call = {**kind.call, **kind.settings}
     video = VideoShape(call.get("num_frames", 1), call["height"], call["width"], kind.frame_rate)
     return DiffusersFamily(
         name=name,
-        title=f"{kind.title}: {folder.absolute().name}, {options.precision}",
-        licence=kind.licence if licence == UNKNOWN_LICENCE else licence,
+        title=f"{kind.title}: {title_of(folder)}, {options.precision}",
+        licence=kind.licence,
         grid=kind.grid,
         limits=Limits(
             max_frames=kind.most_frames,
@@ -242,10 +276,12 @@ def describe_model(
             max_steps=100,
             max_prompt_bytes=4000,
             min_frames=kind.least_frames,
+            min_steps=kind.least_steps,
         ),
         sampling=SamplingDefaults(
             num_inference_steps=call["num_inference_steps"],
-            guidance=Guidance(scale=call[kind.scale] if guidance_scale is None else guidance_scale),
+            guidance=Guidance(scale=call.get(kind.scale, 1.0) + 1 - kind.unguided),
+            negative_prompt=call.get("negative_prompt", ""),
         ),
         video=video,
         weights=folder,

@@ -1,6 +1,6 @@
 """What to know about each pipeline of diffusers that is served, beyond its configs.
 
-A new model of a known kind is a row of `FROM_TEXT`, and a case in `models.py` and `true_sizes.py` of `tests/diffusers`.
+A new model of a known kind is a row of `KINDS`, and a case in `models.py` and `true_sizes.py` of `tests/diffusers`.
 """
 
 from collections.abc import Mapping
@@ -12,14 +12,16 @@ from aiprod_components.architectures.hf.folder import Config, config_of, read_js
 from aiprod_components.values import LatentGrid
 
 Values = Mapping[str, Any]
-# How a model follows the prompt more closely: by another pass with the negative prompt, by a scale that its network reads, or not at all.
-Guiding = Literal["prompts", "embedded", "none"]
-NOTHING: Values = {}
+# How a model follows the prompt more closely: by another pass with the negative prompt or with an empty one, by a scale that its network
+# reads, or not at all.
+Guiding = Literal["prompts", "empty", "embedded", "none"]
+SET = "set"  # in `where`: any value but null
+LARGE = 640 * 960  # pixels, above which a frame counts as 720p
 
 
 @dataclass(frozen=True)
 class Pipeline:
-    """A pipeline class of diffusers, the class that reads its LoRAs (None: it takes none), and the defaults of its call.
+    """A pipeline class of diffusers, the class that reads its LoRAs (None: there is none), and the defaults of its call.
 
     They stand here since importing diffusers takes seconds and loads torch. A test compares them with the class.
     """
@@ -41,22 +43,37 @@ class Kind:
     in_float8: tuple[float, float]  # the share of their bytes in bfloat16 that text encoders and transformers keep: some layers stay wide
     most_frames: int = 1
     least_frames: int = 1
+    least_steps: int = 1
     frame_rate: float = 24.0  # of the training videos
+    source: str = "the defaults of its pipeline in diffusers"  # of its settings
     defaults: Values = field(default_factory=dict[str, Any])  # instead of the call's
+    settings: Values = field(default_factory=dict[str, Any])  # defaults of the fields of requests that the call does not have
+    # The published shift at 480p and at 720p, and the one that diffusers' conversion script writes instead. Any other is the folder's own.
+    shifts: tuple[float, float, float] | None = None
     # Values that tell this row from others of the class: in model_index.json, or as PART.KEY in the config of a part.
     where: Values = field(default_factory=dict[str, Any])
     wide_vae: bool = False  # whether the VAE computes in float32 whatever the precision
     with_picture: Pipeline | None = None  # makes a video from a picture; the folder's own class where it cannot do without one
+    takes: tuple[str, ...] = ()  # of `RARE_FIELDS`
+    needs: tuple[str, ...] = ()  # fields without which it makes nothing
+    class_name: str | None = None  # in model_index.json, where that is not the pipeline's
     text: Pipeline | None = None  # encodes prompts, where the folder's own class needs a picture or more packages for it
     guidance: Guiding = "prompts"
     scale: str = "guidance_scale"  # the argument for the scale of guidance
+    unguided: float = 1.0  # the value of that argument which turns guidance off
+    tokenizer: str = "tokenizer"  # the part that reads the longest prompts
+    is_flow: bool = True  # whether its noise levels fall from 1 to 0, as in flow matching
     latents: str = "b c t h w"  # the order of dimensions in the denoising loop, where latents are neither pictures nor tokens
 
     def fits(self, folder: Path, index: Config) -> bool:
         """Return whether this row describes a folder with this model_index.json."""
-        return index.get("_class_name") == self.pipeline.name and all(
-            _value_in(folder, index, key) == value for key, value in self.where.items()
-        )
+        found = ((_value_in(folder, index, key), value) for key, value in self.where.items())
+        is_own = index.get("_class_name") == (self.class_name or self.pipeline.name)
+        return is_own and all(held is not None if value == SET else held == value for held, value in found)
+
+    def shift_at(self, pixels: float, *, own: float | None) -> float | None:
+        """Return the published shift for frames of this size, or None where the folder's `own` counts."""
+        return self.shifts[pixels > LARGE] if self.shifts is not None and own == self.shifts[2] else None
 
     @property
     def call(self) -> Values:
@@ -64,25 +81,42 @@ class Kind:
         return {**self.pipeline.call, **self.defaults}
 
 
-def _call(steps: int, **more: float) -> Values:
-    return {"num_inference_steps": steps, **more}
+def _call(steps: int, *, tokens: int = 512, **more: float) -> Values:
+    return {"num_inference_steps": steps, "max_sequence_length": tokens, **more}
 
 
 WAN = Pipeline("WanPipeline", "WanLoraLoaderMixin", _call(50, guidance_scale=5.0, height=480, width=832, num_frames=81))
 WAN_PICTURE = replace(WAN, name="WanImageToVideoPipeline")
-HUNYUAN = Pipeline("HunyuanVideo15Pipeline", None, _call(50, num_frames=121))  # its folder's guider has the scale
+WAN_VACE = replace(WAN, name="WanVACEPipeline")
+HUNYUAN = Pipeline("HunyuanVideo15Pipeline", None, {"num_inference_steps": 50, "num_frames": 121})  # its folder's guider has the scale
 HUNYUAN_PICTURE = replace(HUNYUAN, name="HunyuanVideo15ImageToVideoPipeline")
 SKYREELS = Pipeline("SkyReelsV2Pipeline", "SkyReelsV2LoraLoaderMixin", _call(50, guidance_scale=6.0, height=544, width=960, num_frames=97))
 SKYREELS_PICTURE = replace(SKYREELS, name="SkyReelsV2ImageToVideoPipeline", call={**SKYREELS.call, "guidance_scale": 5.0})
-COGVIDEOX = Pipeline("CogVideoXPipeline", "CogVideoXLoraLoaderMixin", _call(50, guidance_scale=6))
+COGVIDEOX = Pipeline("CogVideoXPipeline", "CogVideoXLoraLoaderMixin", _call(50, tokens=226, guidance_scale=6))
 COGVIDEOX_PICTURE = replace(COGVIDEOX, name="CogVideoXImageToVideoPipeline")
 KANDINSKY = Pipeline(
     "Kandinsky5T2VPipeline", "KandinskyLoraLoaderMixin", _call(50, guidance_scale=5.0, height=512, width=768, num_frames=121)
 )
 KANDINSKY_PICTURE = replace(KANDINSKY, name="Kandinsky5I2VPipeline")
-LTX = Pipeline("LTXPipeline", "LTXVideoLoraLoaderMixin", _call(50, guidance_scale=3, height=512, width=704, num_frames=161))
+LTX = Pipeline("LTXPipeline", "LTXVideoLoraLoaderMixin", _call(50, tokens=128, guidance_scale=3, height=512, width=704, num_frames=161))
 ZIMAGE = Pipeline("ZImagePipeline", "ZImageLoraLoaderMixin", _call(50, guidance_scale=5.0))
 FLUX = Pipeline("FluxPipeline", "FluxLoraLoaderMixin", _call(28, guidance_scale=3.5))
+FLUX_2 = Pipeline("Flux2Pipeline", "Flux2LoraLoaderMixin", _call(50, guidance_scale=4.0))
+KLEIN = replace(FLUX_2, name="Flux2KleinPipeline")
+
+# The negative prompts of the examples in diffusers: settings of the models, which were tuned with these very words.
+WAN_NEGATIVE = (
+    "Bright tones, overexposed, static, blurred details, subtitles, style, works, paintings, images, static, overall gray, worst quality, "
+    "low quality, JPEG compression residue, ugly, incomplete, extra fingers, poorly drawn hands, poorly drawn faces, deformed, disfigured, "
+    "misshapen limbs, fused fingers, still picture, messy background, three legs, many people in the background, walking backwards"
+)
+KANDINSKY_NEGATIVE = (
+    "Static, 2D cartoon, cartoon, 2d animation, paintings, images, worst quality, low quality, ugly, deformed, walking backwards"
+)
+LTX_NEGATIVE = "worst quality, inconsistent motion, blurry, jittery, distorted"
+EXAMPLE, WAN_CONFIGS = "the example of its pipeline in diffusers", "wan/configs of Wan-Video/Wan2.2"
+EDITING = ("last_frame", "reference_images", "reference_video", "mask", "mask_video")
+RARE_FIELDS = ("sampler", *EDITING)
 
 STILL = LatentGrid(time=1, space=16, channels=64)  # of models that make pictures
 TWO_MEGAPIXELS = 2 * 1024 * 1024
@@ -90,45 +124,82 @@ APACHE = "Apache-2.0"
 TENCENT = "Tencent Hunyuan Community License, which excludes the EU, the United Kingdom and South Korea"
 SKYWORK, COGVIDEOX_LICENCE = "Skywork Community License", "CogVideoX License; CogVideoX-2b: Apache-2.0"
 
+WAN_21 = Kind(
+    WAN,
+    "Wan 2.1",
+    APACHE,
+    grid=LatentGrid(time=4, space=16, channels=64),
+    frame_rate=16.0,
+    most_pixels=1280 * 720,
+    in_float8=(0.68, 0.51),
+    most_frames=81,
+    source=EXAMPLE,
+    settings={"negative_prompt": WAN_NEGATIVE},
+    shifts=(3.0, 5.0, 3.0),
+    takes=("sampler",),
+    wide_vae=True,
+)
+WAN_5B = replace(
+    WAN_21,
+    title="Wan 2.2 5B",
+    grid=LatentGrid(time=4, space=32, channels=192),
+    frame_rate=24.0,
+    most_pixels=1280 * 704,
+    most_frames=121,
+    source=WAN_CONFIGS,
+    defaults={"height": 704, "width": 1280, "num_frames": 121},
+    shifts=(5.0, 5.0, 3.0),
+    where={"expand_timesteps": True},
+    with_picture=WAN_PICTURE,
+)
+# Distilled with DMD: three steps without guidance, each of which begins with fresh noise.
+FAST_WAN: Values = {
+    "class_name": "WanDMDPipeline",
+    "source": "fastvideo/configs/pipelines/wan.py of hao-ai-lab/FastVideo",
+    "settings": {"num_inference_steps": 3, "guidance_scale": 1.0, "sampler": "lcm", "sigmas": (1.0, 0.757, 0.522, 0.0)},
+}
+STILL_2: Values = {
+    "grid": LatentGrid(time=1, space=16, channels=128),
+    "most_pixels": 2 * TWO_MEGAPIXELS,
+    "defaults": {"height": 1024, "width": 1024},
+}
+KLEIN_BASE = Kind(
+    KLEIN, "FLUX.2 klein base", "4B: Apache-2.0; 9B: FLUX Non-Commercial License", in_float8=(0.55, 0.5), guidance="empty", **STILL_2
+)
+
 FROM_TEXT: tuple[Kind, ...] = (
-    Kind(
-        WAN,
-        "Wan 2.2 5B",
-        APACHE,
-        grid=LatentGrid(time=4, space=32, channels=192),
-        frame_rate=24.0,
-        most_pixels=1280 * 704,
-        in_float8=(0.68, 0.51),
-        most_frames=121,
-        defaults={"height": 704, "width": 1280, "num_frames": 121},
-        where={"expand_timesteps": True},
-        wide_vae=True,
-        with_picture=WAN_PICTURE,
-    ),
-    Kind(
-        WAN,
-        "Wan 2.2 A14B",
-        APACHE,
-        grid=LatentGrid(time=4, space=16, channels=64),
-        frame_rate=16.0,
-        most_pixels=1280 * 720,
-        in_float8=(0.68, 0.51),
-        most_frames=81,
+    WAN_5B,
+    replace(
+        WAN_21,
+        title="Wan 2.2 A14B",
+        source=WAN_CONFIGS,
         defaults={"num_inference_steps": 40, "guidance_scale": 4.0},
-        where={"boundary_ratio": 0.875},
-        wide_vae=True,
+        settings={**WAN_21.settings, "guidance_scale_2": 3.0},
+        shifts=(12.0, 12.0, 3.0),
+        where={"boundary_ratio": SET},
     ),
-    Kind(
-        WAN,
-        "Wan 2.1",
-        APACHE,
-        grid=LatentGrid(time=4, space=16, channels=64),
-        frame_rate=16.0,
-        most_pixels=1280 * 720,
-        in_float8=(0.68, 0.51),
-        most_frames=81,
-        wide_vae=True,
+    WAN_21,
+    replace(WAN_5B, title="FastWan 2.2 5B", **FAST_WAN),
+    replace(WAN_21, title="FastWan 2.1", shifts=(8.0, 8.0, 3.0), **FAST_WAN),
+    replace(
+        WAN_21,
+        pipeline=WAN_VACE,
+        title="Wan VACE",
+        defaults={"num_inference_steps": 30},
+        with_picture=WAN_VACE,
+        takes=RARE_FIELDS,
+        text=WAN,
     ),
+    Kind(FLUX_2, "FLUX.2 dev", "FLUX Non-Commercial License", in_float8=(0.53, 0.5), guidance="embedded", **STILL_2),
+    replace(
+        KLEIN_BASE,
+        title="FLUX.2 klein",
+        source="its model card",
+        settings={"num_inference_steps": 4, "guidance_scale": 1.0},
+        where={"is_distilled": True},
+        guidance="none",
+    ),
+    KLEIN_BASE,
     Kind(
         HUNYUAN,
         "HunyuanVideo 1.5, 480p",
@@ -138,7 +209,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         most_pixels=848 * 480,
         in_float8=(0.54, 0.67),
         most_frames=121,
-        defaults={"height": 480, "width": 848},
+        defaults={"height": 480, "width": 848, "max_sequence_length": 1000},
         where={"transformer.target_size": 640},
     ),
     Kind(
@@ -150,7 +221,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         most_pixels=1280 * 720,
         in_float8=(0.54, 0.67),
         most_frames=121,
-        defaults={"height": 720, "width": 1280},
+        defaults={"height": 720, "width": 1280, "max_sequence_length": 1000},
     ),
     Kind(
         Pipeline("QwenImagePipeline", "QwenImageLoraLoaderMixin", _call(50, true_cfg_scale=4.0)),
@@ -169,11 +240,20 @@ FROM_TEXT: tuple[Kind, ...] = (
         grid=STILL,
         most_pixels=TWO_MEGAPIXELS,
         in_float8=(0.55, 0.5),
-        defaults={"height": 1024, "width": 1024, "num_inference_steps": 8, "guidance_scale": 1.0},
+        defaults={"height": 1024, "width": 1024, "num_inference_steps": 8, "guidance_scale": 0.0},
+        source=EXAMPLE,
         where={"scheduler.shift": 3.0},
+        unguided=0.0,
     ),
     Kind(
-        ZIMAGE, "Z-Image", APACHE, grid=STILL, most_pixels=TWO_MEGAPIXELS, in_float8=(0.55, 0.5), defaults={"height": 1024, "width": 1024}
+        ZIMAGE,
+        "Z-Image",
+        APACHE,
+        grid=STILL,
+        most_pixels=TWO_MEGAPIXELS,
+        in_float8=(0.55, 0.5),
+        defaults={"height": 1024, "width": 1024},
+        unguided=0.0,
     ),
     Kind(
         FLUX,
@@ -183,7 +263,9 @@ FROM_TEXT: tuple[Kind, ...] = (
         most_pixels=TWO_MEGAPIXELS,
         in_float8=(0.62, 0.64),
         defaults={"height": 1024, "width": 1024, "num_inference_steps": 4, "guidance_scale": 1.0},
+        source=EXAMPLE,
         where={"transformer.guidance_embeds": False},
+        tokenizer="tokenizer_2",
         guidance="none",
     ),
     Kind(
@@ -194,6 +276,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         most_pixels=TWO_MEGAPIXELS,
         in_float8=(0.62, 0.64),
         defaults={"height": 1024, "width": 1024},
+        tokenizer="tokenizer_2",
         guidance="embedded",
     ),
     Kind(
@@ -206,6 +289,8 @@ FROM_TEXT: tuple[Kind, ...] = (
         in_float8=(0.62, 0.5),
         most_frames=257,
         defaults={"decode_timestep": 0.05, "decode_noise_scale": 0.025},  # of VAEs that denoise a little themselves
+        source=EXAMPLE,
+        settings={"negative_prompt": LTX_NEGATIVE},
         with_picture=replace(LTX, name="LTXImageToVideoPipeline"),
     ),
     Kind(
@@ -216,6 +301,9 @@ FROM_TEXT: tuple[Kind, ...] = (
         most_pixels=1280 * 720,
         in_float8=(0.68, 0.51),
         most_frames=121,
+        source=EXAMPLE,
+        shifts=(8.0, 8.0, 1.0),
+        takes=("sampler",),
         wide_vae=True,
         text=WAN,
     ),
@@ -230,6 +318,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         most_frames=161,
         defaults={"height": 768, "width": 1360, "num_frames": 81},
         where={"transformer.patch_size_t": 2},
+        is_flow=False,
         latents="b t c h w",
     ),
     Kind(
@@ -242,10 +331,11 @@ FROM_TEXT: tuple[Kind, ...] = (
         in_float8=(0.62, 0.57),
         most_frames=49,
         defaults={"height": 480, "width": 720, "num_frames": 49},
+        is_flow=False,
         latents="b t c h w",
     ),
     Kind(
-        Pipeline("MochiPipeline", "Mochi1LoraLoaderMixin", _call(64, guidance_scale=4.5)),
+        Pipeline("MochiPipeline", "Mochi1LoraLoaderMixin", _call(64, tokens=256, guidance_scale=4.5)),
         "Mochi 1",
         APACHE,
         grid=LatentGrid(time=6, space=16, channels=48),
@@ -253,6 +343,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         most_pixels=848 * 480,
         in_float8=(0.62, 0.64),
         most_frames=163,
+        least_steps=2,  # its schedule is of two parts
         defaults={"height": 480, "width": 848, "num_frames": 85},
     ),
     # Others of the family have sparse attention, which needs a compiled transformer.
@@ -264,33 +355,53 @@ FROM_TEXT: tuple[Kind, ...] = (
         most_pixels=768 * 512,
         in_float8=(0.57, 0.71),
         most_frames=121,
+        source=EXAMPLE,
+        settings={"negative_prompt": KANDINSKY_NEGATIVE},
         where={"transformer.attention_type": "regular"},
         latents="b t h w c",
     ),
 )
-# Models that are also published for image-to-video alone: title of the row above -> the pipeline there, and the fields that differ.
-FROM_PICTURES: dict[str, tuple[Pipeline, Values]] = {
-    "Wan 2.2 A14B": (
-        WAN_PICTURE,
-        {"defaults": {"num_inference_steps": 40, "guidance_scale": 3.5}, "where": {"boundary_ratio": 0.9}, "text": WAN},
-    ),
-    "Wan 2.1": (WAN_PICTURE, {"text": WAN}),
-    "HunyuanVideo 1.5, 480p": (HUNYUAN_PICTURE, {"text": HUNYUAN}),
-    "HunyuanVideo 1.5, 720p": (HUNYUAN_PICTURE, {"text": HUNYUAN}),
-    "SkyReels V2": (SKYREELS_PICTURE, {}),
-    "CogVideoX 1.5": (COGVIDEOX_PICTURE, {}),
-    "CogVideoX": (COGVIDEOX_PICTURE, {}),
-    "Kandinsky 5 Lite": (KANDINSKY_PICTURE, {"least_frames": 17}),  # the first four latent frames get the contrast of those that follow
-}
 
 
-def _from_pictures(kind: Kind) -> Kind:
-    pipeline, other = FROM_PICTURES[kind.title]
-    return replace(kind, pipeline=pipeline, title=f"{kind.title}, from pictures", with_picture=pipeline, **other)
+def _from_pictures(title: str, pipeline: Pipeline, **other: Any) -> Kind:
+    """Return the row of a model that is also published for image-to-video alone, with the fields that differ."""
+    kind = next(kind for kind in FROM_TEXT if kind.title == title)
+    own: Values = {"pipeline": pipeline, "title": f"{title}, from pictures", "with_picture": pipeline, "needs": ("image",)}
+    return replace(kind, **{**own, **other})
 
 
+TO_LAST: Values = {"text": WAN, "takes": ("sampler", "last_frame")}
 # The first row that fits a folder describes it.
-KINDS = (*FROM_TEXT, *(_from_pictures(kind) for kind in FROM_TEXT if kind.title in FROM_PICTURES))
+KINDS = (
+    *FROM_TEXT,
+    _from_pictures(
+        "Wan 2.2 A14B",
+        WAN_PICTURE,
+        defaults={"num_inference_steps": 40, "guidance_scale": 3.5},
+        settings=WAN_21.settings,
+        shifts=(5.0, 5.0, 3.0),
+        **TO_LAST,
+    ),
+    replace(
+        _from_pictures("Wan 2.1", WAN_PICTURE, **TO_LAST),
+        title="Wan 2.1 FLF2V",
+        source="generate.py of Wan-Video/Wan2.1",
+        defaults={"height": 720, "width": 1280},
+        shifts=(16.0, 16.0, 3.0),
+        where={"transformer.pos_embed_seq_len": SET},
+        needs=("image", "last_frame"),
+        least_frames=5,
+    ),
+    _from_pictures("Wan 2.1", WAN_PICTURE, **TO_LAST),
+    _from_pictures("HunyuanVideo 1.5, 480p", HUNYUAN_PICTURE, text=HUNYUAN),
+    _from_pictures("HunyuanVideo 1.5, 720p", HUNYUAN_PICTURE, text=HUNYUAN),
+    _from_pictures("SkyReels V2", SKYREELS_PICTURE, shifts=(5.0, 5.0, 1.0)),
+    _from_pictures("CogVideoX 1.5", COGVIDEOX_PICTURE),
+    _from_pictures(
+        "CogVideoX", COGVIDEOX_PICTURE, source=EXAMPLE, defaults={"height": 480, "width": 720, "num_frames": 49, "use_dynamic_cfg": True}
+    ),
+    _from_pictures("Kandinsky 5 Lite", KANDINSKY_PICTURE, least_frames=17),  # its first four latent frames get the contrast of the next
+)
 
 
 def find_kind(folder: Path, index: Config) -> Kind | None:

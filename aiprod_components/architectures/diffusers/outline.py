@@ -1,17 +1,20 @@
 """A model of diffusers on the meta device, with the configs of its folder."""
 
+from collections.abc import Collection
+
 import torch
-from torch import nn
+from torch import Tensor, nn
 
 from aiprod_components.architectures.diffusers.family import DiffusersFamily
-from aiprod_components.architectures.hf.outline import build_network
 from aiprod_components.families.base import Family
 
 
 class OutlinedDiffusers(DiffusersFamily):
-    def load(self, name: str) -> nn.Module:
-        with torch.device("meta"):
-            return build_network(*self.parts[name], folder=self.part(name), dtype=self.dtype_of(name))
+    def load(self, name: str, *, used: str | None = None) -> nn.Module:
+        return self.outline(name)
+
+    def tensors(self, name: str, keys: Collection[str]) -> dict[str, Tensor]:
+        return {key: torch.ones(self.shapes(name)[key]) for key in keys}
 
 
 def outline(family: DiffusersFamily) -> Family:

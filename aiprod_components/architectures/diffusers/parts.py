@@ -6,8 +6,9 @@ from typing import Any
 import torch
 from torch import nn
 
-from aiprod_components.architectures.diffusers.family import INDEX, DiffusersFamily
-from aiprod_components.architectures.hf.networks import load_tokenizer, read_tensors
+from aiprod_components.architectures.diffusers.family import DiffusersFamily
+from aiprod_components.architectures.hf.hub_folder import INDEX
+from aiprod_components.architectures.hf.networks import load_tokenizer
 from aiprod_components.errors import CheckpointError
 
 
@@ -47,7 +48,7 @@ def _outline(family: DiffusersFamily, name: str, device: torch.device) -> Any:
             number = torch.zeros((), dtype=dtype, device=device).expand(weight.shape)
             module.register_parameter(key, nn.Parameter(number, requires_grad=False))
     saved = network.state_dict().keys() - dict(network.named_parameters()).keys()
-    for key, value in read_tensors(family.part(name), saved).items():
+    for key, value in family.tensors(name, saved).items():
         module, _, own = key.rpartition(".")
         network.get_submodule(module).register_buffer(own, value.to(device))
     return network.eval()

@@ -3,7 +3,7 @@
 A pipeline is one function from prompt to pictures. Each stage calls it, and takes over at these places:
 
     encode_prompt                the text encoder records what it returns; the other stages play that back
-    encode_image, vae.encode     the VAE encoder does the same for a given picture
+    encode_image, vae.encode     the VAE encoder does the same for given pictures; for VACE with `VACE_METHODS`
     scheduler.step               a step of the denoiser has ended: progress, preview, cancellation
     vae.decode                   the denoiser's result is what this would be called with
 """
@@ -20,13 +20,18 @@ import torch
 from PIL import Image
 from torch import Tensor
 
-from aiprod_components.architectures.diffusers.family import INDEX, DiffusersFamily
+from aiprod_components.architectures.diffusers.family import DiffusersFamily
+from aiprod_components.architectures.diffusers.schedule import make_scheduler
 from aiprod_components.architectures.hf.folder import read_json
-from aiprod_components.calls import EncodeFirstFrame, Sample
+from aiprod_components.architectures.hf.hub_folder import INDEX
+from aiprod_components.calls import Sample, Schedule
 from aiprod_components.values import VideoShape
 
 Arguments = Mapping[str, Any]  # of a pipeline's call
 UNGUIDED, GUIDED = 1.0, 2.0  # scales that tell a pipeline whether to encode a negative prompt
+VACE_METHODS = ("prepare_video_latents", "prepare_masks")
+OWN = Schedule()
+NEVER = 1.001  # a boundary that no noise level reaches
 
 
 class Reached(BaseException):
@@ -38,9 +43,9 @@ class Reached(BaseException):
 
 
 class EncodedPicture(NamedTuple):
-    """What a pipeline's `encode_image` returned, and the distributions of `vae.encode`, in the order of their calls."""
+    """What methods of a pipeline returned, by their names, and the distributions of `vae.encode`, in the order of their calls."""
 
-    embeds: list[Any]
+    results: dict[str, list[Any]]
     latents: list[Tensor]
 
 
@@ -61,13 +66,18 @@ class PartialPipeline:
         _run(pipeline, self._arguments(self._family.video, scale=scale, prompt=prompt, negative_prompt=negative_prompt))
         return made
 
-    def encode_picture(self, call: EncodeFirstFrame, prompt: list[Any], picture: Image.Image) -> EncodedPicture:
-        """Return what the pipeline reads in a picture, before its first step."""
+    def encode_picture(self, video: VideoShape, prompt: list[Any], given: Arguments) -> EncodedPicture:
+        """Return what the pipeline reads in the pictures that are `given` as its arguments, before its first step."""
         assert self._family.kind.with_picture is not None, "requests with a picture are refused"
-        pipeline, made = self._make(self._family.kind.with_picture.name, scale=UNGUIDED), EncodedPicture([], [])
+        pipeline, made = self._make(self._family.kind.with_picture.name, scale=UNGUIDED), EncodedPicture({}, [])
         _play(pipeline, "encode_prompt", prompt)
-        if hasattr(pipeline, "encode_image"):
-            _record(pipeline, "encode_image", made.embeds)
+        if "last_image" in given and "last_frame" not in self._family.required_fields:
+            # Only FLF2V has room for what CLIP sees in two pictures. The others know the last one by its latents.
+            see = pipeline.encode_image
+            _take_over(pipeline, "encode_image", lambda pictures, device: see(pictures[0], device))
+        for name in ("encode_image", *VACE_METHODS):
+            if hasattr(pipeline, name):
+                _record(pipeline, name, made.results.setdefault(name, []))
         encode = pipeline.vae.encode
 
         def record(*args: Any, **kwargs: Any) -> Any:
@@ -75,9 +85,10 @@ class PartialPipeline:
             made.latents.append(encoded.latent_dist.parameters)
             return encoded
 
-        pipeline.vae.encode = record
+        if not self._family.always_encodes:
+            pipeline.vae.encode = record
         pipeline.progress_bar = _stop
-        _run(pipeline, self._arguments(call.video, scale=UNGUIDED, image=picture))
+        _run(pipeline, self._arguments(video, scale=UNGUIDED, **given))
         return made
 
     def sample(
@@ -89,16 +100,19 @@ class PartialPipeline:
         """
         kind = self._family.kind
         name = (kind.pipeline if picture is None or kind.with_picture is None else kind.with_picture).name
-        pipeline = self._make(name, scale=call.guidance_scale)
+        pipeline = self._make(name, scale=call.guidance_scale, schedule=call.schedule, steps=call.num_inference_steps)
+        generator = torch.Generator().manual_seed(call.seed)  # of the CPU: its noise is the same everywhere
         _play(pipeline, "encode_prompt", prompt)
         if picture is not None:
-            _play(pipeline, "encode_image", picture.embeds)
+            for method, results in picture.results.items():
+                _play(pipeline, method, results)
+            _play(pipeline, "preprocess_conditions", [(None, None, [[None] * call.references])])  # VACE only counts them here
             _play(pipeline.vae, "encode", [_as_encoded(parameters) for parameters in picture.latents])
         step = pipeline.scheduler.step
 
         def take_step(*args: Any, **kwargs: Any) -> Any:
             before = signature(step).bind(*args, **kwargs).arguments["sample"]
-            stepped = step(*args, **kwargs)
+            stepped = step(*args, **kwargs | ({"generator": generator} if call.schedule.sampler == "lcm" else {}))
             watch(pipeline.scheduler, before, stepped[0])
             return stepped
 
@@ -111,28 +125,44 @@ class PartialPipeline:
                 scale=call.guidance_scale,
                 negative_prompt="-" if call.passes > 1 else None,
                 num_inference_steps=call.num_inference_steps,
-                generator=torch.Generator().manual_seed(call.seed),  # of the CPU: its noise is the same everywhere
+                generator=generator,
+                guidance_scale_2=call.schedule.guidance_scale_2,
+                last_image=Image.new("RGB", (call.video.width, call.video.height)) if call.has_last_frame else None,
+                conditioning_scale=call.control_strength,
             ),
         )
 
-    def _make(self, name: str, *, scale: float) -> Any:
+    def _make(self, name: str, *, scale: float, schedule: Schedule = OWN, steps: int = 1) -> Any:
         """Make a pipeline of this class for one call, because it keeps the call's state in itself and in its scheduler."""
         plain: Any = getattr(import_module("diffusers"), name)
         takes = [each for each in signature(plain.__init__).parameters if each != "self"]
-        own = {"scheduler": copy.deepcopy(self._parts["scheduler"]), "vae": copy.copy(self._parts["vae"])}
+        own = {"scheduler": make_scheduler(self._parts["scheduler"], schedule, steps=steps), "vae": copy.copy(self._parts["vae"])}
+        if schedule.boundary_ratio is not None or "transformer" not in self._parts:
+            own["boundary_ratio"] = schedule.boundary_ratio if "transformer" in self._parts else NEVER
         if "guider" in self._parts:
             own["guider"] = self._parts["guider"].new(guidance_scale=scale)
         given = {**self._settings, **self._parts, **own}
         # Outlines and offloaded networks would name another device.
-        here = type(name, (plain,), {"_execution_device": property(lambda _: self._device)})
+        members = {"_execution_device": property(lambda _: self._device)}
+        if (second := schedule.guidance_scale_2) is not None:  # diffusers would decide for both transformers by the first one's scale
+            members["do_classifier_free_guidance"] = property(lambda each: (second if _is_second(each) else scale) > UNGUIDED)
+        here = type(name, (plain,), members)
         pipeline = here(**{each: given.get(each) for each in takes})
         pipeline.set_progress_bar_config(disable=True)
         return pipeline
 
-    def _arguments(self, video: VideoShape, *, scale: float, **more: Any) -> Arguments:
+    def _arguments(self, video: VideoShape, /, *, scale: float, **more: Any) -> Arguments:
         """Return a pipeline's arguments. What is encoded already, or does not matter to a stage, is a placeholder."""
-        placeholders = {"prompt": "-", "image": Image.new("RGB", (video.width, video.height))}
-        return placeholders | {**self._family.kind.defaults} | asdict(video) | {self._family.kind.scale: scale} | more
+        kind = self._family.kind
+        # FLUX.2 would take a picture as a reference.
+        placeholders = {"prompt": "-", "image": kind.with_picture and Image.new("RGB", (video.width, video.height))}
+        return placeholders | {**kind.defaults} | asdict(video) | {kind.scale: scale - (UNGUIDED - kind.unguided)} | more
+
+
+def _is_second(pipeline: Any) -> bool:
+    """Return whether the step that a pipeline is at is one of its second transformer."""
+    now = pipeline.current_timestep
+    return now is not None and now < pipeline.config.boundary_ratio * pipeline.scheduler.config.num_train_timesteps
 
 
 def _as_encoded(parameters: Tensor) -> Any:

@@ -1,25 +1,43 @@
 """A family whose weights are a folder in the layout of diffusers. The libraries are imported only when a stage loads a part."""
 
-from dataclasses import dataclass
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+from dataclasses import asdict, dataclass
 from importlib.util import find_spec
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
-from aiprod_components.architectures.hf.folder import describe_part
+from aiprod_components.architectures.hf.folder import (
+    GGUF,
+    check_weights,
+    describe_config,
+    describe_part,
+    files_to_hash,
+    open_weights,
+    shapes_of,
+)
+from aiprod_components.architectures.hf.hub_folder import fetch_weights
 from aiprod_components.architectures.hf.options import ComputeOptions
 from aiprod_components.errors import CheckpointError
+from aiprod_components.extras import install_command
 from aiprod_components.families.base import Family
 from aiprod_components.families.components import Description
+from aiprod_components.families.fingerprint import fingerprint_of, sample_of_file
+from aiprod_components.hub import HubName, find_name
 
 if TYPE_CHECKING:
-    from torch import Tensor
+    import torch
+    from torch import Tensor, nn
 
-PACKAGES = ("diffusers", "transformers", "peft", "accelerate")  # of the extra
+PACKAGES = ("diffusers", "transformers", "accelerate")  # of the extra, without which no model loads
 
 
 @dataclass(frozen=True, kw_only=True)
 class FolderFamily(Family):
+    """`hub`: where the folder comes from; then it has a part's weights only once that is loaded or pulled."""
+
     options: ComputeOptions
+    hub: HubName | None = None
 
     @property
     def folder(self) -> Path:
@@ -30,23 +48,121 @@ class FolderFamily(Family):
         """Return the folder of a part."""
         return self.replaced.get(name, self.folder) / name
 
+    def class_of(self, name: str) -> tuple[str, str]:
+        """Return the library and the class of a part."""
+        raise NotImplementedError
+
+    def dtype_of(self, name: str) -> "torch.dtype":
+        """Return the dtype in which a part computes."""
+        raise NotImplementedError
+
+    def single_file(self, name: str) -> str | None:
+        """Return the file that replaces a part's weights, as the options name it."""
+        return None if name in self.replaced else self.options.files.get(name)
+
+    def is_deferred(self, name: str) -> bool:
+        """Return whether a part's folder need not have its weights before a stage loads them."""
+        return name not in self.replaced and (self.hub is not None or self.single_file(name) is not None)
+
+    def is_quantized(self, name: str) -> bool:
+        return (self.single_file(name) or "").partition("@")[0].endswith(GGUF)
+
+    def quantized_bytes(self, name: str) -> int | None:
+        if (file := self.single_file(name)) is None or not self.is_quantized(name):
+            return None
+        return Path(file).stat().st_size if (named := find_name(file)) is None else named.sizes[""]
+
     def file_of(self, name: str, folder: Path) -> Path:
         return folder / name / "config.json"
 
     def describe(self, name: str, folder: Path | None) -> Description:
         assert folder is not None, "this family always has a folder"
+        if folder == self.folder and self.is_deferred(name):
+            return Description(describe_config(folder / name), self.shapes(name))
         return Description(*describe_part(folder / name))
 
-    def lora_factors(self, name: str) -> "dict[str, Tensor]":
-        """Read the factors of a LoRA as diffusers loads them."""
-        raise NotImplementedError
+    def shapes(self, name: str) -> dict[str, tuple[int, ...]]:
+        """Return the shapes of a part's weights: by their headers, or where they are not here by its config, which takes seconds."""
+        if not self.is_deferred(name):
+            return shapes_of(self.part(name))
+        with suppress(CheckpointError):
+            return shapes_of(self.part(name))
+        return {key: tuple(weight.shape) for key, weight in self.outline(name).state_dict().items()}
+
+    def outline(self, name: str) -> "nn.Module":
+        """Build a part on the meta device."""
+        import torch
+
+        from aiprod_components.architectures.hf.outline import build_network
+
+        with torch.device("meta"):
+            return build_network(*self.class_of(name), folder=self.part(name), dtype=self.dtype_of(name))
+
+    def load(self, name: str, *, used: str | None = None) -> "nn.Module":
+        """Load a part for inference; `used` as for `load_network`. Raises CheckpointError when its weights are missing or do not fit."""
+        from aiprod_components.architectures.hf.networks import load_network
+        from aiprod_components.architectures.hf.single_file import load_single_file
+
+        if (file := self.single_file(name)) is not None:
+            return load_single_file(_fetch_file(file), self.part(name), self.class_of(name), dtype=self.dtype_of(name), used=used)
+        return load_network(self._with_weights(name), self.class_of(name), dtype=self.dtype_of(name), used=used)
+
+    def tensors(self, name: str, keys: Collection[str]) -> "dict[str, Tensor]":
+        """Read some tensors of a part's weights. Raises CheckpointError when one is missing."""
+        from aiprod_components.architectures.hf.networks import read_tensors
+
+        return read_tensors(self._with_weights(name), keys) if keys else {}
+
+    def _with_weights(self, name: str) -> Path:
+        if self.hub is not None and name not in self.replaced:
+            fetch_weights(self.hub, name)
+            check_weights(self.part(name))
+        return self.part(name)
+
+    def pull(self) -> None:
+        networks = dict.fromkeys(name for stage in self.architecture.stages for name in self.networks_of(stage))
+        parts = [name for name in networks if (self.part(name) / "config.json").is_file()]
+        if self.hub is not None:
+            fetch_weights(self.hub, *(name for name in parts if self.single_file(name) is None))
+        for file in filter(None, map(self.single_file, parts)):
+            _fetch_file(file)
+
+    def fingerprint_with(self, tables: Mapping[str, Any]) -> str:
+        """Hash the weights by samples: reading them whole would take too long at every start. Those of the hub by their commit."""
+        singles = {part: str(find_name(file) or sample_of_file(Path(file))) for part, file in self.options.files.items()}
+        own = {"options": asdict(self.options) | singles, "watermark": self.watermark, "hub": str(self.hub)}
+        files = files_to_hash(None if self.hub else self.folder, replaced=self.replaced, prompt_enhancer=self.prompt_enhancer)
+        return fingerprint_of({**tables, **own}, [*files, *self.estimator_files()], digest=sample_of_file)
+
+
+def _fetch_file(file: str) -> Path:
+    return Path(file) if (named := find_name(file)) is None else named.fetch([""])
+
+
+def check_single_files(family: FolderFamily) -> None:
+    """Raise CheckpointError for a single file that is not there, or cannot be its part's. Its tensors are checked when it is loaded."""
+    for part, file in family.options.files.items():
+        if not (family.part(part) / "config.json").is_file():
+            raise CheckpointError(f"{family.name} has no {part}, which {file} could replace; leave it out")
+        named = find_name(file)
+        if not (Path(file).is_file() if named is None else "" in named.sizes):
+            raise CheckpointError(f"{part} {file} is no file; name a .safetensors or {GGUF} file, here or as ORG/NAME/FILE")
+        if family.is_quantized(part) and not part.startswith("transformer"):
+            raise CheckpointError(
+                f"{part} {file} is GGUF, which is read for transformers alone; name its .safetensors, such as a scaled fp8"
+            )
+        if family.is_quantized(part):
+            check_packages(f"{part} {file}", ("gguf",))
+        elif named is None:
+            with open_weights(Path(file), framework="np"):
+                pass
 
 
 def is_installed(package: str) -> bool:
     return find_spec(package) is not None
 
 
-def check_packages(needed_by: str) -> None:
+def check_packages(needed_by: str, packages: Collection[str] = PACKAGES) -> None:
     """Raise CheckpointError when a package of the extra is missing."""
-    if missing := next((package for package in PACKAGES if not is_installed(package)), None):
-        raise CheckpointError(f"{needed_by} needs {missing}; install it with: pip install 'aiprod[ltx2]'")
+    if missing := next((package for package in packages if not is_installed(package)), None):
+        raise CheckpointError(f"{needed_by} needs {missing}; install it with: {install_command('diffusers')}")

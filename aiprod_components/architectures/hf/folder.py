@@ -38,11 +38,12 @@ CONFIGS = {
 # Formats that diffusers does not load -> how the names of their scales end. The first match names the format.
 SCALED = {"NVFP4": (".weight_scale_2",), "scaled fp8": (".weight_scale", ".scale_weight", "scaled_fp8")}
 PRECISIONS = ("F64", "F32", "F16", "BF16")  # casting any other would change what its numbers mean
-INTEGERS = "position_ids"  # transformers ignores these tensors, so their precision does not matter
+INTEGERS = ("position_ids", "num_batches_tracked")  # nothing is computed with these, so their precision does not matter
 
 # Files that transformers would load instead of the weights beside them, or on top of them.
 OVERRIDES = ("adapter_config.json", "shard-?????-model-*.safetensors")
 GGUF = ".gguf"
+AS_FILE = "for a transformer name the file as the family's arg transformer"
 BYTE_ORDER_MARK = b"\xef\xbb\xbf"
 READ_ONLY_HERE = ("model_index.json", "scheduler_config.json")
 
@@ -87,9 +88,12 @@ def read_shapes(file: Path) -> dict[str, tuple[int, ...]]:
         shapes = {name: tuple(piece.get_shape()) for name, piece in slices.items()}
     for kind, endings in SCALED.items():
         if scale := next((name for name in shapes if name.endswith(endings)), None):
-            raise CheckpointError(f"{file} holds {kind} weights ({scale}), which diffusers does not load; fetch the bfloat16 weights")
+            way_out = "" if kind == "NVFP4" else f", or {AS_FILE}"
+            raise CheckpointError(
+                f"{file} holds {kind} weights ({scale}), which diffusers does not load; fetch the bfloat16 weights{way_out}"
+            )
     for name, precision in precisions.items():
-        if precision not in PRECISIONS and name.rpartition(".")[2] != INTEGERS:
+        if precision not in PRECISIONS and name.rpartition(".")[2] not in INTEGERS:
             raise CheckpointError(f"{file} holds {precision} weights ({name}), which mean nothing as they are; fetch the bfloat16 weights")
     return shapes
 
@@ -102,11 +106,16 @@ def stem_of(part: Path) -> str:
 def weight_variant(part: Path) -> str | None:
     """Return what the weights' names have before or after `.safetensors`, such as bf16, where there are none without it."""
     stem = stem_of(part)
-    if any((part / f"{stem}.safetensors{ending}").is_file() for ending in ("", ".index.json")):
+    if (part / f"{stem}.safetensors").is_file() or _is_whole(part / f"{stem}.safetensors.index.json"):
         return None
-    named = re.compile(rf"{stem}(\.safetensors\.index)?\.(?P<variant>\w+)\.(safetensors|json)")
+    named = re.compile(rf"{stem}(\.safetensors(\.index)?)?\.(?!index\.|safetensors\.)(?P<variant>\w+)\.(safetensors|json|index\.json)")
     found = {match["variant"] for path in part.glob(f"{stem}.*") if (match := named.fullmatch(path.name))}
     return min(found, default=None)
+
+
+def _is_whole(index: Path) -> bool:
+    """Return whether an index and all its files are there. A download that broke off may have left some beside another variant."""
+    return index.is_file() and all(index.with_name(name).is_file() for name in set(read_index(index).values()))
 
 
 def weight_files(part: Path) -> list[Path]:
@@ -116,11 +125,11 @@ def weight_files(part: Path) -> list[Path]:
     if whole.is_file() and (stem_of(part) == TRANSFORMERS_STEM or not index.is_file()):
         return [whole]
     if index.is_file():
-        return [part / name for name in sorted(set(_read_index(index).values()))]
+        return [part / name for name in sorted(set(read_index(index).values()))]
     if other := min(part.glob("*.safetensors"), default=None):
         raise CheckpointError(f"{part} has {other.name}, but neither {whole.name} nor its index of parts, {index.name}; fetch that as well")
     if other := min(part.glob(f"*{GGUF}"), default=None):
-        raise CheckpointError(f"{other} is a GGUF file, whose quantized weights are not read; fetch the .safetensors files of {part.name}")
+        raise CheckpointError(f"{other} is a GGUF file; fetch the .safetensors files of {part.name}, or {AS_FILE}")
     raise CheckpointError(f"{part} has no .safetensors file; fetch the weights of this part of the checkpoint")
 
 
@@ -130,7 +139,7 @@ def check_weights(part: Path) -> set[str]:
     files, index = weight_files(part), _index(part)
     if files == [_single_file(part)]:
         return set(read_shapes(files[0]))
-    places = _read_index(index)
+    places = read_index(index)
     for file in files:
         if not file.is_file():
             raise CheckpointError(f"{file} is missing, which {index.name} names; fetch it")
@@ -144,7 +153,11 @@ def check_weights(part: Path) -> set[str]:
 def describe_part(part: Path) -> tuple[Config, dict[str, tuple[int, ...]]]:
     """Return a part's config and the shapes of its weights. Raises CheckpointError like `check_weights`."""
     check_weights(part)
-    return {key: value for key, value in read_json(part / "config.json").items() if key not in IGNORED_FIELDS}, shapes_of(part)
+    return describe_config(part), shapes_of(part)
+
+
+def describe_config(part: Path) -> Config:
+    return {key: value for key, value in read_json(part / "config.json").items() if key not in IGNORED_FIELDS}
 
 
 def shapes_of(part: Path) -> dict[str, tuple[int, ...]]:
@@ -152,16 +165,18 @@ def shapes_of(part: Path) -> dict[str, tuple[int, ...]]:
     return {key: shape for file in weight_files(part) for key, shape in read_shapes(file).items()}
 
 
-def files_to_hash(folder: Path, *, replaced: Mapping[str, Path], loras: Path | None, prompt_enhancer: Path | None) -> Files:
-    """Return all files that a family's results depend on, by name. `replaced` are parts that come from other folders."""
-    files = dict(files_below("weights", folder, *HASHED_ENDINGS))
+def files_to_hash(folder: Path | None, *, replaced: Mapping[str, Path], prompt_enhancer: Path | None) -> Files:
+    """Return all files that a family's results depend on, by name. `replaced` are parts that come from other folders.
+
+    LoRAs are left out: each call has the digests of its own.
+    """
+    files = {name: file for name, file in files_below("weights", folder, *HASHED_ENDINGS) if not name.startswith("weights/loras/")}
     for part, other in replaced.items():
         if not (other / part).is_dir():  # a network of our own, in one file
             files |= files_in("weights", other, f"{part}.safetensors", f"{part}.json")
             continue
         files = {name: file for name, file in files.items() if not name.startswith(f"weights/{part}/")}
         files |= files_below(f"weights/{part}", other / part, *HASHED_ENDINGS)
-    files |= files_in("loras", loras, "*.safetensors", "*.json")
     return [*files.items(), *files_below("prompt_enhancer", prompt_enhancer, "")]
 
 
@@ -174,17 +189,23 @@ def check_tokenizer(folder: Path) -> None:
         raise CheckpointError(f"{folder} has neither tokenizer.json nor tokenizer.model; fetch the folder tokenizer of this checkpoint")
 
 
+def weight_names(stem: str, variant: str | None) -> tuple[str, ...]:
+    """Return the name of a part's only file of weights, and those that an index of several can have. diffusers reads an older one too."""
+    mark = f".{variant}" if variant else ""
+    older = [f"{stem}.safetensors{mark}.index.json"] if stem == DIFFUSERS_STEM else []
+    return f"{stem}{mark}.safetensors", f"{stem}.safetensors.index{mark}.json", *older
+
+
 def _single_file(part: Path) -> Path:
-    variant = weight_variant(part)
-    return part / f"{stem_of(part)}{f'.{variant}' if variant else ''}.safetensors"
+    return part / weight_names(stem_of(part), weight_variant(part))[0]
 
 
 def _index(part: Path) -> Path:
-    variant = weight_variant(part)
-    return part / f"{stem_of(part)}.safetensors.index{f'.{variant}' if variant else ''}.json"
+    files = [part / name for name in weight_names(stem_of(part), weight_variant(part))[1:]]
+    return next((file for file in files if file.is_file()), files[0])
 
 
-def _read_index(index: Path) -> dict[str, str]:
+def read_index(index: Path) -> dict[str, str]:
     """Return which file beside the index holds each weight."""
     read = read_json(index)
     for key in ("weight_map", "metadata"):

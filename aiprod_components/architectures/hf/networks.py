@@ -1,9 +1,10 @@
-"""Load networks, tokenizers and latent statistics from a diffusers folder.
+"""Load networks, tokenizers and single tensors from a diffusers folder.
 
 The networks are diffusers' and transformers' own. Code and pickles in a folder are never executed, whatever its configs ask for.
 """
 
-from collections.abc import Collection, Iterable
+import re
+from collections.abc import Collection, Iterable, Mapping
 from importlib import import_module
 from pathlib import Path
 from typing import Any
@@ -16,6 +17,7 @@ from aiprod_components.errors import CheckpointError
 
 # PyTorch's own: a config can name an implementation that transformers would download and run.
 ATTENTION = "sdpa"
+UNUSED = re.compile(r"\.to_gate_compress\.")  # of FastWan's sparse attention; with full attention FastVideo leaves it out too
 # What a library only reports after loading -> the error that we make of it.
 FAULTS = {
     "missing_keys": "lacks {name}, which would be random numbers",
@@ -29,22 +31,29 @@ def network_class(library: str, name: str) -> Any:
     return getattr(import_module(library if library in ("diffusers", "transformers") else f"diffusers.pipelines.{library}"), name)
 
 
-def load_network(path: Path, kind: tuple[str, str], *, dtype: torch.dtype, used: str | None = None) -> nn.Module:
+def load_network(
+    path: Path,
+    kind: tuple[str, str],
+    *,
+    dtype: torch.dtype,
+    used: str | None = None,
+    given: tuple[Path, Mapping[str, Tensor]] | None = None,
+) -> nn.Module:
     """Load a network for inference; `kind` is its library and class. `used` is the only one of its modules that must be complete.
 
-    Raises CheckpointError when weights are missing or do not fit.
+    `given`: for one of transformers, the folder of its config and the tensors of the file `path`. Raises CheckpointError when weights are
+    missing or do not fit.
     """
     library, name = kind
-    options = {"attn_implementation": ATTENTION, "trust_remote_code": False} if library == "transformers" else {}
+    options: dict[str, Any] = {"attn_implementation": ATTENTION, "trust_remote_code": False} if library == "transformers" else {}
     try:
-        network, report = network_class(library, name).from_pretrained(
-            path,
-            dtype=dtype,
-            variant=weight_variant(path),
-            local_files_only=True,
-            use_safetensors=True,
-            output_loading_info=True,
-            **options,
+        made = network_class(library, name)
+        if given is None:
+            options |= {"variant": weight_variant(path), "use_safetensors": True}
+        else:
+            options |= {"config": made.config_class.from_pretrained(given[0]), "state_dict": given[1]}
+        network, report = made.from_pretrained(
+            None if given else path, dtype=dtype, local_files_only=True, output_loading_info=True, **options
         )
     except MemoryError:
         raise
@@ -69,16 +78,10 @@ def load_tokenizer(path: Path) -> Any:
         raise _load_error(path, error) from error
 
 
-def load_statistics(path: Path) -> tuple[Tensor, Tensor]:
-    """Read the mean and deviation of each latent channel from a VAE's weights. Raises CheckpointError when they are missing."""
-    found = read_tensors(path, ("latents_mean", "latents_std"))
-    return found["latents_mean"], found["latents_std"]
-
-
 def read_tensors(path: Path, names: Collection[str]) -> dict[str, Tensor]:
     """Read some tensors of a part's weights. Raises CheckpointError when one is missing."""
     found: dict[str, Tensor] = {}
-    for file in weight_files(path) if names else ():
+    for file in weight_files(path):
         with open_weights(file, framework="pt") as tensors:
             found |= {name: tensors.get_tensor(name) for name in names if name in tensors.keys()}  # noqa: SIM118
     if missing := next((name for name in names if name not in found), None):
@@ -89,7 +92,7 @@ def read_tensors(path: Path, names: Collection[str]) -> dict[str, Tensor]:
 def _relevant(reported: Iterable[Any], *, used: str | None) -> list[str]:
     """Return the reported names that results depend on. For other shapes the report holds tuples that begin with the name."""
     names = sorted(each if isinstance(each, str) else each[0] for each in reported)
-    return [name for name in names if used is None or used in name.split(".")]
+    return [name for name in names if (used is None or used in name.split(".")) and not UNUSED.search(name)]
 
 
 def _load_error(path: Path, error: Exception) -> CheckpointError:

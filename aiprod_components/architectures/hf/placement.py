@@ -1,7 +1,6 @@
 """Put a loaded network on its device, in the precision and the way that the options say."""
 
 import re
-from collections.abc import Mapping
 from typing import Any
 
 import torch
@@ -31,10 +30,11 @@ def check_device(options: ComputeOptions, device: torch.device) -> None:
 def place_transformer(transformer: Any, options: ComputeOptions, *, device: torch.device) -> Any:
     """Move any transformer of diffusers to the device, in the precision and the way that the options say. Raises ConfigError."""
     check_device(options, device)
-    if options.precision == FLOAT8:
+    is_wide = getattr(transformer, "hf_quantizer", None) is None  # GGUF is narrow already
+    if options.precision == FLOAT8 and is_wide:
         # Before the transformer moves to the GPU, which may have no room for the original precision.
         transformer.enable_layerwise_casting(storage_dtype=NARROW, compute_dtype=options.dtype)
-    if options.precision == PRODUCTS:
+    if options.precision == PRODUCTS and is_wide:
         multiply_in_float8(transformer)
     if options.offload == GROUP:
         offload_blocks(transformer, device, in_stream=True)
@@ -99,15 +99,3 @@ def offload_blocks(transformer: Any, device: torch.device, *, in_stream: bool) -
     transformer.enable_group_offload(
         onload_device=device, offload_type="block_level", num_blocks_per_group=1, use_stream=in_stream, record_stream=in_stream
     )
-
-
-def load_lora(transformer: Any, factors: Mapping[str, Any], *, name: str, options: ComputeOptions) -> None:
-    """Load a LoRA beside the weights. Raises ValueError, KeyError or RuntimeError when it does not fit."""
-    transformer.load_lora_adapter(dict(factors), adapter_name=name, prefix="transformer")
-    if options.precision not in (FLOAT8, PRODUCTS):
-        return
-    # diffusers has cast the factors to float8 like the weights, but they are not cast back for computation. Widen them and load them again.
-    for key, factor in transformer.named_parameters():
-        if "lora_" in key and factor.dtype == NARROW:
-            factor.data = factor.data.to(options.dtype)
-    transformer.load_lora_adapter(dict(factors), adapter_name=name, prefix="transformer", hotswap=True)

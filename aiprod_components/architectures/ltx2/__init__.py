@@ -11,6 +11,7 @@ from aiprod_components.stages import OPTICAL_FLOW, PROMPT_ENHANCER, REWARD
 ARCHITECTURE = Architecture[Family](
     name="ltx2",
     names=("ltx2",),
+    index_classes="LTX2",
     options=LTX2Options,
     make=Lazy(f"{__name__}.family:make"),
     stages={
@@ -20,7 +21,7 @@ ARCHITECTURE = Architecture[Family](
         "audio_encoder": StageCode(f"{__name__}.audio:LTX2AudioEncoder", ("audio_vae",), exists=lambda family: family.makes_sound),
         "denoiser": StageCode(f"{__name__}.denoiser:LTX2Denoiser", batches=True, shards=True),  # its folder depends on the variant
         "reward": REWARD,
-        "upsampler": StageCode(f"{__name__}.upsampler:LTX2Upsampler", ("latent_upsampler",)),
+        "upsampler": StageCode(f"{__name__}.upsampler:LTX2Upsampler", ("latent_upsampler", "temporal_latent_upsampler")),
         "refiner": StageCode(f"{__name__}.denoiser:LTX2Refiner", ("transformer",), batches=True, shards=True),
         "audio_decoder": StageCode(
             f"{__name__}.audio:LTX2AudioDecoder", ("audio_vae", "vocoder"), exists=lambda family: family.makes_sound

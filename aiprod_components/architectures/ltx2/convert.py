@@ -24,6 +24,7 @@ from aiprod_components.architectures.hf.folder import LICENCES, check_tokenizer,
 from aiprod_components.architectures.ltx2.folder import CLASSES, OPTIONAL_PARTS, PARTS, check_folder, detect_version
 from aiprod_components.architectures.ltx2.options import VARIANTS
 from aiprod_components.errors import CheckpointError, InvalidRequestError
+from aiprod_components.extras import install_command
 
 # Part -> diffusers' class of it, and how its names begin in a single file.
 TRANSLATED = {
@@ -73,7 +74,7 @@ def convert(source: Path, folder: Path, *, base: Path | None, variant: str, watc
     Raises InvalidRequestError for arguments that can be corrected, CheckpointError for files that cannot be converted.
     """
     if not is_installed("diffusers"):
-        raise CheckpointError("converting needs diffusers; install it with: pip install 'aiprod[ltx2]'")
+        raise CheckpointError(f"converting needs diffusers; install it with: {install_command('diffusers')}")
     if variant not in VARIANTS:
         raise InvalidRequestError(f"variant {variant!r} is unknown; the variants are {', '.join(VARIANTS)}", field="variant")
     if folder.exists() or folder.is_symlink():

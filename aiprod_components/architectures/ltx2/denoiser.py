@@ -11,7 +11,7 @@ import torch
 from jaxtyping import Float, UInt8
 from torch import Tensor
 
-from aiprod_components.architectures.hf.adapters import uses_of_batch
+from aiprod_components.architectures.hf.preview import ColourMap, fit_colours
 from aiprod_components.architectures.ltx2.cache import BlockCache
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.latents import Normalization, audio_grid_of, grid_of
@@ -20,12 +20,14 @@ from aiprod_components.architectures.ltx2.state import AUDIO_CHANNELS, JointStat
 from aiprod_components.calls import ChooseDraft, Denoise, DenoiseSound, Pass, Refine, Sampling
 from aiprod_components.diffusion.guiders import combine
 from aiprod_components.diffusion.samplers import Point, Query
-from aiprod_components.errors import NumericalError
+from aiprod_components.errors import CheckpointError, NumericalError
 from aiprod_components.stages.base import Progress, run_steps, take_steps
 from aiprod_components.stages.draft_scores import choose_draft
 from aiprod_components.stages.kept_state import keep, resume
 from aiprod_components.stages.rank_group import Ranks
 from aiprod_components.tensors import AudioLatents, Latents, TensorTree
+
+PREVIEW_SIDE = 256  # of the pictures to which colours are fitted: three times as many latents as these have channels
 
 
 class LTX2FlowStage:
@@ -36,6 +38,7 @@ class LTX2FlowStage:
     ) -> None:
         """With `ranks`, other processes compute a share of every video's tokens. `fused` is a LoRA that is fused into the weights."""
         self._family, self._device = family, device
+        self._colours = _colours_of(family, device)  # before the transformer takes the memory
         self._placeholders = 1 if ranks is None else ranks.count  # video tokens for a sound without video: each rank needs one
         self._network = (
             JointNetwork(family, transformer, device=device, fused=fused)
@@ -57,7 +60,7 @@ class LTX2FlowStage:
         return start_joint(call, grid=grid, normalization=self._normalization, positions=positions, audio_positions=audio_positions)
 
     def kind(self, state: JointState) -> Hashable:
-        loras = state.loras if self._family.options.compile else ()  # compiled blocks do not see the scales of rows
+        loras = state.loras if self._family.options.compile else ()  # each set of rows would compile the blocks anew
         lengths = state.positions.shape, state.sound.x.shape
         return state.video, *lengths, state.is_sound_alone, state.pinned is None, state.pinned_sound is None, loras
 
@@ -66,7 +69,7 @@ class LTX2FlowStage:
         """Take one sampler step for each state. Raises ValueError unless all are of one kind."""
         if len({self.kind(state) for state in states}) != 1:
             raise ValueError("states of one step must have one video shape, as many guide tokens, and if compiled the same LoRAs")
-        self._network.use_loras(uses_of_batch([state.loras for state in states]))
+        self._network.load_loras(tuple(use for state in states for use in state.loras))
         return take_steps([_RunningStep(state) for state in states], partial(self._network.predict, video=states[0].video))
 
     @torch.inference_mode()
@@ -98,9 +101,15 @@ class LTX2FlowStage:
         if isinstance(self._network, SharedNetwork):
             self._network.close()
 
+    @torch.inference_mode()
     def preview(self, before: JointState, after: JointState) -> UInt8[Tensor, "T h w 3"] | None:
-        """Return None: there is no fast decoder for LTX-2's latents."""
-        return None
+        """Return small frames of the latents that the step heads for: a pixel for each."""
+        if self._colours is None or after.is_sound_alone:
+            return None
+        start, end = after.sampling.sigmas[before.done : before.done + 2]
+        _, frames, height, width = self._family.grid.shape_of(after.video)
+        heading = after.pictures.x + (after.pictures.x - before.pictures.x) * (end / (start - end))
+        return self._colours.frames(grid_of(heading, shape=(frames, height, width)))
 
 
 class LTX2Denoiser(LTX2FlowStage):
@@ -114,6 +123,15 @@ class LTX2Refiner(LTX2FlowStage):
     def __init__(self, family: LTX2Family, *, device: torch.device, ranks: Ranks | None = None) -> None:
         lora = family.refiner_lora
         super().__init__(family, transformer="transformer", device=device, fused=None if lora is None else lora.name, ranks=ranks)
+
+
+def _colours_of(family: LTX2Family, device: torch.device) -> ColourMap | None:
+    """Fit colours to the family's VAE, which is dropped again. Where its weights are not there, there are no previews."""
+    try:
+        vae = family.load("vae")
+    except CheckpointError:
+        return None
+    return None if next(vae.parameters()).is_meta else fit_colours(vae.to(device, torch.float32), side=PREVIEW_SIDE)
 
 
 class _RunningStep:
@@ -153,6 +171,7 @@ class _RunningStep:
                 computed=self._computed.get(kind),
                 is_sound_alone=self._state.is_sound_alone,
                 loras=self._state.loras,
+                isolated=self._state.sampling.guidance.isolated if kind == "isolated" else "both",
             )
             for kind in self.passes
         ]

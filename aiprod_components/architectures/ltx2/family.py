@@ -2,23 +2,23 @@
 
 import re
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass, replace
-from functools import cached_property
+from dataclasses import dataclass, replace
+from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from aiprod_components.architectures.hf.family import FolderFamily, check_packages
+from aiprod_components.architectures.hf.family import FolderFamily, check_packages, check_single_files
 from aiprod_components.architectures.hf.folder import (
     UNKNOWN_LICENCE,
-    files_to_hash,
     licence_of,
     read_json,
-    shapes_of,
 )
+from aiprod_components.architectures.hf.hub_folder import open_folder
 from aiprod_components.architectures.ltx2 import ARCHITECTURE
 from aiprod_components.architectures.ltx2.folder import (
     BLOCKS,
     FULL,
+    TEMPORAL,
     VERSIONS,
     Version,
     check_folder,
@@ -29,7 +29,7 @@ from aiprod_components.architectures.ltx2.folder import (
     skippable_blocks,
     variant_warning,
 )
-from aiprod_components.architectures.ltx2.loras import lora_factors, lora_shapes
+from aiprod_components.architectures.ltx2.loras import name_layers
 from aiprod_components.architectures.ltx2.negative_prompt import negative_prompt
 from aiprod_components.architectures.ltx2.options import VARIANTS, LTX2Options
 from aiprod_components.calls import Guidance
@@ -37,14 +37,17 @@ from aiprod_components.diffusion.schedulers import TokenShift
 from aiprod_components.errors import CheckpointError, checkpoint_errors
 from aiprod_components.families.base import Chaining, Family, Limits, SamplingDefaults
 from aiprod_components.families.components import Component, Description
-from aiprod_components.families.fingerprint import fingerprint_of, sample_of_file
+from aiprod_components.families.fingerprint import sample_of_file
 from aiprod_components.families.loras import LoraFile, Shapes, layers_in
 from aiprod_components.models.configs import RAFTConfig
+from aiprod_components.models.lora_headers import Layout, read_layout
 from aiprod_components.values import LatentGrid, VideoShape
 
 if TYPE_CHECKING:
     import torch
     from torch import Tensor, nn
+
+    from aiprod_components.models.lora import Lora
 
 DISTILLED_SIGMAS = (1.0, 0.99375, 0.9875, 0.98125, 0.975, 0.909375, 0.725, 0.421875, 0.0)
 REFINEMENT_SIGMAS = (0.909375, 0.725, 0.421875, 0.0)
@@ -57,7 +60,7 @@ USED_HALF = "language_model"  # of the text encoder, whose other parts read imag
 DISTILLED = "distilled"  # the name of the LoRA that makes a guided transformer refine in a few steps
 DEFAULT_VERSION = "2.3"  # of a folder that is not here, unless its name tells
 # The names that pipelines use for networks -> their folders.
-COMPONENT_FOLDERS = {"denoiser": "transformer", "refiner": "transformer", "upsampler": "latent_upsampler"}
+COMPONENT_FOLDERS = {"denoiser": "transformer", "refiner": "transformer", "upsampler": "latent_upsampler", "temporal_upsampler": TEMPORAL}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -75,6 +78,10 @@ class LTX2Family(FolderFamily):
     @property
     def dtype(self) -> "torch.dtype":
         return self.options.dtype
+
+    @property
+    def absent_fields(self) -> Mapping[str, str]:
+        return {"modality_direction": "compiled blocks skip both directions or none; leave it out"} if self.options.compile else {}
 
     @property
     def transformer(self) -> str:
@@ -127,23 +134,20 @@ class LTX2Family(FolderFamily):
 
     @cached_property
     def _transformer_shapes(self) -> Shapes:
-        return layers_in(shapes_of(self.folder / self.transformer))
+        return layers_in(self.shapes(self.transformer))
 
-    def read_lora(self, file: Path) -> Shapes:
-        return lora_shapes(file, known=self._transformer_shapes)
+    def read_lora(self, file: Path) -> Layout:
+        return read_layout(file, partial(name_layers, file=file, known=self._transformer_shapes))
 
-    def lora_factors(self, name: str) -> "dict[str, Tensor]":
-        """Read the factors of a LoRA as diffusers loads them."""
-        return lora_factors(self.lora(name).path, known=self._transformer_shapes)
+    def load_lora(self, file: Path) -> "Lora":
+        from aiprod_components.models.lora import read_lora
+
+        return read_lora(file, partial(name_layers, file=file, known=self._transformer_shapes))
 
     @cached_property
     def fingerprint(self) -> str:
-        """Hash the names, sizes, headers and samples of the weights: reading them whole would take too long whenever a replica starts."""
-        tables: dict[str, Any] = {"name": self.name, "version": self.version.name, "options": asdict(self.options)}
-        tables |= {"is_distilled": self.is_distilled, "watermark": self.watermark}
-        files = files_to_hash(self.folder, replaced=self.replaced, loras=self.lora_folder, prompt_enhancer=self.prompt_enhancer)
-        files = [*files, *self.estimator_files()]
-        return fingerprint_of(tables, files, digest=sample_of_file)
+        fused = self.refines_by_lora and DISTILLED in self.lora_files and sample_of_file(self.lora_files[DISTILLED])
+        return self.fingerprint_with({"name": self.name, "version": self.version.name, "is_distilled": self.is_distilled, "fused": fused})
 
     def networks_of(self, stage: str) -> tuple[str, ...]:
         """Return the folders that a stage loads. The tokenizer always comes from the checkpoint."""
@@ -161,18 +165,29 @@ class LTX2Family(FolderFamily):
         part = COMPONENT_FOLDERS.get(name, name)
         return (self.part(part) / "config.json").is_file()
 
-    def load(self, name: str) -> "nn.Module":
+    def load(self, name: str, *, used: str | None = None) -> "nn.Module":
         """Load the network in the folder `name` for inference. Raises CheckpointError naming the file and the way out."""
         if name in self.components:
             return self.components[name].load(name, self.folder_of(name))
+        return super().load(name, used=USED_HALF if name == "text_encoder" else used)
+
+    def class_of(self, name: str) -> tuple[str, str]:
+        return class_of(self.folder, name)
+
+    def dtype_of(self, name: str) -> "torch.dtype":
         import torch
 
-        from aiprod_components.architectures.hf.networks import load_network
+        return torch.float32 if name == "vocoder" else self.dtype  # it sums many small numbers: below float32 the sound is audibly wrong
 
-        # The vocoder sums many small numbers: below float32 the sound is audibly wrong.
-        dtype = torch.float32 if name == "vocoder" else self.dtype
-        used = USED_HALF if name == "text_encoder" else None
-        return load_network(self.part(name), class_of(self.folder, name), dtype=dtype, used=used)
+    def single_file(self, name: str) -> str | None:
+        """The arg `transformer` is stage 1's, which is the refiner's too unless the folder has two."""
+        if name in ("transformer", FULL):
+            return self.options.transformer if name == self.transformer and name not in self.replaced else None
+        return super().single_file(name)
+
+    @property
+    def float8_shares(self) -> Mapping[str, float]:
+        return {stage: share for stage, share in super().float8_shares.items() if not self.is_quantized(self.networks_of(stage)[0])}
 
     def tokenizer(self) -> Any:
         """Load the tokenizer. Raises CheckpointError when it is missing or damaged."""
@@ -182,10 +197,8 @@ class LTX2Family(FolderFamily):
 
     def statistics(self, name: str) -> "tuple[Tensor, Tensor]":
         """Return mean and deviation of each latent channel of `vae` or `audio_vae`, rounded to `dtype` as diffusers' pipelines do."""
-        from aiprod_components.architectures.hf.networks import load_statistics
-
-        mean, deviation = load_statistics(self.part(name))
-        return mean.to(self.dtype), deviation.to(self.dtype)
+        found = self.tensors(name, ("latents_mean", "latents_std"))
+        return found["latents_mean"].to(self.dtype), found["latents_std"].to(self.dtype)
 
     def config(self, name: str) -> dict[str, Any]:
         return read_json(self.part(name) / "config.json")
@@ -198,13 +211,15 @@ def make(name: str, weights: str | None, options: LTX2Options) -> Family:
     check_packages("family ltx2")
     if options.variant not in (None, *VARIANTS):
         raise CheckpointError(f"variant {options.variant!r} of ltx2 is unknown; the variants are {', '.join(VARIANTS)}")
-    with checkpoint_errors(folder := Path(weights)):
-        check_folder(folder)
+    folder, hub = open_folder(weights)
+    with checkpoint_errors(folder):
+        check_folder(folder, is_deferred=lambda part: hub is not None or part in options.files)
         version = detect_version(folder / "transformer")
         variant = options.variant or detect_variant(folder)
         blocks = skippable_blocks(choose_transformer(folder, variant))
         family = _describe(folder, version, variant, blocks=blocks, options=options)
-        return replace(family, licence=licence_of(folder), warning=variant_warning(folder, variant))
+        check_single_files(family)
+        return replace(family, hub=hub, licence=licence_of(folder), warning=variant_warning(folder, variant))
 
 
 def ltx2_without_weights(version: str, variant: str) -> Family:
@@ -218,7 +233,7 @@ def guess_family(hint: str, options: Mapping[str, Any]) -> Family:
     return ltx2_without_weights(named[0] if named else DEFAULT_VERSION, options.get("variant") or VARIANTS[DISTILLED in hint.lower()])
 
 
-def _describe(folder: Path, version: Version, variant: str, *, blocks: int, options: LTX2Options) -> Family:
+def _describe(folder: Path, version: Version, variant: str, *, blocks: int, options: LTX2Options) -> LTX2Family:
     guidance = _guidance(version, blocks=blocks, is_distilled=variant == DISTILLED)
     return LTX2Family(
         name="ltx2",

@@ -14,6 +14,7 @@ from aiprod_components.architectures.hf.folder import GGUF, Config, check_tokeni
 from aiprod_components.errors import CheckpointError
 
 FULL = "transformer_full"  # the guided transformer in a folder whose `transformer` is the distilled one
+TEMPORAL = "temporal_latent_upsampler"  # published with 2.5
 
 BLOCKS = 48  # of a transformer whose config does not say it
 BLOCK = re.compile(r"transformer_blocks\.(\d+)\.")  # how the name of a block's weight begins
@@ -96,10 +97,13 @@ PART_VERSIONS: dict[str, Callable[[Config], tuple[str, ...]]] = {
 }
 
 
-def check_folder(folder: Path) -> None:
-    """Raise CheckpointError when parts are missing, damaged, or do not belong together. It names all that are missing or damaged."""
+def check_folder(folder: Path, *, is_deferred: Callable[[str], bool] = lambda part: False) -> None:
+    """Raise CheckpointError when parts are missing, damaged, or do not belong together. It names all that are missing or damaged.
+
+    `is_deferred` says of a part that its weights need not be there.
+    """
     if folder.suffix == GGUF:
-        raise CheckpointError(f"{folder} is a GGUF file, whose quantized weights are not read; name a diffusers folder of LTX-2")
+        raise CheckpointError(f"{folder} is a GGUF file; name a diffusers folder of LTX-2 as weights, and this file as its transformer")
     if folder.is_file():
         if folder.suffix == ".safetensors":
             read_shapes(folder)
@@ -110,7 +114,7 @@ def check_folder(folder: Path) -> None:
     if not str(kind := index.get("_class_name")).startswith("LTX2"):
         raise CheckpointError(f"{folder / 'model_index.json'} is of a {kind}, not of LTX-2; name a folder of LTX-2 2.0, 2.3 or 2.5")
     faults: list[str] = []
-    there = [part for part in (*PARTS, FULL) if (folder / part).is_dir()]
+    there = [part for part in (*PARTS, FULL, TEMPORAL) if (folder / part).is_dir()]
     if missing := [part for part in PARTS if part not in (*there, *OPTIONAL_PARTS)]:
         what = f"folder {missing[0]}; fetch that part" if len(missing) == 1 else f"folders {', '.join(missing)}; fetch those parts"
         faults.append(f"{folder} has no {what} of the checkpoint as well")
@@ -118,7 +122,7 @@ def check_folder(folder: Path) -> None:
             faults.append(f"pipelines that refine also need {' and '.join(extras)}")
     for part in there:
         try:
-            _check_part(folder, part)
+            _check_part(folder, part, has_weights=not is_deferred(part))
         except CheckpointError as error:
             faults.append(error.message)
     if faults:
@@ -126,13 +130,15 @@ def check_folder(folder: Path) -> None:
     _check_parts_match(folder)
 
 
-def _check_part(folder: Path, part: str) -> None:
+def _check_part(folder: Path, part: str, *, has_weights: bool) -> None:
     if part == "scheduler":
         read_json(folder / part / "scheduler_config.json")
     elif part == "tokenizer":
         check_tokenizer(folder / part)
     else:
         class_of(folder, part)
+        if not has_weights:
+            return
         names = check_weights(folder / part)
         if part in ("transformer", FULL):
             _check_blocks(folder / part, names)
@@ -140,7 +146,7 @@ def _check_part(folder: Path, part: str) -> None:
 
 def class_of(folder: Path, part: str) -> tuple[str, str]:
     """Return the library and class that model_index.json names for a part. Raises CheckpointError when it is not LTX-2's."""
-    part = "transformer" if part == FULL else part
+    part = {FULL: "transformer", TEMPORAL: "latent_upsampler"}.get(part, part)
     known = CLASSES[part]
     if part == "latent_upsampler":  # the index names what the text-to-video pipeline uses, which has no upsampler
         return known[0]

@@ -3,17 +3,11 @@
 Only names are translated by diffusers. The files are read here, since its loader ignores alphas and factors called `lora_down`.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from aiprod_components.architectures.hf.factors import as_adapter
 from aiprod_components.errors import CheckpointError
-from aiprod_components.models.lora_headers import read_shapes
-
-if TYPE_CHECKING:
-    from torch import Tensor
-
 
 OWN = "diffusion_model."  # the prefix of names that diffusers translates
 FACTOR = ".lora_A.weight"
@@ -21,28 +15,14 @@ FLAT = "lora_unet_"  # the prefix of names with underscores for dots, as musubi-
 TEXT_PROJECTION = "text_embedding_projection."  # official LoRAs also change this, which is computed without LoRAs
 
 
-def lora_shapes(file: Path, *, known: Collection[str]) -> dict[str, tuple[int, ...]]:
-    """Read the shapes of the transformer's weights that a file changes. `known` are diffusers' names of its layers.
-
-    Raises CheckpointError when the file is not a LoRA of the transformer.
-    """
-    shapes = read_shapes(file)
-    return {layer: shapes[module] for layer, module in _layers(shapes, file, known=known).items()}
-
-
-def lora_factors(file: Path, *, known: Collection[str] = ()) -> "dict[str, Tensor]":
-    """Read the factors as diffusers loads them, multiplied by their strength. `known` and errors are those of `lora_shapes`."""
-    from aiprod_components.models.lora import read_lora
-
-    factors = read_lora(file).factors
-    return as_adapter(factors, _layers(factors, file, known=known))
+def name_layers(modules: Collection[str], *, file: Path, known: Collection[str]) -> Mapping[str, str | None]:
+    """Return diffusers' name of each layer of a file, or None for one that is skipped. `known` are those of the transformer's layers."""
+    layers = _layers([module for module in modules if not module.startswith(TEXT_PROJECTION)], file, known=known)
+    return dict.fromkeys(modules) | {module: layer for layer, module in layers.items()}
 
 
 def _layers(modules: Collection[str], file: Path, *, known: Collection[str]) -> dict[str, str]:
     """Map diffusers' name of each layer to the file's."""
-    modules = [module for module in modules if not module.startswith(TEXT_PROJECTION)]
-    if not modules:
-        raise CheckpointError(f"{file} changes the projection of the text alone, which is made without LoRAs; name one of the transformer")
     if all(module in known for module in modules):  # saves importing diffusers, which takes seconds
         return {module: module for module in modules}
     if any(module.startswith(FLAT) for module in modules):

@@ -13,6 +13,7 @@ from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 
 from aiprod_components.errors import CheckpointError
+from aiprod_components.extras import install_command
 
 ASK = "import json; from diffusers.pipelines.ltx2.utils import DEFAULT_NEGATIVE_PROMPT as text; print(json.dumps(text))"
 
@@ -30,7 +31,7 @@ def negative_prompt() -> str:
     asked = subprocess.run([sys.executable, "-c", ASK], capture_output=True, text=True, check=False)
     if asked.returncode:
         reason = (asked.stderr.strip().splitlines() or ["it ended"])[-1]
-        raise CheckpointError(f"diffusers cannot be imported ({reason}); install it again with: pip install 'aiprod[ltx2]'")
+        raise CheckpointError(f"diffusers cannot be imported ({reason}); install it again with: {install_command('diffusers')}")
     answer = asked.stdout.splitlines()[-1]
     with suppress(OSError):  # the folder may be read-only
         file.parent.mkdir(parents=True, exist_ok=True)

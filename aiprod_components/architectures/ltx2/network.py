@@ -1,6 +1,7 @@
 """Call LTX-2's transformer, in one process or shared by several."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, NamedTuple
@@ -11,19 +12,25 @@ from jaxtyping import Float
 from torch import Tensor
 from torch.distributed import ProcessGroup
 
-from aiprod_components.architectures.hf.adapters import Adapters
+from aiprod_components.architectures.hf.fusion import fuse_for_good
 from aiprod_components.architectures.ltx2.cache import cached_pass
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.parallel import share_tokens
 from aiprod_components.architectures.ltx2.prepare import prepare_transformer
 from aiprod_components.architectures.ltx2.state import Pinned
 from aiprod_components.calls import LoraUse, Pass
+from aiprod_components.families.loras import lora_errors
+from aiprod_components.families.options import FLOAT8
+from aiprod_components.models.lora_fuser import LoraFuser
 from aiprod_components.stages.block_cache import Computed
 from aiprod_components.stages.rank_group import RankGroup, Ranks
+from aiprod_components.stages.stage_loras import StageLoras
 from aiprod_components.tensors import PromptEmbeds
 from aiprod_components.values import VideoShape
 
 TIMESTEPS = 1000  # of noise level 1
+# The direction that is skipped -> the argument of a block for the other one.
+KEPT = {"sound_to_pictures": "use_v2a_cross_attention", "pictures_to_sound": "use_a2v_cross_attention"}
 
 
 class Predicted(NamedTuple):
@@ -50,6 +57,7 @@ class Row:
     computed: Computed | None
     is_sound_alone: bool
     loras: tuple[LoraUse, ...]
+    isolated: str = "both"
 
 
 # Passes that share a batch, in the order of diffusers' pipelines: another size or order of the batch changes the last bits of results.
@@ -63,10 +71,22 @@ class JointNetwork:
         """`fused` is a LoRA that is fused into the weights for good."""
         self._transformer: Any = family.load(transformer)
         self._family, self._device = family, device
-        self._loras = Adapters(self._transformer, family)
-        if fused is not None:
-            self._loras.fuse(fused)
+        self._always = () if fused is None or self._fuse(fused, transformer) else (LoraUse(fused, 1.0),)
         self._transformer = prepare_transformer(self._transformer, family.options, device=device)
+        fuser = LoraFuser(self._transformer, device=device, dtype=family.dtype)
+        if family.options.compile:
+            fuser.watch_all()
+        self.loras = StageLoras(family, fuser)
+
+    def _fuse(self, name: str, transformer: str) -> bool:
+        """Fuse a LoRA for good, unless it or the weights are of a form that cannot be added. Then it is computed beside them."""
+        with lora_errors(file := self._family.lora(name)):
+            lora = self._family.load_lora(file.path)
+        if lora.others or self._family.is_quantized(transformer):
+            return False
+        # float8_products scales each row, which takes its weights off the grid.
+        fuse_for_good(self._transformer, lora.factors, is_narrowed=self._family.options.precision == FLOAT8)
+        return True
 
     def share(self, group: ProcessGroup) -> None:
         """Share the work with the group, whose ranks must all make the same calls from now on.
@@ -89,8 +109,9 @@ class JointNetwork:
         found: dict[int, Predicted] = {}
         for kinds in BATCHES:
             chosen = [number for kind in kinds for number, row in enumerate(rows) if row.kind == kind]
-            for blocks in dict.fromkeys(rows[number].skipped_blocks for number in chosen):  # the transformer skips them for a whole batch
-                numbers = [number for number in chosen if rows[number].skipped_blocks == blocks]
+            skips = {number: (rows[number].skipped_blocks, rows[number].isolated) for number in chosen}
+            for skipped in dict.fromkeys(skips.values()):  # the transformer skips for a whole batch
+                numbers = [number for number in chosen if skips[number] == skipped]
                 found |= zip(numbers, self._forward([rows[number] for number in numbers], video=video), strict=True)
         return [found[number] for number in range(len(rows))]
 
@@ -124,16 +145,27 @@ class JointNetwork:
             return_dict=False,
         )
         with (
-            self._loras.by_row([row.loras for row in rows], device=self._device),
+            self.loras.beside([(*self._always, *row.loras) for row in rows]),
+            self._keeping(KEPT.get(rows[0].isolated)),
             cached_pass(self._transformer, [row.computed for row in rows]) as cached,
         ):
             pictures, sound = self._transformer(**arguments)
         velocities = zip(pictures.float().split(1), sound.float().split(1), strict=True)
         return [Predicted(*each) for each in zip(velocities, cached.computed, strict=True)]
 
-    def use_loras(self, uses: tuple[LoraUse, ...]) -> None:
-        """Apply LoRAs without changing the weights."""
-        self._loras.use(uses)
+    @contextmanager
+    def _keeping(self, direction: str | None) -> Iterator[None]:
+        """Turn one direction of attention on again in an isolated pass: the transformer switches both, and only its blocks each."""
+        with ExitStack() as hooks:
+            for block in self._transformer.transformer_blocks if direction else ():
+                hooks.enter_context(
+                    block.register_forward_pre_hook(lambda _, args, named: (args, named | {direction: True}), with_kwargs=True)
+                )
+            yield
+
+    def load_loras(self, uses: tuple[LoraUse, ...]) -> None:
+        """Read the LoRAs of the next rows. Apart from `predict`, so that no rank waits there for one that has refused a file."""
+        self.loras.load((*self._always, *uses))
 
 
 class SharedNetwork:
@@ -154,8 +186,8 @@ class SharedNetwork:
         """Predict the velocities of all rows, in their order. Raises UnavailableError when a rank is lost."""
         return self._ranks.call("predict", rows, video=video)
 
-    def use_loras(self, uses: tuple[LoraUse, ...]) -> None:
-        self._ranks.call("use_loras", uses)
+    def load_loras(self, uses: tuple[LoraUse, ...]) -> None:
+        self._ranks.call("load_loras", uses)
 
     def close(self) -> None:
         self._ranks.close()

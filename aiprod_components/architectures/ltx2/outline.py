@@ -85,10 +85,10 @@ class OutlinedLTX2(LTX2Family):
         """None: once it is fused, it takes no memory."""
         return None
 
-    def load(self, name: str) -> nn.Module:
+    def load(self, name: str, *, used: str | None = None) -> nn.Module:
         if name in self.components:
             return self.components[name].outline(name, self.folder_of(name))
-        dtype = torch.float32 if name == "vocoder" else self.dtype
+        dtype = self.dtype_of(name)
         with torch.device(self.place):
             if self.folder.is_dir():
                 return build_network(*class_of(self.folder, name), folder=self.part(name), dtype=dtype)

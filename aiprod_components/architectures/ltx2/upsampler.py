@@ -1,10 +1,10 @@
-"""Double the height and width of LTX-2's latents. Audio stays as it is."""
+"""Double the height and width of LTX-2's latents, or their frames. Audio stays as it is."""
 
 from typing import cast
 
 import torch
 
-from aiprod_components.architectures.ltx2.family import LTX2Family
+from aiprod_components.architectures.ltx2.family import COMPONENT_FOLDERS, LTX2Family
 from aiprod_components.architectures.ltx2.latents import Normalization
 from aiprod_components.calls import Upsample
 from aiprod_components.stages.base import Progress
@@ -13,7 +13,8 @@ from aiprod_components.tensors import Latents
 
 class LTX2Upsampler:
     def __init__(self, family: LTX2Family, *, device: torch.device) -> None:
-        self._network = family.load("latent_upsampler").to(device)
+        networks = [name for name in ("upsampler", "temporal_upsampler") if family.has(name)] or ["upsampler"]
+        self._networks = {name: family.load(COMPONENT_FOLDERS[name]).to(device) for name in networks}
         self._normalization = Normalization.of_video(family, device=device)
         self._dtype, self._device = family.dtype, device
 
@@ -22,6 +23,6 @@ class LTX2Upsampler:
         """Upsample latents. The network works on latents without normalization, like the VAE."""
         latents = cast(Latents, call.latents)
         raw = self._normalization.denormalize(latents.video.to(self._device)).to(self._dtype)
-        video = self._normalization.normalize(self._network(raw)).cpu()
+        video = self._normalization.normalize(self._networks[call.network](raw)).cpu()
         progress.advance(1, 1)
         return Latents(video, latents.audio, latents.noise_state)

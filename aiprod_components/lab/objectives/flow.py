@@ -38,7 +38,8 @@ from aiprod_components.lab.objectives.clips import (
 from aiprod_components.lab.objectives.own_steps import learn_steps
 from aiprod_components.models.backbone import BackboneConfig, HybridBackbone, tokens_of
 from aiprod_components.models.checkpoint import load_model
-from aiprod_components.models.lora import LoraFuser, read_lora
+from aiprod_components.models.lora import read_lora
+from aiprod_components.models.lora_fuser import LoraFuser
 from aiprod_components.models.upsampler import LatentUpsampler, UpsamplerConfig
 from aiprod_components.training.tuning.adapters import Adapters
 from aiprod_components.written_values import Strict

@@ -15,6 +15,7 @@ from jaxtyping import Bool, Float
 from pydantic import Field, PositiveInt
 from torch import Tensor, nn
 
+from aiprod_components.hub import fetch_folder
 from aiprod_components.lab.dataset import draw_seeds, scenes_of
 from aiprod_components.lab.objective import BaseRecipe, Objective
 from aiprod_components.lab.objectives.reading import BackboneReader
@@ -76,7 +77,7 @@ class TextObjective(Objective[TextRecipe, SlotReader]):
         super().__init__(recipe, output=output)
         self.model = SlotReader(TextEncoder(recipe.model))
         if recipe.pretrained is not None:
-            self.model.encoder.load_published(recipe.pretrained)
+            self.model.encoder.load_published(fetch_folder(str(recipe.pretrained)))
         self.tokenize = make_tokenizer(recipe.model)
         self.readers = [BackboneReader(name, weights=output, device=self.device) for name in recipe.readers]
         self.teacher = load_model(TextEncoder, TextEncoderConfig, output / "text_encoder").to(self.device) if recipe.readers else None

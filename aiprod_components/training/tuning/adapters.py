@@ -9,7 +9,8 @@ import torch
 from torch import Tensor, nn
 
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.models.lora import Lora, LowRank, lora_targets
+from aiprod_components.models.lora import Lora, lora_targets
+from aiprod_components.models.weight_changes import LowRank
 
 
 class Adapter(nn.Module):

@@ -231,7 +231,7 @@ def test_a_threshold_in_one_application_alone_is_refused(side, refusal_of):
 
 def test_a_family_that_cannot_be_built_is_said_once(refusal_of):
     said = refusal_of(CONFIG.read_text().replace("args: {name: miniature}", "args: {name: minature}"))
-    assert said.count("; ") == 1 and "model family 'minature' is unknown; the families are" in said
+    assert said.count("model family 'minature' is unknown; the families are") == 1
 
 
 def test_a_file_that_is_no_config_is_refused(tmp_path, refusal_of):

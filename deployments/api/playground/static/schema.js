@@ -13,11 +13,12 @@ const LABELS = {
 };
 export const GIVEN = "Given"; // what the video is made from
 const GROUPS = {
-  [GIVEN]: ["input_reference", "first_frame_model", "image_strength", "reference_video", "reference_strength", "from_seconds", "to_seconds",
+  [GIVEN]: ["input_reference", "first_frame_model", "image_strength", "last_frame", "reference_images", "reference_video",
+    "reference_strength", "mask", "mask_video", "from_seconds", "to_seconds",
     "keep_sound", "sound", "tracks", "control", "reference_shows", "control_strength", "control_scale", "keyframes"],
   "": ["size", "num_frames", "num_inference_steps", "guidance_scale", "seed", "camera"],
-  Guidance: ["negative_prompt", "guidance_rescale", "guidance_interval", "skip_guidance", "projected_guidance"],
-  Sampling: ["best_of", "quality_threshold", "sampler", "scheduler", "sigmas"],
+  Guidance: ["negative_prompt", "guidance_scale_2", "guidance_rescale", "guidance_interval", "skip_guidance", "projected_guidance"],
+  Sampling: ["best_of", "quality_threshold", "sampler", "scheduler", "flow_shift", "boundary_ratio", "sigmas"],
   Output: ["fps", "upscale", "double_frame_rate", "output_format"],
   More: [],
 };

@@ -6,7 +6,7 @@ const FAST = "distilled";
 const FROM_TEXT = ["ti2vid_two_stages", FAST, "ti2vid_one_stage", "native", "remote"];
 /** `ways`: its pipelines, the best first. `needs`: a field that the task cannot do without. `hides`: fields that other tasks are for. */
 export const TASKS = {
-  text: { label: "Text", ways: FROM_TEXT, hides: ["input_reference"] },
+  text: { label: "Text", ways: FROM_TEXT, hides: ["input_reference", "last_frame"] },
   image: { label: "Image", ways: FROM_TEXT, needs: "input_reference" },
   keyframes: { label: "Keyframes", ways: ["keyframe_interpolation"], hides: ["input_reference"] },
   follow: { label: "Follow a video", ways: ["ic_lora"], needs: "reference_video", hides: ["tracks"] },

@@ -41,13 +41,14 @@ class ColourMap:
 
 
 @torch.no_grad()
-def fit_colours(vae: Any) -> ColourMap | None:
-    """Fit the map for a VAE on the CPU (None: its latents are no colours)."""
-    pictures = photographic_noise(PICTURES, SIDE)
-    is_of_videos = next(weight for weight in vae.parameters() if weight.ndim > 3).ndim == 5
+def fit_colours(vae: Any, *, side: int = SIDE) -> ColourMap | None:
+    """Fit the map for a VAE in float32 (None: its latents are no colours). The pictures need more latents than these have channels."""
+    pictures = photographic_noise(PICTURES, side)
+    kernel = next(weight for weight in vae.parameters() if weight.ndim > 3)
+    is_of_videos, given = kernel.ndim == 5, pictures.to(kernel.device) * 2 - 1
     # One by one, since not every VAE takes several.
-    encoded = [vae.encode((picture if is_of_videos else picture[:, :, 0]) * 2 - 1).latent_dist.mode() for picture in pictures.split(1)]
-    latents = normalize(vae, torch.cat(encoded))
+    encoded = [vae.encode(picture if is_of_videos else picture[:, :, 0]).latent_dist.mode() for picture in given.split(1)]
+    latents = normalize(vae, torch.cat(encoded).cpu())
     known = _with_one(rearrange(latents, "b c 1 h w -> b h w c" if is_of_videos else "b c h w -> b h w c"))
     colours = reduce(pictures, "b c 1 (h p) (w q) -> b h w c", "mean", h=known.shape[1], w=known.shape[2])
     weights = torch.linalg.lstsq(known[FOR_CHECK:].flatten(0, 2), colours[FOR_CHECK:].flatten(0, 2)).solution
@@ -69,7 +70,7 @@ def normalize(vae: Any, latents: Tensor) -> Tensor:
 
     def by_channel(name: str, otherwise: float) -> Tensor:
         value = known.get(name)
-        return torch.as_tensor(otherwise if value is None else value).float().reshape(1, -1, *[1] * (latents.ndim - 2))
+        return torch.as_tensor(otherwise if value is None else value).float().cpu().reshape(1, -1, *[1] * (latents.ndim - 2))
 
     mean = by_channel("latents_mean", known.get("shift_factor") or 0.0)
     return (latents - mean) * (known.get("scaling_factor") or 1.0) / by_channel("latents_std", 1.0)

@@ -1,0 +1,54 @@
+"""Fetch a diffusers folder from the hub piece by piece: its configs at once, and the weights of a part when a stage loads it.
+
+So each node gets what its stages need, and the API's nodes no weights at all.
+"""
+
+from pathlib import Path
+
+from aiprod_components.architectures.hf.folder import LICENCES, read_index, read_json, stem_of, weight_names
+from aiprod_components.errors import CheckpointError
+from aiprod_components.hub import COMMIT, HubName, find_name
+
+INDEX = "model_index.json"
+UNLISTED = ("latent_upsampler", "temporal_latent_upsampler", "transformer_full")  # parts of LTX-2 that its index does not name
+SMALL = (".json", ".model", ".txt", ".jinja")  # configs and tokenizers
+VARIANTS = ("bf16", None, "fp16")  # the first that is published is fetched: a folder may have the same weights in float32 too
+
+
+def open_folder(weights: str) -> tuple[Path, HubName | None]:
+    """Return the folder of a model, with its name if it comes from the hub. Raises CheckpointError."""
+    if (name := find_name(weights)) is None:
+        return Path(weights), None
+    if INDEX not in name.sizes:
+        twin = "" if name.repository.lower().endswith("diffusers") else f", often called {name.repository}-Diffusers"
+        raise CheckpointError(
+            f"{weights} has no {INDEX}; name the model in the layout of diffusers{twin}; `aiprod models` lists known ones"
+        )
+    folder = name.fetch([INDEX])
+    parts = {*(part for part, kind in read_json(folder / INDEX).items() if isinstance(kind, list) and kind[:1] != [None]), *UNLISTED}
+    configs = [file for file in name.sizes if file.partition("/")[0] in parts and file.endswith(SMALL) and ".index." not in file]
+    return name.fetch([*configs, *(file for file in (*LICENCES, "README.md") if file in name.sizes)]), name
+
+
+def title_of(folder: Path) -> str:
+    """Return the name of a folder; of one in the hub's cache, that of its repository."""
+    return (
+        folder.parents[1].name.rpartition("--")[2]
+        if COMMIT.fullmatch(folder.name) and folder.parent.name == "snapshots"
+        else folder.absolute().name
+    )
+
+
+def fetch_weights(name: HubName, *parts: str) -> None:
+    """Fetch one variant of the weights of these parts, after one look at the disk for all. Raises CheckpointError."""
+    name.fetch([file for part in parts for file in _weight_files(name, part)])
+
+
+def _weight_files(name: HubName, part: str) -> list[str]:
+    for variant in VARIANTS:
+        whole, *indexes = (f"{part}/{file}" for file in weight_names(stem_of(Path(part)), variant))
+        if index := next((file for file in indexes if file in name.sizes), None):
+            return [f"{part}/{shard}" for shard in sorted(set(read_index(name.fetch([index]) / index).values()))]
+        if whole in name.sizes:
+            return [whole]
+    raise CheckpointError(f"{name.repository} has no .safetensors weights of {part}; name a model that has them")

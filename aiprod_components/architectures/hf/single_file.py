@@ -1,0 +1,107 @@
+"""a single file of weights, and the config of a part -> that part's network
+
+The file may be in the original names or in diffusers', and in scaled float8 or GGUF. It must hold the network's weights and no others:
+diffusers' own loader passes over what it does not know, such as scales, and the network then computes nonsense.
+"""
+
+import re
+from collections.abc import Mapping
+from importlib import import_module
+from pathlib import Path
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+
+from aiprod_components.architectures.hf.folder import GGUF, open_weights, read_json
+from aiprod_components.architectures.hf.networks import UNUSED, load_network, network_class
+from aiprod_components.architectures.hf.outline import build_network
+from aiprod_components.errors import CheckpointError
+
+WHOLE = "model.diffusion_model."  # before the transformer's names in a checkpoint, which may have other networks too
+SCALES = ("scale_weight", "weight_scale")
+# Marks of the format, scales of activations, which stay wide here, and a tokenizer, which the folder has too.
+NO_WEIGHTS = re.compile(r"(^|\.)(scaled_fp8|comfy_quant|scale_input|input_scale|spiece_model|tekken_model)$")
+RENAMED = {"prompt_adaln_single.": "prompt_adaln."}  # of LTX-2 2.3 and later, which diffusers' table lacks
+
+
+def load_single_file(file: Path, part: Path, kind: tuple[str, str], *, dtype: torch.dtype, used: str | None = None) -> nn.Module:
+    """Load a network for inference, as `load_network` does. Raises CheckpointError unless the file fits the config in `part`."""
+    from accelerate import init_empty_weights
+
+    is_quantized = file.suffix == GGUF
+    tensors = _read_gguf(file) if is_quantized else _read_scaled(file, dtype=dtype)
+    if kind[0] == "transformers":
+        return load_network(file, kind, dtype=dtype, used=used, given=(part, tensors))
+    with init_empty_weights():
+        network = build_network(*kind, folder=part, dtype=dtype)
+    expected = network.state_dict()
+    tensors = {key: tensor for key, tensor in _translate(tensors, file, part, kind[1], known=expected).items() if not UNUSED.search(key)}
+    if fault := _misfit({key: tuple(getattr(each, "quant_shape", each.shape)) for key, each in tensors.items()}, expected):
+        raise CheckpointError(
+            f"{file} {fault}; name a file of this model's {part.name}, in bfloat16, float16, float8, scaled float8 or GGUF"
+        )
+    if is_quantized:
+        from diffusers.quantizers.quantization_config import GGUFQuantizationConfig
+
+        options = {"quantization_config": GGUFQuantizationConfig(compute_dtype=dtype), "dtype": dtype, "local_files_only": True}
+        network = network_class(*kind).from_single_file(tensors, config=str(part), **options)
+    else:
+        network.load_state_dict({key: tensor.to(expected[key].dtype) for key, tensor in tensors.items()}, assign=True)
+    return network.eval().requires_grad_(False)
+
+
+def _read_gguf(file: Path) -> dict[str, Tensor]:
+    from diffusers.models.model_loading_utils import load_gguf_checkpoint
+
+    try:
+        tensors: Any = load_gguf_checkpoint(str(file))
+    except (ValueError, LookupError, OSError) as error:
+        raise CheckpointError(
+            f"{file} cannot be read as GGUF ({' '.join(str(error).split())[:200]}); fetch it again, or another"
+        ) from error
+    return {key.removeprefix(WHOLE): tensor for key, tensor in tensors.items()}
+
+
+def _read_scaled(file: Path, *, dtype: torch.dtype) -> dict[str, Tensor]:
+    """Read the weights, each multiplied by its scale if it has one. A scale that is not used so stays, and is refused as unknown."""
+    with open_weights(file, framework="pt") as stored:
+        keys = [key for key in stored.keys() if not NO_WEIGHTS.search(key)]  # noqa: SIM118
+        tensors = {key.removeprefix(WHOLE): stored.get_tensor(key) for key in [key for key in keys if key.startswith(WHOLE)] or keys}
+    for key in [key for key in tensors if key.endswith(".weight")]:
+        weight = tensors[key]
+        if not weight.is_floating_point():
+            raise CheckpointError(f"{file} holds integers or four bits ({key}); name a file in bfloat16, float8, scaled float8 or GGUF")
+        for name in (key.removesuffix("weight") + ending for ending in SCALES):
+            if name in tensors and tensors[name].numel() in (1, len(weight)):
+                weight = (weight.float() * tensors.pop(name).float().reshape(-1, *[1] * (weight.ndim - 1))).to(dtype)
+        tensors[key] = weight
+    if unused := next((key for key in tensors if key.rpartition(".")[2].startswith(SCALES)), None):
+        raise CheckpointError(
+            f"{file} holds {unused}, a scale for blocks of a weight; name a file with one for each weight or row, or GGUF"
+        )
+    return {key: tensor.to(dtype) if tensor.itemsize == 1 and tensor.is_floating_point() else tensor for key, tensor in tensors.items()}
+
+
+def _translate(tensors: dict[str, Tensor], file: Path, part: Path, kind: str, *, known: Mapping[str, Tensor]) -> dict[str, Tensor]:
+    tables = import_module("diffusers.loaders.single_file_model").SINGLE_FILE_LOADABLE_CLASSES
+    if known.keys() <= tensors.keys() or kind not in tables:
+        return tensors
+    originals = set(tensors)
+    try:
+        named = tables[kind]["checkpoint_mapping_fn"](checkpoint=tensors, config=read_json(part / "config.json"))
+    except Exception as error:  # it raises anything for names that it does not expect
+        raise CheckpointError(f"{file} is no {kind} ({type(error).__name__}: {str(error)[:200]}); name a file of this model") from error
+    for theirs, ours in RENAMED.items():
+        named = {key.replace(theirs, ours): tensor for key, tensor in named.items()}
+    # The tables take out what they translate, all but those that only rename.
+    return named if tensors.keys() & originals == originals else {**tensors, **named}
+
+
+def _misfit(shapes: Mapping[str, tuple[int, ...]], expected: Mapping[str, Tensor]) -> str | None:
+    if unknown := sorted(shapes.keys() - expected.keys()):
+        return f"holds {unknown[0]} ({len(unknown)} in all), for which the network has no place"
+    if missing := sorted(expected.keys() - shapes.keys()):
+        return f"lacks {missing[0]} ({len(missing)} in all)"
+    key = next((key for key, shape in shapes.items() if shape != expected[key].shape), None)
+    return key and f"holds {key} as {'x'.join(map(str, shapes[key]))}, and the network as {'x'.join(map(str, expected[key].shape))}"

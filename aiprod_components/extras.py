@@ -1,0 +1,26 @@
+"""Say which extra brings a package that is missing, and the command that installs it."""
+
+import shlex
+import sys
+
+EXTRAS = {
+    **dict.fromkeys(("diffusers", "accelerate", "peft", "gguf", "ftfy"), "diffusers"),
+    **dict.fromkeys(("scipy", "torchmetrics", "pandas", "pyarrow", "tensorboardX"), "train"),
+    **dict.fromkeys(("locust", "gevent"), "loadtest"),
+    "kubernetes": "k8s",
+    "psycopg": "postgresql",
+    "c2pa": "c2pa",
+}
+
+
+def install_command(extra: str) -> str:
+    """Return the command for the running Python, whose pip may not be the first on PATH."""
+    return f"{shlex.quote(sys.executable)} -m pip install 'aiprod[{extra}]'"
+
+
+def explain_import(error: ImportError) -> str:
+    """Return the error's message; for a package of an extra, one with the way out."""
+    package = (error.name or "").partition(".")[0]
+    if not isinstance(error, ModuleNotFoundError) or package not in EXTRAS:
+        return str(error)
+    return f"this needs {package}; install it with: {install_command(EXTRAS[package])}"

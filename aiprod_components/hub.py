@@ -1,0 +1,169 @@
+"""a name on the Hugging Face Hub -> one revision of it -> its files in huggingface_hub's cache
+
+The library's token, mirror (HF_ENDPOINT) and offline mode apply. Only operators name models: a server never fetches what a request names.
+"""
+
+import errno
+import glob
+import os
+import re
+import shutil
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from difflib import get_close_matches
+from fnmatch import fnmatch
+from functools import cached_property
+from pathlib import Path, PurePosixPath
+
+from aiprod_components.catalogue import CATALOGUE
+from aiprod_components.errors import CheckpointError
+
+NAME = re.compile(r"(?P<repository>\w[\w.-]*/\w[\w.-]*)(/(?P<path>[^@]*))?(@(?P<revision>[\w./-]+))?", re.ASCII)
+COMMIT = re.compile(r"[0-9a-f]{40}")
+ROOM = "free some with `hf cache rm`, or set HF_HOME to a folder on a larger disk"
+# What `transformers` reads of a model: weights without the same in other formats, and the configs of its parts.
+MODEL_FILES = ("*.json", "*.safetensors", "*.model", "*.txt", "*.jinja")
+
+
+@dataclass(frozen=True)
+class HubName:
+    """A repository at one commit, or a folder or a file in it. Methods raise CheckpointError with the way out."""
+
+    repository: str
+    commit: str
+    path: str = ""
+
+    def __str__(self) -> str:
+        return f"{PurePosixPath(self.repository, self.path)}@{self.commit}"
+
+    @property
+    def root(self) -> Path:
+        """The repository's folder in the cache."""
+        return cache_of(self.repository) / "snapshots" / self.commit
+
+    @property
+    def place(self) -> Path:
+        return self.root / self.path
+
+    @cached_property
+    def sizes(self) -> Mapping[str, int]:
+        """The bytes of each file below `path`, by its path from there; for a file, by an empty one."""
+        from httpx2 import TransportError
+        from huggingface_hub import RepoFile, get_cached_repo_tree, list_repo_tree
+        from huggingface_hub.errors import CachedRepoTreeNotFoundError, OfflineModeIsEnabled
+
+        with _errors(self.repository):
+            try:
+                try:
+                    tree = get_cached_repo_tree(self.repository, revision=self.commit)
+                except CachedRepoTreeNotFoundError:
+                    tree = list(list_repo_tree(self.repository, revision=self.commit, recursive=True))
+                found = {file.path: file.size for file in tree if isinstance(file, RepoFile)}
+            except (OfflineModeIsEnabled, TransportError):
+                if not self.root.is_dir():  # an older library fills the cache without a list of files
+                    raise
+                found = {file.relative_to(self.root).as_posix(): file.stat().st_size for file in self.root.rglob("*") if file.is_file()}
+        own = {
+            f"{path}/".removeprefix(f"{self.path}/")[:-1]: size
+            for path, size in found.items()
+            if PurePosixPath(path).is_relative_to(self.path)
+        }
+        if not own:
+            raise CheckpointError(f"{self.repository} has no {self.path or 'files'}; see its page on the hub for those that it has")
+        return own
+
+    def fetch(self, files: Collection[str]) -> Path:
+        """Fetch those of these files that are not here, and return the place of `path`."""
+        if missing := [file for file in files if not (self.place / file).is_file()]:
+            from huggingface_hub import snapshot_download
+
+            with _errors(self.repository):
+                _check_room(self, sum(self.sizes.get(file, 0) for file in missing))
+                patterns = [glob.escape(str(PurePosixPath(self.path, file))) for file in missing]
+                snapshot_download(self.repository, revision=self.commit, allow_patterns=patterns)
+        return self.place
+
+
+def cache_of(repository: str) -> Path:
+    from huggingface_hub.constants import HF_HUB_CACHE
+
+    return Path(HF_HUB_CACHE).expanduser() / f"models--{repository.replace('/', '--')}"
+
+
+def is_named(text: str) -> bool:
+    """Return whether a text stands for something on the hub. What is here, or begins with a folder that is here, does not."""
+    has_form = text.partition("@")[0] in CATALOGUE or NAME.fullmatch(text) is not None
+    return has_form and not os.path.lexists(text.partition("/")[0])
+
+
+def find_name(text: str) -> HubName | None:
+    """Resolve ORG/NAME[/PATH][@REVISION], or a short name, to a commit. None: the text is a path here. Raises CheckpointError."""
+    if not is_named(text):
+        return None
+    short, at, revision = text.partition("@")
+    named = NAME.fullmatch(f"{CATALOGUE[short].repository}{at}{revision}" if short in CATALOGUE else text)
+    if named is None or ".." in (named["path"] or "").split("/"):
+        raise CheckpointError(f"{text} is no name on the Hugging Face Hub; write ORG/NAME, ORG/NAME/PATH or ORG/NAME@REVISION")
+    if not COMMIT.fullmatch(revision):
+        from huggingface_hub import resolve_revision
+
+        with _errors(named["repository"]):
+            revision = resolve_revision(named["repository"], revision=named["revision"]).resolved
+    return HubName(named["repository"], revision, (named["path"] or "").strip("/"))
+
+
+def pinned(text: str) -> str:
+    """Return a name with its commit, so that all who fetch it get the same; a path as it is."""
+    return str(find_name(text) or text)
+
+
+def fetch_folder(text: str, patterns: Collection[str] = MODEL_FILES) -> Path:
+    """Return a folder that is here, or fetch the files of one on the hub, without those in its subfolders. Of a file, with its config."""
+    if (name := find_name(text)) is None:
+        return Path(text)
+    if "" in name.sizes:
+        folder, file = replace(name, path=name.path.rpartition("/")[0]), PurePosixPath(name.path)
+        return folder.fetch([each for each in (file.name, f"{file.stem}.json", "adapter_config.json") if each in folder.sizes])
+    if not (files := [file for file in name.sizes if "/" not in file and any(fnmatch(file, pattern) for pattern in patterns)]):
+        folders = sorted({file.rpartition("/")[0] for file in name.sizes if file.endswith(".safetensors")})
+        way_out = f"name one of its folders, such as {PurePosixPath(name.repository, name.path, folders[0])}" if folders else "name another"
+        raise CheckpointError(f"{text} has no {' or '.join(patterns)}; {way_out}")
+    return name.fetch(files)
+
+
+def _check_room(name: HubName, needed: int) -> None:
+    folder = next(each for each in (name.root, *name.root.parents) if each.is_dir())
+    if needed > (free := shutil.disk_usage(folder).free):
+        raise CheckpointError(f"{name.repository} needs {needed / 1e9:.1f} GB more, and the cache has room for {free / 1e9:.1f} GB; {ROOM}")
+
+
+@contextmanager
+def _errors(repository: str) -> Iterator[None]:
+    """Raise CheckpointError for whatever goes wrong with the hub."""
+    from httpx2 import HTTPError
+    from huggingface_hub import constants, errors
+
+    try:
+        yield
+    except errors.GatedRepoError as error:
+        way_out = f"accept its terms at {constants.ENDPOINT}/{repository}, then run `hf auth login` or set HF_TOKEN"
+        raise CheckpointError(f"{repository} is gated; {way_out}") from error
+    except errors.RevisionNotFoundError as error:
+        raise CheckpointError(f"{repository} has no such revision; name another after the @, or none") from error
+    except (errors.RepositoryNotFoundError, errors.HFValidationError) as error:
+        near = get_close_matches(repository, [each.repository for each in CATALOGUE.values()], n=1, cutoff=0.75)
+        hint = f"did you mean {near[0]}?" if near and near[0] != repository else "for a private one run `hf auth login`;"
+        raise CheckpointError(
+            f"{repository} is neither a folder here nor a model on the Hugging Face Hub; {hint} `aiprod models` lists known ones"
+        ) from error
+    except (HTTPError, OSError, errors.RevisionResolutionError) as error:
+        if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
+            raise CheckpointError(f"the disk became full while {repository} was fetched; {ROOM}") from error
+        if constants.HF_HUB_OFFLINE:
+            raise CheckpointError(f"{repository} is not wholly here, and HF_HUB_OFFLINE is set; run this once without it") from error
+        reason = " ".join(str(error).split())[:200]
+        raise CheckpointError(
+            f"{repository} is not a folder here, and could not be fetched ({reason}); try again, which keeps what has come, or set "
+            "HF_ENDPOINT to a mirror"
+        ) from error

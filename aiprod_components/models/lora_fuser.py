@@ -1,0 +1,127 @@
+"""Apply LoRAs to a network of any architecture: added to its weights, or computed beside them with a scale for each row of a batch."""
+
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from typing import Any
+from weakref import WeakKeyDictionary
+
+import torch
+from torch import Tensor, nn
+
+from aiprod_components.errors import CheckpointError
+from aiprod_components.models.lora import Lora, weight_shapes
+from aiprod_components.models.lora_headers import misfit
+from aiprod_components.models.weight_changes import Bias, Change, Difference
+
+LAYERS = (nn.Linear, nn.Conv2d, nn.Conv3d)  # whose changes are computed beside them; other parameters are small, and are replaced
+# One scale for all rows; or how many rows there are, those that have a LoRA, and their scales.
+Scales = float | tuple[int, Tensor, Tensor]
+
+
+class LoraFuser:
+    """Applies LoRAs, and restores the network exactly. `device` and `dtype` are where it computes; by default where its weights are."""
+
+    def __init__(self, model: nn.Module, *, device: torch.device | None = None, dtype: torch.dtype = torch.float32) -> None:
+        self._model, self._device, self._dtype = model, device, dtype
+        self._originals: dict[str, Tensor] = {}  # copies: subtracting a LoRA again would accumulate rounding errors
+        self._fused: list[tuple[Lora, float]] | None = []
+        self._placed = WeakKeyDictionary[Lora, list[tuple[str, Change]]]()
+        self._active: dict[str, list[tuple[Change, Scales]]] = {}
+
+    @torch.no_grad()
+    def fuse(self, loras: Sequence[tuple[Lora, float]]) -> None:
+        """Set the network to its original weights plus the factors of these LoRAs, each with its scale, whatever was fused before.
+
+        Raises CheckpointError when a LoRA does not fit the network.
+        """
+        if list(loras) == self._fused:
+            return
+        for lora, _ in loras:
+            if fault := misfit({name: pair.shape for name, pair in lora.factors.items()}, weight_shapes(self._model)):
+                raise CheckpointError(f"lora {lora.name} does not fit this network: {fault}")
+        self._fused = None  # until all weights are written: after an error, the next call starts from the original ones
+        for name, original in self._originals.items():
+            self._weight(name).copy_(original)
+        for lora, scale in loras:
+            for name, pair in lora.factors.items():
+                weight = self._weight(name)
+                if name not in self._originals:
+                    self._originals[name] = weight.clone()
+                weight.add_(pair.placed(self._model, partial(Tensor.to, device=weight.device)).delta(), alpha=scale)
+        self._fused = list(loras)
+
+    def watch_all(self) -> None:
+        """Give every layer its hook now: compiled code does not notice a hook that comes later."""
+        for name, layer in self._model.named_modules():
+            if isinstance(layer, LAYERS):
+                self._changes_of(name)
+
+    @contextmanager
+    def beside(self, loras: Sequence[tuple[Lora, Sequence[float]]]) -> Iterator[None]:
+        """Apply LoRAs without changing the weights, each with a scale for every row of the batch. Rows with 0 do not compute it."""
+        with ExitStack() as undo:
+            for lora, by_row in loras:
+                if not any(by_row):
+                    continue
+                scales = self._scales(by_row)
+                for name, change in self._place(lora):
+                    if isinstance(self._owner(name)[0], LAYERS):
+                        (active := self._changes_of(name)).append((change, scales))
+                        undo.callback(active.pop)
+                    else:
+                        assert isinstance(scales, float) and isinstance(change, Bias | Difference), "only whole batches have these"
+                        self._shift(name, change, scales, undo)
+            yield
+
+    def _scales(self, by_row: Sequence[float]) -> Scales:
+        if len(set(by_row)) == 1:
+            return float(by_row[0])
+        rows, device = [row for row, scale in enumerate(by_row) if scale], self._device or next(self._model.parameters()).device
+        return len(by_row), torch.tensor(rows, device=device), torch.tensor([by_row[row] for row in rows], device=device)
+
+    def _place(self, lora: Lora) -> list[tuple[str, Change]]:
+        if lora not in self._placed:
+            self._placed[lora] = [(name, self._placed_at(name, change)) for name, change in (*lora.factors.items(), *lora.others)]
+        return self._placed[lora]
+
+    def _placed_at(self, name: str, change: Change) -> Change:
+        weight = self._weight(name)
+        dtype = weight.dtype if weight.itemsize > 1 else self._dtype
+        return change.placed(self._owner(name)[0], lambda tensor: tensor.to(self._device or weight.device, dtype))
+
+    def _changes_of(self, name: str) -> list[tuple[Change, Scales]]:
+        if name not in self._active:
+            self._active[name] = []
+            self._model.get_submodule(name).register_forward_hook(partial(_add, self._active[name]), prepend=True)
+        return self._active[name]
+
+    def _shift(self, name: str, change: Bias | Difference, scale: float, undo: ExitStack) -> None:
+        """Hide a parameter behind an attribute of its name. The parameter itself stays, since offloading knows it by its identity."""
+        module, own = self._owner(name)
+        own, added = ("bias", change.bias) if isinstance(change, Bias) else (own, change.weight)
+        if own not in vars(module):
+            undo.callback(vars(module).pop, own)
+        vars(module)[own] = getattr(module, own).to(added) + scale * added
+
+    def _owner(self, name: str) -> tuple[nn.Module, str]:
+        """Return the module that a LoRA's name stands for, with its weight's name; or that of a bare parameter, with the parameter's."""
+        parent, _, own = name.rpartition(".")
+        found: Any = getattr(module := self._model.get_submodule(parent), own)
+        return (found, "weight") if isinstance(found, nn.Module) else (module, own)
+
+    def _weight(self, name: str) -> Tensor:
+        return getattr(*self._owner(name))
+
+
+def _add(active: list[tuple[Change, Scales]], layer: nn.Module, given: tuple[Tensor, ...], made: Tensor) -> Tensor:
+    """Add what LoRAs change to a layer's result. Layers of noise levels have rows and tokens in one dimension."""
+    for change, scales in active:
+        if not isinstance(scales, tuple):
+            made = made + change.apply(layer, given[0], made) * scales
+            continue
+        count, rows, factors = scales
+        x, by_row = (each.unflatten(0, (count, -1)) for each in (given[0], made))
+        added = change.apply(layer, x[rows].flatten(0, 1), by_row[rows].flatten(0, 1)).unflatten(0, (len(rows), -1))
+        by_row.index_add_(0, rows, added * factors.to(added.dtype).reshape(-1, *[1] * made.ndim))
+    return made

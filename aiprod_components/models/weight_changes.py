@@ -1,0 +1,133 @@
+"""The forms in which a LoRA changes one layer. Each computes what it adds to the layer's result, without the layer's weight.
+
+So the weight may be quantized or offloaded, and nothing is left of a change that is taken out.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+import torch
+import torch.nn.functional as F
+from einops import einsum, rearrange
+from jaxtyping import Float
+from torch import Tensor, nn
+
+Place = Callable[[Tensor], Tensor]  # moves a tensor to where a layer computes, in its dtype
+
+
+@dataclass(frozen=True)
+class LowRank:
+    """up @ down (Hu et al. 2021). For a convolution, `down` has the kernel's shape and `up` is 1x1x1."""
+
+    down: Float[Tensor, "r *rest"]
+    up: Float[Tensor, "o r *ones"]
+    strength: float  # alpha / rank
+
+    @property
+    def shape(self) -> tuple[int, ...]:
+        """Shape of the weight that the factors change."""
+        return (len(self.up), *self.down.shape[1:])
+
+    def placed(self, layer: nn.Module, place: Place) -> "LowRank":
+        return LowRank(place(self.down), place(self.up if self.strength == 1 else self.up.float() * self.strength), 1.0)
+
+    def delta(self) -> Float[Tensor, "o *rest"]:
+        up, down = self.up.float().flatten(start_dim=1), self.down.float()
+        return ((self.strength * up) @ down.flatten(start_dim=1)).unflatten(1, down.shape[1:])
+
+    def apply(self, layer: nn.Module, x: Tensor, made: Tensor | None = None) -> Tensor:
+        narrow, up = _like(layer, x, self.down), self.up.reshape(*self.up.shape[:2], *[1] * (self.down.ndim - 2))
+        change = PRODUCTS[up.ndim](narrow, up)
+        return change if self.strength == 1 else change * self.strength
+
+
+@dataclass(frozen=True)
+class Kronecker:
+    """The Kronecker product of two matrices (LoKr, Yeh et al. 2023)."""
+
+    first: Float[Tensor, "a b"]
+    second: Float[Tensor, "c d"]
+
+    def placed(self, layer: nn.Module, place: Place) -> "Kronecker":
+        return Kronecker(place(self.first), place(self.second))
+
+    def delta(self) -> Float[Tensor, "o i"]:
+        return torch.kron(self.first.float().contiguous(), self.second.float().contiguous())
+
+    def apply(self, layer: nn.Module, x: Tensor, made: Tensor) -> Tensor:
+        inner = F.linear(rearrange(x, "... (b d) -> ... b d", b=self.first.shape[1]), self.second)
+        return rearrange(einsum(self.first, inner, "a b, ... b c -> ... a c"), "... a c -> ... (a c)")
+
+
+@dataclass(frozen=True)
+class Difference:
+    """A whole tensor that is added to a weight."""
+
+    weight: Tensor
+
+    def placed(self, layer: nn.Module, place: Place) -> "Difference":
+        return Difference(place(self.weight))
+
+    def delta(self) -> Tensor:
+        return self.weight.float()
+
+    def apply(self, layer: nn.Module, x: Tensor, made: Tensor) -> Tensor:
+        return _like(layer, x, self.weight)
+
+
+@dataclass(frozen=True)
+class Bias:
+    """A vector that is added to a bias."""
+
+    bias: Float[Tensor, " o"]
+
+    def placed(self, layer: nn.Module, place: Place) -> "Bias":
+        return Bias(place(self.bias))
+
+    def apply(self, layer: nn.Module, x: Tensor, made: Tensor) -> Tensor:
+        return self.bias.reshape(-1, *[1] * (0 if isinstance(layer, nn.Linear) else made.ndim - 2)).expand_as(made)
+
+
+@dataclass(frozen=True)
+class Decomposed:
+    """Another change, after which each row of the weight, or each column, gets a length of its own (DoRA, Liu et al. 2024).
+
+    `lengths` is outputs x 1 or 1 x inputs. Once placed it holds the factors that lead to them.
+    """
+
+    inner: LowRank | Kronecker | Difference
+    lengths: Float[Tensor, "o i"]
+
+    def placed(self, layer: nn.Module, place: Place) -> "Decomposed":
+        weight = _dense_weight(layer)
+        changed = weight + self.inner.delta().to(weight.device)
+        gains = self.lengths.to(changed) / changed.norm(dim=int(self.lengths.shape[1] == 1), keepdim=True).clamp(min=1e-12)
+        return Decomposed(self.inner.placed(layer, place), gains.to(place(gains).device))  # in float32: they are near 1
+
+    def apply(self, layer: nn.Module, x: Tensor, made: Tensor) -> Tensor:
+        gains = self.lengths.flatten()
+        if self.lengths.shape[1] > 1:
+            scaled = (x * gains).to(x.dtype)
+            return layer.forward(scaled) + self.inner.apply(layer, scaled, made) - made
+        bias: Any = layer.bias
+        product = made if bias is None else made - bias.to(made)
+        return ((gains - 1) * product + gains * self.inner.apply(layer, x, made)).to(made.dtype)
+
+
+Change = LowRank | Kronecker | Difference | Bias | Decomposed
+PRODUCTS: dict[int, Callable[..., Tensor]] = {2: F.linear, 4: F.conv2d, 5: F.conv3d}  # by the dimensions of a weight
+
+
+def _like(layer: Any, x: Tensor, weight: Tensor) -> Tensor:
+    """Compute a linear layer or a convolution with another weight, and no bias."""
+    return PRODUCTS[weight.ndim](x, weight, None, *(() if weight.ndim == 2 else (layer.stride, layer.padding, layer.dilation)))
+
+
+def _dense_weight(layer: Any) -> Tensor:
+    """Return the weight of a linear layer in float32, however it is stored."""
+    if hasattr(layer.weight, "quant_type"):
+        from diffusers.quantizers.gguf.utils import dequantize_gguf_tensor
+
+        return dequantize_gguf_tensor(layer.weight).float()
+    return layer.weight.float() * getattr(layer, "scale", 1.0)  # that of each row in `Float8Linear`

@@ -1,0 +1,88 @@
+"""A stand-in for the Hugging Face Hub, with the routes, headers and error codes that huggingface_hub reads. It serves folders."""
+
+import hashlib
+import json
+import re
+from contextlib import contextmanager
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from threading import Thread
+from urllib.parse import unquote, urlparse
+
+from huggingface_hub import constants, hf_api
+
+ROUTE = re.compile(
+    r"(?P<api>/api/models)?/(?P<repository>[^/]+/[^/]+)(/(?P<what>revision|tree|resolve)/(?P<revision>[^/]+)/?(?P<file>.*))?"
+)
+TOKEN = "hf_accepted"
+
+
+class Hub(ThreadingHTTPServer):
+    """`commits`: by repository its folders, of which the last is `main`. `sent` are the files that were fetched.
+
+    Files of `gated` repositories need the token. The connection breaks at the begin of each file whose name is in `broken`.
+    """
+
+    def __init__(self):
+        super().__init__(("127.0.0.1", 0), Handler)
+        self.url, self.commits, self.gated, self.broken, self.sent = f"http://127.0.0.1:{self.server_port}", {}, set(), set(), []
+
+    def publish(self, repository, folder):
+        commits = self.commits.setdefault(repository, {})
+        commits[commit := hashlib.sha1(f"{repository}{len(commits)}".encode()).hexdigest()] = folder
+        return commit
+
+
+class Handler(BaseHTTPRequestHandler):
+    def do_GET(self):
+        hub, route = self.server, ROUTE.fullmatch(unquote(urlparse(self.path).path))
+        if route is None or (commits := hub.commits.get(route["repository"])) is None:
+            return self._answer(401, b"", {"X-Error-Code": "RepoNotFound"})
+        commit = list(commits)[-1] if route["revision"] in (None, "main") else route["revision"]
+        if commit not in commits:
+            return self._answer(404, b"", {"X-Error-Code": "RevisionNotFound"})
+        files = {file.relative_to(commits[commit]).as_posix(): file for file in commits[commit].rglob("*") if file.is_file()}
+        if route["what"] == "tree":
+            listed = [{"type": "file", "path": name, "size": file.stat().st_size, "oid": _oid(file)} for name, file in files.items()]
+            return self._answer(200, json.dumps(listed).encode(), {})
+        if route["api"]:
+            return self._answer(200, json.dumps({"id": route["repository"], "sha": commit}).encode(), {})
+        if route["repository"] in hub.gated and self.headers["Authorization"] != f"Bearer {TOKEN}":
+            return self._answer(401, b"", {"X-Error-Code": "GatedRepo"})
+        if (file := files.get(route["file"])) is None:
+            return self._answer(404, b"", {"X-Error-Code": "EntryNotFound"})
+        hub.sent += [route["file"]] * (self.command == "GET")
+        return self._answer(
+            200, file.read_bytes(), {"X-Repo-Commit": commit, "ETag": f'"{_oid(file)}"'}, is_cut=route["file"] in hub.broken
+        )
+
+    do_HEAD = do_GET  # noqa: N815
+
+    def _answer(self, status, body, headers, *, is_cut=False):
+        self.send_response(status)
+        for name, value in (headers | {"Content-Length": str(len(body))}).items():
+            self.send_header(name, value)
+        self.end_headers()
+        if self.command == "GET":
+            self.wfile.write(b"" if is_cut else body)
+
+    def log_message(self, *_):
+        pass
+
+
+def _oid(file):
+    return hashlib.sha1(b"blob %d\0" % file.stat().st_size + file.read_bytes()).hexdigest()
+
+
+@contextmanager
+def running_hub(cache, monkeypatch):
+    """The library reads its variables once, so what it has made of them is replaced."""
+    with Hub() as hub:
+        monkeypatch.setattr(constants, "ENDPOINT", hub.url)
+        monkeypatch.setattr(constants, "HUGGINGFACE_CO_URL_TEMPLATE", hub.url + "/{repo_id}/resolve/{revision}/{filename}")
+        monkeypatch.setattr(hf_api.api, "endpoint", hub.url)
+        monkeypatch.setattr(constants, "HF_HUB_CACHE", str(cache))
+        monkeypatch.setattr(constants, "HF_HUB_OFFLINE", False)
+        monkeypatch.setenv("HF_TOKEN", "hf_other")
+        Thread(target=hub.serve_forever, kwargs={"poll_interval": 0.01}, daemon=True).start()
+        yield hub
+        hub.shutdown()
