@@ -53,7 +53,7 @@ class AiprodFamily(Family):
             from aiprod_components.models.networks import changeable_shapes
 
             return changeable_shapes(self.components[name].config)
-        return layers_in(shapes_in(folder / f"{name}.safetensors"))
+        return layers_in(shapes_in(folder / f"{name}.safetensors")) if self.has(name) else {}
 
     @cached_property
     def text_window(self) -> tuple[str, int] | None:
