@@ -19,7 +19,8 @@ def make_scheduler(own: Any, schedule: Schedule, *, steps: int) -> Any:
     if schedule.sigmas is None and (schedule.sampler is None or (is_unipc and isinstance(own, UniPC))):
         if schedule.flow_shift is None:
             return copy.deepcopy(own)
-        return own.from_config(own.config, **{shift_name: schedule.flow_shift}, use_dynamic_shifting=False)
+        changed: dict[str, Any] = {shift_name: schedule.flow_shift, "use_dynamic_shifting": False}
+        return own.from_config(own.config, **changed)
     if schedule.sigmas is None:
         # Evenly down to 1 / steps, as few-step models are trained. Euler's own levels would end with a step from almost no noise.
         even, shift = np.linspace(1, 1 / steps, steps), schedule.flow_shift or own.config[shift_name]
