@@ -113,7 +113,7 @@ def test_a_folder_that_is_refused_leaves_the_others_serving(folder_of: FolderOf,
 @pytest.mark.parametrize(
     ("name", "options", "message"),
     [
-        ("wan", {"cache": 0.1}, "cache is no option of wan; its options are precision, offload, tiling"),
+        ("wan", {"variant": "dev"}, "variant is no option of wan; its options are precision, offload, tiling"),
         ("wan", {"precision": "int4"}, "precision 'int4' is unknown; it is one of bfloat16"),
         ("Wan/2", {}, "name 'Wan/2' cannot be a model's; take small letters"),
         ("api", {}, "name 'api' cannot be a model's"),

@@ -15,11 +15,12 @@ from torch._dynamo.utils import counters
 
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.hf import placement
+from aiprod_components.architectures.hf.options import ATTENTIONS
 from aiprod_components.architectures.ltx2 import prepare as fits
 from aiprod_components.architectures.ltx2 import tiles
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.network import JointNetwork
-from aiprod_components.architectures.ltx2.options import ATTENTIONS, LTX2Options
+from aiprod_components.architectures.ltx2.options import LTX2Options
 from aiprod_components.architectures.ltx2.text_encoder import LTX2PromptEncoder
 from aiprod_components.architectures.ltx2.tiles import LATENTS, PIXELS, TileSize, run_tiled
 from aiprod_components.architectures.ltx2.vae_decoder import LTX2VAEDecoder

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Annotated, ClassVar
 from pydantic import Field
 
 from aiprod_components.errors import ConfigError
-from aiprod_components.families.options import AUTO, FLOAT8, GROUP, PRODUCTS, Options, Saving
+from aiprod_components.families.options import AUTO, FLOAT8, GROUP, PRODUCTS, CacheThreshold, Options, Saving, check_cache_threshold
 
 if TYPE_CHECKING:
     import torch
@@ -18,32 +18,49 @@ PRECISION = (
     "them so in the transformer's blocks, on cards that can."
 )
 FILE = "A single file in the place of this part's weights, here or as ORG/NAME/FILE: safetensors in the original names, or scaled float8."
-REPLACEABLE = ("transformer", "transformer_2", "text_encoder")
+REPLACEABLE = ("transformer", "transformer_2", "text_encoder", "vae")
 OFFLOAD = "none; group keeps the transformer and the text encoder in main memory, and moves each block to the GPU when it is needed."
+ATTENTIONS = {"flash3": "_flash_3", "xformers": "xformers", "native": "native"}  # option -> diffusers' name, the fastest first
 
 
 @dataclass(frozen=True)
 class ComputeOptions(Options):
-    """How the networks are computed."""
+    """How the networks are computed. Raises ConfigError also for options that exclude each other on every device."""
 
     on_the_hub: ClassVar[tuple[str, ...]] = REPLACEABLE
     choices: ClassVar[dict[str, tuple[str, ...]]] = {
         "precision": tuple(PRECISIONS),
         "offload": ("none", GROUP),
         "tiling": (AUTO, "always", "never"),
+        "attention": (AUTO, *ATTENTIONS),
     }
 
     precision: Annotated[str, Field(description=PRECISION)] = "bfloat16"
     offload: Annotated[str, Field(description=OFFLOAD)] = "none"
     tiling: Annotated[str, Field(description="Whether the VAE works tile by tile: always, never, or auto for large videos.")] = AUTO
+    compile: Annotated[bool, Field(description="Compile the transformer's blocks: minutes at the first request of every kind.")] = False
+    attention: Annotated[str, Field(description="flash3, xformers, native, or auto for the fastest that works on the device.")] = AUTO
+    cache: CacheThreshold = 0.0
     transformer: Annotated[str | None, Field(description=f"{FILE} GGUF too.")] = None
     transformer_2: Annotated[str | None, Field(description="The same for the low-noise transformer of Wan 2.2.")] = None
     text_encoder: Annotated[str | None, Field(description=FILE)] = None
+    vae: Annotated[str | None, Field(description="The same for the VAE.")] = None
 
     def __post_init__(self) -> None:
         for option, values in self.choices.items():
             if (value := getattr(self, option)) not in values:
                 raise ConfigError(f"{option} {value!r} is unknown; it is one of {', '.join(values)}")
+        check_cache_threshold(self.cache)
+        if self.cache and self.offload == GROUP:
+            # The order is that of the first pass, and each block sends for the next.
+            raise ConfigError("cache and offload: group do not go together (blocks are fetched in their order); leave out one of them")
+        if self.compile and self.offload == GROUP:
+            raise ConfigError("compile and offload: group do not go together (blocks come and go between two steps); leave out one of them")
+        if self.compile and self.precision == FLOAT8:
+            # Each layer widens its own weights, which the compiler does not see through: 46 breaks in a block, and no gain.
+            raise ConfigError("compile and precision: float8 do not go together; leave out one of them")
+        if self.attention == "flash3" and self.precision == "float32":
+            raise ConfigError("attention flash3 computes in half precision only; with precision: float32 leave it out")
 
     @property
     def files(self) -> dict[str, str]:
@@ -64,7 +81,7 @@ class ComputeOptions(Options):
     @property
     def float8(self) -> str:
         """The precision in float8 that goes with the other options."""
-        return FLOAT8
+        return PRODUCTS if self.compile else FLOAT8
 
     def savings(self) -> list[Saving]:
         narrower = (
@@ -74,4 +91,5 @@ class ComputeOptions(Options):
 
     def outlined(self) -> "ComputeOptions":
         """Return the options on the meta device. Only a GPU can offload, and without one float8 products widen whole weights."""
-        return self.changed(offload="none", precision=FLOAT8 if self.precision == PRODUCTS else self.precision)
+        precision = FLOAT8 if self.precision == PRODUCTS else self.precision
+        return self.changed(offload="none", precision=precision, compile=False, cache=0.0, attention="native")

@@ -6,9 +6,10 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
+from aiprod_components.architectures.hf.options import ATTENTIONS
 from aiprod_components.architectures.hf.placement import place_transformer
 from aiprod_components.architectures.ltx2.cache import cache_blocks
-from aiprod_components.architectures.ltx2.options import ATTENTIONS, LTX2Options
+from aiprod_components.architectures.ltx2.options import LTX2Options
 from aiprod_components.errors import ConfigError
 from aiprod_components.families.options import AUTO
 from aiprod_components.kernels.attention import attends
