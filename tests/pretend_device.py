@@ -1,9 +1,11 @@
 """A device that is not the CPU, for machines without a GPU.
 
-Its tensors hold their numbers in the host's memory, are computed by the CPU, and refuse to meet the host's tensors, as a GPU's do. PyTorch
-is changed for good by importing this, so do it in a process of its own.
+Its tensors hold their numbers in the host's memory, are computed by the CPU, and refuse to meet the host's tensors, as a GPU's do. `MEMORY`
+counts their bytes, and can be given a limit. PyTorch is changed for good by importing this, so do it in a process of its own.
 """
 
+import threading
+import weakref
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
@@ -28,6 +30,55 @@ INDEXING = {"index", "index_put", "index_put_", "_index_put_impl_"}
 STRICT = {"cat", "stack"}
 
 
+class Memory:
+    """The device's memory, which `torch.pretend` tells of by the names that `torch.cuda` has.
+
+    `reserved` is what a caching allocator would keep from other processes: the most that was live since the last `empty_cache`.
+    Only the results of operations count, not what an operation needs while it runs.
+    """
+
+    def __init__(self) -> None:
+        self.limit = 2**40
+        self.live = self.peak = self.reserved = 0
+        self._counted = weakref.WeakSet[torch.UntypedStorage]()
+        self._lock = threading.RLock()  # the collector may free a tensor while another is counted
+
+    def take(self, storage: torch.UntypedStorage) -> None:
+        """Count a storage once, until it is freed. Raises torch.OutOfMemoryError."""
+        with self._lock:
+            if storage in self._counted:
+                return
+            size = storage.nbytes()
+            if self.live + size > self.limit:
+                raise torch.OutOfMemoryError(
+                    f"pretend out of memory. Tried to allocate {size} bytes; {self.live} of {self.limit} are in use"
+                )
+            self._counted.add(storage)
+            weakref.finalize(storage, self._free, size)
+            self.live += size
+            self.peak, self.reserved = max(self.peak, self.live), max(self.reserved, self.live)
+
+    def _free(self, size: int) -> None:
+        with self._lock:
+            self.live -= size
+
+    def reset_peak(self, device: Any = None) -> None:
+        self.peak = self.live
+
+    def empty_cache(self) -> None:
+        self.reserved = self.live
+
+
+MEMORY = Memory()
+torch.pretend.memory_allocated = lambda device=None: MEMORY.live
+torch.pretend.max_memory_allocated = lambda device=None: MEMORY.peak
+torch.pretend.memory_reserved = lambda device=None: MEMORY.reserved
+torch.pretend.mem_get_info = lambda device=None: (MEMORY.limit - MEMORY.reserved, MEMORY.limit)
+torch.pretend.reset_peak_memory_stats = MEMORY.reset_peak
+torch.pretend.empty_cache = MEMORY.empty_cache
+torch.pretend.synchronize = lambda device=None: None
+
+
 class PretendTensor(Tensor):
     """A tensor of the device; `held` has its numbers."""
 
@@ -35,6 +86,7 @@ class PretendTensor(Tensor):
 
     @staticmethod
     def __new__(cls, held: Tensor) -> "PretendTensor":
+        MEMORY.take(held.untyped_storage())
         # A view of a parameter must not be made in inference mode.
         with torch.inference_mode(False):
             made = Tensor._make_wrapper_subclass(
@@ -75,6 +127,8 @@ def compute(func: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, 
     ours = [leaf for leaf in leaves if isinstance(leaf, PretendTensor)]
     named = next((leaf for leaf in leaves if isinstance(leaf, torch.device)), None)
     here = bool(ours) if named is None else named.type == PRETEND.type
+    if name == "to" and made is given[0] and here != isinstance(args[0], PretendTensor):
+        made = made.clone()  # the two devices share no memory
     return _wrapped(made, ours) if here else made
 
 
