@@ -13,7 +13,7 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 from aiprod_cli.exits import FAILED, AsJson, err, group, print_json
 from aiprod_cli.terminal import Terminal, print_rows
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.hub import fetch_folder
+from aiprod_components.hub import fetch_folder, is_named
 
 if TYPE_CHECKING:
     from aiprod_components.training.data.check import Clip
@@ -132,13 +132,16 @@ def caption(
     with err.status("reading the clips"):
         from aiprod_cli.caption_server import ServerCaptioner
         from aiprod_components.local import best_device
-        from aiprod_components.training.data.captions import LocalCaptioner, write_captions
+        from aiprod_components.training.data.captions import WAY_OUT, LocalCaptioner, write_captions
         from aiprod_components.training.data.rows import read_rows
 
         rows = read_rows(clips)
         wordless = [row for row in rows if not row.caption]
     faults = dict[str, str]()
     if wordless:
+        if url is None and not is_named(model) and not Path(model).is_dir():
+            message = f"--model {model} is neither a folder nor a name on the Hugging Face Hub; {WAY_OUT}, or give its server as --url"
+            raise InvalidRequestError(message, field="model")
         # Fetching and loading show bars of their own.
         captioner = LocalCaptioner(fetch_folder(model), device=best_device()) if url is None else ServerCaptioner(url, model=model)
         with counted("describing", len(wordless)) as watch:

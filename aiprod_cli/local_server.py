@@ -93,20 +93,20 @@ def running_server(
     dashboard: bool = False,
     api_args: Mapping[str, Any] = MappingProxyType({}),
     warn: Callable[[str], None] | None = None,
+    starting: Callable[[], AbstractContextManager[None]] = nullcontext,
 ) -> Iterator[Server]:
     """Run the graph in a Ray cluster of its own; its output goes to `log` (None: to this process's stderr).
 
     It listens on `host`; one that other machines reach needs API keys. `port` replaces the config's; gRPC then listens on `grpc_port`
     or on a free port, since Serve would share a port with another graph. `data` is the folder of jobs and videos if the config names none
     (None: $AIPROD_DATA, or the user's own). `api_args` replace those of the config's API. `warn` is called from a thread, during the
-    start or after it, where a family's default video does not fit on the GPUs.
+    start or after it, where a family's default video does not fit on the GPUs. `starting` surrounds the wait for the graph,
+    which begins when all weights are here.
 
     Raises ServerError when the graph does not get ready, ConfigError when the config is wrong. SIGTERM ends the block as Ctrl-C does.
     """
     with tempfile.TemporaryDirectory() as folder, interruptible(), _short_temp() as temp, ExitStack() as held:
         settings, families = _config_for(config, host=host, port=port, grpc_port=grpc_port, api_args=api_args)
-        for family in families:
-            family.pull()  # here it shows its progress, and has no limit of time
         held.enter_context(_checking_memory(settings, families, warn))
         chosen: int = settings["http_options"]["port"]
         grpc: int | None = settings.get("grpc_options", {}).get("port")
@@ -115,13 +115,16 @@ def running_server(
             held.enter_context(hold_port(grpc, option="--grpc-port"))
         url = f"http://{LOOPBACK}:{chosen}"
         warning = held.enter_context(_claim_data(settings, data, url=url))
+        for family in families:
+            family.pull()  # after all that can refuse the start; here it shows its progress, and has no limit of time
         path = Path(folder) / "serve_config.yaml"
         path.write_text(yaml.safe_dump(settings))
         options = [*["--dashboard"] * dashboard, *(module for family in families for module in family.architecture.preloads)]
         process = _start(path, options, log=log, environment=temp | ({} if data is None else {"AIPROD_DATA": str(data)}))
         try:
             try:
-                seconds = _wait_until_ready(url, process=process, patience=patience)
+                with starting():
+                    seconds = _wait_until_ready(url, process=process, patience=patience)
             except ServerError as error:
                 raise ServerError(f"{error}: {_reason(path.parent, process)}{place_of(log)}") from error
             lines = tuple(line for family in families for line in _describe(family))

@@ -201,8 +201,8 @@ def serve(
             err.say(f"the server's log is {log.name}")
             stack.callback(_remove_if_empty, Path(log.name))  # nothing was started
         start = partial(running_server, config or CONFIG, port=port, grpc_port=grpc_port, host=host, patience=start_timeout)
-        with startup_progress(log, console=err):
-            server = stack.enter_context(start(log=log, dashboard=dashboard, api_args=args, warn=err.say))
+        starting = partial(startup_progress, log, console=err)
+        server = stack.enter_context(start(log=log, dashboard=dashboard, api_args=args, warn=err.say, starting=starting))
         faces = server.url if server.grpc is None else f"{server.url}, gRPC at {server.grpc}"
         for line in filter(None, (*server.families, server.warning)):
             err.say(line)
@@ -240,7 +240,7 @@ def _family_to_serve(
 
 
 def _make_config(args: dict[str, Any], path: Path) -> None:
-    family = named_models.make_with(args)
+    named_models.checked(args)
     with err.status("looking at the GPUs and the weights"):
         from aiprod_cli.made_config import find_cards, make_config
 
@@ -248,7 +248,6 @@ def _make_config(args: dict[str, Any], path: Path) -> None:
         made = make_config(args["name"], args.get("weights"), find_cards(), more=more)
     made.write(path)
     err.say(made.summary)
-    family.pull()  # now that it is known to fit
 
 
 @app.command()

@@ -14,6 +14,7 @@ from aiprod_components.hub import cache_of, is_named
 
 if TYPE_CHECKING:
     from aiprod_components.families.base import Family
+    from deployments.config.settings import FamilyArgs
 
 MODEL = "A short name of `aiprod models`, ORG/NAME[@REVISION] on the Hugging Face Hub, or a folder."
 FamilyArg = Annotated[
@@ -62,12 +63,17 @@ def family_args(model: str, weights: str | None, more: Sequence[str] = ()) -> di
 
 def make_with(args: dict[str, Any]) -> "Family":
     """Make a family of what `family_args` returns. Raises AiprodError."""
+    return checked(args).make()
+
+
+def checked(args: dict[str, Any]) -> "FamilyArgs":
+    """Validate what `family_args` returns, without reading any weights. Raises InvalidRequestError."""
     from aiprod_components.pipelines.field_errors import validated
     from deployments.config.settings import FamilyArgs
 
     if unknown := [name for name in args if name not in FamilyArgs.model_fields]:
         raise InvalidRequestError(f"--arg {unknown[0]} is unknown; the args are {', '.join(FamilyArgs.model_fields)}", field="arg")
-    return validated(FamilyArgs, args).make()
+    return validated(FamilyArgs, args)
 
 
 def _split(text: str) -> tuple[str, str]:

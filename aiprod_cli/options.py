@@ -12,12 +12,11 @@ from typing import Annotated, Any
 import typer
 
 from aiprod_client.errors import AiprodClientError
-from aiprod_client.settings import Keyframe, Media, VideoSettings
+from aiprod_client.settings import FILES, Keyframe, VideoSettings
 from aiprod_components.errors import InvalidRequestError
 
 SETTINGS = {setting.name: setting.type for setting in fields(VideoSettings)}
 HELP = dict(re.findall(r"^ +(\w+): (.+)$", VideoSettings.__doc__ or "", re.MULTILINE))
-FILES = [name for name, kind in SETTINGS.items() if kind == Media | None]
 RENAMED = {
     "num_frames": "frames",
     "num_inference_steps": "steps",

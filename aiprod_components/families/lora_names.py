@@ -7,9 +7,10 @@ WORD = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])|\d+")
 OTHER = {"high": "low", "low": "high"}
 # What may follow `high` or `low` at the end of a name. Any other word makes it part of what the LoRA shows, as in low_angle.
 TECHNICAL = {"lora", "model", "rank", "r", "v", "e", "epoch", "step", "steps", "fp", "bf", "wan", "t", "i", "a", "b"}
-STEPS = re.compile(r"(?<![a-z\d.])(?P<steps>[1-9]|1[0-6])[ _-]?steps?(?![a-z\d])|cfg[_-]step[_-]distill")
-CHECKPOINT = re.compile(r"(epoch|rank|dim)[ _-]?\d+|[ _-]steps?[ _-]\d+")  # these count the steps of training
 MOST_STEPS = 16  # that are few
+FEW = "|".join(str(steps) for steps in range(1, MOST_STEPS + 1))
+STEPS = re.compile(rf"(?<![a-z\d.])(?P<steps>{FEW})[ _-]?steps?(?![a-z\d])|cfg[_-]step[_-]distill")
+CHECKPOINT = re.compile(r"(epoch|rank|dim)[ _-]?\d+|[ _-]steps?[ _-]\d+")  # these count the steps of training
 DISTILLED_STEPS = 4  # of lightx2v's `cfg_step_distill`
 
 

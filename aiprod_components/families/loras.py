@@ -16,6 +16,7 @@ from aiprod_components.errors import CheckpointError, InvalidRequestError
 from aiprod_components.families.cameras import MOVES, move_in_name, searchable, usual_phrases
 from aiprod_components.families.fingerprint import sample_of_file
 from aiprod_components.families.lora_names import noise_in_name, steps_in_name
+from aiprod_components.families.ranges import FlowShift, NoiseLevel, Scale
 from aiprod_components.media.controls import KNOWN
 from aiprod_components.models.lora_headers import Layout, Shapes, misfit, names_beside, read_beside, read_metadata
 
@@ -35,11 +36,11 @@ class Settings(BaseModel, allow_inf_nan=False):
 
     num_inference_steps: int | None = Field(default=None, ge=1, le=100)
     sigmas: tuple[float, ...] | None = None
-    guidance_scale: float | None = Field(default=None, ge=0, le=30)
-    guidance_scale_2: float | None = Field(default=None, ge=0, le=30)
-    flow_shift: float | None = Field(default=None, gt=0, le=100)
+    guidance_scale: Scale | None = None
+    guidance_scale_2: Scale | None = None
+    flow_shift: FlowShift | None = None
     sampler: str | None = Field(default=None, pattern=f"^({'|'.join(dict.fromkeys((*OWN_SAMPLERS, *EVALUATIONS)))})$")
-    boundary_ratio: float | None = Field(default=None, ge=0, le=1)
+    boundary_ratio: NoiseLevel | None = None
 
 
 @dataclass(frozen=True)

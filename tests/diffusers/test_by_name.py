@@ -86,7 +86,11 @@ def test_serve_writes_a_config_for_a_name(hub, tmp_path, monkeypatch):
     assert aiprod("serve", WAN, "--arg", "precision=float32", "--save", tmp_path / "made.yaml").stderr.endswith("not started\n")
     family, api = yaml.safe_load((tmp_path / "made.yaml").read_text())["applications"]
     assert [family["args"]] == api["args"]["families"] == [{"name": SHORT, "weights": f"{WAN}@{hub.commit}", "precision": "float32"}]
-    assert len(weights_in(hub.sent)) == 3
+
+
+def test_serve_fetches_no_weights_for_a_server_that_cannot_start(hub, tmp_path, monkeypatch):
+    monkeypatch.setattr(made_config, "find_cards", list)
+    assert "is taken" in aiprod("serve", WAN, "--port", hub.server_port, "--data", tmp_path).stderr and weights_in(hub.sent) == []
 
 
 def test_fit_and_plan_fetch_configs_alone(hub):

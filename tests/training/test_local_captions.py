@@ -97,3 +97,10 @@ def test_a_model_that_cannot_be_asked_is_refused_before_it_sees_a_clip(folder: P
     write(tmp_path / "new.mp4", moving(9), caption=None)
     result = caption(tmp_path, str(mute))
     assert result.exit_code != 0 and "mute has no chat template, so it cannot be asked; name another one, such as" in result.stderr
+
+
+@pytest.mark.parametrize("model", ["/absent/seer", "seer"])
+def test_a_model_that_is_neither_a_folder_nor_a_name_is_refused(model: str, tmp_path: Path) -> None:
+    write(tmp_path / "new.mp4", moving(9), caption=None)
+    result = caption(tmp_path, model)
+    assert result.exit_code == 2 and f"--model {model} is neither a folder nor a name on the Hugging Face Hub" in result.stderr
