@@ -6,6 +6,7 @@ from typing import Any, Protocol
 import torch
 
 from aiprod_components.calls import DenoiseAgain
+from aiprod_components.devices import CPU, chosen_device
 from aiprod_components.families.base import Family
 from aiprod_components.plan import Plan, Step, fill
 from aiprod_components.stages import make_stage
@@ -47,5 +48,5 @@ def run_plan(plan: Plan, *, stages: StageTable, watch: Callable[[Step], Progress
 
 
 def best_device() -> torch.device:
-    """Return the GPU if there is one, else the CPU."""
-    return torch.device("cuda" if torch.cuda.is_available() else "cpu")
+    """Return the GPU if there is one, be it CUDA's or Apple's, else the CPU. Raises ConfigError for a wrong choice of the operator."""
+    return chosen_device() or torch.accelerator.current_accelerator(check_available=True) or CPU

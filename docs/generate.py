@@ -33,7 +33,11 @@ VARIABLES = {
         "AIPROD_PEPPER": "The secret from which API keys and webhook secrets derive: a long random text, the same on all machines. "
         "By default the file `pepper` of the data folder.",
         "AIPROD_WATERMARK_KEY": "The key of the invisible watermark. The default is public, so its mark informs but proves nothing.",
-        "XDG_CACHE_HOME": "Its folder `aiprod` caches encoded training clips and LTX-2's default negative prompt; by default `~/.cache`.",
+        "AIPROD_DEVICE": "`cpu` takes the CPU [in the place of a GPU](installing.md#gpus), also of one that Ray has granted.",
+        "XDG_CACHE_HOME": "Its folder `aiprod` caches compiled code, encoded training clips and LTX-2's default negative prompt; "
+        "by default `~/.cache`.",
+        "TORCHINDUCTOR_CACHE_DIR, TRITON_CACHE_DIR": "Other folders for [compiled code](installing.md#gpus).",
+        "PYTORCH_ALLOC_CONF": "`expandable_segments:True` in replicas, unless you set it or `PYTORCH_CUDA_ALLOC_CONF`.",
         "AWS_*, GOOGLE_*, AZURE_*": "Credentials and options of the bucket.",
         "OTEL_*": "Where and how [traces](telemetry.md#traces) are sent.",
         "OMP_WAIT_POLICY": "`PASSIVE` unless you set it, so that [waiting threads sleep](performance.md#on-cpus).",

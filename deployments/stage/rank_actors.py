@@ -16,9 +16,9 @@ from ray.util.placement_group import PlacementGroup, get_current_placement_group
 from ray.util.scheduling_strategies import PlacementGroupSchedulingStrategy
 
 from aiprod_components.errors import ConfigError, UnavailableError
-from aiprod_components.local import best_device
 from aiprod_components.stages.rank_group import Factory, Ranks, RankSetup, RankWorker
 from deployments.config.placement import ONE_NODE
+from deployments.stage.device import granted_device
 
 
 def ranks_here() -> Ranks | None:
@@ -35,7 +35,7 @@ class RankActor:
     """One rank other than 0."""
 
     def __init__(self, factory: Factory, setup: RankSetup) -> None:
-        self._following = RankWorker(factory, setup, device=best_device())
+        self._following = RankWorker(factory, setup, device=granted_device())
 
     def send(self, method: str, *arguments: Any) -> None:
         is_well = False

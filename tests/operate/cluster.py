@@ -132,6 +132,7 @@ def pooled_cluster(config: dict[str, Any], *, pools: Mapping[str, int], data: Pa
 def _pooled(config: dict[str, Any], pools: Mapping[str, int], data: Path) -> Iterator[Held]:
     with tempfile.TemporaryDirectory(prefix="r", dir="/tmp", ignore_cleanup_errors=True) as folder:
         os.environ.update(ENVIRONMENT, AIPROD_DATA=str(data), RAY_TMPDIR=folder)  # not where others look for a cluster
+        os.environ["AIPROD_DEVICE"] = "cpu"  # in the place of the GPUs that Ray only counts
         os.environ["RAY_AUTH_TOKEN"] = "of-tests"  # from 2.61 on Ray's Cluster asks for one, and would write it to the home folder
         with _raylets(config, pools) as actions:
             yield f"http://127.0.0.1:{config['http_options']['port']}", actions

@@ -1,0 +1,70 @@
+"""Find the GPU that torch computes on, and say what is needed where it cannot."""
+
+import os
+import re
+import sys
+from contextlib import suppress
+from pathlib import Path
+
+import torch
+
+from aiprod_components.errors import ConfigError
+
+CPU = torch.device("cpu")
+CHOICE = "AIPROD_DEVICE"  # the variable that names the type of device in the place of a GPU
+DRIVERS = {"11": 450, "12": 525, "13": 580}  # major version of CUDA -> the oldest driver of NVIDIA that runs it
+DRIVER_FILE = Path("/proc/driver/nvidia/version")
+BUILDS = "https://pytorch.org/get-started/locally/"
+
+
+def chosen_device() -> torch.device | None:
+    """Return the device that the operator has chosen in the place of a GPU, or None. Raises ConfigError for an unknown one."""
+    if not (name := os.environ.get(CHOICE)):
+        return None
+    built = torch.accelerator.current_accelerator()
+    known = ["cpu", *([] if built is None else [built.type])]
+    if name not in known:
+        raise ConfigError(f"{CHOICE} is {name!r}, and torch {torch.__version__} has {' and '.join(known)}; set one that it has, or none")
+    return torch.device(name)
+
+
+def usable_gpu() -> torch.device:
+    """Return the GPU after a first computation on it. Raises ConfigError naming the driver or the build of torch that is needed."""
+    device = chosen_device() or torch.accelerator.current_accelerator()
+    if device is None:
+        kind = "MPS; use a Python for arm64" if sys.platform == "darwin" else f"CUDA; install its build for CUDA ({BUILDS})"
+        raise ConfigError(f"torch {torch.__version__} is built without {kind}")
+    try:
+        # Counting the cards is not enough: a build may have no kernels for them.
+        torch.ones(1, device=device).add(1).item()
+    except (RuntimeError, torch.cuda.DeferredCudaCallError) as error:
+        said = str(error).strip().partition("\n")[0].partition(". ")[0]
+        raise ConfigError(f"torch {torch.__version__} cannot compute on {device.type} ({said}); {_way_out(device)}") from error
+    return device
+
+
+def nvidia_driver() -> str | None:
+    """Return the version of NVIDIA's driver on Linux, or None."""
+    with suppress(OSError):
+        if found := re.search(r"\s(\d{3,}\.[\d.]+)\s", DRIVER_FILE.read_text(encoding="utf-8")):
+            return found[1]
+    return None
+
+
+def _way_out(device: torch.device) -> str:
+    if device.type == "mps":
+        return "MPS needs Apple silicon and macOS 14 or later"
+    cuda, driver = torch.version.cuda, nvidia_driver()
+    if device.type != "cuda" or cuda is None:
+        return f"install the driver that this build of torch needs ({BUILDS})"
+    least = DRIVERS.get(cuda.partition(".")[0], max(DRIVERS.values()))
+    needs = f"its CUDA {cuda} needs NVIDIA's driver {least} or later"
+    if driver is not None and int(driver.partition(".")[0]) < least:
+        return f"{needs}, and this is {driver}; update the driver, or install torch's build for an older CUDA ({BUILDS})"
+    if not torch.cuda.is_initialized():
+        return f"{needs} (here: {driver or 'none found'}), and a container needs the GPU passed in; see what nvidia-smi says in this place"
+    (major, minor), built = torch.cuda.get_device_capability(), torch.cuda.get_arch_list()
+    if not any(re.fullmatch(rf"sm_{major}[0-{minor}][a-z]?", each) for each in built):  # kernels run on later cards of their major
+        card = f"{torch.cuda.get_device_name()} is sm_{major}{minor}"
+        return f"it has kernels for {', '.join(built)}, and {card}; install a build of torch for this card ({BUILDS})"
+    return "see with nvidia-smi whether another process has filled or locked the card"

@@ -1,0 +1,54 @@
+"""what Ray has granted this process -> its device, and the settings that torch reads before its first use of it"""
+
+import os
+import tempfile
+from pathlib import Path
+
+import ray
+import torch
+
+from aiprod_components.devices import CHOICE, CPU, usable_gpu
+from aiprod_components.errors import ConfigError
+from aiprod_components.local import best_device
+from deployments.telemetry.logs import logger
+
+log = logger(__name__)
+
+ALLOCATOR = ("PYTORCH_ALLOC_CONF", "PYTORCH_CUDA_ALLOC_CONF", "PYTORCH_HIP_ALLOC_CONF")  # torch reads only one of them
+INDUCTOR, TRITON = "TORCHINDUCTOR_CACHE_DIR", "TRITON_CACHE_DIR"
+
+
+def granted_device() -> torch.device:
+    """Return the GPU that Ray has given this actor, or the CPU where it has given none. Call it before anything uses a GPU.
+
+    Outside an actor nothing is granted, and the best device is taken. Raises ConfigError for a GPU that cannot be used.
+    """
+    if not ray.is_initialized() or ray.get_runtime_context().get_actor_id() is None:
+        return best_device()
+    gpus = [str(each) for each in ray.get_gpu_ids()]
+    # Ray shows all GPUs to an actor that has none, and libraries open a context on any that they see.
+    os.environ["CUDA_VISIBLE_DEVICES"] = ",".join(gpus)
+    if not any(name in os.environ for name in ALLOCATOR):
+        os.environ[ALLOCATOR[0]] = "expandable_segments:True"  # videos of changing sizes would leave unusable gaps
+    keep_compiled_code()
+    if not gpus:
+        return CPU
+    try:
+        return usable_gpu()
+    except ConfigError as error:
+        on_cpu = f"To compute on the CPU, leave num_gpus out or set {CHOICE}=cpu"
+        raise ConfigError(f"this stage was given GPU {', '.join(gpus)}, but {error.message}. {on_cpu}") from error
+
+
+def keep_compiled_code() -> None:
+    """Have PyTorch and Triton cache what they compile in the user's cache folder, unless the operator has named other folders."""
+    folder = Path(os.environ.get("XDG_CACHE_HOME") or "~/.cache").expanduser().absolute() / "aiprod" / "compiled"
+    # Importing PyTorch's compiler writes its default, a temporary folder, into the variable.
+    named = os.environ.get(INDUCTOR)
+    if named and not Path(named).match(f"{tempfile.gettempdir()}/torchinductor_*"):
+        return
+    if not os.access(next(each for each in (folder, *folder.parents) if os.access(each, os.F_OK)), os.W_OK):
+        log.warning("compiled code is kept in a temporary folder, since %s cannot be written; set XDG_CACHE_HOME", folder)
+        return
+    os.environ[INDUCTOR] = str(folder / "inductor")
+    os.environ.setdefault(TRITON, str(folder / "triton"))
