@@ -1,7 +1,7 @@
 """The options of LTX-2."""
 
 from dataclasses import dataclass
-from typing import Annotated
+from typing import Annotated, ClassVar
 
 from pydantic import Field
 
@@ -12,4 +12,10 @@ VARIANTS = ("dev", "distilled")
 
 @dataclass(frozen=True)
 class LTX2Options(ComputeOptions):
+    on_the_hub: ClassVar[tuple[str, ...]] = (*ComputeOptions.on_the_hub, "upsampler", "distilled_lora")
+
     variant: Annotated[str | None, Field(description="dev (guided) or distilled; by default the checkpoint tells.")] = None
+    upsampler: Annotated[
+        str | None, Field(description="A folder with latent_upsampler, here or as ORG/NAME, where the weights have none.")
+    ] = None
+    distilled_lora: Annotated[str | None, Field(description="The file of the distilled LoRA, here or as ORG/NAME/FILE.")] = None
