@@ -31,6 +31,7 @@ STAGES: dict[str, StageKind] = {
     "vae_encoder": StageKind(ongoing=2, queued=64),
     "audio_encoder": StageKind(ongoing=2, queued=64, is_light=True),
     "denoiser": StageKind(ongoing=4, drain=300, offloads=True),
+    "denoiser_2": StageKind(ongoing=4, drain=300, offloads=True),
     "reward": StageKind(drain=300, is_light=True),
     "upsampler": StageKind(),
     "refiner": StageKind(ongoing=4, drain=300, offloads=True),

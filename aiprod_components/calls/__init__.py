@@ -235,7 +235,8 @@ class Sample(Call["Latents"]):
     """Turn noise into latents with the model's own pipeline, which has its own schedule and sampler.
 
     Each step takes `passes` through the network. `first_frame` is the result of `EncodeFirstFrame`; each of its `references`
-    takes a latent frame more.
+    takes a latent frame more. With `high_steps` the call ends where the second transformer begins, and returns its state for
+    `SampleRest`. That number only prices the calls: the scheduler decides.
     """
 
     stage: ClassVar[str] = "denoiser"
@@ -251,10 +252,27 @@ class Sample(Call["Latents"]):
     has_last_frame: bool = False
     references: int = 0
     control_strength: float = 1.0
+    high_steps: int | None = None
+
+    @property
+    def steps(self) -> int:
+        return self.num_inference_steps if self.high_steps is None else self.high_steps
 
     def work(self, grid: LatentGrid) -> Work:
         video = replace(self.video, num_frames=self.video.num_frames + self.references * grid.time)
-        return _latent_work(grid, video, network_calls=self.num_inference_steps * self.passes)
+        return _latent_work(grid, video, network_calls=self.steps * self.passes)
+
+
+@dataclass(frozen=True)
+class SampleRest(Sample):
+    """Take the second transformer's steps, from the state that a `Sample` with `high_steps` has `begun`."""
+
+    stage: ClassVar[str] = "denoiser_2"
+    begun: Input["Latents"] | None = None
+
+    @property
+    def steps(self) -> int:
+        return self.num_inference_steps - super().steps
 
 
 @dataclass(frozen=True)

@@ -9,7 +9,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
 
-from aiprod_components.calls import Guidance
+from aiprod_components.calls import Guidance, Schedule
 from aiprod_components.diffusion.schedulers import TokenShift
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.architecture import Architecture
@@ -226,6 +226,10 @@ class Family:
 
     def replicas_fault(self, stage: str) -> str | None:
         """Return why a stage cannot have several replicas, or None."""
+        return None
+
+    def high_steps(self, schedule: Schedule, *, steps: int) -> int | None:
+        """Estimate how many steps the first of two transformers takes, where each is a stage of its own (None: they are not)."""
         return None
 
     def sharing_fault(self, stage: str) -> str | None:

@@ -2,15 +2,17 @@
 
 import math
 from collections.abc import Collection
+from dataclasses import replace
 from typing import Annotated, ClassVar, Literal, Self
 
 from pydantic import Field
 
-from aiprod_components.calls import DecodeVideo, EncodeFirstFrame, EncodePrompt, Sample, Schedule
+from aiprod_components.calls import DecodeVideo, EncodeFirstFrame, EncodePrompt, Sample, SampleRest, Schedule
 from aiprod_components.calls.sampling import OWN_SAMPLERS
 from aiprod_components.diffusion.schedulers import check_sigmas
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
+from aiprod_components.families.ranges import FlowShift, NoiseLevel, Scale
 from aiprod_components.media.footage import check_length, probe_footage
 from aiprod_components.pipelines.field_types import FootageField, OneOf, PictureField, Reference
 from aiprod_components.pipelines.mixins import FromPicture, Prompted, WithCamera, WithFormat
@@ -19,7 +21,6 @@ from aiprod_components.plan import PlanBuilder
 from aiprod_components.values import Footage
 
 MOST_REFERENCES = 5
-Scale = Annotated[float, Field(ge=0, le=30, allow_inf_nan=False)]
 
 
 class Native(WithFormat, WithCamera, FromPicture, Prompted, frozen=True):
@@ -35,10 +36,8 @@ class Native(WithFormat, WithCamera, FromPicture, Prompted, frozen=True):
         title="Guidance at low noise",
         description="Guidance of the second transformer. Beside guidance_scale by default that.",
     )
-    boundary_ratio: float | None = Field(default=None, ge=0, le=1, description="Noise level below which the second transformer denoises.")
-    flow_shift: float | None = Field(
-        default=None, gt=0, le=100, description="How far the steps crowd towards high noise; 1 spaces them evenly."
-    )
+    boundary_ratio: NoiseLevel | None = Field(default=None, description="Noise level below which the second transformer denoises.")
+    flow_shift: FlowShift | None = Field(default=None, description="How far the steps crowd towards high noise; 1 spaces them evenly.")
     sampler: Annotated[str, OneOf(OWN_SAMPLERS)] | None = Field(
         default=None, description="Sampling method. lcm draws new noise in each step."
     )
@@ -119,5 +118,10 @@ class Native(WithFormat, WithCamera, FromPicture, Prompted, frozen=True):
             references=len(self.reference_images),
             control_strength=1.0 if self.reference_video is None else self.reference_video.strength,
         )
+        if (high_steps := family.high_steps(call.schedule, steps=call.num_inference_steps)) is not None:
+            # Without the other transformer's LoRAs, so that another one of these finds this step in the cache.
+            loras = tuple(use for use in call.loras if family.lora(use.name).noise != "low")
+            begun = steps.add("draft_high", replace(call, high_steps=high_steps, loras=loras))
+            call = SampleRest(**vars(call) | {"high_steps": high_steps}, begun=begun)
         picture = None if first is None else given
         steps.add("video", DecodeVideo((steps.add("draft", call),), self.video, container=self.output_format, picture=picture))

@@ -177,7 +177,8 @@ class RankGroup:
         packed = io.BytesIO()
         pickler = _Pickler(packed)
         pickler.dump((arguments, options))
-        tensors = [tensor.to(self._device) for tensor in pickler.tensors]
+        # Copies: a single number that was expanded counts as contiguous, and still has no view as bytes.
+        tensors = [tensor.to(self._device, memory_format=torch.contiguous_format, copy=True) for tensor in pickler.tensors]
         self._send("execute", Order(method, packed.getvalue(), tuple((tensor.shape, tensor.dtype) for tensor in tensors)))
         _broadcast(tensors)
         try:
@@ -245,7 +246,7 @@ class _Unpickler(pickle.Unpickler):
 def _broadcast(tensors: Sequence[Tensor]) -> None:
     """Send tensors from rank 0 to all others, as bytes because not every backend supports every dtype."""
     for tensor in tensors:
-        dist.broadcast(tensor.contiguous().reshape(-1).view(torch.uint8), src=0)
+        dist.broadcast(tensor.view(-1).view(torch.uint8), src=0)
 
 
 def _meet(setup: RankSetup, device: torch.device, listening: socket.socket | None = None) -> dist.ProcessGroup:

@@ -29,8 +29,8 @@ def _with_tensors(value: Any, change: Callable[[Tensor], Tensor]) -> Any:
     """Return the value with each of its tensors changed, always in the same order."""
     if isinstance(value, Tensor):
         return change(value)
-    if type(value) is tuple:
-        return tuple(_with_tensors(part, change) for part in value)
+    if type(value) in (tuple, list):
+        return type(value)(_with_tensors(part, change) for part in value)
     if isinstance(value, Mapping):
         return {name: _with_tensors(part, change) for name, part in value.items()}
     if is_dataclass(value) and not isinstance(value, type):

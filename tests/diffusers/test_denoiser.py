@@ -20,6 +20,7 @@ from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import fill
 from aiprod_components.stages import make_stage
 from deployments.stage.progress import CallProgress
+from deployments.stage.stage_thread import StageThread, Turn
 from tests.diffusers.conftest import FolderOf
 
 CPU = torch.device("cpu")
@@ -45,6 +46,10 @@ def work(folder_of: FolderOf) -> Work:
         return Work(str(folder_of("wan-2.2-a14b")))
 
 
+def take_turn(work, progress):
+    return StageThread("denoiser").answer(Turn(work.call, lambda: work.stage, progress=progress)).result()
+
+
 def stopped_after(steps: int) -> CallProgress:
     """Progress of which nobody wants to know more than these steps."""
     progress = CallProgress(count=lambda: counted.append(1) or (progress.stop() if len(counted) == steps else None))
@@ -57,7 +62,7 @@ def test_every_step_is_reported_and_shown(work: Work, monkeypatch: pytest.Monkey
     reports: list[tuple[int, int]] = []
     shown: list[torch.Tensor] = []
     progress = CallProgress(lambda done, total: reports.append((done, total)), show=shown.append)
-    work.stage.run_watched(work.call, progress, watch=progress.watch)
+    take_turn(work, progress)
     assert reports == [(1, 4), (2, 4), (3, 4), (4, 4)] and progress.batches == [1, 1, 1, 1]
     assert [(frames.shape, frames.dtype) for frames in shown] == [((2, 8, 8, 3), torch.uint8)] * 4
 
@@ -67,14 +72,14 @@ def test_previews_are_made_of_packed_latents_too(folder_of: FolderOf, monkeypatc
     monkeypatch.setattr("deployments.stage.progress.REPORT_SECONDS", 0.0)
     work, shown = Work(str(folder_of("flux-dev")), num_frames=1), list[torch.Tensor]()
     progress = CallProgress(lambda done, total: None, show=shown.append)
-    work.stage.run_watched(work.call, progress, watch=progress.watch)
+    take_turn(work, progress)
     assert [frames.shape for frames in shown] == [(1, 8, 8, 3)] * 4
 
 
 def test_a_cancelled_call_ends_within_its_step_and_leaves_nothing_behind(work: Work) -> None:
     before = work.stage.run(work.call, NoProgress()).data
     with pytest.raises(CancelledError, match="cancelled after step 2 of 4"):
-        work.stage.run_watched(work.call, stopped_after(2), watch=lambda preview: None)
+        take_turn(work, stopped_after(2))
     assert torch.equal(work.stage.run(work.call, NoProgress()).data, before)
 
 

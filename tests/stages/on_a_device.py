@@ -24,7 +24,7 @@ from aiprod_components.media.encode import encode_chunks
 from aiprod_components.models.backbone import READ_AT_ONCE
 from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import fill
-from aiprod_components.stages.base import SteppedStage, WatchedStage, run_steps
+from aiprod_components.stages.base import SteppedStage, run_steps
 from aiprod_components.tensors import TensorTree, Waveform
 from aiprod_components.values import Footage, Picture, Video
 from tests.diffusers.models import write_model
@@ -145,8 +145,6 @@ def results_of(asked: Mapping[str, Any], family: Family, stages: LocalStages) ->
             results[step.name] = run_steps(
                 stage, call, NoProgress(), watch=lambda before, after, stage=stage, seen=previews: seen.append(stage.preview(before, after))
             )
-        elif isinstance(stage, WatchedStage):
-            results[step.name] = stage.run_watched(call, NoProgress(), watch=lambda preview, seen=previews: seen.append(preview()))
         else:
             results[step.name] = stage.run(call, NoProgress())
         if isinstance(call, EnhancePrompt):  # a stage that gives up returns the prompt, on both devices alike

@@ -3,7 +3,7 @@
 The stages call diffusers' own pipeline and take it over between its parts (`pipeline.py`).
 """
 
-from aiprod_components.architectures.hf.options import ComputeOptions
+from aiprod_components.architectures.diffusers.options import DiffusersOptions
 from aiprod_components.families.architecture import Architecture, Lazy, StageCode
 from aiprod_components.families.base import RANDOM, Family
 from aiprod_components.stages import PROMPT_ENHANCER
@@ -12,7 +12,7 @@ from aiprod_components.stages import PROMPT_ENHANCER
 ARCHITECTURE = Architecture[Family](
     name="diffusers",
     claims=lambda args: args.get("weights", RANDOM) != RANDOM,
-    options=ComputeOptions,
+    options=DiffusersOptions,
     make=Lazy(f"{__name__}.family:make"),
     stages={
         "prompt_enhancer": PROMPT_ENHANCER,
@@ -22,8 +22,11 @@ ARCHITECTURE = Architecture[Family](
             ("vae", "image_encoder", "image_processor", "feature_extractor"),
             exists=lambda family: family.kind.with_picture is not None,
         ),
-        "denoiser": StageCode(f"{__name__}.denoiser:DiffusersDenoiser", ("transformer",)),
-        "vae_decoder": StageCode(f"{__name__}.vae_decoder:DiffusersVAEDecoder", ("vae",)),
+        "denoiser": StageCode(f"{__name__}.denoiser:DiffusersDenoiser", ("transformer",), batches=True, shards=True),
+        "denoiser_2": StageCode(
+            f"{__name__}.denoiser:SecondDenoiser", ("transformer_2",), exists=lambda family: family.options.split, batches=True, shards=True
+        ),
+        "vae_decoder": StageCode(f"{__name__}.vae_decoder:DiffusersVAEDecoder", ("vae",), shards=True),
     },
     pipelines=("native",),
     preloads=("diffusers.pipelines.pipeline_utils",),

@@ -1,69 +1,112 @@
-"""Sample latents with the loop, the schedule and the guidance of a model's own pipeline."""
+"""Sample latents step by step, with the loop, the schedule and the guidance of a model's own pipeline."""
 
-from collections.abc import Callable
-from contextlib import ExitStack
+from collections.abc import Hashable, Sequence
+from dataclasses import replace
 from functools import partial
-from typing import Any, cast
+from typing import cast
 
 import torch
 from jaxtyping import UInt8
 from torch import Tensor
 
 from aiprod_components.architectures.diffusers.family import DiffusersFamily
-from aiprod_components.architectures.diffusers.parts import load_part, load_parts
-from aiprod_components.architectures.diffusers.pipeline import EncodedPicture, PartialPipeline
-from aiprod_components.architectures.hf.placement import place_transformer
-from aiprod_components.architectures.hf.preview import ColourMap, as_grid, expected, fit_colours
-from aiprod_components.calls import Sample
+from aiprod_components.architectures.diffusers.loop import LoopState, passes_of, take_step
+from aiprod_components.architectures.diffusers.network import Asked, Predicted, Transformers
+from aiprod_components.architectures.diffusers.options import GUIDANCE
+from aiprod_components.architectures.diffusers.parts import load_part, outline_parts
+from aiprod_components.architectures.diffusers.pipeline import PartialPipeline
+from aiprod_components.architectures.hf.preview import ColourMap, as_grid, fit_colours
+from aiprod_components.calls import Sample, SampleRest
 from aiprod_components.errors import CheckpointError, NumericalError
-from aiprod_components.models.lora_fuser import LoraFuser
-from aiprod_components.stages.base import Preview, Progress
-from aiprod_components.stages.stage_loras import StageLoras
+from aiprod_components.stages.base import Progress, run_steps
+from aiprod_components.stages.rank_group import RankGroup, Ranks
 from aiprod_components.tensors import TensorTree
 
 
 class DiffusersDenoiser:
-    def __init__(self, family: DiffusersFamily, *, device: torch.device) -> None:
-        self._colours = _colours_of(family)
-        parts = load_parts(family, "denoiser", device=device)
-        transformers = family.networks_of("denoiser")
-        for name in transformers:
-            place_transformer(parts[name], family.options, device=device)
-        self._loras = {name: StageLoras(family, LoraFuser(parts[name], device=device, dtype=family.options.dtype)) for name in transformers}
-        self._pipeline = PartialPipeline(family, parts, device=device)
+    stage = Sample.stage
+
+    def __init__(self, family: DiffusersFamily, *, device: torch.device, ranks: Ranks | None = None) -> None:
+        """With `ranks`, other processes compute a share of every pass. Only this one runs the pipeline."""
         self._family, self._device = family, device
+        self._colours = _colours_of(family)
+        make = partial(Transformers, family, self.stage)
+        self._ranks = None if ranks is None else RankGroup(make, ranks, device=device)
+        self._transformers: Transformers = make(device) if self._ranks is None else self._ranks.local
+        self._pipeline = PartialPipeline(family, outline_parts(family, self._transformers.modules, device=device), device=device)
 
     def run(self, call: Sample, progress: Progress) -> TensorTree:
-        return self.run_watched(call, progress, watch=lambda preview: None)
+        return run_steps(self, call, progress)
 
-    def run_watched(self, call: Sample, progress: Progress, *, watch: Callable[[Preview], None]) -> TensorTree:
-        """Return what the VAE decodes. Raises NumericalError when numbers overflowed, which would show as a black video."""
-        done = 0
+    def start(self, call: Sample) -> LoopState:
+        if not isinstance(call, SampleRest):
+            return LoopState(call, end=call.num_inference_steps if call.high_steps is None else self._pipeline.high_steps(call))
+        state = self.resume(LoopState(call, end=call.num_inference_steps), cast(TensorTree, call.begun))
+        return replace(state, begin=state.taken)
 
-        def after_step(scheduler: Any, before: Tensor, after: Tensor) -> None:
-            nonlocal done
-            done += 1
-            watch(partial(self._preview, call, scheduler, before, after, done=done))
-            progress.advance(done, len(scheduler.timesteps))
+    def kind(self, state: LoopState) -> Hashable:
+        call = state.call
+        pictures = call.first_frame is None, call.has_last_frame, call.references, call.control_strength
+        return call.video, call.passes, call.loras, pictures
 
-        prompt, first_frame = cast(TensorTree, call.prompt_embeds).open(self._device), cast(TensorTree | None, call.first_frame)
-        picture = None if first_frame is None else EncodedPicture(*first_frame.open(self._device))
-        with ExitStack() as changed:
-            for name, loras in self._loras.items():
-                changed.enter_context(loras.beside([[use for use in call.loras if self._family.lora_changes(use.name, name)]]))
-            latents = self._pipeline.sample(call, prompt, picture, watch=after_step)
-        if not latents[0][0].isfinite().all():
+    @torch.inference_mode()
+    def step(self, states: Sequence[LoopState]) -> list[LoopState]:
+        """Take one step for each state. Raises ValueError unless all are of one kind.
+
+        Passes that are computed together, as a batch or by two ranks, are collected first. A request's first step cannot be among them.
+        """
+        if len({self.kind(state) for state in states}) != 1:
+            raise ValueError("states of one step must have one video shape, the same kind of pictures and guidance, and the same LoRAs")
+        collects = len(states) > 1 or (self._ranks is not None and self._family.parallel == GUIDANCE)
+        asked = [passes_of(self._pipeline, state) if collects and state.taken else [] for state in states]
+        predicted = iter(self._predict([each for passes in asked for each in passes]))
+        return [
+            take_step(self._pipeline, state, (lambda _: next(predicted)) if passes else lambda each: self._predict([each])[0])
+            for state, passes in zip(states, asked, strict=True)
+        ]
+
+    def _predict(self, passes: list[Asked]) -> list[Predicted]:
+        return self._ranks.call("predict", passes) if self._ranks is not None and passes else self._transformers.predict(passes)
+
+    def finish(self, state: LoopState) -> TensorTree:
+        """Return what the VAE decodes, or the other pool goes on from. Raises NumericalError when numbers overflowed: a black video."""
+        if state.call.high_steps is not None and not isinstance(state.call, SampleRest):
+            return _kept(state)
+        if not state.result[0][0].isfinite().all():
             raise NumericalError("the latents are not finite after the last step; lower guidance_scale or the scales of loras")
-        return TensorTree.of(latents)
+        return TensorTree.of(state.result)
 
-    def _preview(self, call: Sample, scheduler: Any, before: Tensor, after: Tensor, *, done: int) -> UInt8[Tensor, "T h w 3"] | None:
-        if self._colours is None:
+    def keep(self, state: LoopState) -> TensorTree | None:
+        """Return None with `cache`, whose memory is too large to be kept and changes the video."""
+        return None if state.cached else _kept(state)
+
+    def resume(self, state: LoopState, kept: TensorTree) -> LoopState:
+        return replace(state, **kept.open(self._device))
+
+    def preview(self, before: LoopState, after: LoopState) -> UInt8[Tensor, "T h w 3"] | None:
+        if self._colours is None or after.heading is None:
             return None
-        _, *shape = self._family.grid.shape_of(call.video)
-        latents = expected(scheduler, before, after, done=done)
+        _, *shape = self._family.grid.shape_of(after.call.video)
         order, channels = self._family.kind.latents, self._colours.channels
-        grid = as_grid(latents, order=order, channels=channels, shape=(shape[0], shape[1], shape[2]))
-        return self._colours.frames(grid[:, :, call.references :])
+        grid = as_grid(after.heading, order=order, channels=channels, shape=(shape[0], shape[1], shape[2]))
+        return self._colours.frames(grid[:, :, after.call.references :])
+
+    @property
+    def failure(self) -> str | None:
+        """Why the stage has stopped working: the loss of a rank (None: it works)."""
+        return None if self._ranks is None else self._ranks.failure
+
+    def close(self) -> None:
+        if self._ranks is not None:
+            self._ranks.close()
+
+
+class SecondDenoiser(DiffusersDenoiser):
+    stage = SampleRest.stage
+
+
+def _kept(state: LoopState) -> TensorTree:
+    return TensorTree.of({"taken": state.taken, "carried": state.carried, "result": state.result})
 
 
 def _colours_of(family: DiffusersFamily) -> ColourMap | None:

@@ -8,16 +8,18 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from aiprod_components.architectures.diffusers import ARCHITECTURE
+from aiprod_components.architectures.diffusers.builds import BUILDS, Build
 from aiprod_components.architectures.diffusers.kinds import EDITING, KINDS, RARE_FIELDS, WAN_VACE, Kind, find_kind
 from aiprod_components.architectures.diffusers.loras import LoraReader
+from aiprod_components.architectures.diffusers.options import GUIDANCE, SEQUENCE, DiffusersOptions
 from aiprod_components.architectures.hf.family import FolderFamily, check_packages, check_single_files
 from aiprod_components.architectures.hf.folder import GGUF, UNKNOWN_LICENCE, Config, check_weights, config_of, licence_of, read_json
 from aiprod_components.architectures.hf.hub_folder import INDEX, open_folder, title_of
-from aiprod_components.architectures.hf.options import ComputeOptions
-from aiprod_components.calls import Guidance
-from aiprod_components.errors import CheckpointError, checkpoint_errors
+from aiprod_components.calls import Guidance, Sample, SampleRest, Schedule
+from aiprod_components.errors import CheckpointError, ConfigError, checkpoint_errors
 from aiprod_components.families.base import Family, Limits, SamplingDefaults
 from aiprod_components.families.loras import LoraFile
+from aiprod_components.families.options import AUTO
 from aiprod_components.models.lora_headers import Layout, Shapes
 from aiprod_components.models.token_counts import can_count
 from aiprod_components.values import VideoShape
@@ -45,11 +47,12 @@ ABSENT = {
 # The networks that LoRAs change. Of two, the second denoises what little noise is left.
 TRANSFORMER, TRANSFORMER_2 = "transformer", "transformer_2"
 NOISES = {TRANSFORMER: "high", TRANSFORMER_2: "low"}
+POOLS = {Sample.stage: TRANSFORMER, SampleRest.stage: TRANSFORMER_2}  # with the option `split`
 VAE_SPACE = 8  # pixels of a latent of CogVideoX, whose learned positions are for one size
 FEW_STEPS_SHIFT = 5.0  # at which lightx2v distilled Wan's LoRAs, with Euler's sampler
 Part = tuple[str, str]  # library and class
 NOTHING: Mapping[str, Part] = {}
-DEFAULTS = ComputeOptions()
+DEFAULTS = DiffusersOptions()
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -58,14 +61,16 @@ class DiffusersFamily(FolderFamily):
 
     architecture = ARCHITECTURE
 
+    options: DiffusersOptions
     kind: Kind
     parts: Mapping[str, Part]
-    has_boundary: bool = False  # between two transformers, of which the folder may leave one out
+    boundary: float | None = None  # the noise level between two transformers, of which the folder may leave one out
     own_shift: float | None = None  # in the scheduler's config
 
     @property
     def float8_shares(self) -> Mapping[str, float]:
-        return {"text_encoder": self.kind.in_float8[0]} | ({} if self.is_quantized(TRANSFORMER) else {"denoiser": self.kind.in_float8[1]})
+        wide = [stage for stage, name in POOLS.items() if not self.is_quantized(name)]
+        return {"text_encoder": self.kind.in_float8[0]} | dict.fromkeys(wide, self.kind.in_float8[1])
 
     @property
     def absent_fields(self) -> Mapping[str, str]:
@@ -90,7 +95,35 @@ class DiffusersFamily(FolderFamily):
 
     @property
     def has_two_transformers(self) -> bool:
-        return self.has_boundary
+        return self.boundary is not None
+
+    def high_steps(self, schedule: Schedule, *, steps: int) -> int | None:
+        if not self.options.split or self.boundary is None:
+            return None
+        shift, even = schedule.flow_shift or self.own_shift or 1.0, [1 - step / steps for step in range(steps)]
+        levels = schedule.sigmas[:-1] if schedule.sigmas else [shift * level / (1 + (shift - 1) * level) for level in even]
+        return sum(level >= (self.boundary if schedule.boundary_ratio is None else schedule.boundary_ratio) for level in levels)
+
+    @property
+    def build(self) -> Build:
+        return BUILDS[self.parts[self.networks_of("denoiser")[0]][1]]
+
+    @property
+    def parallel(self) -> str:
+        """What the ranks of a denoiser divide."""
+        return self.options.parallel if self.options.parallel != AUTO else SEQUENCE if self.build.shares_tokens else GUIDANCE
+
+    def sharing_fault(self, stage: str) -> str | None:
+        if stage not in POOLS:
+            return super().sharing_fault(stage)
+        if self.options.cache:
+            return "cache and ranks do not go together; leave out cache or placement_group_bundles"
+        if self.parallel == SEQUENCE and not self.build.shares_tokens:
+            return f"parallel: sequence is for Wan and SkyReels, and {self.name} is {self.kind.title}; leave parallel out"
+        has_passes = self.kind.guidance in ("prompts", "empty") and (self.build.has_rows or not self.build.guides_in_rows)
+        if self.parallel == GUIDANCE and not has_passes:
+            return f"ranks can divide neither the tokens nor the guidance of {self.kind.title}; leave placement_group_bundles out"
+        return None
 
     @property
     def embeds_guidance(self) -> bool:
@@ -134,7 +167,7 @@ class DiffusersFamily(FolderFamily):
 
     def lora_changes(self, name: str, transformer: str) -> bool:
         """Return whether a LoRA is for this transformer."""
-        return not self.has_boundary or self.lora(name).noise in ("both", NOISES[transformer])
+        return self.boundary is None or self.lora(name).noise in ("both", NOISES[transformer])
 
     @cached_property
     def fingerprint(self) -> str:
@@ -149,6 +182,8 @@ class DiffusersFamily(FolderFamily):
 
     def parts_of(self, stage: str) -> tuple[str, ...]:
         """Return the parts that a stage loads, those of its first kind first."""
+        if self.options.split and stage in POOLS:
+            return (POOLS[stage],)
         return tuple(name for kind in super().networks_of(stage) for name in self.parts if name.startswith(kind))
 
     def has(self, name: str) -> bool:
@@ -164,7 +199,7 @@ class DiffusersFamily(FolderFamily):
         return torch.float32 if name == "vae" and self.kind.wide_vae else self.options.dtype
 
 
-def make(name: str, weights: str, options: ComputeOptions) -> Family:
+def make(name: str, weights: str, options: DiffusersOptions) -> Family:
     """Make the family `name` of a folder. Raises CheckpointError when it cannot be served, naming the file at fault and the way out."""
     check_packages(f"model {name}")
     folder, hub = open_folder(weights)
@@ -172,7 +207,9 @@ def make(name: str, weights: str, options: ComputeOptions) -> Family:
         index = _read_index(folder)
         kind, parts = _kind_of(index, folder), _parts_of(index, folder)
         family = describe_model(name, kind, folder, parts=parts, options=options)
-        family = replace(family, hub=hub, has_boundary=index.get("boundary_ratio") is not None)
+        family = replace(family, hub=hub, boundary=index.get("boundary_ratio"))
+        if options.split and (family.boundary is None or not parts.keys() >= NOISES.keys()):
+            raise ConfigError(f"split needs two transformers, as Wan 2.2 A14B has, and {name} has one; leave it out")
         _check_parts(family)
         check_single_files(family)
         return _with_configs(family)
@@ -223,6 +260,8 @@ def _check_parts(family: DiffusersFamily) -> None:
     folder, faults = family.folder, list[str]()
     if not family.networks_of("denoiser"):
         raise CheckpointError(f"{folder / INDEX} names no transformer; fetch it again")
+    if unknown := {family.parts[name][1] for name in NOISES if name in family.parts} - BUILDS.keys():
+        raise CheckpointError(f"{folder / INDEX} has a {min(unknown)[:80]} as transformer, which is not served; fetch the official folder")
     for name in family.parts:
         try:
             if not (folder / name).is_dir():
@@ -258,7 +297,7 @@ def _with_configs(family: DiffusersFamily) -> DiffusersFamily:
 
 
 def describe_model(
-    name: str, kind: Kind, folder: Path = Path("absent"), *, parts: Mapping[str, Part] = NOTHING, options: ComputeOptions = DEFAULTS
+    name: str, kind: Kind, folder: Path = Path("absent"), *, parts: Mapping[str, Part] = NOTHING, options: DiffusersOptions = DEFAULTS
 ) -> DiffusersFamily:
     """Describe a model of a kind. Without a folder requests can be planned, but not run."""
     call = {**kind.call, **kind.settings}

@@ -1,5 +1,6 @@
 """Load the parts of a model that one stage computes with, and outlines of the others."""
 
+from collections.abc import Mapping
 from importlib import import_module
 from typing import Any
 
@@ -17,8 +18,12 @@ def load_parts(family: DiffusersFamily, stage: str, *, device: torch.device) -> 
 
     DiffusionPipeline.from_pretrained would read the weights of all.
     """
-    own = family.parts_of(stage)
-    return {name: load_part(family, name) if name in own else _outline(family, name, device) for name in family.parts}
+    return outline_parts(family, {name: load_part(family, name) for name in family.parts_of(stage)}, device=device)
+
+
+def outline_parts(family: DiffusersFamily, own: Mapping[str, Any], *, device: torch.device) -> dict[str, Any]:
+    """Return a stage's own parts, and outlines of the others."""
+    return {name: own[name] if name in own else _outline(family, name, device) for name in family.parts}
 
 
 def load_part(family: DiffusersFamily, name: str) -> Any:

@@ -4,7 +4,7 @@ A pipeline is one function from prompt to pictures. Each stage calls it, and tak
 
     encode_prompt                the text encoder records what it returns; the other stages play that back
     encode_image, vae.encode     the VAE encoder does the same for given pictures; for VACE with `VACE_METHODS`
-    scheduler.step               a step of the denoiser has ended: progress, preview, cancellation
+    transformer, scheduler.step  the denoiser takes one step in each call (`loop.py`)
     vae.decode                   the denoiser's result is what this would be called with
 """
 
@@ -14,17 +14,18 @@ from collections.abc import Callable, Mapping
 from dataclasses import asdict
 from importlib import import_module
 from inspect import signature
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 import torch
 from PIL import Image
 from torch import Tensor
 
-from aiprod_components.architectures.diffusers.family import DiffusersFamily
+from aiprod_components.architectures.diffusers.family import NOISES, DiffusersFamily
 from aiprod_components.architectures.diffusers.schedule import make_scheduler
 from aiprod_components.architectures.hf.folder import read_json
 from aiprod_components.architectures.hf.hub_folder import INDEX
 from aiprod_components.calls import Sample, Schedule
+from aiprod_components.tensors import TensorTree
 from aiprod_components.values import VideoShape
 
 Arguments = Mapping[str, Any]  # of a pipeline's call
@@ -62,8 +63,8 @@ class PartialPipeline:
         scale = UNGUIDED if negative_prompt is None else GUIDED
         pipeline = self._make((kind.text or kind.pipeline).name, scale=scale)
         _record(pipeline, "encode_prompt", made)
-        _take_over(pipeline.scheduler, "set_timesteps", _stop)
-        _run(pipeline, self._arguments(self._family.video, scale=scale, prompt=prompt, negative_prompt=negative_prompt))
+        take_over(pipeline.scheduler, "set_timesteps", stop)
+        run(pipeline, self._arguments(self._family.video, scale=scale, prompt=prompt, negative_prompt=negative_prompt))
         return made
 
     def encode_picture(self, video: VideoShape, prompt: list[Any], given: Arguments) -> EncodedPicture:
@@ -74,7 +75,7 @@ class PartialPipeline:
         if "last_image" in given and "last_frame" not in self._family.required_fields:
             # Only FLF2V has room for what CLIP sees in two pictures. The others know the last one by its latents.
             see = pipeline.encode_image
-            _take_over(pipeline, "encode_image", lambda pictures, device: see(pictures[0], device))
+            take_over(pipeline, "encode_image", lambda pictures, device: see(pictures[0], device))
         for name in ("encode_image", *VACE_METHODS):
             if hasattr(pipeline, name):
                 _record(pipeline, name, made.results.setdefault(name, []))
@@ -87,56 +88,46 @@ class PartialPipeline:
 
         if not self._family.always_encodes:
             pipeline.vae.encode = record
-        pipeline.progress_bar = _stop
-        _run(pipeline, self._arguments(video, scale=UNGUIDED, **given))
+        pipeline.progress_bar = stop
+        run(pipeline, self._arguments(video, scale=UNGUIDED, **given))
         return made
 
-    def sample(
-        self, call: Sample, prompt: list[Any], picture: EncodedPicture | None, *, watch: Callable[[Any, Tensor, Tensor], None]
-    ) -> Any:
-        """Return the arguments of `vae.decode`, in place and by name.
-
-        After each step `watch` gets the scheduler, and the latents before and after the step.
-        """
-        kind = self._family.kind
-        name = (kind.pipeline if picture is None or kind.with_picture is None else kind.with_picture).name
-        pipeline = self._make(name, scale=call.guidance_scale, schedule=call.schedule, steps=call.num_inference_steps)
-        generator = torch.Generator().manual_seed(call.seed)  # of the CPU: its noise is the same everywhere
-        _play(pipeline, "encode_prompt", prompt)
-        if picture is not None:
+    def sampler(self, call: Sample, *, generator: torch.Generator, stand_in: Callable[[str, Any], Any]) -> tuple[Any, Arguments]:
+        """Return the pipeline that samples a call, and its arguments. It calls what `stand_in` makes of each transformer and its name."""
+        kind, first_frame = self._family.kind, cast(TensorTree | None, call.first_frame)
+        name = (kind.pipeline if first_frame is None or kind.with_picture is None else kind.with_picture).name
+        transformers = {each: stand_in(each, self._parts[each]) for each in NOISES if each in self._parts}
+        pipeline = self._make(name, scale=call.guidance_scale, schedule=call.schedule, steps=call.num_inference_steps, **transformers)
+        _play(pipeline, "encode_prompt", cast(TensorTree, call.prompt_embeds).open(self._device))
+        if first_frame is not None:
+            picture = EncodedPicture(*first_frame.open(self._device))
             for method, results in picture.results.items():
                 _play(pipeline, method, results)
             _play(pipeline, "preprocess_conditions", [(None, None, [[None] * call.references])])  # VACE only counts them here
             _play(pipeline.vae, "encode", [_as_encoded(parameters) for parameters in picture.latents])
-        step = pipeline.scheduler.step
-
-        def take_step(*args: Any, **kwargs: Any) -> Any:
-            before = signature(step).bind(*args, **kwargs).arguments["sample"]
-            stepped = step(*args, **kwargs | ({"generator": generator} if call.schedule.sampler == "lcm" else {}))
-            watch(pipeline.scheduler, before, stepped[0])
-            return stepped
-
-        _take_over(pipeline.scheduler, "step", take_step)
-        _take_over(pipeline.vae, "decode", lambda *args, **kwargs: _stop((args, kwargs)))
-        return _run(
-            pipeline,
-            self._arguments(
-                call.video,
-                scale=call.guidance_scale,
-                negative_prompt="-" if call.passes > 1 else None,
-                num_inference_steps=call.num_inference_steps,
-                generator=generator,
-                guidance_scale_2=call.schedule.guidance_scale_2,
-                last_image=Image.new("RGB", (call.video.width, call.video.height)) if call.has_last_frame else None,
-                conditioning_scale=call.control_strength,
-            ),
+        return pipeline, self._arguments(
+            call.video,
+            scale=call.guidance_scale,
+            negative_prompt="-" if call.passes > 1 else None,
+            num_inference_steps=call.num_inference_steps,
+            generator=generator,
+            guidance_scale_2=call.schedule.guidance_scale_2,
+            last_image=Image.new("RGB", (call.video.width, call.video.height)) if call.has_last_frame else None,
+            conditioning_scale=call.control_strength,
         )
 
-    def _make(self, name: str, *, scale: float, schedule: Schedule = OWN, steps: int = 1) -> Any:
+    def high_steps(self, call: Sample) -> int:
+        """Return how many steps of a call the first of two transformers takes."""
+        scheduler = make_scheduler(self._parts["scheduler"], call.schedule, steps=call.num_inference_steps)
+        scheduler.set_timesteps(call.num_inference_steps)
+        boundary = self._settings["boundary_ratio"] if call.schedule.boundary_ratio is None else call.schedule.boundary_ratio
+        return int((scheduler.timesteps >= boundary * scheduler.config.num_train_timesteps).sum())
+
+    def _make(self, name: str, *, scale: float, schedule: Schedule = OWN, steps: int = 1, **own: Any) -> Any:
         """Make a pipeline of this class for one call, because it keeps the call's state in itself and in its scheduler."""
         plain: Any = getattr(import_module("diffusers"), name)
         takes = [each for each in signature(plain.__init__).parameters if each != "self"]
-        own = {"scheduler": make_scheduler(self._parts["scheduler"], schedule, steps=steps), "vae": copy.copy(self._parts["vae"])}
+        own |= {"scheduler": make_scheduler(self._parts["scheduler"], schedule, steps=steps), "vae": copy.copy(self._parts["vae"])}
         if schedule.boundary_ratio is not None or "transformer" not in self._parts:
             own["boundary_ratio"] = schedule.boundary_ratio if "transformer" in self._parts else NEVER
         if "guider" in self._parts:
@@ -172,7 +163,7 @@ def _as_encoded(parameters: Tensor) -> Any:
     return AutoencoderKLOutput(latent_dist=DiagonalGaussianDistribution(parameters))
 
 
-def _take_over(target: Any, name: str, function: Callable[..., Any]) -> None:
+def take_over(target: Any, name: str, function: Callable[..., Any]) -> None:
     """Replace a method of one object. Its signature stays the same, because pipelines look at it."""
     setattr(target, name, functools.wraps(getattr(target, name))(function))
 
@@ -185,7 +176,7 @@ def _record(target: Any, name: str, made: list[Any]) -> None:
         made.append(method(*args, **kwargs))
         return made[-1]
 
-    _take_over(target, name, record)
+    take_over(target, name, record)
 
 
 def _play(target: Any, name: str, made: list[Any]) -> None:
@@ -194,11 +185,11 @@ def _play(target: Any, name: str, made: list[Any]) -> None:
     setattr(target, name, lambda *args, **kwargs: next(results))
 
 
-def _stop(value: Any = None, *_: Any, **__: Any) -> Any:
+def stop(value: Any = None, *_: Any, **__: Any) -> Any:
     raise Reached(value)
 
 
-def _run(pipeline: Any, arguments: Arguments) -> Any:
+def run(pipeline: Any, arguments: Arguments) -> Any:
     takes = signature(pipeline.__call__).parameters
     if "height" not in takes:  # it would choose a size for the picture
         pipeline.video_processor.calculate_default_height_width = lambda *_, **__: (arguments["height"], arguments["width"])

@@ -1,4 +1,4 @@
-"""Share the work of LTX-2's transformer among several processes (ranks): Ulysses, https://arxiv.org/abs/2309.14509.
+"""Share the work of LTX-2's transformer among several processes (ranks), by `hf/token_shares.py`.
 
 Each rank computes a share of the video tokens, and all of the few audio tokens. Where tokens attend to video tokens (`attn1`,
 `video_to_audio_attn`), ranks exchange them, so that each rank has all tokens for a share of the attention heads.
@@ -8,20 +8,18 @@ rank computes the embeddings of its own tokens.
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass, field
 from typing import Any
 
 import torch
 import torch.distributed as dist
 from diffusers.models.attention_dispatch import dispatch_attention_fn
 from diffusers.models.transformers.transformer_ltx2 import apply_interleaved_rotary_emb, apply_split_rotary_emb
-from einops import rearrange, repeat
+from einops import rearrange
 from jaxtyping import Bool, Float
 from torch import Tensor, nn
 
-from aiprod_components.errors import ConfigError, InvalidRequestError
+from aiprod_components.architectures.hf.token_shares import Rotation, Shares, check_heads
 
-Rotation = tuple[Tensor, Tensor]  # cosines and sines
 ROTATE: dict[str, Callable[[Tensor, Rotation], Tensor]] = {
     "interleaved": apply_interleaved_rotary_emb,
     "split": apply_split_rotary_emb,
@@ -29,63 +27,6 @@ ROTATE: dict[str, Callable[[Tensor, Rotation], Tensor]] = {
 
 # The transformer's arguments that hold video tokens, and their dimension.
 OF_TOKENS = {"hidden_states": 1, "video_coords": 2, "video_keyframes_mask": 1}
-
-
-@dataclass
-class Shares:
-    """How the current pass's video tokens are divided among the ranks."""
-
-    group: dist.ProcessGroup
-    sizes: list[int] = field(default_factory=list)
-
-    @property
-    def ranks(self) -> int:
-        return self.group.size()
-
-    @property
-    def own(self) -> int:
-        return self.sizes[self.group.rank()]
-
-    def divide(self, tokens: int) -> None:
-        """Divide the tokens evenly. Raises InvalidRequestError when there are fewer tokens than ranks."""
-        if tokens < self.ranks:
-            raise InvalidRequestError(f"{tokens} tokens are too few for {self.ranks} ranks to share; ask for a larger or a longer video")
-        each, over = divmod(tokens, self.ranks)
-        self.sizes = [each + (rank < over) for rank in range(self.ranks)]
-
-    def of(self, whole: Tensor, *, dim: int) -> Tensor:
-        """Return this rank's share of a tensor."""
-        return whole.split(self.sizes, dim=dim)[self.group.rank()]
-
-    def heads_of(self, whole: Float[Tensor, "B T H D"]) -> Float[Tensor, "B T h D"]:
-        return whole.chunk(self.ranks, dim=2)[self.group.rank()]
-
-    def by_heads(self, x: Float[Tensor, "B s H D"]) -> Float[Tensor, "B S h D"]:
-        """Exchange this rank's tokens with all heads for all tokens with this rank's heads."""
-        parts = rearrange(x, "b s (n h) d -> (n s) b h d", n=self.ranks)
-        return rearrange(self._exchange(parts, sent=[self.own] * self.ranks, received=self.sizes), "s b h d -> b s h d")
-
-    def by_tokens(self, x: Float[Tensor, "B S h D"]) -> Float[Tensor, "B s H D"]:
-        """Exchange all tokens with this rank's heads for this rank's tokens with all heads."""
-        parts = self._exchange(rearrange(x, "b s h d -> s b h d"), sent=self.sizes, received=[self.own] * self.ranks)
-        return rearrange(parts, "(n s) b h d -> b s (n h) d", n=self.ranks)
-
-    def all_heads(self, x: Float[Tensor, "B T h D"]) -> Float[Tensor, "B T H D"]:
-        parts = self._to_all(rearrange(x, "b t h d -> h b t d"), sizes=[x.shape[2]] * self.ranks)
-        return rearrange(parts, "h b t d -> b t h d")
-
-    def all_tokens(self, x: Float[Tensor, "B s C"]) -> Float[Tensor, "B S C"]:
-        return rearrange(self._to_all(rearrange(x, "b s c -> s b c"), sizes=self.sizes), "s b c -> b s c")
-
-    def _to_all(self, own: Tensor, *, sizes: list[int]) -> Tensor:
-        """Concatenate every rank's share. Unlike `all_gather` it supports shares of different sizes."""
-        parts = repeat(own, "r ... -> (n r) ...", n=self.ranks)
-        return self._exchange(parts, sent=[own.shape[0]] * self.ranks, received=sizes)
-
-    def _exchange(self, parts: Tensor, *, sent: list[int], received: list[int]) -> Tensor:
-        out = parts.new_empty(sum(received), *parts.shape[1:])
-        dist.all_to_all_single(out, parts.contiguous(), received, sent, group=self.group)
-        return out
 
 
 class SharedAttention:
@@ -149,9 +90,7 @@ def share_tokens(transformer: nn.Module, group: dist.ProcessGroup) -> None:
     """
     model: Any = transformer
     for heads in (model.config.num_attention_heads, model.config.audio_num_attention_heads):
-        if heads % group.size():
-            possible = [str(ranks) for ranks in range(1, heads + 1) if heads % ranks == 0]
-            raise ConfigError(f"{heads} attention heads cannot be shared by {group.size()} ranks; take {', '.join(possible)}")
+        check_heads(heads, ranks=group.size())
     shares = Shares(group)
     for block in model.transformer_blocks:
         for attention in (block.attn1, block.video_to_audio_attn):

@@ -1,0 +1,44 @@
+"""What the cache, batches and ranks must know about each class of transformer that is served."""
+
+from dataclasses import dataclass
+
+# The arguments of transformers that have a row for each request, or for each pass of guidance.
+ROWS = (
+    *("hidden_states", "timestep", "guidance", "control_hidden_states"),
+    *("encoder_hidden_states", "encoder_hidden_states_image", "encoder_attention_mask", "pooled_projections"),
+)
+
+
+@dataclass(frozen=True)
+class Build:
+    """How a transformer is built.
+
+    blocks          the lists of blocks that the cache may skip, in their order; all return the same streams of tokens
+    stream          the place of the video's tokens among these
+    has_rows        whether its passes can be joined and divided by `ROWS`: prompts have one length, and nothing else differs by row
+    guides_in_rows  whether its pipeline computes both passes of guidance as two rows of one
+    shares_tokens   whether it has Wan's layers, which `sequence.py` divides among ranks
+    """
+
+    blocks: tuple[str, ...] = ("transformer_blocks",)
+    stream: int = 0
+    has_rows: bool = False
+    guides_in_rows: bool = False
+    shares_tokens: bool = False
+
+
+WAN = Build(("blocks",), has_rows=True, shares_tokens=True)
+BUILDS = {
+    "WanTransformer3DModel": WAN,
+    "WanVACETransformer3DModel": WAN,
+    "SkyReelsV2Transformer3DModel": WAN,
+    "HunyuanVideo15Transformer3DModel": Build(),
+    "LTXVideoTransformer3DModel": Build(has_rows=True, guides_in_rows=True),
+    "CogVideoXTransformer3DModel": Build(has_rows=True, guides_in_rows=True),
+    "MochiTransformer3DModel": Build(has_rows=True, guides_in_rows=True),
+    "Kandinsky5Transformer3DModel": Build(("visual_transformer_blocks",)),
+    "QwenImageTransformer2DModel": Build(stream=1),
+    "ZImageTransformer2DModel": Build(("layers",), guides_in_rows=True),
+    "FluxTransformer2DModel": Build(("transformer_blocks", "single_transformer_blocks"), stream=1, has_rows=True),
+    "Flux2Transformer2DModel": Build(("single_transformer_blocks",)),  # the few blocks before them keep text and picture apart
+}

@@ -1,0 +1,152 @@
+"""Take one step of the loop in a model's own pipeline, from a state that is plain data.
+
+Each step is a new call of the pipeline. Its property `interrupt` skips the iterations that are done, but for the last of them. That one
+runs without the transformer, and its `scheduler.step` returns the kept result and restores scheduler and generator. The next iteration
+is computed, and the call ends there; after the last step it goes on to `vae.decode`.
+"""
+
+import itertools
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field, replace
+from functools import partial
+from inspect import signature
+from typing import Any
+
+import torch
+from diffusers.models.modeling_outputs import Transformer2DModelOutput
+from torch import Tensor
+
+from aiprod_components.architectures.diffusers.network import Asked, Predicted
+from aiprod_components.architectures.diffusers.pipeline import PartialPipeline, run, stop, take_over
+from aiprod_components.architectures.hf.preview import expected
+from aiprod_components.calls import Sample
+from aiprod_components.stages.block_cache import Computed
+
+Predict = Callable[[Asked], Predicted]
+
+
+@dataclass(frozen=True)
+class LoopState:
+    """A request between two steps. Steps count in its whole schedule, of which this stage takes those from `begin` to `end`.
+
+    carried   what the next step needs of the last: its `prediction`, what the scheduler returned and remembers, the generator's state
+    result    after the last step, the arguments of `vae.decode`, in place and by name
+    prepared  the first noise, and the generator's state after it; drawing it again would take a tenth of a second at 720p
+    heading   the latents that the last step heads for
+    cached    what the cache remembers of the last step's passes, by transformer and number
+    """
+
+    call: Sample
+    end: int
+    begin: int = 0
+    taken: int = 0
+    carried: Mapping[str, Any] | None = None
+    result: Any = None
+    prepared: tuple[Any, Tensor] | None = None
+    heading: Tensor | None = None
+    cached: Mapping[tuple[str, int], Computed] = field(default_factory=dict[tuple[str, int], Computed])
+
+    @property
+    def done(self) -> int:
+        return self.taken - self.begin
+
+    @property
+    def total(self) -> int:
+        return self.end - self.begin
+
+    @property
+    def rows(self) -> int:
+        return self.call.passes
+
+
+def take_step(pipelines: PartialPipeline, state: LoopState, predict: Predict) -> LoopState:
+    """Return the state after one more step, whose passes `predict` computes. The given state stays as it is."""
+    step = _Step(state, predict)
+    pipeline, arguments = pipelines.sampler(state.call, generator=step.generator, stand_in=partial(_StandIn, step.answer))
+    scheduler, iterations, skipped = pipeline.scheduler, itertools.count(), state.taken - 1
+    type(pipeline).interrupt = property(lambda _: next(iterations) < skipped)  # the class is this call's own
+    take_over(pipeline, "prepare_latents", partial(step.prepare, pipeline.prepare_latents))
+    take_over(scheduler, "step", partial(step.advance, scheduler, scheduler.step))
+    take_over(pipeline.vae, "decode", lambda *args, **kwargs: stop((args, kwargs)))
+    try:
+        result = run(pipeline, arguments)
+        return replace(step.state, result=result)
+    finally:
+        # These refer to themselves now, and would hold the step's tensors on the device until Python collects cycles.
+        for each in (scheduler, pipeline.vae, pipeline):
+            vars(each).clear()
+
+
+def passes_of(pipelines: PartialPipeline, state: LoopState) -> list[Asked]:
+    """Return the passes of a state's next step without computing them. The state must have taken a step."""
+    assert state.carried is not None, "only a step tells what predictions look like"
+    passes, placeholder = list[Asked](), Predicted(state.carried["prediction"])
+    take_step(pipelines, state, lambda asked: passes.append(asked) or placeholder)
+    return passes
+
+
+class _StandIn:
+    """What a pipeline gets as a transformer: it looks the same, and hands its calls to `answer`."""
+
+    def __init__(self, answer: Callable[[str, tuple[Any, ...], dict[str, Any]], Any], name: str, transformer: Any) -> None:
+        self._answer, self._name, self._transformer = answer, name, transformer
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._transformer, name)
+
+    def __call__(self, *args: Any, return_dict: bool = True, **kwargs: Any) -> Any:
+        sample = self._answer(self._name, args, kwargs)
+        return Transformer2DModelOutput(sample=sample) if return_dict else (sample,)
+
+
+class _Step:
+    """Answers a pipeline at the places where it is taken over. `state` is the new one in the end."""
+
+    def __init__(self, state: LoopState, predict: Predict) -> None:
+        self.state, self._predict = state, predict
+        self.generator = torch.Generator().manual_seed(state.call.seed)  # of the CPU: its noise is the same everywhere
+        self._replayed = state.carried  # until the last finished iteration has been repeated
+        self._predicted: dict[tuple[str, int], Predicted] = {}
+        self._fresh: dict[str, Any] = {}  # the scheduler's attributes before its first step
+
+    def prepare(self, prepare: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+        prepared = self.state.prepared or (prepare(*args, **kwargs), self.generator.get_state())
+        self.state = replace(self.state, prepared=prepared)
+        latents, noise = prepared
+        self.generator.set_state(noise)
+        return latents.clone() if isinstance(latents, Tensor) else latents  # Kandinsky writes into them
+
+    def answer(self, transformer: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+        if self._replayed is not None:
+            return self._replayed["prediction"]
+        place = transformer, len(self._predicted)
+        self._predicted[place] = self._predict(Asked(*place, args, kwargs, self.state.call.loras, self.state.cached.get(place)))
+        return self._predicted[place].sample
+
+    def advance(self, scheduler: Any, step: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+        self._fresh = self._fresh or _attributes(scheduler)
+        if (carried := self._replayed) is not None:
+            self._replayed = None
+            vars(scheduler).update({name: list(value) if isinstance(value, list) else value for name, value in carried["memory"].items()})
+            self.generator.set_state(carried["noise"].cpu())
+            return carried["stepped"]
+        state, taken, steps = self.state, self.state.taken + 1, len(scheduler.timesteps)
+        stepped = step(*args, **kwargs | ({"generator": self.generator} if state.call.schedule.sampler == "lcm" else {}))
+        memory = {
+            name: each for name, each in _attributes(scheduler).items() if isinstance(each, list) or each is not self._fresh.get(name)
+        }
+        *_, last = self._predicted.values()
+        self.state = replace(
+            state,
+            taken=taken,
+            end=steps if state.call.high_steps is None else state.end,
+            carried={"prediction": last.sample, "stepped": stepped, "memory": memory, "noise": self.generator.get_state()},
+            heading=expected(scheduler, signature(step).bind(*args, **kwargs).arguments["sample"], stepped[0], done=taken),
+            cached={place: each.computed for place, each in self._predicted.items() if each.computed is not None},
+        )
+        return stepped if taken == steps else stop()
+
+
+def _attributes(scheduler: Any) -> dict[str, Any]:
+    """Schedulers have no public state. Their steps set attributes, and change lists in place."""
+    return {name: value for name, value in vars(scheduler).items() if not callable(value)}

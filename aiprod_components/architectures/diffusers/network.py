@@ -1,0 +1,117 @@
+"""the passes that pipelines ask for -> a denoiser's transformers, with LoRAs, the cache, batches and ranks -> predictions"""
+
+from collections.abc import Hashable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Any, NamedTuple
+
+import torch
+import torch.distributed as dist
+from torch import Tensor
+
+from aiprod_components.architectures.diffusers.builds import ROWS
+from aiprod_components.architectures.diffusers.cache import cache_blocks, cached_pass
+from aiprod_components.architectures.diffusers.family import DiffusersFamily
+from aiprod_components.architectures.diffusers.options import SEQUENCE
+from aiprod_components.architectures.diffusers.parts import load_part
+from aiprod_components.architectures.diffusers.sequence import share_tokens
+from aiprod_components.architectures.hf.prepare import prepare_transformer
+from aiprod_components.calls import LoraUse
+from aiprod_components.errors import ConfigError
+from aiprod_components.models.lora_fuser import LoraFuser
+from aiprod_components.stages.block_cache import Computed
+from aiprod_components.stages.stage_loras import StageLoras
+
+
+@dataclass(frozen=True)
+class Asked:
+    """A pipeline's call of a transformer: the `number`th of its step. `computed` is what the cache remembers of that pass."""
+
+    transformer: str
+    number: int
+    args: tuple[Any, ...]
+    kwargs: Mapping[str, Any]
+    loras: tuple[LoraUse, ...]
+    computed: Computed | None = None
+
+    @property
+    def rows(self) -> dict[str, Tensor]:
+        return {name: value for name in ROWS if (value := self.kwargs.get(name)) is not None}
+
+    def with_rows(self, rows: Mapping[str, Tensor]) -> "Asked":
+        return replace(self, kwargs={**self.kwargs, **rows})
+
+
+class Predicted(NamedTuple):
+    sample: Any  # a tensor; of Z-Image a list
+    computed: Computed | None = None
+
+
+class Transformers:
+    """The transformers of a stage, on one device."""
+
+    def __init__(self, family: DiffusersFamily, stage: str, device: torch.device) -> None:
+        self._family, options = family, family.options
+        self._pair: dist.ProcessGroup | None = None
+        self.modules = {name: prepare_transformer(load_part(family, name), options, device=device) for name in family.networks_of(stage)}
+        self._loras: dict[str, StageLoras] = {}
+        for name, module in self.modules.items():
+            self._loras[name] = StageLoras(family, fuser := LoraFuser(module, device=device, dtype=options.dtype))
+            if options.compile:
+                fuser.watch_all()
+            if options.cache:
+                cache_blocks(module, family.build)
+
+    def share(self, group: dist.ProcessGroup) -> None:
+        """Do only this rank's share from now on. Raises ConfigError when this many ranks cannot share the work."""
+        if self._family.parallel == SEQUENCE:
+            for module in self.modules.values():
+                share_tokens(module, group)
+        elif group.size() == 2:
+            self._pair = group
+        else:
+            raise ConfigError(f"ranks of {self._family.name} divide the two passes of guidance, and there are {group.size()}; take 2")
+
+    def predict(self, passes: Sequence[Asked]) -> list[Predicted]:
+        """Compute the passes of one step of requests of one kind. Where the model can, the same pass of all is one batch."""
+        batches: dict[Hashable, list[int]] = {}
+        joins = self._family.build.has_rows and not self._family.options.cache  # else requests would decide together what to skip
+        for place, asked in enumerate(passes):
+            batches.setdefault((asked.transformer, asked.number) if joins else place, []).append(place)
+        joined = [_join([passes[place] for place in places]) for places in batches.values()]
+        made = list(map(self._compute, joined)) if self._pair is None else self._compute_in_pairs(joined, self._pair)
+        by_place: dict[int, Predicted] = {}
+        for places, each in zip(batches.values(), made, strict=True):
+            # Copies, so that a request does not keep the others' rows alive.
+            parts = [each] if len(places) == 1 else [Predicted(rows.clone()) for rows in each.sample.chunk(len(places))]
+            by_place |= zip(places, parts, strict=True)
+        return [by_place[place] for place in range(len(passes))]
+
+    def _compute_in_pairs(self, passes: Sequence[Asked], pair: dist.ProcessGroup) -> list[Predicted]:
+        """Return the predictions on rank 0. Each rank computes one of two passes, or half of the rows of one."""
+        if self._family.build.guides_in_rows and all(len(asked.kwargs["hidden_states"]) % 2 == 0 for asked in passes):
+            halves = [asked.with_rows({name: rows.chunk(2)[pair.rank()] for name, rows in asked.rows.items()}) for asked in passes]
+            return [Predicted(torch.cat(_with_second(self._compute(half).sample, pair))) for half in halves]
+        if len(passes) == 2 and passes[0].number != passes[1].number:
+            return list(map(Predicted, _with_second(self._compute(passes[pair.rank()]).sample, pair)))
+        return list(map(self._compute, passes))
+
+    def _compute(self, asked: Asked) -> Predicted:
+        family, module = self._family, self.modules[asked.transformer]
+        with self._loras[asked.transformer].beside([[use for use in asked.loras if family.lora_changes(use.name, asked.transformer)]]):
+            if not family.options.cache:
+                return Predicted(module(*asked.args, **asked.kwargs, return_dict=True).sample)
+            with cached_pass(module, family.build, asked.computed, threshold=family.options.cache) as cached:
+                return Predicted(module(*asked.args, **asked.kwargs, return_dict=True).sample, cached.computed)
+
+
+def _join(passes: Sequence[Asked]) -> Asked:
+    """Return passes as rows of one. A single one is not copied: another memory layout changes the order in which kernels sum."""
+    first = passes[0]
+    return first if len(passes) == 1 else first.with_rows({name: torch.cat([each.rows[name] for each in passes]) for name in first.rows})
+
+
+def _with_second(own: Tensor, pair: dist.ProcessGroup) -> tuple[Tensor, Tensor]:
+    """Return this rank's prediction and that of rank 1."""
+    second = own.clone(memory_format=torch.contiguous_format)
+    dist.broadcast(second, src=1, group=pair)
+    return own, second

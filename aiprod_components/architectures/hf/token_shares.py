@@ -1,0 +1,79 @@
+"""Divide a pass's tokens among ranks: Ulysses, https://arxiv.org/abs/2309.14509.
+
+For attention the ranks exchange them, so that each has all tokens for a share of the heads. Shares may differ by a token.
+"""
+
+from dataclasses import dataclass, field
+
+import torch.distributed as dist
+from einops import rearrange, repeat
+from jaxtyping import Float
+from torch import Tensor
+
+from aiprod_components.errors import ConfigError, InvalidRequestError
+
+Rotation = tuple[Tensor, Tensor]  # cosines and sines
+
+
+@dataclass
+class Shares:
+    """How the current pass's video tokens are divided among the ranks."""
+
+    group: dist.ProcessGroup
+    sizes: list[int] = field(default_factory=list)
+
+    @property
+    def ranks(self) -> int:
+        return self.group.size()
+
+    @property
+    def own(self) -> int:
+        return self.sizes[self.group.rank()]
+
+    def divide(self, tokens: int) -> None:
+        """Divide the tokens evenly. Raises InvalidRequestError when there are fewer tokens than ranks."""
+        if tokens < self.ranks:
+            raise InvalidRequestError(f"{tokens} tokens are too few for {self.ranks} ranks to share; ask for a larger or a longer video")
+        each, over = divmod(tokens, self.ranks)
+        self.sizes = [each + (rank < over) for rank in range(self.ranks)]
+
+    def of(self, whole: Tensor, *, dim: int) -> Tensor:
+        """Return this rank's share of a tensor."""
+        return whole.split(self.sizes, dim=dim)[self.group.rank()]
+
+    def heads_of(self, whole: Float[Tensor, "B T H D"]) -> Float[Tensor, "B T h D"]:
+        return whole.chunk(self.ranks, dim=2)[self.group.rank()]
+
+    def by_heads(self, x: Float[Tensor, "B s H D"]) -> Float[Tensor, "B S h D"]:
+        """Exchange this rank's tokens with all heads for all tokens with this rank's heads."""
+        parts = rearrange(x, "b s (n h) d -> (n s) b h d", n=self.ranks)
+        return rearrange(self._exchange(parts, sent=[self.own] * self.ranks, received=self.sizes), "s b h d -> b s h d")
+
+    def by_tokens(self, x: Float[Tensor, "B S h D"]) -> Float[Tensor, "B s H D"]:
+        """Exchange all tokens with this rank's heads for this rank's tokens with all heads."""
+        parts = self._exchange(rearrange(x, "b s h d -> s b h d"), sent=self.sizes, received=[self.own] * self.ranks)
+        return rearrange(parts, "(n s) b h d -> b s (n h) d", n=self.ranks)
+
+    def all_heads(self, x: Float[Tensor, "B T h D"]) -> Float[Tensor, "B T H D"]:
+        parts = self._to_all(rearrange(x, "b t h d -> h b t d"), sizes=[x.shape[2]] * self.ranks)
+        return rearrange(parts, "h b t d -> b t h d")
+
+    def all_tokens(self, x: Float[Tensor, "B s C"]) -> Float[Tensor, "B S C"]:
+        return rearrange(self._to_all(rearrange(x, "b s c -> s b c"), sizes=self.sizes), "s b c -> b s c")
+
+    def _to_all(self, own: Tensor, *, sizes: list[int]) -> Tensor:
+        """Concatenate every rank's share. Unlike `all_gather` it supports shares of different sizes."""
+        parts = repeat(own, "r ... -> (n r) ...", n=self.ranks)
+        return self._exchange(parts, sent=[own.shape[0]] * self.ranks, received=sizes)
+
+    def _exchange(self, parts: Tensor, *, sent: list[int], received: list[int]) -> Tensor:
+        out = parts.new_empty(sum(received), *parts.shape[1:])
+        dist.all_to_all_single(out, parts.contiguous(), received, sent, group=self.group)
+        return out
+
+
+def check_heads(heads: int, *, ranks: int) -> None:
+    """Raise ConfigError when attention heads cannot be divided among so many ranks."""
+    if heads % ranks:
+        possible = [str(each) for each in range(1, heads + 1) if heads % each == 0]
+        raise ConfigError(f"{heads} attention heads cannot be shared by {ranks} ranks; take {', '.join(possible)}")

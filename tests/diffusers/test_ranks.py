@@ -1,0 +1,64 @@
+"""Ranks on gloo that divide the tokens or the guidance of a model draw what one process draws."""
+
+from contextlib import closing
+
+import pytest
+
+from aiprod_components.errors import ConfigError
+from aiprod_components.stages import make_stage
+from aiprod_components.stages.rank_group import Ranks
+from tests.diffusers.apart import CPU
+from tests.diffusers.asking import Served
+from tests.diffusers.drafts import distance, draft_of, drawn
+from tests.diffusers.models import MODELS, VARIANTS
+from tests.ltx2.rank_processes import RankProcess
+
+ROUNDING = 1e-4  # of float32: products of fewer rows sum in another order, and the steps amplify it
+WITHOUT_PASSES = ("z-image", "z-image-turbo", "flux-dev", "flux-schnell", "flux-2-dev", "flux-2-klein")
+CASES = [
+    *((name, "sequence") for name in MODELS | VARIANTS if name.startswith(("wan", "skyreels"))),
+    *((name, "guidance") for name in MODELS | VARIANTS if name not in WITHOUT_PASSES),
+]
+QUICK = (("wan-2.2-5b", "sequence"), ("wan-2.2-a14b", "guidance"))
+
+
+def on_ranks(family, count=2):
+    return closing(make_stage("denoiser", family, device=CPU, ranks=Ranks(count, RankProcess, timeout=60.0)))
+
+
+@pytest.mark.parametrize(("name", "parallel"), [pytest.param(*case, marks=() if case in QUICK else pytest.mark.slow) for case in CASES])
+def test_two_ranks_draw_what_one_process_draws(name, parallel, folder_of):
+    served = Served(folder_of(name), parallel=parallel)
+    odd = 3 * served.family.grid.space  # 27 tokens
+    shape = {"size": f"{odd}x{odd}", "num_frames": 9} if parallel == "sequence" else {}
+    with on_ranks(served.family) as shared:
+        for call in (draft_of(served, steps=3, guidance_scale=4, **shape), draft_of(served, steps=2, guidance_scale=1)):
+            assert distance(drawn(shared, call), drawn(served.stages["denoiser"], call)) < ROUNDING
+
+
+def test_with_guidance_each_rank_computes_one_pass(folder_of):
+    served, passes = Served(folder_of("wan-2.1"), parallel="guidance"), []
+    with on_ranks(served.family) as shared:
+        shared._transformers.modules["transformer"].register_forward_hook(lambda *_: passes.append(1))
+        drawn(shared, draft_of(served, steps=5))
+    assert len(passes) == 2 + 4
+
+
+@pytest.mark.parametrize(
+    ("name", "args", "said"),
+    [
+        ("flux-dev", {}, "ranks can divide neither the tokens nor the guidance of FLUX.1 dev"),
+        ("qwen-image", {"parallel": "sequence"}, "parallel: sequence is for Wan and SkyReels"),
+        ("wan-2.1", {"cache": 0.1}, "cache and ranks do not go together"),
+    ],
+)
+def test_what_a_model_cannot_do_is_refused_at_start(name, args, said, folder_of):
+    with pytest.raises(ConfigError, match=said):
+        on_ranks(Served(folder_of(name), **args).family)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("parallel", "said"), [("guidance", "there are 3; take 2"), ("sequence", "heads cannot be shared by 3 ranks")])
+def test_three_ranks_are_refused(parallel, said, folder_of):
+    with pytest.raises(ConfigError, match=said):
+        on_ranks(Served(folder_of("wan-2.1"), parallel=parallel).family, 3)
