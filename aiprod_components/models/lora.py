@@ -11,7 +11,9 @@ from torch import Tensor, nn
 
 from aiprod_components.errors import CheckpointError
 from aiprod_components.models.lora_headers import Alphas, Layout, Naming, layout_of, open_lora, read_alphas, shapes_in
-from aiprod_components.models.weight_changes import Bias, Change, Decomposed, Difference, Kronecker, LowRank
+from aiprod_components.models.weight_changes import Bias, Change, Decomposed, Difference, Kronecker, KroneckerRows, LowRank
+
+BY_OUTPUT = ("up", "diff", "bias", "magnitude")  # the roles whose tensors have a row for each output of their layer
 
 
 @dataclass(frozen=True, eq=False)
@@ -34,7 +36,7 @@ def lora_of(layout: Layout, tensor: Callable[[str], Tensor], alphas: Alphas, pat
     changes: list[tuple[str, Change]] = []
     for name, layer in layout.layers.items():
         parts = {role: _checked(tensor(key), key, path) for role, key in layer.keys.items()}
-        changes += [(name, change) for change in _changes(parts, partial(alphas.strength, layer.name, name))]
+        changes += [(name, change) for change in _changes(parts, partial(alphas.strength, layer.name, name), layer.rows)]
     factors = {name: change for name, change in changes if isinstance(change, LowRank)}
     return Lora(path.stem, factors, tuple((name, change) for name, change in changes if not isinstance(change, LowRank)))
 
@@ -47,9 +49,13 @@ def _checked(tensor: Tensor, key: str, path: Path) -> Tensor:
     return own
 
 
-def _changes(parts: Mapping[str, Tensor], strength: Callable[..., float]) -> Iterator[Change]:
+def _changes(parts: Mapping[str, Tensor], strength: Callable[..., float], rows: slice | None) -> Iterator[Change]:
+    if rows is not None:
+        parts = {role: tensor[rows] if role in BY_OUTPUT else tensor for role, tensor in parts.items()}
     if set(parts) != {"bias"}:
         change, lengths = _weight_change(parts, strength), parts.get("magnitude")
+        if rows is not None and isinstance(change, Kronecker):
+            change = KroneckerRows(change, rows)
         yield change if lengths is None else Decomposed(change, lengths.float().reshape(len(lengths), -1))
     if "bias" in parts:
         yield Bias(parts["bias"])

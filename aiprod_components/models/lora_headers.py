@@ -47,6 +47,7 @@ class Layer:
     name: str
     shape: Shape
     keys: Mapping[str, str]
+    rows: slice | None = None  # of the file's layer, where that is several of the network's joined
 
 
 @dataclass(frozen=True)

@@ -77,6 +77,23 @@ class Difference:
 
 
 @dataclass(frozen=True)
+class KroneckerRows:
+    """Some rows of a Kronecker product, which need not be such a product themselves."""
+
+    whole: Kronecker
+    rows: slice
+
+    def placed(self, layer: nn.Module, place: Place) -> "KroneckerRows":
+        return KroneckerRows(self.whole.placed(layer, place), self.rows)
+
+    def delta(self) -> Float[Tensor, "o i"]:
+        return self.whole.delta()[self.rows]
+
+    def apply(self, layer: nn.Module, x: Tensor, made: Tensor) -> Tensor:
+        return self.whole.apply(layer, x, made)[..., self.rows]
+
+
+@dataclass(frozen=True)
 class Bias:
     """A vector that is added to a bias."""
 
@@ -96,7 +113,7 @@ class Decomposed:
     `lengths` is outputs x 1 or 1 x inputs. Once placed it holds the factors that lead to them.
     """
 
-    inner: LowRank | Kronecker | Difference
+    inner: LowRank | Kronecker | KroneckerRows | Difference
     lengths: Float[Tensor, "o i"]
 
     def placed(self, layer: nn.Module, place: Place) -> "Decomposed":
@@ -115,7 +132,7 @@ class Decomposed:
         return ((gains - 1) * product + gains * self.inner.apply(layer, x, made)).to(made.dtype)
 
 
-Change = LowRank | Kronecker | Difference | Bias | Decomposed
+Change = LowRank | Kronecker | KroneckerRows | Difference | Bias | Decomposed
 PRODUCTS: dict[int, Callable[..., Tensor]] = {2: F.linear, 4: F.conv2d, 5: F.conv3d}  # by the dimensions of a weight
 
 

@@ -4,16 +4,18 @@ import copy
 import json
 import os
 import shutil
+from functools import partial
 from pathlib import Path
 
 import pytest
 import torch
+from diffusers import FluxPipeline, FluxTransformer2DModel
 from diffusers.loaders.single_file_utils import convert_wan_transformer_to_diffusers
 from peft import LoKrConfig, LoraConfig, inject_adapter_in_model
 from safetensors.torch import save_file
 
 from aiprod_components.architectures import make_family
-from aiprod_components.architectures.diffusers.loras import wan_name
+from aiprod_components.architectures.diffusers.loras import FLUX_LOADER, LoraReader, wan_name
 from aiprod_components.calls import LoraUse
 from aiprod_components.errors import InvalidRequestError, WeightsChangedError
 from aiprod_components.families.lora_names import noise_in_name, steps_in_name
@@ -114,6 +116,58 @@ def test_dora_may_give_lengths_to_the_columns_as_lycoris_does(wan):
     weight.copy_((weight + UP @ DOWN) / (weight + UP @ DOWN).norm(dim=0, keepdim=True) * lengths)
     tensors = {f"{LAYER}.lora_down.weight": DOWN, f"{LAYER}.lora_up.weight": UP, f"{LAYER}.dora_scale": lengths}
     torch.testing.assert_close(answer_with(wan, tensors), answer(changed), rtol=1e-4, atol=1e-4)
+
+
+def test_kohya_s_names_for_flux_are_read_as_diffusers_converts_them(tmp_path):
+    """At the published width, the only one that diffusers converts."""
+    with torch.device("meta"):
+        weights = FluxTransformer2DModel(num_layers=1, num_single_layers=1, guidance_embeds=True).state_dict()
+    known = {key.removesuffix(".weight"): tuple(weight.shape) for key, weight in weights.items() if key.endswith(".weight")}
+    block = {"attn_qkv": (3, 1), "attn_proj": (1, 1), "mlp_0": (4, 1), "mlp_2": (1, 4), "mod_lin": (6, 1)}
+    widths = {f"double_blocks_0_{side}_{name}": shape for side in ("img", "txt") for name, shape in block.items()}
+    widths |= {"single_blocks_0_linear1": (7, 1), "single_blocks_0_linear2": (1, 5), "single_blocks_0_modulation_lin": (3, 1)}
+    shapes = {name: (3072 * outputs, 3072 * inputs) for name, (outputs, inputs) in widths.items()}
+    for name, inputs in (("time", 256), ("guidance", 256), ("vector", 768)):
+        shapes |= {f"{name}_in_in_layer": (3072, inputs), f"{name}_in_out_layer": (3072, 3072)}
+    tensors, generator = {}, torch.Generator().manual_seed(0)
+    for name, (outputs, inputs) in (shapes | {"img_in": (3072, 64), "txt_in": (3072, 4096), "final_layer_linear": (64, 3072)}).items():
+        tensors[f"lora_unet_{name}.lora_down.weight"] = torch.randn(1, inputs, generator=generator)
+        tensors[f"lora_unet_{name}.lora_up.weight"] = torch.randn(outputs, 1, generator=generator)
+    save_file(tensors, file := tmp_path / "x.safetensors")
+    reader = LoraReader(known, FLUX_LOADER)
+    made = {(name, factor): getattr(pair, factor) for name, pair in reader.load(file).factors.items() for factor in ("down", "up")}
+    expected = {key.removeprefix("transformer."): tensor for key, tensor in FluxPipeline.lora_state_dict(tensors).items()}
+    assert all(layer.name.startswith("lora_unet_") for layer in reader.layout(file).layers.values()) and len(made) == len(expected)
+    assert all(torch.equal(tensor, expected[f"{name}.lora_{'AB'[factor == 'up']}.weight"]) for (name, factor), tensor in made.items())
+
+
+@pytest.mark.parametrize("form", ["LoKr", "DoRA", "both"])
+def test_lokr_and_dora_of_a_layer_that_diffusers_splits_change_its_joined_weight(form, folder_of, tmp_path):
+    flux = make_family("flux", weights=str(folder_of("flux-dev")), loras=str(tmp_path), precision="float32")
+    transformer, draw = flux.load("transformer"), partial(torch.randn, generator=torch.Generator().manual_seed(0))
+    layers = [transformer.single_transformer_blocks[0].get_submodule(name) for name in ("attn.to_q", "attn.to_k", "attn.to_v", "proj_mlp")]
+    if form == "DoRA":
+        parts = {"lora_up.weight": draw(224, 2), "lora_down.weight": draw(2, 32), "alpha": torch.tensor(1.0)}
+        change = parts["lora_up.weight"] @ parts["lora_down.weight"] / 2
+    else:  # no layer begins where a block of the product does
+        parts = {"lokr_w1": draw(4, 4), "lokr_w2": draw(56, 8)}
+        change = torch.kron(parts["lokr_w1"], parts["lokr_w2"])
+    weight, x = torch.cat([layer.weight for layer in layers]) + change, draw(1, 3, 32)
+    if form != "LoKr":
+        parts["dora_scale"] = 1 + draw(224, 1).abs()
+        weight = weight / weight.norm(dim=1, keepdim=True) * parts["dora_scale"]
+    save_file({f"lora_unet_single_blocks_0_linear1.{role}": tensor for role, tensor in parts.items()}, tmp_path / "x.safetensors")
+    with StageLoras(flux, LoraFuser(transformer)).beside([[LoraUse("x", 1.0)]]):
+        made = torch.cat([layer(x) for layer in layers], dim=-1)
+    torch.testing.assert_close(made, x @ weight.T + torch.cat([layer.bias for layer in layers]), rtol=1e-4, atol=1e-4)
+    assert flux.lora("x").skipped == ()
+
+
+def test_lengths_of_columns_that_span_several_layers_are_skipped_and_said(folder_of, tmp_path):
+    layer = "lora_unet_double_blocks_0_img_attn_qkv"
+    parts = {"lora_up.weight": torch.ones(96, 2), "lora_down.weight": torch.ones(2, 32), "dora_scale": torch.ones(1, 32)}
+    save_file({f"{layer}.{role}": tensor for role, tensor in parts.items()}, tmp_path / "x.safetensors")
+    assert make_family("flux", weights=str(folder_of("flux-dev")), loras=str(tmp_path)).lora("x").skipped == (f"{layer}.dora_scale",)
 
 
 def test_differences_are_added_to_norms_biases_and_tables(wan):

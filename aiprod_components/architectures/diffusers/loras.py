@@ -1,6 +1,6 @@
-"""Read LoRAs of diffusers' models layer by layer: in diffusers' names, in Wan's own, and in either with underscores for dots.
+"""Read LoRAs of diffusers' models layer by layer: in diffusers' names, in Wan's and FLUX.1's own, and in each with underscores for dots.
 
-Files in other names, whose layers may have to be split, are translated by diffusers' loader for the model. Importing that takes seconds.
+Files in other names are translated by diffusers' loader for the model. Importing that takes seconds.
 """
 
 import re
@@ -9,6 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
 from importlib import import_module
+from itertools import accumulate
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -16,6 +17,7 @@ from aiprod_components.errors import CheckpointError
 from aiprod_components.models.lora_headers import (
     KEY,
     ROLES,
+    Layer,
     Layout,
     Shapes,
     layout_of,
@@ -61,11 +63,41 @@ WAN_NAMES = {
     r"proj_in": "before_proj",
     r"proj_out": "after_proj",
 }
+FLUX_LOADER = "FluxLoraLoaderMixin"
+# The same for FLUX.1. Layers that get one name are one there, whose rows are theirs in the order of `JOINED`.
+FLUX_NAMES = {
+    r"^(single_.*)\.(attn\.to_[qkv]|proj_mlp)$": r"\1.linear1",
+    r"^(single_.*)\.proj_out$": r"\1.linear2",
+    r"^(single_.*)\.norm\.linear$": r"\1.modulation.lin",
+    r"^single_transformer": "single",
+    r"^transformer": "double",
+    r"attn\.to_[qkv]": "img_attn.qkv",
+    r"attn\.add_[qkv]_proj": "txt_attn.qkv",
+    r"attn\.to_out\.0": "img_attn.proj",
+    r"attn\.to_add_out": "txt_attn.proj",
+    r"ff\.net\.(\d)(\.proj)?": r"img_mlp.\1",
+    r"ff_context\.net\.(\d)(\.proj)?": r"txt_mlp.\1",
+    r"norm1\.linear": "img_mod.lin",
+    r"norm1_context\.linear": "txt_mod.lin",
+    r"^time_text_embed\.timestep_embedder": "time_in",
+    r"^time_text_embed\.text_embedder": "vector_in",
+    r"^time_text_embed\.guidance_embedder": "guidance_in",
+    r"linear_1$": "in_layer",
+    r"linear_2$": "out_layer",
+    r"^x_embedder": "img_in",
+    r"^context_embedder": "txt_in",
+    r"^proj_out": "final_layer.linear",
+}
+JOINED = (r"_q(_proj)?$", r"_k(_proj)?$", r"_v(_proj)?$", "")
 
 
 def wan_name(name: str) -> str:
     """Return Wan's own name of one of diffusers' layers."""
-    for ours, theirs in WAN_NAMES.items():
+    return _own_name(name, WAN_NAMES)
+
+
+def _own_name(name: str, names: Mapping[str, str]) -> str:
+    for ours, theirs in names.items():
         name = re.sub(ours, theirs, name)
     return name
 
@@ -87,11 +119,11 @@ class LoraReader:
         return replace(layout, skipped=(*layout.skipped, *dropped))
 
     def load(self, file: Path) -> "Lora":
-        from aiprod_components.models.lora import lora_of, read_lora
+        from aiprod_components.models.lora import lora_of
 
-        if self._direct(file) is not None:
-            return read_lora(file, self._name)
         with open_lora(file, framework="pt") as stored:
+            if (direct := self._direct(file)) is not None:
+                return lora_of(direct, stored.get_tensor, read_alphas(stored, file), file)
             layout, tensors = self._converted(file, {key: stored.get_tensor(key) for key in shapes_in(stored)})
             alphas = read_alphas(stored, file)
         # The loaders fold in the alphas that are tensors, and know of no others.
@@ -102,9 +134,35 @@ class LoraReader:
         if self.loader in (None, *WAN_LOADERS):
             return read_layout(file, self._name)
         with suppress(CheckpointError):
-            layout = read_layout(file, self._name)
+            layout = self._split(read_layout(file, self._name), file)
             return layout if layout.layers.keys() <= self.known.keys() else None
         return None
+
+    def _split(self, layout: Layout, file: Path) -> Layout:
+        """Give each of FLUX.1's layers its rows of the one that it is a part of in the model's own names."""
+        with open_lora(file) as stored:
+            shapes = shapes_in(stored)
+        layers, skipped = dict[str, Layer](), [*layout.skipped]
+        for name, layer in layout.layers.items():
+            parts = self._flux_layers.get(_flat(name), [name])
+            ends = [*accumulate(self.known.get(part, (0,))[0] for part in parts)]
+            if len(parts) == 1 or ends[-1] != layer.shape[0]:  # the latter is refused by its shape
+                layers[parts[0]] = layer
+                continue
+            keys = dict(layer.keys)
+            if "magnitude" in keys and shapes[keys["magnitude"]][0] == 1:  # lengths of columns, which span all the parts
+                skipped.append(keys.pop("magnitude"))
+            for part, begin, end in zip(parts, (0, *ends), ends, strict=False):
+                layers[part] = Layer(layer.name, (end - begin, *layer.shape[1:]), keys, slice(begin, end))
+        return Layout(layers, tuple(skipped))
+
+    @cached_property
+    def _flux_layers(self) -> Mapping[str, list[str]]:
+        found = dict[str, list[str]]()
+        for name in dict.fromkeys(name for end in JOINED for name in self.known if self.loader == FLUX_LOADER and re.search(end, name)):
+            if (own := _own_name(name, FLUX_NAMES)) != name:
+                found.setdefault(_flat(own), []).append(name)
+        return found
 
     def _name(self, layers: Shapes) -> Mapping[str, str | None]:
         skippable = re.compile(f"{TEXT}|{OF_SOME_WANS}" if self.loader in WAN_LOADERS else TEXT)
