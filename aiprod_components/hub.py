@@ -5,6 +5,7 @@ The library's token, mirror (HF_ENDPOINT) and offline mode apply. Only operators
 
 import errno
 import glob
+import json
 import os
 import re
 import shutil
@@ -15,6 +16,7 @@ from difflib import get_close_matches
 from fnmatch import fnmatch
 from functools import cached_property
 from pathlib import Path, PurePosixPath
+from uuid import uuid4
 
 from aiprod_components.catalogue import CATALOGUE
 from aiprod_components.errors import CheckpointError
@@ -22,6 +24,7 @@ from aiprod_components.errors import CheckpointError
 NAME = re.compile(r"(?P<repository>\w[\w.-]*/\w[\w.-]*)(/(?P<path>[^@]*))?(@(?P<revision>[\w./-]+))?", re.ASCII)
 COMMIT = re.compile(r"[0-9a-f]{40}")
 ROOM = "free some with `hf cache rm`, or set HF_HOME to a folder on a larger disk"
+WEIGHTS = ".safetensors"
 # What `transformers` reads of a model: weights without the same in other formats, and the configs of its parts.
 MODEL_FILES = ("*.json", "*.safetensors", "*.model", "*.txt", "*.jinja")
 
@@ -118,18 +121,73 @@ def pinned(text: str) -> str:
     return str(find_name(text) or text)
 
 
-def fetch_folder(text: str, patterns: Collection[str] = MODEL_FILES) -> Path:
-    """Return a folder that is here, or fetch the files of one on the hub, without those in its subfolders. Of a file, with its config."""
-    if (name := find_name(text)) is None:
-        return Path(text)
+def fetch_folder(text: str) -> Path:
+    """Return a folder that is here, or fetch the files of a model on the hub, without those in its subfolders."""
+    return Path(text) if (name := find_name(text)) is None else fetch_model(name)
+
+
+def fetch_model(name: HubName, *, with_weights: bool = True) -> Path:
+    """Fetch a model of `transformers`, or only its configs and its tokenizer. Returns its folder."""
+    folder, files = _list_files(name, MODEL_FILES)
+    return folder.fetch([file for file in files if with_weights or not file.endswith(WEIGHTS)])
+
+
+def fetch_headers(name: HubName) -> tuple[Path, dict[Path, HubName]]:
+    """Return a folder in which the LoRAs of a name can be described, and the name of each of their files there.
+
+    Unless all are here already, those files hold headers alone. Whoever computes with one fetches it by its name.
+    """
+    from huggingface_hub import cached_assets_path, constants
+
+    source, files = _list_files(name, (f"*{WEIGHTS}", "*.json"))
+    configs = [file for file in files if not file.endswith(WEIGHTS)]
+    named = {file: replace(source, path=str(PurePosixPath(source.path, file))) for file in files if file not in configs}
+    folder = source.fetch(configs)
+    if not all(each.place.is_file() for each in named.values()):
+        with _errors(name.repository):
+            assets = cached_assets_path("aiprod", name.repository, name.commit, assets_dir=constants.HF_ASSETS_CACHE)
+            (folder := assets / source.path).mkdir(parents=True, exist_ok=True)
+            for file in (file for file in files if not (folder / file).is_file()):
+                if file in named:
+                    _write_header(named[file], folder / file)
+                else:
+                    _write_whole(folder / file, (source.place / file).read_bytes())
+    return folder, {folder / file: each for file, each in named.items()}
+
+
+def _list_files(name: HubName, patterns: Collection[str]) -> tuple[HubName, list[str]]:
+    """Return a folder with its files that match, or the folder of a file with that file and its config."""
     if "" in name.sizes:
         folder, file = replace(name, path=name.path.rpartition("/")[0]), PurePosixPath(name.path)
-        return folder.fetch([each for each in (file.name, f"{file.stem}.json", "adapter_config.json") if each in folder.sizes])
-    if not (files := [file for file in name.sizes if "/" not in file and any(fnmatch(file, pattern) for pattern in patterns)]):
-        folders = sorted({file.rpartition("/")[0] for file in name.sizes if file.endswith(".safetensors")})
+        return folder, [each for each in dict.fromkeys((file.name, f"{file.stem}.json", "adapter_config.json")) if each in folder.sizes]
+    files = [file for file in name.sizes if "/" not in file and any(fnmatch(file, pattern) for pattern in patterns)]
+    if not files:
+        folders = sorted({file.rpartition("/")[0] for file in name.sizes if file.endswith(WEIGHTS)})
         way_out = f"name one of its folders, such as {PurePosixPath(name.repository, name.path, folders[0])}" if folders else "name another"
-        raise CheckpointError(f"{text} has no {' or '.join(patterns)}; {way_out}")
-    return name.fetch(files)
+        raise CheckpointError(f"{PurePosixPath(name.repository, name.path)} has no {' or '.join(patterns)}; {way_out}")
+    return name, files
+
+
+def _write_header(name: HubName, file: Path) -> None:
+    """Write a safetensors file with the header of one on the hub. Its tensors are a hole, which takes no room on the disk."""
+    from huggingface_hub import errors, parse_safetensors_file_metadata
+
+    try:
+        found = parse_safetensors_file_metadata(name.repository, name.path, revision=name.commit)
+    except errors.SafetensorsParsingError:  # it is listed as damaged, and the others are served
+        return _write_whole(file, b"")
+    tensors = {key: {"dtype": each.dtype, "shape": each.shape, "data_offsets": each.data_offsets} for key, each in found.tensors.items()}
+    header = json.dumps({"__metadata__": found.metadata, **tensors}).encode()
+    hole = max((each.data_offsets[1] for each in found.tensors.values()), default=0)
+    return _write_whole(file, len(header).to_bytes(8, "little") + header, hole=hole)
+
+
+def _write_whole(file: Path, begin: bytes, *, hole: int = 0) -> None:
+    """Write a file so that the other processes of this node see all of it, or none."""
+    partial = file.with_name(f".{uuid4().hex}")
+    partial.write_bytes(begin)
+    os.truncate(partial, len(begin) + hole)
+    partial.replace(file)
 
 
 def _check_room(name: HubName, needed: int) -> None:

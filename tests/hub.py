@@ -17,7 +17,7 @@ TOKEN = "hf_accepted"
 
 
 class Hub(ThreadingHTTPServer):
-    """`commits`: by repository its folders, of which the last is `main`. `sent` are the files that were fetched.
+    """`commits`: by repository its folders, of which the last is `main`. `sent` are the files that were fetched whole.
 
     Files of `gated` repositories need the token. The connection breaks at the begin of each file whose name is in `broken`.
     """
@@ -50,6 +50,8 @@ class Handler(BaseHTTPRequestHandler):
             return self._answer(401, b"", {"X-Error-Code": "GatedRepo"})
         if (file := files.get(route["file"])) is None:
             return self._answer(404, b"", {"X-Error-Code": "EntryNotFound"})
+        if asked := re.fullmatch(r"bytes=(\d+)-(\d+)", self.headers["Range"] or ""):
+            return self._answer(206, file.read_bytes()[int(asked[1]) : int(asked[2]) + 1], {})
         hub.sent += [route["file"]] * (self.command == "GET")
         return self._answer(
             200, file.read_bytes(), {"X-Repo-Commit": commit, "ETag": f'"{_oid(file)}"'}, is_cut=route["file"] in hub.broken
@@ -81,6 +83,7 @@ def running_hub(cache, monkeypatch):
         monkeypatch.setattr(constants, "HUGGINGFACE_CO_URL_TEMPLATE", hub.url + "/{repo_id}/resolve/{revision}/{filename}")
         monkeypatch.setattr(hf_api.api, "endpoint", hub.url)
         monkeypatch.setattr(constants, "HF_HUB_CACHE", str(cache))
+        monkeypatch.setattr(constants, "HF_ASSETS_CACHE", str(cache / "assets"))
         monkeypatch.setattr(constants, "HF_HUB_OFFLINE", False)
         monkeypatch.setenv("HF_TOKEN", "hf_other")
         Thread(target=hub.serve_forever, kwargs={"poll_interval": 0.01}, daemon=True).start()

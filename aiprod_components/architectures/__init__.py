@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from difflib import get_close_matches
 from importlib import import_module
+from pathlib import Path
 from typing import Any
 
 from aiprod_components.architectures.hf.family import check_packages as check_packages
@@ -17,8 +18,8 @@ from aiprod_components.architectures.hf.hub_folder import INDEX, open_folder, ti
 from aiprod_components.catalogue import CATALOGUE
 from aiprod_components.errors import ConfigError, UnknownModelError
 from aiprod_components.families.architecture import EXTRAS, Architecture
-from aiprod_components.families.base import REFINING, Family
-from aiprod_components.hub import fetch_folder, pinned
+from aiprod_components.families.base import HELPERS, REFINING, Family
+from aiprod_components.hub import fetch_headers, fetch_model, find_name, pinned
 
 FOLDERS = ("remote", "aiprod", "ltx2", "diffusers")  # the first that claims a family serves it
 ARCHITECTURES: dict[str, Architecture[Family]] = {name: import_module(f"{__name__}.{name}").ARCHITECTURE for name in FOLDERS}
@@ -43,13 +44,23 @@ def make_family(name: str, **args: Any) -> Family:
         raise ConfigError(f"model {way_out}")
     if "reward" in given and "reward" not in architecture.stages:
         raise ConfigError(f"reward chooses between drafts, and {name} makes none; leave it out")
-    loras = fetch_folder(given["loras"], ("*.safetensors", "*.json")) if "loras" in given else None
-    folders = {key: fetch_folder(given[key]) for key in ("prompt_enhancer", "depth_estimator", "pose_estimator", "reward") if key in given}
-    family = replace(family, lora_folder=loras, watermark=given.get("watermark"), **folders)
+    family = _with_helpers(replace(family, watermark=given.get("watermark")), given)
     missing = family.missing_for(REFINING)
     warnings = [family.warning, f"pipelines that refine are off: they need {missing}" if missing else None]
     warnings += [_replaced_loras(family), _large_cache(given.get("cache", 0.0))]
     return replace(family, warning="; ".join(filter(None, warnings)) or None)
+
+
+def _with_helpers(family: Family, given: Mapping[str, Any]) -> Family:
+    """Add the folders of LoRAs and helper models. Of those on the hub only configs and headers are fetched."""
+    folders, named = dict[str, Path](), dict(family.named)
+    for arg in (arg for arg in ("loras", *HELPERS) if arg in given):
+        if (name := find_name(given[arg])) is None:
+            folders[arg] = Path(given[arg])
+            continue
+        folders[arg], files = fetch_headers(name) if arg == "loras" else (fetch_model(name, with_weights=False), {})
+        named |= {folders[arg]: name, **files}
+    return replace(family, named=named, lora_folder=folders.pop("loras", None), **folders)
 
 
 def pin_names(name: str, args: Mapping[str, Any]) -> dict[str, Any]:

@@ -14,10 +14,11 @@ from aiprod_components.diffusion.schedulers import TokenShift
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.architecture import Architecture
 from aiprod_components.families.components import Description
-from aiprod_components.families.fingerprint import files_below
+from aiprod_components.families.fingerprint import files_below, sample_of_file
 from aiprod_components.families.loras import COMPONENTS, LoraFile, Shapes, by_control, describe_lora, stamp_of
 from aiprod_components.families.options import IN_FLOAT8, Options
 from aiprod_components.families.trained_loras import published, version_named
+from aiprod_components.hub import HubName, fetch_model
 from aiprod_components.models.lora_headers import Layout, read_layout
 from aiprod_components.models.token_counts import count_tokens
 from aiprod_components.values import LatentGrid, VideoShape
@@ -132,6 +133,8 @@ class SamplingDefaults:
 # The stages that only some pipelines use. A family can be served without their weights.
 REFINING = ("upsampler", "refiner")
 FLOW = "optical_flow"
+# The args that name a helper model -> the stage that computes with it.
+HELPERS = {"prompt_enhancer": "prompt_enhancer", "depth_estimator": "vae_encoder", "pose_estimator": "vae_encoder", "reward": "reward"}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -166,6 +169,8 @@ class Family:
     is_distilled: bool = False  # whether the denoiser samples in a few predefined steps without a LoRA
     warning: str | None = None  # what the operator should know at start
     replaced: Mapping[str, Path] = field(default_factory=dict[str, Path])  # network -> its folder, where that is not `weights`
+    # The folders and files above that come from the hub. Only the nodes whose stages compute with them fetch their tensors.
+    named: Mapping[Path, HubName] = field(default_factory=dict[Path, HubName])
 
     @property
     def absent_fields(self) -> Mapping[str, str]:
@@ -193,6 +198,21 @@ class Family:
 
     def pull(self) -> None:
         """Fetch all weights that stages would fetch when they start. Raises CheckpointError."""
+        for stage in self.architecture.stages:
+            self.pull_helpers(stage)
+
+    def pull_helpers(self, stage: str) -> None:
+        """Fetch the helper models and the LoRAs that a stage computes with. Raises CheckpointError."""
+        for arg, user in HELPERS.items():
+            if user == stage and (name := self.named.get(getattr(self, arg))):
+                fetch_model(name)
+        for file in self.lora_files.values() if self.named and stage.startswith(COMPONENTS) else ():
+            if name := self.named.get(file):
+                name.fetch([""])
+
+    def hub_of(self, network: str) -> HubName | None:
+        """Return the name of the folder on the hub from which a network is fetched when it is loaded, or None."""
+        return self.named.get(self.replaced[network]) if network in self.replaced else None
 
     def quantized_bytes(self, name: str) -> int | None:
         """Return the size of a network that stays quantized in memory, or None."""
@@ -248,10 +268,12 @@ class Family:
             )
         return self.prompt_enhancer
 
-    def estimator_files(self) -> list[tuple[str, Path]]:
-        """Return the files of the models that estimate a video's depth, poses and quality."""
-        folders = {"depth_estimator": self.depth_estimator, "pose_estimator": self.pose_estimator, "reward": self.reward}
-        return [file for name, folder in folders.items() for file in files_below(name, folder, "")]
+    def hash_helpers(self) -> dict[str, str]:
+        """Hash the files of the helper models by samples. One on the hub counts by its commit, whatever this node has of it."""
+        folders: dict[str, Path] = {arg: folder for arg in HELPERS if (folder := getattr(self, arg)) is not None}
+        files = [file for arg, folder in folders.items() if folder not in self.named for file in files_below(arg, folder, "")]
+        named = {arg: str(self.named[folder]) for arg, folder in folders.items() if folder in self.named}
+        return named | {name: sample_of_file(file) for name, file in files}
 
     def depth_model(self) -> Path:
         """Return the folder of the depth estimation model. Raises InvalidRequestError when the family has none."""
@@ -269,7 +291,13 @@ class Family:
         if "loras" in self.absent_fields:
             return {}
         folders = [*([] if self.weights is None else [self.weights / "loras"]), *([] if self.lora_folder is None else [self.lora_folder])]
-        return {file.stem: file for folder in folders for file in sorted(folder.glob("*.safetensors"))}
+        files = (file for folder in folders for file in sorted(folder.glob("*.safetensors")))
+        return {file.stem: file for file in files if file in self.named or file.parent not in self.named}  # the cache may hold others
+
+    @property
+    def lora_family(self) -> str:
+        """The family that the header of a LoRA names when it was trained on this model."""
+        return self.name
 
     @property
     def loras(self) -> dict[str, LoraFile]:
@@ -292,7 +320,8 @@ class Family:
         stamp = stamp_of(file)
         if (known := self._described.get(file)) is None or known[0] != stamp:
             weights = {name: self.changeable_shapes(name) for name in COMPONENTS}
-            known = self._described[file] = stamp, describe_lora(file, family=self.name, weights=weights, read_layout=self.read_lora)
+            lora = describe_lora(file, family=self.lora_family, weights=weights, read_layout=self.read_lora)
+            known = self._described[file] = stamp, replace(lora, origin=self.named.get(file))
         return known[1]
 
     @cached_property

@@ -17,6 +17,7 @@ from aiprod_components.families.cameras import MOVES, move_in_name, searchable, 
 from aiprod_components.families.fingerprint import sample_of_file
 from aiprod_components.families.lora_names import noise_in_name, steps_in_name
 from aiprod_components.families.ranges import FlowShift, NoiseLevel, Scale
+from aiprod_components.hub import HubName
 from aiprod_components.media.controls import KNOWN
 from aiprod_components.models.lora_headers import Layout, Shapes, misfit, names_beside, read_beside, read_metadata
 
@@ -65,6 +66,11 @@ class LoraFile:
     skipped: tuple[str, ...] = ()  # its layers that the network lacks
     few_steps: int | None = None  # that its name says it samples in, without guidance
     settings: Mapping[str, Any] = field(default_factory=dict[str, Any], compare=False)  # defaults of requests that name it
+    origin: HubName | None = None  # its name on the hub; then `path` may hold only its header
+
+    def fetch(self) -> Path:
+        """Return the file with the tensors. Raises CheckpointError."""
+        return self.path if self.origin is None else self.origin.fetch([""])
 
     def use(self, scale: float = 1.0) -> LoraUse:
         """Return the LoRA as a call names it."""
@@ -72,7 +78,9 @@ class LoraFile:
 
     @property
     def digest(self) -> str:
-        """A hash of the file and of those beside it, as they are now."""
+        """A hash of the file and of those beside it, as they are now; of one on the hub, of its name with the commit."""
+        if self.origin is not None:
+            return hashlib.sha256(str(self.origin).encode()).hexdigest()[:DIGITS]
         files = (self.path, *map(self.path.with_name, names_beside(self.path.stem)))
         return hashlib.sha256("".join(sample_of_file(file) for file in files if file.is_file()).encode()).hexdigest()[:DIGITS]
 
@@ -137,7 +145,7 @@ def lora_errors(lora: LoraFile) -> Iterator[None]:
     try:
         yield
     except CheckpointError as error:
-        fault = _redact_path(error, lora.path)
+        fault = _redact_path(error, lora.path if lora.origin is None else lora.origin.place)
         raise InvalidRequestError(f"lora {lora.name!r} cannot be used: {fault}, or send the request without it", field="loras") from error
 
 

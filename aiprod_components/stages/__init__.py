@@ -47,6 +47,8 @@ def make_stage(name: str, family: Family, *, device: "torch.device", ranks: "Ran
     """
     if missing := family.missing_weights.get(name):
         return IdleStage(missing)
+    if device.type != "meta":
+        family.pull_helpers(name)
     make = family.architecture.stages[name].load()
     if ranks is None:
         return make(family, device=device)

@@ -43,8 +43,9 @@ class StageLoras:
 
     def _read(self, name: str, digest: str) -> Lora:
         self._check(file := self._family.lora(name), digest)
+        path = file.fetch()
         with lora_errors(file):
-            lora = self._family.load_lora(file.path)
+            lora = self._family.load_lora(path)
         self._check(file, digest)
         return lora
 

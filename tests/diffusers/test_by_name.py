@@ -10,6 +10,7 @@ import torch
 import yaml
 from huggingface_hub import constants, file_download
 from safetensors.torch import load_file
+from transformers import Qwen3Config, Qwen3ForCausalLM
 from typer.testing import CliRunner
 
 from aiprod_capacity.cards import CardKind
@@ -20,6 +21,7 @@ from aiprod_components.errors import CheckpointError
 from aiprod_components.hub import fetch_folder
 from aiprod_components.stages import make_stage
 from deployments.config.settings import FamilyArgs
+from tests.diffusers import models
 from tests.diffusers.asking import Served
 from tests.diffusers.test_loras import write_lora
 from tests.hub import TOKEN, running_hub
@@ -27,6 +29,7 @@ from tests.single_files import write_scaled
 
 WAN, SHORT = "Wan-AI/Wan2.1-T2V-1.3B-Diffusers", "wan2.1-1.3b"
 TRANSFORMER, VAE = (f"{part}/diffusion_pytorch_model.safetensors" for part in ("transformer", "vae"))
+CPU = torch.device("cpu")
 ASKED = {"num_inference_steps": 1, "guidance_scale": 1}
 
 
@@ -49,7 +52,7 @@ def test_a_stage_fetches_its_own_weights_and_the_api_none(hub, folder_of):
     served = Served(WAN)
     assert served.read().plan and served.family.fingerprint and weights_in(hub.sent) == []
     assert served.family.title == "Wan 2.1: Wan2.1-T2V-1.3B-Diffusers, float32"
-    make_stage("vae_decoder", served.family, device=torch.device("cpu"))
+    make_stage("vae_decoder", served.family, device=CPU)
     assert weights_in(hub.sent) == [VAE]
     assert served.make(**ASKED) == Served(folder_of("wan-2.1")).make(**ASKED)
 
@@ -110,6 +113,50 @@ def test_loras_and_single_files_have_names_too(hub, folder_of, tmp_path):
     assert weights_in(hub.sent) == ["other/fp8.safetensors", "styles/noir.safetensors", "text_encoder/model.safetensors", VAE]
     with pytest.raises(CheckpointError, match="name one of its folders, such as some/files/other"):
         Served(WAN, loras="some/files")
+
+
+def test_loras_are_fetched_by_the_denoiser_alone_and_planned_alike_everywhere(hub, folder_of, tmp_path):
+    (files := tmp_path / "files").mkdir()
+    for seed, noise in enumerate(("high", "low")):
+        write_lora(files / f"Seko-4steps/{noise}_noise_model.safetensors", Served(folder_of("wan-2.1")).family, seed=seed)
+    (files / "Seko-4steps/low_noise_model.json").write_text(json.dumps({"flow_shift": 7}))
+    (files / "Seko-4steps/cut.safetensors").write_bytes(b"cut")
+    hub.publish("some/loras", files)
+    api, asked = Served(WAN, loras="some/loras/Seko-4steps"), {"loras": [{"name": "low_noise_model"}]}
+    call, cut = api.call(**asked), api.family.loras["cut"]
+    assert (call.num_inference_steps, call.schedule.flow_shift) == (4, 7) and "not a whole safetensors file" in cut.fault
+    make_stage("text_encoder", api.family, device=CPU)
+    assert weights_in(hub.sent) == ["text_encoder/model.safetensors"]
+    make_stage("denoiser", api.family, device=CPU)
+    assert {"Seko-4steps/high_noise_model.safetensors", "Seko-4steps/low_noise_model.safetensors"} <= set(hub.sent)
+    later = Served(WAN, loras="some/loras/Seko-4steps")
+    assert later.call(**asked) == call and later.family.fingerprint == api.family.fingerprint
+    assert api.make(**asked) == later.make(**asked) == Served(WAN, loras=str(files / "Seko-4steps")).make(**asked)
+    assert [*make_family(SHORT, loras="some/loras/Seko-4steps/high_noise_model.safetensors").loras] == ["high_noise_model"]
+
+
+@pytest.mark.parametrize("args", [{"name": SHORT}, {"name": "miniature"}], ids=str)
+def test_a_helper_model_is_fetched_by_its_stage_alone(args, hub, tmp_path):
+    words = Qwen3ForCausalLM(Qwen3Config(**models.QWEN))
+    for part in (words, models.qwen_tokenizer()):
+        part.save_pretrained(tmp_path / "words")
+    hub.publish("some/words", tmp_path / "words")
+    made = partial(make_family, **args, prompt_enhancer="some/words")
+    fingerprint = made().fingerprint
+    make_stage("vae_decoder", made(), device=CPU)
+    assert "model.safetensors" not in hub.sent
+    make_stage("prompt_enhancer", made(), device=CPU)
+    assert "model.safetensors" in hub.sent and made().fingerprint == fingerprint
+    hub.publish("some/words", tmp_path / "words")
+    assert made().fingerprint != fingerprint
+
+
+def test_loras_that_were_pulled_are_served_offline(hub, folder_of, tmp_path, monkeypatch):
+    write_lora(tmp_path / "files/noir.safetensors", Served(folder_of("wan-2.1")).family)
+    hub.publish("some/loras", tmp_path / "files")
+    assert aiprod("pull", WAN, "--arg", "loras=some/loras").exit_code == 0
+    monkeypatch.setattr(constants, "HF_HUB_OFFLINE", True)
+    assert Served(WAN, loras="some/loras").make(**ASKED, loras=[{"name": "noir"}])
 
 
 @pytest.mark.parametrize(

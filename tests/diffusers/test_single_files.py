@@ -1,7 +1,9 @@
 """A single file replaces the weights of a part: in the original names, in scaled float8 or in GGUF."""
 
+import re
 import shutil
 
+import diffusers
 import pytest
 import torch
 from safetensors.torch import load_file, save_file
@@ -10,7 +12,7 @@ from aiprod_capacity.placed_stages import weight_bytes
 from aiprod_components.architectures.diffusers.loras import wan_name
 from aiprod_components.errors import CheckpointError
 from tests.diffusers import models
-from tests.diffusers.asking import Served
+from tests.diffusers.asking import Served, pattern, sent
 from tests.diffusers.test_loras import write_lora
 from tests.single_files import write_gguf, write_scaled
 
@@ -68,6 +70,48 @@ def test_a_text_encoder_in_scaled_float8_is_near_the_folder_s(folders, tmp_path)
     tensors = load_file(folders[0] / "text_encoder/model.safetensors") | {"spiece_model": torch.zeros(9, dtype=torch.uint8)}
     served = Served(folders[0], text_encoder=write_scaled(tmp_path / "umt5.safetensors", tensors))
     assert 0 < distance(served.latents(**ASKED), Served(folders[0]).latents(**ASKED)) < 0.05
+
+
+def wan_vae_name(key, *, is_nested):
+    """Return a name as wan_2.1_vae.safetensors has it, or wan2.2_vae.safetensors, whose blocks are nested. A block has two resnets."""
+    key = re.sub(r"upsamplers\.0|upsampler", "resnets.3", key.replace("downsampler", "resnets.2"))
+    if is_nested:
+        key = re.sub(r"(down|up)_blocks\.(\d)\.resnets", r"\1samples.\2.\1samples", key)
+    key = re.sub(r"up_blocks\.(\d)\.resnets\.(\d)", lambda at: f"upsamples.{4 * int(at[1]) + int(at[2])}", key)
+    names = {"down_blocks": "downsamples", "mid_block.resnets.0": "middle.0", "mid_block.attentions.0": "middle.1"}
+    names |= {"mid_block.resnets.1": "middle.2", "norm1": "residual.0", "conv1": "residual.2", "norm2": "residual.3", "conv2": "residual.6"}
+    names |= {"conv_shortcut": "shortcut", "norm_out": "head.0", "conv_out": "head.2", "conv_in": "conv1"}
+    for ours, theirs in (names | {"post_quant_conv": "conv2", "quant_conv": "conv1"}).items():
+        key = key.replace(ours, theirs)
+    return key
+
+
+@pytest.mark.parametrize(
+    ("model", "prefix"),
+    [("wan-2.2-5b", "vae."), *(pytest.param(model, "", marks=pytest.mark.slow) for model in ("wan-2.1-i2v", "qwen-image"))],
+)
+def test_a_vae_in_wan_s_own_names_is_the_folder_s(model, prefix, folder_of, tmp_path):
+    whole = shutil.copytree(folder_of(model), tmp_path / "whole")
+    served = Served(whole)
+    published = served.family.outline("vae").config | {"base_dim": 4, "dim_mult": [1, 2, 4, 4], "num_res_blocks": 2}  # in depth
+    models.lively(vae := getattr(diffusers, served.family.class_of("vae")[1]).from_config(published)).save_pretrained(whole / "vae")
+    asked = ASKED | ({} if "image" in served.family.absent_fields else {"input_reference": sent(pattern(served.side))})
+    expected = Served(whole).make(**asked)
+    tensors = {prefix + wan_vae_name(key, is_nested=model == "wan-2.2-5b"): weight for key, weight in vae.state_dict().items()}
+    save_file(tensors | ({"model.diffusion_model.head.bias": torch.ones(1)} if prefix else {}), file := tmp_path / "vae.safetensors")
+    (whole / "vae/diffusion_pytorch_model.safetensors").unlink()
+    assert Served(whole, vae=str(file)).make(**asked) == expected
+
+
+@pytest.mark.slow
+def test_the_statistics_of_latents_come_from_the_file_of_the_vae(folder_of, tmp_path):
+    """The denoiser of FLUX.2 undoes the VAE's normalization, without loading the VAE."""
+    other = shutil.copytree(folder_of("flux-2-klein"), tmp_path / "other")
+    tensors = load_file(file := other / "vae/diffusion_pytorch_model.safetensors")
+    save_file({key: tensor + (key == "bn.running_mean") for key, tensor in tensors.items()}, file, {"format": "pt"})
+    folders = [Served(folder_of("flux-2-klein"), vae=str(file)), Served(other), Served(folder_of("flux-2-klein"))]
+    made = [each.make(num_inference_steps=1) for each in folders]
+    assert made[0] == made[1] != made[2]
 
 
 @pytest.mark.parametrize(

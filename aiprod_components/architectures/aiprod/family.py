@@ -11,7 +11,7 @@ from aiprod_components.architectures.aiprod.options import BackboneOptions
 from aiprod_components.errors import CheckpointError
 from aiprod_components.families.base import Family
 from aiprod_components.families.components import Component, Description
-from aiprod_components.families.fingerprint import files_below, files_in, fingerprint_of, sample_of_file
+from aiprod_components.families.fingerprint import files_below, files_in, fingerprint_of
 from aiprod_components.families.loras import Shapes, layers_in
 from aiprod_components.models.configs import shapes_in
 
@@ -71,11 +71,10 @@ class AiprodFamily(Family):
         weights = dict(files_in("weights", self.weights, "*.safetensors", "*.json"))
         for name, folder in self.replaced.items():  # by content: the same files in another folder are the same weights
             weights |= files_in("weights", folder, f"{name}.safetensors", f"{name}.json")
-        # Models that are fetched as they are. Weights trained here can differ in one small layer, which samples may miss.
-        fetched = [*files_below("prompt_enhancer", self.prompt_enhancer, ""), *self.estimator_files()]
+        # Weights trained here are hashed whole: they can differ in one small layer, which samples may miss.
         return fingerprint_of(
             {"name": self.name, "attention_blocks": self.attention_blocks, "watermark": self.watermark, "networks": networks}
-            | {"fetched": {name: sample_of_file(file) for name, file in fetched}}
+            | {"fetched": self.hash_helpers()}
             | {name: asdict(table) for name, table in tables.items()},
             [
                 *weights.items(),

@@ -56,13 +56,16 @@ class FolderFamily(Family):
         """Return the dtype in which a part computes."""
         raise NotImplementedError
 
+    def hub_of(self, network: str) -> HubName | None:
+        return super().hub_of(network) if network in self.replaced else self.hub
+
     def single_file(self, name: str) -> str | None:
         """Return the file that replaces a part's weights, as the options name it."""
         return None if name in self.replaced else self.options.files.get(name)
 
     def is_deferred(self, name: str) -> bool:
         """Return whether a part's folder need not have its weights before a stage loads them."""
-        return name not in self.replaced and (self.hub is not None or self.single_file(name) is not None)
+        return self.hub_of(name) is not None or self.single_file(name) is not None
 
     def is_quantized(self, name: str) -> bool:
         return (self.single_file(name) or "").partition("@")[0].endswith(GGUF)
@@ -77,7 +80,7 @@ class FolderFamily(Family):
 
     def describe(self, name: str, folder: Path | None) -> Description:
         assert folder is not None, "this family always has a folder"
-        if folder == self.folder and self.is_deferred(name):
+        if folder == self.folder_of(name) and self.is_deferred(name):
             return Description(describe_config(folder / name), self.shapes(name))
         return Description(*describe_part(folder / name))
 
@@ -110,29 +113,39 @@ class FolderFamily(Family):
     def tensors(self, name: str, keys: Collection[str]) -> "dict[str, Tensor]":
         """Read some tensors of a part's weights. Raises CheckpointError when one is missing."""
         from aiprod_components.architectures.hf.networks import read_tensors
+        from aiprod_components.architectures.hf.single_file import read_directly
 
-        return read_tensors(self._with_weights(name), keys) if keys else {}
+        if not keys:
+            return {}
+        if (file := self.single_file(name)) is None:
+            return read_tensors(self._with_weights(name), keys)
+        found = read_directly(_fetch_file(file), keys) or self.load(name).state_dict()  # which translates the original names
+        return {key: found[key] for key in keys}
 
     def _with_weights(self, name: str) -> Path:
-        if self.hub is not None and name not in self.replaced:
-            fetch_weights(self.hub, name)
+        if (hub := self.hub_of(name)) is not None:
+            fetch_weights(hub, name)
             check_weights(self.part(name))
         return self.part(name)
 
     def pull(self) -> None:
         networks = dict.fromkeys(name for stage in self.architecture.stages for name in self.networks_of(stage))
         parts = [name for name in networks if (self.part(name) / "config.json").is_file()]
-        if self.hub is not None:
-            fetch_weights(self.hub, *(name for name in parts if self.single_file(name) is None))
+        hubs = {name: hub for name in parts if self.single_file(name) is None and (hub := self.hub_of(name))}
+        for hub in dict.fromkeys(hubs.values()):
+            fetch_weights(hub, *(name for name in hubs if hubs[name] == hub))
         for file in filter(None, map(self.single_file, parts)):
             _fetch_file(file)
+        super().pull()
 
     def fingerprint_with(self, tables: Mapping[str, Any]) -> str:
         """Hash the weights by samples: reading them whole would take too long at every start. Those of the hub by their commit."""
         singles = {part: str(find_name(file) or sample_of_file(Path(file))) for part, file in self.options.files.items()}
         own = {"options": asdict(self.options) | singles, "watermark": self.watermark, "hub": str(self.hub)}
-        files = files_to_hash(None if self.hub else self.folder, replaced=self.replaced, prompt_enhancer=self.prompt_enhancer)
-        return fingerprint_of({**tables, **own}, [*files, *self.estimator_files()], digest=sample_of_file)
+        named = {part: str(hub) for part in self.replaced if (hub := self.hub_of(part))}
+        here = {part: folder for part, folder in self.replaced.items() if part not in named}
+        files = files_to_hash(None if self.hub else self.folder, replaced=here)
+        return fingerprint_of({**tables, **own, "named": named, "helpers": self.hash_helpers()}, files, digest=sample_of_file)
 
 
 def _fetch_file(file: str) -> Path:

@@ -165,7 +165,7 @@ def shapes_of(part: Path) -> dict[str, tuple[int, ...]]:
     return {key: shape for file in weight_files(part) for key, shape in read_shapes(file).items()}
 
 
-def files_to_hash(folder: Path | None, *, replaced: Mapping[str, Path], prompt_enhancer: Path | None) -> Files:
+def files_to_hash(folder: Path | None, *, replaced: Mapping[str, Path]) -> Files:
     """Return all files that a family's results depend on, by name. `replaced` are parts that come from other folders.
 
     LoRAs are left out: each call has the digests of its own.
@@ -177,7 +177,7 @@ def files_to_hash(folder: Path | None, *, replaced: Mapping[str, Path], prompt_e
             continue
         files = {name: file for name, file in files.items() if not name.startswith(f"weights/{part}/")}
         files |= files_below(f"weights/{part}", other / part, *HASHED_ENDINGS)
-    return [*files.items(), *files_below("prompt_enhancer", prompt_enhancer, "")]
+    return files.items()
 
 
 def check_tokenizer(folder: Path) -> None:

@@ -5,7 +5,7 @@ diffusers' own loader passes over what it does not know, such as scales, and the
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from importlib import import_module
 from pathlib import Path
 from typing import Any
@@ -18,11 +18,21 @@ from aiprod_components.architectures.hf.networks import UNUSED, load_network, ne
 from aiprod_components.architectures.hf.outline import build_network
 from aiprod_components.errors import CheckpointError
 
-WHOLE = "model.diffusion_model."  # before the transformer's names in a checkpoint, which may have other networks too
+# What stands before a network's names in a whole checkpoint, which has other networks too.
+WHOLE, WHOLE_VAE = "model.diffusion_model.", "vae."
 SCALES = ("scale_weight", "weight_scale")
 # Marks of the format, scales of activations, which stay wide here, and a tokenizer, which the folder has too.
 NO_WEIGHTS = re.compile(r"(^|\.)(scaled_fp8|comfy_quant|scale_input|input_scale|spiece_model|tekken_model)$")
-RENAMED = {"prompt_adaln_single.": "prompt_adaln."}  # of LTX-2 2.3 and later, which diffusers' table lacks
+NAMED_LIKE = {"AutoencoderKLQwenImage": "AutoencoderKLWan"}  # classes without a table of names in diffusers
+# What diffusers' tables lack: the blocks of Wan 2.2's VAE, which are renamed before a table is applied,
+NESTED = {
+    r"(down|up)samples\.(\d+)\.\1samples\.\d+\.(resample|time_conv)": r"\1_blocks.\2.\1sampler.\3",
+    r"(down|up)samples\.(\d+)\.\1samples": r"\1_blocks.\2.resnets",
+    **{rf"(resnets\.\d+)\.residual\.{at}": rf"\1.{name}" for at, name in ((0, "norm1"), (2, "conv1"), (3, "norm2"), (6, "conv2"))},
+    r"(resnets\.\d+)\.shortcut": r"\1.conv_shortcut",
+}
+# and what LTX-2 has since 2.3, which is renamed after it.
+ADDED = {r"prompt_adaln_single\.": "prompt_adaln.", r"up_blocks\.7\.": "up_blocks.3.upsamplers.0.", r"up_blocks\.8\.": "up_blocks.3."}
 
 
 def load_single_file(file: Path, part: Path, kind: tuple[str, str], *, dtype: torch.dtype, used: str | None = None) -> nn.Module:
@@ -30,7 +40,7 @@ def load_single_file(file: Path, part: Path, kind: tuple[str, str], *, dtype: to
     from accelerate import init_empty_weights
 
     is_quantized = file.suffix == GGUF
-    tensors = _read_gguf(file) if is_quantized else _read_scaled(file, dtype=dtype)
+    tensors = _read_gguf(file) if is_quantized else _read_scaled(file, WHOLE_VAE if part.name == "vae" else WHOLE, dtype=dtype)
     if kind[0] == "transformers":
         return load_network(file, kind, dtype=dtype, used=used, given=(part, tensors))
     with init_empty_weights():
@@ -51,6 +61,14 @@ def load_single_file(file: Path, part: Path, kind: tuple[str, str], *, dtype: to
     return network.eval().requires_grad_(False)
 
 
+def read_directly(file: Path, keys: Collection[str]) -> dict[str, Tensor] | None:
+    """Read some tensors without loading the network. None: the file does not have them all under these names."""
+    if file.suffix == GGUF:
+        return None
+    with open_weights(file, framework="pt") as stored:
+        return {key: stored.get_tensor(key) for key in keys} if set(stored.keys()).issuperset(keys) else None
+
+
 def _read_gguf(file: Path) -> dict[str, Tensor]:
     from diffusers.models.model_loading_utils import load_gguf_checkpoint
 
@@ -63,11 +81,11 @@ def _read_gguf(file: Path) -> dict[str, Tensor]:
     return {key.removeprefix(WHOLE): tensor for key, tensor in tensors.items()}
 
 
-def _read_scaled(file: Path, *, dtype: torch.dtype) -> dict[str, Tensor]:
+def _read_scaled(file: Path, prefix: str, *, dtype: torch.dtype) -> dict[str, Tensor]:
     """Read the weights, each multiplied by its scale if it has one. A scale that is not used so stays, and is refused as unknown."""
     with open_weights(file, framework="pt") as stored:
         keys = [key for key in stored.keys() if not NO_WEIGHTS.search(key)]  # noqa: SIM118
-        tensors = {key.removeprefix(WHOLE): stored.get_tensor(key) for key in [key for key in keys if key.startswith(WHOLE)] or keys}
+        tensors = {key.removeprefix(prefix): stored.get_tensor(key) for key in [key for key in keys if key.startswith(prefix)] or keys}
     for key in [key for key in tensors if key.endswith(".weight")]:
         weight = tensors[key]
         if not weight.is_floating_point():
@@ -85,17 +103,24 @@ def _read_scaled(file: Path, *, dtype: torch.dtype) -> dict[str, Tensor]:
 
 def _translate(tensors: dict[str, Tensor], file: Path, part: Path, kind: str, *, known: Mapping[str, Tensor]) -> dict[str, Tensor]:
     tables = import_module("diffusers.loaders.single_file_model").SINGLE_FILE_LOADABLE_CLASSES
-    if known.keys() <= tensors.keys() or kind not in tables:
+    if known.keys() <= tensors.keys() or (table := tables.get(NAMED_LIKE.get(kind, kind))) is None:
         return tensors
+    if kind == "AutoencoderKLWan":
+        tensors = _renamed(tensors, NESTED)
     originals = set(tensors)
     try:
-        named = tables[kind]["checkpoint_mapping_fn"](checkpoint=tensors, config=read_json(part / "config.json"))
+        named = table["checkpoint_mapping_fn"](checkpoint=tensors, config=read_json(part / "config.json"))
     except Exception as error:  # it raises anything for names that it does not expect
         raise CheckpointError(f"{file} is no {kind} ({type(error).__name__}: {str(error)[:200]}); name a file of this model") from error
-    for theirs, ours in RENAMED.items():
-        named = {key.replace(theirs, ours): tensor for key, tensor in named.items()}
+    named = _renamed(named, ADDED)
     # The tables take out what they translate, all but those that only rename.
     return named if tensors.keys() & originals == originals else {**tensors, **named}
+
+
+def _renamed(tensors: dict[str, Tensor], names: Mapping[str, str]) -> dict[str, Tensor]:
+    for theirs, ours in names.items():
+        tensors = {re.sub(theirs, ours, key): tensor for key, tensor in tensors.items()}
+    return tensors
 
 
 def _misfit(shapes: Mapping[str, tuple[int, ...]], expected: Mapping[str, Tensor]) -> str | None:

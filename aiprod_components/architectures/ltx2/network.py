@@ -80,8 +80,9 @@ class JointNetwork:
 
     def _fuse(self, name: str, transformer: str) -> bool:
         """Fuse a LoRA for good, unless it or the weights are of a form that cannot be added. Then it is computed beside them."""
-        with lora_errors(file := self._family.lora(name)):
-            lora = self._family.load_lora(file.path)
+        path = (file := self._family.lora(name)).fetch()
+        with lora_errors(file):
+            lora = self._family.load_lora(path)
         if lora.others or self._family.is_quantized(transformer):
             return False
         # float8_products scales each row, which takes its weights off the grid.

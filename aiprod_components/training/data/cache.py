@@ -189,9 +189,12 @@ def latent_means(values: Float[Tensor, "1 T H W"], *, grid: LatentGrid) -> Float
 
 
 def _fingerprint(family: Family, stage: str) -> str:
-    weights = list[tuple[str, Path]]()
+    weights, named = list[tuple[str, Path]](), dict[str, str]()
     for network in family.networks_of(stage):
-        if (folder := family.folder_of(network)) is not None:
+        if (name := family.hub_of(network)) is not None:  # its files may not be here yet
+            named[network] = str(name)
+        elif (folder := family.folder_of(network)) is not None:
             weights += files_in(network, folder, f"{network}.safetensors", f"{network}.json")
             weights += files_below(network, folder / network if (folder / network).is_dir() else None, ".safetensors", ".json")
-    return fingerprint_of({"family": family.name, "stage": stage, "options": asdict(family.options)}, weights, digest=sample_of_file)
+    tables = {"family": family.name, "stage": stage, "options": asdict(family.options), **named}
+    return fingerprint_of(tables, weights, digest=sample_of_file)

@@ -80,7 +80,7 @@ def _check_factors(lora: Lora) -> None:
 
 
 def _metadata(family: Family, reference: Reference | None) -> Mapping[str, str]:
-    own = {"family": family.name, "component": COMPONENT}
+    own = {"family": family.lora_family, "component": COMPONENT}
     if reference is None:
         return own | {"refines": "yes"}  # or stage 2 would draw what is new as something that it knows
     factor = str(reference.downscale)
