@@ -36,7 +36,7 @@ def narrow(x: Float[Tensor, "M K"]) -> tuple[Tensor, Float[Tensor, "M 1"]]:
 
 def scaled_product(x: Tensor, x_scale: Tensor, weight: Tensor, weight_scale: Tensor, *, dtype: torch.dtype) -> Float[Tensor, "M N"]:
     """Multiply rows of `x` by rows of `weight`, both in float8."""
-    if multiplies(x.device):
+    if x.is_cuda if torch.compiler.is_compiling() else multiplies(x.device):  # the compiler would trace the probe in every layer
         return MULTIPLY(x, weight.T, scale_a=x_scale, scale_b=weight_scale.T, out_dtype=dtype)
     return ((x.float() * x_scale) @ (weight.float() * weight_scale).T).to(dtype)
 

@@ -20,11 +20,12 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
+from aiprod_components.architectures.hf.attention import choose_attention, use_attention
+from aiprod_components.architectures.hf.prepare import compile_blocks
 from aiprod_components.architectures.ltx2.denoiser import LTX2FlowStage
 from aiprod_components.architectures.ltx2.family import AUDIO_RATE, DISTILLED_SIGMAS, REFINEMENT_SIGMAS, LTX2Family
 from aiprod_components.architectures.ltx2.folder import VERSIONS
 from aiprod_components.architectures.ltx2.options import LTX2Options
-from aiprod_components.architectures.ltx2.prepare import attention_works, choose_attention, compile_blocks, use_attention
 from aiprod_components.calls import Denoise, Guidance, Refine, Sampling
 from aiprod_components.diffusion.schedulers import TokenShift
 from aiprod_components.errors import CheckpointError
@@ -126,18 +127,20 @@ def measure(precision: str, device: torch.device, *, tiny: bool, repeats: int) -
     """Measure the stage and the network alone, then both compiled if the precision allows it."""
     # One network serves all cases, since two would not fit; only its attention changes.
     network = drawn(blank({**MODEL_23, **(TINY if tiny else {})}), device)
-    family = family_of(LTX2Options(precision=precision), network)
+    family = family_of(LTX2Options(precision=precision, attention="native"), network)
     stage = LTX2FlowStage(family, transformer="transformer", device=device)
-    fastest = choose_attention(AUTO, works=lambda name: attention_works(name, device, dtype=family.dtype))
+    fastest = choose_attention(AUTO, device, dtype=family.dtype)
     cases = cases_of(family)
     for compiled in (False, True) if precision != FLOAT8 else (False,):
         if compiled:
             compile_blocks(network)
         for case in cases:
             for what, attention in (("stage", fastest), ("network", "native")):
-                use_attention(network, attention)
+                hooks = use_attention(network, attention, device=device)
                 work = step_of(stage, case) if what == "stage" else passes_of(stage, network, case)
                 seconds, memory = timed(work, device, repeats=repeats)
+                for hook in hooks:
+                    hook.remove()
                 yield {
                     "precision": precision,
                     "step": case.name,

@@ -1,7 +1,9 @@
 """Every way to attend gives the attention of the definition."""
 
 import sys
+from collections import Counter
 from collections.abc import Callable, Iterator
+from functools import partial
 from types import ModuleType
 
 import pytest
@@ -32,7 +34,7 @@ InstallXformers = Callable[[Callable[..., torch.Tensor]], None]
 
 @pytest.fixture
 def install_xformers(monkeypatch: pytest.MonkeyPatch) -> Iterator[InstallXformers]:
-    """Treat the CPU as a CUDA card, with this function as xFormers' attention."""
+    """Treat the CPU as a CUDA card, with this function as xFormers' attention, which is the faster one."""
 
     def install(attend: Callable[..., torch.Tensor]) -> None:
         package, ops = ModuleType("xformers"), ModuleType("xformers.ops")
@@ -41,6 +43,7 @@ def install_xformers(monkeypatch: pytest.MonkeyPatch) -> Iterator[InstallXformer
         monkeypatch.setitem(sys.modules, "xformers.ops", ops)
 
     monkeypatch.setitem(kernel.BACKENDS, "cpu", kernel.BACKENDS["cuda"])
+    monkeypatch.setattr(kernel, "time_backends", lambda backends, device, dtype: {"sdpa": 2.0, "xformers": 1.0})
     kernel.backend_for.cache_clear()
     yield install
     kernel.backend_for.cache_clear()
@@ -77,3 +80,28 @@ def test_gradients_are_pytorchs_own(install_xformers: InstallXformers):
     install_xformers(lambda q, k, v: by_definition(q, k, v, None).detach())
     q, k, v = torch.randn(3, 2, 7, 3, 8, requires_grad=True)
     kernel.attention(q, k, v).sum().backward()
+
+
+@pytest.mark.parametrize(
+    ("seconds", "chosen"),
+    [
+        ({"own": 10, "one": 12, "other": 30}, "own"),
+        ({"own": 10, "one": 9, "other": 9}, "own"),
+        ({"own": 10, "one": 7, "other": 6.5}, "one"),
+        ({"own": 10, "one": 7, "other": 4}, "other"),
+    ],
+)
+def test_a_later_backend_is_chosen_only_when_it_is_clearly_faster(seconds: dict[str, float], chosen: str, monkeypatch: pytest.MonkeyPatch):
+    """Also when the first calls of each are slow, and a wrong backend takes no time at all."""
+    now, calls = 0.0, Counter[str]()
+
+    def attend(name: str, q: torch.Tensor, k: torch.Tensor, v: torch.Tensor) -> torch.Tensor:
+        nonlocal now
+        calls[name] += 1
+        now += seconds[name] + (100 if calls[name] <= 2 else 0)
+        return by_definition(q, k, v, None)
+
+    monkeypatch.setattr(kernel, "TIMED", kernel.PROBE)
+    monkeypatch.setattr(kernel, "perf_counter", lambda: now)
+    backends = {name: partial(attend, name) for name in seconds} | {"wrong": lambda q, k, v: v, "missing": lacks_kernels}
+    assert kernel.fastest(backends, torch.device("cpu"), dtype=torch.float32) == chosen

@@ -1,6 +1,5 @@
 """Compute options save memory or time: what stays equal, what is refused, and where tiles can be seen."""
 
-import inspect
 import itertools
 from collections.abc import Callable, Iterator
 from dataclasses import asdict
@@ -8,15 +7,12 @@ from typing import Any, cast
 
 import pytest
 import torch
-from diffusers.models.attention_dispatch import AttentionBackendName
 from einops import repeat
 from torch import Tensor, nn
 from torch._dynamo.utils import counters
 
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.hf import placement
-from aiprod_components.architectures.hf.options import ATTENTIONS
-from aiprod_components.architectures.ltx2 import prepare as fits
 from aiprod_components.architectures.ltx2 import tiles
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.network import JointNetwork
@@ -27,12 +23,13 @@ from aiprod_components.architectures.ltx2.vae_decoder import LTX2VAEDecoder
 from aiprod_components.calls import DecodeVideo, EncodePrompt, LoraUse
 from aiprod_components.errors import ConfigError
 from aiprod_components.local import NoProgress
-from aiprod_components.models import lora_fuser
 from aiprod_components.tensors import Latents
 from aiprod_components.values import VideoShape
 from deployments.config.settings import FamilyArgs
+from tests.compiling import captured_only
 from tests.ltx2.conftest import FolderOf
 from tests.ltx2.folders import AUDIO_WIDTH, TEXT_WIDTH, VERSIONS, WIDTH, make_lora
+from tests.pretend_attention import pretend_backends
 
 CPU = torch.device("cpu")
 WHOLE_FITTING = LTX2Options()
@@ -142,6 +139,11 @@ def test_every_card_can_keep_weights_in_float8_and_only_cards_can_offload():
         placement.check_device(LTX2Options(offload="group"), CPU)
 
 
+def test_apple_s_gpu_has_no_float8():
+    with pytest.raises(ConfigError, match="precision float8 does not exist on Apple's GPU"):
+        placement.check_device(LTX2Options(precision="float8"), torch.device("mps"))
+
+
 def test_a_stage_that_cannot_offload_does_not_start(family_of: FamilyOf):
     with pytest.raises(ConfigError, match="the device is cpu"):
         LTX2PromptEncoder(family_of(offload="group"), device=CPU)
@@ -215,47 +217,12 @@ def test_a_requests_lora_stays_wide_beside_narrow_weights_and_leaves_no_trace(pr
 # Attention, offload, compile
 
 
-@pytest.mark.parametrize(
-    ("asked_for", "working", "chosen"),
-    [
-        ("auto", {"_flash_3", "xformers", "native"}, "_flash_3"),
-        ("auto", {"xformers", "native"}, "xformers"),
-        ("auto", {"native"}, "native"),
-        ("xformers", {"_flash_3", "xformers", "native"}, "xformers"),
-        ("native", {"_flash_3", "native"}, "native"),
-    ],
-)
-def test_the_fastest_attention_that_works_is_chosen(asked_for: str, working: set[str], chosen: str):
-    assert fits.choose_attention(asked_for, works=working.__contains__) == chosen
-
-
-def test_an_attention_that_is_asked_for_by_name_and_does_not_work_is_refused():
-    with pytest.raises(ConfigError, match="attention flash3 is not installed or does not work on this device"):
-        fits.choose_attention("flash3", works={"xformers", "native"}.__contains__)
-
-
-def test_attention_is_tried_on_the_device():
-    backends = {*ATTENTIONS.values(), "_native_math", "_native_cudnn"}
-    assert backends <= {backend.value for backend in AttentionBackendName}
-    assert {name for name in backends if fits.attention_works(name, CPU, dtype=torch.float32)} == {"native", "_native_math"}
-
-
-def test_only_attention_without_a_mask_is_replaced(family_of: FamilyOf, monkeypatch: pytest.MonkeyPatch):
-    """FlashAttention 3 refuses the masks that prompts come with."""
-    monkeypatch.setattr(fits, "attention_works", lambda name, device, dtype: name == "_flash_3")
-    transformer = transformer_of(family_of())
-    backends = {path: layer.processor._attention_backend for path, layer in transformer.named_modules() if hasattr(layer, "processor")}
-    fast = {path for path, backend in backends.items() if backend == "_flash_3"}
-    assert {path.rpartition(".")[2] for path in fast} == set(fits.UNMASKED)
-    assert {path.rpartition(".")[2] for path in backends.keys() - fast} == set(fits.MASKED)
-    masked: set[str] = set()
-    for path in backends:
-        transformer.get_submodule(path).register_forward_pre_hook(
-            lambda layer, args, given, path=path: masked.add(path) if given.get("attention_mask") is not None else None, with_kwargs=True
-        )
-    fits.use_attention(transformer, "native")
-    answers(transformer)
-    assert masked == backends.keys() - fast
+def test_a_backend_without_masks_gets_all_attention_but_that_to_prompts(family_of: FamilyOf):
+    with pretend_backends() as calls:
+        fast = transformer_of(family_of(attention="flash"))
+        calls.clear()
+        assert differences(answers(fast), answers(transformer_of(family_of(attention="native")))) == [0, 0]
+    assert calls == {"flash": 4 * len(fast.transformer_blocks)}
 
 
 def test_blocks_that_come_and_go_compute_the_same(family_of: FamilyOf):
@@ -265,15 +232,9 @@ def test_blocks_that_come_and_go_compute_the_same(family_of: FamilyOf):
 
 
 @pytest.fixture
-def uncompiled(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """What is captured runs as it is: a C++ compiler takes half a minute."""
-    compile_module = nn.Module.compile
-    monkeypatch.setattr(nn.Module, "compile", lambda module, **options: compile_module(module, backend="eager", **options))
-    monkeypatch.setattr(lora_fuser, "_add", inspect.unwrap(lora_fuser._add))  # the tests' checks of types would break the graph
-    torch._dynamo.reset()
-    counters.clear()
-    yield
-    torch._dynamo.reset()
+def uncompiled() -> Iterator[None]:
+    with captured_only():
+        yield
 
 
 @pytest.mark.slow

@@ -20,7 +20,28 @@ PRECISION = (
 FILE = "A single file in the place of this part's weights, here or as ORG/NAME/FILE: safetensors in the original names, or scaled float8."
 REPLACEABLE = ("transformer", "transformer_2", "text_encoder", "vae")
 OFFLOAD = "none; group keeps the transformer and the text encoder in main memory, and moves each block to the GPU when it is needed."
-ATTENTIONS = {"flash3": "_flash_3", "xformers": "xformers", "native": "native"}  # option -> diffusers' name, the fastest first
+ATTENTION = "native (PyTorch's), flash3, flash, xformers, sage (rounds to 8 bits), or auto, which times all but sage at start."
+
+
+@dataclass(frozen=True)
+class Backend:
+    """One of diffusers' attention backends, by its name there. Those named `*_hub` are left out, since they download code."""
+
+    name: str
+    package: str
+    float32: bool = False  # whether it computes in that too
+    lossy: bool = False
+
+
+NATIVE = "native"
+# Of those that are about equally fast, auto takes the first.
+ATTENTIONS = {
+    NATIVE: Backend("native", "torch", float32=True),
+    "flash3": Backend("_flash_3", "flash-attn-3"),
+    "flash": Backend("flash", "flash-attn"),
+    "xformers": Backend("xformers", "xformers", float32=True),
+    "sage": Backend("sage", "sageattention 2.1.1 or later", lossy=True),
+}
 
 
 @dataclass(frozen=True)
@@ -39,7 +60,7 @@ class ComputeOptions(Options):
     offload: Annotated[str, Field(description=OFFLOAD)] = "none"
     tiling: Annotated[str, Field(description="Whether the VAE works tile by tile: always, never, or auto for large videos.")] = AUTO
     compile: Annotated[bool, Field(description="Compile the transformer's blocks: minutes at the first request of every kind.")] = False
-    attention: Annotated[str, Field(description="flash3, xformers, native, or auto for the fastest that works on the device.")] = AUTO
+    attention: Annotated[str, Field(description=ATTENTION)] = AUTO
     cache: CacheThreshold = 0.0
     transformer: Annotated[str | None, Field(description=f"{FILE} GGUF too.")] = None
     transformer_2: Annotated[str | None, Field(description="The same for the low-noise transformer of Wan 2.2.")] = None
@@ -59,8 +80,8 @@ class ComputeOptions(Options):
         if self.compile and self.precision == FLOAT8:
             # Each layer widens its own weights, which the compiler does not see through: 46 breaks in a block, and no gain.
             raise ConfigError("compile and precision: float8 do not go together; leave out one of them")
-        if self.attention == "flash3" and self.precision == "float32":
-            raise ConfigError("attention flash3 computes in half precision only; with precision: float32 leave it out")
+        if self.precision == "float32" and self.attention != AUTO and not ATTENTIONS[self.attention].float32:
+            raise ConfigError(f"attention {self.attention} computes in half precision only; with precision: float32 leave it out")
 
     @property
     def files(self) -> dict[str, str]:
@@ -92,4 +113,4 @@ class ComputeOptions(Options):
     def outlined(self) -> "ComputeOptions":
         """Return the options on the meta device. Only a GPU can offload, and without one float8 products widen whole weights."""
         precision = FLOAT8 if self.precision == PRODUCTS else self.precision
-        return self.changed(offload="none", precision=precision, compile=False, cache=0.0, attention="native")
+        return self.changed(offload="none", precision=precision, compile=False, cache=0.0, attention=NATIVE)

@@ -25,6 +25,10 @@ def check_device(options: ComputeOptions, device: torch.device) -> None:
         raise ConfigError(
             f"precision {PRODUCTS} needs a card that multiplies float8 by rows, such as an H100; for this one set precision: {FLOAT8}"
         )
+    if options.precision in (FLOAT8, PRODUCTS) and device.type == "mps":
+        raise ConfigError(
+            f"precision {options.precision} does not exist on Apple's GPU (MPS); set precision: bfloat16, or AIPROD_DEVICE=cpu"
+        )
 
 
 def place_transformer(transformer: Any, options: ComputeOptions, *, device: torch.device) -> Any:
@@ -43,10 +47,16 @@ def place_transformer(transformer: Any, options: ComputeOptions, *, device: torc
     return transformer
 
 
-def multiply_in_float8(transformer: nn.Module) -> None:
-    """Replace the linear layers of a transformer's blocks by those in float8. Blocks are in lists, whose names differ between models."""
+def blocks_of(transformer: nn.Module) -> dict[str, nn.Module]:
+    """Return a transformer's blocks by their paths. They are in lists, whose names differ between models."""
     lists = [(name, child) for name, child in transformer.named_children() if isinstance(child, nn.ModuleList)]
-    for path in [path for name, blocks in lists for path, _ in blocks.named_modules(prefix=name) if not stays_wide(transformer, path)]:
+    return {f"{name}.{number}": block for name, blocks in lists for number, block in enumerate(blocks)}
+
+
+def multiply_in_float8(transformer: nn.Module) -> None:
+    """Replace the linear layers of a transformer's blocks by those in float8."""
+    paths = [path for name, block in blocks_of(transformer).items() for path, _ in block.named_modules(prefix=name)]
+    for path in [path for path in paths if not stays_wide(transformer, path)]:
         layer = transformer.get_submodule(path)
         if type(layer) is nn.Linear and not layer.in_features % MULTIPLE and not layer.out_features % MULTIPLE:
             transformer.set_submodule(path, Float8Linear(layer))
@@ -95,7 +105,15 @@ def prepare_encoder(encoder: Any, options: ComputeOptions, *, device: torch.devi
 
 
 def offload_blocks(transformer: Any, device: torch.device, *, in_stream: bool) -> None:
-    """Keep blocks in main memory and move each to the device when it is needed; with `in_stream` while the block before still works."""
+    """Keep blocks in main memory and move each to the device when it is needed; with `in_stream` while the block before still works.
+
+    A block is pinned only on its way. PyTorch rounds pinned tensors up to powers of two, so Wan 14B's 28 GB would take 43 GB for good.
+    """
     transformer.enable_group_offload(
-        onload_device=device, offload_type="block_level", num_blocks_per_group=1, use_stream=in_stream, record_stream=in_stream
+        onload_device=device,
+        offload_type="block_level",
+        num_blocks_per_group=1,
+        use_stream=in_stream,
+        record_stream=in_stream,
+        low_cpu_mem_usage=True,
     )

@@ -3,11 +3,36 @@
 from typing import Any
 
 import torch
+from torch import nn
 
+from aiprod_components.architectures.hf.attention import choose_attention, use_attention
 from aiprod_components.architectures.hf.options import ComputeOptions
-from aiprod_components.architectures.hf.placement import place_transformer
+from aiprod_components.architectures.hf.placement import blocks_of, place_transformer
+
+# A block is compiled for each kind of pass, batch size, form of noise levels and set of LoRAs, then again for varying sizes.
+# Beyond PyTorch's default limit of 8, blocks would silently run uncompiled.
+VARIANTS = 64
 
 
-def prepare_transformer(transformer: Any, options: ComputeOptions, *, device: torch.device) -> Any:
-    """Apply the options, except `cache`, in place and return the transformer. Raises ConfigError."""
-    return place_transformer(transformer, options, device=device)
+def prepare_transformer(transformer: Any, options: ComputeOptions, *, device: torch.device, moved: bool = True) -> Any:
+    """Apply the options, except `cache`, in place and return the transformer. Raises ConfigError.
+
+    Unless `moved`, it stays in main memory, and the caller moves it to the device. Compiled blocks need `LoraFuser.watch_all`.
+    """
+    backend = choose_attention(options.attention, device, dtype=options.dtype)
+    place_transformer(transformer, options, device=device if moved else torch.device("cpu"))
+    use_attention(transformer, backend, device=device)
+    if options.compile:
+        compile_blocks(transformer)
+    return transformer
+
+
+def compile_blocks(transformer: nn.Module) -> None:
+    """Compile each block. Those of one class share their code.
+
+    `compile_repeated_blocks` does the same, but Mochi and CogVideoX name no blocks for it. `fullgraph` is impossible: LTX-2 branches on a
+    tensor, and dropping a prompt's padding makes shapes depend on one.
+    """
+    torch.compiler.config.recompile_limit = max(torch.compiler.config.recompile_limit, VARIANTS)
+    for block in blocks_of(transformer).values():
+        block.compile()

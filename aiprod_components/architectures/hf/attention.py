@@ -1,0 +1,65 @@
+"""Choose one of diffusers' attention backends, and give it to the layers of one transformer.
+
+A transformer's own `set_attention_backend` is not used: it also sets the backend of the process, and so of every other model in it.
+"""
+
+from functools import cache, partial
+from typing import Any
+
+import torch
+from diffusers.models.attention import AttentionModuleMixin
+from diffusers.models.attention_dispatch import AttentionBackendName, dispatch_attention_fn
+from torch import Tensor, nn
+from torch.utils.hooks import RemovableHandle
+
+from aiprod_components.architectures.hf.options import ATTENTIONS, NATIVE
+from aiprod_components.architectures.hf.processors import own_processor
+from aiprod_components.errors import ConfigError
+from aiprod_components.families.options import AUTO
+from aiprod_components.kernels.attention import attends, fastest
+
+MASKS = ("attention_mask", "encoder_hidden_states_mask")  # the arguments of layers; without a name, a mask is the third
+
+
+def choose_attention(option: str, device: torch.device, *, dtype: torch.dtype) -> str:
+    """Return a key of `ATTENTIONS`: the option, or for auto the fastest backend that is not lossy. Raises ConfigError."""
+    if option == AUTO:
+        return _fastest(device, dtype)
+    if option != NATIVE and not attends(partial(attend, option), device, dtype=dtype):
+        package = ATTENTIONS[option].package
+        raise ConfigError(f"attention {option} is not installed or does not work on {device}; install {package}, or leave attention out")
+    return option
+
+
+@cache
+def _fastest(device: torch.device, dtype: torch.dtype) -> str:
+    return fastest({name: partial(attend, name) for name, backend in ATTENTIONS.items() if not backend.lossy}, device, dtype=dtype)
+
+
+def attend(name: str, q: Tensor, k: Tensor, v: Tensor) -> Tensor:
+    """Compute attention over B x tokens x heads x width with a backend of `ATTENTIONS`."""
+    return dispatch_attention_fn(q, k, v, backend=AttentionBackendName(ATTENTIONS[name].name))
+
+
+def use_attention(transformer: nn.Module, name: str, *, device: torch.device) -> list[RemovableHandle]:
+    """Use a backend of `ATTENTIONS`, and PyTorch's own in calls with a mask or with gradients. Return the hooks that choose."""
+    hooks: list[RemovableHandle] = []
+    layers: list[Any] = [layer for layer in transformer.modules() if hasattr(layer, "processor")]
+    for layer in layers:
+        if (processor := own_processor(layer.processor, name, device=device)) is not None:
+            layer.processor = processor  # Mochi's layer has no `set_processor`
+            continue
+        _set_backend(layer, name)
+        if name != NATIVE:
+            hooks.append(layer.register_forward_pre_hook(partial(_choose_for_call, name), with_kwargs=True))
+    return hooks
+
+
+def _choose_for_call(name: str, layer: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
+    """Choose anew for each call: Qwen-Image and Z-Image have masks only when a prompt is padded. Only forward passes have been tried."""
+    is_masked = any(mask is not None for mask in (*args[2:3], *(kwargs.get(key) for key in MASKS)))
+    _set_backend(layer, NATIVE if is_masked or torch.is_grad_enabled() else name)
+
+
+def _set_backend(layer: Any, name: str) -> None:
+    AttentionModuleMixin.set_attention_backend(layer, ATTENTIONS[name].name)  # older layers lack the method, but have a processor

@@ -1,0 +1,112 @@
+"""Attention processors for the models whose own cannot use diffusers' backends.
+
+Those of Mochi and CogVideoX always call PyTorch. That of HunyuanVideo 1.5 builds masks of tokens x tokens: 52 GB at 720p (computed).
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+import torch
+import torch.nn.functional as F
+from diffusers.models.attention_dispatch import AttentionBackendName, dispatch_attention_fn
+from diffusers.models.attention_processor import CogVideoXAttnProcessor2_0, MochiAttnProcessor2_0
+from diffusers.models.embeddings import apply_rotary_emb
+from diffusers.models.transformers.transformer_hunyuan_video15 import HunyuanVideo15AttnProcessor2_0
+from einops import rearrange
+from jaxtyping import Bool, Float
+from torch import Tensor, nn
+
+from aiprod_components.architectures.hf.options import ATTENTIONS, NATIVE
+
+Rotation = tuple[Tensor, Tensor]  # cosines and sines
+Triple = tuple[Tensor, Tensor, Tensor]  # queries, keys and values, as B x tokens x heads x width
+
+
+def own_processor(processor: object, name: str, *, device: torch.device) -> Callable[..., Any] | None:
+    """Return what replaces one of diffusers' processors for a backend of `ATTENTIONS` (None: it stays)."""
+    backend = AttentionBackendName(ATTENTIONS[name].name)
+    if isinstance(processor, HunyuanVideo15AttnProcessor2_0):
+        # On a card, a mask also keeps PyTorch from its FlashAttention. Elsewhere it costs nothing, and gives diffusers' very bits.
+        return JointAttention(backend, _rotate, drops_padding=name != NATIVE or device.type == "cuda")
+    if name != NATIVE and isinstance(processor, MochiAttnProcessor2_0):
+        return JointAttention(backend, _rotate_by_head, drops_padding=True)
+    if name != NATIVE and isinstance(processor, CogVideoXAttnProcessor2_0):
+        return TextFirstAttention(backend)
+    return None
+
+
+@dataclass(frozen=True)
+class JointAttention:
+    """Attends over video tokens and a padded prompt, which have weights of their own. The padding is dropped, or masked as keys."""
+
+    backend: AttentionBackendName
+    rotate: Callable[[Tensor, Rotation], Tensor]
+    drops_padding: bool
+
+    def __call__(
+        self, attn: Any, hidden_states: Tensor, encoder_hidden_states: Tensor, attention_mask: Tensor, image_rotary_emb: Rotation
+    ) -> tuple[Tensor, Tensor]:
+        q, k, v = _project(hidden_states, attn.to_q, attn.to_k, attn.to_v, heads=attn.heads)
+        video = self.rotate(attn.norm_q(q), image_rotary_emb), self.rotate(attn.norm_k(k), image_rotary_emb), v
+        q, k, v = _project(encoder_hidden_states, attn.add_q_proj, attn.add_k_proj, attn.add_v_proj, heads=attn.heads)
+        text = attn.norm_added_q(q), attn.norm_added_k(k), v
+        attend = _attend_without_padding if self.drops_padding else _attend_with_mask
+        attended = rearrange(attend(video, text, attention_mask.bool(), self.backend), "b s n d -> b s (n d)")
+        of_video, of_text = attended.split([hidden_states.shape[1], encoder_hidden_states.shape[1]], dim=1)
+        text_out = getattr(attn, "to_add_out", None)  # Mochi's last block has none
+        return attn.to_out[0](of_video), of_text if text_out is None else text_out(of_text)
+
+
+@dataclass(frozen=True)
+class TextFirstAttention:
+    """Attends over a prompt and the video tokens after it, with the same weights and without a mask."""
+
+    backend: AttentionBackendName
+
+    def __call__(
+        self,
+        attn: Any,
+        hidden_states: Tensor,
+        encoder_hidden_states: Tensor,
+        attention_mask: None = None,
+        image_rotary_emb: Rotation | None = None,
+    ) -> tuple[Tensor, Tensor]:
+        words = encoder_hidden_states.shape[1]
+        q, k, v = _project(torch.cat([encoder_hidden_states, hidden_states], dim=1), attn.to_q, attn.to_k, attn.to_v, heads=attn.heads)
+        q, k = attn.norm_q(q), attn.norm_k(k)
+        if image_rotary_emb is not None:
+            q, k = (torch.cat([each[:, :words], _rotate(each[:, words:], image_rotary_emb)], dim=1) for each in (q, k))
+        attended = attn.to_out[0](rearrange(dispatch_attention_fn(q, k, v, backend=self.backend), "b s n d -> b s (n d)"))
+        return attended[:, words:], attended[:, :words]
+
+
+def _project(x: Float[Tensor, "B S C"], *layers: nn.Module, heads: int) -> list[Tensor]:
+    return [rearrange(layer(x), "b s (n d) -> b s n d", n=heads) for layer in layers]
+
+
+def _attend_with_mask(video: Triple, text: Triple, is_word: Bool[Tensor, "B L"], backend: AttentionBackendName) -> Tensor:
+    q, k, v = (torch.cat(parts, dim=1) for parts in zip(video, text, strict=True))
+    seen = F.pad(is_word, (video[0].shape[1], 0), value=True)
+    return dispatch_attention_fn(q, k, v, attn_mask=rearrange(seen, "b k -> b 1 1 k"), backend=backend)
+
+
+@torch.compiler.disable  # else each length of a prompt is another shape
+def _attend_without_padding(video: Triple, text: Triple, is_word: Bool[Tensor, "B L"], backend: AttentionBackendName) -> Tensor:
+    """Attend row by row, since each has its own number of keys."""
+    rows: list[Tensor] = []
+    for row, (q, words) in enumerate(zip(torch.cat([video[0], text[0]], dim=1), is_word, strict=True)):
+        k, v = (torch.cat([video[part][row], text[part][row, words]]) for part in (1, 2))
+        rows.append(dispatch_attention_fn(q[None], k[None], v[None], backend=backend))
+    return torch.cat(rows)
+
+
+def _rotate(x: Float[Tensor, "B S N D"], rotation: Rotation) -> Float[Tensor, "B S N D"]:
+    rotated: Any = apply_rotary_emb(x, rotation, sequence_dim=1)
+    return rotated
+
+
+def _rotate_by_head(x: Float[Tensor, "B S N D"], rotation: Rotation) -> Float[Tensor, "B S N D"]:
+    """Rotate pairs of neighbours by angles that differ between heads."""
+    (cos, sin), (real, imaginary) = rotation, rearrange(x.float(), "b s n (d two) -> two b s n d", two=2)
+    return rearrange([real * cos - imaginary * sin, real * sin + imaginary * cos], "two b s n d -> b s n (d two)").to(x.dtype)
