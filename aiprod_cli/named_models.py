@@ -90,4 +90,5 @@ def list_catalogue() -> list[dict[str, Any]]:
         files = {file.resolve() for file in (cache_of(repository) / "snapshots").rglob("*") if file.is_file()}
         return round(sum(file.stat().st_size for file in files) / 1e9, 1)
 
-    return [{"name": name, **vars(each), "here_gb": cached_gb(each.repository)} for name, each in CATALOGUE.items()]
+    facts = {name: {key: getattr(each, key) for key in ("repository", "gigabytes", "licence")} for name, each in CATALOGUE.items()}
+    return [{"name": name, **each, "here_gb": cached_gb(each["repository"])} for name, each in facts.items()]

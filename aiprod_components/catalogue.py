@@ -1,8 +1,13 @@
 """The published models that have a short name."""
 
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 
-APACHE, TENCENT = "Apache-2.0", "Tencent Hunyuan Community"
+APACHE, TENCENT, LTX_2 = "Apache-2.0", "Tencent Hunyuan Community", "LTX-2 Community"
+# What LTX-2 refines with, where its folders lack it.
+UPSAMPLER_23 = "dg845/LTX-2.3-Spatial-Upsampler-Diffusers"
+DISTILLED_20 = "Lightricks/LTX-2/ltx-2-19b-distilled-lora-384.safetensors"
+DISTILLED_23 = "Lightricks/LTX-2.3/ltx-2.3-22b-distilled-lora-384-1.1.safetensors"
 
 
 @dataclass(frozen=True)
@@ -12,6 +17,8 @@ class Published:
     repository: str
     gigabytes: int
     licence: str
+    architecture: str | None = None  # that serves it, where that is not told by its args
+    args: Mapping[str, str] = field(default_factory=dict[str, str])  # defaults of its family's, for parts that are published elsewhere
 
 
 CATALOGUE = {
@@ -26,6 +33,10 @@ CATALOGUE = {
     "wan2.1-vace-1.3b": Published("Wan-AI/Wan2.1-VACE-1.3B-diffusers", 16, APACHE),
     "wan2.1-vace-14b": Published("Wan-AI/Wan2.1-VACE-14B-diffusers", 47, APACHE),
     "fastwan2.2-5b": Published("FastVideo/FastWan2.2-TI2V-5B-FullAttn-Diffusers", 24, APACHE),
+    "ltx2.0": Published("Lightricks/LTX-2", 68, LTX_2, "ltx2", {"distilled_lora": DISTILLED_20}),
+    "ltx2.3": Published("diffusers/LTX-2.3-Diffusers", 71, LTX_2, "ltx2", {"upsampler": UPSAMPLER_23, "distilled_lora": DISTILLED_23}),
+    "ltx2.3-distilled": Published("diffusers/LTX-2.3-Distilled-Diffusers", 71, LTX_2, "ltx2", {"upsampler": UPSAMPLER_23}),
+    "ltx2.5": Published("Lightricks/LTX-2.5-Diffusers", 71, LTX_2, "ltx2"),
     "hunyuan1.5-480p": Published("hunyuanvideo-community/HunyuanVideo-1.5-Diffusers-480p_t2v", 34, TENCENT),
     "hunyuan1.5-720p": Published("hunyuanvideo-community/HunyuanVideo-1.5-Diffusers-720p_t2v", 34, TENCENT),
     "ltx-video": Published("Lightricks/LTX-Video", 14, "LTX-Video Open Weights"),
@@ -40,3 +51,8 @@ CATALOGUE = {
     "flux.2-klein-4b": Published("black-forest-labs/FLUX.2-klein-4B", 16, APACHE),
     "flux.2-dev": Published("black-forest-labs/FLUX.2-dev", 113, "FLUX non-commercial; gated"),
 }
+
+
+def short_name(weights: str) -> str | None:
+    """Return the short name of ORG/NAME[@REVISION], or None."""
+    return next((name for name, each in CATALOGUE.items() if each.repository == weights.partition("@")[0]), None)

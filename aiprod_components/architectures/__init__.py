@@ -15,11 +15,11 @@ from typing import Any
 from aiprod_components.architectures.hf.family import check_packages as check_packages
 from aiprod_components.architectures.hf.folder import read_json
 from aiprod_components.architectures.hf.hub_folder import INDEX, open_folder, title_of
-from aiprod_components.catalogue import CATALOGUE
+from aiprod_components.catalogue import CATALOGUE, Published, short_name
 from aiprod_components.errors import ConfigError, UnknownModelError
 from aiprod_components.families.architecture import EXTRAS, Architecture
 from aiprod_components.families.base import HELPERS, REFINING, Family
-from aiprod_components.hub import fetch_headers, fetch_model, find_name, pinned
+from aiprod_components.hub import fetch_headers, fetch_model, find_name, is_named, pinned
 
 FOLDERS = ("remote", "aiprod", "ltx2", "diffusers")  # the first that claims a family serves it
 ARCHITECTURES: dict[str, Architecture[Family]] = {name: import_module(f"{__name__}.{name}").ARCHITECTURE for name in FOLDERS}
@@ -64,11 +64,22 @@ def _with_helpers(family: Family, given: Mapping[str, Any]) -> Family:
 
 
 def pin_names(name: str, args: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the args that are given, with every name on the hub at one commit. A family with a short name has that model's weights."""
+    """Return the args that are given, with every name on the hub at one commit. A family with a short name has that model's weights.
+
+    Weights of the catalogue bring the parts that are published apart from them.
+    """
     given = {key: value for key, value in args.items() if value is not None}
     if name in CATALOGUE and "weights" not in given and not any(each.claims(given) for each in ARCHITECTURES.values()):
         given["weights"] = CATALOGUE[name].repository
-    return given | {key: pinned(given[key]) for key in ON_THE_HUB if key in given}
+    given |= {key: pinned(given[key]) for key in ON_THE_HUB if key in given}
+    parts = published.args if (published := _published(given)) else {}
+    return given | {key: pinned(part) for key, part in parts.items() if key not in given}
+
+
+def _published(given: Mapping[str, Any]) -> Published | None:
+    """Return the entry of the catalogue whose weights the pinned args name."""
+    weights = given.get("weights", "")
+    return CATALOGUE.get(short_name(weights) or "") if is_named(weights) else None
 
 
 def name_family(weights: str) -> str:
@@ -76,9 +87,9 @@ def name_family(weights: str) -> str:
     folder, named = open_folder(weights)
     kind = str(read_json(folder / INDEX).get("_class_name")) if (folder / INDEX).is_file() else ""
     fixed = [each.names[0] for each in ARCHITECTURES.values() if each.index_classes and kind.startswith(each.index_classes)]
-    short = [name for name, each in CATALOGUE.items() if named is not None and each.repository == named.repository]
+    short = named and short_name(named.repository)
     own = re.sub(r"[^a-z0-9._]+", "-", title_of(folder).lower()).removesuffix("-diffusers").strip("-._")[:63]
-    return next(iter((*fixed, *short, own or "model")))
+    return short or next(iter(fixed), own or "model")
 
 
 def family_without_weights(name: str, *, hint: str = "", options: Mapping[str, Any] | None = None) -> Family | None:
@@ -92,7 +103,9 @@ def family_without_weights(name: str, *, hint: str = "", options: Mapping[str, A
 
 def _architecture_for(name: str, given: Mapping[str, Any]) -> Architecture[Family]:
     """Return the architecture that serves a family. Raises UnknownModelError, and ConfigError for args that it does not take."""
-    found = next((each for each in ARCHITECTURES.values() if name in each.names or each.claims(given)), None)
+    published = _published(given) or CATALOGUE.get(name)
+    listed = published and published.architecture
+    found = next((each for each in ARCHITECTURES.values() if name in each.names or each.claims(given) or each.name == listed), None)
     if found is None:
         near = [each for each in CATALOGUE if each.startswith(name.lower())] or get_close_matches(name, CATALOGUE, n=1, cutoff=0.7)
         others = f"`aiprod models` lists published ones{f', such as {near[0]}' if near else ''}"

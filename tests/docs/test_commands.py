@@ -199,7 +199,7 @@ def test_requests_for_large_models_run_against_the_api_with_tiny_folders_and_sta
     ltx2 = make_folder(tmp_path / "ltx2", "2.3")
     (ltx2 / "loras").mkdir()
     make_lora(ltx2 / "loras/distilled.safetensors", ltx2)
-    folders = {"ltx2": ltx2} | {name: write_model(tiny, tmp_path / name) for name, tiny in TINY.items()}
+    folders = {"ltx2.3": ltx2} | {name: write_model(tiny, tmp_path / name) for name, tiny in TINY.items()}
     for noise in ("high", "low"):
         write_lora(folders["wan2.2-t2v"] / f"loras/{noise}_noise_model.safetensors", make_family("it", weights=str(folders["wan2.2-t2v"])))
     reader = RequestReader({name: make_family(name, weights=str(folder)) for name, folder in folders.items()})

@@ -1,12 +1,13 @@
-"""Previews, twice as many frames, guidance against one direction of attention, and transformers from single files."""
+"""Previews, twice as many frames, guidance against one direction of attention, and networks from single files."""
 
+import re
 from dataclasses import replace
 from functools import reduce
 
 import pytest
 import torch
 from diffusers.pipelines.ltx2.latent_upsampler import LTX2LatentUpsamplerModel
-from safetensors.torch import load_file
+from safetensors.torch import load_file, save_file
 
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.hf import preview
@@ -18,7 +19,7 @@ from aiprod_components.local import LocalStages
 from tests.ltx2.folders import make_lora
 from tests.ltx2.test_cache import Counting
 from tests.ltx2.test_options import answers
-from tests.single_files import write_gguf, write_scaled
+from tests.single_files import is_large, write_gguf, write_scaled
 from tests.small_videos import CPU, plan_small_video, run_steps
 
 # diffusers' names -> LTX-2's own, as its conversion script has them.
@@ -77,15 +78,48 @@ def test_guidance_may_skip_one_direction_of_attention(folder_of):
         assert called == ["audio_to_video_attn", "video_to_audio_attn", *kept]
 
 
-# Rounding to float8 moves each weight by some 3 %, which this random network more than doubles.
+def write_own_names(folder, write, file):
+    weights = load_file(folder / "transformer/diffusion_pytorch_model.safetensors")
+    return write(file, {"model.diffusion_model." + own_name(key, OWN): weight for key, weight in weights.items()})
+
+
+def own_name(key, names):
+    return reduce(lambda name, pair: name.replace(*pair), names.items(), key)
+
+
+def test_scaled_float8_loses_nothing_but_what_its_rounding_does(folder_of, tmp_path):
+    family = family_of(folder_of("2.3"), transformer=write_own_names(folder_of("2.3"), write_scaled, tmp_path / "fp8.safetensors"))
+    expected = load_file(folder_of("2.3") / "transformer/diffusion_pytorch_model.safetensors")
+    for key in [key for key, weight in expected.items() if is_large(key, weight)]:
+        scale = expected[key].abs().max() / 448
+        expected[key] = (expected[key] / scale).to(torch.float8_e4m3fn).float() * scale
+    torch.testing.assert_close(dict(family.load("transformer").state_dict()), expected, rtol=0, atol=0)
+
+
+def test_a_vae_in_the_original_names_is_the_folder_s(copy_of, tmp_path):
+    folder, tensors = copy_of("2.3"), {}
+    file = folder / "vae/diffusion_pytorch_model.safetensors"
+    expected = {key: tensor.clone() for key, tensor in load_file(file).items()}
+    names = {"encoder.mid_block": "encoder.down_blocks.8", "decoder.mid_block": "decoder.up_blocks.0", "resnets": "res_blocks"}
+    names |= {"latents_mean": "per_channel_statistics.mean-of-means", "latents_std": "per_channel_statistics.std-of-means"}
+    for key, tensor in expected.items():
+        name = re.sub(r"down_blocks\.(\d)(\.downsamplers\.0)?", lambda at: f"down_blocks.{2 * int(at[1]) + bool(at[2])}", key)
+        name = re.sub(r"up_blocks\.(\d)(\.upsamplers\.0)?", lambda at: f"up_blocks.{2 * int(at[1]) + 2 - bool(at[2])}", name)
+        tensors[own_name(name, names)] = tensor
+    save_file(tensors, tmp_path / "vae.safetensors")
+    file.unlink()
+    family = family_of(folder, vae=str(tmp_path / "vae.safetensors"))
+    torch.testing.assert_close(dict(family.load("vae").state_dict()), expected, rtol=0, atol=0)
+    assert torch.equal(family.statistics("vae")[1], expected["latents_std"])
+
+
+# Float8 has three bits of mantissa, which moves weights by 2.6 %. This random network makes 6.9 % of that in a pass, and as much of
+# Gaussian noise of that size on its weights.
 @pytest.mark.parametrize(("write", "name", "near"), [(write_gguf, "q8.gguf", 0.02), (write_scaled, "fp8.safetensors", 0.1)])
 def test_a_narrow_file_in_the_original_names_is_near_the_folder_also_with_a_lora(write, name, near, folder_of, tmp_path):
-    weights = {}
-    for key, weight in load_file(folder_of("2.3") / "transformer/diffusion_pytorch_model.safetensors").items():
-        weights["model.diffusion_model." + reduce(lambda name, pair: name.replace(*pair), OWN.items(), key)] = weight
     make_lora(tmp_path / "loras/distilled.safetensors", folder_of("2.3"))
     full = family_of(folder_of("2.3"), loras=str(tmp_path / "loras"))
-    narrow = replace(full, options=full.options.changed(transformer=write(tmp_path / name, weights)))
+    narrow = replace(full, options=full.options.changed(transformer=write_own_names(folder_of("2.3"), write, tmp_path / name)))
     one, other = (JointNetwork(family, "transformer", device=CPU) for family in (narrow, full))
     for loras in ([], [LoraUse("distilled", 1.0)]):
         with one.loras.beside([loras]), other.loras.beside([loras]):

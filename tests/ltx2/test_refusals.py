@@ -305,7 +305,7 @@ def test_all_that_refining_lacks_is_named_at_once(copy_of: FolderOf):
     with pytest.raises(InvalidRequestError) as caught:
         parse_request({"prompt": "a red fox", "pipeline": "distilled"}, family=family).plan(family)
     for said in (family.warning, caught.value.message):
-        assert said is not None and "hf download" in said and "the distilled LoRA" in said
+        assert said is not None and "arg upsampler" in said and "the distilled LoRA" in said
 
 
 @pytest.mark.parametrize(("version", "part", "other", "named"), STRANGERS)
@@ -387,9 +387,8 @@ def test_a_checkpoint_without_upsampler_serves_what_does_not_refine(copy_of: Fol
     with pytest.raises(InvalidRequestError) as caught:
         parse_request({"prompt": "a red fox", "pipeline": "distilled"}, family=family).plan(family)
     assert caught.value.field == "pipeline" and caught.value.message == (
-        "pipeline distilled needs the folder latent_upsampler, which this checkpoint lacks; fetch it into the checkpoint's folder: "
-        "hf download dg845/LTX-2.3-Spatial-Upsampler-Diffusers --include 'latent_upsampler/*' "
-        "--local-dir FOLDER; ti2vid_one_stage works without"
+        "pipeline distilled needs the folder latent_upsampler, which this checkpoint lacks; set the family's arg upsampler to "
+        "dg845/LTX-2.3-Spatial-Upsampler-Diffusers; ti2vid_one_stage works without"
     )
     assert family.warning is not None and "pipelines that refine are off: they need the folder latent_upsampler" in family.warning
 
@@ -397,7 +396,7 @@ def test_a_checkpoint_without_upsampler_serves_what_does_not_refine(copy_of: Fol
 def test_a_guided_checkpoint_without_its_distilled_lora_serves_what_does_not_refine(folder_of: FolderOf):
     family = make_family("ltx2", weights=str(folder_of("2.3")), precision="float32")
     assert set(pipelines_of(family)) == ONE_STAGE
-    assert family.warning is not None and "save it as loras/distilled.safetensors in the checkpoint's folder" in family.warning
+    assert family.warning is not None and "set the family's arg distilled_lora to Lightricks/LTX-2.3/ltx-2.3-22b" in family.warning
     whole = make_family("ltx2", weights=str(folder_of("2.3")), loras=str(folder_of("2.3").parent / "loras"))
     assert set(pipelines_of(whole)) == set(PIPELINES) - {"native", "remote", "optical_flow"}
 

@@ -59,6 +59,11 @@ class FolderFamily(Family):
     def hub_of(self, network: str) -> HubName | None:
         return super().hub_of(network) if network in self.replaced else self.hub
 
+    def sharing_fault(self, stage: str) -> str | None:
+        if stage == "vae_decoder" and self.options.tiling == "never":
+            return f"the ranks of vae_decoder share tiles, and {self.name} has tiling: never; leave out tiling or placement_group_bundles"
+        return super().sharing_fault(stage)
+
     def single_file(self, name: str) -> str | None:
         """Return the file that replaces a part's weights, as the options name it."""
         return None if name in self.replaced else self.options.files.get(name)
@@ -141,7 +146,9 @@ class FolderFamily(Family):
     def fingerprint_with(self, tables: Mapping[str, Any]) -> str:
         """Hash the weights by samples: reading them whole would take too long at every start. Those of the hub by their commit."""
         singles = {part: str(find_name(file) or sample_of_file(Path(file))) for part, file in self.options.files.items()}
-        own = {"options": asdict(self.options) | singles, "watermark": self.watermark, "hub": str(self.hub)}
+        # Where a file or a folder lies does not count.
+        options = asdict(self.options) | dict.fromkeys(self.options.on_the_hub) | singles
+        own = {"options": options, "watermark": self.watermark, "hub": str(self.hub)}
         named = {part: str(hub) for part in self.replaced if (hub := self.hub_of(part))}
         here = {part: folder for part, folder in self.replaced.items() if part not in named}
         files = files_to_hash(None if self.hub else self.folder, replaced=here)

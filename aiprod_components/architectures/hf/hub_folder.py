@@ -5,7 +5,7 @@ So each node gets what its stages need, and the API's nodes no weights at all.
 
 from pathlib import Path
 
-from aiprod_components.architectures.hf.folder import LICENCES, read_index, read_json, stem_of, weight_names
+from aiprod_components.architectures.hf.folder import LICENCES, check_weights, read_index, read_json, stem_of, weight_names
 from aiprod_components.errors import CheckpointError
 from aiprod_components.hub import COMMIT, HubName, find_name
 
@@ -28,6 +28,17 @@ def open_folder(weights: str) -> tuple[Path, HubName | None]:
     parts = {*(part for part, kind in read_json(folder / INDEX).items() if isinstance(kind, list) and kind[:1] != [None]), *UNLISTED}
     configs = [file for file in name.sizes if file.partition("/")[0] in parts and file.endswith(SMALL) and ".index." not in file]
     return name.fetch([*configs, *(file for file in (*LICENCES, "README.md") if file in name.sizes)]), name
+
+
+def open_part(weights: str, part: str) -> tuple[Path, HubName | None]:
+    """Return a folder that has one part of a model, with its name if it comes from the hub. Raises CheckpointError."""
+    config = f"{part}/config.json"
+    name = find_name(weights)
+    if not ((Path(weights) / config).is_file() if name is None else config in name.sizes):
+        raise CheckpointError(f"{weights} has no {config}; name the folder that holds {part}, here or as ORG/NAME")
+    if name is None:
+        check_weights(Path(weights) / part)
+    return (Path(weights), None) if name is None else (name.fetch([config]), name)
 
 
 def title_of(folder: Path) -> str:

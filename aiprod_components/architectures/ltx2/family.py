@@ -13,7 +13,7 @@ from aiprod_components.architectures.hf.folder import (
     licence_of,
     read_json,
 )
-from aiprod_components.architectures.hf.hub_folder import open_folder
+from aiprod_components.architectures.hf.hub_folder import open_folder, open_part
 from aiprod_components.architectures.ltx2 import ARCHITECTURE
 from aiprod_components.architectures.ltx2.folder import (
     BLOCKS,
@@ -39,6 +39,7 @@ from aiprod_components.families.base import Chaining, Family, Limits, SamplingDe
 from aiprod_components.families.components import Component, Description
 from aiprod_components.families.fingerprint import sample_of_file
 from aiprod_components.families.loras import LoraFile, Shapes, layers_in
+from aiprod_components.hub import fetch_headers, find_name
 from aiprod_components.models.configs import RAFTConfig
 from aiprod_components.models.lora_headers import Layout, read_layout
 from aiprod_components.values import LatentGrid, VideoShape
@@ -58,9 +59,10 @@ AUDIO_RATE = 25.0  # audio latents per second
 USED_HALF = "language_model"  # of the text encoder, whose other parts read images and sound
 
 DISTILLED = "distilled"  # the name of the LoRA that makes a guided transformer refine in a few steps
+UPSAMPLER = "latent_upsampler"
 DEFAULT_VERSION = "2.3"  # of a folder that is not here, unless its name tells
 # The names that pipelines use for networks -> their folders.
-COMPONENT_FOLDERS = {"denoiser": "transformer", "refiner": "transformer", "upsampler": "latent_upsampler", "temporal_upsampler": TEMPORAL}
+COMPONENT_FOLDERS = {"denoiser": "transformer", "refiner": "transformer", "upsampler": UPSAMPLER, "temporal_upsampler": TEMPORAL}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -74,6 +76,7 @@ class LTX2Family(FolderFamily):
     options: LTX2Options
     version: Version
     components: Mapping[str, Component]
+    distilled_lora: Path | None = None  # the file that the option names; one of that name among the other LoRAs replaces it
 
     @property
     def dtype(self) -> "torch.dtype":
@@ -108,22 +111,31 @@ class LTX2Family(FolderFamily):
             return {}
         missing: dict[str, str] = {}
         if not self.has("upsampler"):
-            missing["upsampler"] = (
-                "the folder latent_upsampler, which this checkpoint lacks; fetch it into the checkpoint's folder: "
-                f"hf download {self.version.upsampler} --include 'latent_upsampler/*' --local-dir FOLDER"
-            )
+            way_out = f"set the family's arg upsampler to {self.version.upsampler}"
+            missing["upsampler"] = f"the folder {UPSAMPLER}, which this checkpoint lacks; {way_out}"
         if self.refines_by_lora and DISTILLED not in self.lora_files:
-            missing["refiner"] = (
-                f"the distilled LoRA, which this checkpoint lacks; fetch {self.version.distilled_lora} and save it as "
-                f"loras/{DISTILLED}.safetensors in the checkpoint's folder"
-            )
+            way_out = f"set the family's arg distilled_lora to {self.version.distilled_lora}"
+            missing["refiner"] = f"the distilled LoRA, which this checkpoint lacks; {way_out}"
         return missing | self.missing_flow
 
     def sharing_fault(self, stage: str) -> str | None:
         if fault := super().sharing_fault(stage):
             return fault
         # Each rank would decide by its own tokens whether to skip blocks, and wait for ranks that decided otherwise.
-        return "cache and ranks do not go together; leave out cache or placement_group_bundles" if self.options.cache else None
+        is_cached = self.options.cache and stage != "vae_decoder"
+        return "cache and ranks do not go together; leave out cache or placement_group_bundles" if is_cached else None
+
+    @property
+    def lora_family(self) -> str:
+        return ARCHITECTURE.name
+
+    @property
+    def lora_files(self) -> dict[str, Path]:
+        return ({} if self.distilled_lora is None else {DISTILLED: self.distilled_lora}) | super().lora_files
+
+    def _describe_lora(self, file: Path) -> LoraFile:
+        lora = super()._describe_lora(file)
+        return replace(lora, name=DISTILLED) if file == self.distilled_lora else lora
 
     @property
     def loras(self) -> dict[str, LoraFile]:
@@ -146,7 +158,8 @@ class LTX2Family(FolderFamily):
 
     @cached_property
     def fingerprint(self) -> str:
-        fused = self.refines_by_lora and DISTILLED in self.lora_files and sample_of_file(self.lora_files[DISTILLED])
+        file = self.lora_files.get(DISTILLED) if self.refines_by_lora else None
+        fused = file and str(self.named.get(file) or sample_of_file(file))
         return self.fingerprint_with({"name": self.name, "version": self.version.name, "is_distilled": self.is_distilled, "fused": fused})
 
     def networks_of(self, stage: str) -> tuple[str, ...]:
@@ -207,7 +220,7 @@ class LTX2Family(FolderFamily):
 def make(name: str, weights: str | None, options: LTX2Options) -> Family:
     """Make the family of a folder. Raises CheckpointError when it cannot be served, naming the file at fault and the way out."""
     if weights is None:
-        raise CheckpointError("family ltx2 ships no weights: name a diffusers folder of LTX-2 2.0, 2.3 or 2.5 as weights")
+        raise CheckpointError("family ltx2 ships no weights: name a diffusers folder of LTX-2 2.0, 2.3 or 2.5 as weights, or ltx2.3")
     check_packages("family ltx2")
     if options.variant not in (None, *VARIANTS):
         raise CheckpointError(f"variant {options.variant!r} of ltx2 is unknown; the variants are {', '.join(VARIANTS)}")
@@ -219,7 +232,25 @@ def make(name: str, weights: str | None, options: LTX2Options) -> Family:
         blocks = skippable_blocks(choose_transformer(folder, variant))
         family = _describe(folder, version, variant, blocks=blocks, options=options)
         check_single_files(family)
-        return replace(family, hub=hub, licence=licence_of(folder), warning=variant_warning(folder, variant))
+        family = replace(family, name=name, hub=hub, licence=licence_of(folder), warning=variant_warning(folder, variant))
+        return _with_distilled_lora(_with_upsampler(family, options.upsampler), options.distilled_lora)
+
+
+def _with_upsampler(family: LTX2Family, weights: str | None) -> LTX2Family:
+    if weights is None:
+        return family
+    folder, name = open_part(weights, UPSAMPLER)
+    return replace(family, replaced={UPSAMPLER: folder}, named={**family.named, **({} if name is None else {folder: name})})
+
+
+def _with_distilled_lora(family: LTX2Family, file: str | None) -> LTX2Family:
+    if file is None:
+        return family
+    name = find_name(file)
+    if not file.partition("@")[0].endswith(".safetensors") or not (Path(file).is_file() if name is None else "" in name.sizes):
+        raise CheckpointError(f"distilled_lora {file} is no .safetensors file; name one, here or as ORG/NAME/FILE")
+    named = {} if name is None else fetch_headers(name)[1]
+    return replace(family, distilled_lora=next(iter(named), Path(file)), named={**family.named, **named})
 
 
 def ltx2_without_weights(version: str, variant: str) -> Family:

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from aiprod_components.architectures.hf.folder import GGUF, Config, check_tokenizer, check_weights, read_json, read_shapes, value_of
+from aiprod_components.catalogue import DISTILLED_20, DISTILLED_23, UPSAMPLER_23
 from aiprod_components.errors import CheckpointError
 
 FULL = "transformer_full"  # the guided transformer in a folder whose `transformer` is the distilled one
@@ -51,11 +52,7 @@ class Version:
     cross_timestep: bool
     upsampler: str
     distilled_lora: str
-
-    @property
-    def repository(self) -> str:
-        """The model's name on the Hugging Face Hub."""
-        return self.distilled_lora.rpartition(" of ")[2]
+    repository: str  # the model's name on the Hugging Face Hub
 
 
 VERSIONS: dict[str, Version] = {
@@ -66,7 +63,8 @@ VERSIONS: dict[str, Version] = {
         picture_crf=33,
         cross_timestep=False,
         upsampler="Lightricks/LTX-2",
-        distilled_lora="ltx-2-19b-distilled-lora-384.safetensors of Lightricks/LTX-2",
+        distilled_lora=DISTILLED_20,
+        repository="Lightricks/LTX-2",
     ),
     "2.3": Version(
         "2.3",
@@ -74,8 +72,9 @@ VERSIONS: dict[str, Version] = {
         skipped_block=28,
         picture_crf=33,
         cross_timestep=True,
-        upsampler="dg845/LTX-2.3-Spatial-Upsampler-Diffusers",
-        distilled_lora="ltx-2.3-22b-distilled-lora-384-1.1.safetensors of Lightricks/LTX-2.3",
+        upsampler=UPSAMPLER_23,
+        distilled_lora=DISTILLED_23,
+        repository="Lightricks/LTX-2.3",
     ),
     "2.5": Version(
         "2.5",
@@ -84,7 +83,8 @@ VERSIONS: dict[str, Version] = {
         picture_crf=18,
         cross_timestep=True,
         upsampler="Lightricks/LTX-2.5-Diffusers",
-        distilled_lora="that of Lightricks/LTX-2.5",
+        distilled_lora="its file in Lightricks/LTX-2.5",
+        repository="Lightricks/LTX-2.5",
     ),
 }
 
