@@ -1,4 +1,5 @@
 # Replicas, threads and CPUs of each deployment; these fit a machine with two CPUs. Start it with `aiprod serve`.
+# No stage has num_gpus, so all compute on the CPU; `aiprod serve miniature` makes a config for this machine's GPUs.
 # Every option of a Ray Serve deployment can be set here; deployments/config/defaults.py has the defaults of queues and timeouts.
 
 proxy_location: HeadOnly

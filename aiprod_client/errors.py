@@ -3,7 +3,8 @@
 from aiprod_client.video import VideoJob
 
 _NOT_THE_REQUEST = {401, 403, 408, 409, 429}  # statuses that another request would get too
-_THE_REQUEST = {"invalid_request", "invalid_media", "model_not_found", "not_finite"}  # codes that mean bad input, whatever the status
+# Codes that mean bad input, whatever the status.
+_THE_REQUEST = {"invalid_request", "invalid_media", "model_not_found", "not_finite", "out_of_memory"}
 
 
 class AiprodClientError(Exception):

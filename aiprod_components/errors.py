@@ -60,6 +60,12 @@ class EngineError(InvalidRequestError):
     code = "engine_failed"
 
 
+class DeviceMemoryError(InvalidRequestError):
+    """A stage has run out of its device's memory; the message says what would need less."""
+
+    code = "out_of_memory"
+
+
 class CancelledError(AiprodError):
     """The work was cancelled between two steps."""
 

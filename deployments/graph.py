@@ -3,6 +3,7 @@
     miniature: family ── text_encoder, vae_encoder, denoiser, upsampler, refiner, vae_decoder,
                          reward, optical_flow
                          (prompt_enhancer where the family names a language model, two stages for sound with LTX-2)
+    (or one shared process for the stages of one or more families: `shared`)
     api:       ingress ── dispatcher ── calls the stages by (application, deployment); they report to it
 
 `serve_config.yaml` names these builders and scales each deployment alone. A request's plan, not the graph, says which stage feeds which.
@@ -16,11 +17,11 @@ from typing import Any
 from ray import serve
 
 from aiprod_components.stages import stages_of
-from deployments.config.defaults import DEFAULTS, DISPATCHER, FAMILY, INGRESS
+from deployments.config.defaults import DEFAULTS, DISPATCHER, FAMILY, INGRESS, SHARED
 from deployments.config.serve_config import check_config
-from deployments.config.settings import ApiArgs, FamilyArgs
+from deployments.config.settings import ApiArgs, FamilyArgs, SharedArgs
 
-__all__ = ["ApiArgs", "FamilyArgs", "api", "check_config", "family"]
+__all__ = ["ApiArgs", "FamilyArgs", "SharedArgs", "api", "check_config", "family", "shared"]
 
 
 def family(args: FamilyArgs) -> serve.Application:
@@ -31,6 +32,14 @@ def family(args: FamilyArgs) -> serve.Application:
     args = args.pinned()
     stages = {stage: serve.deployment(name=stage, **DEFAULTS[stage])(StageReplica).bind(args, stage) for stage in stages_of(args.make())}
     return serve.deployment(name=FAMILY, **DEFAULTS[FAMILY])(FamilyRoot).bind(**stages)
+
+
+def shared(args: SharedArgs) -> serve.Application:
+    """Build an application whose one deployment serves several stages, of one or more families, in each of its processes."""
+    from deployments.stage.replica import SharedReplica
+
+    args = args.model_copy(update={"families": [each.pinned() for each in args.families]})
+    return serve.deployment(name=SHARED, **DEFAULTS[SHARED])(SharedReplica).bind(args)
 
 
 def api(args: ApiArgs) -> serve.Application:

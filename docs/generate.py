@@ -72,6 +72,8 @@ MODELS: dict[str, type[BaseModel]] = {
     "The API: provenance": settings.ProvenanceArgs,
     "The API: analytics": settings.AnalyticsArgs,
     "A stage": settings.StageConfig,
+    "A shared process": settings.SharedArgs,
+    "A shared process: user_config": settings.SharedConfig,
     "The dispatcher": settings.DispatcherConfig,
 }
 OPTIONS = ("max_ongoing_requests", "max_queued_requests", "graceful_shutdown_timeout_s")

@@ -40,27 +40,29 @@ class Memory:
     def __init__(self) -> None:
         self.limit = 2**40
         self.live = self.peak = self.reserved = 0
-        self._counted = weakref.WeakSet[torch.UntypedStorage]()
+        self._counted = weakref.WeakKeyDictionary[torch.UntypedStorage, list[int]]()
         self._lock = threading.RLock()  # the collector may free a tensor while another is counted
 
     def take(self, storage: torch.UntypedStorage) -> None:
         """Count a storage once, until it is freed. Raises torch.OutOfMemoryError."""
         with self._lock:
-            if storage in self._counted:
-                return
-            size = storage.nbytes()
-            if self.live + size > self.limit:
-                raise torch.OutOfMemoryError(
-                    f"pretend out of memory. Tried to allocate {size} bytes; {self.live} of {self.limit} are in use"
-                )
-            self._counted.add(storage)
-            weakref.finalize(storage, self._free, size)
+            if storage not in self._counted:
+                self._add(storage.nbytes())
+                size = self._counted[storage] = [storage.nbytes()]
+                weakref.finalize(storage, lambda: self._add(-size[0]))
+
+    def _add(self, size: int) -> None:
+        with self._lock:
+            if size > 0 and self.live + size > self.limit:
+                raise torch.OutOfMemoryError(f"pretend out of memory. Tried to allocate {size} bytes; {self.live} of {self.limit} in use")
             self.live += size
             self.peak, self.reserved = max(self.peak, self.live), max(self.reserved, self.live)
 
-    def _free(self, size: int) -> None:
+    def resize(self, storage: torch.UntypedStorage, size: int) -> None:
         with self._lock:
-            self.live -= size
+            self._add(size - storage.nbytes())
+            self._counted[storage][0] = size
+            storage.resize_(size)
 
     def reset_peak(self, device: Any = None) -> None:
         self.peak = self.live
@@ -79,6 +81,23 @@ torch.pretend.empty_cache = MEMORY.empty_cache
 torch.pretend.synchronize = lambda device=None: None
 
 
+class PretendStorage:
+    """A storage of the device, which can be emptied and filled again."""
+
+    def __init__(self, held: torch.UntypedStorage) -> None:
+        self._held = held
+        self.nbytes, self.data_ptr, self.resizable, self.copy_, self.cpu = (
+            held.nbytes,
+            held.data_ptr,
+            held.resizable,
+            held.copy_,
+            held.clone,
+        )
+
+    def resize_(self, size: int) -> None:
+        MEMORY.resize(self._held, size)
+
+
 class PretendTensor(Tensor):
     """A tensor of the device; `held` has its numbers."""
 
@@ -94,6 +113,9 @@ class PretendTensor(Tensor):
             )
         made.held = held
         return made
+
+    def untyped_storage(self) -> Any:
+        return PretendStorage(self.held.untyped_storage())
 
     def __repr__(self, **_: Any) -> str:
         return f"PretendTensor({self.held})"
@@ -140,6 +162,8 @@ def _held(value: Any, leaves: list[Any]) -> Any:
         return type(value)([_held(item, leaves) for item in value])
     leaves.append(value)
     if isinstance(value, PretendTensor):
+        if value.held.numel() and not value.held.untyped_storage().nbytes():
+            raise RuntimeError("an illegal memory access: the tensor's storage is empty")
         return value.held
     return CPU if isinstance(value, torch.device) else value
 

@@ -38,7 +38,7 @@ from deployments.telemetry.metrics_page import CONTENT_TYPE_LATEST
 POLL_AFTER_MS = 500
 HEARTBEAT_SECONDS = 15.0
 # A failed job's error code -> the status of `POST /v1/videos/sync`. Other codes: 500.
-FAILURES = {"worker_lost": 503, "store_refused": 503, "not_finite": 400, "invalid_media": 400, "invalid_request": 400}
+FAILURES = {"worker_lost": 503, "store_refused": 503, "not_finite": 400, "out_of_memory": 400, "invalid_media": 400, "invalid_request": 400}
 
 SECURED = ("/v1/", "/metrics")
 

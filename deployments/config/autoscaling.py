@@ -34,12 +34,12 @@ def policy_faults(application: Mapping[str, Any], *, at: str, stages: Collection
     deployments = application.get("deployments") or []
     for deployment in deployments:
         own = (deployment.get("autoscaling_config") or {}).get("policy") or {}
-        if _is_ours(own.get("policy_function")):
+        if is_ours(own.get("policy_function")):
             place = f"{at}.{deployment['name']}.autoscaling_config.policy"
             yield f"{place} is {POLICY}, which scales all stages of a family together; set it once, as {at}.autoscaling_policy"
     if policy is None:
         return
-    if _is_ours(policy.get("policy_function")):
+    if is_ours(policy.get("policy_function")):
         arguments = policy.get("policy_kwargs") or {}
         for fault in correct(arguments, PolicyArgs):
             yield describe(arguments, fault, PolicyArgs, at=f"{at}.autoscaling_policy.policy_kwargs")[1]
@@ -53,7 +53,7 @@ def slot_faults(application: Mapping[str, Any], *, at: str, slots: float) -> Ite
 
     Fewer slots than all stages' `max_replicas` together are no fault: stages seldom need their maximum at the same time.
     """
-    if not _is_ours((application.get("autoscaling_policy") or {}).get("policy_function")):
+    if not is_ours((application.get("autoscaling_policy") or {}).get("policy_function")):
         return
     for deployment in application.get("deployments") or []:
         most = (deployment.get("autoscaling_config") or {}).get("max_replicas", 1)
@@ -62,7 +62,7 @@ def slot_faults(application: Mapping[str, Any], *, at: str, slots: float) -> Ite
             yield f"{place} is {most}, but the dispatchers run {slots} jobs at once; lower it, or raise dispatcher.user_config.slots"
 
 
-def _is_ours(function: Any) -> bool:
+def is_ours(function: Any) -> bool:
     return str(function).replace(":", ".") == POLICY.replace(":", ".")
 
 

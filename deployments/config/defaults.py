@@ -11,6 +11,7 @@ from aiprod_components.stage_table import STAGES, StageKind
 
 FAMILY, INGRESS, DISPATCHER = "family", "ingress", "dispatcher"  # the deployments beside the stages
 FAMILY_BUILDER, API_BUILDER = "deployments.graph:family", "deployments.graph:api"  # import paths of the applications
+SHARED_BUILDER, SHARED = "deployments.graph:shared", "stages"  # the application of a shared process, and its one deployment
 API = "api"  # the application in which stages find the dispatcher
 MOST_TOGETHER = 8  # requests in a sampler step on a GPU; ranks share one request
 
@@ -34,6 +35,8 @@ def _stage_options(stage: StageKind) -> dict[str, Any]:
 # their arrival, where any replica that becomes free takes them.
 DEFAULTS: Mapping[str, Mapping[str, Any]] = {
     **{name: _stage_options(stage) for name, stage in STAGES.items()},
+    # It accepts every call that the dispatchers send: only among these can it prefer those whose weights are on the card.
+    SHARED: _options(ongoing=256, queued=256, drain=max(stage.drain for stage in STAGES.values())),
     # No `autoscaling_config` here: it would win over a `num_replicas` that a config sets.
     FAMILY: {
         "max_ongoing_requests": 64,

@@ -29,9 +29,10 @@ from aiprod_components.stages import stages_of
 from aiprod_components.text_files import YamlFile, read_yaml
 from aiprod_components.written_values import correct, describe, meant_or_all, named
 from deployments.config.autoscaling import policy_faults, slot_faults
-from deployments.config.defaults import API, API_BUILDER, DISPATCHER, FAMILY, FAMILY_BUILDER, INGRESS
+from deployments.config.defaults import API, API_BUILDER, DISPATCHER, FAMILY, FAMILY_BUILDER, INGRESS, SHARED, SHARED_BUILDER
 from deployments.config.placement import placement_faults
-from deployments.config.settings import ApiArgs, DispatcherConfig, FamilyArgs, NoConfig, StageConfig
+from deployments.config.settings import ApiArgs, DispatcherConfig, FamilyArgs, NoConfig, SharedArgs, SharedConfig, StageConfig
+from deployments.config.shared import coverage_faults, shared_faults
 
 LOOPBACK = ("127.0.0.1", "localhost", "::1")
 PRETRAINED_FILES = ("config.json",)  # every model of `transformers` has it; its other files have many names
@@ -39,6 +40,7 @@ PRETRAINED_FILES = ("config.json",)  # every model of `transformers` has it; its
 # Builder -> the type of its args, and of the `user_config` of each of its deployments.
 BUILDERS: dict[str, tuple[type[BaseModel], dict[str, type[BaseModel]]]] = {
     FAMILY_BUILDER: (FamilyArgs, {FAMILY: NoConfig, **dict.fromkeys(STAGES, StageConfig)}),
+    SHARED_BUILDER: (SharedArgs, {SHARED: SharedConfig}),
     API_BUILDER: (ApiArgs, {INGRESS: NoConfig, DISPATCHER: DispatcherConfig}),
 }
 # Blocks of a deployment in which Serve ignores unknown keys.
@@ -54,7 +56,7 @@ def read_config(path: str | Path) -> tuple[dict[str, Any], tuple[Family, ...]]:
     """Return the config and its families, which the check has to build anyway. Raises ConfigError like `check_config`."""
     file = _read(path)
     config = file.content
-    built = {_name(application): _build(application) for application in applications_of(FAMILY_BUILDER, config)}
+    built = {name: _build(args) for name, args in _served(config).items()}
     _refuse(file, [*_family_faults(config, built), *_exposure_faults(config)])
     return config, tuple(family for family in built.values() if isinstance(family, Family))
 
@@ -88,6 +90,17 @@ def _refuse(file: YamlFile, faults: Sequence[str]) -> None:
 
 def applications_of(builder: str, config: Mapping[str, Any]) -> list[dict[str, Any]]:
     return [application for application in config["applications"] if application["import_path"] == builder]
+
+
+def served_args(config: Mapping[str, Any]) -> list[dict[str, Any]]:
+    """Return the args of each family that the config serves, in pools or in shared processes."""
+    return list(_served(config).values())
+
+
+def _served(config: Mapping[str, Any]) -> dict[str, dict[str, Any]]:
+    """Return the args of the families by the name under which the API looks for them."""
+    shared = {args["name"]: args for each in applications_of(SHARED_BUILDER, config) for args in each["args"]["families"]}
+    return {_name(each): each.get("args") or {} for each in applications_of(FAMILY_BUILDER, config)} | shared
 
 
 def total_slots(config: Mapping[str, Any]) -> float:
@@ -131,7 +144,8 @@ def _application_faults(application: dict[str, Any]) -> Iterator[str]:
     args, deployments = BUILDERS[application["import_path"]]
     yield from _invalid_fields(application.get("args") or {}, args, at=f"{name}.args")
     yield from _unknown_keys(application.get("autoscaling_policy") or {}, AutoscalingPolicy, at=f"{name}.autoscaling_policy")
-    yield from policy_faults(application, at=name, stages=STAGES)
+    if application["import_path"] != SHARED_BUILDER:
+        yield from policy_faults(application, at=name, stages=STAGES)
     for deployment in application.get("deployments") or []:
         at = f"{name}.{deployment['name']}"
         if deployment["name"] not in deployments:
@@ -144,10 +158,10 @@ def _application_faults(application: dict[str, Any]) -> Iterator[str]:
         yield from _invalid_fields(deployment.get("user_config") or {}, deployments[deployment["name"]], at=f"{at}.user_config")
 
 
-def _build(application: Mapping[str, Any]) -> Family | AiprodError:
-    """Build the application's family, or return the error."""
+def _build(args: Mapping[str, Any]) -> Family | AiprodError:
+    """Build a family, or return the error."""
     try:
-        family = FamilyArgs.model_validate(application.get("args") or {}).make()
+        family = FamilyArgs.model_validate(args).make()
         if family.watermark is not None:
             from aiprod_components.watermarks import make_watermark  # loads torch
 
@@ -158,8 +172,8 @@ def _build(application: Mapping[str, Any]) -> Family | AiprodError:
 
 
 def _family_faults(config: Mapping[str, Any], built: Mapping[str, Family | AiprodError]) -> Iterator[str]:
-    """Check that families can be built, and that the API will find them: it looks for an application of the family's name."""
-    served = {_name(application): application.get("args") or {} for application in applications_of(FAMILY_BUILDER, config)}
+    """Check that families can be built, and that the API will find them: in shared processes, or in an application of the family's name."""
+    served = _served(config)
     for application in applications_of(FAMILY_BUILDER, config):
         name, family = _name(application), built[_name(application)]
         if isinstance(family, AiprodError):
@@ -167,8 +181,10 @@ def _family_faults(config: Mapping[str, Any], built: Mapping[str, Family | Aipro
         else:
             if family.name != name:
                 yield f"{name}.args.name is {family.name!r}; give the application the family's name"
+            yield from _folder_faults(family, at=f"{name}.args")
             yield from _stage_faults(application, family)
         yield from slot_faults(application, at=name, slots=total_slots(config))
+    yield from _sharing_faults(config, built)
     apis = applications_of(API_BUILDER, config)
     if [application.get("route_prefix", "/") for application in apis] != ["/"]:
         yield f"exactly one application must have import_path {API_BUILDER}, with route_prefix /"
@@ -178,10 +194,35 @@ def _family_faults(config: Mapping[str, Any], built: Mapping[str, Family | Aipro
         for offered in (application.get("args") or {}).get("families") or []:
             unbuilt = isinstance(built.get(offered.get("name")), AiprodError)  # said above
             # Other args can mean the same family, as when one side writes a default out.
-            if offered not in served.values() and not unbuilt and _build({"args": offered}) != built.get(offered.get("name")):
+            if offered not in served.values() and not unbuilt and _build(offered) != built.get(offered.get("name")):
                 own = served.get(offered.get("name"))
                 there = "no application here has these args" if own is None else f"application {offered['name']} has {own}; write the same"
                 yield f"{_name(application)}.args.families has {offered}, but {there}"
+
+
+def _sharing_faults(config: Mapping[str, Any], built: Mapping[str, Family | AiprodError]) -> Iterator[str]:
+    """Check the shared processes and their families."""
+    served, pooled = _served(config), [_name(each) for each in applications_of(FAMILY_BUILDER, config)]
+    processes = {_name(each): each for each in applications_of(SHARED_BUILDER, config)}
+    for name, application in processes.items():
+        yield from shared_faults(application, at=name)
+        for number, args in enumerate(application["args"]["families"]):
+            at, family = f"{name}.args.families.{number}", built[args["name"]]
+            if args["name"] in pooled:
+                yield f"{at} is {args['name']}, which is an application too; remove one: a family has pools, or shared processes"
+            elif isinstance(family, AiprodError):
+                yield f"{at}: {family.message}"
+            elif args != served[family.name] and _build(args) != family:
+                yield f"{at} is {args}, but elsewhere {family.name} has {served[family.name]}; write the same, or choose another name"
+            else:
+                yield from _folder_faults(family, at=at)
+                for stage in SharedArgs.model_validate(application["args"]).stages_of(family):
+                    if any(map(_may_have_several, application.get("deployments") or [])) and (fault := family.replicas_fault(stage)):
+                        yield f"{name}.{SHARED} may have several replicas, and {fault}; set num_replicas: 1"
+    yield from coverage_faults(
+        {name: SharedArgs.model_validate(each["args"]) for name, each in processes.items()},
+        [family for name, family in built.items() if isinstance(family, Family) and name not in pooled],
+    )
 
 
 def _exposure_faults(config: Mapping[str, Any]) -> Iterator[str]:
@@ -191,8 +232,8 @@ def _exposure_faults(config: Mapping[str, Any]) -> Iterator[str]:
             yield f"http_options.host is {host} while {_name(application)}.args.keys is off; set keys: true (--keys), or host 127.0.0.1"
 
 
-def _stage_faults(application: Mapping[str, Any], family: Family) -> Iterator[str]:
-    """Check the folders of a family and the options that depend on what its stages are."""
+def _folder_faults(family: Family, *, at: str) -> Iterator[str]:
+    """Check the folders of a family; `at` is the place of its args."""
     for argument, folder, files, content in (
         ("prompt_enhancer", family.prompt_enhancer, PRETRAINED_FILES, "a language model, as `hf download` fetches it"),
         ("pose_estimator", family.pose_estimator, PRETRAINED_FILES, "a ViTPose model, as `hf download` fetches it"),
@@ -202,14 +243,18 @@ def _stage_faults(application: Mapping[str, Any], family: Family) -> Iterator[st
     ):
         if folder is None:
             continue
-        given = f"{_name(application)}.args.{argument} is {str(folder)!r}"
+        given = f"{at}.{argument} is {str(folder)!r}"
         if not folder.is_dir():
             yield f"{given}, which is not a folder; name one with {content}"
         elif missing := [pattern for pattern in files if not any(folder.glob(pattern))]:
             yield f"{given}, which lacks {', '.join(missing)}; name a folder with {content}"
     needed = [family.networks_of(stage)[:1] for stage in stages_of(family) if stage not in family.missing_weights]
     if lacking := dict.fromkeys(network for networks in needed for network in networks if not family.has(network)):
-        yield f"{_name(application)}.args.weights is {str(family.weights)!r}, which lacks {', '.join(lacking)}; name a folder that has them"
+        yield f"{at}.weights is {str(family.weights)!r}, which lacks {', '.join(lacking)}; name a folder that has them"
+
+
+def _stage_faults(application: Mapping[str, Any], family: Family) -> Iterator[str]:
+    """Check the options that depend on what a family's stages are."""
     for deployment in application.get("deployments") or []:
         stage, at = deployment["name"], f"{_name(application)}.{deployment['name']}"
         if stage in STAGES and stage not in stages_of(family):

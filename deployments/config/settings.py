@@ -1,4 +1,4 @@
-"""What serve_config.yaml can say: arguments (`args`) of the two builders, and the `user_config` of their deployments."""
+"""What serve_config.yaml can say: arguments (`args`) of the builders, and the `user_config` of their deployments."""
 
 import math
 import os
@@ -12,9 +12,12 @@ from pydantic import BaseModel, ConfigDict, Field, create_model, field_validator
 from aiprod_components.architectures import ARCHITECTURES, make_family, pin_names
 from aiprod_components.errors import CheckpointError
 from aiprod_components.families.base import Family
+from aiprod_components.stage_table import STAGES
+from aiprod_components.stages import stages_of
 from deployments.outgoing import OutgoingPolicy
 
 MOST_DAYS = 400  # of analytics
+JOBS_PER_ROUND = 8
 ORIGIN = re.compile(r"https?://[^/\s?#@,*]+")
 
 
@@ -71,6 +74,28 @@ class FamilyArgs(WithOptions):
             return self.model_copy(update=pin_names(self.name, dict(self)))
         except CheckpointError:
             return self
+
+
+class SharedArgs(_Strict):
+    """A shared process: stages of one or more families on one device. Such a family has no application of its own.
+
+    families  args of the families, as the API has them
+    stages    those of their stages that it serves; default: all. The others belong to other shared processes
+    """
+
+    families: list[FamilyArgs] = Field(min_length=1)
+    stages: Annotated[list[str], Field(min_length=1)] | None = None
+
+    @field_validator("stages")
+    @classmethod
+    def _check_stages(cls, named: list[str] | None) -> list[str] | None:
+        if unknown := [stage for stage in named or () if stage not in STAGES]:
+            raise ValueError(f"{unknown[0]} is no stage; the stages are {', '.join(STAGES)}")
+        return named
+
+    def stages_of(self, family: Family) -> tuple[str, ...]:
+        """Return the stages of a family that this process serves."""
+        return tuple(stage for stage in stages_of(family) if self.stages is None or stage in self.stages)
 
 
 class QueueArgs(_Strict):
@@ -219,6 +244,22 @@ class StageConfig(_Strict):
     batch: int | None = Field(default=None, ge=1, le=64)
     weights: str | None = Field(default=None, min_length=1)
     prompts: list[Annotated[str, Field(min_length=1)]] = Field(default=[], max_length=256)
+
+
+class SharedConfig(StageConfig):
+    """The `user_config` of a shared process: that of a stage, for all of its stages, but without `weights`.
+
+    `jobs_per_round` is how many jobs of a model may go first because its weights are on the card, while a call waits for other weights.
+    More means fewer swaps, and a longer wait for the other model.
+    """
+
+    jobs_per_round: int = Field(default=JOBS_PER_ROUND, ge=1, le=10_000)
+
+    @field_validator("weights")
+    @classmethod
+    def _refuse_weights(cls, named: str | None) -> None:
+        if named is not None:
+            raise ValueError("would be for one stage of several; name them in the family's args, or serve the family in pools")
 
 
 class NoConfig(_Strict):

@@ -44,6 +44,7 @@ class KnownStages:
         self._answer = LastAnswer(self._look, unknown=Stages())
         self._stages = {name: stages_of(family) for name, family in families.items()}
         self._handles: dict[str, dict[str, DeploymentHandle]] = {}
+        self._hosts: dict[str, dict[str, str]] = {}  # with which the handles were found
         self._started: set[str] = set()
 
     async def get(self) -> Stages:
@@ -68,16 +69,21 @@ class KnownStages:
 
     def _look(self) -> Stages:
         survey = take_survey()
-        for family in (self._stages.keys() & survey.applications.keys()) - self._handles.keys():
-            with suppress(UnavailableError):  # its application is still being built
-                self._handles[family] = find_stages(family, stages=self._stages[family])
+        for family in self._stages.keys() & survey.applications.keys():
+            hosts = {stage: host for stage in self._stages[family] if (host := survey.hosts.get(f"{family}.{stage}"))}
+            if hosts != self._hosts.get(family):  # it is new, or was deployed in another form
+                self._handles.pop(family, None)
+                self._hosts.pop(family, None)
+                with suppress(UnavailableError):  # its application is still being built
+                    self._handles[family] = find_stages(family, stages=self._stages[family], hosts=hosts)
+                    self._hosts[family] = hosts
         places = {f"{family}.{stage}": family for family, stages in self._stages.items() for stage in stages}
         there = {place for place in survey.serving | survey.loading if places.get(place) in self._handles}
         self._started |= there & survey.serving
         # A stage that has served and loads again is waited for: without calls, autoscaling could stop it before it is ready.
         usable = there & self._started
         return Stages(
-            absent={place: survey.unplaced.get(place, "it is not deployed, or fails to start") for place in places.keys() - there},
+            absent={place: survey.why_unplaced(place) or "it is not deployed, or fails to start" for place in places.keys() - there},
             missing=frozenset(places.keys() - usable),
             empty=frozenset(there - survey.replicas.keys()),
             families=tuple(sorted({places[place] for place in usable})),

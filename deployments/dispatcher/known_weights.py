@@ -29,7 +29,7 @@ class KnownWeights:
     """Remembers which weights the stages of one family have."""
 
     def __init__(self, family: str, stages: Iterable[str]) -> None:
-        self._fingerprint, self._asked_at = "", LONG_AGO
+        self._family, self._fingerprint, self._asked_at = family, "", LONG_AGO
         self._head = LastAnswer(partial(fetch_weights, family, tuple(stages)), unknown=dict[str, StageWeights]())
         self._published: dict[str, StageWeights] = {}
         self._refused: dict[str, tuple[float, str]] = {}
@@ -37,7 +37,7 @@ class KnownWeights:
     async def fetch(self, handles: Mapping[str, DeploymentHandle]) -> Weights:
         """Ask the sources again whose answers are too old, and return the weights of all stages."""
         if time.monotonic() - self._asked_at > FAMILY_SECONDS:
-            self._fingerprint = await handles[asked_stage(handles)].fingerprint.remote()
+            self._fingerprint = await handles[asked_stage(handles)].fingerprint.remote(self._family)
             self._asked_at = time.monotonic()
         self.update(await self._head.get(max_age=PUBLISHED_SECONDS))
         return self.of_family(self._fingerprint)

@@ -14,18 +14,25 @@ from ray.serve.handle import DeploymentHandle
 from aiprod_components.errors import CancelledError, UnavailableError
 from aiprod_components.plan import Plan, Step
 from deployments import ray_internals
+from deployments.config.defaults import SHARED
 from deployments.head.peer import connected
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import KeptStep, Order
 
 REPLICA_LOST = (RayActorError, ObjectLostError, NodeDiedError, WorkerCrashedError, ReplicaUnavailableError)
+NO_HOSTS: Mapping[str, str] = {}
 STOP_SECONDS = 30.0  # that cancelled stages have to end their current step
 
 
-def find_stages(family: str, *, stages: Iterable[str]) -> dict[str, DeploymentHandle]:
-    """Return handles to these stages of a family. Asks Serve's controller. Raises UnavailableError when the family is not deployed."""
+def find_stages(family: str, *, stages: Iterable[str], hosts: Mapping[str, str] = NO_HOSTS) -> dict[str, DeploymentHandle]:
+    """Return handles to these stages of a family. Asks Serve's controller. Raises UnavailableError when the family is not deployed.
+
+    `hosts` has the application of each stage that is in a shared process.
+    """
+    places = {stage: (SHARED, hosts[stage]) if stage in hosts else (stage, family) for stage in stages}
     try:
-        return {stage: connected(serve.get_deployment_handle(stage, app_name=family)) for stage in stages}
+        handles = {(name, app): connected(serve.get_deployment_handle(name, app_name=app)) for name, app in set(places.values())}
+        return {stage: handles[place] for stage, place in places.items()}
     except (RayServeException, KeyError) as error:  # no Serve, or no such application
         raise not_running(family) from error
 

@@ -8,7 +8,9 @@ from typing import Any
 
 import ray
 
+from aiprod_components.stage_table import STAGES
 from deployments import ray_internals
+from deployments.config.defaults import SHARED, SHARED_BUILDER
 from deployments.head.unplaced import unplaced
 
 # States of a replica that takes calls. A new controller finds the old replicas RECOVERING.
@@ -19,12 +21,15 @@ SERVING = ("RUNNING", "UPDATING", "RECOVERING", "PENDING_MIGRATION")
 class Survey:
     """The cluster at one time. Deployments are named APPLICATION.DEPLOYMENT.
 
+    A family in shared processes looks like one in pools: it is among the applications, and its stages are among the deployments.
+
     applications  Serve's status of each
     weakened      applications that have lost replicas, while all of their deployments still serve
     replicas      the number that take calls, of each deployment that has any
     unplaced      why replicas of a deployment have no node
     serving       deployments that have a replica, or are scaled to zero and start one for a call
     loading       others, whose first replica is on its way
+    hosts         the application of each stage that is in a shared process
     """
 
     applications: Mapping[str, str] = field(default_factory=dict[str, str])
@@ -33,6 +38,10 @@ class Survey:
     serving: frozenset[str] = frozenset()
     loading: frozenset[str] = frozenset()
     weakened: frozenset[str] = frozenset()
+    hosts: Mapping[str, str] = field(default_factory=dict[str, str])
+
+    def why_unplaced(self, place: str) -> str | None:
+        return self.unplaced.get(f"{self.hosts[place]}.{SHARED}" if place in self.hosts else place)
 
 
 def take_survey() -> Survey:
@@ -45,16 +54,43 @@ def survey_of(applications: Mapping[str, Any], nodes: Sequence[Mapping[str, Any]
     """Read applications as Serve describes them, and nodes as Ray does."""
     deployments = {f"{name}.{each}": details for name, app in applications.items() for each, details in app["deployments"].items()}
     reasons = dict(unplaced(applications, nodes, now=now))
+    hosts = _hosts(applications)
+    shared = {place: name for place, host in hosts.items() if (name := f"{host}.{SHARED}") in deployments}
+    deployments |= {place: deployments[name] for place, name in shared.items()}
+    nodeless = {place for place in deployments if shared.get(place, place) in reasons}
     failing = {name for name, details in deployments.items() if details["status_trigger"] == "REPLICA_STARTUP_FAILED"}
     at_zero = {name for name, details in deployments.items() if not details["target_num_replicas"]}
     replicas = Counter(name for name, details in deployments.items() for replica in details["replicas"] if replica["state"] in SERVING)
     serving = at_zero | replicas.keys()
     unhealthy = {name: app["deployments"] for name, app in applications.items() if app["status"] == "UNHEALTHY"}
+    weakened = {name for name, own in unhealthy.items() if all(f"{name}.{each}" in serving for each in own)}
+    states = {name: getattr(app["status"], "value", app["status"]) for name, app in applications.items()}
+    # A family is as far as the worst of its processes: that one comes last.
+    in_order = sorted(hosts, key=lambda place: (states[hosts[place]] != "RUNNING", hosts[place] not in weakened))
+    worst = {name: name for name in states} | {place.rpartition(".")[0]: hosts[place] for place in in_order}
     return Survey(
-        weakened=frozenset(name for name, own in unhealthy.items() if all(f"{name}.{each}" in serving for each in own)),
-        applications={name: getattr(app["status"], "value", app["status"]) for name, app in applications.items()},
+        weakened=frozenset(name for name, host in worst.items() if host in weakened),
+        applications={name: states[host] for name, host in worst.items()},
         replicas=replicas,
         unplaced=reasons,
         serving=frozenset(serving),
-        loading=frozenset(deployments.keys() - serving - failing - reasons.keys()),
+        loading=frozenset(deployments.keys() - serving - failing - nodeless),
+        hosts=hosts,
     )
+
+
+def _hosts(applications: Mapping[str, Any]) -> dict[str, str]:
+    """Read from the deployed configs which application has which FAMILY.STAGE in a shared process."""
+    configs = {name: app.get("deployed_app_config") or {} for name, app in applications.items() if app["status"] != "DELETING"}
+    shared = {name: config.get("args") or {} for name, config in configs.items() if config.get("import_path") == SHARED_BUILDER}
+    return {
+        f"{family.get('name')}.{stage}": name
+        for name, args in shared.items()
+        for family in _listed(args.get("families"), dict)
+        for stage in _listed(args.get("stages"), str) or STAGES
+    }
+
+
+def _listed(value: Any, kind: type) -> list[Any]:
+    """Return the items of a kind. Serve keeps args that their builder has refused, and these must not hide the other applications."""
+    return [each for each in value if isinstance(each, kind)] if isinstance(value, list) else []

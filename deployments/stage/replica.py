@@ -1,4 +1,4 @@
-"""an order and sealed inputs -> a turn in the thread of the stage -> a sealed result, kept for the job: the adapter to Ray Serve
+"""an order and sealed inputs -> a turn in the thread of the replica -> a sealed result, kept for the job: the adapter to Ray Serve
 
 The event loop only waits, so health checks and cancellations are answered while the stage computes in its thread.
 """
@@ -7,12 +7,13 @@ import asyncio
 import contextvars
 import os
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
+import ray
 import torch
 from ray import serve
 from ray.exceptions import RayError
@@ -20,24 +21,26 @@ from ray.serve.context import ReplicaContext
 from ray.serve.exceptions import RayServeException
 
 from aiprod_components.calls import EncodePrompt
-from aiprod_components.errors import CancelledError, UnavailableError, WeightsChangedError
+from aiprod_components.errors import CancelledError, InvalidRequestError, UnavailableError, WeightsChangedError
 from aiprod_components.families.base import Family
 from aiprod_components.kernels.freed_memory import keep_freed_memory
-from aiprod_components.local import best_device
 from aiprod_components.plan import Call, fill
 from aiprod_components.stages.base import NotedStage, SharedStage
 from aiprod_components.values import Video
 from deployments import ray_internals
-from deployments.config.defaults import DISPATCHER, MOST_TOGETHER
-from deployments.config.settings import FamilyArgs, StageConfig
+from deployments.config.defaults import DISPATCHER, MOST_TOGETHER, SHARED
+from deployments.config.settings import FamilyArgs, SharedArgs, SharedConfig, StageConfig
 from deployments.head.peer import Peer
 from deployments.jobs.records import StepReceipt
 from deployments.messages.envelope import Sealed, merge_receipts
 from deployments.messages.orders import ForJob, KeptStep, Order, Publish, Published
 from deployments.messages.threads import await_thread
 from deployments.messages.weights import StageWeights, publish_weights
+from deployments.stage.card import Card
+from deployments.stage.device import granted_device
 from deployments.stage.kept_state import KeptState
 from deployments.stage.notes import StepNotes
+from deployments.stage.out_of_memory import call_error, is_out_of_memory, load_error
 from deployments.stage.preset_prompts import PresetPrompts
 from deployments.stage.progress import CallProgress
 from deployments.stage.publish import publish
@@ -61,40 +64,61 @@ MOST_WAITING = 64  # calls of a stage that waits for other servers
 T = TypeVar("T")
 
 
-class StageReplica:
-    """One replica of one stage of one family. Loads its weights before it is ready, and exchanges them between two calls."""
+class Replica:
+    """A process with stages, one device and one thread that computes. Loads its weights before it is ready."""
 
-    def __init__(self, family: FamilyArgs, stage: str) -> None:
+    _config: type[StageConfig] = StageConfig
+
+    def __init__(self, name: str, stages: Sequence[tuple[Family, str]]) -> None:
         start()
-        log.info("stage %s/%s is loading", family.name, stage)  # `aiprod serve` shows this and the line below
-        self._name, self._replica = stage, _replica_id()
-        self._thread, self._others = StageThread(stage), ThreadPoolExecutor(thread_name_prefix="files")
+        self._name, self._replica = name, _replica_id()
+        device, ranks = granted_device(), ranks_here()
+        self._card = Card(device, has_neighbours=_has_neighbours())
+        self._thread, self._others = StageThread(name, self._card), ThreadPoolExecutor(thread_name_prefix="files")
         self._waiting = ThreadPoolExecutor(MOST_WAITING, thread_name_prefix="waiting")
-        device, ranks = best_device(), ranks_here()
         self._gpus = 0 if device.type == "cpu" else 1 if ranks is None else ranks.count
         self._usual_batch = self._thread.sizes.most = MOST_TOGETHER if self._gpus == 1 else 1
         if not self._gpus:
             keep_freed_memory()
-        self._stage = SwappableStage(family.make(), stage, device=device, ranks=ranks)
-        configured = _read_user_config()
+        self._stages = [SwappableStage(family, stage, device=device, ranks=ranks) for family, stage in stages]
+        self._cache, self._presets = StepCache(), {stage: PresetPrompts(stage) for stage in self._stages}
+        configured = _read_user_config(self._config)
         weights = (configured or StageConfig()).weights  # so that the family's are not loaded first
-        prepared = self._stage.prepare(weights)
-        # In the stage's own thread, since another would start a second OpenMP pool.
-        loaded = self._thread.submit(self._stage.load, prepared, weights)
-        _ = prepared.fingerprint  # which takes as long
-        loaded.result()
-        self._cache, self._presets = StepCache(), PresetPrompts(self._stage)
+        for stage in self._stages:
+            self._load(stage, weights)
         self._dispatcher = Peer(DISPATCHER)
         self._steps = 0
         self._answers = set[asyncio.Future[None]]()  # one for each call that is not answered yet
         self._is_configured = configured is None  # then Serve does not call `reconfigure` before the replica serves
         self._failure: str | None = None
         self._publish_weights(weights)
-        log.info("stage %s/%s is ready", family.name, stage)
+
+    def _load(self, stage: SwappableStage, weights: str | None) -> None:
+        log.info("stage %s/%s is loading", stage.family.name, stage.name)  # `aiprod serve` shows this and the line below
+        prepared = stage.prepare(weights)
+        self._card.add(stage.place, lambda: stage.stage)
+        # In the stage's own thread, since another would start a second OpenMP pool.
+        loaded = self._thread.submit(self._card.run, stage.place, partial(stage.load, prepared, weights))
+        _ = prepared.fingerprint  # which takes as long
+        if is_out_of_memory(error := loaded.exception()):
+            raise load_error(stage.family, stage.name) from error
+        loaded.result()
+        log.info("stage %s/%s is ready", stage.family.name, stage.name)
+
+    def _find(self, family: str | None, name: str | None = None) -> SwappableStage:
+        """Return the stage that a call means. One that names no family can only mean the process's only one."""
+        found = [each for each in self._stages if family in (None, each.family.name) and name in (None, each.name)]
+        if len(families := {each.family.name for each in found}) > 1:
+            raise InvalidRequestError(f"this process serves {', '.join(sorted(families))}, and the call names none; send it as a job")
+        if not found:  # an old replica, while the config changes
+            raise UnavailableError(f"this process does not serve {name or 'stages'} of {family} yet; try again")
+        return found[0]
 
     async def run(self, order: Order, /, **inputs: Sealed | KeptStep) -> Sealed:
         """Answer a call; its inputs are keyed by their steps. When cancelled, return only once the stage has stopped working for it."""
-        job, reporter = order.job, None if order.job is None else self._report(order.job, order.step)
+        job = order.job
+        stage = self._find(job and job.family, order.call.stage)
+        reporter = None if job is None else self._report(job, order.step, stage)
         progress = CallProgress(count=self._count)
         if reporter is not None:
             progress = CallProgress(reporter.send, show=reporter.show, count=self._count)
@@ -102,17 +126,20 @@ class StageReplica:
         whose = (None, "") if job is None else (job.traceparent, job.claim.id)
         with (
             log_context(step=order.step, **({} if job is None else claim_fields(job.claim, job.traceparent))),
-            StepSpans(*whose, step=order.step, stage=self._name, replica=self._replica) as spans,
+            StepSpans(*whose, step=order.step, stage=stage.name, replica=self._replica) as spans,
         ):
             spans.marks = progress.marks
             answered = asyncio.get_running_loop().create_future()
             self._answers.add(answered)
             try:
-                return await self._answer(order, inputs, progress, reporter, spans)
+                return await self._answer(stage, order, inputs, progress, reporter, spans)
+            except torch.OutOfMemoryError as error:
+                log.warning("step %s ran out of memory: %s", order.step, error)
+                raise call_error(stage.family, stage.name) from None
             except torch.AcceleratorError as error:
                 # This process has lost its device context: only a new replica can go on.
                 self._failure = f"{type(error).__name__} in step {order.step}"
-                raise UnavailableError(f"stage {self._name} lost its device; it is being restarted, try again") from error
+                raise UnavailableError(f"stage {stage.name} lost its device; it is being restarted, try again") from error
             except Exception as error:
                 if not isinstance(error, CancelledError):  # only its type: its message may quote the request
                     log.warning("step %s failed with %s", order.step, type(error).__name__)
@@ -121,11 +148,12 @@ class StageReplica:
                 self._answers.discard(answered)
                 answered.set_result(None)
 
-    def _report(self, job: ForJob, step: str) -> JobReporter:
-        return JobReporter(job, step=step, stage=self._name, write=self._cache.put_later, dispatcher=self._dispatcher)
+    def _report(self, job: ForJob, step: str, stage: SwappableStage) -> JobReporter:
+        return JobReporter(job, step=step, stage=stage.name, write=self._cache.put_later, dispatcher=self._dispatcher)
 
     async def _answer(
         self,
+        stage: SwappableStage,
         order: Order,
         inputs: Mapping[str, Sealed | KeptStep],
         progress: CallProgress,
@@ -135,24 +163,31 @@ class StageReplica:
         """Fetch the inputs, compute, and publish. Only the second takes the stage's thread, so it never waits for files."""
         job = order.job
         ready_at = max([order.sent_at, *(source.sealed_at for source in inputs.values() if isinstance(source, Sealed))])
-        spans.begin(queued=max(time.time() - ready_at, 0.0), work=order.call.work(self._stage.family.grid) if spans.are_wanted else None)
+        spans.begin(queued=max(time.time() - ready_at, 0.0), work=order.call.work(stage.family.grid) if spans.are_wanted else None)
         state = None if job is None else KeptState(job, self._cache)
         with spans.phase(FETCH):
             # Without files the call takes its place in the thread at once, before weights that are exchanged after it.
             has_files = bool(inputs) or (job is not None and job.is_repeated)
             opened, call = await self._beside(self._fetch, order, inputs, state) if has_files else ({}, order.call)
         turn = Turn(
-            call, partial(self._begin, job, reporter), progress=progress, head_start=0.0 if job is None else job.head_start, kept=state
+            call,
+            partial(self._begin, stage, job, reporter),
+            progress=progress,
+            place=stage.place,
+            job=None if job is None else job.claim.id,
+            head_start=0.0 if job is None else job.head_start,
+            kept=state,
         )
         if job is not None and reporter is not None:
             turn.notes = StepNotes(partial(self._cache.store, job.artifacts), note_key(job.claim.id, order.step), is_over=reporter.is_over)
-        preset = self._presets.find(call, fingerprint=None if job is None else job.fingerprint)
+        preset = self._presets[stage].find(call, fingerprint=None if job is None else job.fingerprint)
         with spans.phase(RUN):
-            value = await await_thread(self._take(turn), on_cancel=progress.stop) if preset is None else preset
+            value = await await_thread(self._take(stage, turn), on_cancel=progress.stop) if preset is None else preset
         if job is not None and job.publish is not None and isinstance(value, Video):
             with spans.phase(PUBLISH):
                 value = await self._beside(self._publish, value, job.artifacts, job.publish)
-        receipt = self._receipt(order, value, ready_at=ready_at, run_seconds=spans.seconds(FETCH) + turn.seconds + spans.seconds(PUBLISH))
+        seconds = spans.seconds(FETCH) + turn.seconds + spans.seconds(PUBLISH)
+        receipt = self._receipt(stage, order, value, ready_at=ready_at, run_seconds=seconds)
         receipt["cache_hit"] = preset is not None
         sealed = await self._beside(Sealed.of, value, receipts=(*merge_receipts(opened.values()), receipt))
         if job is not None and reporter is not None and state is not None:
@@ -165,18 +200,18 @@ class StageReplica:
     def _publish(self, video: Video, artifacts: str, to: Publish) -> Published:
         return publish(video, store=self._cache.store(artifacts), to=to)
 
-    def _take(self, turn: Turn) -> Future[Any]:
+    def _take(self, stage: SwappableStage, turn: Turn) -> Future[Any]:
         """Begin a call, or let it wait for the thread. Calls of a stage that itself only waits do not wait for each other."""
-        if not isinstance(self._stage.stage, NotedStage):
+        if not isinstance(stage.stage, NotedStage):
             return self._thread.answer(turn)
         self._waiting.submit(lambda: turn.answer.set_running_or_notify_cancel() and turn.begin())
         return turn.answer
 
-    def _receipt(self, order: Order, value: Any, *, ready_at: float, run_seconds: float) -> StepReceipt:
+    def _receipt(self, stage: SwappableStage, order: Order, value: Any, *, ready_at: float, run_seconds: float) -> StepReceipt:
         """`queued_seconds` is all that the step has waited since its inputs were ready, also between two sampler steps."""
         receipt: StepReceipt = {
             "step": order.step,
-            "stage": self._name,
+            "stage": stage.name,
             "replica": self._replica,
             "queued_seconds": round(max(time.time() - ready_at - run_seconds, 0.0), 4),  # the clocks of two machines may differ by more
             "run_seconds": round(run_seconds, 4),
@@ -200,25 +235,25 @@ class StageReplica:
         opened = {name: self._cache.fetch(source, order.job) for name, source in inputs.items()}
         return opened, fill(order.call, {name: sealed.open() for name, sealed in opened.items()})
 
-    def _begin(self, job: ForJob | None, reporter: JobReporter | None) -> Any:
+    def _begin(self, stage: SwappableStage, job: ForJob | None, reporter: JobReporter | None) -> Any:
         """Return the stage for a call, in the thread that exchanges its weights: they may have changed while the call waited."""
-        if job is not None and job.fingerprint != (mine := self._stage.fingerprint):
+        if job is not None and job.fingerprint != (mine := stage.fingerprint):
             raise WeightsChangedError(
-                f"stage {self._name} has other weights or code than the job was planned for; it is planned anew",
-                family=self._stage.family.name,
-                stage=self._name,
+                f"stage {stage.name} has other weights or code than the job was planned for; it is planned anew",
+                family=stage.family.name,
+                stage=stage.name,
                 fingerprint=mine,
             )
         if reporter is not None:
             reporter.send()
-        return self._stage.stage
+        return stage.stage
 
     def _count(self) -> None:
         self._steps += 1
 
-    async def fingerprint(self) -> str:
-        """Return the fingerprint of the family's weights and code, also when this stage has weights of its own."""
-        return self._stage.family.fingerprint
+    async def fingerprint(self, family: str | None = None) -> str:
+        """Return the fingerprint of a family's weights and code, also when the stage here has weights of its own."""
+        return self._find(family).family.fingerprint
 
     async def steps(self) -> int:
         """Return how many steps the replica has taken since its start."""
@@ -231,7 +266,7 @@ class StageReplica:
         """
         weights = user_config.get("weights")
         try:
-            await self._configure(StageConfig.model_validate(user_config))
+            await self._configure(self._config.model_validate(user_config))
         except Exception as error:
             if not self._is_configured:
                 raise
@@ -242,6 +277,48 @@ class StageReplica:
             await asyncio.to_thread(self._publish_weights, weights)
 
     async def _configure(self, config: StageConfig) -> None:
+        self._thread.sizes.most = config.batch or self._usual_batch
+        await asyncio.wrap_future(self._thread.set_threads(config.threads, computes_on_cpu=not self._gpus))
+        for stage in (each for each in self._stages if each.name == EncodePrompt.stage):
+            encode = partial(self._presets[stage].encode, config.prompts)
+            await asyncio.wrap_future(self._thread.submit(partial(self._card.run, stage.place, encode) if config.prompts else encode))
+
+    def _publish_weights(self, asked: Any, fault: str | None = None) -> None:
+        """Publish which weights the stages have, for dispatchers and `GET /v1/graph`."""
+        if _replica_context() is None:
+            return
+        if fault is not None and isinstance(asked, str):  # clients must not learn where on the server the folder is
+            fault = fault.replace(str(Path(asked)), Path(asked).name)
+        for stage in self._stages:
+            family = stage.family
+            try:
+                publish_weights(family.name, stage.name, StageWeights(family.fingerprint, stage.fingerprint, asked, fault, time.time()))
+            except RayError as error:  # dispatchers learn it from the first call that is refused
+                log.warning("stage %s could not publish which weights it has: %s", stage.name, error)
+
+    async def check_health(self) -> None:
+        for each in self._stages:
+            if failure := self._failure or each.failure or (each.stage.failure if isinstance(each.stage, SharedStage) else None):
+                raise RuntimeError(f"stage {each.name} is broken: {failure}")
+
+    def __del__(self) -> None:
+        """End the other processes that share a stage. Serve calls this when it stops the replica."""
+        for stage in getattr(self, "_stages", ()):
+            stage.close()
+        flush()
+
+
+class StageReplica(Replica):
+    """One replica of one stage of one family. Exchanges its weights between two calls."""
+
+    def __init__(self, family: FamilyArgs, stage: str) -> None:
+        super().__init__(stage, [(family.make(), stage)])
+        (self._stage,) = self._stages
+
+    def _find(self, family: str | None, name: str | None = None) -> SwappableStage:
+        return self._stage
+
+    async def _configure(self, config: StageConfig) -> None:
         began, weights = time.perf_counter(), config.weights
         if weights != self._stage.weights:
             family = await asyncio.to_thread(self._prepare, weights)
@@ -250,39 +327,31 @@ class StageReplica:
             await asyncio.wrap_future(self._thread.submit(self._stage.load, family, weights))
             await asyncio.gather(*before)
             log.info("stage %s serves %s after %.1f s", self._name, weights or "the family's weights", time.perf_counter() - began)
-        self._thread.sizes.most = config.batch or self._usual_batch
-        await asyncio.wrap_future(self._thread.set_threads(config.threads, computes_on_cpu=not self._gpus))
-        if self._name == EncodePrompt.stage:
-            await asyncio.wrap_future(self._thread.submit(self._presets.encode, config.prompts))
+        await super()._configure(config)
 
     def _prepare(self, weights: str | None) -> Family:
         family = self._stage.prepare(weights)
         _ = family.fingerprint  # reads all of the files, which the stage's thread need not wait for
         return family
 
-    def _publish_weights(self, asked: Any, fault: str | None = None) -> None:
-        """Publish which weights the stage has, for dispatchers and `GET /v1/graph`."""
-        if _replica_context() is None:
-            return
-        if fault is not None and isinstance(asked, str):  # clients must not learn where on the server the folder is
-            fault = fault.replace(str(Path(asked)), Path(asked).name)
-        family = self._stage.family
-        try:
-            publish_weights(family.name, self._name, StageWeights(family.fingerprint, self._stage.fingerprint, asked, fault, time.time()))
-        except RayError as error:  # dispatchers learn it from the first call that is refused
-            log.warning("stage %s could not publish which weights it has: %s", self._name, error)
 
-    async def check_health(self) -> None:
-        stage = self._stage.stage
-        failure = self._failure or self._stage.failure or (stage.failure if isinstance(stage, SharedStage) else None)
-        if failure is not None:
-            raise RuntimeError(f"stage {self._name} is broken: {failure}")
+class SharedReplica(Replica):
+    """One process for several stages, of one or more families. The weights of idle ones wait in main memory when the device is full."""
 
-    def __del__(self) -> None:
-        """End the other processes that share the stage. Serve calls this when it stops the replica."""
-        if (stage := getattr(self, "_stage", None)) is not None:
-            stage.close()
-        flush()
+    _config = SharedConfig
+
+    def __init__(self, args: SharedArgs) -> None:
+        families = [each.make() for each in args.families]
+        super().__init__(SHARED, [(family, stage) for family in families for stage in args.stages_of(family)])
+
+    async def swaps(self) -> int:
+        """Return how often the device has changed its model since the start."""
+        return self._card.swaps
+
+    async def _configure(self, config: StageConfig) -> None:
+        assert isinstance(config, SharedConfig)
+        self._thread.rounds.jobs = config.jobs_per_round
+        await super()._configure(config)
 
 
 def _replica_context() -> ReplicaContext | None:
@@ -293,12 +362,19 @@ def _replica_context() -> ReplicaContext | None:
         return None
 
 
-def _read_user_config() -> StageConfig | None:
+def _has_neighbours() -> bool:
+    """Return whether other processes may use the GPU: Ray has given this one a part of it, or was not asked."""
+    if not ray.is_initialized() or ray.get_runtime_context().get_actor_id() is None:
+        return True
+    return ray.get_runtime_context().get_assigned_resources().get("GPU", 1) < 1
+
+
+def _read_user_config(kind: type[StageConfig]) -> StageConfig | None:
     """Return what Serve will give to `reconfigure` once the replica is made; None: nothing."""
     if (context := _replica_context()) is None:
         return StageConfig()
     config = getattr(context, ray_internals.deployment_config).user_config
-    return None if config is None else StageConfig.model_validate(config)
+    return None if config is None else kind.model_validate(config)
 
 
 def _replica_id() -> str:

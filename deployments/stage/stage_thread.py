@@ -3,7 +3,7 @@
 The calls of a stepped stage share the thread: between two steps it chooses anew who goes on (`Turn.urgency`), and requests of one kind take
 a step together where that pays (`batch_sizes.py`) and fits (`step_memory.py`). What the others have on the device waits in main memory.
 The calls of other stages run alone, the one first that has waited longest; a choice between drafts too.
-The head start of a priority counts as waiting in both.
+The head start of a priority counts as waiting in both. Where several stages share the thread, `rounds.py` says first which calls may go on.
 """
 
 import contextvars
@@ -11,7 +11,7 @@ import math
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Hashable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
@@ -20,13 +20,17 @@ from typing import Any, TypeVar
 import torch
 
 from aiprod_components.calls import ChooseDraft, DenoiseAgain
+from aiprod_components.errors import CancelledError
 from aiprod_components.plan import Call
 from aiprod_components.stages.base import NotedStage, Notes, SteppedStage, WatchedStage
 from deployments.stage.awake_cores import AwakeCores
 from deployments.stage.batch_sizes import BatchSizes
+from deployments.stage.card import Card
 from deployments.stage.kept_state import KeptState
+from deployments.stage.out_of_memory import is_out_of_memory
 from deployments.stage.parked_state import ParkedState
 from deployments.stage.progress import CallProgress
+from deployments.stage.rounds import Rounds
 from deployments.stage.step_memory import StepMemory
 from deployments.telemetry.logs import logger
 
@@ -35,13 +39,14 @@ log = logger(__name__)
 T = TypeVar("T")
 Work = tuple[Future[Any], Callable[[], Any]]  # a function, and where its result goes
 UNFINISHED = object()
+LOOK_SECONDS = 0.01  # between two looks for the next call of a round
 
 
 class Turn:
     """A call in the thread. `seconds` is how long the thread has worked for it: of a step that several share, each has its part.
 
     `begin` returns the stage once the thread is ready for the call. With a `head_start` the call counts as having waited so much longer:
-    `since` is that much earlier.
+    `since` is that much earlier. `place` is its FAMILY.STAGE, and calls of one `job` have the same id.
     `kept` holds the state of a long call, and `notes` are for a stage whose work goes on without this process.
     """
 
@@ -51,10 +56,14 @@ class Turn:
         begin: Callable[[], Any],
         *,
         progress: CallProgress,
+        place: str = "",
+        job: str | None = None,
         head_start: float = 0.0,
         kept: KeptState | None = None,
     ) -> None:
         self.call, self.progress, self._kept = call, progress, kept
+        self.place, self.head_start = place, head_start
+        self.job: Hashable = job or object()
         self.answer = Future[Any]()
         self.seconds = 0.0
         self.stage: Any = None
@@ -64,15 +73,24 @@ class Turn:
         self._begin, self.since = begin, time.monotonic() - head_start
         self._context = contextvars.copy_context()  # carries the log's fields into the thread
 
-    def begin(self) -> None:
-        """Start the call of a stepped stage, and answer that of any other."""
-        self._work(self._start)
+    def begin(self, card: Card | None = None) -> None:
+        """Start the call of a stepped stage, and answer that of any other. The card makes room for the stage first."""
+        self._work(partial(self._start, card))
 
-    def _start(self) -> Any:
+    def _start(self, card: Card | None) -> Any:
         self.progress.check()
         self.stage = self._begin()
         if isinstance(self.call, DenoiseAgain) and (known := self.call.answer()) is not None:
             return known
+        if card is None:
+            return self._compute()
+        moving = card.moving_seconds
+        try:
+            return card.run(self.place, self._compute)
+        finally:
+            self.seconds -= card.moving_seconds - moving  # that is waiting, not work
+
+    def _compute(self) -> Any:
         if isinstance(self.call, ChooseDraft):  # a few passes, and no state to share steps with
             return self.stage.run(self.call, self.progress)
         if isinstance(self.stage, SteppedStage):
@@ -90,7 +108,7 @@ class Turn:
     @property
     def kind(self) -> Any:
         """What calls have in common that take a step together."""
-        return self.stage.kind(self.state)
+        return self.place, self.stage.kind(self.state)
 
     @property
     def workload(self) -> tuple[Any, int]:
@@ -142,22 +160,29 @@ class Turn:
             failure = error
         self.seconds += time.perf_counter() - started
         if failure is not None:
-            self.answer.set_exception(failure)
+            self.fail(failure)
         elif result is not UNFINISHED:
+            self.state = None
             self.answer.set_result(result)
+
+    def fail(self, error: Exception) -> None:
+        """Answer with an error. That of a full device is made anew: its traceback would hold all that the work had there."""
+        self.state = self._parked = None
+        self.answer.set_exception(torch.OutOfMemoryError(str(error)) if is_out_of_memory(error) else error)
 
 
 class StageThread:
-    """Runs all of a stage's work in one thread: each thread would start its own OpenMP pool, and these would compete for the cores."""
+    """Runs all of a replica's work in one thread: each thread would start its own OpenMP pool, and these would compete for the cores."""
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, card: Card | None = None) -> None:
         self._pool = ThreadPoolExecutor(max_workers=1, thread_name_prefix=name)
         self._lock = threading.Lock()
         self._arrived = deque[Turn | Work]()
         self._stepped: list[Turn] = []
         self._is_working = False
-        self._memory, self._cores = StepMemory(), AwakeCores()
-        self.sizes = BatchSizes()
+        self._card = card or Card(torch.device("cpu"))
+        self._memory, self._cores = StepMemory(self._card), AwakeCores()
+        self.sizes, self.rounds = BatchSizes(), Rounds(self._card)
 
     def submit(self, function: Callable[..., T], *arguments: Any) -> Future[T]:
         """Run a function when all calls before it have been answered. Those after it wait for it."""
@@ -193,96 +218,126 @@ class StageThread:
         """Work until nothing is left."""
         while True:
             try:
-                self._admit()
-                if self._stepped:
-                    self._step()
-                if not self._stepped:
-                    self._memory.release()
-            except Exception as error:  # else these calls would wait for ever, and all that follow
+                self._go_on()
                 self._drop_answered()
-                log.exception("%d calls of a stage fail", len(self._stepped))
-                for turn in self._stepped:
-                    turn.answer.set_exception(error)
+                if not self._stepped and not self._arrived:
+                    self._card.rest()
+            except Exception as error:  # else these calls would wait for ever, and all that follow
+                failed = [turn for turn in self._stepped if not turn.answer.done()] or list(filter(self._take, self._waiting_calls()))
+                log.exception("%d calls of a stage fail", len(failed))
+                for turn in failed:
+                    turn.fail(error)
                 self._stepped = []
             with self._lock:
                 if not self._arrived and not self._stepped:
                     self._is_working = False
                     return
 
-    def _admit(self) -> None:
-        """Begin the calls that have arrived. A function waits until no call is left, and those behind it wait for it."""
-        while (work := self._take_arrived()) is not None:
-            answer = work.answer if isinstance(work, Turn) else work[0]
-            if not answer.set_running_or_notify_cancel():
-                continue
-            if isinstance(work, Turn):
-                work.begin()
-                self._stepped.append(work)
-                self._drop_answered()
-            else:
-                with _answering(answer):
-                    answer.set_result(work[1]())
-
-    def _take_arrived(self) -> Turn | Work | None:
-        """Return the call that has waited longest of those before the next function, or that function when its time has come."""
-        with self._lock:
-            calls = list[Turn]()
-            for work in self._arrived:
-                if not isinstance(work, Turn):
-                    break
-                calls.append(work)
-            if not calls and (self._stepped or not self._arrived):
-                return None
-            taken = min(calls, key=lambda turn: turn.since) if calls else self._arrived[0]
-            self._arrived.remove(taken)
-            return taken
-
-    def _step(self) -> None:
-        """Take a step for the most urgent call, together with others of its kind."""
+    def _go_on(self) -> None:
+        """Begin a call that has arrived, or else take a step. A function waits until no call is left, and those behind it wait for it."""
         for turn in self._stepped:
-            with _answering(turn.answer):
+            try:
                 turn.progress.check()
+            except CancelledError as error:
+                turn.fail(error)
         self._drop_answered()
-        if self._stepped:
-            now = time.monotonic()
-            self._stepped.sort(key=lambda turn: turn.urgency(now, step_seconds=self.sizes.seconds(turn.workload)), reverse=True)
-            first = self._stepped[0]
-            alike = [turn for turn in self._stepped if turn.kind == first.kind]
-            admitted = self._memory.admit(first.kind, [turn.state.rows for turn in alike])
-            self._advance(alike[: self.sizes.choose(first.workload, admitted)])
-            self._drop_answered()
+        calls = self._waiting_calls()
+        if not calls and not self._stepped:
+            if self._arrived and not isinstance(work := self._arrived[0], Turn) and self._take(work):
+                with _answering(work[0]):
+                    work[0].set_result(work[1]())
+            return
+        chosen = self.rounds.choose([*calls, *self._stepped])
+        if arrived := [turn for turn in chosen if turn in calls]:
+            self._begin(min(arrived, key=lambda turn: turn.since))
+        elif chosen:
+            self._step(chosen)
+        else:
+            time.sleep(LOOK_SECONDS)
+
+    def _waiting_calls(self) -> list[Turn]:
+        """Return the calls that have arrived before the next function. No weights are moved for those that are cancelled."""
+        with self._lock:
+            arrived = list(self._arrived)
+        calls = list[Turn]()
+        for work in arrived:
+            if not isinstance(work, Turn):
+                break
+            if work.answer.cancelled():
+                self._take(work)
+            else:
+                calls.append(work)
+        return calls
+
+    def _take(self, work: Turn | Work) -> bool:
+        """Take work from those that have arrived. False: it was cancelled."""
+        with self._lock:
+            self._arrived.remove(work)
+        return (work.answer if isinstance(work, Turn) else work[0]).set_running_or_notify_cancel()
+
+    def _begin(self, turn: Turn) -> None:
+        if not self._take(turn):
+            return
+        self._stepped.append(turn)
+        for other in self._stepped:
+            if other.place != turn.place:  # before any weights leave, of which a state may hold views
+                other.park()
+        turn.begin(self._card)
+        self.rounds.note(turn)
+
+    def _step(self, chosen: list[Turn]) -> None:
+        """Take a step for the most urgent of these calls, together with others of its kind."""
+        now = time.monotonic()
+        chosen.sort(key=lambda turn: turn.urgency(now, step_seconds=self.sizes.seconds(turn.workload)), reverse=True)
+        first = chosen[0]
+        # Others of its kind join once the weights are there, and the memory that is free beside them is known.
+        alike = [turn for turn in chosen if turn.kind == first.kind] if self._card.is_ready(first.place) else [first]
+        admitted = self._memory.admit(first.kind, [turn.state.rows for turn in alike])
+        turns = alike[: self.sizes.choose(first.workload, admitted)]
+        self._advance(turns)
+        for turn in turns:
+            self.rounds.note(turn)
 
     def _advance(self, turns: list[Turn]) -> None:
         first, rows = turns[0], sum(turn.state.rows for turn in turns)
         for turn in self._stepped:
             if turn not in turns and not turn.answer.done():
                 turn.park()
-        started, is_full = time.perf_counter(), False
-        try:
-            with self._memory.measure(first.kind, rows=rows, requests=len(turns)):
+
+        def step() -> tuple[list[Any], float]:
+            started = time.perf_counter()
+            with self._memory.measure(first.kind, rows=rows):
                 states = first.stage.step([turn.unpark() for turn in turns])
-            if torch.cuda.is_initialized():
-                torch.cuda.synchronize()  # else steps would count that have only been sent to the device
+            self._card.synchronize()  # else steps would count that have only been sent to the device
+            return states, (time.perf_counter() - started) / rows
+
+        made, is_full = None, False
+        try:
+            # A batch takes the memory that is free, and moves no weights.
+            made = self._card.run(first.place, step, is_step=True) if len(turns) == 1 else step()
         except Exception as error:  # noqa: BLE001 - the others' requests go on
             if len(turns) == 1:
-                turns[0].answer.set_exception(error)
+                first.fail(error)
                 return
             log.info("%d requests take a step one by one after a %s", len(turns), type(error).__name__)
-            states, is_full = None, isinstance(error, torch.OutOfMemoryError)
-        if states is None:  # outside of the `except`: until its end the error holds what the step had on the device
+            is_full = is_out_of_memory(error)
+        if made is None:  # outside of the `except`: until its end the error holds what the step had on the device
             if is_full:
                 self.sizes.limit(first.workload, len(turns) // 2)
-                torch.cuda.empty_cache()
+                self._card.recover()
             for turn in turns:  # their states are as before the step: only a faulty one fails
                 self._advance([turn])
             return
-        row_seconds = (time.perf_counter() - started) / rows
+        states, row_seconds = made
         self.sizes.note(first.workload, len(turns), row_seconds * first.state.rows * len(turns))  # as if all were like the first
         for turn, state in zip(turns, states, strict=True):
             turn.advance(state, seconds=row_seconds * turn.state.rows, together=len(turns))
 
     def _drop_answered(self) -> None:
-        self._stepped = [turn for turn in self._stepped if not turn.answer.done()]
+        answered = [turn for turn in self._stepped if turn.answer.done()]
+        self._stepped = [turn for turn in self._stepped if turn not in answered]
+        if any(is_out_of_memory(turn.answer.exception()) for turn in answered):
+            self._card.recover()
 
 
 @contextmanager

@@ -20,7 +20,7 @@ class SwappableStage:
     """
 
     def __init__(self, family: Family, name: str, *, device: torch.device, ranks: Ranks | None) -> None:
-        self.family, self._name = family, name
+        self.family, self.name, self.place = family, name, f"{family.name}.{name}"
         self._device, self._ranks = device, ranks
         self._served = family
         self.weights: str | None = None
@@ -34,7 +34,7 @@ class SwappableStage:
     def prepare(self, weights: str | None) -> Family:
         """Check a folder of weights, and return the family with them in this stage. Call it in any thread. Raises CheckpointError."""
         return (
-            self.family if weights is None else with_weights(self.family, self._name, fetch_stage_weights(self.family, self._name, weights))
+            self.family if weights is None else with_weights(self.family, self.name, fetch_stage_weights(self.family, self.name, weights))
         )
 
     def load(self, family: Family, weights: str | None) -> None:
@@ -49,10 +49,8 @@ class SwappableStage:
         """Whether the new stage fits beside the old one. Processes that share a network can share only one."""
         if isinstance(self.stage, SharedStage) and self._ranks is not None:
             return False
-        if self._device.type != "cuda":
-            return True
-        free, _ = torch.cuda.mem_get_info(self._device)
-        return free > torch.cuda.memory_allocated(self._device)
+        memory: Any = torch.get_device_module(self._device)
+        return not hasattr(memory, "mem_get_info") or memory.mem_get_info()[0] > memory.memory_allocated()
 
     def _exchange(self, family: Family) -> None:
         """Drop the old stage before the new one is made."""
@@ -71,11 +69,11 @@ class SwappableStage:
         self.close()
         self.stage = None
         gc.collect()
-        if self._device.type == "cuda":
-            torch.cuda.empty_cache()
+        if hasattr(memory := torch.get_device_module(self._device), "empty_cache"):
+            memory.empty_cache()
 
     def _make(self, family: Family) -> Any:
-        return make_stage(self._name, family, device=self._device, ranks=self._ranks)
+        return make_stage(self.name, family, device=self._device, ranks=self._ranks)
 
     def close(self) -> None:
         """End the other processes that share the stage."""

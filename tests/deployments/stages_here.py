@@ -51,7 +51,7 @@ class Stages:
     def handles(self) -> dict[str, Any]:
         return {name: _Handle(name, self) for name in stages_of(FAMILY)}
 
-    async def fingerprint(self) -> str:
+    async def fingerprint(self, family: str) -> str:
         if self.failures:
             raise self.failures.pop(0)
         return "weights"
@@ -122,7 +122,7 @@ class _Handle:
 
 
 class _Question:
-    def __init__(self, ask: Callable[[], Awaitable[str]]) -> None:
+    def __init__(self, ask: Callable[[str], Awaitable[str]]) -> None:
         self.remote = ask
 
 
@@ -161,7 +161,7 @@ def stand_in_for_serve(
 
     patch.setattr(module, "check_shared_storage", lambda args: None)
     patch.setattr(known_stages, "take_survey", survey)
-    patch.setattr(known_stages, "find_stages", lambda family, stages: handles())
+    patch.setattr(known_stages, "find_stages", lambda family, stages, hosts: handles())
 
 
 def claim_nothing(patch: pytest.MonkeyPatch, dispatcher: Dispatcher) -> None:

@@ -78,7 +78,7 @@ def test_a_stage_that_loads_holds_back_claims_only_until_it_has_served_once(monk
 
         return asyncio.run(look())
 
-    monkeypatch.setattr(known_stages, "find_stages", lambda family, stages: {})
+    monkeypatch.setattr(known_stages, "find_stages", lambda family, stages, hosts: {})
     known, denoiser = known_stages.KnownStages({"miniature": FAMILY}), frozenset({"miniature.denoiser"})
     seen = [missing(), missing(loading=denoiser), missing(serving=denoiser), missing(loading=denoiser), missing()]
     assert seen == [(True, True), (True, False), (False, False), (False, False), (True, True)]
@@ -87,7 +87,7 @@ def test_a_stage_that_loads_holds_back_claims_only_until_it_has_served_once(monk
 def test_without_the_head_a_stage_that_is_scaled_to_zero_is_absent(monkeypatch):
     surveys = [Survey({"miniature": "RUNNING"}, {"miniature.denoiser": 1}, serving=frozenset({"miniature.denoiser", "miniature.reward"}))]
     monkeypatch.setattr(known_stages, "take_survey", surveys.pop)  # and then it fails
-    monkeypatch.setattr(known_stages, "find_stages", lambda family, stages: {})
+    monkeypatch.setattr(known_stages, "find_stages", lambda family, stages, hosts: {})
     monkeypatch.setattr(known_stages, "SILENT_SECONDS", 1e-9)
     known = known_stages.KnownStages({"miniature": FAMILY})
 

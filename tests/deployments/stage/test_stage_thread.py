@@ -15,6 +15,7 @@ from aiprod_components.tensors import TensorTree
 from deployments.jobs.records import Claim
 from deployments.messages.orders import ForJob
 from deployments.stage import batch_sizes, kept_state
+from deployments.stage.card import Card
 from deployments.stage.kept_state import KeptState
 from deployments.stage.progress import CallProgress
 from deployments.stage.stage_thread import StageThread, Turn
@@ -135,10 +136,9 @@ def test_sizes_that_do_not_pay_are_given_up():
 
 @pytest.mark.parametrize(("free", "rows", "together"), [(50, 1, 1), (450, 1, 4), (450, 2, 2)])
 def test_a_batch_admits_as_many_requests_as_the_free_memory_holds(free, rows, together, monkeypatch):
-    stage, thread = Counter(), StageThread("counter")
+    stage, thread = Counter(), StageThread("counter", Card(torch.device("cuda"), has_neighbours=True))
     released = []
     stand_in_card = {  # with weights of 1000 bytes, where a row takes 100
-        "is_initialized": lambda: True,
         "synchronize": lambda: None,
         "empty_cache": lambda: released.append(len(stage.steps)),
         "reset_peak_memory_stats": lambda: None,
@@ -156,7 +156,7 @@ def test_a_batch_admits_as_many_requests_as_the_free_memory_holds(free, rows, to
     answers = answered(thread, *(turn_of(stage, Counting(name, 2, rows=rows)) for name in "abcdefgh"))
     assert answers == [f"{name} took 2" for name in "abcdefgh"] and max(map(len, stage.steps)) == together
     thread.submit(lambda: None).result(10)
-    assert released == ([len(stage.steps)] if together > 1 else [])
+    assert len(stage.steps) in released, "an idle stage leaves what it has cached to its neighbours"
 
 
 def test_a_batch_that_was_halved_grows_again_after_a_while(monkeypatch):
