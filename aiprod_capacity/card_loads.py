@@ -6,25 +6,22 @@ A refusal has to be certain, so it counts the least that a video takes. A warnin
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import combinations
-from typing import Any
 
 from aiprod_capacity.cards import CARDS, OFFLOADED, CardKind, format_bytes
 from aiprod_capacity.fit import with_saving
 from aiprod_capacity.placed_stages import Group, PlacedStage, describe_group
 from aiprod_capacity.rehearsal import Rehearsal, StageNeeds, cut_after
+from aiprod_capacity.requests import default_request, smallest_request
 from aiprod_components.families.base import Family
 from aiprod_components.families.options import GROUP
-from aiprod_components.pipelines import default_pipeline, fields_of, parse_request, pipelines_of
 from aiprod_components.pipelines.video_request import VideoRequest
 
-PROMPT, ONE_STAGE = "waves", "ti2vid_one_stage"
-UNGUIDED: Mapping[str, Any] = {"guidance_scale": 1.0, "modality_guidance_scale": 1.0, "skip_guidance": None, "audio_guidance": {}}
 CERTAIN = 0.9  # of the rehearsed memory beside the weights, which is right within 10 %
 
 
 def find_refusals(family: Family, groups: Sequence[Group], card: CardKind) -> Iterator[str]:
     """Describe each group of stages that has no room for the family's smallest video. Raises AiprodError if it cannot be rehearsed."""
-    request = _smallest_request(family)
+    request = smallest_request(family)
     rehearsal = _rehearse(family, request, groups)
     for group in groups:
         needs = _needs_of(group, family, rehearsal)
@@ -37,7 +34,7 @@ def find_refusals(family: Family, groups: Sequence[Group], card: CardKind) -> It
 
 def find_warnings(family: Family, groups: Sequence[Group], card: CardKind) -> Iterator[str]:
     """Describe each group of stages that has no room for the family's default video. Raises AiprodError if it cannot be rehearsed."""
-    request = parse_request({"prompt": PROMPT, "pipeline": default_pipeline(family)}, family=family)
+    request = default_request(family)
     rehearsal = _rehearse(family, request, groups)
     for group in groups:
         needs = _needs_of(group, family, rehearsal)
@@ -45,16 +42,6 @@ def find_warnings(family: Family, groups: Sequence[Group], card: CardKind) -> It
             problem = f"the default video of {family.name} ({request.video.describe()}) may run out of memory on {_title(card)}"
             taken = f"it needs {format_bytes(_total(needs))} and a margin"
             yield f"{describe_group(group)}: {problem}, {taken}; ask for smaller videos, or {_way_out(group, family, rehearsal, card)}"
-
-
-def _smallest_request(family: Family) -> VideoRequest:
-    """Return the request for the shortest and smallest video, in one stage and without guidance."""
-    pipeline = ONE_STAGE if ONE_STAGE in pipelines_of(family) else default_pipeline(family)
-    fields = {name: value for name, value in UNGUIDED.items() if name in fields_of(pipeline, family)}
-    fields |= {"prompt": PROMPT, "pipeline": pipeline}
-    usual = parse_request(fields, family=family)
-    side = usual.sides(family)[0]
-    return parse_request(fields | {"height": side, "width": side, "num_frames": usual.lengths(family)[0]}, family=family)
 
 
 def _rehearse(family: Family, request: VideoRequest, groups: Sequence[Group]) -> Rehearsal:
@@ -75,7 +62,7 @@ def _needs_of(
 
 
 def _working(placed: PlacedStage, needs: StageNeeds) -> float:
-    return (needs.peak - needs.weights) / placed.ranks
+    return needs.working / placed.ranks
 
 
 def _total(needs: Mapping[PlacedStage, StageNeeds]) -> float:

@@ -22,7 +22,7 @@ def completed(times: Times, traffic: Traffic, families: Mapping[str, Family], po
     """
     found = defaultdict[Key, dict[float, float]](dict)
     for plan in plans_of(traffic, families):
-        tasks = {task.step: task for task in graph_of(plan).tasks}
+        tasks = {task.step: task for task in graph_of(plan).tasks if task.units}  # one of two transformers may have no step
         missing = {task.step: card for task in tasks.values() if (card := _card_for(task.family, task.stage, times, pools)) is not None}
         if not missing:
             continue

@@ -2,27 +2,37 @@
 
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
+from functools import reduce
+from itertools import combinations
 from typing import Any
 
 from aiprod_capacity.cards import CARDS, OFFLOADED, CardKind, format_bytes
+from aiprod_capacity.main_memory import offloaded_bytes
+from aiprod_capacity.placed_stages import divides_tokens, resident_shares
 from aiprod_capacity.rehearsal import Rehearsal, StageNeeds
 from aiprod_components.families.base import Family
 from aiprod_components.families.options import GROUP, Saving
 
 RANKS = (2, 4, 8)
+SPLIT, OFFLOAD = Saving("split", "true", ("denoiser",)), Saving("offload", GROUP, tuple(OFFLOADED))
 
 
 def with_saving(family: Family, saving: Saving) -> Family:
     """Return the family with this option."""
-    return replace(family, options=family.options.changed(**{saving.option: saving.value}))
+    return replace(family, options=family.options.changed(**{saving.option: True if saving is SPLIT else saving.value}))
 
 
 @dataclass(frozen=True)
 class StageFit:
-    """What a stage needs, whether it fits on the card, the known cards that it fits on, and what makes it fit."""
+    """What a stage needs, whether it fits on the card, the known cards that it fits on, and what makes it fit.
+
+    `peak` is the most bytes on the card, and `main_memory` what offloading takes beside it.
+    """
 
     stage: str
     needs: StageNeeds
+    peak: float
+    main_memory: float
     fits: bool
     cards: tuple[str, ...]
     ways_out: tuple[str, ...]
@@ -32,25 +42,47 @@ def fit(rehearsal: Rehearsal, family: Family, card: CardKind) -> list[StageFit]:
     """Return for each stage whether it fits on a card of its own."""
 
     def fitted(stage: str, needs: StageNeeds) -> StageFit:
-        fits = card.fits(needs.peak)
-        cards = tuple(each.name for each in CARDS if each.fits(needs.peak))
-        return StageFit(stage, needs, fits, cards, () if fits else tuple(_ways_out(stage, needs, rehearsal, family, card)))
+        peak, main_memory = memory_of(family, stage, needs)
+        cards = tuple(each.name for each in CARDS if each.fits(peak))
+        ways_out = () if card.fits(peak) else tuple(_ways_out(stage, needs, rehearsal, family, card))
+        return StageFit(stage, needs, peak, main_memory, card.fits(peak), cards, ways_out)
 
     return [fitted(stage, needs) for stage, needs in rehearsal.stages.items()]
 
 
+def memory_of(family: Family, stage: str, needs: StageNeeds) -> tuple[float, float]:
+    """Return the most bytes that a stage has on its card, and in main memory."""
+    if (resident := resident_shares(family).get(stage)) is None:
+        return needs.peak, 0
+    return resident * needs.weights + needs.working, offloaded_bytes(stage, needs.weights)
+
+
 def _ways_out(stage: str, needs: StageNeeds, rehearsal: Rehearsal, family: Family, card: CardKind) -> Iterator[str]:
-    for saving in family.options.savings():
-        if stage in saving.stages and card.fits(peak := rehearsal.needs_of(stage, with_saving(family, saving)).peak):
-            yield f"{saving} ({format_bytes(peak)})"
-    if family.options.can_offload and stage in OFFLOADED and card.fits(needs.peak - (1 - OFFLOADED[stage]) * needs.weights):
-        yield f"offload: {GROUP}"
-    if family.sharing_fault(stage) is None:
-        working = needs.peak - needs.weights
-        if ranks := next((count for count in RANKS if card.fits(needs.weights + working / count)), None):
-            yield f"{ranks} GPUs for each video"
-    if larger := next((each.name for each in CARDS if each.memory_gb > card.memory_gb and each.fits(needs.peak)), None):
+    """Name the options with which a stage fits, none of them needlessly; then ranks, and a larger card."""
+    savings, enough = [each for each in _savings_of(family) if stage in each.stages], list[set[Saving]]()
+    for chosen in (chosen for count in range(1, len(savings) + 1) for chosen in combinations(savings, count)):
+        if any(fewer <= set(chosen) for fewer in enough):
+            continue
+        changed = reduce(with_saving, chosen, family)
+        # A rehearsal is the same with and without offloading.
+        rehearsed = reduce(with_saving, (each for each in chosen if each is not OFFLOAD), family)
+        peak, main_memory = memory_of(changed, stage, needs if rehearsed is family else rehearsal.needs_of(stage, rehearsed))
+        if card.fits(peak):
+            enough.append(set(chosen))
+            beside = f", and {format_bytes(main_memory)} of main memory" if main_memory else ""
+            yield f"{' and '.join(map(str, chosen))} ({format_bytes(peak)}{beside})"
+    peak = memory_of(family, stage, needs)[0]
+    possible = (count for count in RANKS if divides_tokens(family, stage, ranks=count))
+    if ranks := next((count for count in possible if card.fits(peak - needs.working * (1 - 1 / count))), None):
+        yield f"{ranks} GPUs for each video"
+    if larger := next((each.name for each in CARDS if each.memory_gb > card.memory_gb and each.fits(peak)), None):
         yield f"a pool of {larger}"
+
+
+def _savings_of(family: Family) -> list[Saving]:
+    """Return the options that the family takes beside those that it has, and that save memory."""
+    can_split = "split" in family.options.names() and len(family.networks_of("denoiser")) > 1
+    return [*family.options.savings(), *[SPLIT] * can_split, *[OFFLOAD] * family.options.can_offload]
 
 
 def describe(fits: list[StageFit], card: CardKind) -> list[dict[str, Any]]:
@@ -59,7 +91,8 @@ def describe(fits: list[StageFit], card: CardKind) -> list[dict[str, Any]]:
         {
             "stage": each.stage,
             "weights_gb": round(each.needs.weights / 1e9, 3),
-            "peak_gb": round(each.needs.peak / 1e9, 3),
+            "peak_gb": round(each.peak / 1e9, 3),
+            "main_memory_gb": round(each.main_memory / 1e9, 3),
             "tflop": round(each.needs.flops / 1e12, 4),
             "seconds": None if card.tflops is None else round(each.needs.seconds(card), 4),
             "fits": each.fits,

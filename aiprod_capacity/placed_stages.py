@@ -3,14 +3,17 @@
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from itertools import product
 from typing import Any
 
-from aiprod_capacity.cards import OFFLOADED
+from aiprod_capacity.cards import OFFLOADED, CardKind
+from aiprod_capacity.main_memory import offloaded_bytes
 from aiprod_components.families.base import Family
 from aiprod_components.families.options import FLOAT8, GROUP, PRODUCTS
 from aiprod_components.stages import stages_of
-from deployments.config.defaults import FAMILY_BUILDER
+from deployments.config.defaults import FAMILY_BUILDER, SHARED_BUILDER
 from deployments.config.serve_config import applications_of
+from deployments.config.settings import SharedArgs
 
 BYTES = 2  # of a weight in bfloat16
 
@@ -20,7 +23,8 @@ class PlacedStage:
     """A stage with GPUs. `weights` are bytes, in bfloat16 or float8; `resident` is the share of them that is on the card at a time.
 
     `gpus` is what a replica asks for, and `replicas` how many may share a card. `ranks` share the work of one replica.
-    `is_certain`: whether it starts with the server and keeps all its weights on the card.
+    `is_certain`: whether it starts with the server and keeps all its weights on the card while it computes. `shared` names its shared
+    process, in which one stage computes at a time and the others' weights make room.
     """
 
     family: str
@@ -31,6 +35,7 @@ class PlacedStage:
     replicas: int
     ranks: int
     is_certain: bool
+    shared: str | None = None
 
     @property
     def name(self) -> str:
@@ -47,44 +52,91 @@ def describe_group(group: Group) -> str:
 
 def find_placed_stages(config: Mapping[str, Any], families: Sequence[Family]) -> list[PlacedStage]:
     """Return the stages of a checked config that ask for a GPU and have weights."""
+    by_name = {family.name: family for family in families}
     placed: list[PlacedStage] = []
     for application in applications_of(FAMILY_BUILDER, config):
-        args = application["args"]
-        family = next(each for each in families if each.name == args["name"])
-        shares = family.float8_shares if args.get("precision") in (FLOAT8, PRODUCTS) else {}
-        offloaded = OFFLOADED if args.get("offload") == GROUP else {}
         for deployment in application.get("deployments") or ():
-            stage, gpus = deployment["name"], float((deployment.get("ray_actor_options") or {}).get("num_gpus") or 0)
-            if not gpus or stage not in stages_of(family) or stage in family.missing_weights:
-                continue
-            is_scaled = deployment.get("num_replicas") == "auto" or bool(deployment.get("autoscaling_config"))
-            placed.append(
-                PlacedStage(
-                    family.name,
-                    stage,
-                    weights=weight_bytes(family, stage) * shares.get(stage, 1),
-                    resident=offloaded.get(stage, 1),
-                    gpus=gpus,
-                    replicas=1 if is_scaled else max(min(deployment.get("num_replicas") or 1, int(1 / gpus)), 1),
-                    ranks=len(deployment.get("placement_group_bundles") or ()) or 1,
-                    is_certain=not is_scaled and not offloaded,
-                )
-            )
+            placed += _place(by_name[application["args"]["name"]], [deployment["name"]], deployment)
+    for application in applications_of(SHARED_BUILDER, config):
+        args = SharedArgs.model_validate(application["args"])
+        for deployment, family in product(application.get("deployments") or (), (by_name[each.name] for each in args.families)):
+            placed += _place(family, args.stages_of(family), deployment, shared=application["name"])
     return placed
 
 
+def _place(family: Family, stages: Sequence[str], deployment: Mapping[str, Any], *, shared: str | None = None) -> list[PlacedStage]:
+    gpus = float((deployment.get("ray_actor_options") or {}).get("num_gpus") or 0)
+    is_scaled = deployment.get("num_replicas") == "auto" or bool(deployment.get("autoscaling_config"))
+    shares, offloaded, ranks = stored_shares(family), resident_shares(family), len(deployment.get("placement_group_bundles") or ()) or 1
+    return [
+        PlacedStage(
+            family.name,
+            stage,
+            weights=weight_bytes(family, stage) * shares.get(stage, 1),
+            resident=offloaded.get(stage, 1),
+            gpus=gpus,
+            replicas=1 if is_scaled else max(min(deployment.get("num_replicas") or 1, int(1 / gpus)), 1),
+            ranks=ranks if divides_tokens(family, stage, ranks=ranks) else 1,
+            is_certain=not is_scaled and not offloaded,
+            shared=shared,
+        )
+        for stage in stages
+        if gpus and stage in stages_of(family) and stage not in family.missing_weights
+    ]
+
+
+def stored_shares(family: Family) -> Mapping[str, float]:
+    """Return the share of its bytes in bfloat16 that each stage stores in the family's precision. Stages that store all are left out."""
+    return family.float8_shares if getattr(family.options, "precision", None) in (FLOAT8, PRODUCTS) else {}
+
+
+def resident_shares(family: Family) -> Mapping[str, float]:
+    """Return the share of its weights that each offloaded stage has on the card at a time."""
+    return OFFLOADED if getattr(family.options, "offload", None) == GROUP else {}
+
+
+def divides_tokens(family: Family, stage: str, *, ranks: int) -> bool:
+    """Return whether so many ranks would each hold their share of a video. Those that divide tiles or guidance save time alone."""
+    if family.sharing_fault(stage) is not None or not family.architecture.stages[stage].batches:
+        return False
+    if (parallel := getattr(family, "parallel", None)) is None:
+        return True
+    if parallel != "sequence":
+        return False
+    return family.describe(family.networks_of(stage)[0], family.weights).config["num_attention_heads"] % ranks == 0
+
+
 def certain_groups(placed: Sequence[PlacedStage], *, cards: int) -> list[list[PlacedStage]]:
-    """Return the stages that share a card wherever Ray puts them: all on a single card, and each by itself on several."""
+    """Return the stages that are on a card together wherever Ray puts them: all on a single card, and each by itself on several."""
     certain = [each for each in placed if each.is_certain]
-    return [certain] if certain and cards == 1 else [[each] for each in certain]
+    return _at_once(certain) if cards == 1 else [[each] for each in certain]
 
 
 def likely_groups(placed: Sequence[PlacedStage]) -> list[list[PlacedStage]]:
     """Return the stages that share a card as Ray packs them: all fractions of a GPU where they fit into one, else each by itself."""
-    sharing = [each for each in placed if each.gpus < 1]
-    if not sharing or round(sum(each.gpus * each.replicas for each in sharing), 4) > 1:
+    sharing = _at_once([each for each in placed if each.gpus < 1])
+    if not sharing or round(sum(each.gpus * each.replicas for each in sharing[0]), 4) > 1:
         return [[each] for each in placed]
-    return [sharing, *([each] for each in placed if each not in sharing)]
+    return [*sharing, *([each] for each in placed if each.gpus >= 1)]
+
+
+def _at_once(placed: Sequence[PlacedStage]) -> list[list[PlacedStage]]:
+    """Return each choice of one stage from every process."""
+    processes: dict[tuple[str, ...], list[PlacedStage]] = {}
+    for each in placed:
+        processes.setdefault((each.family, each.stage) if each.shared is None else (each.shared,), []).append(each)
+    return [list(chosen) for chosen in product(*processes.values())] if placed else []
+
+
+def main_memory_of(placed: Sequence[PlacedStage], card: CardKind) -> tuple[float, float]:
+    """Return the least and the most bytes of main memory that weights take: offloaded ones, and idle ones of a shared process."""
+    least = sum(each.replicas * each.weights for each in placed if each.resident < 1)
+    most = sum(each.replicas * offloaded_bytes(each.stage, each.weights) for each in placed if each.resident < 1)
+    for process in {each.shared for each in placed} - {None}:
+        moving = sum(each.weights for each in placed if each.shared == process and each.resident == 1)
+        if not card.fits(moving):
+            least, most = least + max(moving - card.memory_gb * 1e9, 0), most + moving
+    return least, most
 
 
 def weight_bytes(family: Family, stage: str) -> int:

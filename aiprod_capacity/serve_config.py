@@ -15,8 +15,8 @@ from aiprod_components.architectures import family_without_weights
 from aiprod_components.errors import CheckpointError, ConfigError, InvalidRequestError, UnknownModelError
 from aiprod_components.families.base import RANDOM, Family
 from aiprod_components.hub import is_named
-from deployments.config.defaults import DISPATCHER, with_defaults
-from deployments.config.serve_config import API_BUILDER, FAMILY_BUILDER, applications_of, load_config, total_slots
+from deployments.config.defaults import DISPATCHER, SHARED_BUILDER, with_defaults
+from deployments.config.serve_config import API_BUILDER, FAMILY_BUILDER, applications_of, load_config, served_args, total_slots
 from deployments.config.settings import FamilyArgs
 
 MOST_SLOTS = 1000  # per dispatcher
@@ -34,6 +34,11 @@ class Served:
     families: Mapping[str, Family]
     absent: Mapping[str, str]
     slots: int
+
+    @property
+    def shared(self) -> set[str]:
+        """The families whose stages are in shared processes."""
+        return {args["name"] for each in applications_of(SHARED_BUILDER, self.config) for args in each["args"]["families"]}
 
 
 @dataclass(frozen=True)
@@ -53,8 +58,7 @@ def read_served(path: Path) -> Served:
     config = load_config(path)
     families: dict[str, Family] = {}
     absent: dict[str, str] = {}
-    for application in applications_of(FAMILY_BUILDER, config):
-        args = FamilyArgs.model_validate(application.get("args") or {})
+    for args in map(FamilyArgs.model_validate, served_args(config)):
         families[args.name], note = _family_of(args)
         if note is not None:
             absent[args.name] = note
@@ -77,8 +81,14 @@ def _family_of(args: FamilyArgs) -> tuple[Family, str | None]:
 def with_sizes(served: Served, sizes: Sizes, pools: Pools) -> dict[str, Any]:
     """Return a copy of the config with the planned replicas, pools, slots and queues.
 
-    Raises InvalidRequestError when a planned stage uses several GPUs per replica.
+    Raises InvalidRequestError when a planned stage uses several GPUs per replica, or a shared process.
     """
+    if shared := sorted({family for family, _ in sizes.replicas} & served.shared):
+        raise InvalidRequestError(
+            f"config: {shared[0]} is served by a shared process, and a plan sizes a pool for each stage; leave --output out, or start "
+            "from a config with pools, as `aiprod fit --count 2 --save` writes it",
+            field="config",
+        )
     config = json.loads(json.dumps(served.config))  # in which no two deployments share a part
     keeps_slots = any(pool.cores for pool in pools.pools) and served.slots < UNLIMITED
     slots = served.slots if keeps_slots else max(math.ceil(sizes.at_once * ROOM), 2)

@@ -1,5 +1,7 @@
 """`aiprod fit`: say what a video needs of a GPU, without a GPU and without weights"""
 
+from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -7,17 +9,16 @@ import typer
 
 from aiprod_capacity.cards import CardKind, find_card, format_bytes
 from aiprod_cli.exits import AsJson, err, print_json
-from aiprod_cli.named_models import family_args
+from aiprod_cli.named_models import FamilyArg, checked, family_args, make_with
 from aiprod_cli.outputs import check_output
 from aiprod_cli.terminal import Terminal, make_table
 from aiprod_client.settings import VideoSettings
 from aiprod_components.errors import AiprodError, InvalidRequestError
 
 if TYPE_CHECKING:  # torch takes seconds to import
-    from aiprod_capacity.rehearsal import StageNeeds
+    from aiprod_capacity.rehearsal import Rehearsal
     from aiprod_components.families.base import Family
 
-PROMPT = "waves break on black rocks"
 # Pipelines that cannot be planned from a prompt alone -> what they need besides.
 WITH_MEDIA = {
     "keyframe_interpolation": "pictures",
@@ -33,33 +34,34 @@ def fit(
     num_frames: Annotated[int | None, typer.Option("--frames", help="Length in frames. [default: the model's]")] = None,
     steps: Annotated[int | None, typer.Option("--steps", help="Denoising steps of the first stage. [default: the model's]")] = None,
     weights: Annotated[str | None, typer.Option(help="The folder of weights, or ORG/NAME, of which only configs are read.")] = None,
+    arg: FamilyArg = None,
+    picture: Annotated[bool, typer.Option("--picture", help="Begin with a picture. Models that need one always do.")] = False,
     save: Annotated[Path | None, typer.Option(help="Write a serve config for the GPUs of this machine, or for --count of --card.")] = None,
     count: Annotated[int, typer.Option(min=1, help="How many cards --save plans for where this machine has none.")] = 1,
     as_json: AsJson = False,
 ) -> None:
     """Show what each stage of a video needs of a GPU. Exit code 1: one does not fit on the card."""
-    model, weights = _name_and_weights(model, weights)
+    args, pipeline = _args_and_pipeline(model, weights, arg or ())
     if save is not None:
         check_output(save)
-        if weights is None and not model.startswith("miniature"):
+        if "weights" not in args and args["name"] != "miniature":
             raise InvalidRequestError("--save needs the folder of weights that will be served; name it with --weights", field="weights")
-    kind, pipeline = find_card(card), model.partition("/")[2]
+    kind = find_card(card)
     if pipeline in WITH_MEDIA:
         way_out = "name one that begins with text, such as distilled"
         raise InvalidRequestError(f"pipeline {pipeline} needs {WITH_MEDIA[pipeline]}, and a rehearsal has none; {way_out}", field="model")
-    settings = VideoSettings(model=model, size=size, num_frames=num_frames, num_inference_steps=steps, seed=0)
     with err.status("rehearsing without weights"):
         from aiprod_capacity.fit import describe
         from aiprod_capacity.fit import fit as fit_stages
         from aiprod_capacity.rehearsal import Rehearsal
+        from aiprod_capacity.requests import PROMPT, grey_picture
         from aiprod_cli.inprocess import understand
 
-        family = _family(model, weights)
-        if family.required_fields:
-            raise InvalidRequestError(
-                f"model {model} makes videos from pictures, and a rehearsal has none; name its version for text", field="model"
-            )
-        asked = understand(PROMPT, settings, family=family)
+        family = _family(args, pipeline)
+        given: dict[str, Any] = {name: grey_picture(family) for name in (*family.required_fields, *["image"] * picture)}
+        given |= {"size": size, "num_frames": num_frames, "num_inference_steps": steps}
+        named = f"{family.name}/{pipeline}" if pipeline else family.name
+        asked = understand(PROMPT, VideoSettings(model=named, seed=0, **given), family=family)
         rehearsal = Rehearsal(family, asked.plan)
         fits = fit_stages(rehearsal, family, kind)
     lacking = [each.stage for each in fits if not each.fits]
@@ -72,7 +74,7 @@ def fit(
     }
     try:
         if save is not None:
-            report["saved"] = _save(family.name, weights, rehearsal.stages, card=kind, count=count, path=save)
+            report["saved"] = _save(args, rehearsal, card=kind, count=count, path=save)
     finally:  # the needs say why there is no config
         if as_json:
             print_json(report)
@@ -82,40 +84,45 @@ def fit(
         raise AiprodError(f"{kind.name} is too small for {', '.join(lacking)}")
 
 
-def _name_and_weights(model: str, weights: str | None) -> tuple[str, str | None]:
-    """Return FAMILY or FAMILY/PIPELINE, and its weights. Of a model on the hub only the configs are fetched."""
+def _args_and_pipeline(model: str, weights: str | None, more: Sequence[str]) -> tuple[dict[str, Any], str]:
+    """Return the args of the family, and the pipeline if one is named. Of a model on the hub only the configs are fetched."""
     from aiprod_components.architectures import FAMILIES
     from aiprod_components.pipelines import PIPELINES
 
     name, slash, pipeline = model.rpartition("/")
     if not slash or not (weights or name in FAMILIES or pipeline in PIPELINES):
-        name, slash, pipeline = model, "", ""
-    args = family_args(name, weights)
-    return f"{args['name']}{slash}{pipeline}", args.get("weights")
+        name, pipeline = model, ""
+    return family_args(name, weights, more), pipeline
 
 
-def _family(model: str, weights: str | None) -> "Family":
+def _family(args: dict[str, Any], pipeline: str) -> "Family":
     """Make the family. Without a folder it is a published one that has the pipeline."""
-    from aiprod_cli.inprocess import family_named
-    from aiprod_components.architectures import FAMILIES, make_family
+    from aiprod_components.architectures import FAMILIES, family_without_weights
+    from aiprod_components.families.base import RANDOM
 
-    name, _, pipeline = model.partition("/")
-    if weights is not None:
-        return make_family(name, weights=weights)
-    if name not in FAMILIES:
+    if "weights" in args or args["name"] == "miniature":
+        return make_with(args)
+    if args["name"] not in FAMILIES:
         way_out = "name one of `aiprod models`, or a folder with --weights; a model on another server needs no GPU here"
-        raise InvalidRequestError(f"model {name} is none of {', '.join(FAMILIES)}; {way_out}", field="model")
-    return family_named(name, hint=pipeline)
+        raise InvalidRequestError(f"model {args['name']} is none of {', '.join(FAMILIES)}; {way_out}", field="model")
+    given = checked(args).model_dump(exclude_unset=True)
+    if (published := family_without_weights(args["name"], hint=pipeline, options=given)) is None:
+        return make_with(args | {"weights": RANDOM})
+    if others := given.keys() - {"name", *published.options.names()} | given.keys() & set(published.options.on_the_hub):
+        raise InvalidRequestError(f"--arg {min(others)} needs the model's folder; name it with --weights", field="arg")
+    title = published.title.replace(published.options.dtype_name, given.get("precision", published.options.dtype_name))
+    return replace(published, title=title, options=published.options.changed(**{key: given[key] for key in given.keys() - {"name"}}))
 
 
-def _save(model: str, weights: str | None, needs: "dict[str, StageNeeds]", *, card: CardKind, count: int, path: Path) -> str:
+def _save(args: dict[str, Any], rehearsal: "Rehearsal", *, card: CardKind, count: int, path: Path) -> str:
     """Write a config for the cards of this machine or, where it has none, for `count` of this kind."""
     from aiprod_cli.made_config import find_cards, make_config
 
-    cards = find_cards() or [card] * count
-    sizes = {stage: each.weights for stage, each in needs.items()}
-    working = {stage: each.peak - each.weights for stage, each in needs.items()}
-    made = make_config(model, weights, cards, sizes=sizes, working=working)
+    more = {key: value for key, value in args.items() if key not in ("name", "weights")}
+    needs = rehearsal.for_config()
+    made = make_config(
+        args["name"], args.get("weights"), find_cards() or [card] * count, sizes=needs["sizes"], working=needs["working"], more=more
+    )
     made.write(path)
     return made.summary
 
@@ -140,6 +147,8 @@ def _print(report: dict[str, Any]) -> None:
         if not stage["fits"]:
             ways = "; ".join(stage["ways_out"]) or "nothing helps; ask for a smaller video"
             console.say(f"{stage['stage']} does not fit on {card['name']}: {ways}")
+    if main_memory := sum(stage["main_memory_gb"] for stage in report["stages"]):
+        console.say(f"offloading takes {format_bytes(1e9 * main_memory)} of main memory")
     console.say(f"{report['family']}; {report['pipeline']}, {report['video']}")
     if report["stages"][0]["seconds"] is not None:
         console.say(f"times are computed from the data sheet of {card['name']}, not measured")

@@ -45,7 +45,7 @@ def compare(family: Family, plan: Plan) -> Iterator[dict[str, Any]]:
     for step in plan.steps:
         stage, call = make_stage(step.call.stage, family, device=torch.device("cpu")), fill(step.call, results)
         needs = rehearsed[step.name]
-        results[step.name], taken = most_taken(lambda: _run(stage, call))  # noqa: B023
+        results[step.name], taken = most_taken(lambda: run_call(stage, call))  # noqa: B023
         yield {"stage": step.call.stage, "rehearsed": needs.peak, "taken": needs.weights + taken}
 
 
@@ -79,7 +79,7 @@ def most_taken(work: Callable[[], Any]) -> tuple[Any, int]:
     return made, most
 
 
-def _run(stage: Any, call: Any) -> Any:
+def run_call(stage: Any, call: Any) -> Any:
     if isinstance(call, DecodeVideo):
         for _ in stage.frames(call, NoProgress()):
             pass

@@ -9,16 +9,18 @@ from typing import Any
 
 import pytest
 
+from aiprod_capacity import main_memory
 from aiprod_capacity.card_loads import find_refusals, find_warnings
 from aiprod_capacity.cards import MARGIN, PROCESS_GB, CardKind
-from aiprod_capacity.placed_stages import PlacedStage, find_placed_stages, likely_groups, weight_bytes
+from aiprod_capacity.placed_stages import PlacedStage, certain_groups, find_placed_stages, likely_groups, weight_bytes
 from aiprod_cli import made_config
 from aiprod_cli.local_server import ServerError, free_port, running_server
 from aiprod_cli.made_config import make_config
-from aiprod_cli.memory_check import check_memory, warning_of_memory
+from aiprod_cli.memory_check import check_memory, rehearse_default, warning_of_memory
 from aiprod_components.architectures import make_family
 from aiprod_components.families.base import Family
 from aiprod_components.stages import stages_of
+from deployments.config.defaults import SHARED, SHARED_BUILDER
 from tests.diffusers.models import write_model
 from tests.ltx2.folders import make_folder
 
@@ -115,3 +117,53 @@ def test_the_smallest_video_of_models_of_diffusers_is_rehearsed(name: str, write
     assert not list(find_refusals(family, alone("denoiser", family), H100))
     (refusal,) = find_refusals(family, alone("denoiser", family), CardKind("T4", 1e-6))
     assert refusal.startswith(f"{name}.denoiser: not even the smallest video")
+
+
+def sharing(*families: dict[str, Any], gpus: float = 1, name: str = "card") -> dict[str, Any]:
+    """Return a config with one shared process."""
+    deployments = [{"name": SHARED, "ray_actor_options": {"num_gpus": gpus}}]
+    return {
+        "applications": [{"name": name, "import_path": SHARED_BUILDER, "args": {"families": list(families)}, "deployments": deployments}]
+    }
+
+
+def test_a_shared_process_needs_room_for_its_largest_stage_alone(cards: Cards, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr("sys.executable", "false")  # by the weights alone
+    config, largest = sharing({"name": "miniature"}), max(weight_bytes(MINIATURE, stage) for stage in stages_of(MINIATURE))
+    cards(1.01 * largest / 1e9)
+    assert check_memory(config, [MINIATURE]) is not None
+    cards(0.99 * largest / 1e9)
+    with pytest.raises(ServerError, match=r"^miniature\.\w+: 0 GB of weights do not fit"):
+        check_memory(config, [MINIATURE])
+
+
+def test_two_shared_processes_on_a_card_have_one_stage_each_there():
+    halves = [sharing({"name": "miniature"}, gpus=0.5, name=name)["applications"][0] for name in ("one", "other")]
+    halves[0]["args"]["stages"], halves[1]["args"]["stages"] = ["denoiser"], ["text_encoder", "vae_decoder"]
+    placed = find_placed_stages({"applications": halves}, [MINIATURE])
+    for groups in (likely_groups(placed), certain_groups(placed, cards=1)):
+        assert [[each.stage for each in group] for group in groups] == [["denoiser", "text_encoder"], ["denoiser", "vae_decoder"]]
+
+
+def test_offloaded_weights_need_main_memory(cards: Cards, monkeypatch: pytest.MonkeyPatch, tmp_path: Path):
+    args = {"name": "wan", "weights": str(write_model("wan-2.1", tmp_path / "wan")), "offload": "group"}
+    family, config, warnings = make_family(**args), sharing(args), list[str]()
+    weights = weight_bytes(family, "text_encoder") + weight_bytes(family, "denoiser")
+    cards(85)
+    monkeypatch.setattr("sys.executable", "false")
+    monkeypatch.setattr(main_memory, "total_bytes", lambda: 0.99 * weights)
+    with pytest.raises(
+        ServerError, match=r"take at least .* of main memory, and this machine has .*; set precision: float8 in the args of wan"
+    ):
+        check_memory(config, [family])
+    for share, count in ((2, 0), (1.01, 1)):  # no room for pinned blocks
+        monkeypatch.setattr(main_memory, "total_bytes", lambda share=share: share * weights)
+        with warning_of_memory(config, [family], check_memory(config, [family]) or H100, warnings.append):
+            assert len(warnings) == count and all("of main memory" in each for each in warnings)
+
+
+@pytest.mark.slow
+def test_serve_is_told_the_needs_of_the_default_video_where_a_card_is_tight(tmp_path: Path):
+    args = {"name": "wan", "weights": str(write_model("wan-2.1", tmp_path / "wan"))}
+    assert rehearse_default(args, [H100]) == rehearse_default(args, []) == {}
+    assert rehearse_default(args, [CardKind("T4", 16)])["working"]["vae_decoder"] > 81 * 480 * 832 * 3 * 4  # the frames in float32

@@ -1,21 +1,37 @@
 """A model of diffusers on the meta device, with the configs of its folder."""
 
 from collections.abc import Collection
+from typing import Any
 
 import torch
 from torch import Tensor, nn
 
 from aiprod_components.architectures.diffusers.family import DiffusersFamily
+from aiprod_components.architectures.hf.outline import as_quantized
 from aiprod_components.families.base import Family
 
 
 class OutlinedDiffusers(DiffusersFamily):
     def load(self, name: str, *, used: str | None = None) -> nn.Module:
-        return self.outline(name)
+        network = as_quantized(self.outline(name), self.quantized_bytes(name))
+        if type(network).__name__ == "MochiTransformer3DModel":
+            _run_on_the_host(network.get_submodule("rope"))  # it asks for autocast, which the meta device does not have
+        return network
 
     def tensors(self, name: str, keys: Collection[str]) -> dict[str, Tensor]:
-        return {key: torch.ones(self.shapes(name)[key]) for key in keys}
+        shapes = self.shapes(name) if keys else {}
+        return {key: torch.ones(shapes[key]) for key in keys}
 
 
 def outline(family: DiffusersFamily) -> Family:
     return family.recast(OutlinedDiffusers, options=family.options.outlined())
+
+
+def _run_on_the_host(layer: nn.Module) -> None:
+    """Give a layer its arguments on the CPU, and move its results back."""
+
+    def leave(_: nn.Module, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
+        return tuple(each.cpu() if isinstance(each, Tensor) else each for each in args), kwargs | {"device": torch.device("cpu")}
+
+    layer.register_forward_pre_hook(leave, with_kwargs=True)
+    layer.register_forward_hook(lambda _, __, made: tuple(each.to("meta") for each in made))

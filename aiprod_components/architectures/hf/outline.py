@@ -11,6 +11,7 @@ from aiprod_components.architectures.hf.networks import ATTENTION, network_class
 
 Sizes = Mapping[str, Any]
 NOTHING: Sizes = {}
+WIDENING = 2  # copies of a weight that exist while GGUF is unpacked: one in float16, and one in the dtype of computation
 
 
 def build_network(library: str, kind: str, *, folder: Path | None = None, sizes: Sizes = NOTHING, dtype: torch.dtype) -> nn.Module:
@@ -31,3 +32,21 @@ def build_network(library: str, kind: str, *, folder: Path | None = None, sizes:
             if not set(name.split(".")).isdisjoint(made._keep_in_fp32_modules or ()):
                 weight.data = weight.data.float()  # as diffusers loads them
     return made.eval().requires_grad_(False)
+
+
+def as_quantized(network: Any, size: int | None) -> nn.Module:
+    """Let a network take the bytes of its GGUF file, if it has one, and each layer those of its unpacked weight while it computes."""
+    if size is None:
+        return network
+
+    def widen(layer: Any, *_: Any) -> None:
+        layer.weight.new_empty(WIDENING * layer.weight.numel())
+
+    for layer in network.modules():
+        for key, weight in list(layer.named_parameters(recurse=False)):
+            layer.register_parameter(key, nn.Parameter(weight.new_empty(()).expand(weight.shape), requires_grad=False))
+        if isinstance(layer, nn.Linear):
+            layer.register_forward_hook(widen)
+    network.register_buffer("gguf", torch.empty(size, dtype=torch.uint8, device="meta"))
+    network.hf_quantizer = "gguf"  # by which placement knows that float8 does not apply
+    return network

@@ -6,7 +6,7 @@ from typing import Any, ClassVar
 import torch
 from torch import Tensor, nn
 
-from aiprod_components.architectures.hf.outline import Sizes, build_network
+from aiprod_components.architectures.hf.outline import Sizes, as_quantized, build_network
 from aiprod_components.architectures.ltx2.family import MAX_TOKENS, LTX2Family
 from aiprod_components.architectures.ltx2.folder import class_of
 from aiprod_components.families.base import Family
@@ -91,9 +91,11 @@ class OutlinedLTX2(LTX2Family):
         dtype = self.dtype_of(name)
         with torch.device(self.place):
             if self.folder.is_dir():
-                return build_network(*class_of(self.folder, name), folder=self.part(name), dtype=dtype)
-            library, kind, sizes = PUBLISHED[self.version.name]["transformer" if name == "transformer_full" else name]
-            return build_network(library, kind, sizes=sizes, dtype=dtype)
+                built = build_network(*class_of(self.folder, name), folder=self.part(name), dtype=dtype)
+            else:
+                library, kind, sizes = PUBLISHED[self.version.name]["transformer" if name == "transformer_full" else name]
+                built = build_network(library, kind, sizes=sizes, dtype=dtype)
+        return as_quantized(built, self.quantized_bytes(name))
 
     def tokenizer(self) -> Any:
         return super().tokenizer() if self.folder.is_dir() else _Tokenizer()

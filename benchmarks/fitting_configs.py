@@ -1,0 +1,80 @@
+"""Write the table of docs/models.md that has, for each model and size of card, what `aiprod serve` chooses and its memory.
+
+python -m benchmarks.fitting_configs
+
+The models have their published widths and no weights, so every figure is computed. It takes some minutes.
+"""
+
+import re
+from collections.abc import Callable
+from functools import cache
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
+
+from aiprod_capacity.cards import CardKind
+from aiprod_capacity.fit import memory_of
+from aiprod_capacity.placed_stages import find_placed_stages, main_memory_of
+from aiprod_capacity.rehearsal import Rehearsal
+from aiprod_capacity.requests import default_request
+from aiprod_cli.made_config import make_config
+from aiprod_cli.memory_check import is_tight
+from aiprod_cli.server_setup import ServerError
+from aiprod_components.architectures import make_family
+from benchmarks.measuring import ROOT, read_options
+from deployments.config.serve_config import served_args
+from tests.diffusers.models import write_model
+from tests.diffusers.true_sizes import NAMED, write_true_model
+
+PAGE = ROOT / "docs" / "models.md"
+CARDS = [CardKind(f"{size} GB", size) for size in (24, 48, 80, 141)]
+HEAD = "| model | default video |"
+
+
+def main() -> None:
+    read_options(__doc__)
+    with TemporaryDirectory() as scratch:
+        tiny = cache(lambda name: write_model(name, Path(scratch, "tiny", name)))
+        made = table(lambda name: write_true_model(name, Path(scratch, name), tiny=tiny))
+    PAGE.write_text(re.sub(rf"{re.escape(HEAD)}.*\n(\|.*\n)*", made, PAGE.read_text(encoding="utf-8")), encoding="utf-8")
+
+
+def table(folder_of: Callable[[str], Path]) -> str:
+    """Return the table. Models with the same figures share a row."""
+    rows: dict[str, list[str]] = {}
+    for name in NAMED:
+        rows.setdefault(" | ".join(_cells(str(folder_of(name)))), []).append(f"`{name}`")
+    head = [f"{HEAD} {' | '.join(card.name for card in CARDS)} |", "|---" * (2 + len(CARDS)) + "|"]
+    return "".join(f"{line}\n" for line in (*head, *(f"| {', '.join(names)} | {cells} |" for cells, names in rows.items())))
+
+
+def _cells(weights: str) -> list[str]:
+    @cache
+    def rehearsed(**options: Any) -> Rehearsal:
+        family = make_family("it", weights=weights, **options)
+        return Rehearsal(family, default_request(family).plan(family))
+
+    def cell(card: CardKind) -> str:
+        needs = rehearsed().for_config() if is_tight(plain, [card]) else {}
+        try:
+            config = make_config("it", weights, [card], sizes=needs.get("sizes", {}), working=needs.get("working", {})).config
+        except ServerError:
+            return "none"
+        (args,) = served_args(config)
+        options = {name: value for name, value in args.items() if name not in ("name", "weights")}
+        family = make_family("it", weights=weights, **options)
+        stages = rehearsed(**{name: value for name, value in options.items() if name != "offload"}).stages
+        peak = max(memory_of(family, stage, each)[0] for stage, each in stages.items())
+        if not card.fits(peak):
+            raise ServerError(f"{weights} gets {options} on {card.name}, and needs {peak / 1e9:.1f} GB with them")
+        beside = main_memory_of(find_placed_stages(config, [family]), card)[1]
+        said = [f"`{name}={str(value).lower()}`" for name, value in options.items()]
+        return " ".join([*said, f"{peak / 1e9:.1f}", *([f"({beside / 1e9:.0f})"] if beside else [])])
+
+    plain = make_family("it", weights=weights)
+    video = default_request(plain).video
+    return [f"{video.width}x{video.height}" + f"x{video.num_frames}" * (video.num_frames > 1), *map(cell, CARDS)]
+
+
+if __name__ == "__main__":
+    main()
