@@ -60,7 +60,7 @@ def test_requests_that_take_turns_and_go_on_from_stored_states_give_the_uninterr
     assert len(passes) == 2 * needed, "no pass is computed twice"
 
 
-@models("wan-2.2-5b", "qwen-image")
+@models("wan-2.2-5b", "kandinsky-5")
 def test_requests_of_one_shape_share_their_passes(name, folder_of):
     served = Served(folder_of(name))
     denoiser, calls = served.stages["denoiser"], two_drafts(served)

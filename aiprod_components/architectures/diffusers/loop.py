@@ -61,7 +61,19 @@ class LoopState:
 
 def take_step(pipelines: PartialPipeline, state: LoopState, predict: Predict) -> LoopState:
     """Return the state after one more step, whose passes `predict` computes. The given state stays as it is."""
-    step = _Step(state, predict)
+    return _run(pipelines, _Step(state, predict))
+
+
+def passes_of(pipelines: PartialPipeline, state: LoopState) -> list[Asked]:
+    """Return the passes of a state's next step without computing them. The state must have taken a step."""
+    assert state.carried is not None, "only a step tells what predictions look like"
+    passes, placeholder = list[Asked](), Predicted(state.carried["prediction"])
+    _run(pipelines, _Step(state, lambda asked: passes.append(asked) or placeholder, only_asks=True))
+    return passes
+
+
+def _run(pipelines: PartialPipeline, step: "_Step") -> LoopState:
+    state = step.state
     pipeline, arguments = pipelines.sampler(state.call, generator=step.generator, stand_in=partial(_StandIn, step.answer))
     scheduler, iterations, skipped = pipeline.scheduler, itertools.count(), state.taken - 1
     type(pipeline).interrupt = property(lambda _: next(iterations) < skipped)  # the class is this call's own
@@ -75,14 +87,6 @@ def take_step(pipelines: PartialPipeline, state: LoopState, predict: Predict) ->
         # These refer to themselves now, and would hold the step's tensors on the device until Python collects cycles.
         for each in (scheduler, pipeline.vae, pipeline):
             vars(each).clear()
-
-
-def passes_of(pipelines: PartialPipeline, state: LoopState) -> list[Asked]:
-    """Return the passes of a state's next step without computing them. The state must have taken a step."""
-    assert state.carried is not None, "only a step tells what predictions look like"
-    passes, placeholder = list[Asked](), Predicted(state.carried["prediction"])
-    take_step(pipelines, state, lambda asked: passes.append(asked) or placeholder)
-    return passes
 
 
 class _StandIn:
@@ -102,8 +106,8 @@ class _StandIn:
 class _Step:
     """Answers a pipeline at the places where it is taken over. `state` is the new one in the end."""
 
-    def __init__(self, state: LoopState, predict: Predict) -> None:
-        self.state, self._predict = state, predict
+    def __init__(self, state: LoopState, predict: Predict, *, only_asks: bool = False) -> None:
+        self.state, self._predict, self._only_asks = state, predict, only_asks
         self.generator = torch.Generator().manual_seed(state.call.seed)  # of the CPU: its noise is the same everywhere
         self._replayed = state.carried  # until the last finished iteration has been repeated
         self._predicted: dict[tuple[str, int], Predicted] = {}
@@ -130,6 +134,8 @@ class _Step:
             vars(scheduler).update({name: list(value) if isinstance(value, list) else value for name, value in carried["memory"].items()})
             self.generator.set_state(carried["noise"].cpu())
             return carried["stepped"]
+        if self._only_asks:  # Kandinsky would write the step into the tensors of its passes
+            stop()
         state, taken, steps = self.state, self.state.taken + 1, len(scheduler.timesteps)
         stepped = step(*args, **kwargs | ({"generator": self.generator} if state.call.schedule.sampler == "lcm" else {}))
         memory = {
