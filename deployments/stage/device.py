@@ -28,9 +28,7 @@ def granted_device() -> torch.device:
     gpus = [str(each) for each in ray.get_gpu_ids()]
     # Ray shows all GPUs to an actor that has none, and libraries open a context on any that they see.
     os.environ["CUDA_VISIBLE_DEVICES"] = ",".join(gpus)
-    if not any(name in os.environ for name in ALLOCATOR):
-        os.environ[ALLOCATOR[0]] = "expandable_segments:True"  # videos of changing sizes would leave unusable gaps
-    keep_compiled_code()
+    set_up_torch()
     if not gpus:
         return CPU
     try:
@@ -38,6 +36,13 @@ def granted_device() -> torch.device:
     except ConfigError as error:
         on_cpu = f"To compute on the CPU, leave num_gpus out or set {CHOICE}=cpu"
         raise ConfigError(f"this stage was given GPU {', '.join(gpus)}, but {error.message}. {on_cpu}") from error
+
+
+def set_up_torch() -> None:
+    """Set the variables of a replica that the operator has not set."""
+    if not any(name in os.environ for name in ALLOCATOR):
+        os.environ[ALLOCATOR[0]] = "expandable_segments:True"  # videos of changing sizes would leave unusable gaps
+    keep_compiled_code()
 
 
 def keep_compiled_code() -> None:
