@@ -100,7 +100,7 @@ def running_server(
     It listens on `host`; one that other machines reach needs API keys. `port` replaces the config's; gRPC then listens on `grpc_port`
     or on a free port, since Serve would share a port with another graph. `data` is the folder of jobs and videos if the config names none
     (None: $AIPROD_DATA, or the user's own). `api_args` replace those of the config's API. `warn` is called from a thread, during the
-    start or after it, where a family's default video does not fit on the GPUs. `starting` surrounds the wait for the graph,
+    start or after it, where a family's default video does not fit on the GPUs. `starting` surrounds the start of the graph,
     which begins when all weights are here.
 
     Raises ServerError when the graph does not get ready, ConfigError when the config is wrong. SIGTERM ends the block as Ctrl-C does.
@@ -120,17 +120,15 @@ def running_server(
         path = Path(folder) / "serve_config.yaml"
         path.write_text(yaml.safe_dump(settings))
         options = [*["--dashboard"] * dashboard, *(module for family in families for module in family.architecture.preloads)]
-        process = _start(path, options, log=log, environment=temp | ({} if data is None else {"AIPROD_DATA": str(data)}))
-        try:
+        with starting():
+            process = _start(path, options, log=log, environment=temp | ({} if data is None else {"AIPROD_DATA": str(data)}))
+            held.callback(_stop, process)
             try:
-                with starting():
-                    seconds = _wait_until_ready(url, process=process, patience=patience)
+                seconds = _wait_until_ready(url, process=process, patience=patience)
             except ServerError as error:
                 raise ServerError(f"{error}: {_reason(path.parent, process)}{place_of(log)}") from error
-            lines = tuple(line for family in families for line in _describe(family))
-            yield Server(url, None if grpc is None else f"{LOOPBACK}:{grpc}", seconds, process, lines, warning)
-        finally:
-            _stop(process)
+        lines = tuple(line for family in families for line in _describe(family))
+        yield Server(url, None if grpc is None else f"{LOOPBACK}:{grpc}", seconds, process, lines, warning)
 
 
 def free_port() -> int:

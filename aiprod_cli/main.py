@@ -243,9 +243,11 @@ def _make_config(args: dict[str, Any], path: Path) -> None:
     named_models.checked(args)
     with err.status("looking at the GPUs and the weights"):
         from aiprod_cli.made_config import find_cards, make_config
+        from aiprod_cli.memory_check import rehearse_default
 
         more = {key: value for key, value in args.items() if key not in ("name", "weights")}
-        made = make_config(args["name"], args.get("weights"), find_cards(), more=more)
+        cards = find_cards()
+        made = make_config(args["name"], args.get("weights"), cards, more=more, **rehearse_default(args, cards))
     made.write(path)
     err.say(made.summary)
 

@@ -23,7 +23,7 @@ PLAIN = (
     *("priority", "cost", "remixed_from_video_id", "media_type", "frames_sha256", "quality"),
 )
 TIMES = ("created_at", "completed_at", "expires_at")
-STAGE_STATE = re.compile(r"stage (\w+/\w+) is (loading|ready)")  # as deployments/stage/replica.py logs it
+STAGE_STATE = re.compile(r"stage ([\w.-]+/\w+) is (loading|ready)")  # as deployments/stage/replica.py logs it
 JOB_END = re.compile(r"job (video_\w+ (?:completed|failed) in [^\n\x1b]+)")  # as deployments/dispatcher/dispatcher.py logs it
 POLL_SECONDS, LONGEST_LOG = 0.25, 2**24
 CONTROL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")  # all but tab and newline: a terminal would obey them

@@ -133,12 +133,12 @@ def test_serve_prints_the_licences(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_the_server_s_log_goes_to_a_file_and_its_stages_to_the_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
-    log = "(ServeReplica) -- stage miniature/denoiser is loading\n(ServeReplica) -- stage miniature/denoiser is ready\n"
+    log = "(ServeReplica) -- stage wan2.2-5b/denoiser is loading\n(ServeReplica) -- stage wan2.2-5b/denoiser is ready\n"
     monkeypatch.setenv("STAND_IN_LOG", log)
     monkeypatch.setattr("subprocess.Popen.wait", lambda *_: 3)
     first, *lines = CliRunner().invoke(cli.app, ["serve", "--port", str(free_port())]).stderr.splitlines()
     assert Path(first.removeprefix("the server's log is ")).read_text() == log
-    assert lines[:3] == ["server: starting", "miniature/denoiser: ready", "server: started"]
+    assert lines[:3] == ["server: starting", "wan2.2-5b/denoiser: ready", "server: started"]
 
 
 def test_verbose_leaves_the_log_on_the_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
