@@ -166,6 +166,7 @@ class Family:
     lora_folder: Path | None = None  # NAME.safetensors in PEFT's or diffusers' format
     watermark: str | None = None  # a name that `make_watermark` knows; None: no watermark
     has_one_size: bool = False  # whether it makes only frames as large as those of `video`
+    largest_size: tuple[int, int] | None = None  # the width and the height up to which it has positions, beside `limits`
     is_distilled: bool = False  # whether the denoiser samples in a few predefined steps without a LoRA
     warning: str | None = None  # what the operator should know at start
     replaced: Mapping[str, Path] = field(default_factory=dict[str, Path])  # network -> its folder, where that is not `weights`

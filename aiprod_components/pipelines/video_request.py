@@ -137,6 +137,10 @@ class VideoRequest(BaseModel, frozen=True):
         size, own = (f"{each.width}x{each.height}" for each in (self.video, family.video))
         if family.has_one_size and size != own:
             raise InvalidRequestError(f"{family.name} makes {own} only, got {size}; leave the size out", field="width")
+        width, height = family.largest_size or (self.video.width, self.video.height)
+        if self.video.width > width or self.video.height > height:
+            field = "width" if self.video.width > width else "height"
+            raise InvalidRequestError(f"{family.name} has positions up to {width}x{height}, got {size}; ask for a size within", field=field)
         try:
             family.limits.check(self.video)
         except InvalidRequestError as error:
