@@ -1,6 +1,7 @@
 """a model and the GPUs of this machine -> a serve config for them
 
-Denoiser and refiner do nearly all of the work. With several GPUs they get whole ones, and the other stages share one.
+On a single GPU all stages share a process, which moves the weights of idle ones to main memory where it must. With several GPUs the
+stages that sample, which do nearly all of the work, get whole ones, and the other stages share one.
 """
 
 import json
@@ -9,8 +10,8 @@ import os
 import subprocess
 import sys
 from collections import Counter
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Container, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -18,27 +19,35 @@ import yaml
 
 from aiprod_capacity.cards import OFFLOADED, CardKind
 from aiprod_capacity.placed_stages import weight_bytes
-from aiprod_cli.server_setup import CONFIG, ServerError
+from aiprod_cli.server_setup import CONFIG, ServerError, child_environment
+from aiprod_components.families.base import Family
 from aiprod_components.families.options import FLOAT8, GROUP, IN_FLOAT8, PRODUCTS
 from aiprod_components.stages import stages_of
-from deployments.config.defaults import MOST_TOGETHER
+from deployments.config.defaults import MOST_TOGETHER, SHARED, SHARED_BUILDER
 from deployments.config.settings import FamilyArgs
 
 GUIDED_RATIO, DISTILLED_RATIO = 8, 0.5  # denoisers that keep one refiner busy, computed in docs/ltx2.md
-WORKING = 0.05  # of a GPU's memory is left for what stages compute, where that is not known
+SPLIT_RATIO = 26 / 14  # steps of Wan 2.2's first transformer to those of its second, of 40 with a shift of 12
+# Shares of a GPU's memory that are left for what stages compute, where that is not known: beside all weights, and beside one stage's.
+WORKING, WORKING_ALONE = 0.05, 0.2
 NOTHING: Mapping[str, float] = {}
-SAMPLING = ("denoiser", "refiner")  # the stages whose memory grows with their batch
+SAMPLING = ("denoiser", "denoiser_2", "refiner")  # the stages whose memory grows with their batch
 BLIND_BATCH = 2  # on a shared GPU that the weights fill by half at most, where it is not known what stages need besides
 BATCH_SLOTS = MOST_TOGETHER + 2  # a full batch, while one job is encoded and one decoded
 
-# What families that can offload do about memory, the fastest first.
-SAVINGS: tuple[Mapping[str, str], ...] = ({}, {"precision": FLOAT8}, {"offload": GROUP})
+# What a family can do about memory, the best first: what leaves its frames as they are, then what is fast.
+SPLIT = "split"
+SAVINGS: tuple[Mapping[str, Any], ...] = ({}, {SPLIT: True}, {"precision": FLOAT8}, {"precision": FLOAT8, SPLIT: True}, {"offload": GROUP})
+APPLE = "Apple"  # how the names of GPUs begin that have no memory of their own, no float8 and no offloading
 
 # Asked in a process of its own, since torch and CUDA would stay in this one for as long as the server runs.
 FIND_CARDS = """
 import json, torch
-cards = [torch.cuda.get_device_properties(number) for number in range(torch.cuda.device_count())]
-print(json.dumps([[card.name, card.total_memory] for card in cards]))
+from aiprod_components.local import best_device
+kind = best_device().type
+cards = [torch.cuda.get_device_properties(number) for number in range(torch.cuda.device_count() if kind == "cuda" else 0)]
+apple = [[torch.backends.mps.get_name(), torch.mps.recommended_max_memory()]] if kind == "mps" else []
+print(json.dumps([[card.name, card.total_memory] for card in cards] + apple))
 """
 
 
@@ -54,9 +63,46 @@ class MadeConfig:
         path.write_text(f"# Made by `aiprod serve --model`: {self.summary}\n#   aiprod serve --config {path}\n{text}", encoding="utf-8")
 
 
+@dataclass(frozen=True)
+class Needs:
+    """The bytes of a family's stages: their `weights` without options, and what they need besides, where that is known.
+
+    Stages that lack their weights idle, and are left out. `in_float8` is the share of its weights that float8 leaves of each.
+    """
+
+    weights: Mapping[str, float]
+    working: Mapping[str, float] = field(default_factory=dict[str, float])
+    in_float8: Mapping[str, float] = field(default_factory=lambda: IN_FLOAT8)
+
+    def with_options(self, options: Mapping[str, Any]) -> "Needs":
+        """Return what the stages have on a GPU with these options."""
+        weights, working = dict(self.weights), dict(self.working)
+        if SPLIT in options:
+            weights["denoiser"] = weights["denoiser_2"] = weights["denoiser"] / 2
+            working |= {"denoiser_2": working["denoiser"]} if "denoiser" in working else {}
+        shares = OFFLOADED if "offload" in options else self.in_float8 if "precision" in options else NOTHING
+        return Needs({stage: size * shares.get(stage, 1) for stage, size in weights.items()}, working)
+
+    def of(self, stages: Iterable[str]) -> float:
+        """Return what these stages need when they all compute at once."""
+        return sum(self.weights[stage] + self.working.get(stage, 0) for stage in stages)
+
+
+@dataclass(frozen=True)
+class Placement:
+    """The options with which a family fits, and how many replicas of which stages have a GPU of their own.
+
+    `moves`: the weights of a shared process do not all stay on its GPU.
+    """
+
+    options: Mapping[str, Any] = field(default_factory=dict[str, Any])
+    whole: Mapping[str, int] = field(default_factory=dict[str, int])
+    moves: bool = False
+
+
 def find_cards() -> list[CardKind]:
     """Return the GPUs that torch can use here."""
-    asked = subprocess.run([sys.executable, "-c", FIND_CARDS], capture_output=True, text=True, check=False)
+    asked = subprocess.run([sys.executable, "-c", FIND_CARDS], env=child_environment(), capture_output=True, text=True, check=False)
     if asked.returncode:
         raise ServerError(f"torch cannot say which GPUs there are: {(asked.stderr.strip().splitlines() or ['it ended'])[-1]}")
     return [CardKind(name, memory / 1e9) for name, memory in json.loads(asked.stdout.splitlines()[-1])]
@@ -71,54 +117,63 @@ def make_config(
     sizes: Mapping[str, float] = NOTHING,
     working: Mapping[str, float] = NOTHING,
     more: Mapping[str, Any] = NOTHING,
+    main_memory: float = math.inf,
+    pools: bool = False,
 ) -> MadeConfig:
     """Make a config. `sizes` is what the weights of stages take and `working` what they need besides, in bytes, where that is rehearsed.
 
-    `more` are other args of the family, which no saving overrides. Raises AiprodError for weights that cannot be served, and ServerError
-    if they do not fit the cards.
+    `weights` and `more`, the other args of the family, are as `named_models.family_args` returns them; no saving overrides them. With
+    `pools` each stage is a deployment on a single GPU too. Raises AiprodError for weights that cannot be served, and ServerError if they
+    do not fit the cards.
     """
-    args = {"name": model} | ({} if weights is None else {"weights": _absolute(weights)}) | dict(more)
-    family = FamilyArgs.model_validate(args).make()
-    stages = stages_of(family)
-    options, whole, stepped, batch = {}, {}, [], MOST_TOGETHER
+    args = {"name": model} | ({} if weights is None else {"weights": weights}) | dict(more)
+    family, is_shared = FamilyArgs.model_validate(args).make(), len(cards) == 1 and not pools
+    placement, batch = Placement(), MOST_TOGETHER
     if cards:
-        weights_of = {stage: sizes.get(stage) or weight_bytes(family, stage) for stage in stages if stage not in family.missing_weights}
-        in_float8 = family.float8_shares
-        known = {"is_distilled": family.is_distilled, "saves_memory": family.options.can_offload or "offload" in more}
-        barred = [name for name in ("precision", "offload") if name in more and more[name] not in (FLOAT8, PRODUCTS, GROUP)]
-        options, whole = place_stages(weights_of, cards, working=working, in_float8=in_float8, barred=barred, **known)
-        stepped = [stage for stage in weights_of if family.architecture.stages[stage].batches]
-        sharing = {stage: size for stage, size in weights_of.items() if stage not in whole}
-        batch = choose_shared_batch(sharing, cards, options, working, in_float8=in_float8)
+        loaded = [stage for stage in stages_of(family) if stage not in family.missing_weights]
+        needs = Needs({stage: sizes.get(stage) or weight_bytes(family, stage) for stage in loaded}, working, family.float8_shares)
+        card, savings = min(cards, key=lambda card: card.memory_gb), _savings(family, more, cards)
+        if is_shared:
+            found = place_in_one_process(needs, card, savings, main_memory=0 if card.name.startswith(APPLE) else main_memory)
+        else:
+            found = place_in_pools(needs, cards, savings, is_distilled=family.is_distilled)
+        if found is None:
+            without = "".join(f"leave out --arg {name}, " for name in _barred(more))
+            raise ServerError(
+                f"the weights have {sum(needs.weights.values()) / 1e9:.0f} GB, for which a GPU of {card.memory_gb:.0f} GB is too small; "
+                f"{without}use the CPU (AIPROD_DEVICE=cpu), or write a config yourself"
+            )
+        batch = choose_shared_batch(needs.with_options(found.options), card, whole=found.whole)
+        placement = replace(found, options={name: value for name, value in found.options.items() if name not in more})
+        args |= placement.options
+        family = FamilyArgs.model_validate(args).make() if SPLIT in placement.options else family
+    stages, whole = stages_of(family), placement.whole
+    stepped = [stage for stage in stages if cards and family.architecture.stages[stage].batches and stage not in family.missing_weights]
+    threads, slots = max(1, min(8, cpus // 2)) if cards else cpus, max(2 + 2 * sum(whole.values()), BATCH_SLOTS if stepped else 0)
     config = yaml.safe_load(CONFIG.read_text(encoding="utf-8"))
     served, api = config["applications"]
-    options = {name: value for name, value in options.items() if name not in more}
-    args |= options
-    threads = max(1, min(8, cpus // 2)) if cards else cpus
-    shared = [stage for stage in stages if stage not in whole]
-    served |= {
-        "name": model,
-        "args": args,
-        "deployments": [
-            *(_stage(stage, whole.get(stage), threads=threads, sharing=len(shared) if cards else 0) for stage in stages),
-            next(each for each in served["deployments"] if each["name"] == "family"),
-        ],
-    }
-    slots = max(2 + 2 * sum(whole.values()), BATCH_SLOTS if stepped else 0)
-    for each in served["deployments"]:
-        # Several replicas keep the default: a call that one has accepted cannot move to another that becomes free.
-        if each["name"] in stepped and each["num_replicas"] == 1:
-            each["max_ongoing_requests"] = slots
-            if each["name"] in shared and batch < MOST_TOGETHER:
-                each["user_config"]["batch"] = batch
+    if is_shared:
+        deployments = [_deployment(SHARED, 1, threads=threads, sharing=0)]
+        served |= {"name": model, "import_path": SHARED_BUILDER, "args": {"families": [args]}, "deployments": deployments}
+    else:
+        sharing = len(stages) - len(whole) if cards else 0
+        deployments = [_deployment(stage, whole.get(stage), threads=threads, sharing=sharing) for stage in stages]
+        for each in deployments:
+            # Several replicas keep the default: a call that one has accepted cannot move to another that becomes free.
+            if each["name"] in stepped and each["num_replicas"] == 1:
+                each["max_ongoing_requests"] = slots
+                if each["name"] not in whole and batch < MOST_TOGETHER:
+                    each["user_config"]["batch"] = batch
+        root = next(each for each in served["deployments"] if each["name"] == "family")
+        served |= {"name": model, "args": args, "deployments": [*deployments, root]}
     api["args"] = {"families": [dict(args)]}
     dispatcher = next(each for each in api["deployments"] if each["name"] == "dispatcher")
     dispatcher["user_config"] = {**dispatcher["user_config"], "slots": slots}
-    return MadeConfig(config, _summary(cards, options, whole))
+    return MadeConfig(config, _summary(cards, placement, is_shared=is_shared))
 
 
-def _stage(name: str, replicas: int | None, *, threads: int, sharing: int) -> dict[str, Any]:
-    """Describe a stage with `replicas` whole GPUs, or one replica beside the others that share a GPU (0: there is none)."""
+def _deployment(name: str, replicas: int | None, *, threads: int, sharing: int) -> dict[str, Any]:
+    """Describe a deployment with `replicas` whole GPUs, or one replica beside the others that share a GPU (0: there is none)."""
     gpus = {} if not sharing and replicas is None else {"num_gpus": 1 if replicas else math.floor(1000 / sharing) / 1000}
     # CPUs are not what limits these stages; small shares let them start on any machine.
     return {
@@ -129,88 +184,85 @@ def _stage(name: str, replicas: int | None, *, threads: int, sharing: int) -> di
     }
 
 
-def place_stages(
-    weights: Mapping[str, float],
-    cards: Sequence[CardKind],
-    *,
-    is_distilled: bool,
-    saves_memory: bool,
-    working: Mapping[str, float] = NOTHING,
-    in_float8: Mapping[str, float] = IN_FLOAT8,
-    barred: Sequence[str] = (),
-) -> tuple[dict[str, str], dict[str, int]]:
-    """Return the options with which all weights fit, and how many replicas of which stages have a GPU of their own.
+def _savings(family: Family, more: Mapping[str, Any], cards: Sequence[CardKind]) -> list[Mapping[str, Any]]:
+    """Return the savings that a family has on these cards, and that the user's args leave open."""
+    has_options = (family.options.can_offload or "offload" in more) and not cards[0].name.startswith(APPLE)
+    can_split = family.has_two_transformers and SPLIT not in more
+    open_to = {*(("precision", "offload") if has_options else ()), *([SPLIT] if can_split else [])} - set(_barred(more))
+    given = {name: more[name] for name in ("precision", "offload") if name in more and name not in _barred(more)}
+    return [{**options, **given} for options in SAVINGS if options.keys() <= open_to]
 
-    `weights` are bytes without options, by stage; stages that lack theirs idle, and are left out. `saves_memory`: whether the family has
-    these options. `working` is what they need besides, `in_float8` the share of their bytes that float8 leaves. The user has set the
-    `barred` options otherwise. Raises ServerError if none helps.
+
+def _barred(more: Mapping[str, Any]) -> list[str]:
+    return [name for name in ("precision", "offload") if name in more and more[name] not in (FLOAT8, PRODUCTS, GROUP)]
+
+
+def place_in_one_process(
+    needs: Needs, card: CardKind, savings: Sequence[Mapping[str, Any]], *, main_memory: float = math.inf
+) -> Placement | None:
+    """Return the first saving with which all weights stay on the card, or take turns on it. None: there is none.
+
+    One stage computes at a time. Weights that take turns wait in `main_memory`, which must have room for them all.
     """
-    whole = _whole_cards(len(cards), is_distilled=is_distilled) if "refiner" in weights else {"denoiser": len(cards) - 1}
-    whole = {stage: count for stage, count in whole.items() if count}
+    for options in savings:
+        each, size = needs.with_options(options), card.memory_gb * 1e9
+        total, largest = sum(each.weights.values()), max((each.of([stage]) for stage in each.weights), default=0)
+        if card.fits(total + max(each.working.values(), default=WORKING * size)):
+            return Placement(options)
+        if card.fits(largest + (0 if each.working else WORKING_ALONE * size)) and total <= main_memory:
+            return Placement(options, moves=True)
+    return None
+
+
+def place_in_pools(
+    needs: Needs, cards: Sequence[CardKind], savings: Sequence[Mapping[str, Any]], *, is_distilled: bool
+) -> Placement | None:
+    """Return the first saving with which all weights fit, each stage in processes of its own. None: there is none."""
     smallest = min(cards, key=lambda card: card.memory_gb)
-    reserve = 0 if working else WORKING * smallest.memory_gb * 1e9
-    groups = [[stage for stage in weights if stage not in whole], *([stage] for stage in whole)]  # that share a GPU
-    for options in SAVINGS if saves_memory else SAVINGS[:1]:
-        needs = _needs(weights, options, working, in_float8=in_float8)
-        fits = all(smallest.fits(sum(needs[stage] for stage in group) + reserve, processes=len(group)) for group in groups)
-        if fits and options.keys().isdisjoint(barred):
-            return dict(options), whole
-    without = "".join(f"leave out --arg {name}, " for name in barred)
-    raise ServerError(
-        f"the weights have {sum(weights.values()) / 1e9:.0f} GB, for which a GPU of {smallest.memory_gb:.0f} GB is too small; "
-        f"{without}hide the GPUs to use the CPU (CUDA_VISIBLE_DEVICES=), or write a config yourself"
-    )
+    reserve = 0 if needs.working else WORKING * smallest.memory_gb * 1e9
+    for options in savings:
+        each = needs.with_options(options)
+        whole = _whole_cards(len(cards), each.weights, is_distilled=is_distilled)
+        groups = [[stage for stage in each.weights if stage not in whole], *([stage] for stage in whole)]  # that share a GPU
+        if all(smallest.fits(each.of(group) + reserve, processes=len(group)) for group in groups):
+            return Placement(options, whole)
+    return None
 
 
-def choose_shared_batch(
-    weights: Mapping[str, float],
-    cards: Sequence[CardKind],
-    options: Mapping[str, str],
-    working: Mapping[str, float],
-    *,
-    in_float8: Mapping[str, float] = IN_FLOAT8,
-) -> int:
-    """Return the largest batch of denoiser and refiner that leaves room for all stages in `weights`, which share a GPU.
+def choose_shared_batch(needs: Needs, card: CardKind, *, whole: Container[str] = ()) -> int:
+    """Return the largest batch of the sampling stages that leaves room for all pools that share a GPU: those that have no `whole` ones.
 
     A replica admits requests by the memory that is free at the moment, and keeps what a batch has taken until its last request is
     done. So without a limit a batch could take what the decoder needs meanwhile.
     """
-    smallest = min(cards, key=lambda card: card.memory_gb)
-    alone = sum(_needs(weights, options, working, in_float8=in_float8).values())
-    if not working:
-        return BLIND_BATCH if alone <= smallest.memory_gb * 1e9 / 2 else 1
-    another = sum(working.get(stage, 0) for stage in SAMPLING if stage in weights)
+    sharing = [stage for stage in needs.weights if stage not in whole]
+    alone = needs.of(sharing)
+    if not needs.working:
+        return BLIND_BATCH if alone <= card.memory_gb * 1e9 / 2 else 1
+    another = sum(needs.working.get(stage, 0) for stage in SAMPLING if stage in sharing)
     batch = MOST_TOGETHER
-    while batch > 1 and not smallest.fits(alone + (batch - 1) * another, processes=len(weights)):
+    while batch > 1 and not card.fits(alone + (batch - 1) * another, processes=len(sharing)):
         batch //= 2  # a replica tries powers of two
     return batch
 
 
-def _needs(
-    weights: Mapping[str, float], options: Mapping[str, str], working: Mapping[str, float], *, in_float8: Mapping[str, float]
-) -> dict[str, float]:
-    """Return the bytes that each stage has on its GPU with these options."""
-    shares = OFFLOADED if "offload" in options else in_float8 if "precision" in options else NOTHING
-    return {stage: size * shares.get(stage, 1) + working.get(stage, 0) for stage, size in weights.items()}
+def _whole_cards(cards: int, stages: Container[str], *, is_distilled: bool) -> dict[str, int]:
+    """Return how many GPUs each sampling stage has for itself. One is left for the other stages."""
+    # The stage after the denoiser -> the denoisers that keep one of it busy.
+    ratios = {"refiner": DISTILLED_RATIO if is_distilled else GUIDED_RATIO, "denoiser_2": SPLIT_RATIO}
+    second = next((stage for stage in ratios if stage in stages), None)
+    if cards < 3 or second is None:
+        return {"denoiser": cards - 1} if cards > 1 and "denoiser" in stages else {}
+    count = min(max(round((cards - 1) / (1 + ratios[second])), 1), cards - 2)
+    return {"denoiser": cards - 1 - count, second: count}
 
 
-def _whole_cards(cards: int, *, is_distilled: bool) -> dict[str, int]:
-    """Return how many GPUs denoisers and refiners have for themselves. One is left for the other stages."""
-    if cards < 3:
-        return {} if cards < 2 else {"denoiser": 1}
-    ratio = DISTILLED_RATIO if is_distilled else GUIDED_RATIO
-    refiners = min(max(round((cards - 1) / (1 + ratio)), 1), cards - 2)
-    return {"denoiser": cards - 1 - refiners, "refiner": refiners}
-
-
-def _summary(cards: Sequence[CardKind], options: Mapping[str, str], whole: Mapping[str, int]) -> str:
+def _summary(cards: Sequence[CardKind], placement: Placement, *, is_shared: bool) -> str:
     if not cards:
         return "no GPU found, every stage runs on the CPU"
     kinds = ", ".join(f"{count} × {name}" for name, count in Counter(card.name for card in cards).items())
-    own = [f"{count} {stage}{'s' if count > 1 else ''}" for stage, count in whole.items()]
+    own = [f"{count} {stage}{'s' if count > 1 else ''}" for stage, count in placement.whole.items()]
     places = f"{' and '.join(own)} with a GPU each, the other stages share one" if own else "all stages share it"
-    return "; ".join([kinds, places, *(f"{name}: {value}" for name, value in options.items())])
-
-
-def _absolute(weights: str) -> str:
-    return str(Path(weights).absolute()) if Path(weights).exists() else weights
+    if is_shared:
+        places += " in one process" + (", idle weights wait in main memory" if placement.moves else "")
+    return "; ".join([kinds, places, *(f"{name}: {str(value).lower()}" for name, value in placement.options.items())])

@@ -31,7 +31,7 @@ from aiprod_components.models.networks import random_network
 from aiprod_components.stages import stages_of
 from aiprod_components.stages.rank_group import Ranks
 from deployments.config.defaults import API_BUILDER, FAMILY_BUILDER
-from deployments.config.serve_config import applications_of, check_config, load_config
+from deployments.config.serve_config import applications_of, check_config, load_config, served_args
 from deployments.config.settings import FamilyArgs, StageConfig
 from deployments.stage.weight_swap import SwappableStage
 from tests.client.test_made_config import WEIGHTS as LTX2_GIGABYTES
@@ -153,9 +153,10 @@ def replicas_of(application: Mapping[str, Any]) -> dict[str, Replica]:
 
 def assert_videos_are_made(config: Path) -> None:
     """Each family of the config makes a video, near the one that its weights make without any option."""
-    for application in applications_of(FAMILY_BUILDER, check_config(config)):
-        args = FamilyArgs.model_validate(application["args"])
-        made = make_video(args.make(), replicas_of(application))
+    checked = check_config(config)
+    pools = {application["name"]: replicas_of(application) for application in applications_of(FAMILY_BUILDER, checked)}
+    for args in map(FamilyArgs.model_validate, served_args(checked)):
+        made = make_video(args.make(), pools.get(args.name, {}))
         *_, video = made.values()
         frames, shape = decode_video(video.data), video.shape
         assert frames.min() < frames.max()
@@ -174,8 +175,8 @@ def test_a_shipped_config_makes_videos(path: str, folder_of: FolderOf, tmp_path:
     config = load_config(ROOT / path)
     (api,) = applications_of(API_BUILDER, config)
     with ExitStack() as servers:
-        for application in applications_of(FAMILY_BUILDER, config):
-            args, here = application["args"], dict[str, Any]()
+        for args in served_args(config):
+            here = dict[str, Any]()
             if "weights" in args:
                 assert args["weights"] in TINY, "say in TINY which tiny model stands for this folder"
                 here["weights"] = str(folder_of(TINY[args["weights"]]))
@@ -215,13 +216,13 @@ def test_the_configs_that_are_made_for_24_48_and_80_gb_make_videos(model: str, f
 @pytest.mark.parametrize(
     ("model", "memory", "options"),
     [
-        ("wan-2.2-5b", 24, {"precision": "float8"}),  # 27 GB in bfloat16, as examples/diffusers/one-24gb.yaml says
-        ("wan-2.2-a14b", 24, {"offload": "group"}),
-        ("wan-2.2-a14b", 48, {"precision": "float8"}),
+        ("wan-2.2-5b", 24, {}),  # 27 GB in bfloat16, of which the largest stage has less than half
+        ("wan-2.2-a14b", 24, {"precision": "float8", "split": True}),  # a transformer has 29 GB in bfloat16
+        ("wan-2.2-a14b", 48, {"split": True}),
         ("wan-2.2-a14b", 80, {}),  # 69 GB
     ],
 )
 def test_options_are_chosen_by_the_true_size_and_not_the_tiny_one(model: str, memory: int, options: Any, folder_of: FolderOf) -> None:
     args = {"name": model, "weights": str(folder_of(model))}
     made = make_config(model, args["weights"], [CARDS[memory]], sizes=true_bytes(model, make_family(**args)))
-    assert made.config["applications"][0]["args"] == args | options
+    assert served_args(made.config) == [args | options]

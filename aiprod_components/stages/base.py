@@ -95,15 +95,6 @@ Preview = Callable[[], UInt8[Tensor, "T h w 3"] | None]
 
 
 @runtime_checkable
-class WatchedStage(Protocol[C, R]):
-    """A stage that works in steps whose loop belongs to a library, so that it can be watched and stopped, and not resumed."""
-
-    def run_watched(self, call: C, progress: Progress, *, watch: Callable[[Preview], None]) -> R:
-        """Run a call. After each step `watch` gets a function that makes a preview, then `progress` is updated."""
-        ...
-
-
-@runtime_checkable
 class Notes(Protocol):
     """What a stage must remember of a call when its process ends. The next attempt at the call reads it, wherever it runs."""
 

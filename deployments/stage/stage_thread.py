@@ -22,7 +22,7 @@ import torch
 from aiprod_components.calls import ChooseDraft, DenoiseAgain
 from aiprod_components.errors import CancelledError
 from aiprod_components.plan import Call
-from aiprod_components.stages.base import NotedStage, Notes, SteppedStage, WatchedStage
+from aiprod_components.stages.base import NotedStage, Notes, SteppedStage
 from deployments.stage.awake_cores import AwakeCores
 from deployments.stage.batch_sizes import BatchSizes
 from deployments.stage.card import Card
@@ -101,8 +101,6 @@ class Turn:
             return self._finish_if_done()
         if isinstance(self.stage, NotedStage) and self.notes is not None:
             return self.stage.run_noted(self.call, self.progress, notes=self.notes)
-        if isinstance(self.stage, WatchedStage):
-            return self.stage.run_watched(self.call, self.progress, watch=self.progress.watch)
         return self.stage.run(self.call, self.progress)
 
     @property

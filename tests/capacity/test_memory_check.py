@@ -36,7 +36,7 @@ def cards(monkeypatch: pytest.MonkeyPatch) -> Cards:
 
 
 def config_for(count: int = 1) -> dict[str, Any]:
-    return make_config("miniature", None, [H100] * count).config
+    return make_config("miniature", None, [H100] * count, pools=True).config
 
 
 def alone(stage: str, family: Family = MINIATURE, **changes: Any) -> list[list[PlacedStage]]:
@@ -66,7 +66,7 @@ def test_the_start_waits_for_no_rehearsal_where_the_weights_leave_room(
 
 def test_a_card_without_room_for_the_smallest_video_is_refused_before_anything_starts(cards: Cards, tmp_path: Path):
     cards(TIGHT)
-    make_config("miniature", None, [H100]).write(path := tmp_path / "made.yaml")
+    make_config("miniature", None, [H100], pools=True).write(path := tmp_path / "made.yaml")
     said = r"together: not even the smallest video \(32x32, 1 frame\) fits on T4 with \d+ MB, it needs at least \d+ MB; "
     with pytest.raises(ServerError, match=said), running_server(path, port=free_port(), data=tmp_path, patience=0):
         pass

@@ -189,7 +189,7 @@ def test_wrong_args_are_refused(args, message, hub):
 
 def test_no_config_counts_on_a_saving_that_an_arg_rules_out(folder_of):
     made = partial(made_config.make_config, "wan", str(folder_of("wan-2.1")), [CardKind("L4", 24)], sizes={"denoiser": 57e9})
-    assert made().config["applications"][0]["args"]["offload"] == "group"
+    assert made().config["applications"][0]["args"]["families"][0]["offload"] == "group"
     with pytest.raises(ServerError, match="too small; leave out --arg offload"):
         made(more={"offload": "none"})
 

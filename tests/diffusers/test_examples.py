@@ -18,12 +18,14 @@ EXAMPLES = {
     "examples/diffusers/one-24gb.yaml": {"wan": "wan-2.2-5b"},
     "examples/diffusers/one-80gb.yaml": {"wan": "wan-2.2-a14b"},
     "examples/diffusers/l4-h100.yaml": {"wan": "wan-2.2-a14b-i2v", "flux": "flux-schnell"},
+    "examples/diffusers/two-pools-48gb.yaml": {"wan": "wan-2.2-a14b"},
 }
+SHARED = "examples/diffusers/two-models-24gb.yaml"  # tests/deployments/test_shared_on_serve.py runs it
 OVERLAY = {"k8s/overlays/gpu-wan/serve_config.yaml": {"wan": "wan-2.2-a14b"}}
 
 
 def test_there_is_a_line_here_for_every_example() -> None:
-    assert {path.relative_to(ROOT).as_posix() for path in (ROOT / "examples/diffusers").glob("*.yaml")} == EXAMPLES.keys()
+    assert {path.relative_to(ROOT).as_posix() for path in (ROOT / "examples/diffusers").glob("*.yaml")} == {*EXAMPLES, SHARED}
 
 
 @pytest.mark.parametrize("path", [*EXAMPLES, *OVERLAY])
@@ -41,4 +43,4 @@ def test_an_example_is_accepted_and_its_stages_fit_their_gpus(path: str, folder_
         assert [stage["name"] for stage in stages] == list(stages_of(make_family(**family["args"])))
         for options in (stage["ray_actor_options"] for stage in stages):
             taken[options.get("label_selector", {}).get(POOL, "")] += options["num_gpus"]
-    assert dict(taken) == pytest.approx(dict.fromkeys(taken, 1))
+    assert dict(taken) == pytest.approx({pool: round(gpus) for pool, gpus in taken.items()}), "whole GPUs"

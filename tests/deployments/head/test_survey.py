@@ -33,3 +33,27 @@ def test_a_stage_serves_loads_or_is_absent(target, replicas, pool, trigger, expe
     survey = survey_of({"ltx2": {"status": "RUNNING", "deployments": {"denoiser": denoiser}}}, NODES, now=100.0)
     assert ("serving" if survey.serving else "loading" if survey.loading else "absent") == expected
     assert survey.serving | survey.loading <= {"ltx2.denoiser"}
+
+
+def shared(args, status="RUNNING", state=RUNNING, pool="denoise"):
+    stages = {
+        "target_num_replicas": 1,
+        "status_trigger": DeploymentStatusTrigger.UNSPECIFIED,
+        "replicas": [{"state": state, "node_id": None, "start_time_s": 99.0}],
+        "deployment_config": {"ray_actor_options": {"label_selector": {"aiprod-pool": pool}}},
+    }
+    config = {"import_path": "deployments.graph:shared", "args": args}
+    return {"status": status, "deployed_app_config": config, "deployments": {"stages": stages}}
+
+
+def test_a_family_in_shared_processes_is_as_far_as_each_of_its_stages():
+    applications = {
+        "large": shared({"families": [{"name": "wan"}], "stages": ["denoiser"]}, "DEPLOYING", STARTING, "nowhere"),
+        "small": shared({"families": [{"name": "wan"}], "stages": ["text_encoder", "vae_decoder"]}),
+        "other": shared({"families": [{"name": "flux"}]}),
+        "refused": shared({"families": "mochi"}, "DEPLOY_FAILED"),
+    }
+    survey = survey_of(applications, NODES, now=100.0)
+    assert (survey.applications["wan"], survey.applications["flux"]) == ("DEPLOYING", "RUNNING")
+    assert survey.replicas["wan.text_encoder"] == survey.replicas["flux.denoiser"] == 1
+    assert "wan.denoiser" not in survey.serving | survey.loading and "aiprod-pool=nowhere" in survey.why_unplaced("wan.denoiser")
