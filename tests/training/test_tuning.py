@@ -7,6 +7,7 @@ import re
 import subprocess
 import sys
 import time
+import weakref
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -29,6 +30,7 @@ from aiprod_components.errors import AiprodError
 from aiprod_components.media.decode import decode_video
 from aiprod_components.models.lora import read_lora
 from aiprod_components.pipelines import parse_request
+from aiprod_components.stages import make_stage
 from aiprod_components.tensors import PromptEmbeds
 from aiprod_components.training.data.cache import Example
 from aiprod_components.training.tuning import export
@@ -213,6 +215,23 @@ def test_samples_are_made_before_the_first_step_and_along_the_way(clips: Path, t
     assert (made["without"].float() - made["000002"].float()).abs().mean() < 60  # from the same seed, so it is the same scene
     page = (tmp_path / "report.html").read_text()
     assert "zorb, a square, take 0" in page and page.count("<video") == 3
+
+
+@pytest.mark.slow
+def test_samples_hold_one_stage_at_a_time_and_none_afterwards(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    alive, beside = weakref.WeakSet[Any](), list[int]()
+
+    def make(*arguments: Any, **named: Any) -> Any:
+        beside.append(len(alive))
+        alive.add(stage := make_stage(*arguments, **named))
+        stage.itself = stage  # as the hooks of float8 hold a network
+        return stage
+
+    monkeypatch.setattr("aiprod_components.training.tuning.samples.make_stage", make)
+    family = make_family("miniature")
+    recipe = make_recipe({"data": "clips", "samples": {"count": 1, "pipeline": "distilled"}}, family)
+    Sampler(recipe, family, [Example("", "a ball", VideoShape(1, 64, 64, 16.0), Path())], folder=tmp_path).make(0, None)
+    assert len(beside) > 2 and not any(beside) and not alive
 
 
 def test_one_sample_is_of_the_largest_bucket(tmp_path: Path) -> None:

@@ -1,5 +1,6 @@
 """Make sample videos while a run trains, by the plans and stages that serve, with and without the LoRA from the same seed"""
 
+import gc
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -93,4 +94,6 @@ class Sampler:
             for plan, result in zip(plans, results, strict=True):
                 step = plan.steps[position]
                 result[step.name] = stage.run(fill(step.call, result), NoProgress())
+            del stage
+            gc.collect()  # hooks hold their networks in cycles
         return [result[plan.output] for plan, result in zip(plans, results, strict=True)]
