@@ -17,6 +17,7 @@ from aiprod_components.architectures.ltx2.cache import cached_pass
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.parallel import share_tokens
 from aiprod_components.architectures.ltx2.prepare import prepare_transformer
+from aiprod_components.architectures.ltx2.rotations import fit_rotations
 from aiprod_components.architectures.ltx2.state import Pinned
 from aiprod_components.calls import LoraUse, Pass
 from aiprod_components.families.loras import lora_errors
@@ -69,7 +70,7 @@ class JointNetwork:
 
     def __init__(self, family: LTX2Family, transformer: str, *, device: torch.device, fused: str | None = None) -> None:
         """`fused` is a LoRA that is fused into the weights for good."""
-        self._transformer: Any = family.load(transformer)
+        self._transformer: Any = fit_rotations(family.load(transformer), device)
         self._family, self._device = family, device
         self._always = () if fused is None or self._fuse(fused, transformer) else (LoraUse(fused, 1.0),)
         self._transformer = prepare_transformer(self._transformer, family.options, device=device)

@@ -11,6 +11,7 @@ from torch import Tensor
 
 from aiprod_components.architectures.hf.placement import prepare_encoder
 from aiprod_components.architectures.ltx2.family import MAX_TOKENS, LTX2Family
+from aiprod_components.architectures.ltx2.rotations import fit_rotations
 from aiprod_components.calls import EncodePrompt
 from aiprod_components.stages.base import Progress
 from aiprod_components.tensors import PromptEmbeds
@@ -19,7 +20,7 @@ from aiprod_components.tensors import PromptEmbeds
 class LTX2PromptEncoder:
     def __init__(self, family: LTX2Family, *, device: torch.device) -> None:
         self._encoder: Any = prepare_encoder(family.load("text_encoder"), family.options, device=device)
-        self._connectors: Any = family.load("connectors").to(device)
+        self._connectors: Any = fit_rotations(family.load("connectors"), device).to(device)
         self._tokenizer = family.tokenizer()
         # Gemma was trained with padding on the left.
         self._tokenizer.padding_side = "left"
