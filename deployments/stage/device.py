@@ -10,6 +10,7 @@ import torch
 from aiprod_components.devices import CHOICE, CPU, usable_gpu
 from aiprod_components.errors import ConfigError
 from aiprod_components.local import best_device
+from deployments.machine import has_gpu
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)
@@ -26,6 +27,8 @@ def granted_device() -> torch.device:
     if not ray.is_initialized() or ray.get_runtime_context().get_actor_id() is None:
         return best_device()
     gpus = [str(each) for each in ray.get_gpu_ids()]
+    if not gpus and has_gpu():
+        log.warning("this replica computes on the CPU: its node has a GPU, but its ray_actor_options have no num_gpus")
     # Ray shows all GPUs to an actor that has none, and libraries open a context on any that they see.
     os.environ["CUDA_VISIBLE_DEVICES"] = ",".join(gpus)
     set_up_torch()

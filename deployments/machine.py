@@ -1,0 +1,19 @@
+"""Tell without torch whether this machine has a GPU."""
+
+import os
+import platform
+from pathlib import Path
+
+DEVICES = Path("/dev")
+FILES = ("nvidia[0-9]*", "kfd", "dxg")  # of NVIDIA, of AMD, and of Windows' subsystem for Linux
+
+
+def is_apple_silicon() -> bool:
+    return (platform.system(), platform.machine()) == ("Darwin", "arm64")
+
+
+def has_gpu() -> bool:
+    """Return whether there is a GPU that the operator has not hidden. It may be one that torch cannot use."""
+    if os.environ.get("AIPROD_DEVICE") == "cpu" or os.environ.get("CUDA_VISIBLE_DEVICES") in ("", "-1"):
+        return False
+    return is_apple_silicon() or any(any(DEVICES.glob(pattern)) for pattern in FILES)
