@@ -34,7 +34,7 @@ class Report:
 def examine() -> Report:
     device = best_device()
     return Report(
-        versions={"python": platform.python_version(), **{package: _version(package) for package in PACKAGES}},
+        versions={"python": platform.python_version(), **{package: version_of(package) for package in PACKAGES}},
         device=torch.cuda.get_device_name(device) if device.type == "cuda" else device.type,
         attention=backend_for(device, torch.float32),
         threads=torch.get_num_threads(),
@@ -57,7 +57,7 @@ def facts_of(report: Report) -> list[tuple[str, str]]:
     return [*versions, *machine, *codec, *weights]
 
 
-def _version(package: str) -> str | None:
+def version_of(package: str) -> str | None:
     try:
         return version(package)
     except PackageNotFoundError:

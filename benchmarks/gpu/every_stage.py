@@ -3,12 +3,12 @@
 python -m benchmarks.gpu.every_stage [--model ltx2] [--repeats 3] [--size 1280x704] [--frames 121]
 
 Writes results/every_stage.json. The distilled LTX-2 2.3 is run stage by stage, in bfloat16, in float8 and compiled, and then by diffusers'
-own pipeline with networks of the same size. Last come the small kernels and the products in float8, beside PyTorch's own and compiled ones.
+own pipeline with networks of the same size. `aiprod doctor --gpu` times the single kernels.
 A stage is loaded, timed and dropped, so a GPU of 80 GB is enough; what does not fit is reported. Nothing is downloaded. `--tiny` runs the
-miniature and small tensors on the CPU, as a trial. `--model aiprod` runs AIPROD v2 instead, in float32, in bfloat16 and compiled.
+miniature on the CPU, as a trial. `--model aiprod` runs AIPROD v2 instead, in float32, in bfloat16 and compiled.
 
-The denoiser and the refiner also take a step for batches of 1 to 8 requests. `utilisation` is the share of the card's peak: of its
-arithmetic in bfloat16 for stages and products, and of its memory's bandwidth for the small kernels.
+The denoiser and the refiner also take a step for batches of 1 to 8 requests. `utilisation` is the share of the card's peak
+arithmetic in bfloat16.
 
 For LTX-2 the goal run comes first, whatever --size and --frames say: one stage, 768x512, 121 frames, 8 steps without guidance, in bfloat16,
 plain and compiled. Its seconds in all and its denoiser's utilisation are printed beside the goals for one H100: at most 9.5 s, and at least
@@ -41,8 +41,6 @@ from aiprod_components.architectures.ltx2.outline import OutlinedLTX2
 from aiprod_components.calls import DecodeVideo, Denoise, Refine
 from aiprod_components.errors import ConfigError, InvalidRequestError
 from aiprod_components.families.base import Family
-from aiprod_components.kernels.blocks import PLAIN, kernel, trial_of, works
-from aiprod_components.kernels.float8 import Float8Linear, multiplies
 from aiprod_components.local import NoProgress
 from aiprod_components.plan import Plan, fill
 from aiprod_components.stages import make_stage
@@ -59,7 +57,6 @@ OPTIONS = {
 OWN_OPTIONS = {"bfloat16": BackboneOptions("bfloat16"), "compiled": BackboneOptions("bfloat16", compile=True)}
 BATCHES = (1, 2, 4, 8)
 OPTIONAL = ("text_encoder", "denoiser", "refiner")  # the stages that the options change
-TOKENS, HEADS, WIDTH = 14_080, 32, 128  # of a refined video of 1280x704 and 121 frames
 GOAL_VIDEO = VideoSettings(size="768x512", num_frames=121, seed=0)
 GOAL_CARD, GOAL_STEPS, GOAL_SECONDS, GOAL_UTILISATION = "H100", 8, 9.5, 0.55
 GOAL_FORMS = ("bfloat16", "compiled", "float32")  # the last is that of a trial
@@ -165,7 +162,6 @@ def measure(settings: VideoSettings, device: torch.device, *, model: str, repeat
             yield from by_diffusers(drawn(family, LTX2Options()), settings, device, repeats=repeats)
         except torch.OutOfMemoryError as error:
             yield {"what": "the rest", "how": "diffusers", "seconds": None, "fault": str(error).partition(". ")[0]}
-    yield from kernels(device, tokens=4 if device.type == "cpu" else TOKENS, repeats=repeats)
 
 
 def family_for(model: str) -> Family:
@@ -302,36 +298,6 @@ class _Connected(nn.Module):
 
     def forward(self, embeds: torch.Tensor, mask: torch.Tensor, **_: Any) -> tuple[torch.Tensor, torch.Tensor, torch.Tensor]:
         return embeds, embeds[..., : self._width], mask
-
-
-def kernels(device: torch.device, *, tokens: int, repeats: int) -> Iterator[dict[str, Any]]:
-    """Time each fused kernel and the layer in float8 beside PyTorch's own, and beside those compiled."""
-    dtype, is_cpu = (torch.float32, True) if device.type == "cpu" else (torch.bfloat16, False)
-    heads = 2 if is_cpu else HEADS
-    x = torch.randn(2, 1, heads, tokens, WIDTH, device=device, dtype=dtype)
-    layer = nn.Linear(heads * WIDTH, 4 * heads * WIDTH, device=device, dtype=dtype)
-    row = x[0].transpose(1, 2).flatten(2)
-    card = card_of(device)
-    plain: dict[str, partial[Any]] = {name: partial(form, *trial_of(name, x)) for name, form in PLAIN.items()}
-    plain["linear"] = partial(layer, row)
-    for name, work in plain.items():
-        forms: dict[str, Callable[[], Any]] = {"plain": work}
-        if not is_cpu:
-            if name == "linear" and multiplies(device):
-                forms["ours"] = partial(Float8Linear(layer), row)
-            elif name != "linear" and works(name, device, dtype):
-                forms["ours"] = partial(kernel(name), *trial_of(name, x))
-            else:
-                yield {"what": f"kernel: {name}", "how": "ours", "seconds": None, "fault": "it does not work on this card"}
-            forms["compiled"] = torch.compile(work)
-        for how, form in forms.items():
-            made, seconds, _ = timed(form, device, repeats=10 * repeats)
-            if name == "linear":
-                used = share(2 * tokens * layer.weight.numel() / 1e12 / seconds, peak_of(device))
-            else:
-                moved = sum(each.nbytes for each in (made, *work.args) if isinstance(each, torch.Tensor))
-                used = share(moved / 1e9 / seconds, None if card is None else card.bandwidth)
-            yield {"what": f"kernel: {name}", "how": how, "seconds": seconds, "utilisation": used}
 
 
 def timed(work: Callable[[], Any], device: torch.device, *, repeats: int) -> tuple[Any, float, float | None]:

@@ -1,0 +1,86 @@
+"""An object in a process of its own, which is asked through a pipe. It serves as a rank too (`RankHandle`), in the place of Ray's actor."""
+
+import faulthandler
+import multiprocessing
+import multiprocessing.connection
+import os
+import signal
+from contextlib import suppress
+from pathlib import Path
+from pkgutil import resolve_name
+from typing import Any
+
+from aiprod_components.errors import UnavailableError
+
+PROCESSES = multiprocessing.get_context("spawn")  # CUDA does not survive a fork
+LAST_OUTPUT = 4000  # characters
+
+
+class ChildError(UnavailableError):
+    """The process has ended, or does not answer. `output` is the last that it wrote."""
+
+    def __init__(self, message: str, *, output: str) -> None:
+        super().__init__(message)
+        self.output = output or message
+
+
+class Child:
+    """Makes `package.module:name` of the arguments. With a `log` its output goes there, and the processes that it starts end with it."""
+
+    def __init__(self, maker: str, *arguments: Any, log: Path | None = None) -> None:
+        self._line, theirs = PROCESSES.Pipe()
+        self._process, self._log = PROCESSES.Process(target=_answer, args=(theirs, log, maker, arguments)), log
+        self._process.start()
+        theirs.close()
+        self._asked = 1  # it says when it is made
+
+    def send(self, method: str, *arguments: Any) -> None:
+        with suppress(OSError):  # `wait` says that it has ended
+            self._line.send((method, arguments))
+        self._asked += 1
+
+    def wait(self, timeout: float | None) -> Any:
+        """Return the last answer once all calls are answered. Raises ChildError."""
+        answer = None
+        while self._asked:
+            try:
+                if not self._line.poll(timeout):
+                    raise ChildError(f"no answer within {timeout:.0f} s", output=self._output())
+                answer = self._line.recv()
+            except (EOFError, OSError) as error:
+                self._process.join()
+                code = self._process.exitcode or 0
+                how = f"by {signal.Signals(-code).name}" if code < 0 else f"with code {code}"
+                raise ChildError(f"its process ended {how}", output=self._output()) from error
+            self._asked -= 1
+        return answer
+
+    def wait_for_end(self) -> None:
+        multiprocessing.connection.wait([self._process.sentinel])
+
+    def end(self) -> None:
+        if self._log is not None and self._process.pid is not None:
+            with suppress(ProcessLookupError, PermissionError):  # macOS refuses a group whose processes have all ended
+                os.killpg(self._process.pid, signal.SIGKILL)
+        self._process.kill()
+        self._process.join()
+
+    def _output(self) -> str:
+        return "" if self._log is None or not self._log.exists() else self._log.read_text("utf-8", "replace")[-LAST_OUTPUT:]
+
+
+def _answer(line: multiprocessing.connection.Connection, log: Path | None, maker: str, arguments: tuple[Any, ...]) -> None:
+    if log is not None:
+        os.setpgid(0, 0)
+        with log.open("wb") as file:
+            for stream in (1, 2):
+                os.dup2(file.fileno(), stream)
+    faulthandler.enable()
+    made = resolve_name(maker)(*arguments)
+    line.send(None)
+    while True:
+        try:
+            method, given = line.recv()
+        except EOFError:
+            return
+        line.send(getattr(made, method)(*given))

@@ -1,0 +1,54 @@
+"""What the process that checks a GPU tells the one that reports."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+PASSED, FAILED, SKIPPED = "passed", "failed", "skipped"
+
+
+@dataclass(frozen=True)
+class Card:
+    name: str
+    memory_gb: float | None = None
+    capability: str | None = None
+
+
+@dataclass(frozen=True)
+class Machine:
+    """`versions` are None where something is missing. `fault` says why torch cannot use a GPU."""
+
+    system: str
+    versions: Mapping[str, str | None]
+    variables: Mapping[str, str]
+    cards: tuple[Card, ...] = ()
+    fault: str | None = None
+
+
+@dataclass(frozen=True)
+class Result:
+    """How a check went.
+
+    errors             by result, its distance from that of the `reference`, as a share of the reference's size
+    seconds            of a run after the first, in all and by result; `first_seconds` includes compiling
+    reason, details    why it failed or was skipped; a traceback, or the last output of a process that has ended
+    """
+
+    name: str
+    verdict: str
+    card: int = 0
+    reference: str | None = None
+    tolerance: float | None = None
+    errors: Mapping[str, float | None] = field(default_factory=dict[str, float | None])
+    seconds: float | None = None
+    seconds_by_result: Mapping[str, float] = field(default_factory=dict[str, float])
+    first_seconds: float | None = None
+    reference_seconds: float | None = None
+    reason: str | None = None
+    details: str | None = None
+
+    def line(self) -> str:
+        if self.reason is not None:
+            return f"{self.verdict:8}{self.name}: {self.reason}"
+        error = max(each or 0.0 for each in self.errors.values())
+        times = f"{1000 * (self.seconds or 0):.2f} ms; {self.reference}: {1000 * (self.reference_seconds or 0):.2f} ms"
+        return f"{self.verdict:8}{self.name}: error {error:.1e}, {times}"

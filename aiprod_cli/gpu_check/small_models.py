@@ -1,0 +1,91 @@
+"""Write folders of Wan and LTX-2 with random weights and few layers. Their heads are as wide as the published ones, which kernels go by."""
+
+from collections.abc import Callable, Mapping
+from importlib import import_module
+from pathlib import Path
+from string import ascii_lowercase
+from typing import Any
+
+import torch
+
+HEAD, TEXT, LAYERS = 128, 64, 2  # the widths of a head and of the text encoder
+SHARPNESS = 2.0  # of queries and keys: with less, attention averages all tokens alike, and a wrong one would go unnoticed
+LOUDNESS = 3.0  # of the prediction, so that the result shows it rather than the noise
+
+
+def _wan(heads: int) -> Any:
+    diffusers, transformers = import_module("diffusers"), import_module("transformers")
+    pieces = [("<pad>", 0.0), ("</s>", 0.0), ("<unk>", 0.0), *((letter, -1.0) for letter in f"▁{ascii_lowercase}")]
+    text = transformers.UMT5Config(vocab_size=len(pieces), d_model=TEXT, d_kv=16, d_ff=2 * TEXT, num_layers=LAYERS, num_heads=4)
+    return diffusers.WanPipeline(
+        tokenizer=transformers.T5Tokenizer(vocab=pieces, extra_ids=0),
+        text_encoder=transformers.UMT5EncoderModel(text),
+        transformer=diffusers.WanTransformer3DModel(
+            num_attention_heads=heads, attention_head_dim=HEAD, ffn_dim=2 * heads * HEAD, num_layers=LAYERS, text_dim=TEXT
+        ),
+        vae=diffusers.AutoencoderKLWan(base_dim=8, dim_mult=[1, 1, 1, 1], num_res_blocks=1),
+        scheduler=diffusers.UniPCMultistepScheduler(prediction_type="flow_prediction", use_flow_sigmas=True, flow_shift=3.0),
+    )
+
+
+def _ltx2(heads: int) -> Any:
+    diffusers, transformers, parts = (import_module(name) for name in ("diffusers", "transformers", "diffusers.pipelines.ltx2"))
+    tokens = ("<pad>", "<eos>", "<bos>", "<unk>", "<mask>", *(f"<0x{byte:02X}>" for byte in range(256)))
+    size = {"hidden_size": TEXT, "intermediate_size": 2 * TEXT, "num_hidden_layers": LAYERS, "num_attention_heads": 2}
+    gemma = transformers.Gemma3Config(
+        text_config={**size, "vocab_size": len(tokens), "num_key_value_heads": 1, "head_dim": TEXT // 2},
+        vision_config={**size, "image_size": 28, "patch_size": 14},
+        mm_tokens_per_image=1,
+    )
+    connector = {"num_attention_heads": 1, "attention_head_dim": TEXT, "num_layers": 1}
+    return diffusers.LTX2Pipeline(
+        tokenizer=transformers.GemmaTokenizer(vocab={token: number for number, token in enumerate(tokens)}, add_bos_token=True),
+        text_encoder=transformers.Gemma3ForConditionalGeneration(gemma),
+        connectors=parts.LTX2TextConnectors(
+            caption_channels=TEXT,
+            text_proj_in_factor=LAYERS + 1,
+            rope_type="split",
+            **{f"{stream}_connector_{name}": value for stream in ("video", "audio") for name, value in connector.items()},
+        ),
+        transformer=diffusers.LTX2VideoTransformer3DModel(
+            num_attention_heads=heads,
+            attention_head_dim=HEAD,
+            cross_attention_dim=heads * HEAD,
+            audio_num_attention_heads=heads,
+            audio_attention_head_dim=HEAD // 2,
+            audio_cross_attention_dim=heads * HEAD // 2,
+            num_layers=LAYERS,
+            caption_channels=TEXT,
+            rope_type="split",
+        ),
+        vae=diffusers.AutoencoderKLLTX2Video(
+            block_out_channels=(8, 16, 32, 64),
+            decoder_block_out_channels=(8, 16, 32),
+            layers_per_block=(1,) * 5,
+            decoder_layers_per_block=(1,) * 4,
+            decoder_causal=False,
+        ),
+        audio_vae=diffusers.AutoencoderKLLTX2Audio(ch_mult=(1, 1, 1), num_res_blocks=0),
+        vocoder=parts.LTX2Vocoder(hidden_channels=64, resnet_kernel_sizes=[3], resnet_dilations=[[1, 3, 5]]),
+        scheduler=diffusers.FlowMatchEulerDiscreteScheduler(use_dynamic_shifting=True, shift_terminal=0.1),
+    )
+
+
+PIPELINES: Mapping[str, Callable[[int], Any]] = {"wan": _wan, "ltx2": _ltx2}
+
+
+def small_model(name: str, parent: Path, *, heads: int) -> Path:
+    """Return the folder of a model, which is written unless it is there. Raises ImportError without diffusers."""
+    if not (folder := parent / name).exists():
+        torch.manual_seed(0)
+        pipeline = PIPELINES[name](heads)
+        for key, weight in pipeline.transformer.named_parameters():
+            if key.endswith(("norm_q.weight", "norm_k.weight")):
+                weight.data *= SHARPNESS
+            elif "scale_shift_table" in key:  # whose gates begin nearly shut
+                weight.data.normal_()
+            elif key == "proj_out.weight":
+                weight.data *= LOUDNESS
+        pipeline.save_pretrained(part := parent / f"{name}.part")
+        part.rename(folder)
+    return folder
