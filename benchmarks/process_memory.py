@@ -1,16 +1,16 @@
 """Compare the memory that `aiprod fit` computes for a model of diffusers with the peak of a process; writes results/process_memory.json.
 
-python -m benchmarks.process_memory [--model wan2.1-1.3b] [--size 416x240] [--frames 17]
+python -m benchmarks.process_memory [--model wan2.1-1.3b] [--size 416x240] [--frames 33]
 
 The networks have their published widths and zeros for weights, and compute in float32. The transformer has two blocks, which take as much
 beside their weights as all. Compared is what denoiser and decoder take beside their weights, each in a child process. Linux only.
+The decoder makes five frames, since each takes a core most of a minute.
 """
 
 import multiprocessing
 import os
 import re
 import sys
-from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -36,31 +36,27 @@ RETURNING = {"MALLOC_MMAP_THRESHOLD_": "65536"}  # or the process would keep wha
 
 
 def main() -> None:
-    options = read_options(__doc__, model="wan2.1-1.3b", size="416x240", frames=17)
+    options = read_options(__doc__, model="wan2.1-1.3b", size="416x240", frames=33)
     width, height = map(int, options.size.split("x"))
     with TemporaryDirectory() as scratch:
         folder = write_true_model(
             options.model, Path(scratch, "true"), tiny=lambda name: write_model(name, Path(scratch, name)), num_layers=2
         )
-        rows = list(compare(folder, ("denoiser", "vae_decoder"), width=width, height=height, num_frames=options.frames))
+        lengths = {"denoiser": options.frames, "vae_decoder": 5}
+        rows = [compare(folder, stage, width=width, height=height, num_frames=frames) for stage, frames in lengths.items()]
     for row in rows:
         sys.stdout.write(f"{row['stage']:14} {row['rehearsed'] / 1e6:9.1f} MB rehearsed {row['taken'] / 1e6:9.1f} MB taken\n")
-    save(
-        "process_memory",
-        {"video": f"{options.model}, {options.size}, {options.frames} frames", "steps": rows},
-        packages=("torch", "diffusers"),
-    )
+    save("process_memory", {"model": options.model, "steps": rows}, packages=("torch", "diffusers"))
 
 
-def compare(folder: Path, stages: tuple[str, ...], **video: int) -> Iterator[dict[str, Any]]:
-    """Yield for each stage the most bytes beside its weights that were rehearsed, and that a process took."""
+def compare(folder: Path, stage: str, **video: int) -> dict[str, Any]:
+    """Return the most bytes beside a stage's weights that were rehearsed, and that a process took."""
     family = make_family("it", weights=str(folder), precision=PRECISION)
     small = _rehearse(family, smallest_request(family).model_copy(update={"num_inference_steps": 2}).plan(family))
     large = _rehearse(family, parse_request({"prompt": "waves", "num_inference_steps": 2, **video}, family=family).plan(family))
-    for stage in stages:
-        with mock.patch.dict(os.environ, RETURNING), ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as child:
-            taken = child.submit(_rise_of_peak, folder, warm_up=small[stage][0], call=large[stage][0]).result()
-        yield {"stage": stage, "rehearsed": large[stage][1], "taken": taken}
+    with mock.patch.dict(os.environ, RETURNING), ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as child:
+        taken = child.submit(_rise_of_peak, folder, warm_up=small[stage][0], call=large[stage][0]).result()
+    return {"stage": stage, **video, "rehearsed": large[stage][1], "taken": taken}
 
 
 def _rehearse(family: Family, plan: Plan) -> dict[str, tuple[Call[Any], int]]:

@@ -132,7 +132,7 @@ def test_what_is_counted_again_takes_as_much_as_what_is_run_again(name: str, fol
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 def test_a_process_takes_the_memory_that_was_rehearsed(folder_of: FolderOf, tmp_path: Path):
     folder = write_true_model("wan2.1-1.3b", tmp_path / "true", tiny=folder_of, num_layers=2)
-    (row,) = process_memory.compare(folder, ("denoiser",), width=416, height=240, num_frames=17)
+    row = process_memory.compare(folder, "denoiser", width=416, height=240, num_frames=17)
     assert row["rehearsed"] == pytest.approx(row["taken"], rel=0.15)  # a process has the workspaces of its kernels too
 
 
