@@ -33,7 +33,7 @@ def report_of(plan: Plan, served: Served) -> dict[str, Any]:
         },
         "monolith": None if plan.monolith is None else _monolith(plan, plan.monolith),
         "sources": {"times": setting.times.source, "pools": setting.pools.source},
-        "notes": list(served.absent.values()),
+        "notes": [*served.absent.values(), *(f"{name} has a shared process; planned with pools" for name in sorted(served.shared))],
     }
 
 

@@ -9,6 +9,7 @@ from PIL import Image
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines import default_pipeline, fields_of, parse_request, pipelines_of
 from aiprod_components.pipelines.video_request import VideoRequest
+from aiprod_components.values import Picture
 
 PROMPT, ONE_STAGE = "waves break on black rocks", "ti2vid_one_stage"
 UNGUIDED: Mapping[str, Any] = {"guidance_scale": 1.0, "modality_guidance_scale": 1.0, "skip_guidance": None, "audio_guidance": {}}
@@ -35,5 +36,6 @@ def grey_picture(family: Family) -> bytes:
 
 
 def _least_fields(family: Family, pipeline: str) -> dict[str, Any]:
-    pictures = {name: {"picture": grey_picture(family)} if name == "image" else grey_picture(family) for name in family.required_fields}
+    grey = {name: Picture(grey_picture(family)) for name in family.required_fields}
+    pictures = {name: {"picture": picture} if name == "image" else picture for name, picture in grey.items()}
     return {"prompt": PROMPT, "pipeline": pipeline, **pictures}

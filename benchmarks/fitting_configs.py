@@ -7,20 +7,21 @@ The models have their published widths and no weights, so every figure is comput
 
 import re
 from collections.abc import Callable
+from dataclasses import replace
 from functools import cache
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any
 
-from aiprod_capacity.cards import CardKind
+from aiprod_capacity.cards import MARGIN, CardKind
 from aiprod_capacity.fit import memory_of
 from aiprod_capacity.placed_stages import find_placed_stages, main_memory_of
-from aiprod_capacity.rehearsal import Rehearsal
+from aiprod_capacity.rehearsal import Rehearsal, outlined
 from aiprod_capacity.requests import default_request
 from aiprod_cli.made_config import make_config
 from aiprod_cli.memory_check import is_tight
 from aiprod_cli.server_setup import ServerError
 from aiprod_components.architectures import make_family
+from aiprod_components.families.base import Family
 from benchmarks.measuring import ROOT, read_options
 from deployments.config.serve_config import served_args
 from tests.diffusers.models import write_model
@@ -49,31 +50,31 @@ def table(folder_of: Callable[[str], Path]) -> str:
 
 
 def _cells(weights: str) -> list[str]:
-    @cache
-    def rehearsed(**options: Any) -> Rehearsal:
-        family = make_family("it", weights=weights, **options)
-        return Rehearsal(family, default_request(family).plan(family))
-
-    def cell(card: CardKind) -> str:
-        needs = rehearsed().for_config() if is_tight(plain, [card]) else {}
-        try:
-            config = make_config("it", weights, [card], sizes=needs.get("sizes", {}), working=needs.get("working", {})).config
-        except ServerError:
-            return "none"
-        (args,) = served_args(config)
-        options = {name: value for name, value in args.items() if name not in ("name", "weights")}
-        family = make_family("it", weights=weights, **options)
-        stages = rehearsed(**{name: value for name, value in options.items() if name != "offload"}).stages
-        peak = max(memory_of(family, stage, each)[0] for stage, each in stages.items())
-        if not card.fits(peak):
-            raise ServerError(f"{weights} gets {options} on {card.name}, and needs {peak / 1e9:.1f} GB with them")
-        beside = main_memory_of(find_placed_stages(config, [family]), card)[1]
-        said = [f"`{name}={str(value).lower()}`" for name, value in options.items()]
-        return " ".join([*said, f"{peak / 1e9:.1f}", *([f"({beside / 1e9:.0f})"] if beside else [])])
-
     plain = make_family("it", weights=weights)
-    video = default_request(plain).video
-    return [f"{video.width}x{video.height}" + f"x{video.num_frames}" * (video.num_frames > 1), *map(cell, CARDS)]
+    request = default_request(plain)
+    rehearsal, video = Rehearsal(plain, request.plan(plain)), request.video
+    size = f"{video.width}x{video.height}" + f"x{video.num_frames}" * (video.num_frames > 1)
+    return [size, *(_cell(plain, rehearsal, card) for card in CARDS)]
+
+
+def _cell(plain: Family, rehearsal: Rehearsal, card: CardKind) -> str:
+    """Return the args that serve chooses, the gigabytes on the card with them, and those in main memory."""
+    weights, needs = str(plain.weights), rehearsal.for_config() if is_tight(plain, [card]) else {}
+    config = make_config("it", weights, [card], sizes=needs.get("sizes", {}), working=needs.get("working", {})).config
+    (args,) = served_args(config)
+    options = {name: value for name, value in args.items() if name not in ("name", "weights")}
+    family = make_family("it", weights=weights, **options)
+    peak, rehearsed = 0.0, outlined(family)
+    for stage, each in sorted(rehearsal.stages.items(), key=lambda item: -item[1].peak):
+        if each.peak > peak:  # options only save
+            changed = each if rehearsed == outlined(plain) else rehearsal.needs_of(stage, rehearsed)
+            peak = max(peak, memory_of(family, stage, changed)[0])
+    if not card.fits(peak):
+        raise ServerError(f"{weights} gets {options} on {card.name}, and needs {peak / 1e9:.1f} GB with them")
+    left = replace(card, memory_gb=card.memory_gb - MARGIN * max(each.working for each in rehearsal.stages.values()) / 1e9)
+    beside = main_memory_of(find_placed_stages(config, [family]), left)[1]
+    said = [f"`{name}={str(value).lower()}`" for name, value in options.items()]
+    return " ".join([*said, f"{peak / 1e9:.1f}", *([f"({beside / 1e9:.0f})"] if beside else [])])
 
 
 if __name__ == "__main__":

@@ -34,7 +34,7 @@ from tests.diffusers.conftest import FolderOf
 from tests.diffusers.models import MODELS, VARIANTS
 from tests.diffusers.true_sizes import NAMED, write_true_model
 
-QUICK = ("wan2.1-1.3b", "flux.2-klein-4b")
+QUICK = ("wan2.1-1.3b", "flux.2-klein-4b", "wan-2.1-i2v")
 UNNAMED = [name for name in MODELS | VARIANTS if name not in {tiny for tiny, _ in NAMED.values()}]
 TEXT = 512  # tokens of Wan's prompts
 # From the configs of Wan's repositories: width, feed-forward, blocks; and the tokens of the default video.
@@ -82,8 +82,7 @@ def test_a_true_model_is_accepted_planned_priced_and_rehearsed(name: str, true_f
     assert max(each.working for each in needs.values()) < AMPLE
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("name", MODELS | VARIANTS)
+@pytest.mark.parametrize("name", cases(MODELS | VARIANTS))
 def test_the_smallest_video_of_every_model_is_rehearsed(name: str, folder_of: FolderOf):
     family = make_family("it", weights=str(folder_of(name)))
     assert Rehearsal(family, smallest_request(family).plan(family)).stages["denoiser"].working > 0
