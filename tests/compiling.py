@@ -9,16 +9,31 @@ import torch
 from torch import nn
 from torch._dynamo.utils import counters
 
-from aiprod_components.models import lora_fuser
+from aiprod_components.architectures.diffusers import sequence
+from aiprod_components.architectures.hf import attention, processors, token_shares
+from aiprod_components.kernels import float8
+from aiprod_components.models import lora, lora_fuser, weight_changes
+
+IN_BLOCKS = (attention, processors, sequence, token_shares, float8, lora, lora_fuser, weight_changes)  # our code that compiled blocks run
 
 
 @contextmanager
-def captured_only() -> Iterator[None]:
+def captured_only(backend: str = "eager") -> Iterator[None]:
     compile_module = nn.Module.compile
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(nn.Module, "compile", lambda module, **options: compile_module(module, backend="eager", **options))
-        patch.setattr(lora_fuser, "_add", inspect.unwrap(lora_fuser._add))  # the tests' checks of types would break the graph
+        patch.setattr(nn.Module, "compile", lambda module, **options: compile_module(module, backend=backend, **options))
+        _drop_type_checks(patch)
         torch._dynamo.reset()
         counters.clear()
         yield
         torch._dynamo.reset()
+
+
+def _drop_type_checks(patch: pytest.MonkeyPatch) -> None:
+    """Take off the checks that tests put on every function: the compiler cannot trace them."""
+    for module in IN_BLOCKS:
+        classes = [each for each in vars(module).values() if inspect.isclass(each) and each.__module__ == module.__name__]
+        for owner in (module, *classes):
+            for name, function in list(vars(owner).items()):
+                if inspect.isfunction(function) and "jaxtyping" in function.__code__.co_filename:
+                    patch.setattr(owner, name, inspect.unwrap(function))

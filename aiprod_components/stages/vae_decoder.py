@@ -1,7 +1,6 @@
 """Decode the latents of a video's clips, join them, and encode the video piece by piece, so that raw frames never fill the memory."""
 
 from collections.abc import Iterator
-from typing import Any
 
 import torch
 
@@ -14,10 +13,9 @@ from aiprod_components.watermarks import make_watermark
 
 
 class VideoDecoder:
-    """Each architecture has a subclass with `frames`."""
+    """Each architecture has a subclass with its VAE and `frames`."""
 
     def __init__(self, family: Family, *, device: torch.device) -> None:
-        self._vae: Any = family.load("vae").to(device)
         self._device = device
         self._watermark = None if family.watermark is None else make_watermark(family.watermark)
 

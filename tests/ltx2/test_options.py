@@ -3,6 +3,7 @@
 import itertools
 from collections.abc import Callable, Iterator
 from dataclasses import asdict
+from functools import partial
 from typing import Any, cast
 
 import pytest
@@ -277,9 +278,9 @@ def test_spans_cover_the_length_with_equal_tiles_that_share_enough(size: int, sh
 def test_tiles_of_what_looks_at_no_neighbour_are_the_whole(shape: tuple[int, int, int]):
     """Any frame or pixel in the wrong place would show."""
     x = torch.randn(1, 2, *shape, generator=torch.Generator().manual_seed(0))
-    frames = torch.cat([*run_tiled(spread, x, size=TIGHT, given=LATENTS, made=PIXELS)], dim=2)
+    frames = torch.cat([*run_tiled(partial(map, spread), x, size=TIGHT, given=LATENTS, made=PIXELS)], dim=2)
     torch.testing.assert_close(frames, spread(x), rtol=1e-6, atol=1e-6)
-    again = torch.cat([*run_tiled(gathered, frames, size=TIGHT, given=PIXELS, made=LATENTS)], dim=2)
+    again = torch.cat([*run_tiled(partial(map, gathered), frames, size=TIGHT, given=PIXELS, made=LATENTS)], dim=2)
     torch.testing.assert_close(again, gathered(frames), rtol=1e-6, atol=1e-6)
 
 
@@ -306,7 +307,7 @@ def test_a_long_video_is_tiled_in_time_and_space_and_is_the_whole_one_but_near_s
     with torch.inference_mode():
         whole = vae.decode(latents, None, return_dict=False)[0]
         vae.decoder.register_forward_pre_hook(lambda _, given: seen.append(tuple(given[0].shape[2:])))
-        tiled = torch.cat([*tiles.decode_tiled(vae, latents, tiling="always")], dim=2)
+        tiled = torch.cat([*tiles.decode_tiled(partial(tiles.decode_each, vae), latents, tiling="always")], dim=2)
     assert tiled.shape == whole.shape and seen == [(TIGHT.frames, 2, TIGHT.side)] * 3 * 2
     away = (tiled - whole).abs().mean(dim=(0, 1, 3))  # by frame and column; random weights look further than trained ones do
     assert away[:8, :32].mean() < 0.08 * whole.std() and away.mean() < 0.3 * whole.std()

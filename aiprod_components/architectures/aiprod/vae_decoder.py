@@ -1,9 +1,12 @@
 """Decode latents with the VAE of AIPROD v2, chunk by chunk."""
 
 from collections.abc import Iterator
-from typing import cast
+from typing import Any, cast
+
+import torch
 
 from aiprod_components.calls import DecodeVideo
+from aiprod_components.families.base import Family
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.models.tiling import count_chunks, decode_stream, fit_tiling
 from aiprod_components.stages.base import Progress
@@ -13,6 +16,10 @@ from aiprod_components.tensors import Latents
 
 
 class VAEDecoder(VideoDecoder):
+    def __init__(self, family: Family, *, device: torch.device) -> None:
+        super().__init__(family, device=device)
+        self._vae: Any = family.load("vae").to(device)
+
     def frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
         clips = [cast(Latents, clip).video for clip in call.clips]
         tilings = [fit_tiling(clip.shape[3], clip.shape[4]) for clip in clips]

@@ -106,7 +106,9 @@ class ComputeOptions(Options):
 
     def savings(self) -> list[Saving]:
         narrower = (
-            [] if self.precision in (FLOAT8, PRODUCTS) else [Saving("precision", self.float8, ("text_encoder", "denoiser", "refiner"))]
+            []
+            if self.precision in (FLOAT8, PRODUCTS)
+            else [Saving("precision", self.float8, ("text_encoder", "denoiser", "denoiser_2", "refiner"))]
         )
         return narrower + ([] if self.tiling == "always" else [Saving("tiling", "always", ("vae_encoder", "vae_decoder"))])
 

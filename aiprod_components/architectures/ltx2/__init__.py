@@ -26,7 +26,7 @@ ARCHITECTURE = Architecture[Family](
         "audio_decoder": StageCode(
             f"{__name__}.audio:LTX2AudioDecoder", ("audio_vae", "vocoder"), exists=lambda family: family.makes_sound
         ),
-        "vae_decoder": StageCode(f"{__name__}.vae_decoder:LTX2VAEDecoder", ("vae",)),
+        "vae_decoder": StageCode(f"{__name__}.vae_decoder:LTX2VAEDecoder", ("vae",), shards=True),
         "optical_flow": OPTICAL_FLOW,
     },
     pipelines=SAMPLED,

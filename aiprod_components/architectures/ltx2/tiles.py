@@ -5,8 +5,9 @@ last, and its last tiles can be narrower than the padding of 2.0's decoder.
 """
 
 import math
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import pairwise
 from typing import Any
 
@@ -16,6 +17,7 @@ from jaxtyping import Float
 from torch import Tensor
 
 Span = tuple[int, int]
+RunAll = Callable[[list[Tensor]], Iterable[Tensor]]  # runs the tiles of some frames through a network
 
 
 @dataclass(frozen=True)
@@ -42,14 +44,15 @@ WHOLE = TileSize(frames=10**6, side=10**6, shared_frames=0, shared_side=0)
 LARGE = 16 * 22 * 40  # latents from which `auto` uses tiles: more than 121 frames of 1280 x 704
 
 
-def decode_tiled(vae: Any, latents: Float[Tensor, "B C T H W"], *, tiling: str) -> Iterator[Float[Tensor, "B 3 t h w"]]:
+def decode_tiled(decode: RunAll, latents: Float[Tensor, "B C T H W"], *, tiling: str) -> Iterator[Float[Tensor, "B 3 t h w"]]:
     """Decode latents. Large videos come a few frames at a time."""
-
-    def decode(tile: Tensor) -> Tensor:
-        return vae.decode(tile, None, return_dict=False)[0]
-
     size = choose_tile(tiling, math.prod(count_latents(latents, LATENTS)))
     return run_tiled(decode, latents, size=size, given=LATENTS, made=PIXELS)
+
+
+def decode_each(vae: Any, tiles: Sequence[Tensor]) -> Iterator[Tensor]:
+    # Contiguous, as other ranks get them: kernels choose their order of summation by the order in memory.
+    return (vae.decode(tile.contiguous(), None, return_dict=False)[0] for tile in tiles)
 
 
 def encode_tiled(vae: Any, frames: Float[Tensor, "B 3 T H W"], *, tiling: str) -> Float[Tensor, "B C t h w"]:
@@ -57,7 +60,7 @@ def encode_tiled(vae: Any, frames: Float[Tensor, "B 3 T H W"], *, tiling: str) -
         return vae.encode(tile).latent_dist.mode()
 
     size = choose_tile(tiling, math.prod(count_latents(frames, PIXELS)))
-    return torch.cat(list(run_tiled(encode, frames, size=size, given=PIXELS, made=LATENTS)), dim=2)
+    return torch.cat(list(run_tiled(partial(map, encode), frames, size=size, given=PIXELS, made=LATENTS)), dim=2)
 
 
 def choose_tile(tiling: str, latents: int) -> TileSize:
@@ -71,7 +74,7 @@ def count_latents(x: Tensor, unit: Unit) -> tuple[int, int, int]:
 
 
 def run_tiled(
-    network: Callable[[Tensor], Tensor], x: Float[Tensor, "B C T H W"], *, size: TileSize, given: Unit, made: Unit
+    network: RunAll, x: Float[Tensor, "B C T H W"], *, size: TileSize, given: Unit, made: Unit
 ) -> Iterator[Float[Tensor, "B D t h w"]]:
     """Run a video through the network and yield a few frames at a time. `given` and `made` are the units of its input and output."""
     frames, height, width = count_latents(x, given)
@@ -79,11 +82,8 @@ def run_tiled(
     columns = spans(width, size=size.side, shared=size.shared_side)
 
     def plane(part: Tensor) -> Tensor:
-        made_rows = [
-            _join([network(tile) for tile in _cut(row, columns, given, dim=4)], columns, made, dim=4)
-            for row in _cut(part, rows, given, dim=3)
-        ]
-        return _join(made_rows, rows, made, dim=3)
+        tiles = iter(network([tile for row in _cut(part, rows, given, dim=3) for tile in _cut(row, columns, given, dim=4)]))
+        return _join([_join([next(tiles) for _ in columns], columns, made, dim=4) for _ in rows], rows, made, dim=3)
 
     moments = spans(frames, size=size.frames, shared=size.shared_frames)
     carried: Tensor | None = None

@@ -1,23 +1,28 @@
 """Decode LTX-2's latents into an encoded video."""
 
-from collections.abc import Iterator
-from typing import cast
+from collections.abc import Iterable, Iterator
+from functools import partial
+from typing import Any, cast
 
 import torch
+import torch.distributed as dist
+from torch import Tensor
 
+from aiprod_components.architectures.hf.vae_ranks import SharedDecoder, gather_tiles
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.latents import Normalization
-from aiprod_components.architectures.ltx2.tiles import decode_tiled
+from aiprod_components.architectures.ltx2.tiles import decode_each, decode_tiled
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.stages.base import Progress
-from aiprod_components.stages.vae_decoder import VideoDecoder
+from aiprod_components.stages.rank_group import Ranks
 from aiprod_components.stages.video_file import Pixels, in_bytes
 from aiprod_components.tensors import Latents
 
 
-class LTX2VAEDecoder(VideoDecoder):
-    def __init__(self, family: LTX2Family, *, device: torch.device) -> None:
-        super().__init__(family, device=device)
+class LTX2VAEDecoder(SharedDecoder):
+    def __init__(self, family: LTX2Family, *, device: torch.device, ranks: Ranks | None = None) -> None:
+        """With `ranks`, other processes decode a share of the tiles."""
+        super().__init__(family, partial(TileDecoder, family), device=device, ranks=ranks)
         self._normalization = Normalization.of_video(family, device=device)
         self._dtype, self._tiling = family.dtype, family.options.tiling
 
@@ -26,7 +31,28 @@ class LTX2VAEDecoder(VideoDecoder):
         for number, clip in enumerate(call.clips, start=1):
             repeated = call.overlap if number > 1 else 0  # frames that the clip before has already shown
             latents = self._normalization.denormalize(cast(Latents, clip).video.to(self._device, self._dtype))
-            for part in decode_tiled(self._vae, latents.to(self._vae.dtype), tiling=self._tiling):
+            for part in decode_tiled(self._decode, latents.to(self._local.vae.dtype), tiling=self._tiling):
                 yield from in_bytes(part[:, :, repeated:])
                 repeated = max(repeated - part.shape[2], 0)
             progress.advance(number, len(call.clips))
+
+    def _decode(self, tiles: list[Tensor]) -> Iterable[Tensor]:
+        if self._ranks is None or len(tiles) == 1:
+            return decode_each(self._local.vae, tiles)
+        return self._ranks.call("decode_share", tiles)
+
+
+class TileDecoder:
+    """The VAE on one rank."""
+
+    def __init__(self, family: LTX2Family, device: torch.device) -> None:
+        self.vae: Any = family.load("vae").to(device)
+
+    def share(self, group: dist.ProcessGroup) -> None:
+        self._group = group
+
+    def decode_share(self, tiles: list[Tensor]) -> list[Tensor]:
+        """Decode this rank's tiles, which are all of one size. Rank 0 returns those of all ranks."""
+        rank, ranks = self._group.rank(), self._group.size()
+        own = list(decode_each(self.vae, tiles[rank::ranks]))
+        return gather_tiles(own, [number % ranks for number in range(len(tiles))], like=tiles[0], group=self._group)

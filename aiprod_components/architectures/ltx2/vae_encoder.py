@@ -1,5 +1,6 @@
 """Encode images, reference videos and the last frames of clips as LTX-2's latents."""
 
+from functools import partial
 from typing import Any, cast
 
 import numpy as np
@@ -12,7 +13,7 @@ from torch import Tensor
 
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.latents import Normalization
-from aiprod_components.architectures.ltx2.tiles import decode_tiled, encode_tiled
+from aiprod_components.architectures.ltx2.tiles import decode_each, decode_tiled, encode_tiled
 from aiprod_components.calls import EncodeFlow, EncodeFootage, EncodeFrames, EncodeMoved, EncodePicture, EncodeTail, EncodeTracks
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.media.pictures import as_picture, read_whole_picture
@@ -63,7 +64,7 @@ class LTX2VAEEncoder:
     def _tail(self, call: EncodeTail) -> Float[Tensor, "1 3 T H W"]:
         """Decode the whole clip, because the decoder is causal, and return its last frames."""
         latents = self._normalization.denormalize(cast(Latents, call.latents).video.to(self._device)).to(self._vae.dtype)
-        frames = torch.cat(list(decode_tiled(self._vae, latents, tiling=self._family.options.tiling)), dim=2)
+        frames = torch.cat(list(decode_tiled(partial(decode_each, self._vae), latents, tiling=self._family.options.tiling)), dim=2)
         return frames[:, :, -self._family.grid.frames_in(call.latent_frames) :].clamp(-1, 1)
 
 
