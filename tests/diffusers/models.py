@@ -327,9 +327,7 @@ def cogvideox(pipeline: Any = diffusers.CogVideoXPipeline, channels: int = 4, **
         time_embed_dim=2,
         text_embed_dim=WIDTH,
         num_layers=1,
-        sample_width=16,
-        sample_height=16,
-        **more,
+        **{"sample_width": 16, "sample_height": 16} | more,
     )
     vae = diffusers.AutoencoderKLCogVideoX(block_out_channels=(8,) * 4, latent_channels=4, layers_per_block=1, norm_num_groups=2)
     return pipeline(
@@ -343,7 +341,7 @@ def cogvideox(pipeline: Any = diffusers.CogVideoXPipeline, channels: int = 4, **
 
 def cogvideox_1_5() -> Any:
     """Two latent frames are a token, so some are added and dropped again."""
-    return cogvideox(patch_size_t=2, use_rotary_positional_embeddings=True, patch_bias=False)
+    return cogvideox(patch_size_t=2, use_rotary_positional_embeddings=True, patch_bias=False, sample_width=170, sample_height=96)
 
 
 def mochi() -> Any:

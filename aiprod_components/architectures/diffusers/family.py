@@ -291,6 +291,8 @@ def _with_configs(family: DiffusersFamily) -> DiffusersFamily:
     if (transformer := configs.get(TRANSFORMER, {})).get("use_learned_positional_embeddings"):
         height, width = (VAE_SPACE * transformer[f"sample_{side}"] for side in ("height", "width"))
         family = replace(family, video=replace(family.video, height=height, width=width), has_one_size=True)
+    if transformer.get("patch_size_t") and "sample_width" in transformer:  # CogVideoX 1.5 cuts its positions out of a table of this size
+        family = replace(family, largest_size=(VAE_SPACE * transformer["sample_width"], VAE_SPACE * transformer["sample_height"]))
     if configs.get("scheduler", {}).get("shift_terminal"):  # it stretches the levels between the first and the last
         family = replace(family, limits=replace(family.limits, min_steps=2))
     return replace(family, own_shift=configs.get("scheduler", {}).get("flow_shift"))
