@@ -162,7 +162,11 @@ def _checking_memory(
 ) -> AbstractContextManager[None]:
     """Raise ServerError where no video fits on the GPUs, and return the block beside which the default videos are rehearsed."""
     from aiprod_cli.memory_check import check_memory, warning_of_memory  # imports Ray
+    from aiprod_cli.unused_gpu import unused_gpu_warnings
 
+    if warn is not None:
+        for line in unused_gpu_warnings(settings, families):
+            warn(line)
     card = check_memory(settings, families)
     return nullcontext() if card is None or warn is None else warning_of_memory(settings, families, card, warn)
 

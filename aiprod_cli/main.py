@@ -17,6 +17,7 @@ from typing import Annotated, Any
 import typer
 
 from aiprod_cli import capacity, convert, data, drain, evaluate, fit, jobs, k8s, keys, named_models, publish, train
+from aiprod_cli.doctor_command import doctor
 from aiprod_cli.exits import RETURN_SECONDS, AsJson, err, group, print_json
 from aiprod_cli.local_server import CONFIG, START_SECONDS, ServerError, interruptible, place_of, running_server
 from aiprod_cli.options import with_option_names, with_settings
@@ -28,7 +29,6 @@ from aiprod_cli.terminal import (
     job_progress,
     models_table,
     plan_table,
-    print_facts,
     startup_progress,
     step_progress,
     summary,
@@ -242,26 +242,18 @@ def _family_to_serve(
 def _make_config(args: dict[str, Any], path: Path) -> None:
     named_models.checked(args)
     with err.status("looking at the GPUs and the weights"):
+        from aiprod_capacity.main_memory import total_bytes
         from aiprod_cli.made_config import find_cards, make_config
         from aiprod_cli.memory_check import rehearse_default
 
         more = {key: value for key, value in args.items() if key not in ("name", "weights")}
         cards = find_cards()
-        made = make_config(args["name"], args.get("weights"), cards, more=more, **rehearse_default(args, cards))
+        made = make_config(args["name"], args.get("weights"), cards, more=more, main_memory=total_bytes(), **rehearse_default(args, cards))
     made.write(path)
     err.say(made.summary)
 
 
-@app.command()
-def doctor(as_json: AsJson = False) -> None:
-    """Show versions, device, codecs and weights on this machine."""
-    from aiprod_cli.doctor import examine, facts_of
-
-    report = examine()
-    if as_json:
-        print_json(asdict(report))
-    else:
-        print_facts(facts_of(report))
+app.command()(doctor)
 
 
 @app.command()
