@@ -28,6 +28,7 @@ class LoraFuser:
         self._fused: list[tuple[Lora, float]] | None = []
         self._placed = WeakKeyDictionary[Lora, list[tuple[str, Change]]]()
         self._active: dict[str, list[tuple[Change, Scales]]] = {}
+        self._is_compiled = False
 
     @torch.no_grad()
     def fuse(self, loras: Sequence[tuple[Lora, float]]) -> None:
@@ -53,6 +54,7 @@ class LoraFuser:
 
     def watch_all(self) -> None:
         """Give every layer its hook now: compiled code does not notice a hook that comes later."""
+        self._is_compiled = True
         for name, layer in self._model.named_modules():
             if isinstance(layer, LAYERS):
                 self._changes_of(name)
@@ -97,12 +99,20 @@ class LoraFuser:
         return self._active[name]
 
     def _shift(self, name: str, change: Bias | Difference, scale: float, undo: ExitStack) -> None:
-        """Hide a parameter behind an attribute of its name. The parameter itself stays, since offloading knows it by its identity."""
+        """Hide a parameter behind an attribute of its name. The parameter itself stays, since offloading knows it by its identity.
+
+        Compiled code would not see that attribute. It is never offloaded, so there the parameter is exchanged.
+        """
         module, own = self._owner(name)
         own, added = ("bias", change.bias) if isinstance(change, Bias) else (own, change.weight)
+        shifted = getattr(module, own).to(added) + scale * added
+        if self._is_compiled:
+            undo.callback(setattr, module, own, getattr(module, own))
+            setattr(module, own, nn.Parameter(shifted, requires_grad=False))
+            return
         if own not in vars(module):
             undo.callback(vars(module).pop, own)
-        vars(module)[own] = getattr(module, own).to(added) + scale * added
+        vars(module)[own] = shifted
 
     def _owner(self, name: str) -> tuple[nn.Module, str]:
         """Return the module that a LoRA's name stands for, with its weight's name; or that of a bare parameter, with the parameter's."""
