@@ -239,7 +239,16 @@ def test_wan_is_compiled_to_machine_code(folder_of: FolderOf, tmp_path: Path) ->
             assert 0 < apart(compiled(loras=loras), plain(loras=loras)) < 1e-4  # fused kernels round in other places
 
 
-# Offloading
+# Placement
+
+
+def test_apple_s_gpu_gets_no_buffer_of_float64(folder_of: FolderOf, monkeypatch: pytest.MonkeyPatch) -> None:
+    transformer = diffusers.CogVideoXTransformer3DModel.from_pretrained(folder_of("cogvideox") / "transformer")
+    transformer.patch_embed.register_buffer("positions", torch.ones(2, dtype=torch.float64))
+    moved: list[torch.dtype] = []
+    monkeypatch.setattr(transformer, "to", lambda device: moved.extend(buffer.dtype for buffer in transformer.buffers()))
+    placement.place_transformer(transformer, ComputeOptions(), device=torch.device("mps"))
+    assert set(moved) == {torch.float32}
 
 
 def test_offloaded_weights_are_not_pinned_while_they_wait(folder_of: FolderOf, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -34,6 +34,8 @@ def check_device(options: ComputeOptions, device: torch.device) -> None:
 def place_transformer(transformer: Any, options: ComputeOptions, *, device: torch.device) -> Any:
     """Move any transformer of diffusers to the device, in the precision and the way that the options say. Raises ConfigError."""
     check_device(options, device)
+    if device.type == "mps":
+        _narrow_buffers(transformer)
     is_wide = getattr(transformer, "hf_quantizer", None) is None  # GGUF is narrow already
     if options.precision == FLOAT8 and is_wide:
         # Before the transformer moves to the GPU, which may have no room for the original precision.
@@ -45,6 +47,14 @@ def place_transformer(transformer: Any, options: ComputeOptions, *, device: torc
     else:
         transformer.to(device)
     return transformer
+
+
+def _narrow_buffers(transformer: nn.Module) -> None:
+    """Turn buffers of float64, which Apple's GPU lacks, into float32. CogVideoX 2B keeps its positions so, and narrows them before use."""
+    for path, buffer in list(transformer.named_buffers()):
+        if buffer.dtype == torch.float64:
+            owner, _, name = path.rpartition(".")
+            setattr(transformer.get_submodule(owner), name, buffer.float())
 
 
 def blocks_of(transformer: nn.Module) -> dict[str, nn.Module]:
