@@ -178,8 +178,8 @@ def main() -> None:
     with noting_errors(beside), tempfile.TemporaryDirectory(prefix="aiprod-") as folder:
         settings = yaml.safe_load(Path(config).read_text(encoding="utf-8"))
         modules = [*forked_workers.PRELOADED, *(each for each in options if each != "--dashboard")]
-        gpus = {"num_gpus": 1} if is_apple_silicon() else {}  # Ray asks a system tool, and counts none when that takes more than 5 s
-        start_ray(Path(folder), modules=modules, dashboard="--dashboard" in options, **gpus)
+        gpus = 1 if is_apple_silicon() else None  # Ray asks a system tool, and counts none when that takes more than 5 s
+        start_ray(Path(folder), modules=modules, dashboard="--dashboard" in options, num_gpus=gpus)
         if faults := list(lacking_resources(settings, ray.cluster_resources())):
             _write_reason(beside, f"{'; '.join(faults)}; {FITTING}")
             sys.exit("; ".join(faults))

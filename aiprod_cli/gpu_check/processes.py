@@ -14,6 +14,7 @@ from aiprod_components.errors import UnavailableError
 
 PROCESSES = multiprocessing.get_context("spawn")  # CUDA does not survive a fork
 LAST_OUTPUT = 4000  # characters
+LEAVING = 10.0  # seconds
 
 
 class ChildError(UnavailableError):
@@ -59,6 +60,9 @@ class Child:
         multiprocessing.connection.wait([self._process.sentinel])
 
     def end(self) -> None:
+        if not self._asked:  # an idle process ends by itself, and then frees its semaphores
+            self._line.close()
+            self._process.join(LEAVING)
         if self._log is not None and self._process.pid is not None:
             with suppress(ProcessLookupError, PermissionError):  # macOS refuses a group whose processes have all ended
                 os.killpg(self._process.pid, signal.SIGKILL)

@@ -5,13 +5,13 @@ STRICT_PACK`, and `ray_actor_options: {num_cpus: 1, num_gpus: 1}` for the replic
 """
 
 import os
+import pickle
 import threading
 import traceback
 from functools import partial
 from typing import Any
 
 import ray
-from ray import cloudpickle
 from ray.exceptions import GetTimeoutError, RayError
 from ray.util.placement_group import PlacementGroup, get_current_placement_group, placement_group_table
 from ray.util.scheduling_strategies import PlacementGroupSchedulingStrategy
@@ -37,7 +37,7 @@ class RankActor:
 
     def __init__(self, factory: bytes, setup: RankSetup) -> None:
         device = granted_device()  # before the factory's imports, which may use the GPU
-        self._following = RankWorker(cloudpickle.loads(factory), setup, device=device)
+        self._following = RankWorker(pickle.loads(factory), setup, device=device)
 
     def send(self, method: str, *arguments: Any) -> None:
         is_well = False
@@ -65,7 +65,7 @@ class RankHold:
             num_gpus=share.get("GPU", 0),
             scheduling_strategy=PlacementGroupSchedulingStrategy(group, placement_group_bundle_index=setup.rank),
         )
-        self._actor: Any = actor.remote(cloudpickle.dumps(factory), setup)
+        self._actor: Any = actor.remote(pickle.dumps(factory), setup)
         self._being = self._actor.be.options(concurrency_group="being").remote()
         self._asked = [self._actor.__ray_ready__.remote()]
 
