@@ -5,7 +5,7 @@ Those of Mochi and CogVideoX always call PyTorch. That of HunyuanVideo 1.5 build
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, cast
 
 import torch
 import torch.nn.functional as F
@@ -51,7 +51,7 @@ class JointAttention:
         video = self.rotate(attn.norm_q(q), image_rotary_emb), self.rotate(attn.norm_k(k), image_rotary_emb), v
         q, k, v = _project(encoder_hidden_states, attn.add_q_proj, attn.add_k_proj, attn.add_v_proj, heads=attn.heads)
         text = attn.norm_added_q(q), attn.norm_added_k(k), v
-        attend = _attend_without_padding if self.drops_padding else _attend_with_mask
+        attend: Any = _attend_without_padding if self.drops_padding else _attend_with_mask
         attended = rearrange(attend(video, text, attention_mask.bool(), self.backend), "b s n d -> b s (n d)")
         of_video, of_text = attended.split([hidden_states.shape[1], encoder_hidden_states.shape[1]], dim=1)
         text_out = getattr(attn, "to_add_out", None)  # Mochi's last block has none
@@ -102,8 +102,7 @@ def _attend_without_padding(video: Triple, text: Triple, is_word: Bool[Tensor, "
 
 
 def _rotate(x: Float[Tensor, "B S N D"], rotation: Rotation) -> Float[Tensor, "B S N D"]:
-    rotated: Any = apply_rotary_emb(x, rotation, sequence_dim=1)
-    return rotated
+    return cast(Any, apply_rotary_emb)(x, rotation, sequence_dim=1)
 
 
 def _rotate_by_head(x: Float[Tensor, "B S N D"], rotation: Rotation) -> Float[Tensor, "B S N D"]:
