@@ -6,11 +6,13 @@ from typing import Any
 
 import torch
 
+from aiprod_components.errors import ConfigError
 from aiprod_components.families.base import Family
 from aiprod_components.families.stage_weights import fetch_stage_weights, with_weights
 from aiprod_components.stages import make_stage
 from aiprod_components.stages.base import SharedStage
 from aiprod_components.stages.rank_group import Ranks
+from aiprod_components.warm_up import warm_up
 
 
 class SwappableStage:
@@ -73,7 +75,14 @@ class SwappableStage:
             memory.empty_cache()
 
     def _make(self, family: Family) -> Any:
-        return make_stage(self.name, family, device=self._device, ranks=self._ranks)
+        stage = make_stage(self.name, family, device=self._device, ranks=self._ranks)
+        try:
+            warm_up(family, self.name, stage, device=self._device)
+        except ConfigError:
+            if isinstance(stage, SharedStage):
+                stage.close()
+            raise
+        return stage
 
     def close(self) -> None:
         """End the other processes that share the stage."""

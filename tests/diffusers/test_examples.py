@@ -20,7 +20,7 @@ EXAMPLES = {
     "examples/diffusers/l4-h100.yaml": {"wan": "wan-2.2-a14b-i2v", "flux": "flux-schnell"},
     "examples/diffusers/two-pools-48gb.yaml": {"wan": "wan-2.2-a14b"},
 }
-SHARED = "examples/diffusers/two-models-24gb.yaml"  # tests/deployments/test_shared_on_serve.py runs it
+SHARED = "examples/diffusers/two-models-24gb.yaml"  # test_shared_on_serve.py runs it
 OVERLAY = {"k8s/overlays/gpu-wan/serve_config.yaml": {"wan": "wan-2.2-a14b"}}
 
 

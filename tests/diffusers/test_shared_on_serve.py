@@ -52,7 +52,7 @@ def test_one_process_serves_all_stages_of_two_models(graph: Graph, config: dict[
     assert hits == {"text_encoder": True, "denoiser": False, "vae_decoder": False}
     with graph.client() as http:
         assert http.get("/readyz").status_code == 200
-        described = http.get("/v1/graph").json()
+        described = http.get("/v1/graph").json()["families"]
     for model in MODELS:
         assert described[model]["status"] == "RUNNING" and {stage["replicas"] for stage in described[model]["stages"]} == {1}
 
