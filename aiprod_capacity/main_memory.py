@@ -8,6 +8,7 @@ from pathlib import Path
 # Offloaded blocks are pinned on their way: two at a time, each tensor rounded up to a power of two. Of Wan 2.2 5B's 30 that is at most
 # this share of the weights. Text encoders travel without pinning.
 PINNED = 0.15
+FOR_WEIGHTS = 0.9  # of main memory; the processes themselves take the rest
 CONTAINER_LIMITS = (Path("/sys/fs/cgroup/memory.max"), Path("/sys/fs/cgroup/memory/memory.limit_in_bytes"))
 
 
@@ -25,3 +26,7 @@ def total_bytes() -> float:
         with suppress(ValueError, OSError):  # "max", or no container
             known.append(int(file.read_text()))
     return min(known)
+
+
+def room_for_weights() -> float:
+    return FOR_WEIGHTS * total_bytes()

@@ -14,7 +14,7 @@ from typing import Any
 import torch
 
 from aiprod_capacity.cards import CardKind
-from aiprod_capacity.meter import META, Meter, Operation
+from aiprod_capacity.meter import CPU, META, Meter, Operation
 from aiprod_capacity.placed_stages import stored_shares
 from aiprod_components.calls import DecodeVideo, Denoise, DenoiseSound, Refine, Sample
 from aiprod_components.errors import ConfigError
@@ -22,7 +22,8 @@ from aiprod_components.families.base import Family
 from aiprod_components.local import NoProgress
 from aiprod_components.plan import Call, Plan, fill
 from aiprod_components.stages import make_stage, stages_of
-from aiprod_components.values import Video
+from aiprod_components.tensors import TensorTree
+from aiprod_components.values import Video, VideoShape
 
 
 @dataclass(frozen=True)
@@ -135,11 +136,21 @@ def rehearse(family: Family, call: Call[Any]) -> tuple[StageNeeds, Any]:
             made: Any = Video(b"", short.video, "")
         else:
             made = stage.run(short, NoProgress())
+    if isinstance(call, Sample) and family.grid.time == 1:
+        made = _as_large_as(call.video, made)
     often = call.work(family.grid).network_calls / short.work(family.grid).network_calls
     beside = sum(family.lora(use.name).path.stat().st_size for use in getattr(call, "loras", ()))
     operations = {each: count * often for each, count in meter.operations.items()}
     weights = beside + (loaded if short.stage == call.stage else _prepare(family, call.stage)[1]).weights
     return StageNeeds(weights, weights + meter.peak - loaded.weights, operations), made
+
+
+def _as_large_as(video: VideoShape, drafted: TensorTree) -> TensorTree:
+    """Return a picture's latents in their true size. FLUX.2 dev reads that from its positions, which have no numbers here."""
+    (latents, *others), settings = drafted.open(CPU)
+    if latents.shape[-2:] != (2, 2):
+        return drafted
+    return TensorTree.of(((latents.new_zeros(*latents.shape[:-2], video.height // 8, video.width // 8), *others), settings))
 
 
 def _prepare(family: Family, stage: str) -> tuple[Any, StageNeeds, Meter]:

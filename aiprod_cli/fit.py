@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from aiprod_capacity.cards import CardKind, find_card, format_bytes
+from aiprod_capacity.main_memory import room_for_weights
 from aiprod_cli.exits import AsJson, err, print_json
 from aiprod_cli.named_models import FamilyArg, checked, family_args, make_with
 from aiprod_cli.outputs import check_output
@@ -119,10 +120,9 @@ def _save(args: dict[str, Any], rehearsal: "Rehearsal", *, card: CardKind, count
     from aiprod_cli.made_config import find_cards, make_config
 
     more = {key: value for key, value in args.items() if key not in ("name", "weights")}
-    needs = rehearsal.for_config()
-    made = make_config(
-        args["name"], args.get("weights"), find_cards() or [card] * count, sizes=needs["sizes"], working=needs["working"], more=more
-    )
+    here = find_cards()
+    known: dict[str, Any] = {**rehearsal.for_config(), **({"main_memory": room_for_weights()} if here else {})}
+    made = make_config(args["name"], args.get("weights"), here or [card] * count, more=more, **known)
     made.write(path)
     return made.summary
 

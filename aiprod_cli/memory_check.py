@@ -38,18 +38,20 @@ from deployments.config.settings import FamilyArgs
 ROOM = 4e9  # bytes beside the weights that are enough for a smallest video: twice what that of LTX-2 takes
 AMPLE = 20e9  # bytes beside the weights that are enough for a stage's part of any default video; CogVideoX's decoder takes 16 GB
 SMALLEST, DEFAULT, NEEDS = "smallest", "default", "needs"
-BESIDE = 0.9  # of main memory can hold weights; the processes themselves take the rest
 
 
 def rehearse_default(args: Mapping[str, Any], cards: Sequence[CardKind]) -> dict[str, Any]:
-    """Return `sizes` and `working` for `make_config`, where the options that a default video needs depend on them. Raises AiprodError."""
+    """Return what `make_config` must know to choose options for this machine. Raises AiprodError.
+
+    That is its `main_memory`, and the `sizes` and `working` of the default video where the choice depends on them.
+    """
     if not cards:
         return {}
-    family = FamilyArgs.model_validate(args).make()
+    family, known = FamilyArgs.model_validate(args).make(), {"main_memory": main_memory.room_for_weights()}
     if not family.options.can_offload or not is_tight(family, cards):
-        return {}
+        return known
     with _asking({"video": NEEDS, "families": [args]}) as answers:
-        return answers().get(family.name, {})
+        return known | answers().get(family.name, {})
 
 
 def is_tight(family: Family, cards: Sequence[CardKind]) -> bool:
@@ -90,7 +92,7 @@ def check_memory(config: Mapping[str, Any], families: Sequence[Family]) -> CardK
 def warning_of_memory(config: Mapping[str, Any], families: Sequence[Family], card: CardKind, warn: Callable[[str], None]) -> Iterator[None]:
     """Rehearse each family's default video beside the block, and call `warn` from a thread for each card that it does not fit on."""
     placed = find_placed_stages(config, families)
-    if (most := main_memory_of(placed, card)[1]) > BESIDE * main_memory.total_bytes():
+    if (most := main_memory_of(placed, card)[1]) > main_memory.room_for_weights():
         warn(f"warning: {_lack_of_main_memory(f'up to {format_bytes(most)}', families)}")
     with _asking(_question(DEFAULT, config, likely_groups(placed), card)) as answers:
 

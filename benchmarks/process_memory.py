@@ -1,10 +1,10 @@
 """Compare the memory that `aiprod fit` computes for a model of diffusers with the peak of a process; writes results/process_memory.json.
 
-python -m benchmarks.process_memory [--model wan2.1-1.3b] [--size 416x240] [--frames 33]
+python -m benchmarks.process_memory [--model wan2.1-1.3b] [--size 320x192] [--frames 17]
 
 The networks have their published widths and zeros for weights, and compute in float32. The transformer has two blocks, which take as much
 beside their weights as all. Compared is what denoiser and decoder take beside their weights, each in a child process. Linux only.
-The decoder makes five frames, since each takes a core most of a minute.
+The decoder, which is far slower, makes five frames with half of each side.
 """
 
 import multiprocessing
@@ -36,14 +36,16 @@ RETURNING = {"MALLOC_MMAP_THRESHOLD_": "65536"}  # or the process would keep wha
 
 
 def main() -> None:
-    options = read_options(__doc__, model="wan2.1-1.3b", size="416x240", frames=33)
+    options = read_options(__doc__, model="wan2.1-1.3b", size="320x192", frames=17)
     width, height = map(int, options.size.split("x"))
     with TemporaryDirectory() as scratch:
         folder = write_true_model(
             options.model, Path(scratch, "true"), tiny=lambda name: write_model(name, Path(scratch, name)), num_layers=2
         )
-        lengths = {"denoiser": options.frames, "vae_decoder": 5}
-        rows = [compare(folder, stage, width=width, height=height, num_frames=frames) for stage, frames in lengths.items()]
+        rows = [
+            compare(folder, "denoiser", width=width, height=height, num_frames=options.frames),
+            compare(folder, "vae_decoder", width=width // 2, height=height // 2, num_frames=5),
+        ]
     for row in rows:
         sys.stdout.write(f"{row['stage']:14} {row['rehearsed'] / 1e6:9.1f} MB rehearsed {row['taken'] / 1e6:9.1f} MB taken\n")
     save("process_memory", {"model": options.model, "steps": rows}, packages=("torch", "diffusers"))
@@ -72,7 +74,8 @@ def _rehearse(family: Family, plan: Plan) -> dict[str, tuple[Call[Any], int]]:
 
 def _rise_of_peak(folder: Path, *, warm_up: Call[Any], call: Call[Any]) -> int:
     """Return by how much the resident memory rises during a call. The call before it reads the weights and the libraries."""
-    stage = make_stage(call.stage, make_family("it", weights=str(folder), precision=PRECISION), device=torch.device("cpu"))
+    with mock.patch("aiprod_components.architectures.diffusers.denoiser.fit_colours", return_value=None):  # a minute, for previews
+        stage = make_stage(call.stage, make_family("it", weights=str(folder), precision=PRECISION), device=torch.device("cpu"))
     with torch.inference_mode():
         run_call(stage, warm_up)
         Path("/proc/self/clear_refs").write_text("5")  # the peak starts anew

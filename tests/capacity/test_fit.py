@@ -94,6 +94,22 @@ def test_a_pipeline_that_begins_with_a_video_is_refused_with_a_way_out():
     )
 
 
+@pytest.mark.slow
+def test_ltx2_takes_args_without_its_folder():
+    plain, narrow = (run("ltx2/distilled", "--size", "64x64", "--frames", "1", *more)[1] for more in ((), ("--arg", "precision=float8")))
+    weights = [next(each["weights_gb"] for each in report["stages"] if each["stage"] == "denoiser") for report in (plain, narrow)]
+    assert weights[1] == pytest.approx(weights[0] / 2, rel=0.05) and narrow["family"].endswith("float8")
+
+
+@pytest.mark.parametrize(
+    ("model", "arg", "said"),
+    [("miniature", "offload=group", "offload"), ("miniature", "fast=true", "--arg fast is unknown"), ("ltx2", "loras=.", "--weights")],
+)
+def test_an_arg_that_the_model_does_not_take_is_refused(model: str, arg: str, said: str):
+    code, message = run(model, "--arg", arg)
+    assert code and said in message
+
+
 def test_the_saved_config_is_valid(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(made_config, "find_cards", list)
     code, report = run("miniature", "--card", "H100", "--count", "3", "--frames", "5", "--save", str(tmp_path / "made.yaml"))

@@ -165,5 +165,5 @@ def test_offloaded_weights_need_main_memory(cards: Cards, monkeypatch: pytest.Mo
 @pytest.mark.slow
 def test_serve_is_told_the_needs_of_the_default_video_where_a_card_is_tight(tmp_path: Path):
     args = {"name": "wan", "weights": str(write_model("wan-2.1", tmp_path / "wan"))}
-    assert rehearse_default(args, [H100]) == rehearse_default(args, []) == {}
+    assert rehearse_default(args, []) == {} and rehearse_default(args, [H100]).keys() == {"main_memory"}
     assert rehearse_default(args, [CardKind("T4", 16)])["working"]["vae_decoder"] > 81 * 480 * 832 * 3 * 4  # the frames in float32

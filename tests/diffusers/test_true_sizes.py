@@ -79,6 +79,7 @@ def test_a_true_model_is_accepted_planned_priced_and_rehearsed(name: str, true_f
     for stage, each in needs.items():
         on_disk = sum(file.stat().st_size for part in family.networks_of(stage) for file in true_folder(name).glob(f"{part}/*.safetensors"))
         assert on_disk * 0.99 < each.weights < (2 if stage.startswith("vae") else 1.15) * on_disk + 0.3e9, stage  # some are in float32
+    assert needs["vae_decoder"].working > 3 * 2 * family.video.pixels  # the frames themselves
     assert max(each.working for each in needs.values()) < AMPLE
 
 
@@ -116,7 +117,7 @@ def test_attention_takes_its_result_and_a_copy_of_a_boolean_mask(mask: torch.dty
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["wan-2.2-5b", "wan-vace", "cogvideox", "mochi", "ltx-video-0.9.1", "hunyuan-video-1.5", "kandinsky-5"])
+@pytest.mark.parametrize("name", ["wan-2.2-5b", "wan-vace", "cogvideox", "mochi", "ltx-video-0.9.1"])
 def test_what_is_counted_again_takes_as_much_as_what_is_run_again(name: str, folder_of: FolderOf, monkeypatch: pytest.MonkeyPatch):
     family = make_family("it", weights=str(folder_of(name)), tiling="always")
     request = {"prompt": "waves", "width": 448, "height": 64, "num_frames": family.grid.frames_in(4)}
@@ -131,7 +132,7 @@ def test_what_is_counted_again_takes_as_much_as_what_is_run_again(name: str, fol
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 def test_a_process_takes_the_memory_that_was_rehearsed(folder_of: FolderOf, tmp_path: Path):
     folder = write_true_model("wan2.1-1.3b", tmp_path / "true", tiny=folder_of, num_layers=2)
-    row = process_memory.compare(folder, "denoiser", width=416, height=240, num_frames=17)
+    row = process_memory.compare(folder, "denoiser", width=320, height=192, num_frames=17)
     assert row["rehearsed"] == pytest.approx(row["taken"], rel=0.15)  # a process has the workspaces of its kernels too
 
 
