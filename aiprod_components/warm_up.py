@@ -49,7 +49,9 @@ def warm_up(family: Family, name: str, stage: Any, *, device: torch.device) -> N
     Compiled code is made for the shapes that it meets first, so a stage that compiles takes a step of the default video where that fits.
     """
     compiles = name in SAMPLING and getattr(family.options, "compile", False)
-    if (device.type == "cpu" and not compiles) or name in family.missing_weights or family.architecture.outline is None:
+    if (device.type == "cpu" and not compiles) or family.architecture.outline is None:
+        return
+    if family.missing_for(REFINING if name in REFINING else [name]):  # no request reaches it
         return
     try:
         if not (compiles and _fits(family, name, stage)):

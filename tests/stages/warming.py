@@ -5,6 +5,7 @@ from pathlib import Path
 
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import ConfigError
+from aiprod_components.families.base import REFINING
 from aiprod_components.stages import make_stage, stages_of
 from aiprod_components.warm_up import warm_up
 from tests.pretend_device import MEMORY, PRETEND
@@ -17,7 +18,7 @@ def cold_stages(model: str, folder: str) -> list[str]:
     if model.endswith("-split"):
         family = make_family("it", weights=str(family.weights), split=True)
     for name in stages_of(family):
-        if name not in family.missing_weights:
+        if not family.missing_for(REFINING if name in REFINING else [name]):
             stage = make_stage(name, family, device=PRETEND)
             gc.collect()  # the stage before
             MEMORY.reset_peak()
