@@ -11,7 +11,8 @@ from ray.serve.schema import DeploymentSchema, ServeApplicationSchema, ServeDepl
 
 from aiprod_components.lab.recipe_files import read_recipe
 from deployments.config.autoscaling import policy_faults
-from deployments.config.settings import ApiArgs, DispatcherConfig, FamilyArgs, StageConfig
+from deployments.config.defaults import DISPATCHER, SHARED, SHARED_BUILDER
+from deployments.config.settings import ApiArgs, DispatcherConfig, FamilyArgs, SharedArgs, SharedConfig, StageConfig
 from tests.docs.pages import blocks
 
 
@@ -44,7 +45,8 @@ def test_json_in_the_manual_is_valid(block):
 def check_application(application):
     assert application.keys() <= ServeApplicationSchema.model_fields.keys()
     if "args" in application:
-        (ApiArgs if application["name"] == "api" else FamilyArgs).model_validate(application["args"])
+        served = SharedArgs if application.get("import_path") == SHARED_BUILDER else FamilyArgs
+        (ApiArgs if application["name"] == "api" else served).model_validate(application["args"])
     assert application.get("autoscaling_policy", {}).keys() <= AutoscalingPolicy.model_fields.keys()
     stages = [each["name"] for each in application.get("deployments", [])]
     assert list(policy_faults({"import_path": "", **application}, at="it", stages=stages)) == []
@@ -54,4 +56,6 @@ def check_application(application):
 
 def check_deployment(deployment):
     assert DeploymentSchema.model_validate(deployment) and deployment.keys() <= DeploymentSchema.model_fields.keys()
-    (DispatcherConfig if deployment["name"] == "dispatcher" else StageConfig).model_validate(deployment.get("user_config", {}))
+    {DISPATCHER: DispatcherConfig, SHARED: SharedConfig}.get(deployment["name"], StageConfig).model_validate(
+        deployment.get("user_config", {})
+    )
