@@ -158,12 +158,7 @@ def make_config(
     else:
         sharing = len(stages) - len(whole) if cards else 0
         deployments = [_deployment(stage, whole.get(stage), threads=threads, sharing=sharing) for stage in stages]
-        for each in deployments:
-            # Several replicas keep the default: a call that one has accepted cannot move to another that becomes free.
-            if each["name"] in stepped and each["num_replicas"] == 1:
-                each["max_ongoing_requests"] = slots
-                if each["name"] not in whole and batch < MOST_TOGETHER:
-                    each["user_config"]["batch"] = batch
+        _allow_batches([each for each in deployments if each["name"] in stepped], whole, slots=slots, shared_batch=batch)
         root = next(each for each in served["deployments"] if each["name"] == "family")
         served |= {"name": model, "args": args, "deployments": [*deployments, root]}
     api["args"] = {"families": [dict(args)]}
@@ -182,6 +177,16 @@ def _deployment(name: str, replicas: int | None, *, threads: int, sharing: int) 
         "user_config": {"threads": threads},
         "ray_actor_options": {"num_cpus": 0.05, **gpus},
     }
+
+
+def _allow_batches(deployments: Sequence[dict[str, Any]], whole: Container[str], *, slots: int, shared_batch: int) -> None:
+    """Let the pools of stepped stages accept a call of every slot, and limit the batches of those that have no `whole` GPU."""
+    for each in deployments:
+        # Several replicas keep the default: a call that one has accepted cannot move to another that becomes free.
+        if each["num_replicas"] == 1:
+            each["max_ongoing_requests"] = slots
+            if each["name"] not in whole and shared_batch < MOST_TOGETHER:
+                each["user_config"]["batch"] = shared_batch
 
 
 def _savings(family: Family, more: Mapping[str, Any], cards: Sequence[CardKind]) -> list[Mapping[str, Any]]:
