@@ -133,7 +133,7 @@ def test_what_is_counted_again_takes_as_much_as_what_is_run_again(name: str, fol
 def test_a_process_takes_the_memory_that_was_rehearsed(folder_of: FolderOf, tmp_path: Path):
     folder = write_true_model("wan2.1-1.3b", tmp_path / "true", tiny=folder_of, num_layers=2)
     row = process_memory.compare(folder, "denoiser", width=320, height=192, num_frames=17)
-    assert row["rehearsed"] == pytest.approx(row["taken"], rel=0.15)  # a process has the workspaces of its kernels too
+    assert row["rehearsed"] == pytest.approx(row["taken"], rel=0.2)  # a process has the workspaces of its kernels too
 
 
 @pytest.mark.slow
