@@ -1,10 +1,13 @@
 """How many requests of a kind take a sampler step together: as many as pay."""
 
 import time
+from collections import Counter, deque
 from collections.abc import Hashable
 
 GAIN = 1.1  # how many times the requests' steps a second a larger batch must bring
 MOST_KINDS = 1000
+SAMPLES = 4  # the last steps of a size, of which the shortest counts: others may have shared the processor or the card
+AGAIN = 16  # steps, of which one tries the size that did not pay
 LIMIT_SECONDS = 300.0  # for which a batch stays smaller: another stage on the card may have needed the memory for a moment
 
 
@@ -13,34 +16,39 @@ class BatchSizes:
 
     def __init__(self, most: int = 1) -> None:
         self.most = most
-        # The shortest step of a kind, by the batch's size. 0: only the first was taken, which also loads kernels or compiles them.
-        self._seconds: dict[tuple[Hashable, int], float] = {}
+        # The last steps of a kind, by the batch's size; without the first, which also loads kernels or compiles them.
+        self._steps: dict[tuple[Hashable, int], deque[float]] = {}
+        self._refusals = Counter[Hashable]()
         self._limits: dict[Hashable, tuple[int, float]] = {}  # the largest size, and until when
 
     def choose(self, kind: Hashable, waiting: int) -> int:
-        """Return 1, 2, 4 …: the largest size that pays, or the next one while it is not known whether it does."""
+        """Return 1, 2, 4 …: the largest size that pays, or the next one while that is not known, and now and then again."""
         best, size = 1, 2
         limit, until = self._limits.get(kind, (self.most, 0.0))
         while size <= min(waiting, self.most, limit if time.monotonic() < until else self.most):
-            alone, together = self._seconds.get((kind, best)), self._seconds.get((kind, size))
+            alone, together = self.seconds(kind, best), self.seconds(kind, size)
             if not alone:
                 return best
             if not together:
                 return size
             if size / together < GAIN * best / alone:
-                return best
+                self._refusals[kind] += 1
+                return best if self._refusals[kind] % AGAIN else size
             best, size = size, 2 * size
         return best
 
-    def seconds(self, kind: Hashable) -> float:
-        """Return how long a request of the kind takes for a step alone; 0: it is not known yet."""
-        return self._seconds.get((kind, 1), 0.0)
+    def seconds(self, kind: Hashable, size: int = 1) -> float:
+        """Return how long so many requests of the kind take for a step together; 0: it is not known yet."""
+        return min(self._steps.get((kind, size), ()), default=0.0)
 
     def note(self, kind: Hashable, size: int, seconds: float) -> None:
-        if len(self._seconds) >= MOST_KINDS:
-            self._seconds.clear()
-        known = self._seconds.get((kind, size))
-        self._seconds[kind, size] = 0.0 if known is None else min(seconds, known or seconds)
+        if len(self._steps) >= MOST_KINDS:
+            self._steps.clear()
+            self._refusals.clear()
+        if (kind, size) in self._steps:
+            self._steps[kind, size].append(seconds)
+        else:
+            self._steps[kind, size] = deque(maxlen=SAMPLES)
 
     def limit(self, kind: Hashable, most: int) -> None:
         """Try no more of a kind for a while: the device has no memory for them."""

@@ -134,6 +134,15 @@ def test_sizes_that_do_not_pay_are_given_up():
     assert sizes.choose("small", 8) == 1 == sizes.choose("unknown", 8)
 
 
+def test_one_slow_step_does_not_turn_batches_off():
+    sizes, chosen = batch_sizes.BatchSizes(8), []
+    for _ in range(30):
+        chosen.append(size := sizes.choose("small", 8))
+        is_disturbed = size == 2 and chosen.count(2) == 2
+        sizes.note("small", size, 10.0 if is_disturbed else 1 + size / 10)
+    assert chosen[3:5] == [2, 1] and chosen[-5:] == [8] * 5
+
+
 @pytest.mark.parametrize(("free", "rows", "together"), [(50, 1, 1), (450, 1, 4), (450, 2, 2)])
 def test_a_batch_admits_as_many_requests_as_the_free_memory_holds(free, rows, together, monkeypatch):
     stage, thread = Counter(), StageThread("counter", Card(torch.device("cuda"), has_neighbours=True))
