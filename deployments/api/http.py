@@ -26,6 +26,7 @@ from deployments.api.documents import ANALYTICS, Status, answers, describe_api, 
 from deployments.api.etags import is_known
 from deployments.api.local_clients import check_local, is_loopback
 from deployments.api.other_sites import allow_origins, refuse_origin
+from deployments.api.poll_hint import poll_after
 from deployments.api.request_reader import RequestReader
 from deployments.api.service import LONGEST_KEY, MOST_LISTED, Created, Event, VideoService
 from deployments.api.tracing import TracedRequests
@@ -35,7 +36,7 @@ from deployments.jobs.records import COMPLETED
 from deployments.storage.file_names import describe_name
 from deployments.telemetry.metrics_page import CONTENT_TYPE_LATEST
 
-POLL_AFTER_MS = 500
+MOST_WAIT = 300.0  # seconds that a GET may wait
 HEARTBEAT_SECONDS = 15.0
 # A failed job's error code -> the status of `POST /v1/videos/sync`. Other codes: 500.
 FAILURES = {"worker_lost": 503, "store_refused": 503, "not_finite": 400, "out_of_memory": 400, "invalid_media": 400, "invalid_request": 400}
@@ -194,10 +195,18 @@ class Routes:
         caller = await self._caller(request, READ)
         return JSONResponse(await self._service.list(caller=caller, after=after, limit=limit, order=order, status=status))
 
-    async def get_video(self, request: Request, video_id: VideoId) -> Response:
-        """Get a video job's status. Failed jobs answer 200 with `error` set."""
-        video = await self._service.get(video_id, caller=await self._caller(request, READ))
-        return JSONResponse(video, headers={"openai-poll-after-ms": str(POLL_AFTER_MS)})
+    async def get_video(
+        self,
+        request: Request,
+        video_id: VideoId,
+        wait: Annotated[float, Query(ge=0, le=MOST_WAIT, description="Answer when the job has ended, or after so many seconds.")] = 0,
+    ) -> Response:
+        """Get a video job's status. Failed jobs answer 200 with `error` set.
+
+        The header `openai-poll-after-ms` says when to ask again: after a tenth of the expected wait, from 0.5 to 30 s.
+        """
+        video = await self._service.get(video_id, caller=await self._caller(request, READ), wait=wait)
+        return JSONResponse(video, headers=_poll_hint(video))
 
     async def delete_video(self, request: Request, video_id: VideoId) -> Response:
         """Delete a video and its files. A running job is cancelled first."""
@@ -294,7 +303,7 @@ class Routes:
     async def _create(self, operation: Callable[..., Awaitable[Created]], request: Request, key: str | None) -> Response:
         caller = await self._caller(request, WRITE)
         created = await operation(await read_body(request), caller=caller, idempotency_key=key)
-        headers = {"openai-poll-after-ms": str(POLL_AFTER_MS)} | ({"idempotent-replayed": "true"} if created.replayed else {})
+        headers = _poll_hint(created.video) | ({"idempotent-replayed": "true"} if created.replayed else {})
         return JSONResponse(created.video, headers=headers)
 
     async def _caller(self, request: Request, scope: str) -> Caller:
@@ -318,6 +327,10 @@ def health_of(applications: dict[str, str], *, weakened: Container[str] = ()) ->
     """The answer of `/readyz`, from Ray Serve's status of each application. Those that are `weakened` serve with fewer replicas."""
     is_ready = all(status == "RUNNING" or name in weakened for name, status in applications.items())
     return {"status": "ready" if is_ready else "starting", "applications": applications}
+
+
+def _poll_hint(video: dict[str, Any]) -> dict[str, str]:
+    return {"openai-poll-after-ms": str(round(1000 * poll_after(video, now=time.time())))}
 
 
 def _failure(video: dict[str, Any]) -> Response:

@@ -152,7 +152,12 @@ class VideoService:
 
         return await self._create_once(plan, caller, idempotency_key, sent=("extend", body))
 
-    async def get(self, video_id: str, *, caller: Caller) -> dict[str, Any]:
+    async def get(self, video_id: str, *, caller: Caller, wait: float = 0.0) -> dict[str, Any]:
+        """Return a video; with `wait` once its status is final, or after so many seconds."""
+        if wait:
+            with self.reserve_stream(caller), suppress(TimeoutError):
+                async with asyncio.timeout(wait):
+                    return await self.wait(video_id, caller=caller)
         return await self._describe(await self._find_job(video_id, caller))
 
     async def list(
