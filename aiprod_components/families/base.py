@@ -15,6 +15,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.architecture import Architecture
 from aiprod_components.families.components import Description
 from aiprod_components.families.fingerprint import files_below, sample_of_file
+from aiprod_components.families.lora_names import noise_in_name
 from aiprod_components.families.loras import COMPONENTS, LoraFile, Shapes, by_control, describe_lora, stamp_of
 from aiprod_components.families.options import IN_FLOAT8, Options
 from aiprod_components.families.trained_loras import published, version_named
@@ -318,7 +319,7 @@ class Family:
         return {name: lora for stem, file in files.items() for name, lora in by_control(stem, self._describe_lora(file)).items()}
 
     def _describe_lora(self, file: Path) -> LoraFile:
-        stamp = stamp_of(file)
+        stamp = stamp_of(file), noise_in_name(file)  # which changes when its partner comes or goes
         if (known := self._described.get(file)) is None or known[0] != stamp:
             weights = {name: self.changeable_shapes(name) for name in COMPONENTS}
             lora = describe_lora(file, family=self.lora_family, weights=weights, read_layout=self.read_lora)

@@ -78,11 +78,12 @@ class LoraFile:
 
     @property
     def digest(self) -> str:
-        """A hash of the file and of those beside it, as they are now; of one on the hub, of its name with the commit."""
+        """A hash of its transformer, the file and those beside it as they are now; of one on the hub, of its name with the commit."""
         if self.origin is not None:
             return hashlib.sha256(str(self.origin).encode()).hexdigest()[:DIGITS]
         files = (self.path, *map(self.path.with_name, names_beside(self.path.stem)))
-        return hashlib.sha256("".join(sample_of_file(file) for file in files if file.is_file()).encode()).hexdigest()[:DIGITS]
+        samples = (sample_of_file(file) for file in files if file.is_file())
+        return hashlib.sha256("".join((self.noise, *samples)).encode()).hexdigest()[:DIGITS]
 
 
 def describe_lora(file: Path, *, family: str, weights: Mapping[str, Shapes], read_layout: Callable[[Path], Layout]) -> LoraFile:

@@ -273,3 +273,17 @@ def test_a_file_that_comes_or_is_replaced_is_served_by_its_content(folder_of, tm
     assert later.family.fingerprint == fingerprint
     with pytest.raises(WeightsChangedError, match="lora x was replaced after the job was planned"):
         run_plan(plans[1], stages=later.stages)
+
+
+def test_a_partner_that_comes_later_counts_at_once_and_only_the_high_one_changes_the_first_pool(folder_of, tmp_path):
+    folder = shutil.copytree(folder_of("wan-2.2-a14b"), tmp_path / "model", copy_function=os.link)
+    served = Served(folder, split=True)
+
+    def first_step(*names):
+        return identify(served.read(loras=[{"name": name} for name in names]).plan, fingerprint="")["draft_high"]
+
+    write_lora(folder / "loras/orbit_high_camera.safetensors", served.family, seed=0)
+    alone = first_step("orbit_high_camera")
+    write_lora(folder / "loras/orbit_low_camera.safetensors", served.family, seed=1)
+    assert served.family.lora("orbit_high_camera").noise == "high"
+    assert alone != first_step("orbit_high_camera") == first_step("orbit_high_camera", "orbit_low_camera") != first_step()
