@@ -191,11 +191,16 @@ def _allow_batches(deployments: Sequence[dict[str, Any]], whole: Container[str],
 
 def _savings(family: Family, more: Mapping[str, Any], cards: Sequence[CardKind]) -> list[Mapping[str, Any]]:
     """Return the savings that a family has on these cards, and that the user's args leave open."""
-    has_options = (family.options.can_offload or "offload" in more) and not cards[0].name.startswith(APPLE)
-    can_split = family.has_two_transformers and SPLIT not in more
-    open_to = {*(("precision", "offload") if has_options else ()), *([SPLIT] if can_split else [])} - set(_barred(more))
+    own = family.options
+    can = {
+        "precision": "offload" in own.names() and not cards[0].name.startswith(APPLE),
+        "offload": (own.can_offload or "offload" in more) and not cards[0].name.startswith(APPLE),
+        SPLIT: family.has_two_transformers and "boundary_ratio" not in family.absent_fields and SPLIT not in more,
+    }
+    open_to = {name for name, is_open in can.items() if is_open} - set(_barred(more))
     given = {name: more[name] for name in ("precision", "offload") if name in more and name not in _barred(more)}
-    return [{**options, **given} for options in SAVINGS if options.keys() <= open_to]
+    narrow = {saving.option: saving.value for saving in own.savings() if saving.option == "precision"}  # with compile another float8
+    return [{name: narrow.get(name, value) for name, value in each.items()} | given for each in SAVINGS if each.keys() <= open_to]
 
 
 def _barred(more: Mapping[str, Any]) -> list[str]:

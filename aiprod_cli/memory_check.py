@@ -48,7 +48,7 @@ def rehearse_default(args: Mapping[str, Any], cards: Sequence[CardKind]) -> dict
     if not cards:
         return {}
     family, known = FamilyArgs.model_validate(args).make(), {"main_memory": main_memory.room_for_weights()}
-    if not family.options.can_offload or not is_tight(family, cards):
+    if "offload" not in family.options.names() or not is_tight(family, cards):
         return known
     with _asking({"video": NEEDS, "families": [args]}) as answers:
         return known | answers().get(family.name, {})
