@@ -21,9 +21,11 @@ from ray.serve.schema import (
     gRPCOptionsSchema,
 )
 
+from aiprod_components.calls import SampleRest
 from aiprod_components.errors import AiprodError, ConfigError
 from aiprod_components.families.base import VIDEO_REWARD_FILES, Family
 from aiprod_components.families.stage_weights import with_weights
+from aiprod_components.hub import is_named
 from aiprod_components.stage_table import STAGES
 from aiprod_components.stages import stages_of
 from aiprod_components.text_files import YamlFile, read_yaml
@@ -258,8 +260,9 @@ def _stage_faults(application: Mapping[str, Any], family: Family) -> Iterator[st
     for deployment in application.get("deployments") or []:
         stage, at = deployment["name"], f"{_name(application)}.{deployment['name']}"
         if stage in STAGES and stage not in stages_of(family):
-            yield f"{at} has no weights to run; name a folder as {stage} in the application's args, or remove the deployment"
-        elif (weights := (deployment.get("user_config") or {}).get("weights")) is not None:
+            way_out = "set split: true" if stage == SampleRest.stage else f"name a folder as {stage}"
+            yield f"{at} has no weights to run; {way_out} in the application's args, or remove the deployment"
+        elif (weights := (deployment.get("user_config") or {}).get("weights")) is not None and not is_named(weights):
             try:
                 with_weights(family, stage, Path(weights))
             except AiprodError as error:
