@@ -21,7 +21,7 @@ from aiprod_components.architectures import make_family
 from aiprod_components.families.base import Family
 from aiprod_components.stages import stages_of
 from deployments.config.defaults import SHARED, SHARED_BUILDER
-from tests.diffusers.models import write_model
+from tests.diffusers.models import wan, wan_transformer, write_model
 from tests.ltx2.folders import make_folder
 
 H100, MINIATURE = CardKind("H100", 85), make_family("miniature")
@@ -164,6 +164,7 @@ def test_offloaded_weights_need_main_memory(cards: Cards, monkeypatch: pytest.Mo
 
 @pytest.mark.slow
 def test_serve_is_told_the_needs_of_the_default_video_where_a_card_is_tight(tmp_path: Path):
-    args = {"name": "wan", "weights": str(write_model("wan-2.1", tmp_path / "wan"))}
+    wan(transformer=wan_transformer(rope_max_seq_len=64)).save_pretrained(tmp_path)  # with positions for the default video
+    args = {"name": "wan", "weights": str(tmp_path)}
     assert rehearse_default(args, []) == {} and rehearse_default(args, [H100]).keys() == {"main_memory"}
     assert rehearse_default(args, [CardKind("T4", 16)])["working"]["vae_decoder"] > 81 * 480 * 832 * 3 * 4  # the frames in float32

@@ -131,7 +131,6 @@ def test_ranks_are_refused_for_an_unknown_vae_and_without_tiles(folder_of: Folde
 
 
 @pytest.mark.slow
-@pytest.mark.central
 @pytest.mark.timeout(3 * PATIENCE)
 def test_a_replica_with_two_bundles_makes_the_video_of_one_process(folder_of: FolderOf) -> None:
     args = {"name": "wan", "weights": str(folder_of("wan-2.1")), "tiling": "always"}
