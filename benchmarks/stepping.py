@@ -1,0 +1,85 @@
+"""Measure what stepping adds to a draft of Wan, and how long a short request waits behind a long one; writes results/stepping.json.
+
+python -m benchmarks.stepping [--repeats 3] [--steps 6] [--layers 6]
+
+The baseline is diffusers' own loop with the same transformer, random and wide enough that a pass takes about a second on one core. Noise
+between runs is larger than the difference, so the time outside the transformer's passes is given too.
+"""
+
+import statistics
+import tempfile
+import time
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import torch
+
+from aiprod_components.local import NoProgress
+from benchmarks.measuring import medians, read_options, save
+from deployments.stage.progress import CallProgress
+from deployments.stage.stage_thread import StageThread, Turn
+from tests.diffusers.asking import Served
+from tests.diffusers.drafts import draft_of
+from tests.diffusers.models import wan, wan_transformer
+
+WIDE = {"num_attention_heads": 4, "attention_head_dim": 64, "ffn_dim": 1024}
+LONG = {"height": 256, "width": 384, "num_frames": 25}
+SHORT = {"size": "128x128", "num_frames": 5}
+
+
+def main() -> None:
+    options = read_options(__doc__, repeats=3, steps=6, layers=6)
+    torch.set_num_threads(1)
+    with tempfile.TemporaryDirectory() as folder:
+        wan(transformer=wan_transformer(num_layers=options.layers, **WIDE)).save_pretrained(folder)
+        served = Served(Path(folder))
+        denoiser: Any = served.stages["denoiser"]
+        long, whole = draft_of(served, steps=options.steps, size=None, **LONG), served.whole()
+        ((embeds, negative),) = long.prompt_embeds.open(torch.device("cpu"))
+        given = {"prompt_embeds": embeds, "negative_prompt_embeds": negative, "num_inference_steps": options.steps, "output_type": "latent"}
+        draw = partial(_in_passes, type(whole.transformer))
+        stepped, plain = partial(draw, denoiser.run, long, NoProgress()), partial(draw, partial(whole, **given, **LONG))
+        (ours, our_passes), (theirs, their_passes) = medians(stepped, plain, repeats=options.repeats)
+        waits = [_overtake(denoiser, long, draft_of(served, steps=options.steps, **SHORT)) for _ in range(options.repeats)]
+    result = {
+        "seconds_of_a_pass": theirs / options.steps / 2,
+        "stepped_to_diffusers": ours / theirs,
+        "share_outside_passes": {"stepped": 1 - our_passes, "diffusers": 1 - their_passes},
+        "steps_that_a_short_request_waits": statistics.median(waits) / (ours / options.steps),
+    }
+    save("stepping", result, packages=("torch", "diffusers"))
+
+
+def _in_passes(transformer: type, work: Any, *arguments: Any) -> float:
+    """Return the share of a function's time that it spends in transformers of this class."""
+    marks: list[float] = []
+
+    def mark(module: torch.nn.Module, *_: Any) -> None:
+        if isinstance(module, transformer):
+            marks.append(time.perf_counter())
+
+    hooks = torch.nn.modules.module
+    with hooks.register_module_forward_pre_hook(mark), hooks.register_module_forward_hook(mark):
+        began = time.perf_counter()
+        work(*arguments)
+        return (sum(marks[1::2]) - sum(marks[::2])) / (time.perf_counter() - began)
+
+
+def _overtake(denoiser: Any, long: Any, short: Any) -> float:
+    """Return the seconds that a short request does not compute, when it comes just after a long one has begun its third step."""
+    thread, progress = StageThread("denoiser"), CallProgress()
+    thread.set_threads(1, computes_on_cpu=True)
+    first = thread.answer(Turn(long, lambda: denoiser, progress=progress))
+    while len(progress.batches) < 2:
+        time.sleep(0.01)
+    time.sleep(0.05)
+    began, turn = time.perf_counter(), Turn(short, lambda: denoiser, progress=CallProgress())
+    thread.answer(turn).result()
+    waited = time.perf_counter() - began - turn.seconds
+    first.result()
+    return waited
+
+
+if __name__ == "__main__":
+    main()
