@@ -1,6 +1,6 @@
 """Measure what stepping adds to a draft of Wan, and how long a short request waits behind a long one; writes results/stepping.json.
 
-python -m benchmarks.stepping [--repeats 3] [--steps 6] [--layers 6]
+python -m benchmarks.stepping [--repeats 3] [--steps 4] [--layers 2]
 
 The baseline is diffusers' own loop with the same transformer, random and wide enough that a pass takes about a second on one core. Noise
 between runs is larger than the difference, so the time outside the transformer's passes is given too.
@@ -29,7 +29,7 @@ SHORT = {"size": "128x128", "num_frames": 5}
 
 
 def main() -> None:
-    options = read_options(__doc__, repeats=3, steps=6, layers=6)
+    options = read_options(__doc__, repeats=3, steps=4, layers=2)
     torch.set_num_threads(1)
     with tempfile.TemporaryDirectory() as folder:
         wan(transformer=wan_transformer(num_layers=options.layers, **WIDE)).save_pretrained(folder)
