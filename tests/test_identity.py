@@ -57,6 +57,7 @@ GIVEN: dict[str, Any] = {
     "sound_pins": (SoundPin(Ref("tail"), 4, (1, 3), 0.5),),
 }
 # One of every kind, with something in every field; between them they refer to every step of `SOURCES`.
+SCHEDULE = calls.Schedule(5.0, "euler", (1.0, 0.0), 0.9, 3.0)
 SAMPLES: tuple[Call[Any], ...] = (
     EnhancePrompt("a ball", ("a cube", Ref("enhanced"))),
     EncodePrompt("a ball", "blur"),
@@ -74,7 +75,8 @@ SAMPLES: tuple[Call[Any], ...] = (
     EncodeTail(Ref("tail"), VIDEO, 3),
     Denoise(Ref("prompt"), VIDEO, SAMPLING, **GIVEN),
     DenoiseSound(Ref("prompt"), VIDEO, SAMPLING, GIVEN["loras"]),
-    Sample(Ref("prompt"), VIDEO, 8, 3.0, 2, 7, Ref("tail"), GIVEN["loras"], calls.Schedule(5.0, "euler", (1.0, 0.0), 0.9, 3.0)),
+    Sample(Ref("prompt"), VIDEO, 8, 3.0, 2, 7, Ref("tail"), GIVEN["loras"], SCHEDULE, high_steps=3),
+    calls.SampleRest(Ref("prompt"), VIDEO, 8, 3.0, 2, 7, Ref("tail"), GIVEN["loras"], SCHEDULE, high_steps=3, begun=Ref("picture")),
     Upsample(Ref("tail"), VIDEO, "upsampler"),
     Refine(Ref("prompt"), Ref("tail"), VIDEO, SAMPLING, **GIVEN),
     DecodeAudio((Ref("tail"), Ref("picture")), VIDEO, (0, 9)),
