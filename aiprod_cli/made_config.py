@@ -76,11 +76,12 @@ class Needs:
 
     def with_options(self, options: Mapping[str, Any]) -> "Needs":
         """Return what the stages have on a GPU with these options."""
-        weights, working = dict(self.weights), dict(self.working)
+        weights, working, in_float8 = dict(self.weights), dict(self.working), dict(self.in_float8)
         if SPLIT in options:
             weights["denoiser"] = weights["denoiser_2"] = weights["denoiser"] / 2
             working |= {"denoiser_2": working["denoiser"]} if "denoiser" in working else {}
-        shares = OFFLOADED if "offload" in options else self.in_float8 if "precision" in options else NOTHING
+            in_float8["denoiser_2"] = in_float8.get("denoiser", 1)
+        shares = OFFLOADED if "offload" in options else in_float8 if "precision" in options else NOTHING
         return Needs({stage: size * shares.get(stage, 1) for stage, size in weights.items()}, working)
 
     def of(self, stages: Iterable[str]) -> float:

@@ -20,7 +20,7 @@ LEAVING = 10.0  # seconds
 class ChildError(UnavailableError):
     """The process has ended, or does not answer. `output` is the last that it wrote."""
 
-    def __init__(self, message: str, *, output: str) -> None:
+    def __init__(self, message: str, *, output: str = "") -> None:
         super().__init__(message)
         self.output = output or message
 

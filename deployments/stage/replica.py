@@ -266,7 +266,7 @@ class Replica:
         """
         weights = user_config.get("weights")
         try:
-            await self._configure(self._config.model_validate(user_config))
+            await self.apply_config(self._config.model_validate(user_config))
         except Exception as error:
             if not self._is_configured:
                 raise
@@ -276,7 +276,7 @@ class Replica:
             self._is_configured = True
             await asyncio.to_thread(self._publish_weights, weights)
 
-    async def _configure(self, config: StageConfig) -> None:
+    async def apply_config(self, config: StageConfig) -> None:
         self._thread.sizes.most = config.batch or self._usual_batch
         await asyncio.wrap_future(self._thread.set_threads(config.threads, computes_on_cpu=not self._gpus))
         for stage in (each for each in self._stages if each.name == EncodePrompt.stage):
@@ -318,7 +318,7 @@ class StageReplica(Replica):
     def _find(self, family: str | None, name: str | None = None) -> SwappableStage:
         return self._stage
 
-    async def _configure(self, config: StageConfig) -> None:
+    async def apply_config(self, config: StageConfig) -> None:
         began, weights = time.perf_counter(), config.weights
         if weights != self._stage.weights:
             family = await asyncio.to_thread(self._prepare, weights)
@@ -327,7 +327,7 @@ class StageReplica(Replica):
             await asyncio.wrap_future(self._thread.submit(self._stage.load, family, weights))
             await asyncio.gather(*before)
             log.info("stage %s serves %s after %.1f s", self._name, weights or "the family's weights", time.perf_counter() - began)
-        await super()._configure(config)
+        await super().apply_config(config)
 
     def _prepare(self, weights: str | None) -> Family:
         family = self._stage.prepare(weights)
@@ -348,10 +348,10 @@ class SharedReplica(Replica):
         """Return how often the device has changed its model since the start."""
         return self._card.swaps
 
-    async def _configure(self, config: StageConfig) -> None:
+    async def apply_config(self, config: StageConfig) -> None:
         assert isinstance(config, SharedConfig)
         self._thread.rounds.jobs = config.jobs_per_round
-        await super()._configure(config)
+        await super().apply_config(config)
 
 
 def _replica_context() -> ReplicaContext | None:

@@ -24,7 +24,7 @@ from tests.capacity.lines import arrivals, tandem
 from tests.capacity.settings import DRAFT, SECONDS, STAGES, cpu_pools, gpu_pools, setting, times, traffic
 
 MONOLITH = {"accelerator": "H200", "price_per_hour": 6.0, "memory_gb": 141}
-NOBODY = Served({}, {}, {}, 2)
+NOBODY = Served({"applications": []}, {}, {}, 2)
 
 
 def planned(slo: str = "p95=12s", **options: Any) -> Plan:

@@ -99,7 +99,8 @@ def family_for(model: str, folder: Path) -> Family:
         for seed, name in enumerate(("distilled", "dolly"), start=1):
             make_lora(folder / f"loras/{name}.safetensors", made, seed=seed)
         return make_family("ltx2", weights=str(made), loras=str(folder / "loras"), precision="float32", cache=0.01)
-    return make_family("it", weights=str(write_model(model, folder / "model")), precision="float32")
+    weights = write_model(model.removesuffix("-split"), folder / "model")
+    return make_family("it", weights=str(weights), precision="float32", split=model.endswith("-split"))
 
 
 def differing_steps(model: str, requests: list[dict[str, Any]], folder: str) -> dict[str, list[str]]:

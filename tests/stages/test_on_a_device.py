@@ -47,6 +47,7 @@ MODELS = {"miniature": OWN, "ltx2-2.3": LTX2, "wan-2.1-i2v": ONE, "qwen-image": 
 MODELS["miniature-cached"] = [{"skip_guidance": {"scale": 1.0, "blocks": [1]}, **STEPS}]
 MODELS["miniature-enhanced"] = [{"enhance_prompt": True, "pipeline": "ti2vid_one_stage", **STEPS}]
 MODELS["ltx2-rewarded"] = [{"pipeline": "ti2vid_one_stage", "best_of": 2, **STEPS}]
+MODELS["wan-2.2-a14b-split"] = [{"boundary_ratio": 0.95}]  # a step for each pool
 SLOW = {"ltx2-2.0": LTX2, "ltx2-2.5": LTX2} | dict.fromkeys(
     ("wan-2.2-a14b", "wan-2.2-5b", "hunyuan-video-1.5-i2v", "z-image", "flux-dev", "skyreels-v2", "cogvideox-1.5", "mochi"), ONE
 )

@@ -69,7 +69,7 @@ class DiffusersFamily(FolderFamily):
 
     @property
     def float8_shares(self) -> Mapping[str, float]:
-        wide = [stage for stage, name in POOLS.items() if not self.is_quantized(name)]
+        wide = [stage for stage, name in POOLS.items() if not self.is_quantized(name) and (self.options.split or name == TRANSFORMER)]
         return {"text_encoder": self.kind.in_float8[0]} | dict.fromkeys(wide, self.kind.in_float8[1])
 
     @property
