@@ -35,7 +35,8 @@ def main() -> None:
         wan(transformer=wan_transformer(num_layers=options.layers, **WIDE)).save_pretrained(folder)
         served = Served(Path(folder))
         denoiser: Any = served.stages["denoiser"]
-        long, whole = draft_of(served, steps=options.steps, size=None, **LONG), served.whole()
+        long: Any = draft_of(served, steps=options.steps, size=None, **LONG)
+        whole: Any = served.whole()
         ((embeds, negative),) = long.prompt_embeds.open(torch.device("cpu"))
         given = {"prompt_embeds": embeds, "negative_prompt_embeds": negative, "num_inference_steps": options.steps, "output_type": "latent"}
         draw = partial(_in_passes, type(whole.transformer))

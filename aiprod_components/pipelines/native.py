@@ -121,7 +121,7 @@ class Native(WithFormat, WithCamera, FromPicture, Prompted, frozen=True):
         if (high_steps := family.high_steps(call.schedule, steps=call.num_inference_steps)) is not None:
             # Without the other transformer's LoRAs, so that another one of these finds this step in the cache.
             loras = tuple(use for use in call.loras if family.lora(use.name).noise != "low")
-            begun = steps.add("draft_high", replace(call, high_steps=high_steps, loras=loras))
-            call = SampleRest(**vars(call) | {"high_steps": high_steps}, begun=begun)
+            call = replace(call, high_steps=high_steps)
+            call = SampleRest(**vars(call), begun=steps.add("draft_high", replace(call, loras=loras)))
         picture = None if first is None else given
         steps.add("video", DecodeVideo((steps.add("draft", call),), self.video, container=self.output_format, picture=picture))
