@@ -204,10 +204,11 @@ def uses_uploads(plan: Plan) -> dict[str, bool]:
 
 def cost_of(plan: Plan) -> float:
     """Estimate a plan's cost. The unit is the time that a thousand tokens take for one pass through the denoiser."""
-    return sum(_cost(step.call, plan.work_of(step)) for step in plan.steps)
+    return sum(call_cost(step.call, plan.work_of(step)) for step in plan.steps)
 
 
-def _cost(call: Call[Any], work: Work) -> float:
+def call_cost(call: Call[Any], work: Work) -> float:
+    """Return the cost of a call's work, in the unit of `cost_of`."""
     return call.weight * work.network_calls * work.tokens / 1000
 
 
@@ -238,7 +239,7 @@ def _describe_step(step: Step, *, work: Work) -> dict[str, Any]:
         "call": type(step.call).__name__,
         "inputs": list(step.inputs),
         "arguments": {field.name: _describe_value(getattr(step.call, field.name)) for field in fields(step.call)},  # type: ignore[arg-type]
-        "cost": round(_cost(step.call, work), 6),
+        "cost": round(call_cost(step.call, work), 6),
         "work": {"network_calls": work.network_calls, "tokens": work.tokens, "output_bytes": work.output_bytes},
     }
 

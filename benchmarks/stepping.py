@@ -70,7 +70,7 @@ def _in_passes(transformer: type, work: Any, *arguments: Any) -> float:
 def _overtake(denoiser: Any, long: Any, short: Any) -> float:
     """Return the seconds that a short request does not compute, when it comes just after a long one has begun its third step."""
     thread, progress = StageThread("denoiser"), CallProgress()
-    thread.set_threads(1, computes_on_cpu=True)
+    thread.set_threads(1)
     first = thread.answer(Turn(long, lambda: denoiser, progress=progress))
     while len(progress.batches) < 2:
         time.sleep(0.01)

@@ -40,6 +40,7 @@ VARIABLES = {
         "PYTORCH_ALLOC_CONF": "`expandable_segments:True` in replicas, unless you set it or `PYTORCH_CUDA_ALLOC_CONF`.",
         "AWS_*, GOOGLE_*, AZURE_*": "Credentials and options of the bucket.",
         "OTEL_*": "Where and how [traces](telemetry.md#traces) are sent.",
+        "GOMP_SPINCOUNT": "How long a waiting thread spins; `aiprod serve` sets it [for `threads: auto`](performance.md#on-cpus).",
         "OMP_WAIT_POLICY": "`PASSIVE` unless you set it, so that [waiting threads sleep](performance.md#on-cpus).",
     },
     "Ray": {
@@ -150,6 +151,8 @@ def _fields(schema: dict[str, Any], described: dict[str, str]) -> str:
 def _type(field: dict[str, Any]) -> str:
     if "anyOf" in field:
         return " or ".join(_type(each) for each in field["anyOf"] if each.get("type") != "null")
+    if "const" in field:
+        return f"`{field['const']}`"
     bounds = ", ".join(f"{sign} {field[key]:g}" for key, sign in BOUNDS.items() if key in field)
     return f"{field.get('type', 'object')} {bounds}".strip()
 

@@ -37,7 +37,7 @@ class VideoRequest(BaseModel, frozen=True):
         default_factory=lambda: random.getrandbits(32),
         ge=0,
         le=MAX_SEED,
-        description="Random seed. The same seed and settings give the same frames.",
+        description="Random seed. The same seed and settings give the same frames, but for rounding.",
     )
 
     @property

@@ -11,13 +11,34 @@ AGAIN = 16  # steps, of which one tries the size that did not pay
 LIMIT_SECONDS = 300.0  # for which a batch stays smaller: another stage on the card may have needed the memory for a moment
 
 
+class StepTimes:
+    """The seconds of the last steps of each kind; without the first, which also loads kernels or compiles them."""
+
+    def __init__(self) -> None:
+        self._steps: dict[Hashable, deque[float]] = {}
+
+    def shortest(self, kind: Hashable) -> float:
+        """Return how long a step of the kind takes; 0: it is not known yet."""
+        return min(self._steps.get(kind, ()), default=0.0)
+
+    def note(self, kind: Hashable, seconds: float) -> None:
+        if len(self._steps) >= MOST_KINDS:
+            self._steps.clear()
+        if kind in self._steps:
+            self._steps[kind].append(seconds)
+        else:
+            self._steps[kind] = deque(maxlen=SAMPLES)
+
+
 class BatchSizes:
-    """Learns from the seconds of steps. Small videos leave a GPU idle, and together fill it; large ones would only wait for each other."""
+    """Learns from what steps take by the device's clock (`Card.clock`).
+
+    Small videos leave a GPU idle, and on a CPU spend their time between operations; large ones would only wait for each other.
+    """
 
     def __init__(self, most: int = 1) -> None:
         self.most = most
-        # The last steps of a kind, by the batch's size; without the first, which also loads kernels or compiles them.
-        self._steps: dict[tuple[Hashable, int], deque[float]] = {}
+        self._steps = StepTimes()  # by kind and size
         self._refusals = Counter[Hashable]()
         self._limits: dict[Hashable, tuple[int, float]] = {}  # the largest size, and until when
 
@@ -26,7 +47,7 @@ class BatchSizes:
         best, size = 1, 2
         limit, until = self._limits.get(kind, (self.most, 0.0))
         while size <= min(waiting, self.most, limit if time.monotonic() < until else self.most):
-            alone, together = self.seconds(kind, best), self.seconds(kind, size)
+            alone, together = self._steps.shortest((kind, best)), self._steps.shortest((kind, size))
             if not alone:
                 return best
             if not together:
@@ -37,18 +58,10 @@ class BatchSizes:
             best, size = size, 2 * size
         return best
 
-    def seconds(self, kind: Hashable, size: int = 1) -> float:
-        """Return how long so many requests of the kind take for a step together; 0: it is not known yet."""
-        return min(self._steps.get((kind, size), ()), default=0.0)
-
     def note(self, kind: Hashable, size: int, seconds: float) -> None:
-        if len(self._steps) >= MOST_KINDS:
-            self._steps.clear()
+        if len(self._refusals) >= MOST_KINDS:
             self._refusals.clear()
-        if (kind, size) in self._steps:
-            self._steps[kind, size].append(seconds)
-        else:
-            self._steps[kind, size] = deque(maxlen=SAMPLES)
+        self._steps.note((kind, size), seconds)
 
     def limit(self, kind: Hashable, most: int) -> None:
         """Try no more of a kind for a while: the device has no memory for them."""

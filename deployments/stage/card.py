@@ -31,11 +31,13 @@ class Card:
 
     `has_neighbours`: other processes use the device too. `memory` is torch's module for the device, or None where the device has no memory
     of its own (a CPU, Apple's GPU): there nothing is measured or moved. `swaps` counts how often weights came back for another model
-    than the time before.
+    than the time before. `clock` tells what work costs on the device. On a CPU it is the CPU time of all threads, which stands still while
+    other processes have the cores. On a GPU it is the time that passes until `synchronize` returns.
     """
 
     def __init__(self, device: torch.device, *, has_neighbours: bool = False) -> None:
         self._device, self._has_neighbours = device, has_neighbours
+        self.clock: Callable[[], float] = time.process_time if device.type == "cpu" else time.perf_counter
         self._module: Any = torch.get_device_module(device)
         self.memory: Any = self._module if hasattr(self._module, "mem_get_info") else None
         self._stages: dict[str, Callable[[], Any]] = {}  # the one that computed last is the last

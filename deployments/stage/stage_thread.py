@@ -2,7 +2,7 @@
 
 The calls of a stepped stage share the thread: between two steps it chooses anew who goes on (`Turn.urgency`), and requests of one kind take
 a step together where that pays (`batch_sizes.py`) and fits (`step_memory.py`). What the others have on the device waits in main memory.
-The calls of other stages run alone, the one first that has waited longest; a choice between drafts too.
+The calls of other stages run alone, the one first that has waited longest for its cost; a choice between drafts too.
 The head start of a priority counts as waiting in both. Where several stages share the thread, `rounds.py` says first which calls may go on.
 """
 
@@ -14,6 +14,7 @@ from collections import deque
 from collections.abc import Callable, Hashable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
 
@@ -23,9 +24,9 @@ from aiprod_components.calls import ChooseDraft, DenoiseAgain
 from aiprod_components.errors import CancelledError
 from aiprod_components.plan import Call
 from aiprod_components.stages.base import NotedStage, Notes, SteppedStage
-from deployments.stage.awake_cores import AwakeCores
-from deployments.stage.batch_sizes import BatchSizes
+from deployments.stage.batch_sizes import BatchSizes, StepTimes
 from deployments.stage.card import Card
+from deployments.stage.core_share import CoreShare, Threads
 from deployments.stage.kept_state import KeptState
 from deployments.stage.out_of_memory import is_out_of_memory
 from deployments.stage.parked_state import ParkedState
@@ -42,11 +43,23 @@ UNFINISHED = object()
 LOOK_SECONDS = 0.01  # between two looks for the next call of a round
 
 
+@dataclass(frozen=True)
+class _Pausing:
+    """The progress of a whole call, which lets the thread do something between its parts."""
+
+    progress: CallProgress
+    between: Callable[[], None]
+
+    def advance(self, done: int, total: int) -> None:
+        self.progress.advance(done, total)
+        self.between()
+
+
 class Turn:
     """A call in the thread. `seconds` is how long the thread has worked for it: of a step that several share, each has its part.
 
     `begin` returns the stage once the thread is ready for the call. With a `head_start` the call counts as having waited so much longer:
-    `since` is that much earlier. `place` is its FAMILY.STAGE, and calls of one `job` have the same id.
+    `since` is that much earlier. `place` is its FAMILY.STAGE, and calls of one `job` have the same id. `cost` is its estimated work.
     `kept` holds the state of a long call, and `notes` are for a stage whose work goes on without this process.
     """
 
@@ -59,10 +72,11 @@ class Turn:
         place: str = "",
         job: str | None = None,
         head_start: float = 0.0,
+        cost: float = 1.0,
         kept: KeptState | None = None,
     ) -> None:
         self.call, self.progress, self._kept = call, progress, kept
-        self.place, self.head_start = place, head_start
+        self.place, self.head_start, self.cost = place, head_start, cost
         self.job: Hashable = job or object()
         self.answer = Future[Any]()
         self.seconds = 0.0
@@ -73,26 +87,29 @@ class Turn:
         self._begin, self.since = begin, time.monotonic() - head_start
         self._context = contextvars.copy_context()  # carries the log's fields into the thread
 
-    def begin(self, card: Card | None = None) -> None:
-        """Start the call of a stepped stage, and answer that of any other. The card makes room for the stage first."""
-        self._work(partial(self._start, card))
+    def begin(self, card: Card | None = None, *, between: Callable[[], None] = lambda: None) -> None:
+        """Start the call of a stepped stage, and answer that of any other, with `between` after each of its parts.
 
-    def _start(self, card: Card | None) -> Any:
+        The card makes room for the stage first.
+        """
+        self._work(partial(self._start, card, _Pausing(self.progress, between)))
+
+    def _start(self, card: Card | None, progress: _Pausing) -> Any:
         self.progress.check()
         self.stage = self._begin()
         if isinstance(self.call, DenoiseAgain) and (known := self.call.answer()) is not None:
             return known
         if card is None:
-            return self._compute()
+            return self._compute(progress)
         moving = card.moving_seconds
         try:
-            return card.run(self.place, self._compute)
+            return card.run(self.place, partial(self._compute, progress))
         finally:
             self.seconds -= card.moving_seconds - moving  # that is waiting, not work
 
-    def _compute(self) -> Any:
+    def _compute(self, progress: _Pausing) -> Any:
         if isinstance(self.call, ChooseDraft):  # a few passes, and no state to share steps with
-            return self.stage.run(self.call, self.progress)
+            return self.stage.run(self.call, progress)
         if isinstance(self.stage, SteppedStage):
             self.state = self.stage.start(self.call)
             if self._kept is not None and self._kept.found is not None:
@@ -101,7 +118,7 @@ class Turn:
             return self._finish_if_done()
         if isinstance(self.stage, NotedStage) and self.notes is not None:
             return self.stage.run_noted(self.call, self.progress, notes=self.notes)
-        return self.stage.run(self.call, self.progress)
+        return self.stage.run(self.call, progress)
 
     @property
     def kind(self) -> Any:
@@ -179,7 +196,8 @@ class StageThread:
         self._stepped: list[Turn] = []
         self._is_working = False
         self._card = card or Card(torch.device("cpu"))
-        self._memory, self._cores = StepMemory(self._card), AwakeCores()
+        self._memory, self._cores = StepMemory(self._card), CoreShare()
+        self._durations = StepTimes()  # of single steps as a client sees them, whatever the device's clock says
         self.sizes, self.rounds = BatchSizes(), Rounds(self._card)
 
     def submit(self, function: Callable[..., T], *arguments: Any) -> Future[T]:
@@ -188,14 +206,9 @@ class StageThread:
         self._arrive((future, partial(function, *arguments)))
         return future
 
-    def set_threads(self, count: int, *, computes_on_cpu: bool) -> Future[None]:
-        """Compute with so many threads from the next call on. PyTorch keeps a count for each thread that asks for parallel operations."""
-
-        def apply() -> None:
-            torch.set_num_threads(count)
-            self._cores.choose(count if computes_on_cpu else 1)
-
-        return self.submit(apply)
+    def set_threads(self, threads: Threads) -> Future[None]:
+        """Compute with so many threads from the next call on; with `auto`, with a share of the cores that is taken anew for each step."""
+        return self.submit(self._cores.choose, threads)
 
     def answer(self, turn: Turn) -> Future[Any]:
         self._arrive(turn)
@@ -206,11 +219,7 @@ class StageThread:
             self._arrived.append(work)
             if not self._is_working:
                 self._is_working = True
-                self._pool.submit(self._work_awake)
-
-    def _work_awake(self) -> None:
-        with self._cores.keep():
-            self._work()
+                self._pool.submit(self._work)
 
     def _work(self) -> None:
         """Work until nothing is left."""
@@ -228,6 +237,7 @@ class StageThread:
                 self._stepped = []
             with self._lock:
                 if not self._arrived and not self._stepped:
+                    self._cores.release()
                     self._is_working = False
                     return
 
@@ -246,8 +256,10 @@ class StageThread:
                     work[0].set_result(work[1]())
             return
         chosen = self.rounds.choose([*calls, *self._stepped])
+        self._cores.adjust()
         if arrived := [turn for turn in chosen if turn in calls]:
-            self._begin(min(arrived, key=lambda turn: turn.since))
+            now = time.monotonic()
+            self._begin(max(arrived, key=lambda turn: (now - turn.since) / turn.cost))
         elif chosen:
             self._step(chosen)
         else:
@@ -280,21 +292,25 @@ class StageThread:
         for other in self._stepped:
             if other.place != turn.place:  # before any weights leave, of which a state may hold views
                 other.park()
-        turn.begin(self._card)
+        turn.begin(self._card, between=self._cores.adjust)
         self.rounds.note(turn)
 
     def _step(self, chosen: list[Turn]) -> None:
         """Take a step for the most urgent of these calls, together with others of its kind."""
         now = time.monotonic()
-        chosen.sort(key=lambda turn: turn.urgency(now, step_seconds=self.sizes.seconds(turn.workload)), reverse=True)
+        chosen.sort(key=lambda turn: turn.urgency(now, step_seconds=self._durations.shortest(turn.workload)), reverse=True)
         first = chosen[0]
         # Others of its kind join once the weights are there, and the memory that is free beside them is known.
         alike = [turn for turn in chosen if turn.kind == first.kind] if self._card.is_ready(first.place) else [first]
         admitted = self._memory.admit(first.kind, [turn.state.rows for turn in alike])
-        turns = alike[: self.sizes.choose(first.workload, admitted)]
+        turns = alike[: self.sizes.choose(self._measured_as(first), admitted)]
         self._advance(turns)
         for turn in turns:
             self.rounds.note(turn)
+
+    def _measured_as(self, turn: Turn) -> Hashable:
+        """Return what steps have in common whose times can be compared: more threads take more CPU time for the same work."""
+        return turn.workload, self._cores.threads
 
     def _advance(self, turns: list[Turn]) -> None:
         first, rows = turns[0], sum(turn.state.rows for turn in turns)
@@ -302,12 +318,12 @@ class StageThread:
             if turn not in turns and not turn.answer.done():
                 turn.park()
 
-        def step() -> tuple[list[Any], float]:
-            started = time.perf_counter()
+        def step() -> tuple[list[Any], float, float]:
+            started, used = time.perf_counter(), self._card.clock()
             with self._memory.measure(first.kind, rows=rows):
                 states = first.stage.step([turn.unpark() for turn in turns])
             self._card.synchronize()  # else steps would count that have only been sent to the device
-            return states, (time.perf_counter() - started) / rows
+            return states, (time.perf_counter() - started) / rows, (self._card.clock() - used) / rows
 
         made, is_full = None, False
         try:
@@ -321,13 +337,15 @@ class StageThread:
             is_full = is_out_of_memory(error)
         if made is None:  # outside of the `except`: until its end the error holds what the step had on the device
             if is_full:
-                self.sizes.limit(first.workload, len(turns) // 2)
+                self.sizes.limit(self._measured_as(first), len(turns) // 2)
                 self._card.recover()
             for turn in turns:  # their states are as before the step: only a faulty one fails
                 self._advance([turn])
             return
-        states, row_seconds = made
-        self.sizes.note(first.workload, len(turns), row_seconds * first.state.rows * len(turns))  # as if all were like the first
+        states, row_seconds, row_used = made
+        self.sizes.note(self._measured_as(first), len(turns), row_used * first.state.rows * len(turns))  # as if all were like the first
+        if len(turns) == 1:
+            self._durations.note(first.workload, row_seconds * rows)
         for turn, state in zip(turns, states, strict=True):
             turn.advance(state, seconds=row_seconds * turn.state.rows, together=len(turns))
 

@@ -10,7 +10,7 @@ import pytest
 import torch
 
 from aiprod_components.errors import UnavailableError
-from aiprod_components.plan import Call
+from aiprod_components.plan import Call, Work
 from deployments.config.settings import FamilyArgs
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import Order
@@ -26,6 +26,9 @@ class Count(Call[Sealed]):
 
     stage = "counter"
     steps: int
+
+    def work(self, grid):
+        return Work(1, 1, 1)
 
 
 @dataclass(frozen=True)

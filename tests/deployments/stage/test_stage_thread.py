@@ -76,6 +76,12 @@ class Whole:
         self.order += call.name
 
 
+def counting_steps(stage, card):
+    """Return the card with a clock on which each of the stage's steps takes a second."""
+    card.clock = lambda: len(stage.steps)
+    return card
+
+
 def turn_of(stage, call, **more):
     return Turn(call, lambda: stage, progress=more.pop("progress", CallProgress()), **more)
 
@@ -110,16 +116,28 @@ def test_equal_calls_are_answered_one_after_the_other():
 
 
 def test_calls_of_one_kind_take_steps_together_where_that_pays():
-    stage, thread = Counter(), StageThread("counter")
+    stage = Counter()
+    thread = StageThread("counter", counting_steps(stage, Card(torch.device("cpu"))))
     thread.sizes.most = 4
-    for size in (1, 2, 4) * 2:  # known before, since steps take longer beside other tests
-        thread.sizes.note(("small", 1), size, STEP)
     turns = [turn_of(stage, Counting(name, 20)) for name in "abcd"]
     large = turn_of(stage, Counting("l", 20, "large"))
     answered(thread, *turns, large)
     assert "abcd" in stage.steps and len(stage.steps) < 60
     assert max(turns[0].progress.batches) == 4 and set(large.progress.batches) == {1}
     assert turns[0].seconds < 20 * STEP  # each has its part
+
+
+def test_on_a_cpu_a_batch_stays_on_though_its_steps_wait_for_the_cores():
+    def work_and_wait(states):
+        until = time.process_time() + 4 * STEP
+        while time.process_time() < until:
+            pass
+        time.sleep(20 * STEP * (len(states) - 1))  # as if other stages had the cores during every batch
+
+    stage, thread = Counter(work_and_wait), StageThread("counter")
+    thread.sizes.most = 2
+    answered(thread, *(turn_of(stage, Counting(name, 8)) for name in "ab"))
+    assert stage.steps.count("ab") >= 6
 
 
 def test_sizes_that_do_not_pay_are_given_up():
@@ -145,7 +163,8 @@ def test_one_slow_step_does_not_turn_batches_off():
 
 @pytest.mark.parametrize(("free", "rows", "together"), [(50, 1, 1), (450, 1, 4), (450, 2, 2)])
 def test_a_batch_admits_as_many_requests_as_the_free_memory_holds(free, rows, together, monkeypatch):
-    stage, thread = Counter(), StageThread("counter", Card(torch.device("cuda"), has_neighbours=True))
+    stage = Counter()
+    thread = StageThread("counter", counting_steps(stage, Card(torch.device("cuda"), has_neighbours=True)))
     released = []
     stand_in_card = {  # with weights of 1000 bytes, where a row takes 100
         "synchronize": lambda: None,
@@ -159,8 +178,6 @@ def test_a_batch_admits_as_many_requests_as_the_free_memory_holds(free, rows, to
     for name, function in stand_in_card.items():
         monkeypatch.setattr(torch.cuda, name, function)
     thread.sizes.most = 8
-    for size in (1, 2, 4, 8) * 2:
-        thread.sizes.note(("small", rows), size, STEP)
     answered(thread, turn_of(stage, Counting("a", 1, rows=rows)))
     answers = answered(thread, *(turn_of(stage, Counting(name, 2, rows=rows)) for name in "abcdefgh"))
     assert answers == [f"{name} took 2" for name in "abcdefgh"] and max(map(len, stage.steps)) == together
@@ -185,7 +202,8 @@ def test_a_batch_without_memory_is_halved_and_a_faulty_call_fails_alone():
             return torch.OutOfMemoryError("4 are too many")
         return ValueError("x") if any(state.name == "x" and state.done == 3 for state in states) else None
 
-    stage, thread = Counter(fails), StageThread("counter")
+    stage = Counter(fails)
+    thread = StageThread("counter", counting_steps(stage, Card(torch.device("cpu"))))
     thread.sizes.most = 8
     *others, faulty = answered(thread, *(turn_of(stage, Counting(name, 12)) for name in "abcx"))
     assert others == ["a took 12", "b took 12", "c took 12"] and isinstance(faulty, ValueError)
@@ -261,6 +279,13 @@ def test_whole_calls_are_answered_in_the_order_of_arrival_and_urgent_ones_before
     head_starts = {"a": 0, "b": 0, "u": 100, "v": 200, "l": -100}
     answered(thread, *(turn_of(stage, Counting(name, 1), head_start=seconds) for name, seconds in head_starts.items()))
     assert stage.order == "vuabl"
+
+
+def test_a_cheap_whole_call_overtakes_a_costly_one_unless_that_has_waited_long():
+    stage, thread = Whole(), StageThread("whole")
+    calls = {"l": (200, 10), "s": (100, 1), "o": (2000, 10)}  # seconds waited, and cost
+    answered(thread, *(turn_of(stage, Counting(name, 1), head_start=waited, cost=cost) for name, (waited, cost) in calls.items()))
+    assert stage.order == "osl"
 
 
 def test_an_urgent_call_does_not_overtake_a_function():

@@ -19,7 +19,7 @@ from aiprod_components.architectures import make_family
 from aiprod_components.errors import CheckpointError, WeightsChangedError
 from aiprod_components.families.base import Family
 from aiprod_components.families.stage_weights import with_weights
-from aiprod_components.plan import Call
+from aiprod_components.plan import Call, Work
 from deployments.config.settings import FamilyArgs
 from deployments.jobs.records import Claim
 from deployments.messages.orders import ForJob, Order
@@ -38,6 +38,9 @@ class Ask(Call[str]):
 
     stage = "denoiser"
     seconds: float = 0.0
+
+    def work(self, grid):
+        return Work(1, 1, 1)
 
 
 class NamesItsFolder:

@@ -1,0 +1,91 @@
+"""the stages that compute on a machine -> the threads of one of them: all cores for a lone stage, and a share while others work
+
+A file has one byte for each core. A stage locks one of them while it has work, and counts those that other processes have locked. That
+takes microseconds, and the system frees the byte of a process that dies.
+"""
+
+import math
+import os
+import tempfile
+from contextlib import suppress
+from pathlib import Path
+from typing import Literal
+
+import torch
+
+from deployments.telemetry.logs import logger
+
+log = logger(__name__)
+
+QUOTA = Path("/sys/fs/cgroup/cpu.max")  # of a container: microseconds or "max", and their period
+
+Threads = int | Literal["auto"]
+
+
+class CoreShare:
+    """Sets PyTorch's threads. Use it in the thread that computes, since PyTorch keeps a count for each.
+
+    `threads` is the count of the moment; 0 before one is chosen.
+    """
+
+    def __init__(self) -> None:
+        self.threads = 0
+        self._cores = 0  # that are shared; 0 with a fixed count
+        self._file: int | None = None
+        self._has_byte = False
+
+    def choose(self, threads: Threads) -> None:
+        """Compute with so many threads from now on, or with `auto` with a share of the cores."""
+        self.release()
+        self._cores = usable_cores() if threads == "auto" and hasattr(os, "lockf") else 0  # not on Windows
+        self._set(usable_cores() if threads == "auto" else threads)
+
+    def adjust(self) -> None:
+        """Count as working until `release`, and take the share that the other working stages leave."""
+        if not self._cores:
+            return
+        try:
+            # Opened anew after each rest, in case old temporary files have been removed.
+            self._file = _open() if self._file is None else self._file
+        except OSError as error:
+            log.warning("threads: auto cannot see other stages, so it takes all %d cores: %s; set TMPDIR or a number", self._cores, error)
+            self.choose(self._cores)
+            return
+        file, places = self._file, range(self._cores)
+        self._has_byte = self._has_byte or any(_is_free(file, place, os.F_TLOCK) for place in places)
+        others = sum(not _is_free(file, place, os.F_TEST) for place in places)
+        self._set(max(self._cores // (others + 1), 1))
+
+    def release(self) -> None:
+        """Leave the cores to the other stages."""
+        if self._file is not None:
+            os.close(self._file)
+        self._file, self._has_byte = None, False
+
+    def _set(self, threads: int) -> None:
+        if threads != self.threads:  # each call empties a cache of oneDNN's kernels
+            torch.set_num_threads(threads)
+            self.threads = threads
+
+
+def usable_cores() -> int:
+    """Return how many cores this process may run on, or fewer where its container's quota is lower."""
+    cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+    with suppress(OSError, ValueError):
+        quota, period = map(int, QUOTA.read_text().split())
+        return min(cores, math.ceil(quota / period))
+    return cores
+
+
+def _open() -> int:
+    return os.open(Path(tempfile.gettempdir()) / f"aiprod-cores-{os.getuid()}", os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
+
+
+def _is_free(file: int, place: int, command: int) -> bool:
+    """Lock or test a byte, and return whether no other process has it."""
+    os.lseek(file, place, os.SEEK_SET)
+    try:
+        os.lockf(file, command, 1)
+    except OSError:
+        return False
+    return True
