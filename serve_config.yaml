@@ -1,5 +1,6 @@
 # Replicas, threads and CPUs of each deployment; these fit a machine with two CPUs. Start it with `aiprod serve`.
 # No stage has num_gpus, so all compute on the CPU; `aiprod serve miniature` makes a config for this machine's GPUs.
+# `threads: auto` and `batch: 8` let the load change the last bits of a video; with a number of threads and `batch: 1` it cannot.
 # Every option of a Ray Serve deployment can be set here; deployments/config/defaults.py has the defaults of queues and timeouts.
 
 proxy_location: HeadOnly
@@ -25,52 +26,52 @@ applications:
         max_ongoing_requests: 16
         graceful_shutdown_timeout_s: 30
         health_check_timeout_s: 30
-        user_config: {threads: 2}
+        user_config: {threads: auto}
         ray_actor_options: {num_cpus: 0.1}
       - name: vae_encoder  # like audio_encoder, reward and optical_flow, it starts with its first call and ends after an hour without one
         autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 1, downscale_delay_s: 3600}
         max_ongoing_requests: 16
         graceful_shutdown_timeout_s: 30
         health_check_timeout_s: 30
-        user_config: {threads: 2}
+        user_config: {threads: auto}
         ray_actor_options: {num_cpus: 0.1}
       - name: audio_encoder
         autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 1, downscale_delay_s: 3600}
         max_ongoing_requests: 16
-        user_config: {threads: 2}
+        user_config: {threads: auto}
       - name: denoiser
         num_replicas: 1
         max_ongoing_requests: 16
-        user_config: {threads: 2}
+        user_config: {threads: auto, batch: 8}
         ray_actor_options: {num_cpus: 0.5}
       - name: reward
         autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 1, downscale_delay_s: 3600}
         max_ongoing_requests: 16
-        user_config: {threads: 2}
+        user_config: {threads: auto}
       - name: upsampler
         num_replicas: 1
         max_ongoing_requests: 16
         health_check_timeout_s: 30
-        user_config: {threads: 2}
+        user_config: {threads: auto}
         ray_actor_options: {num_cpus: 0.1}
       - name: refiner
         num_replicas: 1
         max_ongoing_requests: 16
-        user_config: {threads: 2}
+        user_config: {threads: auto, batch: 8}
         ray_actor_options: {num_cpus: 0.5}
       - name: audio_decoder
         num_replicas: 1
         max_ongoing_requests: 16
-        user_config: {threads: 2}
+        user_config: {threads: auto}
       - name: vae_decoder
         num_replicas: 1
         max_ongoing_requests: 16
-        user_config: {threads: 2}
+        user_config: {threads: auto}
         ray_actor_options: {num_cpus: 0.3}
       - name: optical_flow
         autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 1, downscale_delay_s: 3600}
         max_ongoing_requests: 16
-        user_config: {threads: 2}
+        user_config: {threads: auto}
         ray_actor_options: {num_cpus: 0.1}
       - name: family  # for programs with a Serve handle; its process starts with their first call
         autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 1, target_ongoing_requests: 64}

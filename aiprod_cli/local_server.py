@@ -44,7 +44,7 @@ ENVIRONMENT = {
     "RAY_USAGE_STATS_ENABLED": "0",
     # Ray starts workers ahead that fit no deployment here.
     "RAY_prestart_worker_first_driver": "0",
-    # Ray lowers its workers' priority, and then their stages do not keep the cores awake (deployments/stage/awake_cores.py).
+    # Ray lowers its workers' priority, and then every other process of the machine goes before the stages.
     NICENESS: "0",
     # Serve takes gRPC messages of up to two gigabytes before anything of ours sees them.
     "RAY_SERVE_GRPC_MAX_MESSAGE_SIZE": "40000000",
@@ -121,7 +121,9 @@ def running_server(
         path.write_text(yaml.safe_dump(settings))
         options = [*["--dashboard"] * dashboard, *(module for family in families for module in family.architecture.preloads)]
         with starting():
-            process = _start(path, options, log=log, environment=temp | ({} if data is None else {"AIPROD_DATA": str(data)}))
+            process = _start(
+                path, options, log=log, environment=_spinning(settings) | temp | ({} if data is None else {"AIPROD_DATA": str(data)})
+            )
             held.callback(_stop, process)
             try:
                 seconds = _wait_until_ready(url, process=process, patience=patience)
@@ -129,6 +131,13 @@ def running_server(
                 raise ServerError(f"{error}: {_reason(path.parent, process)}{place_of(log)}") from error
         lines = tuple(line for family in families for line in _describe(family))
         yield Server(url, None if grpc is None else f"{LOOPBACK}:{grpc}", seconds, process, lines, warning)
+
+
+def _spinning(settings: Mapping[str, Any]) -> dict[str, str]:
+    """Return the config's way of waiting, unless the user has chosen one."""
+    from deployments.config.waiting_threads import spinning
+
+    return {} if "GOMP_SPINCOUNT" in os.environ else spinning(settings)
 
 
 def free_port() -> int:

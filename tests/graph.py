@@ -127,7 +127,7 @@ def serve_client() -> Any:
 
 
 def graph_config() -> dict[str, Any]:
-    """The product's own, at ports of its own and with one thread everywhere."""
+    """The product's own, at ports of its own and with one thread everywhere and no batches, so that frames can be compared."""
     from deployments.config.serve_config import check_config
 
     config = check_config(CONFIG)
@@ -137,6 +137,7 @@ def graph_config() -> dict[str, Any]:
         for deployment in application["deployments"]:
             if "threads" in deployment.get("user_config", {}):
                 deployment["user_config"]["threads"] = THREADS
+                deployment["user_config"].pop("batch", None)
     return config
 
 

@@ -3,11 +3,12 @@
 import math
 import os
 import re
+from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, Self, get_args, get_origin, get_type_hints
+from typing import TYPE_CHECKING, Annotated, Any, Literal, Self, get_args, get_origin, get_type_hints
 
 from limits import parse
-from pydantic import BaseModel, ConfigDict, Field, create_model, field_validator, model_validator
+from pydantic import BaseModel, ConfigDict, Field, ValidationError, create_model, field_validator, model_validator
 
 from aiprod_components.architectures import ARCHITECTURES, make_family, pin_names
 from aiprod_components.errors import CheckpointError
@@ -235,15 +236,24 @@ class StageConfig(_Strict):
     """A stage's `user_config`, which `serve deploy` can change while replicas run.
 
     `weights` is a folder laid out like the family's, with other weights for this stage. A replica that cannot load them keeps its own.
-    `batch` is how many requests may take a sampler step together; default: 8 on a GPU where that pays, 1 otherwise. The last bits of a
-    video depend on its batch, so with 1 the same request gives the same frames, whatever else is going on.
+    `threads` is how many threads compute; `auto` divides the machine's cores among the stages that work at the moment.
+    `batch` is how many requests may take a sampler step together where that pays; default: 8 on a GPU, 1 otherwise. The last bits of a
+    video depend on both, so with a number of threads and `batch: 1` the same request gives the same frames, whatever else is going on.
     `prompts` are encoded by each replica of `text_encoder` before it serves.
     """
 
-    threads: int = Field(default=1, ge=1, le=1024)
+    threads: Annotated[int, Field(ge=1, le=1024)] | Literal["auto"] = 1
     batch: int | None = Field(default=None, ge=1, le=64)
     weights: str | None = Field(default=None, min_length=1)
     prompts: list[Annotated[str, Field(min_length=1)]] = Field(default=[], max_length=256)
+
+    @field_validator("threads", mode="wrap")
+    @classmethod
+    def _name_both_kinds(cls, given: object, check: Callable[[object], object]) -> object:
+        try:
+            return check(given)
+        except ValidationError:
+            raise ValueError(f"must be 1 to 1024, or auto, got {given!r}") from None
 
 
 class SharedConfig(StageConfig):

@@ -24,7 +24,7 @@ from aiprod_components.calls import EncodePrompt
 from aiprod_components.errors import CancelledError, InvalidRequestError, UnavailableError, WeightsChangedError
 from aiprod_components.families.base import Family
 from aiprod_components.kernels.freed_memory import keep_freed_memory
-from aiprod_components.plan import Call, fill
+from aiprod_components.plan import Call, call_cost, fill
 from aiprod_components.stages.base import NotedStage, SharedStage
 from aiprod_components.values import Video
 from deployments import ray_internals
@@ -176,6 +176,7 @@ class Replica:
             place=stage.place,
             job=None if job is None else job.claim.id,
             head_start=0.0 if job is None else job.head_start,
+            cost=call_cost(order.call, order.call.work(stage.family.grid)) or 1.0,
             kept=state,
         )
         if job is not None and reporter is not None:
@@ -278,7 +279,7 @@ class Replica:
 
     async def apply_config(self, config: StageConfig) -> None:
         self._thread.sizes.most = config.batch or self._usual_batch
-        await asyncio.wrap_future(self._thread.set_threads(config.threads, computes_on_cpu=not self._gpus))
+        await asyncio.wrap_future(self._thread.set_threads(config.threads))
         for stage in (each for each in self._stages if each.name == EncodePrompt.stage):
             encode = partial(self._presets[stage].encode, config.prompts)
             await asyncio.wrap_future(self._thread.submit(partial(self._card.run, stage.place, encode) if config.prompts else encode))
