@@ -37,10 +37,11 @@ class Authenticator:
         # every request, and the job queue has limits of its own.
         self._limiter = MovingWindowRateLimiter(MemoryStorage())
 
-    async def caller(self, authorization: str | None, *, scope: str) -> Caller:
-        """Return the caller. Raises UnauthenticatedError, ForbiddenError or RateLimitedError."""
+    async def caller(self, authorization: str | None, *, scope: str, count: bool = True) -> Caller:
+        """Return the caller, and `count` a request towards its rate. Raises UnauthenticatedError, ForbiddenError or RateLimitedError."""
         caller = await self._identify(authorization)
-        self._count(caller.key_id or caller.tenant)
+        if count:
+            self._count(caller.key_id or caller.tenant)
         if scope not in caller.scopes:
             raise ForbiddenError(
                 f"the API key lacks the scope {scope} (it has {', '.join(sorted(caller.scopes)) or 'none'}); use a key with it"

@@ -1,7 +1,7 @@
 """Describe the API's answers as pydantic models, and complete the OpenAPI document with them."""
 
 from collections.abc import Mapping
-from typing import Any, Literal
+from typing import Annotated, Any, Literal
 
 from fastapi import FastAPI
 from fastapi.openapi.utils import get_openapi
@@ -9,6 +9,7 @@ from pydantic import BaseModel, Field, TypeAdapter
 from pydantic.json_schema import models_json_schema
 
 from deployments.api.derived_requests import ExtensionFields, RemixFields
+from deployments.api.following import LONGEST_ID, MOST_ANSWERED, MOST_IN_FLIGHT
 from deployments.api.request_reader import RequestReader
 from deployments.api.uploads import URL_KEYS
 from deployments.jobs.analytics import Analytics
@@ -102,6 +103,21 @@ class VideoPage(BaseModel):
     has_more: bool
 
 
+class VideoIds(BaseModel, extra="forbid"):
+    """The video jobs to wait for."""
+
+    ids: list[Annotated[str, Field(max_length=LONGEST_ID)]] = Field(
+        min_length=1, max_length=MOST_IN_FLIGHT, description=f"1 to {MOST_IN_FLIGHT} ids."
+    )
+
+
+class EndedVideos(BaseModel):
+    """What became of the video jobs that were waited for. Both lists are empty if none has ended in time."""
+
+    ended: list[Video] = Field(description=f"Completed, failed or cancelled videos: the {MOST_ANSWERED} that ended first, at most.")
+    missing: list[str] = Field(description="The ids of which you have no video.")
+
+
 class DeletedVideo(BaseModel):
     """Confirms that a video was deleted."""
 
@@ -130,7 +146,7 @@ class Problem(BaseModel):
 
 
 ANALYTICS = TypeAdapter(Analytics)
-DOCUMENTS: tuple[type[BaseModel], ...] = (Video, VideoPage, DeletedVideo, Problem, RemixFields)
+DOCUMENTS: tuple[type[BaseModel], ...] = (Video, VideoPage, VideoIds, EndedVideos, DeletedVideo, Problem, RemixFields)
 MEANINGS = {
     400: "Invalid request. `detail` says what is wrong and how to fix it, `error.param` names the field.",
     401: "The API key is missing, unknown, expired or revoked.",
@@ -167,9 +183,9 @@ def problem_answer(status: int) -> dict[str, Any]:
     return {"description": MEANINGS[status], "content": {PROBLEM: {"schema": ref("Problem")}}, "headers": headers}
 
 
-def takes(schema: str, form: str) -> dict[str, Any]:
-    """A route's body, as JSON or as a form."""
-    content = {"application/json": {"schema": ref(schema)}, "multipart/form-data": {"schema": ref(form)}}
+def takes(schema: str, form: str | None = None) -> dict[str, Any]:
+    """A route's body, as JSON and perhaps as a form."""
+    content = {kind: {"schema": ref(name)} for kind, name in {"application/json": schema, "multipart/form-data": form}.items() if name}
     return {"requestBody": {"required": True, "content": content}}
 
 

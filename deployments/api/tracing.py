@@ -10,7 +10,7 @@ from deployments.telemetry.traces import answering
 
 TRACEPARENT = "traceparent"
 # Other routes are polled while a video is made, and would only add noise.
-METHOD, ROUTES = "POST", "/v1/videos"
+METHOD, ROUTES, POLLED = "POST", "/v1/videos", "/v1/videos/wait"
 RPCS = ("CreateVideo", "RemixVideo", "EditVideo", "ExtendVideo", "GenerateVideo", "CancelVideo")
 
 
@@ -21,7 +21,7 @@ class TracedRequests:
         self._app = app
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        if scope["type"] != "http" or scope["method"] != METHOD or not scope["path"].startswith(ROUTES):
+        if scope["type"] != "http" or scope["method"] != METHOD or not scope["path"].startswith(ROUTES) or scope["path"] == POLLED:
             await self._app(scope, receive, send)
             return
         attributes: dict[str, Any] = {HTTP_METHOD: METHOD}
