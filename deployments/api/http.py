@@ -24,6 +24,7 @@ from deployments.api.catalogue import describe_plan
 from deployments.api.content import Content, parse_range
 from deployments.api.documents import ANALYTICS, Status, answers, describe_api, ref, tag_of, takes
 from deployments.api.etags import is_known
+from deployments.api.following import read_ids
 from deployments.api.local_clients import check_local, is_loopback
 from deployments.api.other_sites import allow_origins, refuse_origin
 from deployments.api.poll_hint import poll_after
@@ -124,6 +125,7 @@ class Routes:
         add("POST", "/v1/videos/sync", self.generate_video, made, **asks)
         add("POST", "/v1/videos/edits", self.edit_video, CREATED, **takes("EditRequest", "EditForm"))
         add("POST", "/v1/videos/extensions", self.extend_video, CREATED, **takes("ExtensionRequest", "ExtensionRequest"))
+        add("POST", "/v1/videos/wait", self.wait_for_videos, answers({JSON: ref("EndedVideos")}, 400, 413, 415), **takes("VideoIds"))
         absent = {status: answer for status, answer in answers({}, 404).items() if status != 200}
         add("POST", "/v1/videos/characters", self.create_character, absent)
         add("GET", "/v1/videos/characters/{character_id}", self.get_character, absent)
@@ -207,6 +209,19 @@ class Routes:
         """
         video = await self._service.get(video_id, caller=await self._caller(request, READ), wait=wait)
         return JSONResponse(video, headers=_poll_hint(video))
+
+    async def wait_for_videos(
+        self,
+        request: Request,
+        wait: Annotated[float, Query(ge=0, le=MOST_WAIT, description="Answer when a job has ended, or after so many seconds.")] = 0,
+    ) -> Response:
+        """Get those of many video jobs that have ended. Ask again with the other ids, and with new ones."""
+        caller = await self._caller(request, READ)
+        followed = self._service.follow(caller)
+        followed.add(read_ids(await read_body(request)))
+        with self._service.reserve_stream(caller):
+            ended = await followed.wait(wait)
+        return JSONResponse({"ended": ended.videos, "missing": ended.missing})
 
     async def delete_video(self, request: Request, video_id: VideoId) -> Response:
         """Delete a video and its files. A running job is cancelled first."""

@@ -30,6 +30,7 @@ from deployments.api.body_threads import BodyThreads, has_media
 from deployments.api.catalogue import list_models
 from deployments.api.content import Content, find_content, not_completed
 from deployments.api.derived_requests import DerivedRequests, split_source
+from deployments.api.following import Followed
 from deployments.api.media_downloads import download_media
 from deployments.api.queue_places import QueuePlaces
 from deployments.api.request_reader import PlannedRequest, RequestReader
@@ -102,8 +103,8 @@ class VideoService:
         origin = self._storage.artifacts.origin
         return [] if origin is None else [origin]
 
-    async def authenticate(self, authorization: str | None, *, scope: str) -> Caller:
-        return await self._authenticator.caller(authorization, scope=scope)
+    async def authenticate(self, authorization: str | None, *, scope: str, count: bool = True) -> Caller:
+        return await self._authenticator.caller(authorization, scope=scope, count=count)
 
     async def plan(self, body: Body, *, caller: Caller) -> PlannedRequest:
         """Download the media that a body names by URL, then validate and plan the request."""
@@ -240,6 +241,10 @@ class VideoService:
                     if (job := changed).status in FINAL:
                         break
         return await self._describe(job)
+
+    def follow(self, caller: Caller) -> Followed:
+        """Return an empty set of the caller's jobs to follow, for callers that have reserved a stream."""
+        return Followed(self._storage.jobs, caller.tenant)
 
     async def content(self, video_id: str, *, caller: Caller, variant: str = "video") -> Content:
         job = await self._find_job(video_id, caller)

@@ -72,6 +72,16 @@ class JobStore:
             rows = connection.execute(select(*JOB).where(jobs.c.id.in_(changed))).mappings().all() if changed else []
         return Changes([_job(row) for row in rows], versions.keys() - there.keys())
 
+    def ended_among(self, tenant: str, ids: Collection[str], limit: int) -> tuple[list[Job], set[str]]:
+        """Return the `limit` jobs with these ids that ended first, and all of the ids that are the tenant's."""
+        # With the tenant in the query, a database may walk all of its jobs instead of the primary key.
+        states = select(jobs.c.id, jobs.c.tenant, jobs.c.status, jobs.c.completed_at).where(jobs.c.id.in_(ids))
+        with self._database.read() as connection:
+            own = [row for row in connection.execute(states) if row.tenant == tenant]
+            first = [row.id for row in sorted((row for row in own if row.status in FINAL), key=lambda row: row.completed_at)[:limit]]
+            whole = select(*JOB).where(jobs.c.id.in_(first)).order_by(jobs.c.completed_at)
+            return [_job(row) for row in connection.execute(whole).mappings()] if first else [], {row.id for row in own}
+
     def counts(self) -> dict[str, int]:
         """Count queued jobs and those in progress, by the status that clients see."""
         waiting, claimed, begun = (
