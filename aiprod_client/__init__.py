@@ -20,6 +20,7 @@ from aiprod_client.errors import (
     VideoTimeoutError,
     WebhookVerificationError,
 )
+from aiprod_client.many import Result
 from aiprod_client.retries import Retries
 from aiprod_client.settings import Keyframe, VideoSettings
 from aiprod_client.video import (
@@ -51,6 +52,7 @@ __all__ = [
     "Keyframe",
     "NoAnswerError",
     "PreviewEvent",
+    "Result",
     "Retries",
     "StageReceipt",
     "StageTime",

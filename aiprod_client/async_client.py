@@ -8,15 +8,16 @@ from dataclasses import replace
 from types import TracebackType
 from typing import Any, Self, TypeVar
 
-from aiprod_client import downloads, routes
+from aiprod_client import downloads, http_exchanges, many, routes
 from aiprod_client.backends import AsyncBackend
 from aiprod_client.connection import Connection, Request
-from aiprod_client.errors import AiprodClientError, NoAnswerError, VideoCancelledError, VideoFailedError, VideoTimeoutError
+from aiprod_client.errors import AiprodClientError, NoAnswerError, VideoTimeoutError, error_of_job
 from aiprod_client.events import follow
+from aiprod_client.many import IN_FLIGHT, PATIENCE, Items, Result, Wanted
 from aiprod_client.responses import not_aiprod, read_page, read_record, read_video
 from aiprod_client.retries import DEFAULT_RETRIES, NO_RETRIES, Deadline, Retries
 from aiprod_client.settings import VideoSettings
-from aiprod_client.video import CANCELLED, FAILED, Content, Event, GeneratedVideo, JobError, StageTime, VideoEvent, VideoJob, VideoPage
+from aiprod_client.video import Content, Event, GeneratedVideo, StageTime, VideoEvent, VideoJob, VideoPage
 
 RUNNING, DEPLOY_FAILED = "RUNNING", "DEPLOY_FAILED"  # states of an application, in Ray Serve's words
 CANCEL_SECONDS = 10.0  # a cancellation is answered once the work has stopped
@@ -57,6 +58,27 @@ class Calls:
         """
         body = settings.body(prompt) | _given(webhook_url=webhook_url, priority=priority)
         return await self._video(routes.new_video(body, key=idempotency_key))
+
+    def create_many(
+        self, requests: Items[Wanted], *, idempotency_key: str | None = None, patience: float = PATIENCE
+    ) -> AsyncGenerator[Result[VideoJob], None]:
+        """Create a video job for each request, and iterate over a Result for each. A full queue or the rate limit makes it wait.
+
+        Args:
+          requests: Prompts, or pairs of a prompt and its VideoSettings. They are read as the server takes them.
+          idempotency_key: Repeating the call with the same key and requests returns the same jobs. By default each call has a new key.
+          patience: As in `wait`.
+        """
+        prefix = many.key_prefix(idempotency_key)
+
+        def prepare(index: int, wanted: Wanted) -> tuple[str, Request]:
+            prompt, settings = many.split(wanted)
+            request = routes.new_video(settings.body(prompt), key=(key := f"{prefix}{index}"))
+            many.check_size(len(request.content or b""))
+            return key, request
+
+        exchange, sleep = http_exchanges.Creating(self._connection), self._connection.backend.sleep
+        return many.each_result(requests, prepare, exchange, in_flight=1, patience=patience, sleep=sleep)
 
     async def remix(
         self,
@@ -157,7 +179,7 @@ class Calls:
 
         A connection that breaks is opened again; no change is reported twice.
         """
-        return follow(self._connection, video)
+        return follow(self._connection, video, wanted="previews")
 
     async def wait(
         self, video: str | VideoJob, *, timeout: float | None = None, on_change: OnChange | None = None, patience: float = 0.0
@@ -175,20 +197,31 @@ class Calls:
           VideoCancelledError: The job was cancelled.
           VideoTimeoutError: The job did not end within `timeout`. It goes on.
         """
-        job = None
-        async with aclosing(follow(self._connection, video, deadline=Deadline.after(timeout), patience=patience)) as events:
+        job, wanted = None, "end" if on_change is None else "changes"
+        async with aclosing(follow(self._connection, video, wanted=wanted, deadline=Deadline.after(timeout), patience=patience)) as events:
             async for event in events:
                 if isinstance(event, VideoEvent):
                     job = event.job
                     if on_change is not None:
                         await self._connection.backend.notify(on_change, job)
         assert job is not None, "follow ends with a final state"
-        if job.status == FAILED:
-            error = job.error or JobError("unknown", f"{job.id} failed, and the server does not say why")
-            raise VideoFailedError(error.message, code=error.code, job=job)
-        if job.status == CANCELLED:
-            raise VideoCancelledError(f"{job.id} was cancelled", code="cancelled", job=job)
+        if (error := error_of_job(job)) is not None:
+            raise error
         return job
+
+    def follow(
+        self, videos: Items[str | VideoJob | Result[VideoJob]], *, in_flight: int = IN_FLIGHT, patience: float = PATIENCE
+    ) -> AsyncGenerator[Result[VideoJob], None]:
+        """Iterate over a Result for each of many videos, in the order in which they end. Leaving early cancels nothing.
+
+        Args:
+          videos: Videos, their ids, or the results of `create_many`, which keep their `index` and `error`. They are read as others end.
+          in_flight: How many are followed at once, at most 1000.
+          patience: As in `wait`.
+        """
+        return many.followed(
+            videos, http_exchanges.Following(self._connection), in_flight=in_flight, patience=patience, sleep=self._connection.backend.sleep
+        )
 
     async def download(self, video: str | VideoJob, target: downloads.Target | None = None, *, variant: str = "video") -> Content:
         """Download the file of a complete video. A download that breaks is continued.
@@ -273,7 +306,7 @@ class Calls:
 
 
 class AsyncClient(Calls):
-    """`Client` for asyncio: the same calls, awaited. `iterate` and `stream` are used with `async for`.
+    """`Client` for asyncio: the same calls, awaited. `iterate`, `stream`, `create_many` and `follow` are used with `async for`.
 
     `on_change` may be a coroutine function. To leave an `async for` early, close the iterator with `contextlib.aclosing`.
     """

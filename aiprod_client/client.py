@@ -1,6 +1,6 @@
 """`Client`: the calls of `async_client.py`, run to their end while the caller waits"""
 
-from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
 from functools import wraps
 from types import TracebackType
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar
@@ -8,6 +8,7 @@ from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 from aiprod_client.async_client import Calls
 from aiprod_client.backends import BlockingBackend, run, run_each
 from aiprod_client.connection import Connection
+from aiprod_client.many import IN_FLIGHT, PATIENCE, Result, Wanted
 from aiprod_client.retries import DEFAULT_RETRIES, Retries
 from aiprod_client.video import Event, VideoJob
 
@@ -84,4 +85,15 @@ class Client:
     def stream(self, video: str | VideoJob) -> Iterator[Event]:
         return run_each(self.calls.stream(video))
 
+    def create_many(
+        self, requests: Iterable[Wanted], *, idempotency_key: str | None = None, patience: float = PATIENCE
+    ) -> Iterator[Result[VideoJob]]:
+        return run_each(self.calls.create_many(requests, idempotency_key=idempotency_key, patience=patience))
+
+    def follow(
+        self, videos: Iterable[str | VideoJob | Result[VideoJob]], *, in_flight: int = IN_FLIGHT, patience: float = PATIENCE
+    ) -> Iterator[Result[VideoJob]]:
+        return run_each(self.calls.follow(videos, in_flight=in_flight, patience=patience))
+
     iterate.__doc__, stream.__doc__ = Calls.iterate.__doc__, Calls.stream.__doc__
+    create_many.__doc__, follow.__doc__ = Calls.create_many.__doc__, Calls.follow.__doc__

@@ -1,6 +1,6 @@
 """The errors of the client"""
 
-from aiprod_client.video import VideoJob
+from aiprod_client.video import CANCELLED, FAILED, JobError, VideoJob
 
 _NOT_THE_REQUEST = {401, 403, 408, 409, 429}  # statuses that another request would get too
 # Codes that mean bad input, whatever the status.
@@ -57,3 +57,11 @@ class VideoTimeoutError(AiprodClientError):
 
 class WebhookVerificationError(AiprodClientError):
     """A webhook is not signed with the secret, or too old. Do not act on it."""
+
+
+def error_of_job(job: VideoJob) -> VideoFailedError | VideoCancelledError | None:
+    """Return the error of a job that failed or was cancelled, else None."""
+    if job.status == FAILED:
+        error = job.error or JobError("unknown", f"{job.id} failed, and the server does not say why")
+        return VideoFailedError(error.message, code=error.code, job=job)
+    return VideoCancelledError(f"{job.id} was cancelled", code="cancelled", job=job) if job.status == CANCELLED else None

@@ -4,6 +4,7 @@ import logging
 import time
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
+from typing import Literal
 
 import httpx2
 
@@ -11,7 +12,7 @@ from aiprod_client import routes
 from aiprod_client.connection import Connection
 from aiprod_client.errors import AiprodClientError, NoAnswerError
 from aiprod_client.responses import event_of, read_video
-from aiprod_client.retries import NO_DEADLINE, Deadline
+from aiprod_client.retries import NO_DEADLINE, NO_RETRIES, Deadline
 from aiprod_client.video import Event, VideoEvent, VideoJob
 
 POLL_SECONDS = 1.0
@@ -19,9 +20,11 @@ SHORTEST_POLL, LONGEST_POLL = 0.1, 60.0
 
 log = logging.getLogger("aiprod_client")
 
+Detail = Literal["previews", "changes", "end"]  # the least that the caller needs: previews and polls cost the server
+
 
 async def follow(
-    connection: Connection, video: str | VideoJob, *, deadline: Deadline = NO_DEADLINE, patience: float = 0.0
+    connection: Connection, video: str | VideoJob, *, wanted: Detail, deadline: Deadline = NO_DEADLINE, patience: float = 0.0
 ) -> AsyncGenerator[Event, None]:
     """Yield every change once, the last one with a final status.
 
@@ -32,7 +35,7 @@ async def follow(
     gone_at: float | None = None
     while last is None or not last.is_final:
         try:
-            async with aclosing(_follow_while_there(connection, video, deadline=deadline)) as events:
+            async with aclosing(_follow_while_there(connection, video, wanted=wanted, deadline=deadline)) as events:
                 async for event in events:
                     gone_at = None
                     if isinstance(event, VideoEvent):
@@ -41,7 +44,7 @@ async def follow(
                         last = event.job
                     yield event
         except AiprodClientError as error:
-            if last is None or not _is_away(error):
+            if last is None or not is_away(error):
                 raise
             now = time.monotonic()
             if gone_at is None and patience:
@@ -52,19 +55,21 @@ async def follow(
             await connection.backend.sleep(deadline.cap(POLL_SECONDS))
 
 
-def _is_away(error: AiprodClientError) -> bool:
+def is_away(error: AiprodClientError) -> bool:
     """Whether no AIPROD server answers, or one that is starting or ending: a proxy before it then answers in its own words."""
     return isinstance(error, NoAnswerError) or error.code == "http_error" or (error.status or 0) >= 500
 
 
-async def _follow_while_there(connection: Connection, video: str | VideoJob, *, deadline: Deadline) -> AsyncGenerator[Event, None]:
+async def _follow_while_there(
+    connection: Connection, video: str | VideoJob, *, wanted: Detail, deadline: Deadline
+) -> AsyncGenerator[Event, None]:
     """Yield events until one has a final status; the same state may come again. Raises AiprodClientError when repeating does not help."""
     last: VideoJob | None = None
     delay, failures = 0.0, 0
     while delay is not None:
         before, refusal = last, None
         try:
-            async with connection.open(routes.events(video), deadline=deadline) as answer:
+            async with connection.open(routes.events(video, previews=wanted == "previews"), deadline=deadline) as answer:
                 if answer.is_error or not answer.headers.get("content-type", "").startswith("text/event-stream"):
                     refusal = answer
                 else:
@@ -80,12 +85,27 @@ async def _follow_while_there(connection: Connection, video: str | VideoJob, *, 
         delay = connection.retries.delay(failures, refusal)
         if delay is not None:
             await connection.backend.sleep(deadline.cap(delay))
-    while last is None or not last.is_final:
-        answer = await connection.send(routes.retrieve(video), deadline=deadline)
-        last = read_video(answer)
-        yield VideoEvent(last)
-        if not last.is_final:
-            await connection.backend.sleep(deadline.cap(_poll_seconds(answer)))
+    async with aclosing(_poll(connection, video, can_wait=wanted == "end", deadline=deadline)) as states:
+        async for state in states:
+            yield VideoEvent(state)
+
+
+async def _poll(connection: Connection, video: str | VideoJob, *, can_wait: bool, deadline: Deadline) -> AsyncGenerator[VideoJob, None]:
+    """Yield the job's state until it is final. With `can_wait`, the server holds each request after the first until the job ends."""
+    answer, asked_at = await connection.send(routes.retrieve(video), deadline=deadline), time.monotonic()
+    while True:
+        yield (job := read_video(answer))
+        if job.is_final:
+            return
+        await connection.backend.sleep(deadline.cap(max(asked_at + _poll_seconds(answer) - time.monotonic(), 0.0)))
+        asked_at = time.monotonic()
+        if can_wait:
+            try:
+                answer = await connection.send(routes.retrieve_ended(video), deadline=deadline, retries=NO_RETRIES)
+                continue
+            except AiprodClientError:  # the limit of streams, or a proxy that cuts silent requests
+                can_wait = False
+        answer, asked_at = await connection.send(routes.retrieve(video), deadline=deadline), time.monotonic()
 
 
 def _poll_seconds(answer: httpx2.Response) -> float:

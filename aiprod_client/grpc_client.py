@@ -10,13 +10,21 @@ Its messages are those of `deployments/api/proto/aiprod/v1/video.proto`.
 """
 
 import json
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
-from dataclasses import replace
+import time
+from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Sequence
+from contextlib import aclosing, closing, contextmanager
+from dataclasses import dataclass, replace
+from functools import partial
 from types import TracebackType
 from typing import Any, Self
 
+import anyio
+import anyio.to_thread
+
+from aiprod_client import many
+from aiprod_client.backends import run_each
 from aiprod_client.errors import AiprodClientError, NoAnswerError
+from aiprod_client.many import IN_FLIGHT, PATIENCE, Items, Result, Sleep, Wanted
 from aiprod_client.settings import FILES, VideoSettings, read_media
 from aiprod_client.transports import is_this_machine
 
@@ -25,10 +33,18 @@ try:
     from google.protobuf.message_factory import GetMessageClass
 
     from aiprod_client import video_pb2 as pb
+    from aiprod_client.grpc_exchanges import Creating, Following, Take, take_async, take_blocking
 except ImportError as error:
     raise ImportError(f"the gRPC client needs more packages ({error}); install them with: pip install 'aiprod-client[grpc]'") from error
 
 _TYPED = {field.name for field in pb.CreateVideoRequest.DESCRIPTOR.fields} - {"settings", "files"}
+SENT_AHEAD = 16  # requests of `create_many` without a result: they hide the round trip, and each is held in memory
+CHANNEL_OPTIONS = {
+    # A stream may be silent for hours. Pings find a connection that died unnoticed; servers refuse more than one in five minutes.
+    "grpc.keepalive_time_ms": 360_000,
+    "grpc.http2.max_pings_without_data": 0,
+    "grpc.max_reconnect_backoff_ms": 5_000,  # two minutes by default, for which a server that has returned would be missed
+}
 
 
 def ask_for(prompt: str, settings: VideoSettings = VideoSettings()) -> pb.CreateVideoRequest:
@@ -65,7 +81,8 @@ class GrpcClient:
     ) -> None:
         self.target = target
         # Whatever proxy the environment names, this machine reaches itself without one.
-        options = [("grpc.enable_http_proxy", 0)] if is_this_machine(target.rpartition(":")[0]) else []
+        direct = [("grpc.enable_http_proxy", 0)] if is_this_machine(target.rpartition(":")[0]) else []
+        options = [*CHANNEL_OPTIONS.items(), *direct]
         if tls:
             self._channel = grpc.secure_channel(target, grpc.ssl_channel_credentials(), options=options)
         else:
@@ -73,6 +90,7 @@ class GrpcClient:
         self._rpcs = _rpcs_on(self._channel)
         self._metadata = [("application", application), *([("authorization", f"Bearer {api_key}")] if api_key else [])]
         self._timeout = timeout
+        self._streams = _Streams(self._rpcs, self._metadata, target=target, take=take_blocking, sleep=_sleep_blocking)
 
     def __enter__(self) -> Self:
         return self
@@ -87,6 +105,18 @@ class GrpcClient:
     def create(self, request: pb.CreateVideoRequest, *, idempotency_key: str | None = None) -> pb.Video:
         """Create a video job. Repeating the call with the same `idempotency_key` returns the same job."""
         return self._call("CreateVideo", request, idempotency_key).video
+
+    def create_many(
+        self, requests: Iterable[Wanted | pb.CreateVideoRequest], *, idempotency_key: str | None = None, patience: float = PATIENCE
+    ) -> Iterator[Result[pb.Video]]:
+        """`Client.create_many`, over one stream. It takes messages too."""
+        return run_each(self._streams.create_many(requests, idempotency_key=idempotency_key, patience=patience))
+
+    def follow(
+        self, videos: Iterable[str | pb.Video | Result[pb.Video]], *, in_flight: int = IN_FLIGHT, patience: float = PATIENCE
+    ) -> Iterator[Result[pb.Video]]:
+        """`Client.follow`, over one stream."""
+        return run_each(self._streams.follow(videos, in_flight=in_flight, patience=patience))
 
     def generate(self, request: pb.CreateVideoRequest, *, idempotency_key: str | None = None) -> Iterator[pb.GenerateVideoResponse]:
         """Create a video and iterate over its events, then over its file in chunks. Leaving the iterator early cancels the job."""
@@ -166,11 +196,101 @@ class GrpcClient:
         return [*self._metadata, *([("idempotency-key", idempotency_key)] if idempotency_key else [])]
 
 
+class AsyncGrpcClient:
+    """`create_many`, `follow` and `download` of `GrpcClient`, with its arguments, for asyncio. `blocking` has the other calls."""
+
+    def __init__(
+        self,
+        target: str = "127.0.0.1:9000",
+        *,
+        api_key: str | None = None,
+        application: str = "api",
+        timeout: float = 60.0,
+        tls: bool = False,
+    ) -> None:
+        self.blocking = GrpcClient(target, api_key=api_key, application=application, timeout=timeout, tls=tls)
+        self._streams = replace(self.blocking._streams, take=take_async, sleep=anyio.sleep)  # pyright: ignore[reportPrivateUsage]
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Close the connection."""
+        self.blocking.close()
+
+    def create_many(
+        self, requests: Items[Wanted | pb.CreateVideoRequest], *, idempotency_key: str | None = None, patience: float = PATIENCE
+    ) -> AsyncGenerator[Result[pb.Video], None]:
+        """`AsyncClient.create_many`, over one stream. It takes messages too."""
+        return self._streams.create_many(requests, idempotency_key=idempotency_key, patience=patience)
+
+    def follow(
+        self, videos: Items[str | pb.Video | Result[pb.Video]], *, in_flight: int = IN_FLIGHT, patience: float = PATIENCE
+    ) -> AsyncGenerator[Result[pb.Video], None]:
+        """`AsyncClient.follow`, over one stream."""
+        return self._streams.follow(videos, in_flight=in_flight, patience=patience)
+
+    async def download(self, video_id: str, *, variant: str = "video") -> bytes:
+        """Return a video's file: `video`, `thumbnail`, `spritesheet` or `preview`."""
+        return await anyio.to_thread.run_sync(partial(self.blocking.download, video_id, variant=variant), abandon_on_cancel=True)
+
+
+@dataclass(frozen=True)
+class _Streams:
+    """`create_many` and `follow` of both clients, which differ in how they wait."""
+
+    rpcs: dict[str, Any]
+    metadata: list[tuple[str, str]]
+    target: str
+    take: Take
+    sleep: Sleep
+
+    async def create_many(
+        self, requests: Items[Any], *, idempotency_key: str | None, patience: float
+    ) -> AsyncGenerator[Result[pb.Video], None]:
+        prefix = many.key_prefix(idempotency_key)
+
+        def prepare(index: int, wanted: Wanted | pb.CreateVideoRequest) -> tuple[str, pb.CreateVideoRequest]:
+            request = pb.CreateVideoRequest()  # a copy: it may be sent again after the caller has changed its own
+            try:
+                request.CopyFrom(wanted if isinstance(wanted, pb.CreateVideoRequest) else ask_for(*many.split(wanted)))
+            except TypeError as error:
+                raise ValueError(f"a setting has the wrong type: {error}") from error
+            many.check_size(request.ByteSize())
+            return f"{prefix}{index}", request
+
+        with closing(Creating(self._start("CreateVideos"), explain=self._explain, take=self.take)) as exchange:
+            results = many.each_result(requests, prepare, exchange, in_flight=SENT_AHEAD, patience=patience, sleep=self.sleep)
+            async with aclosing(results):
+                async for result in results:
+                    yield result
+
+    async def follow(self, videos: Items[Any], *, in_flight: int, patience: float) -> AsyncGenerator[Result[pb.Video], None]:
+        with closing(Following(self._start("FollowVideos"), explain=self._explain, take=self.take)) as exchange:
+            async with aclosing(many.followed(videos, exchange, in_flight=in_flight, patience=patience, sleep=self.sleep)) as results:
+                async for result in results:
+                    yield result
+
+    def _start(self, rpc: str) -> Callable[[Iterator[Any]], Any]:
+        return partial(self.rpcs[rpc], metadata=self.metadata)
+
+    def _explain(self, error: Any) -> AiprodClientError:
+        return _explained(error, target=self.target)
+
+
+async def _sleep_blocking(seconds: float) -> None:
+    time.sleep(seconds)
+
+
 def _rpcs_on(channel: grpc.Channel) -> dict[str, Any]:
     """The service's calls by name. Generated stubs import the server's package, which is not there where the client is installed alone."""
     service = pb.DESCRIPTOR.services_by_name["VideoService"]
+    kinds = {(False, False): channel.unary_unary, (False, True): channel.unary_stream, (True, True): channel.stream_stream}
     return {
-        rpc.name: (channel.unary_stream if rpc.server_streaming else channel.unary_unary)(
+        rpc.name: kinds[rpc.client_streaming, rpc.server_streaming](
             f"/{service.full_name}/{rpc.name}",
             request_serializer=GetMessageClass(rpc.input_type).SerializeToString,
             response_deserializer=GetMessageClass(rpc.output_type).FromString,

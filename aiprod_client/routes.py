@@ -1,7 +1,7 @@
 """One function a route of the API -> its HTTP request"""
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from json import dumps
 from typing import Any
 from uuid import uuid4
@@ -15,6 +15,7 @@ from aiprod_client.video import VideoJob
 VIDEOS = "/v1/videos"
 MODELS = Request("GET", "/v1/models")
 SILENCE_SECONDS = 45.0  # after which an event stream counts as broken; the server sends something every 15 s
+WAIT_SECONDS = 30  # for which the server holds a request that waits; proxies end silent requests after a minute
 
 
 def plan(body: Mapping[str, Any]) -> Request:
@@ -51,6 +52,17 @@ def retrieve(video: str | VideoJob) -> Request:
     return Request("GET", _path_of(video))
 
 
+def retrieve_ended(video: str | VideoJob) -> Request:
+    """Answered when the job has ended, or after WAIT_SECONDS."""
+    return Request("GET", _path_of(video), params={"wait": WAIT_SECONDS}, timeout=SILENCE_SECONDS)
+
+
+def ended(ids: Iterable[str], *, wait: bool) -> Request:
+    """Those of the jobs that have ended; with `wait`, answered when there is one, or after WAIT_SECONDS."""
+    params, content = {"wait": WAIT_SECONDS if wait else 0}, dumps({"ids": list(ids)}).encode()
+    return Request("POST", f"{VIDEOS}/wait", params, {"content-type": "application/json"}, content, timeout=SILENCE_SECONDS)
+
+
 def delete(video: str | VideoJob) -> Request:
     return Request("DELETE", _path_of(video))
 
@@ -59,10 +71,12 @@ def cancel(video: str | VideoJob, *, timeout: float | None = None) -> Request:
     return Request("POST", f"{_path_of(video)}/cancel", timeout=timeout)
 
 
-def events(video: str | VideoJob) -> Request:
+def events(video: str | VideoJob, *, previews: bool) -> Request:
     # Compression would hold back events.
     headers = {"accept": "text/event-stream", "accept-encoding": "identity"}
-    return Request("GET", f"{_path_of(video)}/events", headers=headers, timeout=SILENCE_SECONDS)
+    return Request(
+        "GET", f"{_path_of(video)}/events", params={} if previews else {"previews": "false"}, headers=headers, timeout=SILENCE_SECONDS
+    )
 
 
 def content(video: str | VideoJob, *, variant: str) -> Request:

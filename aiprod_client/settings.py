@@ -60,7 +60,7 @@ class VideoSettings:
       boundary_ratio: The noise level below which that transformer denoises.
       flow_shift: How far the steps crowd towards high noise.
       negative_prompt: What the video should not show. `""` turns the model's own off.
-      seed: The same seed and settings give the same frames.
+      seed: The same seed and settings give the same frames, but for rounding.
       best_of: How many drafts to make; the best is finished.
       quality_threshold: Make one more draft if none has this score, from 0 to 1.
       image: A picture that the video begins with: a PNG, JPEG, WebP, AVIF or GIF file.

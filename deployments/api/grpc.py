@@ -6,8 +6,8 @@ each calls `self.grpc_service`, and gives every exception a status, since Serve 
 
 import json
 import re
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
-from contextlib import aclosing, contextmanager
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import aclosing, contextmanager, nullcontext
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, TypeVar
@@ -23,6 +23,7 @@ from deployments.api.auth import READ, WRITE, Caller
 from deployments.api.catalogue import describe_plan
 from deployments.api.content import Content
 from deployments.api.errors import RETRY_AFTER_SECONDS, UNEXPECTED, nearest, problem, status_of
+from deployments.api.grpc_streams import create_each, follow_each
 from deployments.api.local_clients import check_local, is_loopback
 from deployments.api.proto.aiprod.v1 import video_pb2 as pb
 from deployments.api.proto.messages import model_message, preview_message, read_body, struct_message, video_message
@@ -75,6 +76,22 @@ class GrpcService:
     async def create_video(self, request: pb.CreateVideoRequest, context: RayServegRPCContext) -> pb.CreateVideoResponse:
         return await self._create(self._service.create, request, context)
 
+    async def create_videos(
+        self, requests: AsyncIterator[pb.CreateVideosRequest], context: RayServegRPCContext
+    ) -> AsyncGenerator[pb.CreateVideosResponse, None]:
+        caller = await self._caller(context, scope=WRITE, count=False)
+
+        async def create(asked: pb.CreateVideosRequest) -> pb.CreateVideoResponse:
+            key = asked.idempotency_key if asked.HasField("idempotency_key") else None
+            with _traced(context, rpc="CreateVideos"):  # each request, and not the stream, which may last for days
+                return _created(await self._service.create(read_body(asked.request), caller=caller, idempotency_key=key))
+
+        results = create_each(requests, count_request=partial(self._caller, context, scope=WRITE), create=create, refusal=_refusal)
+        with self._service.reserve_stream(caller):
+            async with aclosing(results):
+                async for result in results:
+                    yield result
+
     async def remix_video(self, request: pb.RemixVideoRequest, context: RayServegRPCContext) -> pb.CreateVideoResponse:
         return await self._create(partial(self._service.remix, request.id), request, context)
 
@@ -117,6 +134,16 @@ class GrpcService:
         async for event in self._service.watch(request.id, caller=caller):
             yield pb.VideoEvent(**_event(event))
 
+    async def follow_videos(
+        self, requests: AsyncIterator[pb.FollowVideosRequest], context: RayServegRPCContext
+    ) -> AsyncGenerator[pb.FollowVideosResponse, None]:
+        caller = await self._caller(context, scope=READ, count=False)
+        answers = follow_each(requests, self._service.follow(caller), count_request=partial(self._caller, context, scope=READ))
+        with self._service.reserve_stream(caller):
+            async with aclosing(answers):
+                async for answer in answers:
+                    yield answer
+
     async def download_video(self, request: pb.DownloadVideoRequest, context: RayServegRPCContext) -> AsyncGenerator[pb.VideoChunk, None]:
         caller = await self._caller(context, scope=READ)
         variant = request.variant if request.HasField("variant") else "video"
@@ -156,13 +183,12 @@ class GrpcService:
         self, operation: Callable[..., Awaitable[Created]], request: Message, context: RayServegRPCContext
     ) -> pb.CreateVideoResponse:
         caller = await self._caller(context, scope=WRITE)
-        created = await operation(read_body(request), caller=caller, idempotency_key=_metadata(context, "idempotency-key"))
-        return pb.CreateVideoResponse(video=video_message(created.video), replayed=created.replayed)
+        return _created(await operation(read_body(request), caller=caller, idempotency_key=_metadata(context, "idempotency-key")))
 
-    async def _caller(self, context: RayServegRPCContext, *, scope: str) -> Caller:
+    async def _caller(self, context: RayServegRPCContext, *, scope: str, count: bool = True) -> Caller:
         if self._local_only:
             check_local(is_local=is_local(context.peer()), headers=context.invocation_metadata())
-        return await self._service.authenticate(_metadata(context, "authorization"), scope=scope)
+        return await self._service.authenticate(_metadata(context, "authorization"), scope=scope, count=count)
 
 
 def add_grpc_methods(kind: Deployment) -> Deployment:
@@ -201,7 +227,7 @@ def _report_errors(context: RayServegRPCContext, *, rpc: str) -> Iterator[None]:
     """Report an error as a status and a problem document in the context. Serve reads them there, and counts the call as failed by the
     exception."""
     try:
-        with _traced(context, rpc=rpc):
+        with _traced(context, rpc=rpc) if rpc in RPCS_TRACED else nullcontext():
             yield
     except Exception as error:  # noqa: BLE001 the edge of the process: every error gets a status
         code, details = _status(error, rpc=rpc)
@@ -213,10 +239,7 @@ def _report_errors(context: RayServegRPCContext, *, rpc: str) -> Iterator[None]:
 
 @contextmanager
 def _traced(context: RayServegRPCContext, *, rpc: str) -> Iterator[None]:
-    """Trace calls that may create a video."""
-    if rpc not in RPCS_TRACED:
-        yield
-        return
+    """Trace a request that may create a video."""
     attributes = {RPC_SYSTEM: "grpc", RPC_METHOD: f"{SERVICE.full_name}/{rpc}"}
     with answering(_metadata(context, TRACEPARENT), f"{SERVICE.full_name}/{rpc}", attributes) as request:
         yield
@@ -244,6 +267,13 @@ def _status(error: Exception, *, rpc: str) -> tuple[grpc.StatusCode, _Problem]:
     return grpc.StatusCode.INTERNAL, _Problem(500, UNEXPECTED, "internal")
 
 
+def _refusal(error: Exception) -> pb.Refusal:
+    """The error of one request of CreateVideos."""
+    _, details = _status(error, rpc="CreateVideos")
+    message, param = details.message[:MOST_DETAILS], details.param and details.param[:80]
+    return pb.Refusal(status=details.status, code=details.code, message=message, param=param)
+
+
 def _document(details: _Problem, *, request_id: str | None) -> str:
     """The problem document with HTTP's headers in it, in ASCII, shortened until it fits. A % takes three characters on the wire."""
     record = json.loads(bytes(problem(details.status, details.message, code=details.code, param=details.param).body))
@@ -263,6 +293,10 @@ def is_local(peer: str) -> bool:
 
 def _metadata(context: RayServegRPCContext, name: str) -> str | None:
     return dict(context.invocation_metadata()).get(name)
+
+
+def _created(created: Created) -> pb.CreateVideoResponse:
+    return pb.CreateVideoResponse(video=video_message(created.video), replayed=created.replayed)
 
 
 def _event(event: Event) -> dict[str, Any]:

@@ -20,11 +20,11 @@ class Connect(Protocol):
 
 
 class Awaited:
-    """Runs every call of an AsyncClient to its end."""
+    """Runs every call of an AsyncClient, or of another `kind`, to its end."""
 
-    def __init__(self, url: str | None, **options: Any) -> None:
+    def __init__(self, url: str | None, *, kind: Callable[..., Any] = AsyncClient, **options: Any) -> None:
         self._loop = asyncio.new_event_loop()
-        self._client = AsyncClient(url, **options)
+        self._client = kind(url, **options)
 
     def __enter__(self) -> Self:
         return self

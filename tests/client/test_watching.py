@@ -95,6 +95,14 @@ def test_where_there_is_no_stream_the_video_is_asked_for_until_it_is_finished(se
     assert server.calls == [EVENTS] + [VIDEO] * 4
 
 
+def test_who_wants_only_the_end_asks_for_no_previews_and_lets_the_server_hold_its_polls(server: Server, client: Client) -> None:
+    queued, busy = json_answer(JOB, headers={"openai-poll-after-ms": "100"}), problem(429, "too many streams", code="rate_limited")
+    server.answers[EVENTS] = problem(404, "no such route", code="not_found")
+    server.answers[VIDEO] = [queued, queued, busy, json_answer({**JOB, "status": "completed"})]
+    assert client.wait("video_1").status == "completed"
+    assert [each.query for each in server.received] == [{"previews": "false"}, {}, {"wait": "30"}, {"wait": "30"}, {}]
+
+
 def test_a_stream_that_never_tells_anything_gives_way_to_polling(server: Server, client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     """As behind a proxy that keeps a stream to itself until it ends."""
     monkeypatch.setattr(routes, "SILENCE_SECONDS", 0.1)

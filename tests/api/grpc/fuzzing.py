@@ -61,14 +61,15 @@ class Answer:
 def call(
     channel: grpc.Channel, rpc: str, message: Any = None, *, application: str = "api", metadata: Sequence[tuple[str, str]] = ()
 ) -> Answer:
-    """The answer to a message, an empty one unless it is given."""
+    """The answer to a message, an empty one unless it is given. A stream takes a list of them too."""
     method = METHODS[rpc]
     asked, answered = message_factory.GetMessageClass(method.input_type), message_factory.GetMessageClass(method.output_type)
-    make = channel.unary_stream if method.server_streaming else channel.unary_unary
+    make = channel.stream_stream if method.client_streaming else channel.unary_stream if method.server_streaming else channel.unary_unary
     send: Any = make(f"/{method.containing_service.full_name}/{rpc}", asked.SerializeToString, answered.FromString)
     messages: list[Any] = []
     try:
-        answer = send(asked() if message is None else message, metadata=[("application", application), *metadata], timeout=30)
+        sent = message if isinstance(message, list) else [asked() if message is None else message]
+        answer = send(iter(sent) if method.client_streaming else sent[0], metadata=[("application", application), *metadata], timeout=30)
         messages.extend(answer if method.server_streaming else [answer])
     except grpc.RpcError as error:
         said: Any = error
@@ -81,6 +82,7 @@ def check(channel: grpc.Channel, rpc: str, message: Any, *, metadata: Sequence[t
     answer = call(channel, rpc, message, metadata=metadata)
     assert answer.code not in REFUSALS, answer
     assert "Traceback" not in answer.details
+    assert rpc != "CreateVideos" or all(each.refused.status < 500 for each in answer.messages), answer
     if answer.code != "OK":
         said = json.loads(answer.details)["error"]
         assert said["message"] and said["code"] not in ("internal", None), answer
@@ -99,6 +101,10 @@ def _messages(descriptor: Descriptor, *, ids: Sequence[str]) -> st.SearchStrateg
 
 def _mostly_honest(field: FieldDescriptor, *, ids: Sequence[str]) -> st.SearchStrategy[Any]:
     """None is to leave it out."""
+    if field.name == "ids":
+        return st.lists(st.sampled_from(ids) | TEXTS, max_size=4)
+    if field.name == "request":
+        return _field(field, ids=ids)
     honest = tuple(ids) if field.name in ("id", "video_id", "after") else HONEST.get(field.name, ())
     likely = {"prompt": "hhhhhhhhh-?", "id": "hhhhh-?", "video_id": "hhhhh-?"}.get(field.name, "hh------?" if honest else "-----?")
     kinds = {"-": st.none(), "h": st.sampled_from(honest or (None,)), "?": _field(field, ids=ids)}

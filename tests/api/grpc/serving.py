@@ -28,14 +28,14 @@ async def health() -> dict[str, Any]:
 
 
 @contextmanager
-def serving_grpc(api: Api, *, local_only: bool = False) -> Iterator[str]:
+def serving_grpc(api: Api, *, local_only: bool = False, port: int = 0) -> Iterator[str]:
     """The address of a server that has a thread and an event loop of its own."""
     service = GrpcService(api.service, health=health, local_only=local_only)
     loop = asyncio.new_event_loop()
     thread = threading.Thread(target=loop.run_forever)
     thread.start()
     try:
-        server, port = asyncio.run_coroutine_threadsafe(_start(Ingress(service)), loop).result(30)
+        server, port = asyncio.run_coroutine_threadsafe(_start(Ingress(service), port), loop).result(30)
         try:
             yield f"127.0.0.1:{port}"
         finally:
@@ -46,10 +46,10 @@ def serving_grpc(api: Api, *, local_only: bool = False) -> Iterator[str]:
         loop.close()
 
 
-async def _start(ingress: Ingress) -> tuple[grpc.aio.Server, int]:
+async def _start(ingress: Ingress, port: int) -> tuple[grpc.aio.Server, int]:
     server = grpc.aio.server(options=[("grpc.max_receive_message_length", -1)])
     add_VideoServiceServicer_to_server(_StandInProxy(ingress), server)
-    port = server.add_insecure_port("127.0.0.1:0")
+    port = server.add_insecure_port(f"127.0.0.1:{port}")
     await server.start()
     return server, port
 
@@ -76,15 +76,20 @@ def _unary(method: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _stream(method: Callable[..., Any]) -> Callable[..., Any]:
-    async def answer(request: Message, context: Any) -> AsyncIterator[Message]:
+    async def answer(request: Message | AsyncIterator[Message], context: Any) -> AsyncIterator[Message]:
         ours = _travelled(RayServegRPCContext(context))
         try:
-            async for message in method(_travelled(request), grpc_context=ours):
+            async for message in method(_travelled(request) if isinstance(request, Message) else _pulled(request), grpc_context=ours):
                 yield message
         except Exception as error:  # noqa: BLE001 as Serve does
             await _end(context, ours, error)
 
     return answer
+
+
+async def _pulled(requests: AsyncIterator[Message]) -> AsyncIterator[Message]:
+    async for request in requests:
+        yield _travelled(request)
 
 
 def _travelled(value: Any) -> Any:

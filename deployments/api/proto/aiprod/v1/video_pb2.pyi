@@ -55,6 +55,56 @@ class CreateVideoResponse(_message.Message):
     replayed: bool
     def __init__(self, video: _Optional[_Union[Video, _Mapping]] = ..., replayed: _Optional[bool] = ...) -> None: ...
 
+class CreateVideosRequest(_message.Message):
+    __slots__ = ("request", "idempotency_key", "results_read")
+    REQUEST_FIELD_NUMBER: _ClassVar[int]
+    IDEMPOTENCY_KEY_FIELD_NUMBER: _ClassVar[int]
+    RESULTS_READ_FIELD_NUMBER: _ClassVar[int]
+    request: CreateVideoRequest
+    idempotency_key: str
+    results_read: int
+    def __init__(self, request: _Optional[_Union[CreateVideoRequest, _Mapping]] = ..., idempotency_key: _Optional[str] = ..., results_read: _Optional[int] = ...) -> None: ...
+
+class CreateVideosResponse(_message.Message):
+    __slots__ = ("index", "created", "refused", "waiting")
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    CREATED_FIELD_NUMBER: _ClassVar[int]
+    REFUSED_FIELD_NUMBER: _ClassVar[int]
+    WAITING_FIELD_NUMBER: _ClassVar[int]
+    index: int
+    created: CreateVideoResponse
+    refused: Refusal
+    waiting: Refusal
+    def __init__(self, index: _Optional[int] = ..., created: _Optional[_Union[CreateVideoResponse, _Mapping]] = ..., refused: _Optional[_Union[Refusal, _Mapping]] = ..., waiting: _Optional[_Union[Refusal, _Mapping]] = ...) -> None: ...
+
+class Refusal(_message.Message):
+    __slots__ = ("status", "code", "message", "param")
+    STATUS_FIELD_NUMBER: _ClassVar[int]
+    CODE_FIELD_NUMBER: _ClassVar[int]
+    MESSAGE_FIELD_NUMBER: _ClassVar[int]
+    PARAM_FIELD_NUMBER: _ClassVar[int]
+    status: int
+    code: str
+    message: str
+    param: str
+    def __init__(self, status: _Optional[int] = ..., code: _Optional[str] = ..., message: _Optional[str] = ..., param: _Optional[str] = ...) -> None: ...
+
+class FollowVideosRequest(_message.Message):
+    __slots__ = ("ids", "results_read")
+    IDS_FIELD_NUMBER: _ClassVar[int]
+    RESULTS_READ_FIELD_NUMBER: _ClassVar[int]
+    ids: _containers.RepeatedScalarFieldContainer[str]
+    results_read: int
+    def __init__(self, ids: _Optional[_Iterable[str]] = ..., results_read: _Optional[int] = ...) -> None: ...
+
+class FollowVideosResponse(_message.Message):
+    __slots__ = ("ended", "missing")
+    ENDED_FIELD_NUMBER: _ClassVar[int]
+    MISSING_FIELD_NUMBER: _ClassVar[int]
+    ended: _containers.RepeatedCompositeFieldContainer[Video]
+    missing: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, ended: _Optional[_Iterable[_Union[Video, _Mapping]]] = ..., missing: _Optional[_Iterable[str]] = ...) -> None: ...
+
 class RemixVideoRequest(_message.Message):
     __slots__ = ("id", "prompt", "settings")
     ID_FIELD_NUMBER: _ClassVar[int]

@@ -44,6 +44,11 @@ class VideoServiceStub:
                 request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CreateVideoRequest.SerializeToString,
                 response_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.GenerateVideoResponse.FromString,
                 _registered_method=True)
+        self.CreateVideos = channel.stream_stream(
+                '/aiprod.v1.VideoService/CreateVideos',
+                request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CreateVideosRequest.SerializeToString,
+                response_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CreateVideosResponse.FromString,
+                _registered_method=True)
         self.RemixVideo = channel.unary_unary(
                 '/aiprod.v1.VideoService/RemixVideo',
                 request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.RemixVideoRequest.SerializeToString,
@@ -89,6 +94,11 @@ class VideoServiceStub:
                 request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.WatchVideoRequest.SerializeToString,
                 response_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.VideoEvent.FromString,
                 _registered_method=True)
+        self.FollowVideos = channel.stream_stream(
+                '/aiprod.v1.VideoService/FollowVideos',
+                request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.FollowVideosRequest.SerializeToString,
+                response_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.FollowVideosResponse.FromString,
+                _registered_method=True)
         self.DownloadVideo = channel.unary_stream(
                 '/aiprod.v1.VideoService/DownloadVideo',
                 request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.DownloadVideoRequest.SerializeToString,
@@ -119,6 +129,14 @@ class VideoServiceServicer:
     def GenerateVideo(self, request, context):
         """Creates a video, streams its status and previews, then the file. Ending the call early cancels the job. If the video
         fails, the last event says why and the call ends with ABORTED; if it is cancelled, with CANCELLED.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def CreateVideos(self, request_iterator, context):
+        """Creates a video job for each request, in order. A full queue or the rate limit makes a request wait, and the next is not read
+        meanwhile. A bad request fails alone. After a broken stream, send the requests without a result again, with the same keys.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -187,6 +205,14 @@ class VideoServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def FollowVideos(self, request_iterator, context):
+        """Streams each video once, when it has ended. Ids can be added at any time. The call ends when the client has closed its side
+        and no video is left. Ending it early cancels nothing.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def DownloadVideo(self, request, context):
         """Streams a file of a finished video in chunks of at most 256 KiB. An empty file is one empty chunk.
         """
@@ -220,6 +246,11 @@ def add_VideoServiceServicer_to_server(servicer, server):
                     servicer.GenerateVideo,
                     request_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CreateVideoRequest.FromString,
                     response_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.GenerateVideoResponse.SerializeToString,
+            ),
+            'CreateVideos': grpc.stream_stream_rpc_method_handler(
+                    servicer.CreateVideos,
+                    request_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CreateVideosRequest.FromString,
+                    response_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CreateVideosResponse.SerializeToString,
             ),
             'RemixVideo': grpc.unary_unary_rpc_method_handler(
                     servicer.RemixVideo,
@@ -265,6 +296,11 @@ def add_VideoServiceServicer_to_server(servicer, server):
                     servicer.WatchVideo,
                     request_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.WatchVideoRequest.FromString,
                     response_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.VideoEvent.SerializeToString,
+            ),
+            'FollowVideos': grpc.stream_stream_rpc_method_handler(
+                    servicer.FollowVideos,
+                    request_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.FollowVideosRequest.FromString,
+                    response_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.FollowVideosResponse.SerializeToString,
             ),
             'DownloadVideo': grpc.unary_stream_rpc_method_handler(
                     servicer.DownloadVideo,
@@ -336,6 +372,33 @@ class VideoService:
             '/aiprod.v1.VideoService/GenerateVideo',
             deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CreateVideoRequest.SerializeToString,
             deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.GenerateVideoResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def CreateVideos(request_iterator,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.stream_stream(
+            request_iterator,
+            target,
+            '/aiprod.v1.VideoService/CreateVideos',
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CreateVideosRequest.SerializeToString,
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CreateVideosResponse.FromString,
             options,
             channel_credentials,
             insecure,
@@ -579,6 +642,33 @@ class VideoService:
             '/aiprod.v1.VideoService/WatchVideo',
             deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.WatchVideoRequest.SerializeToString,
             deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.VideoEvent.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def FollowVideos(request_iterator,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.stream_stream(
+            request_iterator,
+            target,
+            '/aiprod.v1.VideoService/FollowVideos',
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.FollowVideosRequest.SerializeToString,
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.FollowVideosResponse.FromString,
             options,
             channel_credentials,
             insecure,

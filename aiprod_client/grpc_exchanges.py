@@ -1,0 +1,139 @@
+"""`create_many` and `follow` over gRPC: each is one stream in both directions, opened again when it breaks"""
+
+import threading
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from queue import SimpleQueue
+from typing import Any, Generic, TypeVar
+
+import anyio
+import anyio.to_thread
+import grpc
+
+from aiprod_client import video_pb2 as pb
+from aiprod_client.errors import AiprodClientError, NoAnswerError
+from aiprod_client.many import log, not_found
+
+Q = TypeVar("Q")
+Results = list[tuple[str, pb.Video | None, AiprodClientError | None]]
+Answers = SimpleQueue[Any]  # messages, and at last an AiprodClientError
+Take = Callable[[Answers], Awaitable[Any]]
+
+
+async def take_blocking(answers: Answers) -> Any:
+    return answers.get()
+
+
+async def take_async(answers: Answers) -> Any:
+    # A limiter of its own: this may take hours, and anyio's is shared by the whole program.
+    return await anyio.to_thread.run_sync(answers.get, abandon_on_cancel=True, limiter=anyio.CapacityLimiter(1))
+
+
+class _Stream:
+    """One call. gRPC sends `requests` in a thread of its own, and ours fills `answers`; what is in flight bounds both."""
+
+    def __init__(self, start: Callable[[Iterator[Any]], Any], explain: Callable[[Any], AiprodClientError]) -> None:
+        self.requests: SimpleQueue[Any] = SimpleQueue()
+        self.answers: Answers = SimpleQueue()
+        self.sent: dict[str, None] = {}  # the keys without a result, in order
+        self.results_read = 0
+        self._call = start(iter(self.requests.get, None))
+        threading.Thread(target=self._read, args=(explain,), name="aiprod-stream", daemon=True).start()
+
+    def _read(self, explain: Callable[[Any], AiprodClientError]) -> None:
+        try:
+            for answer in self._call:
+                self.answers.put(answer)
+            self.answers.put(NoAnswerError("the server ended the stream early", code="unreachable"))
+        except grpc.RpcError as error:
+            self.answers.put(explain(error))
+
+    def close(self) -> None:
+        self._call.cancel()
+        self.requests.put(None)
+
+
+class StreamExchange(ABC, Generic[Q]):
+    """`start` begins a call with these requests, `explain` turns its error into ours, and `take` waits for an answer."""
+
+    def __init__(self, start: Callable[[Iterator[Any]], Any], *, explain: Callable[[Any], AiprodClientError], take: Take) -> None:
+        self._start, self._explain, self._take = start, explain, take
+        self._stream: _Stream | None = None
+        self.answered_at: float | None = None
+
+    async def __call__(self, pending: Mapping[str, Q], *, wait: bool) -> Results:
+        stream = self._stream = self._stream or _Stream(self._start, self._explain)
+        if new := {key: request for key, request in pending.items() if key not in stream.sent}:
+            stream.sent |= dict.fromkeys(new)
+            self._send(stream, new)
+        results: Results = []
+        while not stream.answers.empty() or (wait and not results):
+            answer = await self._take(stream.answers)
+            if isinstance(answer, AiprodClientError):
+                if results:
+                    stream.answers.put(answer)  # for the next call
+                    break
+                self.close()
+                raise answer
+            self.answered_at = time.monotonic()
+            for result in self._results(stream, answer):
+                del stream.sent[result[0]]
+                stream.results_read += 1
+                results.append(result)
+        return results
+
+    def is_away(self, error: AiprodClientError) -> bool:
+        """Without a status the error is gRPC's or Serve's. 429: the server may still count the stream that broke."""
+        return error.status is None or error.status == 429 or error.status >= 500
+
+    def close(self) -> None:
+        if self._stream is not None:
+            self._stream.close()
+            self._stream = None
+
+    @abstractmethod
+    def _send(self, stream: _Stream, new: Mapping[str, Q]) -> None: ...
+
+    @abstractmethod
+    def _results(self, stream: _Stream, answer: Any) -> Results: ...
+
+
+class Creating(StreamExchange[pb.CreateVideoRequest]):
+    """CreateVideos. The keys are idempotency keys, and results come in the order of the requests."""
+
+    def _send(self, stream: _Stream, new: Mapping[str, pb.CreateVideoRequest]) -> None:
+        for key, request in new.items():
+            stream.requests.put(pb.CreateVideosRequest(request=request, idempotency_key=key, results_read=stream.results_read))
+
+    def _results(self, stream: _Stream, answer: pb.CreateVideosResponse) -> Results:
+        key, refused = next(iter(stream.sent)), answer.refused
+        match answer.WhichOneof("outcome"):
+            case "created":
+                return [(key, answer.created.video, None)]
+            case "refused":
+                return [
+                    (key, None, AiprodClientError(refused.message, code=refused.code, param=refused.param or None, status=refused.status))
+                ]
+            case _:
+                log.debug("request %s waits: %s", key, answer.waiting.message)
+                return []
+
+
+class Following(StreamExchange[None]):
+    """FollowVideos. The keys are ids."""
+
+    def _send(self, stream: _Stream, new: Mapping[str, None]) -> None:
+        stream.requests.put(pb.FollowVideosRequest(ids=list(new), results_read=stream.results_read))
+
+    def _results(self, stream: _Stream, answer: pb.FollowVideosResponse) -> Results:
+        return [
+            *((video.id, video, _error_of(video)) for video in answer.ended),
+            *((each, None, not_found(each)) for each in answer.missing),
+        ]
+
+
+def _error_of(video: pb.Video) -> AiprodClientError | None:
+    if video.status == pb.Video.CANCELLED:
+        return AiprodClientError(f"{video.id} was cancelled", code="cancelled")
+    return AiprodClientError(video.error.message, code=video.error.code) if video.status == pb.Video.FAILED else None

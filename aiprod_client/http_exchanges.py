@@ -1,0 +1,66 @@
+"""`create_many` and `follow` over HTTP, whose requests cannot stream both ways: one POST for each video, one that waits for many"""
+
+import time
+from collections.abc import Mapping
+
+import httpx2
+
+from aiprod_client import routes
+from aiprod_client.connection import Connection, Request
+from aiprod_client.errors import AiprodClientError, error_of_job
+from aiprod_client.events import is_away
+from aiprod_client.many import not_found
+from aiprod_client.responses import read_record, read_video, video_of
+from aiprod_client.video import VideoJob
+
+BUSY_SECONDS = 1.0  # to pause after the client's own retries, which follow `retry-after`
+# Refusals of one request. 500 is one too: the same request would stop every later run at the same place.
+OF_THE_REQUEST = (400, 404, 409, 413, 415, 422, 429, 500)
+
+Results = list[tuple[str, VideoJob | None, AiprodClientError | None]]
+
+
+class _Exchange:
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
+        self.answered_at: float | None = None
+
+    def is_away(self, error: AiprodClientError) -> bool:
+        return is_away(error)
+
+    async def _send(self, request: Request) -> httpx2.Response:
+        """Return the answer, however long a full queue or a rate limit puts it off."""
+        while True:
+            try:
+                answer = await self._connection.send(request)
+            except AiprodClientError as error:
+                if not is_away(error):
+                    self.answered_at = time.monotonic()
+                if error.status != 429 or error.code == "quota_exceeded":
+                    raise
+                await self._connection.backend.sleep(BUSY_SECONDS)
+            else:
+                self.answered_at = time.monotonic()
+                return answer
+
+
+class Creating(_Exchange):
+    """Sends the first request."""
+
+    async def __call__(self, pending: Mapping[str, Request], *, wait: bool) -> Results:
+        key, request = next(iter(pending.items()))
+        try:
+            return [(key, read_video(await self._send(request)), None)]
+        except AiprodClientError as error:
+            if error.status == 413 or (error.status in OF_THE_REQUEST and error.code != "http_error"):  # 413 may be a proxy's
+                return [(key, None, error)]
+            raise
+
+
+class Following(_Exchange):
+    """Asks for all ids at once."""
+
+    async def __call__(self, pending: Mapping[str, None], *, wait: bool) -> Results:
+        record = read_record(await self._send(routes.ended(pending, wait=wait)), required="ended")
+        jobs = [video_of(each) for each in record["ended"]]
+        return [*((job.id, job, error_of_job(job)) for job in jobs), *((each, None, not_found(each)) for each in record["missing"])]

@@ -1,0 +1,194 @@
+"""an iterable of any length -> one Result for each item, with a bounded number in flight
+
+`each_result` is the loop of `create_many` and `follow`, for HTTP and gRPC. They differ in their Exchange.
+"""
+
+import logging
+import math
+import time
+from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable, Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any, Generic, Protocol, TypeVar
+from uuid import uuid4
+
+from aiprod_client import routes
+from aiprod_client.errors import AiprodClientError
+from aiprod_client.settings import VideoSettings
+
+IN_FLIGHT, MOST_IN_FLIGHT = 100, 1000  # videos that are followed at once: by default, and by the server's limit
+MOST_BYTES = 35_000_000  # of a request; a larger one could break the connection before the server refuses it
+LONGEST_KEY = 200  # characters; the server takes 255, with the index
+PATIENCE = 300.0
+GATHER_SECONDS = 1.0  # for which `follow` reads ids before it looks at those that it has
+AWAY_SECONDS = 1.0  # between two tries to reach a server that has stopped
+
+log = logging.getLogger("aiprod_client")
+
+T = TypeVar("T")
+Q = TypeVar("Q")
+Q_contra = TypeVar("Q_contra", contravariant=True)
+V = TypeVar("V")
+Items = Iterable[T] | AsyncIterable[T]
+Sleep = Callable[[float], Awaitable[None]]
+Wanted = str | tuple[str, VideoSettings]  # a prompt, alone or with its settings
+
+
+@dataclass(frozen=True)
+class Result(Generic[V]):
+    """What became of one item of `create_many` or `follow`: its `index` in the iterable, its `video`, and its `error` or None.
+
+    A refused request and an unknown id have no `video`. A video that failed or was cancelled has both.
+    """
+
+    index: int
+    video: V | None = None
+    error: AiprodClientError | None = None
+
+
+class Exchange(Protocol[Q_contra, V]):
+    """A way to the server. `answered_at` is the `time.monotonic()` of its last answer, None before the first."""
+
+    answered_at: float | None
+
+    async def __call__(self, pending: Mapping[str, Q_contra], /, *, wait: bool) -> list[tuple[str, V | None, AiprodClientError | None]]:
+        """Send what the server does not have yet. Return the results that have come, by their keys; with `wait` it may wait for one."""
+        ...
+
+    def is_away(self, error: AiprodClientError, /) -> bool:
+        """Whether an error of the call means that the server has stopped or starts."""
+        ...
+
+
+async def each_result(
+    items: Items[Any],
+    prepare: Callable[[int, Any], tuple[str, Q]],
+    exchange: Exchange[Q, V],
+    *,
+    in_flight: int,
+    patience: float,
+    sleep: Sleep,
+    gather_seconds: float = 0.0,
+) -> AsyncGenerator[Result[V], None]:
+    """Yield the results as they come. `prepare` makes the key and the request of an item, or raises what fails it alone.
+
+    An item that is a Result keeps its index, and passes through if it has an error.
+    """
+    if not 1 <= in_flight <= MOST_IN_FLIGHT:
+        raise ValueError(f"in_flight must be 1 to {MOST_IN_FLIGHT}, got {in_flight}")
+    source, flying = _Source(items), 0
+    pending: dict[str, Q] = {}
+    indexes: dict[str, list[int]] = {}  # an id may be given twice
+    while pending or not source.has_ended:
+        until = time.monotonic() + gather_seconds
+        while flying < in_flight and (entry := await source.read()) is not None:
+            index, item = entry
+            if isinstance(item, Result) and item.error is not None:
+                yield item
+            else:
+                index, item = (item.index, item.video) if isinstance(item, Result) else entry
+                try:
+                    key, request = prepare(index, item)
+                except (AiprodClientError, OSError, ValueError) as error:
+                    yield Result(index, error=_as_refusal(error))
+                else:
+                    pending[key], flying = request, flying + 1
+                    indexes.setdefault(key, []).append(index)
+            if time.monotonic() >= until:
+                break
+        if pending:
+            wait = flying >= in_flight or source.has_ended
+            for key, video, failure in await _patiently(exchange, pending, wait=wait, patience=patience, sleep=sleep):
+                del pending[key]
+                for index in indexes.pop(key):
+                    flying -= 1
+                    yield Result(index, video, failure)
+    if source.error is not None:
+        raise source.error
+
+
+def followed(
+    videos: Items[Any], exchange: Exchange[None, V], *, in_flight: int, patience: float, sleep: Sleep
+) -> AsyncGenerator[Result[V], None]:
+    """`each_result` for videos or their ids, which are sent several at a time."""
+    return each_result(videos, _prepare_id, exchange, in_flight=in_flight, patience=patience, sleep=sleep, gather_seconds=GATHER_SECONDS)
+
+
+class _Source:
+    """The user's iterable. An error in it counts as its end, and is kept until the items in flight have their results."""
+
+    def __init__(self, items: Items[Any]) -> None:
+        if isinstance(items, str):
+            raise TypeError(f"expected an iterable of many, got the text {items[:60]!r}; put it into a list")
+        self._items: Any = aiter(items) if isinstance(items, AsyncIterable) else iter(items)
+        self._is_async, self._index = isinstance(items, AsyncIterable), -1
+        self.has_ended = False
+        self.error: Exception | None = None
+
+    async def read(self) -> tuple[int, Any] | None:
+        """Return the next item with its index, or None at the end."""
+        if self.has_ended:
+            return None
+        try:
+            item = await anext(self._items) if self._is_async else next(self._items)
+        except Exception as error:  # noqa: BLE001 `each_result` raises it
+            self.has_ended, self.error = True, None if isinstance(error, StopIteration | StopAsyncIteration) else error
+            return None
+        self._index += 1
+        return self._index, item
+
+
+async def _patiently(
+    exchange: Exchange[Q, V], pending: Mapping[str, Q], *, wait: bool, patience: float, sleep: Sleep
+) -> list[tuple[str, V | None, AiprodClientError | None]]:
+    """Call the exchange. A server that has answered before gets `patience` seconds to return."""
+    gone_at = -math.inf
+    while True:
+        try:
+            return await exchange(pending, wait=wait)
+        except AiprodClientError as error:
+            if exchange.answered_at is None or not exchange.is_away(error):
+                raise
+            if exchange.answered_at > gone_at and patience:
+                gone_at = time.monotonic()
+                log.warning("%s; waiting %g s for the server to return", error, patience)
+            if time.monotonic() - gone_at >= patience:
+                raise
+            await sleep(AWAY_SECONDS)
+
+
+def _as_refusal(error: Exception) -> AiprodClientError:
+    return error if isinstance(error, AiprodClientError) else AiprodClientError(str(error), code="invalid_request")
+
+
+def key_prefix(idempotency_key: str | None) -> str:
+    """Return what the key of each request begins with; its index follows. Raises ValueError."""
+    key = str(uuid4()) if idempotency_key is None else idempotency_key
+    if not (1 <= len(key) <= LONGEST_KEY and key.isascii() and key.isprintable() and key == key.strip()):
+        raise ValueError(f"idempotency_key must be 1 to {LONGEST_KEY} printable ASCII characters without spaces around, got {key[:60]!r}")
+    return f"{key}-"
+
+
+def split(wanted: Wanted) -> tuple[str, VideoSettings]:
+    """Return the prompt and the settings. Raises ValueError for anything else."""
+    match wanted:
+        case str():
+            return wanted, VideoSettings()
+        case (str(), VideoSettings()):
+            return wanted[0], wanted[1]
+        case _:
+            raise ValueError(f"a request must be a prompt or (prompt, VideoSettings), got {repr(wanted)[:60]}")
+
+
+def check_size(size: int) -> None:
+    if size > MOST_BYTES:
+        raise ValueError(f"the request must be at most {MOST_BYTES} bytes, got {size}; send smaller files")
+
+
+def _prepare_id(index: int, video: Any) -> tuple[str, None]:
+    """The key of a video to follow is its id. Raises AiprodClientError."""
+    name = getattr(video, "id", video)
+    return routes.id_of(name if isinstance(name, str) else repr(name)), None
+
+
+def not_found(video_id: str) -> AiprodClientError:
+    return AiprodClientError(f"there is no video {video_id!r}; it may have been deleted, or have expired", code="not_found", status=404)

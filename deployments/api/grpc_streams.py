@@ -1,0 +1,111 @@
+"""The loops of CreateVideos and FollowVideos, whose requests and answers are both streams.
+
+Ray Serve's proxy reads a request only when the replica asks for it, so a loop that waits holds up the sender. But it takes every answer at
+once, and keeps it until the client reads it. So each request says how many results its client has read, and the rest is limited.
+"""
+
+import asyncio
+import math
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+from itertools import count
+
+from aiprod_components import errors
+from deployments.api.following import MOST_IN_FLIGHT, Followed
+from deployments.api.proto.aiprod.v1 import video_pb2 as pb
+from deployments.api.proto.messages import video_message
+
+FIRST_PAUSE = 0.1  # seconds before a request that met a limit is tried again; each further pause is twice as long
+OF_THE_STREAM = (errors.UnauthenticatedError, errors.ForbiddenError, errors.UnavailableError)  # the next request would fail too
+
+# Checks the stream's key again, and counts a request towards its rate.
+Count = Callable[[], Awaitable[object]]
+
+
+async def create_each(
+    requests: AsyncIterator[pb.CreateVideosRequest],
+    *,
+    count_request: Count,
+    create: Callable[[pb.CreateVideosRequest], Awaitable[pb.CreateVideoResponse]],
+    refusal: Callable[[Exception], pb.Refusal],
+) -> AsyncGenerator[pb.CreateVideosResponse, None]:
+    """Yield one result for each request, in order, and before it at most one notice that it waits."""
+    index = 0
+    async for request in requests:
+        _check_window(results=index + 1, read=request.results_read, sent=index)
+        is_counted = False
+        for tries in count():
+            try:
+                if not is_counted:
+                    await count_request()
+                    is_counted = True
+                result = pb.CreateVideosResponse(index=index, created=await create(request))
+            except OF_THE_STREAM:
+                raise
+            except Exception as error:  # noqa: BLE001 the edge of a request: it fails alone
+                if isinstance(error, errors.BusyError) and not isinstance(error, errors.QuotaError):  # a quota takes hours
+                    if not tries:
+                        yield pb.CreateVideosResponse(index=index, waiting=refusal(error))
+                    await _pause(error, tries=tries)
+                    continue
+                result = pb.CreateVideosResponse(index=index, refused=refusal(error))
+            yield result
+            break
+        index += 1
+
+
+async def follow_each(
+    requests: AsyncIterator[pb.FollowVideosRequest], followed: Followed, *, count_request: Count
+) -> AsyncGenerator[pb.FollowVideosResponse, None]:
+    """Yield the videos as they end, until the client has sent its last id and none is left. The first answer may be empty."""
+
+    async def read() -> pb.FollowVideosRequest | None:
+        request = await anext(requests, None)
+        if request is not None:
+            await _count_in_turn(count_request)
+        return request
+
+    sent, is_first = 0, True
+    coming: asyncio.Task[pb.FollowVideosRequest | None] | None = asyncio.create_task(read())
+    try:
+        while coming is not None or followed:
+            pause = followed.pause
+            if coming is None:
+                await asyncio.sleep(pause)
+            elif (await asyncio.wait([coming], timeout=None if math.isinf(pause) else pause))[0]:
+                request, coming = coming.result(), None
+                if request is not None:
+                    followed.add(request.ids)
+                    _check_window(results=sent + len(followed), read=request.results_read, sent=sent)
+                    coming = asyncio.create_task(read())
+            if not followed.pause and ((ended := await followed.look()) or is_first):
+                sent, is_first = sent + len(ended), False
+                yield pb.FollowVideosResponse(ended=[video_message(video) for video in ended.videos], missing=ended.missing)
+    finally:
+        if coming is not None:
+            coming.cancel()
+
+
+def _check_window(*, results: int, read: int, sent: int) -> None:
+    """Raises InvalidRequestError if the client has asked for more than MOST_IN_FLIGHT results that it has not read."""
+    if not 0 <= read <= sent:
+        raise errors.InvalidRequestError(f"results_read must be 0 to {sent}, the results of this stream, got {read}", field="results_read")
+    if results - read > MOST_IN_FLIGHT:
+        raise errors.InvalidRequestError(
+            f"a stream may have {MOST_IN_FLIGHT} videos in flight, got {results} with results_read {read}; "
+            "read results before you send more, and say in results_read how many",
+            field="results_read",
+        )
+
+
+async def _count_in_turn(count_request: Count) -> None:
+    """Count a request, as soon as the rate allows it."""
+    for tries in count():
+        try:
+            await count_request()
+            return
+        except errors.RateLimitedError as error:
+            await _pause(error, tries=tries)
+
+
+async def _pause(error: errors.BusyError, *, tries: int) -> None:
+    await asyncio.sleep(min(FIRST_PAUSE * 2 ** min(tries, 20), error.retry_after))
