@@ -141,6 +141,7 @@ def test_the_rate_limit_slows_the_sender_and_fails_nothing(site: Site) -> None:
     assert [result.error for result in client.follow(created, in_flight=1)] == [None] * 9
 
 
+@pytest.mark.slow
 def test_a_quota_fails_the_requests_beyond_it(site: Site) -> None:
     site.open(works=False, queue={"max_cost_per_day": 1e-9})
     assert [result.error.code for result in site.client().create_many(balls(2))] == ["quota_exceeded"] * 2
@@ -203,6 +204,7 @@ def test_a_server_that_restarts_loses_no_video_and_makes_none_twice(site: Site, 
     assert site.prompts() == balls(40) and "waiting 300 s for the server to return" in caplog.text
 
 
+@pytest.mark.slow
 def test_a_server_that_does_not_return_is_given_up(site: Site) -> None:
     site.open(works=False)
     results = site.client().create_many(itertools.repeat("a ball"), patience=0.1)
@@ -226,6 +228,7 @@ def test_a_server_that_was_never_there_is_not_waited_for_and_wrong_arguments_are
             list(client.create_many(["a ball"], idempotency_key="schlüssel"))
 
 
+@pytest.mark.slow
 def test_an_error_of_the_iterable_is_raised_after_the_results_of_what_it_gave(site: Site) -> None:
     def requests() -> Iterator[str]:
         yield from balls(3)
