@@ -148,7 +148,7 @@ def calibrate_from_result(
         field, message = describe(result, error.errors()[0], LoadTest)
         raise InvalidRequestError(f"result: {message}; name a load test's JSON", field=field) from error
     made = list(_finished(rows, traffic, served, stages_of=stages_of))
-    setting = Setting(traffic, served.families, Times(source="none", stages={}), pools, served.slots)
+    setting = Setting(traffic, served.families, Times(source="none", stages={}), pools, served.slots, served.limits)
     spans = [(row.at, row.at + row.latency) for row in rows]
     alone = [each for each in made if sum(start < each.at + each.latency and end > each.at for start, end in spans) == 1]
     base = alone if setting.is_shared else made

@@ -1,12 +1,13 @@
 """Plan the requests of a traffic with the server's own planner."""
 
-from collections.abc import Mapping
+from collections.abc import Hashable, Mapping
 from typing import Any
 
 from aiprod_capacity.traffic import Arrival, Traffic
+from aiprod_components.calls import Denoise, DenoiseSound, Refine, Sample
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
-from aiprod_components.plan import Plan
+from aiprod_components.plan import Call, Plan
 from deployments.api.body import Body
 from deployments.api.request_reader import RequestReader
 from deployments.jobs.work import Graph, graph_of
@@ -27,6 +28,17 @@ def plans_of(traffic: Traffic, families: Mapping[str, Family]) -> tuple[Plan, ..
             field = f"classes.{place}.request"
             raise InvalidRequestError(f"traffic: {field} would be refused: {error.message}", field=field) from error
     return tuple(plans)
+
+
+def sampling_of(call: Call[Any]) -> tuple[int, Hashable]:
+    """Return the number of a call's sampler steps, and what calls have in common that take them together; 1 and None for a whole call."""
+    match call:
+        case Denoise() | DenoiseSound() | Refine():
+            return max(call.sampling.num_inference_steps, 1), (type(call), call.video)
+        case Sample():
+            return max(call.steps, 1), (type(call), call.video)
+        case _:
+            return 1, None
 
 
 def graphs_of(traffic: Traffic, families: Mapping[str, Family]) -> tuple[Graph, ...]:

@@ -1,6 +1,7 @@
-"""The queueing model that both simulators run, and their result."""
+"""The queueing model that is simulated, and the result."""
 
-from dataclasses import dataclass, field, replace
+from collections.abc import Hashable
+from dataclasses import dataclass, replace
 
 import numpy as np
 from numpy.typing import NDArray
@@ -26,7 +27,7 @@ class Machine:
 
 @dataclass(frozen=True)
 class Line:
-    """The waiting line of a stage: its first free replica serves the job that was ready first.
+    """The replicas of a stage. Each `accepts` so many calls, of which up to `batch` take a step together; further calls wait in line.
 
     With `machine` (an index), each busy replica wants `threads` of that machine's cores.
     """
@@ -35,17 +36,25 @@ class Line:
     replicas: int = UNLIMITED
     machine: int | None = None
     threads: float = 1.0
+    accepts: int = 1
+    batch: int = 1
 
 
 @dataclass(frozen=True)
 class Visit:
-    """A step of a job: index of its line, duration on a device of its own, indices of the visits before it, and time to send the call."""
+    """A step of a job: index of its line, duration on a device of its own, indices of the visits before it, and time to send the call.
+
+    Between its sampler `steps` others may take a turn. Calls of one `kind` can take a step together, and then pay its share `shared` once.
+    """
 
     line: int
     seconds: float
     spread: float = 0.0
     inputs: tuple[int, ...] = ()
     hop: float = 0.0
+    steps: int = 1
+    kind: Hashable = None
+    shared: float = 0.0
 
 
 @dataclass(frozen=True)
@@ -87,8 +96,7 @@ def _draw(visit: Visit, count: int, rng: np.random.Generator) -> Floats:
 class Outcome:
     """The result of a simulation: when each job was done (nan if it was cancelled), and how long it waited at each line and for a slot.
 
-    `busy` has the busy seconds of each line's replicas, `ran` their mean for each class and visit, and `peak` the most jobs that were in
-    progress at a time.
+    `busy` has the busy seconds of each line's replicas, and `peak` the most jobs that were in progress at a time.
     """
 
     columns: Columns
@@ -96,7 +104,6 @@ class Outcome:
     waited: NDArray[np.float64]  # lines x jobs
     for_slot: Floats
     busy: Floats
-    ran: list[list[float]] = field(repr=False)
     peak: int
 
     @property

@@ -5,7 +5,7 @@ Replicas are added where late videos waited longest, until the SLO holds. Then e
 
 import math
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 
 import numpy as np
@@ -117,6 +117,7 @@ class Search:
     columns: Columns
     seconds: float
     most: Sequence[int]
+    _verdicts: dict[tuple[tuple[int, ...], bool], Verdict] = field(default_factory=dict[tuple[tuple[int, ...], bool], Verdict], init=False)
 
     @cached_property
     def loads(self) -> list[float]:
@@ -132,12 +133,17 @@ class Search:
     def part(self) -> Columns:
         """The densest part of the arrivals, or all of them when that part would break the SLO even without waiting."""
         part = densest_part(self.columns)
-        return self.columns if self._faults_without_waiting(part) else part
+        return self.columns if part is self.columns or self._faults_without_waiting(part) else part
 
     def judge(self, replicas: Sequence[int], columns: Columns | None = None) -> Verdict:
-        """Judge replicas by simulating all arrivals, or these. Utilisation always counts all of them."""
-        model = self.model.with_replicas(tuple(replicas))
-        outcome = simulate(model, self.columns if columns is None else columns)
+        """Judge replicas by simulating all arrivals, or their `part`. Utilisation always counts all of them."""
+        columns = self.columns if columns is None else columns
+        if (key := (tuple(replicas), columns is self.columns)) not in self._verdicts:
+            self._verdicts[key] = self._judge(self.model.with_replicas(tuple(replicas)), columns)
+        return self._verdicts[key]
+
+    def _judge(self, model: Model, columns: Columns) -> Verdict:
+        outcome = simulate(model, columns)
         late = self.slo.faults({quantile: outcome.quantile(quantile) for quantile in self.slo.latency})
         full = _overfull(model, self.loads)
         overloads = [f"{model.lines[line].name} has {load:.1%} of the work that it can do" for line, load in full.items()]
@@ -186,7 +192,7 @@ class Search:
             if not room or not waits[room].any():
                 break
             line = max(room, key=waits.__getitem__)
-            more = min(replicas[line] + max(replicas[line] // 50, 1), self.most[line])
+            more = min(replicas[line] + max(replicas[line] // 4, 1), self.most[line])
             replicas = (*replicas[:line], more, *replicas[line + 1 :])
         return replicas
 
@@ -226,7 +232,7 @@ def find_break(setting: Setting, search: Search, replicas: Sequence[int]) -> Bre
     """Increase the traffic until the SLO breaks."""
 
     def judge(factor: float) -> Verdict:
-        denser = replace(search, columns=setting.traffic.scaled(factor).columns())
+        denser = search if factor == 1 else replace(search, columns=setting.traffic.scaled(factor).columns())
         return denser.judge(replicas, denser.part)
 
     kept, broken = 1.0, None

@@ -2,21 +2,32 @@
 
 import math
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property
+from typing import Any
 
 import numpy as np
 
-from aiprod_capacity.graph import graphs_of
+from aiprod_capacity.graph import plans_of, sampling_of
 from aiprod_capacity.model import UNLIMITED, Line, Machine, Model, Visit
 from aiprod_capacity.pools import Monolith, Pools
 from aiprod_capacity.times import Times
 from aiprod_capacity.traffic import Columns, Traffic
 from aiprod_components.families.base import Family
+from aiprod_components.plan import Call, Plan
 from aiprod_components.stage_table import STAGES
-from deployments.jobs.work import Graph, Task
+from deployments.config.defaults import MOST_TOGETHER
+from deployments.jobs.work import Graph, Task, graph_of
 
 Deployment = tuple[str, str]  # family, stage
+
+
+@dataclass(frozen=True)
+class ReplicaLimits:
+    """A stage's `max_ongoing_requests` and `batch` in the config. None: the default."""
+
+    accepts: int | None = None
+    batch: int | None = None
 
 
 @dataclass(frozen=True)
@@ -31,10 +42,16 @@ class Setting:
     times: Times
     pools: Pools
     slots: int
+    limits: Mapping[Deployment, ReplicaLimits] = field(default_factory=dict[Deployment, ReplicaLimits])
 
     @cached_property
     def graphs(self) -> tuple[Graph, ...]:
-        """The tasks of each class of requests.
+        """The tasks of each class of requests."""
+        return tuple(map(graph_of, self._plans))
+
+    @cached_property
+    def _plans(self) -> tuple[Plan, ...]:
+        """The plan of each class of requests.
 
         Pools that name no audio decoder are planned without the sound of our own families, which takes little beside the pictures.
         Where they name no stage `reward`, the denoiser is planned to choose between drafts, unless the config names a reward model.
@@ -44,7 +61,7 @@ class Setting:
             families |= {name: family.without_sound() for name, family in families.items() if family.architecture.sound_is_optional}
         if "reward" not in named:
             families |= {name: family.without_reward() for name, family in families.items() if family.has_reward and family.reward is None}
-        return graphs_of(self.traffic, families)
+        return plans_of(self.traffic, families)
 
     @cached_property
     def deployments(self) -> tuple[Deployment, ...]:
@@ -66,18 +83,25 @@ class Setting:
         def line(deployment: Deployment, count: int) -> Line:
             pool, share = self.pools.of(deployment[1]), self.pools.share(deployment[1])
             machine = shared.index(pool) if pool in shared else None
-            return Line(".".join(deployment), count, machine, float(share.threads))
+            limits = self.limits.get(deployment, ReplicaLimits())
+            accepts, batch = limits.accepts or STAGES[deployment[1]].ongoing, limits.batch or (MOST_TOGETHER if 0 < share.gpus <= 1 else 1)
+            return Line(".".join(deployment), count, machine, float(share.threads), accepts, batch)
 
         lines = tuple(line(deployment, count) for deployment, count in zip(self.deployments, counts, strict=True))
-        jobs = tuple(tuple(self._visit(task) for task in graph.tasks) for graph in self.graphs)
+        jobs = tuple(
+            tuple(self._visit(task, step.call) for task, step in zip(graph.tasks, plan.steps, strict=True))
+            for graph, plan in zip(self.graphs, self._plans, strict=True)
+        )
         slots = self.slots if machines else UNLIMITED
         return Model(lines, jobs, self._family_numbers, self.times.overhead, machines, slots, self.traffic.seed)
 
-    def _visit(self, task: Task) -> Visit:
+    def _visit(self, task: Task, call: Call[Any]) -> Visit:
         time = self.times.of(task.family, task.stage)
-        seconds = time.seconds(task.units) / self.pools.of(task.stage).speed
+        seconds, (steps, kind) = time.seconds(task.units), sampling_of(call)
+        shared = min(steps * time.seconds_per_batch / seconds, 1.0) if kind and seconds else 0.0
         line = self.deployments.index((task.family, task.stage))
-        return Visit(line, seconds, time.spread, task.inputs, self.times.hop.of(task.input_bytes))
+        hop, speed = self.times.hop.of(task.input_bytes), self.pools.of(task.stage).speed
+        return Visit(line, seconds / speed, time.spread, task.inputs, hop, steps, kind, shared)
 
     @property
     def _family_numbers(self) -> tuple[int, ...]:
@@ -103,7 +127,10 @@ class Setting:
 
 
 def work_of(model: Model, columns: Columns) -> list[float]:
-    """Return the seconds of work for each line. Cancelled jobs count up to their cancellation, as if they never waited."""
+    """Return the seconds of work for each line. Cancelled jobs count up to their cancellation, as if they never waited.
+
+    Steps count as in the largest batch, so no fewer replicas can do this work.
+    """
     work = [0.0] * len(model.lines)
     for kind, visits in enumerate(model.jobs):
         here = columns.kind == kind
@@ -114,5 +141,7 @@ def work_of(model: Model, columns: Columns) -> list[float]:
         for visit in visits:
             begin = max((ends[source] for source in visit.inputs), default=0.0) + visit.hop
             ends.append(begin + visit.seconds)
-            work[visit.line] += whole * visit.seconds + float(np.clip(cancelled - begin, 0.0, visit.seconds).sum())
+            line = model.lines[visit.line]
+            alone = whole * visit.seconds + float(np.clip(cancelled - begin, 0.0, visit.seconds).sum())
+            work[visit.line] += alone * (1 - visit.shared + visit.shared / min(line.batch, line.accepts))
     return work

@@ -11,6 +11,7 @@ import yaml
 
 from aiprod_capacity.model import UNLIMITED
 from aiprod_capacity.pools import LABEL, Pools
+from aiprod_capacity.scenario import Deployment, ReplicaLimits
 from aiprod_components.architectures import family_without_weights
 from aiprod_components.errors import CheckpointError, ConfigError, InvalidRequestError, UnknownModelError
 from aiprod_components.families.base import RANDOM, Family
@@ -34,6 +35,17 @@ class Served:
     families: Mapping[str, Family]
     absent: Mapping[str, str]
     slots: int
+
+    @property
+    def limits(self) -> dict[Deployment, ReplicaLimits]:
+        """What the config says of the calls in each stage's replicas."""
+        return {
+            (application["args"]["name"], each["name"]): ReplicaLimits(
+                each.get("max_ongoing_requests"), (each.get("user_config") or {}).get("batch")
+            )
+            for application in applications_of(FAMILY_BUILDER, self.config)
+            for each in application.get("deployments") or []
+        }
 
     @property
     def shared(self) -> set[str]:
@@ -103,7 +115,7 @@ def with_sizes(served: Served, sizes: Sizes, pools: Pools) -> dict[str, Any]:
                     "planned num_replicas into the config by hand",
                     field="config",
                 )
-            waiting = slots * sizes.visits[family, stage]  # a job's steps are all sent at once
+            waiting = slots * sizes.visits[family, stage]  # a job's steps may all be ready at once
             longest = 10 * math.ceil(2 * sizes.seconds[family, stage] / 10)
             for option, least in {"max_queued_requests": waiting, "graceful_shutdown_timeout_s": longest}.items():
                 if least > with_defaults(deployment)[option]:

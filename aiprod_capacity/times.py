@@ -22,10 +22,12 @@ class StageTime(Strict):
     """Duration of a call on a device of its own: linear in its units of work, or interpolated between measured `points` (units, seconds).
 
     Beyond the points, time is proportional to the units. `spread` is the standard deviation of the logarithm of a call's duration.
+    `seconds_per_batch` is the part of each sampler step that requests pay once when they take it together; with 0, batches gain nothing.
     """
 
     seconds_per_unit: Seconds = 0.0
     seconds_per_call: Seconds = 0.0
+    seconds_per_batch: Seconds = 0.0
     points: tuple[tuple[Amount, Amount], ...] = ()
     spread: float = Field(default=0.0, ge=0, le=3)
 

@@ -59,7 +59,7 @@ def plan(
         promised, asked = parse_slo(slo), read_model(traffic, Traffic)
         served, where = read_served(config), read_model(pools, Pools)
         known = completed(read_model(times, Times), asked, served.families, where)
-        made = make_plan(Setting(asked, served.families, known, where, served.slots), promised)
+        made = make_plan(Setting(asked, served.families, known, where, served.slots, served.limits), promised)
     report = report_of(made, served)
     try:
         if output is not None:

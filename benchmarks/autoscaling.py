@@ -2,8 +2,8 @@
 
 python -m benchmarks.autoscaling
 
-Serve's own wrappers call the policies once a second, with the simulation's clock. A stage's ongoing requests are the unfinished steps of
-all claimed jobs, since a dispatcher sends all steps of a plan at once.
+Serve's own wrappers call the policies once a second, with the simulation's clock. A stage's ongoing requests are the unfinished steps
+whose inputs are made.
 """
 
 import json
@@ -18,6 +18,7 @@ import numpy as np
 import ray.serve.autoscaling_policy as serve_policies
 from ray.serve.config import AutoscalingConfig, AutoscalingContext
 
+from aiprod_capacity.model import Outcome
 from aiprod_capacity.pools import Pools
 from aiprod_capacity.scenario import Setting
 from aiprod_capacity.times import Times
@@ -113,13 +114,11 @@ def ours(horizon: float, *, least: int) -> Policy:
 
 def play(setting: Setting, policy: Policy | None) -> dict[str, Any]:
     """Simulate the trace with a policy, or with all replicas all the time."""
-    lines = tuple(Line(stage, MOST[stage], cold_start(setting, stage)) for _, stage in setting.deployments)
-    run = Elastic(setting, lines, replicas=MOST if policy is None else dict.fromkeys(MOST, policy.config.min_replicas))
-    if policy is not None:
-        run.every_second = lambda: scale(run, policy)
+    ready = MOST if policy is None else dict.fromkeys(MOST, policy.config.min_replicas)
+    lines = [Line(stage, cold_start(setting, stage), ready[stage]) for _, stage in setting.deployments]
+    run = Elastic(setting, lines, lambda run: policy and scale(run, policy))
     with patch.object(serve_policies, "time", SimpleNamespace(time=lambda: run.now)):
-        run.go()
-    return summary(setting, run)
+        return summary(setting, run, run.run())
 
 
 def cold_start(setting: Setting, stage: str) -> float:
@@ -129,8 +128,9 @@ def cold_start(setting: Setting, stage: str) -> float:
 def scale(run: Elastic, policy: Policy) -> None:
     policy.look(run)
     contexts = {line.stage: context(run, line, policy.config) for line in run.lines}
-    for stage, count in policy.decide(contexts).items():
-        run.scale(stage, min(max(math.ceil(count), policy.config.min_replicas), MOST[stage]))
+    counts = policy.decide(contexts)
+    for line in run.lines:
+        line.scale(min(max(math.ceil(counts.get(line.stage, line.target)), policy.config.min_replicas), MOST[line.stage]), run.now)
 
 
 def context(run: Elastic, line: Line, config: AutoscalingConfig) -> AutoscalingContext:
@@ -155,8 +155,8 @@ def context(run: Elastic, line: Line, config: AutoscalingConfig) -> AutoscalingC
     )
 
 
-def summary(setting: Setting, run: Elastic) -> dict[str, Any]:
-    latency = np.array(run.latency)
+def summary(setting: Setting, run: Elastic, outcome: Outcome) -> dict[str, Any]:
+    latency = outcome.latency
     share = {line.stage: setting.pools.share(line.stage).gpus for line in run.lines}
     price = {line.stage: setting.pools.of(line.stage).price_per_hour for line in run.lines}
     spent = {line.stage: line.replica_seconds for line in run.lines}
@@ -167,7 +167,7 @@ def summary(setting: Setting, run: Elastic) -> dict[str, Any]:
         "worst": round(float(latency.max()), 1),
         "replica_seconds": round(sum(spent.values())),
         "price": round(sum(spent[stage] * share[stage] * price[stage] / 3600 for stage in spent), 2),
-        "busy": round(sum(line.busy_seconds for line in run.lines) / sum(spent.values()), 3),
+        "busy": round(float(outcome.busy.sum()) / sum(spent.values()), 3),
         "replica_seconds_by_stage": {stage: round(seconds) for stage, seconds in spent.items()},
     }
 

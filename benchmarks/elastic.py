@@ -1,190 +1,91 @@
-"""Simulate a traffic while replicas start and stop.
-
-The simulators of `aiprod_capacity` are fast because their replicas are fixed. Here replicas take time to start, and finish their work
-before they stop.
-"""
+"""The capacity planner's simulation, with replicas that take time to start, and finish their calls before they stop."""
 
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
-from heapq import heappop, heappush
+from dataclasses import dataclass, field, replace
 
+from aiprod_capacity.replicas import Call
 from aiprod_capacity.scenario import Setting
+from aiprod_capacity.simulate import Job, Simulation
 from deployments.autoscaling.demand import Rates, group, seconds_left
 from deployments.autoscaling.live_work import LiveWork
 
 TICK = 1.0
 
 
-@dataclass(eq=False)
-class Replica:
-    """A replica of a stage, and the step (job, visit) that it works on."""
-
-    began: float
-    is_ready: bool = False
-    is_leaving: bool = False
-    step: tuple[int, int] | None = None
-
-
 @dataclass
 class Line:
-    """A stage with its replicas and waiting steps."""
+    """A stage with its `ready` replicas, and the times at which the `starting` ones will be."""
 
     stage: str
-    most: int
     cold_start: float
-    target: int = 0
-    replicas: list[Replica] = field(default_factory=list)
-    waiting: deque[tuple[int, int]] = field(default_factory=deque)
-    ongoing: int = 0  # unfinished steps of claimed jobs
+    ready: int
+    starting: list[float] = field(default_factory=list[float])
     replica_seconds: float = 0.0
-    busy_seconds: float = 0.0
-    _seen: deque[int] = field(default_factory=lambda: deque(maxlen=600))
+    ongoing: deque[int] = field(default_factory=lambda: deque(maxlen=600))  # calls, at each tick
 
     @property
-    def ready(self) -> int:
-        return sum(replica.is_ready and not replica.is_leaving for replica in self.replicas)
-
-    def look(self) -> None:
-        self._seen.append(self.ongoing)
+    def target(self) -> int:
+        return self.ready + len(self.starting)
 
     def ongoing_of_late(self, seconds: float) -> float:
-        """Return the average number of ongoing steps in the last `seconds`."""
-        latest = list(self._seen)[-max(round(seconds / TICK), 1) :]
+        """Return the average number of ongoing calls in the last `seconds`."""
+        latest = list(self.ongoing)[-max(round(seconds / TICK), 1) :]
         return sum(latest) / len(latest) if latest else 0.0
 
+    def scale(self, target: int, now: float) -> None:
+        """Start replicas, or stop some: first those that are still starting."""
+        self.starting += [now + self.cold_start] * (target - self.target)
+        self.ready = min(self.ready, target)
+        del self.starting[target - self.ready :]
 
-class Elastic:
-    """Serves jobs in order of arrival, as many at a time as there are slots."""
 
-    def __init__(self, setting: Setting, lines: Sequence[Line], *, replicas: Mapping[str, int]) -> None:
-        self.lines, self._graphs = tuple(lines), setting.graphs
-        self._columns, model = setting.traffic.columns(), setting.model()
-        self._visits, self._overhead, self._service = model.jobs, model.overhead, model.service(self._columns)
-        self._kind = self._columns.kind.tolist()
-        counts = [0] * len(self._graphs)
-        self._place = [counts.__setitem__(kind, counts[kind] + 1) or counts[kind] - 1 for kind in self._kind]
-        self._free_slots, self._queue = setting.slots, deque[int]()
-        self._at_work: dict[int, set[int]] = {}  # for each claimed job, its finished steps
-        self._running: dict[tuple[int, int], float] = {}  # start of each running step
-        self._events: list[tuple[float, int, Callable[[], None]]] = []
-        self._number, self._left = 0, len(self._columns)
-        self.now, self.latency, self.rates = 0.0, list[float](), Rates()
-        self.every_second: Callable[[], None] = lambda: None
-        for line in self.lines:
-            line.target = replicas[line.stage]
-            line.replicas = [Replica(0.0, is_ready=True) for _ in range(line.target)]
+class Elastic(Simulation):
+    """Calls `every_second`, which may scale the lines."""
 
-    def go(self) -> None:
-        for job, at in enumerate(self._columns.at.tolist()):
-            self._at(at + self._overhead.before, lambda job=job: self._come(job))
-        self._at(0.0, self._tick)
-        while self._events and self._left:
-            self.now, _, happen = heappop(self._events)
-            happen()
-        for line in self.lines:
-            line.replica_seconds += sum(self.now - replica.began for replica in line.replicas)
-
-    def scale(self, stage: str, target: int) -> None:
-        """Start replicas, or stop some: first those that are still starting, then idle ones, then busy ones after their step."""
-        line = next(line for line in self.lines if line.stage == stage)
-        line.target = target
-        staying = [replica for replica in line.replicas if not replica.is_leaving]
-        for _ in range(target - len(staying)):
-            replica = Replica(self.now)
-            line.replicas.append(replica)
-            self._at(self.now + line.cold_start, lambda line=line, replica=replica: self._start(line, replica))
-        for replica in sorted(staying, key=lambda each: (each.is_ready, each.step is not None))[: max(len(staying) - target, 0)]:
-            replica.is_leaving = True
-            if replica.step is None:
-                self._end(line, replica)
+    def __init__(self, setting: Setting, lines: Sequence[Line], every_second: Callable[["Elastic"], object]) -> None:
+        super().__init__(replace(setting.model([line.ready for line in lines]), slots=setting.slots), setting.traffic.columns())
+        self.lines, self.now = tuple(lines), 0.0
+        self._graphs, self._every_second, self._rates = setting.graphs, every_second, Rates()
+        self._ended: dict[Job, list[str]] = {}  # the finished steps of each job that is queued or at work
+        self._left = len(self._columns)
+        self._clocks[0].at(0.0, self._tick, None)
 
     def live_work(self) -> LiveWork:
         """Return the remaining work as dispatchers publish it, of queued jobs and of claimed ones."""
-        queued = [seconds_left(self._graphs[self._kind[job]].tasks, self.rates) for job in self._queue]
-        return group((1, left) for left in (*queued, *(self._left_of(job) for job in self._at_work)))
+        return group((1, self._left_of(job)) for job in self._ended)
 
-    def _left_of(self, job: int) -> dict[str, float]:
-        graph = self._graphs[self._kind[job]]
-        ended = [graph.tasks[visit].step for visit in self._at_work[job]]
-        running = [visit for visit in range(len(graph.tasks)) if (job, visit) in self._running]
-        shares = {graph.tasks[visit].step: (self.now - self._running[job, visit]) / self._takes(job, visit) for visit in running}
-        return seconds_left(graph.tasks, self.rates, ended=ended, progress=shares)
+    def _left_of(self, job: Job) -> Mapping[str, float]:
+        tasks = self._graphs[job.kind].tasks
+        turns = {call: turn for call in job.calls if call.replica and (turn := call.replica.turn) and call in turn.calls}
+        worked = {call: call.worked + (self.now - turns[call].began if call in turns else 0.0) for call in job.calls}
+        shares = {tasks[call.place].step: seconds / job.seconds[call.place] for call, seconds in worked.items() if seconds}
+        return seconds_left(tasks, self._rates, ended=self._ended[job], progress=shares)
 
-    def _takes(self, job: int, visit: int) -> float:
-        return float(self._service[self._kind[job]][visit][self._place[job]])
+    def _tick(self, _: None, now: float) -> None:
+        self.now = now
+        for place, line in enumerate(self.lines):
+            line.ready += sum(ready_at <= now for ready_at in line.starting)
+            line.starting = [ready_at for ready_at in line.starting if ready_at > now]
+            line.ongoing.append(sum(call.visit.line == place for job in self._ended for call in job.calls))
+        self._every_second(self)
+        for line, replicas in zip(self.lines, self._lines, strict=True):
+            replicas.resize(line.ready, now)
+            line.replica_seconds += TICK * (line.target + replicas.draining)
+        if self._left:
+            self._clocks[0].at(now + TICK, self._tick, None)
 
-    def _at(self, when: float, happen: Callable[[], None]) -> None:
-        self._number += 1
-        heappush(self._events, (when, self._number, happen))
+    def _queue(self, job: Job, now: float) -> None:
+        self._ended[job] = []
+        super()._queue(job, now)
 
-    def _tick(self) -> None:
-        for line in self.lines:
-            line.look()
-        self.every_second()
-        self._at(self.now + TICK, self._tick)
+    def _answer(self, call: Call, now: float) -> None:
+        task = self._graphs[call.job.kind].tasks[call.place]
+        self._rates.note(task.family, task.stage, units=task.units, seconds=call.worked)
+        self._ended[call.job].append(task.step)
+        super()._answer(call, now)
 
-    def _come(self, job: int) -> None:
-        self._queue.append(job)
-        self._claim()
-
-    def _claim(self) -> None:
-        while self._queue and self._free_slots:
-            job = self._queue.popleft()
-            self._free_slots -= 1
-            self._at_work[job] = set()
-            visits = self._visits[self._kind[job]]
-            for visit, asked in enumerate(visits):
-                self.lines[asked.line].ongoing += 1
-                if not asked.inputs:
-                    self._send(job, visit, delay=self._overhead.held)
-
-    def _send(self, job: int, visit: int, *, delay: float = 0.0) -> None:
-        asked = self._visits[self._kind[job]][visit]
-        self._at(self.now + delay + asked.hop, lambda: self._wait(self.lines[asked.line], (job, visit)))
-
-    def _wait(self, line: Line, step: tuple[int, int]) -> None:
-        line.waiting.append(step)
-        self._serve(line)
-
-    def _serve(self, line: Line) -> None:
-        for replica in line.replicas:
-            if line.waiting and replica.is_ready and replica.step is None and not replica.is_leaving:
-                replica.step = step = line.waiting.popleft()
-                self._running[step] = self.now
-                self._at(self.now + self._takes(*step), lambda replica=replica: self._done(line, replica))
-
-    def _start(self, line: Line, replica: Replica) -> None:
-        if replica in line.replicas:
-            replica.is_ready = True
-            self._serve(line)
-
-    def _end(self, line: Line, replica: Replica) -> None:
-        line.replicas.remove(replica)
-        line.replica_seconds += self.now - replica.began
-
-    def _done(self, line: Line, replica: Replica) -> None:
-        assert replica.step is not None
-        (job, visit), replica.step = replica.step, None
-        took = self.now - self._running.pop((job, visit))
-        line.busy_seconds += took
-        line.ongoing -= 1
-        task = self._graphs[self._kind[job]].tasks[visit]
-        self.rates.note(task.family, task.stage, units=task.units, seconds=took)
-        if replica.is_leaving:
-            self._end(line, replica)
-        self._over(job, visit)
-        self._serve(line)
-
-    def _over(self, job: int, visit: int) -> None:
-        over, visits = self._at_work[job], self._visits[self._kind[job]]
-        over.add(visit)
-        for fed, asked in enumerate(visits):
-            if visit in asked.inputs and over.issuperset(asked.inputs):
-                self._send(job, fed)
-        if len(over) == len(visits):
-            del self._at_work[job]
-            self.latency.append(self.now + self._overhead.after - float(self._columns.at[job]))
-            self._left -= 1
-            self._free_slots += 1
-            self._claim()
+    def _finish(self, job: Job, now: float) -> None:
+        del self._ended[job]
+        self._left -= 1
+        super()._finish(job, now)

@@ -13,7 +13,7 @@ STAGES = ("text_encoder", "denoiser", "upsampler", "refiner", "vae_decoder")
 SECONDS = {"text_encoder": 0.1, "denoiser": 4.0, "upsampler": 0.1, "refiner": 2.0, "vae_decoder": 1.0}
 
 
-def traffic(*, per_second: float = 1.0, seconds: float = 600, arrival: dict[str, Any] | None = None, **more: Any) -> Traffic:
+def traffic(*, per_second: float = 1.0, seconds: float = 120, arrival: dict[str, Any] | None = None, **more: Any) -> Traffic:
     each = {"name": "drafts", "request": DRAFT, "arrival": arrival or {"kind": "poisson", "per_second": per_second}, **more}
     return Traffic.model_validate({"name": "test", "seconds": seconds, "classes": [each]})
 

@@ -23,7 +23,7 @@ from deployments.jobs.work import graph_of
 from tests.capacity.settings import DRAFT, STAGES, cpu_pools, gpu_pools, setting, times
 
 FAMILY = make_family("miniature").without_sound()
-SERVED = Served({}, {"miniature": FAMILY}, {}, 2)
+SERVED = Served({"applications": []}, {"miniature": FAMILY}, {}, 2)
 # First requests that run alone, then a crowd.
 TIMES = [*range(0, 400, 40), *(400 + 3.1 * number for number in range(40))]
 ROW = {"class": "small", "at": 0, "latency": 1, "status": "completed"}

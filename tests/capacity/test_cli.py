@@ -100,7 +100,7 @@ def test_a_traffic_must_be_named() -> None:
     assert "name a file with --traffic" in refused(run("capacity"), code=2)
 
 
-@pytest.mark.parametrize("folder", ["ltx2", "miniature"])
+@pytest.mark.parametrize("folder", [pytest.param("ltx2", marks=pytest.mark.slow), "miniature"])
 def test_the_examples_can_be_planned(folder: str) -> None:
     config = {"ltx2": ROOT / "examples/ltx2/l4-h100.yaml", "miniature": ROOT / "serve_config.yaml"}[folder]
     names = {f"--{name}": str(EXAMPLES / folder / f"{name}.yaml") for name in ("traffic", "times", "pools")}

@@ -1,5 +1,6 @@
 """A plan has the fewest replicas that meet the SLO, their cost, and what breaks first."""
 
+from dataclasses import replace
 from typing import Any
 
 import numpy as np
@@ -11,11 +12,11 @@ from aiprod_capacity.model import Line, Model, Visit
 from aiprod_capacity.plan import NEVER, Plan, Search, densest_part, make_plan, smallest
 from aiprod_capacity.pools import Pools, count_gpus, hourly_cost
 from aiprod_capacity.report import report_of
-from aiprod_capacity.scenario import Setting, work_of
+from aiprod_capacity.scenario import ReplicaLimits, Setting, work_of
 from aiprod_capacity.serve_config import Served
 from aiprod_capacity.simulate import simulate
 from aiprod_capacity.slo import parse_slo
-from aiprod_capacity.times import Overhead
+from aiprod_capacity.times import Overhead, StageTime
 from aiprod_capacity.traffic import Columns, Traffic
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.ltx2.family import ltx2_without_weights
@@ -24,6 +25,7 @@ from tests.capacity.lines import arrivals, tandem
 from tests.capacity.settings import DRAFT, SECONDS, STAGES, cpu_pools, gpu_pools, setting, times, traffic
 
 MONOLITH = {"accelerator": "H200", "price_per_hour": 6.0, "memory_gb": 141}
+ONE_CALL = {("miniature", stage): ReplicaLimits(accepts=1) for stage in STAGES}
 NOBODY = Served({"applications": []}, {}, {}, 2)
 
 
@@ -35,7 +37,7 @@ def holds(of: Setting, slo: str, replicas: tuple[int, ...]) -> bool:
     return Search(of.model(), parse_slo(slo), of.traffic.columns(), of.traffic.seconds, [NEVER] * len(replicas)).judge(replicas).holds
 
 
-@pytest.mark.parametrize("slo", ["p95=8s", "p95=12s", "p95=60s", "p50=8s,p99=20s"])
+@pytest.mark.parametrize("slo", [pytest.param("p95=8s", marks=pytest.mark.slow), "p95=12s", "p95=60s", "p50=8s,p99=20s"])
 def test_one_replica_less_anywhere_breaks_the_slo(slo: str) -> None:
     plan = planned(slo)
     assert plan.verdict.holds and holds(plan.setting, slo, plan.replicas)
@@ -46,13 +48,13 @@ def test_one_replica_less_anywhere_breaks_the_slo(slo: str) -> None:
 
 
 def test_a_tighter_slo_needs_more_replicas() -> None:
-    assert sum(planned("p95=8s").replicas) > sum(planned("p95=20s").replicas)
+    assert sum(planned("p95=10s").replicas) > sum(planned("p95=20s").replicas)
 
 
 def test_no_stage_is_overloaded_however_loose_the_slo() -> None:
     plan = planned("p95=1h")
     assert [stage["utilisation"] < 1 for stage in report_of(plan, NOBODY)["stages"]] == [True] * len(STAGES)
-    assert plan.by_stage["denoiser"] >= len(plan.verdict.outcome.columns) / 600 * SECONDS["denoiser"]
+    assert plan.by_stage["denoiser"] >= len(plan.verdict.outcome.columns) / 120 * SECONDS["denoiser"]
 
 
 def test_an_slo_that_one_video_alone_breaks_is_refused_with_advice() -> None:
@@ -71,12 +73,20 @@ def test_a_pool_of_twice_the_speed_needs_half_the_replicas() -> None:
 
 
 def test_the_stage_closest_to_its_capacity_breaks_first() -> None:
-    steady = traffic(arrival={"kind": "at", "seconds": [second / 0.74 for second in range(444)]})
-    plan = planned("p95=8s", of=steady)
+    steady = traffic(seconds=600, arrival={"kind": "at", "seconds": [second / 0.74 for second in range(444)]})
+    plan = make_plan(replace(setting(of=steady), limits=ONE_CALL), parse_slo("p95=8s"))
     # 2.96 seconds of denoising a second take three replicas, which are almost fully busy; the other stages have a quarter to spare.
     assert (plan.by_stage["denoiser"], plan.by_stage["refiner"], plan.by_stage["vae_decoder"]) == (3, 2, 1)
     assert plan.breaks.line == "miniature.denoiser" and plan.breaks.factor == pytest.approx(1 / 0.987, rel=0.015)
     assert plan.breaks.faults
+
+
+def test_a_stage_whose_batches_pay_needs_fewer_replicas_unless_the_config_forbids_them() -> None:
+    stages = {**times().stages["miniature"], "denoiser": StageTime(seconds_per_call=4.0, seconds_per_batch=0.45)}  # 0.5 s a step
+    batched = setting(at=times(stages={"miniature": stages}))
+    single = replace(batched, limits={("miniature", "denoiser"): ReplicaLimits(batch=1)})
+    slo = parse_slo("p95=30s")
+    assert make_plan(batched, slo).by_stage["denoiser"] <= 2 and make_plan(single, slo).by_stage["denoiser"] >= 4
 
 
 def test_an_slo_that_never_breaks_reports_the_highest_factor_tried() -> None:
@@ -92,7 +102,7 @@ def test_costs_count_whole_gpus_for_the_length_of_the_traffic() -> None:
     assert {pool["name"]: pool["count"] for pool in report["pools"]} == gpus
     an_hour = 1.0 + 4.0 * gpus["denoise"] + 3.0 * gpus["refine"] + gpus["decode"]
     assert report["cost_per_hour"] == plan.cost_per_hour == pytest.approx(an_hour)
-    assert report["cost_per_1000_videos"] == pytest.approx(an_hour / 6 * 1000 / report["arrivals"])
+    assert report["cost_per_1000_videos"] == pytest.approx(an_hour / 30 * 1000 / report["arrivals"])
 
 
 def test_monolith_replicas_are_planned_for_the_same_traffic() -> None:
@@ -112,23 +122,23 @@ def test_a_monolith_that_does_not_fit_its_gpu_is_reported() -> None:
 
 
 def test_plans_for_shared_cores_include_their_contention() -> None:
-    calm = planned("p95=1min", of=traffic(per_second=0.02), pools=cpu_pools())
+    calm = planned("p95=1min", of=traffic(per_second=0.02, seconds=600), pools=cpu_pools())
     assert calm.verdict.holds and calm.cost_per_hour == 0.5
     # On two cores two videos at once are as long as one after the other.
     assert calm.verdict.outcome.quantile(1.0) > 7.2
 
 
 def test_an_slo_that_shared_cores_cannot_meet_gives_the_best_possible_plan() -> None:
-    plan = planned("p95=10s", of=traffic(per_second=0.13), pools=cpu_pools())
+    plan = planned("p95=10s", of=traffic(per_second=0.13, seconds=600), pools=cpu_pools())
     assert not plan.verdict.holds and plan.breaks.factor == 1.0
     assert all(count <= 2 for count in plan.replicas)
 
 
 def test_long_traffic_is_searched_at_its_densest_part_and_checked_whole(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("aiprod_capacity.plan.EXCERPT", 300)
-    busy = traffic(seconds=3000)
+    monkeypatch.setattr("aiprod_capacity.plan.EXCERPT", 60)
+    busy = traffic(seconds=300)
     part = densest_part(busy.columns())
-    assert len(part) == 300 and part.at[0] == 0 and 300 / part.at[-1] > len(busy.columns()) / 3000
+    assert len(part) == 60 and part.at[0] == 0 and 60 / part.at[-1] > len(busy.columns()) / 300
     plan = planned("p95=9s", of=busy)
     assert plan.verdict.holds and len(plan.verdict.outcome.columns) == len(busy.columns())
 

@@ -9,6 +9,7 @@ import yaml
 from aiprod_capacity.model import UNLIMITED
 from aiprod_capacity.plan import Plan, make_plan
 from aiprod_capacity.report import sizes_of
+from aiprod_capacity.scenario import ReplicaLimits
 from aiprod_capacity.serve_config import Served, Sizes, read_served, with_sizes, write_config
 from aiprod_capacity.slo import parse_slo
 from aiprod_components.errors import ConfigError, InvalidRequestError
@@ -62,6 +63,11 @@ def test_the_written_config_is_valid_and_has_the_planned_replicas(config: dict[s
     assert decoder["ray_actor_options"] == {"num_cpus": 1.0, "num_gpus": 0.5, "label_selector": {"aiprod-pool": "decode"}}
     assert decoder["user_config"] == {"threads": 3}
     assert path.read_text().startswith("# Written.\n# By a test.\n\n")
+
+
+def test_the_calls_and_the_batch_of_a_replica_are_read_from_the_config() -> None:
+    assert read_served(ROOT / "examples/ltx2/l4-h100.yaml").limits["ltx2", "denoiser"] == ReplicaLimits(accepts=10)
+    assert read_served(ROOT / "examples/ltx2/one-80gb.yaml").limits["ltx2", "denoiser"] == ReplicaLimits(batch=1)
 
 
 def test_everything_else_stays(config: dict[str, Any]) -> None:

@@ -1,0 +1,166 @@
+"""calls of a stage -> a replica with room -> turns on its device -> answers
+
+The order of turns and the sizes of batches are decided by the code that real replicas use (`deployments/stage/stage_thread.py`).
+"""
+
+from collections import deque
+from dataclasses import dataclass, field
+from random import Random
+from typing import Any
+
+from aiprod_capacity.clock import Clock, Happen
+from aiprod_capacity.model import Line, Visit
+from deployments.stage.batch_sizes import BatchSizes
+from deployments.stage.urgency import urgency
+
+
+@dataclass(slots=True, eq=False)
+class Call:
+    """A job's visit number `place`, with `left` steps of `step_seconds`. Its replica has had it `since` that time."""
+
+    job: Any
+    place: int
+    visit: Visit
+    left: int
+    step_seconds: float
+    sent_at: float = 0.0
+    since: float = 0.0
+    worked: float = 0.0
+    replica: "Replica | None" = None
+
+    @property
+    def expected(self) -> float:
+        """The seconds that are left, as far as a replica can know them."""
+        return self.left * self.visit.seconds / self.visit.steps
+
+
+@dataclass(slots=True, eq=False)
+class Replica:
+    """A replica with the calls that it has accepted."""
+
+    number: int
+    calls: list[Call] = field(default_factory=list[Call])
+    turn: "Turn | None" = None
+
+
+@dataclass(slots=True, eq=False)
+class Turn:
+    """`steps` of `seconds` each that calls take together, from the time `began` on, at which the clock showed `reading`."""
+
+    replica: Replica
+    calls: list[Call]
+    steps: int
+    seconds: float
+    began: float
+    reading: float
+
+
+class Replicas:
+    """The replicas of a line. `answer` gets each finished call; `busy` counts their seconds of work."""
+
+    def __init__(self, line: Line, clock: Clock, answer: Happen, *, seed: int) -> None:
+        self.clock, self.busy = clock, 0.0
+        self._line, self._answer, self._random = line, answer, Random(seed).random
+        self._sizes = BatchSizes(line.batch)
+        self._occupied: dict[int, Replica] = {}  # by number; a line may have no limit
+        self._count, self._full = line.replicas, 0
+        self._unaccepted = deque[Call]()
+
+    def send(self, call: Call, now: float) -> None:
+        """Give a call to the emptier of two random replicas, as Serve does. While all are full, calls wait in their order."""
+        if self._full == self._count:
+            self._unaccepted.append(call)
+            return
+        while len((replica := self._emptier_of_two()).calls) == self._line.accepts:
+            pass
+        self._accept(call, replica, now)
+        if (turn := replica.turn) is None:
+            self._occupied[replica.number] = replica
+            self._go_on(replica, now)
+        elif (steps := self._steps_done(turn, now) + 1) < turn.steps:
+            turn.steps = steps  # the replica chooses anew after the step that it is taking
+            self.clock.at(turn.reading + steps * turn.seconds, self._end, turn)
+
+    def cancel(self, call: Call, now: float) -> None:
+        if (replica := call.replica) is None:
+            self._unaccepted.remove(call)
+            return
+        self._release(call, replica, now)
+        if (turn := replica.turn) is not None and call in turn.calls:
+            self._stop(turn, self._steps_done(turn, now), now)
+            self._go_on(replica, now)
+
+    def resize(self, count: int, now: float) -> None:
+        """Send calls to so many replicas from now on. The others finish those that they have."""
+        self._count = count
+        self._full = sum(len(each.calls) == self._line.accepts for each in self._occupied.values() if each.number < count)
+        while self._unaccepted and self._full < count:
+            self.send(self._unaccepted.popleft(), now)
+
+    @property
+    def draining(self) -> int:
+        return sum(number >= self._count for number in self._occupied)
+
+    def _emptier_of_two(self) -> Replica:
+        count = self._count
+        first = int(self._random() * count)
+        second = (first + 1 + int(self._random() * (count - 1))) % count
+        one, other = self._occupied.get(first), self._occupied.get(second)
+        if one is None or other is None:
+            return Replica(first if one is None else second)
+        return one if len(one.calls) <= len(other.calls) else other
+
+    def _accept(self, call: Call, replica: Replica, now: float) -> None:
+        call.replica, call.since = replica, now
+        replica.calls.append(call)
+        self._full += len(replica.calls) == self._line.accepts
+
+    def _release(self, call: Call, replica: Replica, now: float) -> None:
+        replica.calls.remove(call)
+        if replica.number < self._count:
+            self._full -= len(replica.calls) + 1 == self._line.accepts
+            if self._unaccepted:
+                self._accept(self._unaccepted.popleft(), replica, now)
+
+    def _go_on(self, replica: Replica, now: float) -> None:
+        """Begin the next turn. It has as many steps as would be chosen one by one, until another call comes."""
+        if not (calls := replica.calls):
+            del self._occupied[replica.number]
+            return
+        first = calls[0]
+        together, steps, seconds = [first], first.left, first.step_seconds
+        if len(calls) > 1:
+            ranked = sorted(calls, key=lambda call: -urgency(waited=now - call.since, left=call.expected))
+            first = ranked[0]
+            alike = [call for call in ranked if call.visit.kind == first.visit.kind] if first.visit.shared else [first]
+            together = alike[: self._sizes.choose(first.visit.kind, len(alike))]
+            seconds = sum(call.step_seconds * (1 - call.visit.shared) for call in together) + first.step_seconds * first.visit.shared
+            # Only a call with less work left can become more urgent.
+            stays_first = len(alike) == 1 and all(call.expected >= first.expected for call in calls)
+            steps = first.left if stays_first else 1
+        if first.visit.shared:
+            self._sizes.note(first.visit.kind, len(together), seconds)
+        self.clock.want(self._line.threads, now)
+        replica.turn = turn = Turn(replica, together, steps, seconds, now, self.clock.read(now))
+        self.clock.at(turn.reading + steps * seconds, self._end, turn)
+
+    def _steps_done(self, turn: Turn, now: float) -> int:
+        return min(int((self.clock.read(now) - turn.reading) / turn.seconds), turn.steps - 1) if turn.seconds else 0
+
+    def _stop(self, turn: Turn, steps: int, now: float) -> None:
+        turn.replica.turn = None
+        self.clock.want(-self._line.threads, now)
+        self.busy += now - turn.began
+        for call in turn.calls:
+            call.left -= steps
+            call.worked += now - turn.began
+
+    def _end(self, turn: Turn, now: float) -> None:
+        if turn.replica.turn is not turn:
+            return  # it was cut short
+        self._stop(turn, turn.steps, now)
+        for call in turn.calls:
+            if not call.left:
+                self._release(call, turn.replica, now)
+                self._answer(call, now)
+        self._go_on(turn.replica, now)
