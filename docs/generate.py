@@ -33,6 +33,7 @@ VARIABLES = {
         "AIPROD_PEPPER": "The secret from which API keys and webhook secrets derive: a long random text, the same on all machines. "
         "By default the file `pepper` of the data folder.",
         "AIPROD_WATERMARK_KEY": "The key of the invisible watermark. The default is public, so its mark informs but proves nothing.",
+        "AIPROD_ARCHITECTURE": "For benchmarks: the record of one more architecture, as `package.module:NAME`.",
         "AIPROD_DEVICE": "`cpu` takes the CPU [in the place of a GPU](installing.md#gpus), also of one that Ray has granted.",
         "XDG_CACHE_HOME": "Its folder `aiprod` caches compiled code, encoded training clips and LTX-2's default negative prompt; "
         "by default `~/.cache`.",

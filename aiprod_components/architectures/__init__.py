@@ -4,6 +4,7 @@ Each architecture is a folder here, with a record `ARCHITECTURE` (`families/arch
 `hf/` is no architecture: it has what those on diffusers and transformers share.
 """
 
+import os
 import re
 from collections.abc import Mapping
 from dataclasses import replace
@@ -17,13 +18,14 @@ from aiprod_components.architectures.hf.folder import read_json
 from aiprod_components.architectures.hf.hub_folder import INDEX, open_folder, title_of
 from aiprod_components.catalogue import CATALOGUE, Published, short_name
 from aiprod_components.errors import ConfigError, UnknownModelError
-from aiprod_components.families.architecture import EXTRAS, Architecture
+from aiprod_components.families.architecture import EXTRAS, Architecture, Lazy
 from aiprod_components.families.base import HELPERS, REFINING, Family
 from aiprod_components.hub import fetch_headers, fetch_model, find_name, is_named, pinned
 
 FOLDERS = ("remote", "aiprod", "ltx2", "diffusers")  # the first that claims a family serves it
 ARCHITECTURES: dict[str, Architecture[Family]] = {name: import_module(f"{__name__}.{name}").ARCHITECTURE for name in FOLDERS}
 FAMILIES = {name: architecture for architecture in ARCHITECTURES.values() for name in architecture.names}  # those with fixed names
+ADDED = "AIPROD_ARCHITECTURE"  # names the record of one more, which has no options of its own
 
 NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,62}")
 ON_THE_HUB = (*(key for key in EXTRAS if key != "watermark"), *(key for each in ARCHITECTURES.values() for key in each.options.on_the_hub))
@@ -105,7 +107,9 @@ def _architecture_for(name: str, given: Mapping[str, Any]) -> Architecture[Famil
     """Return the architecture that serves a family. Raises UnknownModelError, and ConfigError for args that it does not take."""
     published = _published(given) or CATALOGUE.get(name)
     listed = published and published.architecture
-    found = next((each for each in ARCHITECTURES.values() if name in each.names or each.claims(given) or each.name == listed), None)
+    added = [Lazy[Architecture[Family]](path).load()] if (path := os.environ.get(ADDED)) else []
+    known = (*added, *ARCHITECTURES.values())
+    found = next((each for each in known if name in each.names or each.claims(given) or each.name == listed), None)
     if found is None:
         near = [each for each in CATALOGUE if each.startswith(name.lower())] or get_close_matches(name, CATALOGUE, n=1, cutoff=0.7)
         others = f"`aiprod models` lists published ones{f', such as {near[0]}' if near else ''}"
