@@ -1,9 +1,11 @@
 """Share a network's work among several processes (ranks), each with a device of its own.
 
 Rank 0 is the stage's process. It starts the others and sends them every call, which all ranks execute together. Between calls ranks wait
-without limit, within a call at most `timeout`. An error on one rank alone ends the whole group, so that no rank waits for ever.
+without limit, within a call at most `timeout`. A rank that runs out of device memory tells the others before their next exchange (`agree`),
+and only that call fails. Any other error on one rank alone ends the whole group, so that no rank waits for ever.
 """
 
+import gc
 import io
 import pickle
 import socket
@@ -12,7 +14,8 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import Any, Protocol, runtime_checkable
+from functools import partial
+from typing import Any, Protocol, TypeVar, runtime_checkable
 
 import torch
 import torch.distributed as dist
@@ -20,13 +23,15 @@ from torch import Tensor
 
 from aiprod_components.errors import AiprodError, UnavailableError
 
+T = TypeVar("T")
+
 LEAVE_TIMEOUT = 10.0  # seconds
 LOCAL = "127.0.0.1"  # all ranks are on one node: they exchange too much in every block for a network between nodes
 
 
 @runtime_checkable
 class Shared(Protocol):
-    """The object that every rank has, usually a network."""
+    """The object that every rank has, usually a network. It calls `agree` before each of its exchanges."""
 
     def share(self, group: dist.ProcessGroup) -> None:
         """Do only this rank's share from now on. Raises AiprodError when this many ranks cannot share the work."""
@@ -103,11 +108,15 @@ class RankWorker:
 
     @torch.inference_mode()
     def execute(self, order: Order) -> None:
-        tensors = [torch.empty(shape, dtype=dtype, device=self._device) for shape, dtype in order.tensors]
-        _broadcast(tensors)
-        arguments, options = _Unpickler(io.BytesIO(order.arguments), tensors).load()
-        with suppress(AiprodError):  # rank 0 raises the same one
+        def work() -> None:
+            tensors = [torch.empty(shape, dtype=dtype, device=self._device) for shape, dtype in order.tensors]
+            _broadcast(tensors)
+            arguments, options = _Unpickler(io.BytesIO(order.arguments), tensors).load()
             getattr(self._made, order.method)(*arguments, **options)
+
+        with suppress(AiprodError, RankMemoryError):  # rank 0 raises the same one
+            return _together(work)
+        gc.collect()  # an error and its frames may refer to each other, and these hold what the call had on the device
 
     def leave(self) -> None:
         dist.destroy_process_group()
@@ -146,12 +155,18 @@ class RankGroup:
         return self._failure
 
     def call(self, method: str, *arguments: Any, **options: Any) -> Any:
-        """Call a method on all ranks and return rank 0's result. Raises UnavailableError when a rank is lost, which ends the group."""
+        """Call a method on all ranks and return rank 0's result.
+
+        Raises torch.OutOfMemoryError when any rank runs out of device memory, and UnavailableError when one is lost, which ends the group.
+        """
         with self._asking:
             if self._failure is not None or self._closed:
                 raise UnavailableError(f"{self._failure or 'the ranks have ended'}; the stage is being restarted, try again")
+            order, tensors = self._pack(method, arguments, options)
             try:
-                return self._call_all(method, *arguments, **options)
+                return self._call_all(order, tensors, partial(getattr(self.local, method), *arguments, **options))
+            except RankMemoryError:
+                raise  # all ranks have left the call at the same exchange
             except (RuntimeError, UnavailableError) as error:
                 self._fail(f"a rank was lost in {method}: {error}")
                 raise UnavailableError(f"{self._failure}; the stage is being restarted, try again") from error
@@ -173,17 +188,23 @@ class RankGroup:
         for rank_handle in self._others:
             rank_handle.end()
 
-    def _call_all(self, method: str, *arguments: Any, **options: Any) -> Any:
+    def _pack(self, method: str, arguments: tuple[Any, ...], options: dict[str, Any]) -> tuple[Order, list[Tensor]]:
         packed = io.BytesIO()
         pickler = _Pickler(packed)
         pickler.dump((arguments, options))
         # Copies: a single number that was expanded counts as contiguous, and still has no view as bytes.
         tensors = [tensor.to(self._device, memory_format=torch.contiguous_format, copy=True) for tensor in pickler.tensors]
-        self._send("execute", Order(method, packed.getvalue(), tuple((tensor.shape, tensor.dtype) for tensor in tensors)))
-        _broadcast(tensors)
+        return Order(method, packed.getvalue(), tuple((tensor.shape, tensor.dtype) for tensor in tensors)), tensors
+
+    def _call_all(self, order: Order, tensors: list[Tensor], own: Callable[[], T]) -> T:
+        def work() -> T:
+            _broadcast(tensors)
+            return own()
+
+        self._send("execute", order)
         try:
-            answer = getattr(self.local, method)(*arguments, **options)
-        except AiprodError:
+            answer = _together(work)
+        except (AiprodError, RankMemoryError):
             self._wait(timeout=self._timeout)
             raise
         self._wait(timeout=self._timeout)
@@ -217,6 +238,70 @@ class RankGroup:
             self._group.abort()  # with NCCL this rank would wait for the lost one for ever; with sockets it notices the loss
 
 
+class RankHolder:
+    """The base of stages whose network is on every rank, or without ranks in this process alone. It makes them a `SharedStage`."""
+
+    _ranks: RankGroup | None
+    _local: Any
+
+    def _hold(self, factory: Callable[[torch.device], Any], ranks: Ranks | None, *, device: torch.device) -> Any:
+        """Make the shared object on each rank, and return this process's."""
+        self._ranks = None if ranks is None else RankGroup(factory, ranks, device=device)
+        self._local = factory(device) if self._ranks is None else self._ranks.local
+        return self._local
+
+    def _call_ranks(self, method: str, *arguments: Any, **options: Any) -> Any:
+        """Call a method of the shared object wherever it is. Raises as `RankGroup.call` does."""
+        call = getattr(self._local, method) if self._ranks is None else partial(self._ranks.call, method)
+        return call(*arguments, **options)
+
+    @property
+    def failure(self) -> str | None:
+        """Why the stage has stopped working: the loss of a rank (None: it works)."""
+        return None if self._ranks is None else self._ranks.failure
+
+    def close(self) -> None:
+        if self._ranks is not None:
+            self._ranks.close()
+
+
+class RankMemoryError(torch.OutOfMemoryError):
+    """A rank has run out of device memory, and all ranks know it."""
+
+
+def agree(group: dist.ProcessGroup | None = None) -> None:
+    """Wait until every rank has all that it needs for the next exchange. Raises RankMemoryError when one has run out of memory instead.
+
+    Between this and the exchange no rank may take device memory. The vote goes from host to host, so it does not wait for the device.
+    """
+    if _vote(group, is_full=False):
+        raise RankMemoryError("another rank ran out of device memory")
+
+
+def _vote(group: dist.ProcessGroup | None, *, is_full: bool) -> bool:
+    """Return whether any rank is out of memory."""
+    votes = torch.tensor([int(is_full)], device="cpu")
+    dist.all_reduce(votes, group=group)
+    return bool(votes)
+
+
+def _together(work: Callable[[], T]) -> T:
+    """Do this rank's part of a call. Out of memory, it answers the others' next `agree`; the last one is at the call's end."""
+    try:
+        answer = work()
+    except RankMemoryError:
+        raise
+    except (torch.OutOfMemoryError, AiprodError) as error:
+        # Only the allocator's error is sure to come from outside an exchange. Loading a LoRA reports it as the cause of its own.
+        if any(isinstance(each, torch.OutOfMemoryError) for each in (error, error.__cause__)):
+            _vote(None, is_full=True)
+            raise RankMemoryError(str(error.__cause__ or error)) from error
+        agree()
+        raise
+    agree()
+    return answer
+
+
 class _Pickler(pickle.Pickler):
     """Pickles everything but tensors, which it collects in `tensors`."""
 
@@ -245,6 +330,7 @@ class _Unpickler(pickle.Unpickler):
 
 def _broadcast(tensors: Sequence[Tensor]) -> None:
     """Send tensors from rank 0 to all others, as bytes because not every backend supports every dtype."""
+    agree()
     for tensor in tensors:
         dist.broadcast(tensor.view(-1).view(torch.uint8), src=0)
 
@@ -260,7 +346,7 @@ def _meet(setup: RankSetup, device: torch.device, listening: socket.socket | Non
         timeout=limit,
         master_listen_fd=None if listening is None else listening.detach(),
     )
-    backend = "nccl" if device.type == "cuda" else "gloo"
+    backend = "cpu:gloo,cuda:nccl" if device.type == "cuda" else "gloo"  # votes are tensors of the CPU
     dist.init_process_group(backend, store=store, rank=setup.rank, world_size=setup.count, timeout=limit)
     group = dist.group.WORLD
     assert group is not None, "init_process_group sets it"

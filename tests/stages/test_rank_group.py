@@ -6,6 +6,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from itertools import product
 
 import pytest
 import torch
@@ -13,7 +14,7 @@ import torch.distributed as dist
 from torch import Tensor
 
 from aiprod_components.errors import InvalidRequestError, UnavailableError
-from aiprod_components.stages.rank_group import Factory, RankGroup, Ranks, RankSetup
+from aiprod_components.stages.rank_group import Factory, RankGroup, Ranks, RankSetup, agree
 from tests.ltx2.rank_processes import CPU, RankProcess
 
 SOON = 30.0  # seconds, of a machine that does much else
@@ -34,8 +35,17 @@ class Adder:
         if label == f"fails on {self._rank}":
             raise KeyError(label)
         total = torch.stack(numbers).sum(dim=0) * (self._rank + 1)
+        self._fill(label, "before")
+        agree()
         dist.all_reduce(total)
+        self._fill(label, "after")
         return total, label
+
+    def _fill(self, label: str, moment: str) -> None:
+        if f"{self._rank} is full {moment}" in label:
+            raise torch.OutOfMemoryError("no room")
+        if f"{self._rank} blames a file {moment}" in label:
+            raise InvalidRequestError("that is no LoRA") from torch.OutOfMemoryError("no room")
 
 
 @contextmanager
@@ -70,6 +80,16 @@ def test_all_ranks_are_given_the_same_refuse_together_and_leave_in_order() -> No
     assert group.failure is None and not dist.is_initialized() and not follower.is_alive
     with pytest.raises(UnavailableError, match="the ranks have ended"):
         add(group)
+
+
+def test_running_out_of_memory_on_any_rank_fails_that_call_alone() -> None:
+    ways = [[f"{rank} {way}" for way in ("is well", "is full before", "is full after", "blames a file before")] for rank in (0, 1)]
+    with two(Adder) as (group, follower):
+        for label in list(map(", ".join, product(*ways)))[1:]:
+            with pytest.raises(torch.OutOfMemoryError):
+                add(group, label)
+            assert add(group)[0].tolist() == [6.0, 6.0, 6.0], label
+        assert group.failure is None and follower.is_alive
 
 
 def test_a_rank_that_dies_while_nobody_asks_is_noticed() -> None:

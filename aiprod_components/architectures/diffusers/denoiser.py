@@ -19,20 +19,18 @@ from aiprod_components.architectures.hf.preview import ColourMap, as_grid, fit_c
 from aiprod_components.calls import Sample, SampleRest
 from aiprod_components.errors import CheckpointError, NumericalError
 from aiprod_components.stages.base import Progress, run_steps
-from aiprod_components.stages.rank_group import RankGroup, Ranks
+from aiprod_components.stages.rank_group import RankHolder, Ranks
 from aiprod_components.tensors import TensorTree
 
 
-class DiffusersDenoiser:
+class DiffusersDenoiser(RankHolder):
     stage = Sample.stage
 
     def __init__(self, family: DiffusersFamily, *, device: torch.device, ranks: Ranks | None = None) -> None:
         """With `ranks`, other processes compute a share of every pass. Only this one runs the pipeline."""
         self._family, self._device = family, device
         self._colours = _colours_of(family)
-        make = partial(Transformers, family, self.stage)
-        self._ranks = None if ranks is None else RankGroup(make, ranks, device=device)
-        self._transformers: Transformers = make(device) if self._ranks is None else self._ranks.local
+        self._transformers: Transformers = self._hold(partial(Transformers, family, self.stage), ranks, device=device)
         self._pipeline = PartialPipeline(family, outline_parts(family, self._transformers.modules, device=device), device=device)
 
     def run(self, call: Sample, progress: Progress) -> TensorTree:
@@ -66,7 +64,7 @@ class DiffusersDenoiser:
         ]
 
     def _predict(self, passes: list[Asked]) -> list[Predicted]:
-        return self._ranks.call("predict", passes) if self._ranks is not None and passes else self._transformers.predict(passes)
+        return self._call_ranks("predict", passes) if passes else []
 
     def finish(self, state: LoopState) -> TensorTree:
         """Return what the VAE decodes, or the other pool goes on from. Raises NumericalError when numbers overflowed: a black video."""
@@ -90,15 +88,6 @@ class DiffusersDenoiser:
         order, channels = self._family.kind.latents, self._colours.channels
         grid = as_grid(after.heading, order=order, channels=channels, shape=(shape[0], shape[1], shape[2]))
         return self._colours.frames(grid[:, :, after.call.references :])
-
-    @property
-    def failure(self) -> str | None:
-        """Why the stage has stopped working: the loss of a rank (None: it works)."""
-        return None if self._ranks is None else self._ranks.failure
-
-    def close(self) -> None:
-        if self._ranks is not None:
-            self._ranks.close()
 
 
 class SecondDenoiser(DiffusersDenoiser):

@@ -19,6 +19,7 @@ from aiprod_components.calls import LoraUse
 from aiprod_components.errors import ConfigError
 from aiprod_components.models.lora_fuser import LoraFuser
 from aiprod_components.stages.block_cache import Computed
+from aiprod_components.stages.rank_group import agree
 from aiprod_components.stages.stage_loras import StageLoras
 
 
@@ -113,5 +114,6 @@ def _join(passes: Sequence[Asked]) -> Asked:
 def _with_second(own: Tensor, pair: dist.ProcessGroup) -> tuple[Tensor, Tensor]:
     """Return this rank's prediction and that of rank 1."""
     second = own.clone(memory_format=torch.contiguous_format)
+    agree(pair)
     dist.broadcast(second, src=1, group=pair)
     return own, second

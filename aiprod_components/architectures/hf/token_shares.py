@@ -5,12 +5,14 @@ For attention the ranks exchange them, so that each has all tokens for a share o
 
 from dataclasses import dataclass, field
 
+import torch
 import torch.distributed as dist
 from einops import rearrange, repeat
 from jaxtyping import Float
 from torch import Tensor
 
 from aiprod_components.errors import ConfigError, InvalidRequestError
+from aiprod_components.stages.rank_group import agree
 
 Rotation = tuple[Tensor, Tensor]  # cosines and sines
 
@@ -47,11 +49,11 @@ class Shares:
     def by_heads(self, x: Float[Tensor, "B s H D"]) -> Float[Tensor, "B S h D"]:
         """Exchange this rank's tokens with all heads for all tokens with this rank's heads."""
         parts = rearrange(x, "b s (n h) d -> (n s) b h d", n=self.ranks)
-        return rearrange(self._exchange(parts, sent=[self.own] * self.ranks, received=self.sizes), "s b h d -> b s h d")
+        return rearrange(_exchange(self.group, parts, sent=[self.own] * self.ranks, received=self.sizes), "s b h d -> b s h d")
 
     def by_tokens(self, x: Float[Tensor, "B S h D"]) -> Float[Tensor, "B s H D"]:
         """Exchange all tokens with this rank's heads for this rank's tokens with all heads."""
-        parts = self._exchange(rearrange(x, "b s h d -> s b h d"), sent=self.sizes, received=[self.own] * self.ranks)
+        parts = _exchange(self.group, rearrange(x, "b s h d -> s b h d"), sent=self.sizes, received=[self.own] * self.ranks)
         return rearrange(parts, "(n s) b h d -> b s (n h) d", n=self.ranks)
 
     def all_heads(self, x: Float[Tensor, "B T h D"]) -> Float[Tensor, "B T H D"]:
@@ -64,12 +66,15 @@ class Shares:
     def _to_all(self, own: Tensor, *, sizes: list[int]) -> Tensor:
         """Concatenate every rank's share. Unlike `all_gather` it supports shares of different sizes."""
         parts = repeat(own, "r ... -> (n r) ...", n=self.ranks)
-        return self._exchange(parts, sent=[own.shape[0]] * self.ranks, received=sizes)
+        return _exchange(self.group, parts, sent=[own.shape[0]] * self.ranks, received=sizes)
 
-    def _exchange(self, parts: Tensor, *, sent: list[int], received: list[int]) -> Tensor:
-        out = parts.new_empty(sum(received), *parts.shape[1:])
-        dist.all_to_all_single(out, parts.contiguous(), received, sent, group=self.group)
-        return out
+
+@torch.compiler.disable  # compiled code would take memory for the exchange after the ranks have agreed
+def _exchange(group: dist.ProcessGroup, parts: Tensor, *, sent: list[int], received: list[int]) -> Tensor:
+    parts, out = parts.contiguous(), parts.new_empty(sum(received), *parts.shape[1:])
+    agree(group)
+    dist.all_to_all_single(out, parts, received, sent, group=group)
+    return out
 
 
 def check_heads(heads: int, *, ranks: int) -> None:

@@ -15,7 +15,7 @@ from aiprod_components.architectures.hf.preview import ColourMap, fit_colours
 from aiprod_components.architectures.ltx2.cache import BlockCache
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.latents import Normalization, audio_grid_of, grid_of
-from aiprod_components.architectures.ltx2.network import JointNetwork, Predicted, Row, SharedNetwork
+from aiprod_components.architectures.ltx2.network import JointNetwork, Predicted, Row
 from aiprod_components.architectures.ltx2.state import AUDIO_CHANNELS, JointState, Stream, placeholder_video, start_joint, start_sound
 from aiprod_components.calls import ChooseDraft, Denoise, DenoiseSound, Pass, Refine, Sampling
 from aiprod_components.diffusion.guiders import combine
@@ -24,13 +24,13 @@ from aiprod_components.errors import CheckpointError, NumericalError
 from aiprod_components.stages.base import Progress, run_steps, take_steps
 from aiprod_components.stages.draft_scores import choose_draft
 from aiprod_components.stages.kept_state import keep, resume
-from aiprod_components.stages.rank_group import Ranks
+from aiprod_components.stages.rank_group import RankHolder, Ranks
 from aiprod_components.tensors import AudioLatents, Latents, TensorTree
 
 PREVIEW_SIDE = 256  # of the pictures to which colours are fitted: three times as many latents as these have channels
 
 
-class LTX2FlowStage:
+class LTX2FlowStage(RankHolder):
     """Samples video and audio latents with one of LTX-2's transformers."""
 
     def __init__(
@@ -40,11 +40,7 @@ class LTX2FlowStage:
         self._family, self._device = family, device
         self._colours = _colours_of(family, device)  # before the transformer takes the memory
         self._placeholders = 1 if ranks is None else ranks.count  # video tokens for a sound without video: each rank needs one
-        self._network = (
-            JointNetwork(family, transformer, device=device, fused=fused)
-            if ranks is None
-            else SharedNetwork(family, transformer, device=device, fused=fused, ranks=ranks)
-        )
+        self._network: JointNetwork = self._hold(partial(JointNetwork, family, transformer, fused=fused), ranks, device=device)
         self._normalization = Normalization.of_audio(family, device=torch.device("cpu"))  # states start and finish there
 
     def run(self, call: Denoise | DenoiseSound | Refine | ChooseDraft, progress: Progress) -> Latents | AudioLatents:
@@ -69,8 +65,8 @@ class LTX2FlowStage:
         """Take one sampler step for each state. Raises ValueError unless all are of one kind."""
         if len({self.kind(state) for state in states}) != 1:
             raise ValueError("states of one step must have one video shape, as many guide tokens, and if compiled the same LoRAs")
-        self._network.load_loras(tuple(use for state in states for use in state.loras))
-        return take_steps([_RunningStep(state) for state in states], partial(self._network.predict, video=states[0].video))
+        self._call_ranks("load_loras", tuple(use for state in states for use in state.loras))
+        return take_steps([_RunningStep(state) for state in states], partial(self._call_ranks, "predict", video=states[0].video))
 
     @torch.inference_mode()
     def finish(self, state: JointState) -> Latents | AudioLatents:
@@ -91,15 +87,6 @@ class LTX2FlowStage:
     def resume(self, state: JointState, kept: TensorTree) -> JointState:
         resumed, more = resume(state, kept, device=self._device)
         return replace(resumed, noise_state=more["noise"].cpu())
-
-    @property
-    def failure(self) -> str | None:
-        """Why the stage has stopped working: the loss of a rank (None: it works)."""
-        return self._network.failure if isinstance(self._network, SharedNetwork) else None
-
-    def close(self) -> None:
-        if isinstance(self._network, SharedNetwork):
-            self._network.close()
 
     @torch.inference_mode()
     def preview(self, before: JointState, after: JointState) -> UInt8[Tensor, "T h w 3"] | None:

@@ -3,7 +3,6 @@
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
-from functools import partial
 from typing import Any, NamedTuple
 
 import torch
@@ -24,7 +23,6 @@ from aiprod_components.families.loras import lora_errors
 from aiprod_components.families.options import FLOAT8
 from aiprod_components.models.lora_fuser import LoraFuser
 from aiprod_components.stages.block_cache import Computed
-from aiprod_components.stages.rank_group import RankGroup, Ranks
 from aiprod_components.stages.stage_loras import StageLoras
 from aiprod_components.tensors import PromptEmbeds
 from aiprod_components.values import VideoShape
@@ -68,7 +66,7 @@ BATCHES: tuple[tuple[Pass, ...], ...] = (("unconditional", "conditional"), ("per
 class JointNetwork:
     """The transformer and its LoRAs."""
 
-    def __init__(self, family: LTX2Family, transformer: str, *, device: torch.device, fused: str | None = None) -> None:
+    def __init__(self, family: LTX2Family, transformer: str, device: torch.device, *, fused: str | None = None) -> None:
         """`fused` is a LoRA that is fused into the weights for good."""
         self._transformer: Any = fit_rotations(family.load(transformer), device)
         self._family, self._device = family, device
@@ -168,35 +166,6 @@ class JointNetwork:
     def load_loras(self, uses: tuple[LoraUse, ...]) -> None:
         """Read the LoRAs of the next rows. Apart from `predict`, so that no rank waits there for one that has refused a file."""
         self.loras.load((*self._always, *uses))
-
-
-class SharedNetwork:
-    """A `JointNetwork` on every rank. Each rank computes some of the video's tokens."""
-
-    def __init__(self, family: LTX2Family, transformer: str, *, device: torch.device, fused: str | None, ranks: Ranks) -> None:
-        """`fused` as for `JointNetwork`. Raises ConfigError when the heads cannot be divided among the ranks."""
-        self._ranks = RankGroup(partial(_make, family, transformer, fused), ranks, device=device)
-
-    @property
-    def failure(self) -> str | None:
-        return self._ranks.failure
-
-    def positions(self, video: VideoShape) -> tuple[Float[Tensor, "1 3 S 2"], Float[Tensor, "1 1 L 2"]]:
-        return self._ranks.local.positions(video)
-
-    def predict(self, rows: Sequence[Row], *, video: VideoShape) -> list[Predicted]:
-        """Predict the velocities of all rows, in their order. Raises UnavailableError when a rank is lost."""
-        return self._ranks.call("predict", rows, video=video)
-
-    def load_loras(self, uses: tuple[LoraUse, ...]) -> None:
-        self._ranks.call("load_loras", uses)
-
-    def close(self) -> None:
-        self._ranks.close()
-
-
-def _make(family: LTX2Family, transformer: str, fused: str | None, device: torch.device) -> JointNetwork:
-    return JointNetwork(family, transformer, device=device, fused=fused)
 
 
 def _batch(rows: list[Tensor]) -> Tensor:
