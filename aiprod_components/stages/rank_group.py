@@ -115,7 +115,8 @@ class RankWorker:
             getattr(self._made, order.method)(*arguments, **options)
 
         with suppress(AiprodError, RankMemoryError):  # rank 0 raises the same one
-            return _together(work)
+            _together(work)
+            return
         gc.collect()  # an error and its frames may refer to each other, and these hold what the call had on the device
 
     def leave(self) -> None:

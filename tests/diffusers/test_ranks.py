@@ -3,13 +3,16 @@
 from contextlib import closing
 
 import pytest
+import torch
 
 from aiprod_components.errors import ConfigError
 from aiprod_components.stages import make_stage
 from aiprod_components.stages.rank_group import Ranks
+from deployments.stage.progress import CallProgress
+from deployments.stage.stage_thread import StageThread, Turn
 from tests.diffusers.apart import CPU
 from tests.diffusers.asking import Served
-from tests.diffusers.drafts import distance, draft_of, drawn
+from tests.diffusers.drafts import distance, draft_of, drawn, latents_in
 from tests.diffusers.models import MODELS, VARIANTS
 from tests.ltx2.rank_processes import RankProcess
 
@@ -42,6 +45,30 @@ def test_with_guidance_each_rank_computes_one_pass(folder_of):
         shared._transformers.modules["transformer"].register_forward_hook(lambda *_: passes.append(1))
         drawn(shared, draft_of(served, steps=5))
     assert len(passes) == 2 + 4
+
+
+@pytest.mark.parametrize("parallel", ["sequence", pytest.param("guidance", marks=pytest.mark.slow)])
+def test_a_rank_that_runs_out_of_memory_between_two_exchanges_fails_that_request_alone(parallel, folder_of):
+    def fill(_, args):
+        if args[0].shape[1] > 8:
+            raise torch.OutOfMemoryError("no room")
+
+    served, thread = Served(folder_of("wan-2.1"), parallel=parallel), StageThread("denoiser")
+    calls = draft_of(served, steps=3), draft_of(served, size="96x96")
+    with on_ranks(served.family) as shared:
+        shared._transformers.modules["transformer"].blocks[0].ffn.register_forward_pre_hook(fill)
+        small, large = [thread.answer(Turn(call, lambda: shared, progress=CallProgress(count=lambda: None))) for call in calls]
+        assert isinstance(large.exception(), torch.OutOfMemoryError)
+        assert distance(latents_in(small.result()), drawn(served.stages["denoiser"], calls[0])) < ROUNDING
+        assert torch.equal(drawn(shared, calls[0]), latents_in(small.result())) and shared.failure is None
+
+
+@pytest.mark.slow
+def test_compiled_blocks_go_with_ranks(folder_of):
+    served = Served(folder_of("wan-2.1"))
+    call = draft_of(served, steps=2)
+    with on_ranks(Served(folder_of("wan-2.1"), compile=True).family) as shared:
+        assert distance(drawn(shared, call), drawn(served.stages["denoiser"], call)) < ROUNDING
 
 
 @pytest.mark.parametrize(

@@ -127,6 +127,19 @@ def test_with_a_cache_latents_do_not_depend_on_other_requests(name, folder_of):
     assert torch.equal(drawn(Served(folder_of(name), cache=1e-9).stages["denoiser"], call), exact), "nothing is that near"
 
 
+@models("wan-2.2-a14b")
+def test_with_a_cache_a_request_goes_on_from_each_stored_state_as_uninterrupted(name, folder_of):
+    served = Served(folder_of(name), cache=1e9)  # skips whenever it remembers
+    denoiser = served.stages["denoiser"]
+    call = draft_of(served)
+    state = denoiser.start(call)
+    while state.done < state.total:
+        resumed = denoiser.resume(denoiser.start(call), stored(denoiser.keep(state)))
+        assert resumed.done == state.done and resumed.cached.keys() == state.cached.keys()
+        (state,) = denoiser.step([ParkedState(resumed).restore()])
+    assert torch.equal(latents_in(denoiser.finish(state)), drawn(denoiser, call))
+
+
 @models("wan-vace")
 def test_the_cache_adds_what_the_skipped_blocks_added(name, folder_of):
     """A pass that is asked again gives its own result again."""
@@ -134,7 +147,7 @@ def test_the_cache_adds_what_the_skipped_blocks_added(name, folder_of):
     denoiser = served.stages["denoiser"]
     begun = denoiser.start(draft_of(served))
     (first,) = denoiser.step([begun])
-    (again,) = denoiser.step([type(begun)(**vars(begun) | {"cached": first.cached})])
+    (again,) = denoiser.step([type(begun)(**vars(begun) | {"cached": first.cached, "asked": first.asked})])
     assert all(again.cached[place] is computed for place, computed in first.cached.items())
     assert distance(again.carried["stepped"][0], first.carried["stepped"][0]) < ROUNDING
 

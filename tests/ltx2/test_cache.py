@@ -27,7 +27,7 @@ from aiprod_components.local import NoProgress
 from aiprod_components.pipelines import parse_request
 from aiprod_components.stages.base import run_steps
 from aiprod_components.stages.block_cache import Computed, Streams
-from aiprod_components.tensors import Latents, PromptEmbeds, TensorTree
+from aiprod_components.tensors import Latents, PromptEmbeds
 from deployments.config.serve_config import check_config
 from deployments.config.settings import FamilyArgs
 from tests.ltx2.conftest import ONE_VERSION, FolderOf
@@ -364,15 +364,19 @@ def test_compiled_blocks_go_with_it(cached: Cached):
     assert every.runs == {0: 9, 1: 3}
 
 
-def test_a_request_goes_on_from_its_kept_state_and_with_the_cache_none_is_kept(cached: Cached):
-    plain = cached(0)
-    state = plain.start(sampler="euler_ancestral")
-    for _ in range(STEPS // 2):
-        (state,) = plain.step(state)
-    resumed = plain.stage.resume(plain.start(sampler="euler_ancestral"), cast(TensorTree, plain.stage.keep(state)))
+@pytest.mark.parametrize(
+    ("threshold", "fields"),
+    [
+        (0, {"sampler": "euler_ancestral"}),
+        (SOME, {"sampler": "euler_ancestral"}),
+        pytest.param(SOME, {"guidance_interval": [0.6, 0.98], "loras": [{"name": "dolly"}]}, marks=pytest.mark.slow),
+        pytest.param(ALL, {"sampler": "res_2s", "guidance_interval": [0.6, 1]}, marks=pytest.mark.slow),
+    ],
+)
+def test_a_request_goes_on_from_each_kept_state_as_uninterrupted(threshold: float, fields: dict[str, Any], cached: Cached):
+    here = cached(threshold)
+    state = here.start(**fields)
     while state.done < state.total:
-        (state,), (resumed,) = plain.step(state), plain.step(resumed)
-    assert same(cast(Latents, plain.stage.finish(state)), cast(Latents, plain.stage.finish(resumed)))
-    remembering = cached(0.1)
-    (state,) = remembering.step(remembering.start())
-    assert remembering.stage.keep(state) is None
+        (state,) = here.step(state)
+        state = here.stage.resume(here.start(**fields), here.stage.keep(state))
+    assert same(cast(Latents, here.stage.finish(state)), here.run(**fields))

@@ -3,7 +3,7 @@
 from collections.abc import Hashable, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import cast
+from typing import Any, cast
 
 import torch
 from jaxtyping import UInt8
@@ -15,7 +15,7 @@ from aiprod_components.architectures.diffusers.network import Asked, Predicted, 
 from aiprod_components.architectures.diffusers.options import GUIDANCE
 from aiprod_components.architectures.diffusers.parts import load_part, outline_parts
 from aiprod_components.architectures.diffusers.pipeline import PartialPipeline
-from aiprod_components.architectures.hf.preview import ColourMap, as_grid, fit_colours
+from aiprod_components.architectures.hf.preview import ColourMap, as_grid, expected, fit_colours
 from aiprod_components.calls import Sample, SampleRest
 from aiprod_components.errors import CheckpointError, NumericalError
 from aiprod_components.stages.base import Progress, run_steps
@@ -74,19 +74,27 @@ class DiffusersDenoiser(RankHolder):
             raise NumericalError("the latents are not finite after the last step; lower guidance_scale or the scales of loras")
         return TensorTree.of(state.result)
 
-    def keep(self, state: LoopState) -> TensorTree | None:
-        """Return None with `cache`, whose memory is too large to be kept and changes the video."""
-        return None if state.cached else _kept(state)
+    def keep(self, state: LoopState) -> TensorTree:
+        """Keep the arguments of the passes that the cache remembers, and not its memory, which has gigabytes."""
+        return _kept(state, asked=list(state.asked.items()))
 
+    @torch.inference_mode()
     def resume(self, state: LoopState, kept: TensorTree) -> LoopState:
-        return replace(state, **kept.open(self._device))
+        """Return the kept state. With `cache` this takes up to one step, to compute what the cache remembered."""
+        values = kept.open(self._device)
+        asked = dict(values.pop("asked", ()))
+        predicted = self._predict([Asked(name, number, args, kwargs, state.call.loras) for (name, number), (args, kwargs) in asked.items()])
+        cached = {place: each.computed for place, each in zip(asked, predicted, strict=True) if each.computed is not None}
+        return replace(state, **values, cached=cached, asked=asked)
 
     def preview(self, before: LoopState, after: LoopState) -> UInt8[Tensor, "T h w 3"] | None:
-        if self._colours is None or after.heading is None:
+        if self._colours is None or after.began is None or after.carried is None:
             return None
+        latents, sigmas = after.began
+        heading = expected(latents, after.carried["stepped"][0], sigmas=sigmas, done=after.taken)
         _, *shape = self._family.grid.shape_of(after.call.video)
         order, channels = self._family.kind.latents, self._colours.channels
-        grid = as_grid(after.heading, order=order, channels=channels, shape=(shape[0], shape[1], shape[2]))
+        grid = as_grid(heading, order=order, channels=channels, shape=(shape[0], shape[1], shape[2]))
         return self._colours.frames(grid[:, :, after.call.references :])
 
 
@@ -94,8 +102,8 @@ class SecondDenoiser(DiffusersDenoiser):
     stage = SampleRest.stage
 
 
-def _kept(state: LoopState) -> TensorTree:
-    return TensorTree.of({"taken": state.taken, "carried": state.carried, "result": state.result})
+def _kept(state: LoopState, **more: Any) -> TensorTree:
+    return TensorTree.of({"taken": state.taken, "carried": state.carried, "result": state.result, **more})
 
 
 def _colours_of(family: DiffusersFamily) -> ColourMap | None:

@@ -18,11 +18,12 @@ from torch import Tensor
 
 from aiprod_components.architectures.diffusers.network import Asked, Predicted
 from aiprod_components.architectures.diffusers.pipeline import PartialPipeline, run, stop, take_over
-from aiprod_components.architectures.hf.preview import expected
 from aiprod_components.calls import Sample
 from aiprod_components.stages.block_cache import Computed
 
 Predict = Callable[[Asked], Predicted]
+Place = tuple[str, int]  # of a pass: its transformer, and its number in the step
+Arguments = tuple[tuple[Any, ...], dict[str, Any]]
 
 
 @dataclass(frozen=True)
@@ -31,9 +32,10 @@ class LoopState:
 
     carried   what the next step needs of the last: its `prediction`, what the scheduler returned and remembers, the generator's state
     result    after the last step, the arguments of `vae.decode`, in place and by name
-    prepared  the first noise, and the generator's state after it; drawing it again would take a tenth of a second at 720p
-    heading   the latents that the last step heads for
+    prepared  the first noise, and the generator's state after it, so that no step draws it again
+    began     for previews, the latents that the last step began with, and the scheduler's noise levels if it has some
     cached    what the cache remembers of the last step's passes, by transformer and number
+    asked     for each of these the transformer's arguments, from which the cache's memory can be computed again
     """
 
     call: Sample
@@ -43,8 +45,9 @@ class LoopState:
     carried: Mapping[str, Any] | None = None
     result: Any = None
     prepared: tuple[Any, Tensor] | None = None
-    heading: Tensor | None = None
-    cached: Mapping[tuple[str, int], Computed] = field(default_factory=dict[tuple[str, int], Computed])
+    began: tuple[Tensor, Tensor | None] | None = None
+    cached: Mapping[Place, Computed] = field(default_factory=dict[Place, Computed])
+    asked: Mapping[Place, Arguments] = field(default_factory=dict[Place, Arguments])
 
     @property
     def done(self) -> int:
@@ -110,7 +113,8 @@ class _Step:
         self.state, self._predict, self._only_asks = state, predict, only_asks
         self.generator = torch.Generator().manual_seed(state.call.seed)  # of the CPU: its noise is the same everywhere
         self._replayed = state.carried  # until the last finished iteration has been repeated
-        self._predicted: dict[tuple[str, int], Predicted] = {}
+        self._predicted: dict[Place, Predicted] = {}
+        self._asked: dict[Place, Arguments] = {}
         self._fresh: dict[str, Any] = {}  # the scheduler's attributes before its first step
 
     def prepare(self, prepare: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
@@ -124,8 +128,11 @@ class _Step:
         if self._replayed is not None:
             return self._replayed["prediction"]
         place = transformer, len(self._predicted)
-        self._predicted[place] = self._predict(Asked(*place, args, kwargs, self.state.call.loras, self.state.cached.get(place)))
-        return self._predicted[place].sample
+        known = self.state.cached.get(place)
+        self._predicted[place] = predicted = self._predict(Asked(*place, args, kwargs, self.state.call.loras, known))
+        if predicted.computed is not None:
+            self._asked[place] = self.state.asked[place] if predicted.computed is known else _copied(args, kwargs)
+        return predicted.sample
 
     def advance(self, scheduler: Any, step: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
         self._fresh = self._fresh or _attributes(scheduler)
@@ -147,10 +154,22 @@ class _Step:
             taken=taken,
             end=steps if state.call.high_steps is None else state.end,
             carried={"prediction": last.sample, "stepped": stepped, "memory": memory, "noise": self.generator.get_state()},
-            heading=expected(scheduler, signature(step).bind(*args, **kwargs).arguments["sample"], stepped[0], done=taken),
+            began=(signature(step).bind(*args, **kwargs).arguments["sample"], getattr(scheduler, "sigmas", None)),
             cached={place: each.computed for place, each in self._predicted.items() if each.computed is not None},
+            asked=self._asked,
         )
         return stepped if taken == steps else stop()
+
+
+def _copied(args: tuple[Any, ...], kwargs: dict[str, Any]) -> Arguments:
+    """Copy the tensors among a pass's arguments, since Kandinsky writes into them. Expanded ones become dense, so that they can be kept."""
+
+    def copy(value: Any) -> Any:
+        if not isinstance(value, Tensor):
+            return value
+        return value.clone(memory_format=torch.contiguous_format if 0 in value.stride() else torch.preserve_format)
+
+    return tuple(map(copy, args)), {name: copy(value) for name, value in kwargs.items()}
 
 
 def _attributes(scheduler: Any) -> dict[str, Any]:

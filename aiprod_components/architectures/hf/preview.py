@@ -76,9 +76,9 @@ def normalize(vae: Any, latents: Tensor) -> Tensor:
     return (latents - mean) * (known.get("scaling_factor") or 1.0) / by_channel("latents_std", 1.0)
 
 
-def expected(scheduler: Any, before: Tensor, after: Tensor, *, done: int) -> Tensor:
+def expected(before: Tensor, after: Tensor, *, sigmas: Tensor | None, done: int) -> Tensor:
     """Return the latents that the last step heads for, if noise falls along straight lines, or else the latents as they are."""
-    if (sigmas := getattr(scheduler, "sigmas", None)) is None or done >= len(sigmas):
+    if sigmas is None or done >= len(sigmas):
         return after
     start, end = float(sigmas[done - 1]), float(sigmas[done])
     return after + (after - before) * (end / (start - end)) if start > end else after

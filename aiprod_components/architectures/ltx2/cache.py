@@ -8,19 +8,24 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
-from torch import nn
+from torch import Tensor, nn
 
 from aiprod_components.calls import Pass
 from aiprod_components.stages.block_cache import Computed, Streams, add_known, may_skip, row_differences
 
 Block = Callable[..., Streams]
+Asked = tuple[int, Tensor, Tensor, Tensor]  # the step in which a pass was asked for, and its pictures, sound and noise level
 
 
 @dataclass(frozen=True)
 class BlockCache:
-    """What a request remembers of each kind of pass. It is dropped when pickled: computing it again is cheaper than sending it."""
+    """What a request remembers of each kind of pass. It is dropped when pickled: computing it again is cheaper than sending it.
+
+    `asked` has what each was computed from, which is small enough to be kept.
+    """
 
     passes: Mapping[Pass, Computed] = field(default_factory=dict[Pass, Computed])
+    asked: Mapping[Pass, Asked] = field(default_factory=dict[Pass, Asked])
 
     def __reduce__(self) -> tuple[type["BlockCache"], tuple[()]]:
         return BlockCache, ()
@@ -49,7 +54,7 @@ class CachedPass:
     def _known(self, changed: list[Streams], *, threshold: float) -> list[Computed]:
         """Return what replaces the other blocks, or nothing unless it does so for every row. Synchronizes with the device once."""
         known = [row for row in self.computed if row is not None]
-        return known if len(known) == len(changed) and bool(may_skip(changed, known, threshold=threshold).all()) else []
+        return known if len(known) == len(changed) and bool(may_skip(changed, known, threshold=threshold).cpu().all()) else []
 
 
 class CachedBlocks(nn.ModuleList):

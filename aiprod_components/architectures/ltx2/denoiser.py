@@ -12,7 +12,7 @@ from jaxtyping import Float, UInt8
 from torch import Tensor
 
 from aiprod_components.architectures.hf.preview import ColourMap, fit_colours
-from aiprod_components.architectures.ltx2.cache import BlockCache
+from aiprod_components.architectures.ltx2.cache import Asked, BlockCache
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.latents import Normalization, audio_grid_of, grid_of
 from aiprod_components.architectures.ltx2.network import JointNetwork, Predicted, Row
@@ -22,6 +22,7 @@ from aiprod_components.diffusion.guiders import combine
 from aiprod_components.diffusion.samplers import Point, Query
 from aiprod_components.errors import CheckpointError, NumericalError
 from aiprod_components.stages.base import Progress, run_steps, take_steps
+from aiprod_components.stages.block_cache import Computed
 from aiprod_components.stages.draft_scores import choose_draft
 from aiprod_components.stages.kept_state import keep, resume
 from aiprod_components.stages.rank_group import RankHolder, Ranks
@@ -80,13 +81,21 @@ class LTX2FlowStage(RankHolder):
         _, *shape = self._family.grid.shape_of(state.video)
         return Latents(grid_of(state.pictures.x, shape=(shape[0], shape[1], shape[2])).cpu(), sound, state.noise_state)
 
-    def keep(self, state: JointState) -> TensorTree | None:
-        """Return None with `cache`, whose memory is too large to be kept and changes the video."""
-        return None if state.block_cache.passes else keep(state, noise=state.noise_state)
+    def keep(self, state: JointState) -> TensorTree:
+        """Keep what the cache's memory was computed from, and not the memory, which can have gigabytes."""
+        return keep(state, noise=state.noise_state, asked=state.block_cache.asked)
 
+    @torch.inference_mode()
     def resume(self, state: JointState, kept: TensorTree) -> JointState:
+        """Return the kept state. With `cache` this computes each kind of pass once, as the cache remembered it."""
         resumed, more = resume(state, kept, device=self._device)
-        return replace(resumed, noise_state=more["noise"].cpu())
+        asked: dict[Pass, Asked] = more.get("asked", {})
+        passes: dict[Pass, Computed] = {}
+        for step in {each[0] for each in asked.values()}:  # in the batches of then, on which the last bits depend
+            rows = [_row(state, kind, *given) for kind, (then, *given) in asked.items() if then == step]
+            predicted = zip(rows, self._network.predict(rows, video=state.video), strict=True)
+            passes |= {row.kind: each.computed for row, each in predicted if each.computed is not None}
+        return replace(resumed, noise_state=more["noise"].cpu(), block_cache=BlockCache(passes, asked))
 
     @torch.inference_mode()
     def preview(self, before: JointState, after: JointState) -> UInt8[Tensor, "T h w 3"] | None:
@@ -121,6 +130,26 @@ def _colours_of(family: LTX2Family, device: torch.device) -> ColourMap | None:
     return None if next(vae.parameters()).is_meta else fit_colours(vae.to(device, torch.float32), side=PREVIEW_SIDE)
 
 
+def _row(state: JointState, kind: Pass, pictures: Tensor, sound: Tensor, sigma: Tensor, *, computed: Computed | None = None) -> Row:
+    guidance = state.sampling.guidance
+    return Row(
+        kind=kind,
+        pictures=pictures,
+        sound=sound,
+        sigma=sigma,
+        pinned=state.pinned,
+        pinned_sound=state.pinned_sound,
+        prompt_embeds=state.prompt_embeds,
+        positions=state.positions,
+        audio_positions=state.audio_positions,
+        skipped_blocks=guidance.stg_blocks if kind == "perturbed" else (),
+        computed=computed,
+        is_sound_alone=state.is_sound_alone,
+        loras=state.loras,
+        isolated=guidance.isolated if kind == "isolated" else "both",
+    )
+
+
 class _RunningStep:
     """A sampler step of one state, for video and audio at once: they have the same sampler and noise levels, so they ask together."""
 
@@ -134,7 +163,7 @@ class _RunningStep:
         self._queries: list[Query] = [next(sampler) for sampler in self._samplers]
         self._points: list[Point] = []
         self._momenta = [state.pictures.momentum, state.sound.momentum]
-        self._computed = dict(state.block_cache.passes)
+        self._computed, self._asked = dict(state.block_cache.passes), dict(state.block_cache.asked)
 
     @property
     def is_waiting(self) -> bool:
@@ -143,29 +172,14 @@ class _RunningStep:
     def rows(self) -> list[Row]:
         """Return one row for each pass that the samplers' question needs."""
         pictures, sound = self._queries
-        return [
-            Row(
-                kind=kind,
-                pictures=pictures.x,
-                sound=sound.x,
-                sigma=pictures.sigma,
-                pinned=self._state.pinned,
-                pinned_sound=self._state.pinned_sound,
-                prompt_embeds=self._state.prompt_embeds,
-                positions=self._state.positions,
-                audio_positions=self._state.audio_positions,
-                skipped_blocks=self._state.sampling.guidance.stg_blocks if kind == "perturbed" else (),
-                computed=self._computed.get(kind),
-                is_sound_alone=self._state.is_sound_alone,
-                loras=self._state.loras,
-                isolated=self._state.sampling.guidance.isolated if kind == "isolated" else "both",
-            )
-            for kind in self.passes
-        ]
+        return [_row(self._state, kind, pictures.x, sound.x, pictures.sigma, computed=self._computed.get(kind)) for kind in self.passes]
 
     def answer(self, predicted: dict[Pass, Predicted]) -> None:
         """Take a prediction for each pass, and continue to the next question or the end of the step."""
-        self._computed |= {kind: each.computed for kind, each in predicted.items() if each.computed is not None}
+        pictures, sound = self._queries
+        for kind, each in predicted.items():
+            if each.computed is not None and each.computed is not self._computed.get(kind):
+                self._computed[kind], self._asked[kind] = each.computed, (self._state.done, pictures.x, sound.x, pictures.sigma)
         velocities = [self._guided(predicted, part) for part in (0, 1)]
         queries: list[Query] = []
         for sampler, velocity in zip(self._samplers, velocities, strict=True):
@@ -183,7 +197,7 @@ class _RunningStep:
             sound=sound,
             done=self._state.done + 1,
             noise_state=self._generator.get_state(),
-            block_cache=BlockCache(self._computed),
+            block_cache=BlockCache(self._computed, self._asked),
         )
 
     def _guided(self, predicted: dict[Pass, Predicted], part: int) -> Float[Tensor, "1 S C"]:
