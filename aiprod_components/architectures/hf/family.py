@@ -108,12 +108,14 @@ class FolderFamily(Family):
 
     def load(self, name: str, *, used: str | None = None) -> "nn.Module":
         """Load a part for inference; `used` as for `load_network`. Raises CheckpointError when its weights are missing or do not fit."""
-        from aiprod_components.architectures.hf.networks import load_network
+        from aiprod_components.architectures.hf.networks import load_network, seed_noise
         from aiprod_components.architectures.hf.single_file import load_single_file
 
         if (file := self.single_file(name)) is not None:
-            return load_single_file(_fetch_file(file), self.part(name), self.class_of(name), dtype=self.dtype_of(name), used=used)
-        return load_network(self._with_weights(name), self.class_of(name), dtype=self.dtype_of(name), used=used)
+            network = load_single_file(_fetch_file(file), self.part(name), self.class_of(name), dtype=self.dtype_of(name), used=used)
+        else:
+            network = load_network(self._with_weights(name), self.class_of(name), dtype=self.dtype_of(name), used=used)
+        return seed_noise(network)
 
     def tensors(self, name: str, keys: Collection[str]) -> "dict[str, Tensor]":
         """Read some tensors of a part's weights. Raises CheckpointError when one is missing."""

@@ -5,6 +5,7 @@ The networks are diffusers' and transformers' own. Code and pickles in a folder 
 
 import re
 from collections.abc import Collection, Iterable, Mapping
+from functools import partial
 from importlib import import_module
 from pathlib import Path
 from typing import Any
@@ -66,6 +67,18 @@ def load_network(
                 f"{path} {fault.format(name=names[0] + more)}; fetch its weights and its config.json again, from one checkpoint"
             )
     return network.eval().requires_grad_(False)
+
+
+def seed_noise(network: nn.Module) -> nn.Module:
+    """Give each block of an LTX VAE with `decoder_inject_noise` a seed. They would draw from the process's generator, anew for each run."""
+
+    def seed(number: int, block: nn.Module, args: tuple[Any, ...]) -> tuple[Any, ...]:
+        inputs, temb, _, *more = args
+        return inputs, temb, torch.Generator(inputs.device).manual_seed(number), *more
+
+    for number, block in enumerate(each for each in network.modules() if getattr(each, "per_channel_scale1", None) is not None):
+        block.register_forward_pre_hook(partial(seed, number))
+    return network
 
 
 def load_tokenizer(path: Path) -> Any:
