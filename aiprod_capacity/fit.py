@@ -10,8 +10,10 @@ from aiprod_capacity.cards import CARDS, OFFLOADED, CardKind, format_bytes
 from aiprod_capacity.main_memory import offloaded_bytes
 from aiprod_capacity.placed_stages import divides_tokens, resident_shares
 from aiprod_capacity.rehearsal import Rehearsal, StageNeeds
+from aiprod_components.calls import SampleRest
 from aiprod_components.families.base import Family
 from aiprod_components.families.options import GROUP, Saving
+from aiprod_components.stages import stages_of
 
 RANKS = (2, 4, 8)
 SPLIT, OFFLOAD = Saving("split", "true", ("denoiser",)), Saving("offload", GROUP, tuple(OFFLOADED))
@@ -81,7 +83,7 @@ def _ways_out(stage: str, needs: StageNeeds, rehearsal: Rehearsal, family: Famil
 
 def _savings_of(family: Family) -> list[Saving]:
     """Return the options that the family takes beside those that it has, and that save memory."""
-    can_split = "split" in family.options.names() and len(family.networks_of("denoiser")) > 1
+    can_split = family.can_split and SampleRest.stage not in stages_of(family)
     return [*family.options.savings(), *[SPLIT] * can_split, *[OFFLOAD] * family.options.can_offload]
 
 

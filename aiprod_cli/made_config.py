@@ -1,7 +1,8 @@
 """a model and the GPUs of this machine -> a serve config for them
 
 On a single GPU all stages share a process, which moves the weights of idle ones to main memory where it must. With several GPUs the
-stages that sample, which do nearly all of the work, get whole ones, and the other stages share one.
+stages that sample, which do nearly all of the work, get whole ones, and the other stages share one. Where that would take float8
+or offloading, which a single GPU does without, each GPU gets a shared process instead.
 """
 
 import json
@@ -100,6 +101,11 @@ class Placement:
     whole: Mapping[str, int] = field(default_factory=dict[str, int])
     moves: bool = False
 
+    @property
+    def is_plain(self) -> bool:
+        """Whether it does without float8, which changes the frames, and without offloading, which slows every step."""
+        return self.options.keys() <= {SPLIT}
+
 
 def find_cards() -> list[CardKind]:
     """Return the GPUs that torch can use here."""
@@ -129,15 +135,18 @@ def make_config(
     """
     args = {"name": model} | ({} if weights is None else {"weights": weights}) | dict(more)
     family, is_shared = FamilyArgs.model_validate(args).make(), len(cards) == 1 and not pools
+    if fault := family.unshared_fault:
+        raise ServerError(f"--arg {fault}, or write a config with placement_group_bundles (docs/performance.md)")
     placement, batch = Placement(), MOST_TOGETHER
     if cards:
         loaded = [stage for stage in stages_of(family) if stage not in family.missing_weights]
         needs = Needs({stage: sizes.get(stage) or weight_bytes(family, stage) for stage in loaded}, working, family.float8_shares)
         card, savings = min(cards, key=lambda card: card.memory_gb), _savings(family, more, cards)
-        if is_shared:
-            found = place_in_one_process(needs, card, savings, main_memory=0 if card.name.startswith(APPLE) else main_memory)
-        else:
-            found = place_in_pools(needs, cards, savings, is_distilled=family.is_distilled)
+        found = place_in_one_process(needs, card, savings, main_memory=0 if card.name.startswith(APPLE) else main_memory / len(cards))
+        if not is_shared:
+            pooled = place_in_pools(needs, cards, savings, is_distilled=family.is_distilled)
+            is_shared = not pools and found is not None and found.is_plain and not (pooled is not None and pooled.is_plain)
+            found = found if is_shared else pooled
         if found is None:
             without = "".join(f"leave out --arg {name}, " for name in _barred(more))
             raise ServerError(
@@ -150,11 +159,12 @@ def make_config(
         family = FamilyArgs.model_validate(args).make() if SPLIT in placement.options else family
     stages, whole = stages_of(family), placement.whole
     stepped = [stage for stage in stages if cards and family.architecture.stages[stage].batches and stage not in family.missing_weights]
-    threads, slots = max(1, min(8, cpus // 2)) if cards else cpus, max(2 + 2 * sum(whole.values()), BATCH_SLOTS if stepped else 0)
+    busy = len(cards) if is_shared else sum(whole.values())
+    threads, slots = max(1, min(8, cpus // 2)) if cards else cpus, max(2 + 2 * busy, BATCH_SLOTS if stepped else 0)
     config = yaml.safe_load(CONFIG.read_text(encoding="utf-8"))
     served, api = config["applications"]
     if is_shared:
-        deployments = [_deployment(SHARED, 1, threads=threads, sharing=0)]
+        deployments = [_deployment(SHARED, len(cards), threads=threads, sharing=0)]
         served |= {"name": model, "import_path": SHARED_BUILDER, "args": {"families": [args]}, "deployments": deployments}
     else:
         sharing = len(stages) - len(whole) if cards else 0
@@ -196,7 +206,7 @@ def _savings(family: Family, more: Mapping[str, Any], cards: Sequence[CardKind])
     can = {
         "precision": "offload" in own.names() and not cards[0].name.startswith(APPLE),
         "offload": (own.can_offload or "offload" in more) and not cards[0].name.startswith(APPLE),
-        SPLIT: family.has_two_transformers and "boundary_ratio" not in family.absent_fields and SPLIT not in more,
+        SPLIT: family.can_split and SPLIT not in more,
     }
     open_to = {name for name, is_open in can.items() if is_open} - set(_barred(more))
     given = {name: more[name] for name in ("precision", "offload") if name in more and name not in _barred(more)}
@@ -275,5 +285,6 @@ def _summary(cards: Sequence[CardKind], placement: Placement, *, is_shared: bool
     own = [f"{count} {stage}{'s' if count > 1 else ''}" for stage, count in placement.whole.items()]
     places = f"{' and '.join(own)} with a GPU each, the other stages share one" if own else "all stages share it"
     if is_shared:
-        places += " in one process" + (", idle weights wait in main memory" if placement.moves else "")
+        places = f"{places} in one process" if len(cards) == 1 else "each has all stages in one process"
+        places += ", idle weights wait in main memory" if placement.moves else ""
     return "; ".join([kinds, places, *(f"{name}: {str(value).lower()}" for name, value in placement.options.items())])

@@ -260,6 +260,11 @@ class Family:
             return None
         return f"stage {stage} of {self.name} works in one process; leave placement_group_bundles out"
 
+    @property
+    def unshared_fault(self) -> str | None:
+        """What is wrong with its options where no denoiser has ranks (None: nothing)."""
+        return None
+
     def language_model(self) -> Path:
         """Return the folder of the prompt enhancer. Raises InvalidRequestError when the family has none."""
         if self.prompt_enhancer is None:
@@ -347,6 +352,11 @@ class Family:
     @property
     def has_two_transformers(self) -> bool:
         """Whether one transformer denoises high noise, and another low noise."""
+        return False
+
+    @property
+    def can_split(self) -> bool:
+        """Whether it takes the option `split`, which makes a stage of each of two transformers."""
         return False
 
     def lora_settings(self, lora: LoraFile, *, is_guided: bool = False) -> Mapping[str, Any]:

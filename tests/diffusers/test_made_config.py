@@ -1,4 +1,4 @@
-"""What `aiprod serve` chooses for Wan 2.2 A14B on a card of 24 GB, beside the user's own args."""
+"""What `aiprod serve` chooses for Wan 2.2 A14B on small cards, beside the user's own args."""
 
 import json
 import shutil
@@ -7,6 +7,8 @@ import pytest
 
 from aiprod_capacity.cards import CardKind
 from aiprod_cli.made_config import make_config
+from aiprod_cli.server_setup import ServerError
+from deployments.config.serve_config import check_config, served_args
 
 SMALL = [CardKind("L4", 24)]
 
@@ -26,3 +28,27 @@ def test_a_folder_that_leaves_one_transformer_out_is_not_split(folder_of, tmp_pa
     index = shutil.copytree(folder_of("wan-2.2-a14b"), tmp_path / "low") / "model_index.json"
     index.write_text(json.dumps(json.loads(index.read_text()) | {"transformer": [None, None]}))
     assert chosen(index.parent, 28.6e9) == {"precision": "float8", "split": None}
+
+
+@pytest.mark.parametrize(
+    ("count", "main_memory", "options", "replicas"),
+    [
+        pytest.param(2, 256e9, {"split": True}, {"stages": 2}, id="two cards"),
+        pytest.param(2, 128e9, {"precision": "float8"}, {"denoiser": 1}, id="main memory has no room for the weights twice"),
+        pytest.param(3, 256e9, {"split": True}, {"denoiser": 1, "denoiser_2": 1}, id="three cards"),
+    ],
+)
+def test_several_cards_keep_the_precision_that_one_keeps(count, main_memory, options, replicas, folder_of, tmp_path):
+    sizes, working = {"text_encoder": 11.4e9, "denoiser": 57.2e9, "vae_decoder": 0.5e9}, {"denoiser": 3.8e9, "vae_decoder": 9e9}
+    weights = str(folder_of("wan-2.2-a14b"))
+    made = make_config("wan", weights, [CardKind("L40S", 48)] * count, sizes=sizes, working=working, main_memory=main_memory)
+    made.write(tmp_path / "made.yaml")
+    config = check_config(tmp_path / "made.yaml")
+    whole = [each for each in config["applications"][0]["deployments"] if each.get("ray_actor_options", {}).get("num_gpus") == 1]
+    assert served_args(config) == [{"name": "wan", "weights": weights, **options}]
+    assert {each["name"]: each["num_replicas"] for each in whole} == replicas
+
+
+def test_parallel_is_refused_since_no_made_config_has_ranks(folder_of):
+    with pytest.raises(ServerError, match=r"--arg parallel: guidance .* leave parallel out, or write a config"):
+        chosen(folder_of("wan-2.1"), 2.8e9, parallel="guidance")

@@ -12,6 +12,7 @@ from aiprod_components.architectures.diffusers.builds import BUILDS, Build
 from aiprod_components.architectures.diffusers.kinds import EDITING, KINDS, RARE_FIELDS, WAN_VACE, Kind, find_kind
 from aiprod_components.architectures.diffusers.loras import LoraReader
 from aiprod_components.architectures.diffusers.options import GUIDANCE, SEQUENCE, DiffusersOptions
+from aiprod_components.architectures.diffusers.schedule import noise_levels
 from aiprod_components.architectures.hf.family import FolderFamily, check_packages, check_single_files
 from aiprod_components.architectures.hf.folder import GGUF, UNKNOWN_LICENCE, Config, check_weights, config_of, licence_of, read_json
 from aiprod_components.architectures.hf.hub_folder import INDEX, open_folder, title_of
@@ -97,12 +98,15 @@ class DiffusersFamily(FolderFamily):
     def has_two_transformers(self) -> bool:
         return self.boundary is not None
 
+    @property
+    def can_split(self) -> bool:
+        return self.boundary is not None and self.parts.keys() >= NOISES.keys()
+
     def high_steps(self, schedule: Schedule, *, steps: int) -> int | None:
         if not self.options.split or self.boundary is None:
             return None
-        shift, even = schedule.flow_shift or self.own_shift or 1.0, [1 - step / steps for step in range(steps)]
-        levels = schedule.sigmas[:-1] if schedule.sigmas else [shift * level / (1 + (shift - 1) * level) for level in even]
-        return sum(level >= (self.boundary if schedule.boundary_ratio is None else schedule.boundary_ratio) for level in levels)
+        boundary = self.boundary if schedule.boundary_ratio is None else schedule.boundary_ratio
+        return int((noise_levels(schedule, steps=steps, own_shift=self.own_shift) >= boundary).sum())
 
     @property
     def build(self) -> Build:
@@ -112,6 +116,12 @@ class DiffusersFamily(FolderFamily):
     def parallel(self) -> str:
         """What the ranks of a denoiser divide."""
         return self.options.parallel if self.options.parallel != AUTO else SEQUENCE if self.build.shares_tokens else GUIDANCE
+
+    @property
+    def unshared_fault(self) -> str | None:
+        if self.options.parallel == AUTO:
+            return None
+        return f"parallel: {self.options.parallel} says what the ranks of a denoiser divide, and none has ranks; leave parallel out"
 
     def sharing_fault(self, stage: str) -> str | None:
         if stage not in POOLS:
@@ -208,7 +218,7 @@ def make(name: str, weights: str, options: DiffusersOptions) -> Family:
         kind, parts = _kind_of(index, folder), _parts_of(index, folder)
         family = describe_model(name, kind, folder, parts=parts, options=options)
         family = replace(family, hub=hub, boundary=index.get("boundary_ratio"))
-        if options.split and (family.boundary is None or not parts.keys() >= NOISES.keys()):
+        if options.split and not family.can_split:
             raise ConfigError(f"split needs two transformers, as Wan 2.2 A14B has, and {name} has one; leave it out")
         _check_parts(family)
         check_single_files(family)

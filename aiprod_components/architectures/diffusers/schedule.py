@@ -5,8 +5,20 @@ import functools
 from typing import Any
 
 import numpy as np
+from numpy.typing import NDArray
 
 from aiprod_components.calls import Schedule
+
+
+def noise_levels(schedule: Schedule, *, steps: int, own_shift: float | None) -> NDArray[np.float64]:
+    """Return the level at which each step begins: the request's, or shifted ones.
+
+    Those go evenly down to 1 / steps, as few-step models are trained. Euler's own levels would end with a step from almost no noise.
+    """
+    if schedule.sigmas is not None:
+        return np.array(schedule.sigmas[:-1])
+    even, shift = np.linspace(1, 1 / steps, steps), schedule.flow_shift or own_shift or 1.0
+    return shift * even / (1 + (shift - 1) * even)
 
 
 def make_scheduler(own: Any, schedule: Schedule, *, steps: int) -> Any:
@@ -21,12 +33,7 @@ def make_scheduler(own: Any, schedule: Schedule, *, steps: int) -> Any:
             return copy.deepcopy(own)
         changed: dict[str, Any] = {shift_name: schedule.flow_shift, "use_dynamic_shifting": False}
         return own.from_config(own.config, **changed)
-    if schedule.sigmas is None:
-        # Evenly down to 1 / steps, as few-step models are trained. Euler's own levels would end with a step from almost no noise.
-        even, shift = np.linspace(1, 1 / steps, steps), schedule.flow_shift or own.config[shift_name]
-        levels = shift * even / (1 + (shift - 1) * even)
-    else:
-        levels = np.array(schedule.sigmas[:-1])
+    levels = noise_levels(schedule, steps=steps, own_shift=own.config.get(shift_name))
     scheduler: Any = (
         UniPC(prediction_type="flow_prediction", use_flow_sigmas=True)
         if is_unipc

@@ -13,6 +13,7 @@ from einops import rearrange
 from jaxtyping import Float
 from torch import Tensor, nn
 
+from aiprod_components.architectures.hf.processors import rotate_pairs
 from aiprod_components.architectures.hf.token_shares import Rotation, Shares, check_heads
 
 
@@ -28,7 +29,8 @@ class SharedAttention:
     ) -> Float[Tensor, "B s C"]:
         parts = attn.norm_q(attn.to_q(hidden_states)), attn.norm_k(attn.to_k(hidden_states)), attn.to_v(hidden_states)
         query, key, value = (rearrange(part, "b s (h d) -> b s h d", h=attn.heads) for part in parts)
-        query, key, value = self._shares.by_heads(torch.cat([_rotate(query, *rotary_emb), _rotate(key, *rotary_emb), value])).chunk(3)
+        rotation = rotary_emb[0][..., ::2], rotary_emb[1][..., ::2]  # the angles stand twice, once for each channel of a pair
+        query, key, value = self._shares.by_heads(torch.cat([rotate_pairs(query, rotation), rotate_pairs(key, rotation), value])).chunk(3)
         attended = self._shares.by_tokens(dispatch_attention_fn(query, key, value, backend=self._attention_backend).to(query.dtype))
         out, dropout = attn.to_out
         return dropout(out(rearrange(attended, "b s h d -> b s (h d)")))
@@ -59,9 +61,3 @@ def share_tokens(transformer: Any, group: dist.ProcessGroup) -> None:
             module.register_forward_hook(own_tokens)
         if name.endswith(".attn1"):
             module.set_processor(SharedAttention(shares, backend=module.processor._attention_backend))
-
-
-def _rotate(x: Float[Tensor, "B s H D"], cos: Tensor, sin: Tensor) -> Float[Tensor, "B s H D"]:
-    """Rotate each pair of neighbouring channels. The angles stand twice, once for each of the pair."""
-    (first, second), cos, sin = rearrange(x, "b s h (d two) -> two b s h d", two=2), cos[..., ::2], sin[..., ::2]
-    return rearrange([first * cos - second * sin, first * sin + second * cos], "two b s h d -> b s h (d two)").to(x.dtype)

@@ -30,7 +30,7 @@ def own_processor(processor: object, name: str, *, device: torch.device) -> Call
         # On a card, a mask also keeps PyTorch from its FlashAttention. Elsewhere it costs nothing, and gives diffusers' very bits.
         return JointAttention(backend, _rotate, drops_padding=name != NATIVE or device.type == "cuda")
     if name != NATIVE and isinstance(processor, MochiAttnProcessor2_0):
-        return JointAttention(backend, _rotate_by_head, drops_padding=True)
+        return JointAttention(backend, rotate_pairs, drops_padding=True)
     if name != NATIVE and isinstance(processor, CogVideoXAttnProcessor2_0):
         return TextFirstAttention(backend)
     return None
@@ -105,7 +105,7 @@ def _rotate(x: Float[Tensor, "B S N D"], rotation: Rotation) -> Float[Tensor, "B
     return cast(Any, apply_rotary_emb)(x, rotation, sequence_dim=1)
 
 
-def _rotate_by_head(x: Float[Tensor, "B S N D"], rotation: Rotation) -> Float[Tensor, "B S N D"]:
-    """Rotate pairs of neighbours by angles that differ between heads."""
+def rotate_pairs(x: Float[Tensor, "B S N D"], rotation: Rotation) -> Float[Tensor, "B S N D"]:
+    """Rotate each pair of neighbouring channels by its angle, which may differ between heads."""
     (cos, sin), (real, imaginary) = rotation, rearrange(x.float(), "b s n (d two) -> two b s n d", two=2)
     return rearrange([real * cos - imaginary * sin, real * sin + imaginary * cos], "two b s n d -> b s n (d two)").to(x.dtype)
