@@ -126,7 +126,7 @@ def outlined(family: Family) -> Family:
 
 def rehearse(family: Family, call: Call[Any]) -> tuple[StageNeeds, Any]:
     """Run one call of an outlined family. Its result has zeros for numbers."""
-    short = _shortened(call)
+    short = _shortened(call, is_cached=bool(getattr(family.options, "cache", 0)))
     stage, loaded, meter = _prepare(family, short.stage)
     # In any other mode PyTorch takes attention apart before the meter sees it. Its warnings are about the meta device.
     with torch.inference_mode(), meter, warnings.catch_warnings(action="ignore"):
@@ -161,11 +161,15 @@ def _prepare(family: Family, stage: str) -> tuple[Any, StageNeeds, Meter]:
     return made, StageNeeds(weights, weights), meter
 
 
-def _shortened(call: Call[Any]) -> Call[Any]:
-    """Return the call with as few steps as there can be, and without LoRAs, whose files would have to be read."""
+def _shortened(call: Call[Any], *, is_cached: bool) -> Call[Any]:
+    """Return the call with as few steps as there can be, and without LoRAs, whose files would have to be read.
+
+    With the cache that is two: the second holds what the first remembered, and its own. No block is skipped, since all answers are zeros.
+    """
     match call:
         case Denoise() | DenoiseSound() | Refine():
-            return replace(call, sampling=replace(call.sampling, sigmas=(call.sampling.sigmas[0], 0.0)), loras=())
+            sigmas = call.sampling.sigmas[:-1][: 1 + is_cached]
+            return replace(call, sampling=replace(call.sampling, sigmas=(*sigmas, 0.0)), loras=())
         case Sample():
             # Noise levels have no numbers here, so the first of two transformers takes every step. The second one has its shape.
             whole = Sample(**{each.name: getattr(call, each.name) for each in fields(Sample)})

@@ -96,4 +96,4 @@ class OutlinedFamily(AiprodFamily):
 
 
 def outline(family: AiprodFamily) -> Family:
-    return family.recast(OutlinedFamily, options=replace(family.options, compile=False, cache=0.0))
+    return family.recast(OutlinedFamily, options=replace(family.options, compile=False))

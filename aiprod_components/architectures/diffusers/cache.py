@@ -29,7 +29,7 @@ class CachedPass:
         if self._opening is None:
             self._opening = block(*args, **kwargs)
             self._changed = (_streams(self._opening)[self._stream] - (args[0] if args else kwargs["hidden_states"]),)
-            if self.computed is not None and not may_skip([self._changed], [self.computed], threshold=self._threshold).all():
+            if self.computed is not None and not may_skip([self._changed], [self.computed], threshold=self._threshold).cpu().all():
                 self.computed = None
             return self._opening
         if self.computed is not None:

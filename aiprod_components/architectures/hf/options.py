@@ -29,6 +29,7 @@ class Backend:
 
     name: str
     package: str
+    module: str
     float32: bool = False  # whether it computes in that too
     lossy: bool = False
 
@@ -36,11 +37,11 @@ class Backend:
 NATIVE = "native"
 # Of those that are about equally fast, auto takes the first.
 ATTENTIONS = {
-    NATIVE: Backend("native", "torch", float32=True),
-    "flash3": Backend("_flash_3", "flash-attn-3"),
-    "flash": Backend("flash", "flash-attn"),
-    "xformers": Backend("xformers", "xformers", float32=True),
-    "sage": Backend("sage", "sageattention 2.1.1 or later", lossy=True),
+    NATIVE: Backend("native", "torch", "torch", float32=True),
+    "flash3": Backend("_flash_3", "flash-attn-3", "flash_attn_interface"),
+    "flash": Backend("flash", "flash-attn", "flash_attn"),
+    "xformers": Backend("xformers", "xformers", "xformers", float32=True),
+    "sage": Backend("sage", "sageattention 2.1.1 or later", "sageattention", lossy=True),
 }
 
 
@@ -115,4 +116,4 @@ class ComputeOptions(Options):
     def outlined(self) -> "ComputeOptions":
         """Return the options on the meta device. Only a GPU can offload, and without one float8 products widen whole weights."""
         precision = FLOAT8 if self.precision == PRODUCTS else self.precision
-        return self.changed(offload="none", precision=precision, compile=False, cache=0.0, attention=NATIVE)
+        return self.changed(offload="none", precision=precision, compile=False, attention=NATIVE)
