@@ -7,7 +7,6 @@ The head start of a priority counts as waiting in both. Where several stages sha
 """
 
 import contextvars
-import math
 import threading
 import time
 from collections import deque
@@ -33,6 +32,7 @@ from deployments.stage.parked_state import ParkedState
 from deployments.stage.progress import CallProgress
 from deployments.stage.rounds import Rounds
 from deployments.stage.step_memory import StepMemory
+from deployments.stage.urgency import urgency
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)
@@ -135,8 +135,7 @@ class Turn:
 
         While it is unknown how long a step of its kind takes (0), the call goes first.
         """
-        left = (self.state.total - self.state.done) * step_seconds
-        return (now - self.since) / left if left else math.inf
+        return urgency(waited=now - self.since, left=(self.state.total - self.state.done) * step_seconds)
 
     def park(self) -> None:
         """Leave the device's memory to other calls."""
@@ -259,7 +258,7 @@ class StageThread:
         self._cores.adjust()
         if arrived := [turn for turn in chosen if turn in calls]:
             now = time.monotonic()
-            self._begin(max(arrived, key=lambda turn: (now - turn.since) / turn.cost))
+            self._begin(max(arrived, key=lambda turn: urgency(waited=now - turn.since, left=turn.cost)))
         elif chosen:
             self._step(chosen)
         else:
