@@ -133,6 +133,14 @@ def _unpack(layout: Any, data: Tensor, device: torch.device) -> Any:
 
 
 @dataclass(frozen=True)
+class DecodedClip:
+    """A chunk of a long video: the `pixels` that it adds to the video, and its last frames before they are rounded to bytes."""
+
+    pixels: UInt8[Tensor, "B T H W 3"]
+    tail: Float[Tensor, "B 3 t H W"]
+
+
+@dataclass(frozen=True)
 class Frames:
     """Raw frames, which never leave the stage that made them."""
 

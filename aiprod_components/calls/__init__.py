@@ -9,6 +9,7 @@ footage --EncodeFootage--> latents of a reference video: a guide; tracks --Encod
 picture, tracks --EncodeMoved--> latents of one frame, in which things have moved: a guide
 frames --EncodeFrames--> latents to train on
 latents --EncodeTail--> latents of a clip's last frames, pinned at the start of the next clip
+latents --DecodeClip--> a decoded clip, for DecodeVideo; --EncodeDecodedTail--> the same as EncodeTail, without decoding it again
 sound, footage --EncodeSound--> audio latents, pinned in Denoise and Refine; --ReadSound--> waveform, for DecodeVideo
 prompt embeds --DenoiseSound--> audio latents --DecodeSound--> a sound alone
 prompt embeds, picture --EncodeFirstFrame--> latents, for Sample: prompt embeds --Sample--> latents, where a model has its own schedule
@@ -27,7 +28,7 @@ from aiprod_components.plan import Call, Input, Ref, Work
 from aiprod_components.values import Footage, LatentGrid, Picture, Sound, Track, Video, VideoShape
 
 if TYPE_CHECKING:  # so that planning does not load torch
-    from aiprod_components.tensors import AudioLatents, Frames, Latents, OpticalFlow, PromptEmbeds, Waveform
+    from aiprod_components.tensors import AudioLatents, DecodedClip, Frames, Latents, OpticalFlow, PromptEmbeds, Waveform
 
 FLOAT = 4  # bytes of a number in the latents that travel
 EMBED_BYTES = 256 * FLOAT  # of one token of a prompt
@@ -167,6 +168,14 @@ class EncodeTail(_Encoding):
         kept = grid.tokens_of(replace(self.video, num_frames=grid.frames_in(self.latent_frames)))
         # The decoder is causal, so the whole clip is decoded for its last frames.
         return Work(2, grid.tokens_of(self.video), kept * grid.channels * FLOAT)
+
+
+@dataclass(frozen=True)
+class EncodeDecodedTail(_Encoding):
+    """Encode the tail of a decoded clip as the start of the next clip. `video` is the tail's size."""
+
+    clip: Input["DecodedClip"]
+    video: VideoShape
 
 
 @dataclass(frozen=True)
@@ -396,11 +405,33 @@ class DecodeSound(Call[Video]):
 
 
 @dataclass(frozen=True)
+class DecodeClip(Call["DecodedClip"]):
+    """Decode a clip of the size `video` once for two uses: the video shows all but its first `repeated` frames, and the next clip begins
+    with its last `tail` frames.
+    """
+
+    stage: ClassVar[str] = "vae_decoder"
+    weight: ClassVar[float] = VAE_WEIGHT
+    latents: Input["Latents"]
+    video: VideoShape
+    repeated: int
+    tail: int
+
+    @property
+    def output_bytes(self) -> int:
+        return 3 * self.video.height * self.video.width * (self.video.num_frames - self.repeated + FLOAT * self.tail)
+
+    def work(self, grid: LatentGrid) -> Work:
+        return Work(1, grid.tokens_of(self.video), self.output_bytes)
+
+
+@dataclass(frozen=True)
 class DecodeVideo(Call[Video]):
     """Decode consecutive clips into an encoded file.
 
     Each clip repeats the last `overlap` frames of the clip before, which are shown once. `video` is the size of the whole. `container` is
     "mp4", or "png", "webp" or "jpeg" for a single frame. `sound` is as long as the video (None: silent).
+    `decoded` are the first clips, as far as they have been decoded already; they show `decoded_frames` frames.
 
     The rest is for what is noticed in the video: the given `picture` that it should begin with, the `drafts` that were chosen by their
     scores, and the score that would have been `enough`.
@@ -416,9 +447,13 @@ class DecodeVideo(Call[Video]):
     picture: Input["Latents"] | None = None
     drafts: tuple[Input["Latents"], ...] = ()
     enough: float = 0.0
+    decoded: tuple[Input["DecodedClip"], ...] = ()
+    decoded_frames: int = 0
 
     def work(self, grid: LatentGrid) -> Work:
-        return Work(len(self.clips), grid.tokens_of(self.video) // len(self.clips), self.video.pixels // PIXELS_PER_BYTE)
+        clips = len(self.clips) - len(self.decoded)
+        rest = replace(self.video, num_frames=self.video.num_frames - max(self.decoded_frames - self.overlap, 0))
+        return Work(clips, grid.tokens_of(rest) // clips, self.video.pixels // PIXELS_PER_BYTE)
 
 
 @dataclass(frozen=True)

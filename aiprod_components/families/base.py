@@ -84,11 +84,13 @@ class Chaining:
     """How long videos are split into chunks.
 
     A chunk has `window` frames, lasts at most `seconds`, and begins with the last `overlap` latent frames of the chunk before.
+    The frames that are decoded for that are kept for the video, up to `decoded_bytes` in all; the chunks beyond are decoded again.
     """
 
     window: int
     overlap: int
     seconds: float = 3600.0
+    decoded_bytes: int = 0
 
     def window_at(self, frame_rate: float, grid: LatentGrid) -> int:
         """Return how many frames a chunk has at this frame rate."""

@@ -12,9 +12,11 @@ from aiprod_components.calls import (
     ChooseByReward,
     ChooseDraft,
     DecodeAudio,
+    DecodeClip,
     DecodeVideo,
     Denoise,
     DenoiseAgain,
+    EncodeDecodedTail,
     EncodePicture,
     EncodeTail,
     Guidance,
@@ -35,7 +37,7 @@ from aiprod_components.plan import Input, PlanBuilder, Ref
 from aiprod_components.values import VideoShape
 
 if TYPE_CHECKING:  # so that planning does not load torch
-    from aiprod_components.tensors import Latents, PromptEmbeds, Waveform
+    from aiprod_components.tensors import DecodedClip, Latents, PromptEmbeds, Waveform
 
 DISTILLED = "distilled"  # the LoRA for sampling in few steps
 LETTERS = "abcdefgh"[:MOST_DRAFTS]  # of the drafts of a chunk
@@ -146,13 +148,15 @@ class ChunkRecorder:
         self._prompts = request.encode_texts(steps, self._texts)
         self._picture: Input[Latents] | None = None  # that the video begins with
         self._chosen: list[Ref[Latents]] = []  # drafts, by their scores
+        self._decoded: list[Ref[DecodedClip]] = []  # the first chunks
+        self._decoded_bytes = 0
 
     def one_stage(self, stage1: Stage1, *, sound: SoundSource | None = None) -> None:
         """Add stage 1 at full size and the video. `sound` replaces the sound that is decoded from the latents."""
         drafts: list[Ref[Latents]] = []
         for chunk in self._chunks:
             target = StageChunk(chunk, chunk.video)
-            given = self._with_tail(target, drafts, stage1.condition(self._steps, target), name="draft_tail")
+            given = self._with_tail(target, drafts, stage1.condition(self._steps, target), name="draft_tail", is_shown=True)
             if chunk.index == 0:
                 self._picture = given.first_picture
             drafts.append(self._denoise(target, stage1, given))
@@ -171,8 +175,8 @@ class ChunkRecorder:
         for chunk in self._chunks:
             full = StageChunk(chunk, chunk.video)
             small = StageChunk(chunk, _scaled(chunk.video, denominator, numerator), "_half")
-            given = self._with_tail(small, drafts, stage1.condition(self._steps, small), name="draft_tail")
-            given_again = self._with_tail(full, refined, condition_refiner(self._steps, full), name="refined_tail")
+            given = self._with_tail(small, drafts, stage1.condition(self._steps, small), name="draft_tail", is_shown=False)
+            given_again = self._with_tail(full, refined, condition_refiner(self._steps, full), name="refined_tail", is_shown=True)
             if chunk.index == 0:
                 self._picture = given_again.first_picture
             drafts.append(self._denoise(small, stage1, given))
@@ -232,18 +236,38 @@ class ChunkRecorder:
         call = Refine(prompt, doubled, chunk.video, sampling, given.pins, given.guides, loras, given.sound_pins)
         return self._steps.add(chunk.name("refined"), call)
 
-    def _with_tail(self, target: StageChunk, before: list[Ref["Latents"]], given: Conditioning, *, name: str) -> Conditioning:
+    def _with_tail(
+        self, target: StageChunk, before: list[Ref["Latents"]], given: Conditioning, *, name: str, is_shown: bool
+    ) -> Conditioning:
         """Add the last frames of the chunk before, with their sound, to the conditioning.
 
         They are decoded and encoded again: a chunk's first latent stands for one frame, its last latents for several each.
+        `is_shown`: the video consists of the chunks `before`.
         """
         if not before:
             return given
         length, again = self._audio_lengths[target.chunk.index - 1][0], self._audio_lengths[target.chunk.index][1]
         sound = (SoundPin(before[-1], 0, (length - again, length)),) if again else ()
-        previous = replace(target.video, num_frames=self._chunks[target.chunk.index - 1].video.num_frames)
-        tail = self._steps.add(target.chunk.name(name), EncodeTail(before[-1], previous, self._family.chaining.overlap))
+        previous, overlap = self._chunks[target.chunk.index - 1], self._family.chaining.overlap
+        if is_shown and (decoded := self._decode(previous, before[-1])) is not None:
+            encode = EncodeDecodedTail(decoded, replace(target.video, num_frames=self._family.grid.frames_in(overlap)))
+        else:
+            encode = EncodeTail(before[-1], replace(target.video, num_frames=previous.video.num_frames), overlap)
+        tail = self._steps.add(target.chunk.name(name), encode)
         return replace(given, pins=(Pin(tail, 0, 1.0), *given.pins), sound_pins=(*sound, *given.sound_pins))
+
+    def _decode(self, chunk: Chunk, clip: Ref["Latents"]) -> Ref["DecodedClip"] | None:
+        """Decode a chunk both for its tail and for the video. None: the video's frames would take too much room.
+
+        That depends on no later chunk and not on `double_frame_rate`, so that an extension or a doubled video finds the same steps.
+        """
+        overlap = self._family.grid.frames_in(self._family.chaining.overlap)
+        call = DecodeClip(clip, chunk.video, overlap if chunk.index else 0, overlap)
+        self._decoded_bytes += call.output_bytes
+        if self._decoded_bytes > self._family.chaining.decoded_bytes:
+            return None
+        self._decoded.append(self._steps.add(chunk.name("frames"), call))
+        return self._decoded[-1]
 
     @property
     def _audio_lengths(self) -> list[tuple[int, int]]:
@@ -278,11 +302,13 @@ class ChunkRecorder:
         overlap = family.grid.frames_in(family.chaining.overlap) if len(clips) > 1 else 0
         has_sound = family.makes_sound and self._request.output_format == "mp4"
         heard = sound(self._steps) if has_sound else None
+        decoded = () if self._request.double_frame_rate else tuple(self._decoded)
         if self._request.double_frame_rate:
             clips = [self._double_frames(chunk, clip) for chunk, clip in zip(self._chunks, clips, strict=True)]
             video, overlap = at_double_rate(video), max(2 * overlap - 1, 0)
         noticed = (self._picture, tuple(self._chosen), self._request.quality_threshold or 0.0)
-        self._steps.add("video", DecodeVideo(tuple(clips), video, overlap, self._request.output_format, heard, *noticed))
+        shown = self._chunks[len(decoded)].start + overlap if decoded else 0
+        self._steps.add("video", DecodeVideo(tuple(clips), video, overlap, self._request.output_format, heard, *noticed, decoded, shown))
 
     def _double_frames(self, chunk: Chunk, clip: Ref["Latents"]) -> Ref["Latents"]:
         return self._steps.add(chunk.name("twice_as_many"), Upsample(clip, at_double_rate(chunk.video), TEMPORAL))

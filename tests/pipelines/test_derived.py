@@ -5,7 +5,7 @@ from typing import Any, cast
 import pytest
 
 from aiprod_components.architectures import make_family
-from aiprod_components.calls import DecodeVideo, Denoise, EncodeTail
+from aiprod_components.calls import DecodeClip, DecodeVideo, Denoise, EncodeTail
 from aiprod_components.errors import InvalidMediaError, InvalidRequestError
 from aiprod_components.pipelines import parse_request, pipelines_of
 from aiprod_components.pipelines.derived import extend_request, remix_request
@@ -65,7 +65,8 @@ def test_the_first_new_chunk_begins_with_the_end_of_the_last_old_one_however_sho
     calls = calls_of(carried_on(source, frames=48).plan(FAMILY))
     assert [calls[name].video.num_frames for name in ("draft", "draft_2", "draft_3", "draft_4")] == [33, 17, 33, 33]
     assert calls["draft_tail_3"] == EncodeTail(Ref("draft_2"), calls["draft_2"].video, 3)
-    assert calls["refined_tail_3"] == EncodeTail(Ref("refined_2"), calls["refined_2"].video, 3)
+    assert calls["frames_2"] == DecodeClip(Ref("refined_2"), calls["refined_2"].video, 9, 9)
+    assert calls["refined_tail_3"].clip == Ref("frames_2")
     assert calls["draft_tail_4"].video == calls["draft_3"].video
     video = cast(DecodeVideo, calls["video"])
     assert (len(video.clips), video.video.num_frames, video.overlap) == (4, 89, 9)

@@ -1,5 +1,6 @@
 """Videos that are made in chunks, with the shipped weights: no jump where chunks join, and what was there stays as it is."""
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -8,13 +9,15 @@ from torch import Tensor
 
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.aiprod.vae_decoder import VAEDecoder
-from aiprod_components.calls import DecodeVideo
-from aiprod_components.local import LocalStages, NoProgress
+from aiprod_components.calls import DecodeClip, DecodeVideo
+from aiprod_components.families.base import Family
+from aiprod_components.local import LocalStages, NoProgress, run_plan
 from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.derived import extend_request
 from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.plan import fill, identify
 from tests.parameters import slow_but
+from tests.threads import torch_threads
 
 FAMILY = make_family("miniature")
 PROMPT = "a big red ball moves right slowly on a black background"
@@ -90,3 +93,26 @@ def test_the_frames_that_were_there_stay_to_the_last_byte_and_the_new_ones_go_on
     assert torch.equal(long[:kept], short)
     steps = changes(long)
     assert 0 < steps[kept - 1] <= 1.5 * torch.cat([steps[: kept - 1], steps[kept:]]).max()
+
+
+def with_room(decoded_bytes: int) -> Family:
+    return replace(FAMILY, chaining=replace(FAMILY.chaining, decoded_bytes=decoded_bytes))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("pipeline", ["distilled", "ti2vid_one_stage"])
+@torch_threads(1)
+def test_chunks_that_are_decoded_once_give_the_frames_of_those_that_are_decoded_twice(pipeline: str):
+    steps = {} if pipeline == "distilled" else {"num_inference_steps": 2}
+    source = request_of(pipeline=pipeline, num_frames=9, height=64, width=64, **steps)
+    longer = extend_request(extend_request(source, prompt=PROMPT, num_frames=4, family=FAMILY), prompt=PROMPT, num_frames=4, family=FAMILY)
+    plans = [longer.plan(with_room(size)) for size in (0, 600_000, 2**20)]  # the first chunk takes 552,960 bytes, the second 491,520
+    assert [sum(isinstance(step.call, DecodeClip) for step in plan.steps) for plan in plans] == [0, 1, 2]
+    stages = LocalStages(FAMILY, device=torch.device("cpu"))
+    assert len({run_plan(plan, stages=stages).frames_digest for plan in plans}) == 1
+
+
+def test_a_long_video_at_twice_its_rate_finds_all_chunks_of_the_plain_one():
+    plain, doubled = (request_of(num_frames=81, double_frame_rate=double).plan(FAMILY) for double in (False, True))
+    before, after = (identify(plan, fingerprint="weights") for plan in (plain, doubled))
+    assert [name for name in before if before[name] != after[name]] == ["video"]

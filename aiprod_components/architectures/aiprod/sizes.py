@@ -28,6 +28,7 @@ from aiprod_components.values import LatentGrid, VideoShape
 
 SOUND = ("audio_vae", "sound_stream", "vocoder")  # weights without one of these are served silent
 
+DECODED_BYTES = 64 * 2**20  # of a video's frames: they travel, lie in the step cache, and are all in the decoder's memory at the end
 BACKBONE = BackboneConfig(latent_channels=256, width=768, heads=12, attention_blocks=30, convolution_blocks=18)
 VAE = VideoVAEConfig(widths=(64, 128, 256, 512), latent_channels=256, attention_heads=8, attention_window=8, residual_blocks=(2, 2, 2, 2))
 UPSAMPLER = UpsamplerConfig(latent_channels=256, width=512, blocks=4)
@@ -91,7 +92,7 @@ def _full_size(weights: str | None, options: BackboneOptions) -> Family:
             refinement_sigmas=(0.909375, 0.725, 0.421875, 0.0),
             distilled_sigmas=(1.0, 0.99375, 0.9875, 0.98125, 0.975, 0.909375, 0.725, 0.421875, 0.0),
         ),
-        chaining=Chaining(window=97, overlap=3),
+        chaining=Chaining(window=97, overlap=3, decoded_bytes=DECODED_BYTES),
         attention_blocks=BACKBONE.attention_blocks,
         video=VideoShape(num_frames=97, height=512, width=768, frame_rate=24.0),
         components=COMPONENTS,
@@ -114,7 +115,7 @@ def _miniature(weights: str | None, options: BackboneOptions) -> Family:
             refinement_sigmas=(0.4, 0.25, 0.1, 0.0),
             distilled_sigmas=shifted_flow(8, shift=0.5),
         ),
-        chaining=Chaining(window=33, overlap=3),
+        chaining=Chaining(window=33, overlap=3, decoded_bytes=DECODED_BYTES),
         attention_blocks=5,
         has_flat_world=True,
         video=VideoShape(num_frames=33, height=128, width=128, frame_rate=16.0),

@@ -1,18 +1,21 @@
 """Decode latents with the VAE of AIPROD v2, chunk by chunk."""
 
-from collections.abc import Iterator
-from typing import Any, cast
+from collections.abc import Iterator, Sequence
+from typing import Any, cast, overload
 
 import torch
+from jaxtyping import Float
+from torch import Tensor
 
-from aiprod_components.calls import DecodeVideo
+from aiprod_components.calls import DecodeClip, DecodeVideo
 from aiprod_components.families.base import Family
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.models.tiling import count_chunks, decode_stream, fit_tiling
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.vae_decoder import VideoDecoder
 from aiprod_components.stages.video_file import Pixels
-from aiprod_components.tensors import Latents
+from aiprod_components.tensors import DecodedClip, Latents
+from aiprod_components.values import Video
 
 
 class VAEDecoder(VideoDecoder):
@@ -20,15 +23,37 @@ class VAEDecoder(VideoDecoder):
         super().__init__(family, device=device)
         self._vae: Any = family.load("vae").to(device)
 
+    @overload
+    def run(self, call: DecodeVideo, progress: Progress) -> Video: ...
+
+    @overload
+    def run(self, call: DecodeClip, progress: Progress) -> DecodedClip: ...
+
+    def run(self, call: DecodeVideo | DecodeClip, progress: Progress) -> Video | DecodedClip:
+        return self._clip(call, progress) if isinstance(call, DecodeClip) else super().run(call, progress)
+
+    @torch.inference_mode()
+    def _clip(self, call: DecodeClip, progress: Progress) -> DecodedClip:
+        frames = torch.cat(list(self._decode([cast(Latents, call.latents)], progress, repeated=0, overlap=0)), dim=2)
+        return DecodedClip(to_bytes(frames[:, :, call.repeated :]), frames[:, :, -call.tail :].clone())
+
     def frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
-        clips = [cast(Latents, clip).video for clip in call.clips]
+        yield from (cast(DecodedClip, clip).pixels for clip in call.decoded)
+        clips = [cast(Latents, clip) for clip in call.clips[len(call.decoded) :]]
+        yield from map(to_bytes, self._decode(clips, progress, repeated=call.overlap if call.decoded else 0, overlap=call.overlap))
+
+    def _decode(
+        self, latents: Sequence[Latents], progress: Progress, *, repeated: int, overlap: int
+    ) -> Iterator[Float[Tensor, "1 3 t H W"]]:
+        """Yield the frames of clips piece by piece, without the `repeated` first of the first clip and the `overlap` of each later one."""
+        clips = [clip.video for clip in latents]
         tilings = [fit_tiling(clip.shape[3], clip.shape[4]) for clip in clips]
         total = sum(count_chunks(clip.shape[2], tiling=tiling) for clip, tiling in zip(clips, tilings, strict=True))
         done = 0
         for clip, tiling in zip(clips, tilings, strict=True):
-            repeated = call.overlap if done else 0  # frames that the clip before has already shown
             for frames in decode_stream(self._vae, clip.to(self._device), tiling=tiling):
-                yield to_bytes(frames[:, :, repeated:].cpu())
+                yield frames[:, :, repeated:].cpu()
                 repeated = max(repeated - frames.shape[2], 0)
                 done += 1
                 progress.advance(done, total)
+            repeated = overlap

@@ -6,7 +6,16 @@ import torch
 from jaxtyping import Float, UInt8
 from torch import Tensor
 
-from aiprod_components.calls import EncodeFlow, EncodeFootage, EncodeFrames, EncodeMoved, EncodePicture, EncodeTail, EncodeTracks
+from aiprod_components.calls import (
+    EncodeDecodedTail,
+    EncodeFlow,
+    EncodeFootage,
+    EncodeFrames,
+    EncodeMoved,
+    EncodePicture,
+    EncodeTail,
+    EncodeTracks,
+)
 from aiprod_components.families.base import Family
 from aiprod_components.media.frames import to_unit
 from aiprod_components.media.pictures import as_picture, read_picture
@@ -15,9 +24,9 @@ from aiprod_components.models.tiling import decode_last, encode_stream, fit_tili
 from aiprod_components.models.video_vae import VideoVAE
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.reference import read_frames
-from aiprod_components.tensors import Latents
+from aiprod_components.tensors import DecodedClip, Latents
 
-_Call = EncodePicture | EncodeFootage | EncodeTracks | EncodeFlow | EncodeMoved | EncodeFrames | EncodeTail
+_Call = EncodePicture | EncodeFootage | EncodeTracks | EncodeFlow | EncodeMoved | EncodeFrames | EncodeTail | EncodeDecodedTail
 
 
 class VAEEncoder:
@@ -33,6 +42,8 @@ class VAEEncoder:
             latents, seen = self._encode(pixels), cells_of(pixels[0])[0]
         elif isinstance(call, EncodeTail):
             latents = self._tail(call)
+        elif isinstance(call, EncodeDecodedTail):
+            latents = self._compress(cast(DecodedClip, call.clip).tail.to(self._device))
         else:
             latents = self._encode(read_frames(call, progress, family=self._family, device=self._device))
         progress.advance(1, 1)
