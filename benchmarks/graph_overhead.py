@@ -1,14 +1,14 @@
 """Compare requests over HTTP with the same plans in one process, and measure the step cache and hops; writes results/graph_overhead.json.
 
-python -m benchmarks.graph_overhead [--num-frames 5 --size 64x64 --steps 2 3 --repeats 1 --megabytes 1]
+python -m benchmarks.graph_overhead [--num-frames 5 --size 64x64 --steps 2 3 --repeats 1 --megabytes 1 --forms pools]
 """
 
 import argparse
 import asyncio
 import json
 import sys
-import tempfile
-from collections.abc import Iterator
+import time
+from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import count
 from pathlib import Path
@@ -17,20 +17,20 @@ from typing import Any
 import httpx2
 import torch
 
-from aiprod_cli.local_server import free_port, running_server
+from aiprod_cli.local_server import Server
 from aiprod_components.architectures import make_family
 from aiprod_components.kernels.freed_memory import keep_freed_memory
 from aiprod_components.local import LocalStages, best_device
 from aiprod_components.local import run_plan as run_here
 from aiprod_components.plan import Plan
 from benchmarks.big_tensors import deploy, make_plan
-from benchmarks.measuring import RESULTS, ROOT, circumstances, medians, serve_running
+from benchmarks.forms import BOTH, compare
+from benchmarks.measuring import RESULTS, circumstances, medians, serve_running
 from deployments.api.body import Body
 from deployments.api.request_reader import RequestReader
 from deployments.dispatcher.plan_runner import run_plan
-from deployments.graph import check_config
+from deployments.stage.core_share import usable_cores
 
-CONFIG = ROOT / "serve_config.yaml"
 RESULT = RESULTS / "graph_overhead.json"
 # What requests change of the first one, whose steps they find in the cache.
 AGAIN: dict[str, dict[str, Any]] = {
@@ -41,22 +41,75 @@ AGAIN: dict[str, dict[str, Any]] = {
 }
 
 
+class OneRequest:
+    """Measures warm requests over HTTP and in this process with all cores, in turns: the machine drifts by more than the difference.
+
+    `in_process_alone_seconds` is measured without a server. The step cache is measured on the first server.
+    """
+
+    def __init__(self, *, num_frames: int, size: str, steps: Sequence[int]) -> None:
+        keep_freed_memory()  # as the stages do
+        fields = {"prompt": "a red ball moves right", "seed": 3, "size": size, "num_frames": num_frames}
+        self._requests = [{**fields, "num_inference_steps": each} for each in steps]
+        family = make_family("miniature")
+        reader, self._stages = RequestReader({family.name: family}), LocalStages(family, device=best_device())
+        self._plans = [reader.read(Body(fields, is_json=True)).plan for fields in self._requests]
+        self._alone = [list[float]() for _ in steps]
+        self._result: dict[str, Any] = {"threads": usable_cores(), "seconds_to_ready": {}, "requests": []}
+
+    def _make(self, plan: Plan) -> Any:
+        if torch.get_num_threads() != usable_cores():  # another measurement may have chosen fewer
+            torch.set_num_threads(usable_cores())
+        return run_here(plan, stages=self._stages)
+
+    def alone(self) -> None:
+        if not self._alone[0]:
+            self._make(self._plans[-1])  # loads the stages
+        for plan, seconds in zip(self._plans, self._alone, strict=True):
+            began = time.perf_counter()
+            self._make(plan)
+            seconds.append(time.perf_counter() - began)
+
+    def on(self, server: Server, *, form: str, rounds: int) -> None:
+        self._result["repeats"], self._result["seconds_to_ready"][form] = rounds, server.seconds_to_ready
+        numbers = count(1)
+
+        def ask(fields: dict[str, Any]) -> httpx2.Response:
+            """Change the request, since the server caches results."""
+            number = next(numbers)
+            body = {**fields, "seed": number, "prompt": f"{fields['prompt']} {number}"}
+            return client.post(f"{server.url}/v1/videos/sync", json=body).raise_for_status()
+
+        with httpx2.Client(timeout=None, trust_env=False) as client:
+            for fields, plan, alone in zip(self._requests, self._plans, self._alone, strict=True):
+                (in_process, _), (over_http, answer) = medians(partial(self._make, plan), partial(ask, fields), repeats=rounds)
+                figures = {
+                    "form": form,
+                    "fields": fields,
+                    "in_process_seconds": in_process,
+                    "http_seconds": over_http,
+                    "http_over_in_process": over_http / in_process,
+                    "server_timing": answer.headers["server-timing"],
+                    "in_process_alone_seconds": alone,
+                }
+                self._result["requests"].append(figures)
+            if "again" not in self._result:
+                self._result["again"] = _measure_again(client, server.url, self._requests[0], repeats=rounds)
+
+    def save(self, out: Path = RESULT, *, hops: Sequence[dict[str, float]] = ()) -> None:
+        result = {**circumstances("ray", "torch", "fastapi"), **self._result, "hops": hops}
+        out.parent.mkdir(parents=True, exist_ok=True)
+        out.write_text(json.dumps(result, indent=2) + "\n")
+        for request in self._result["requests"]:
+            seconds, ratio, steps = request["http_seconds"], request["http_over_in_process"], request["fields"]["num_inference_steps"]
+            sys.stdout.write(f"{request['form']}, {steps} steps: {seconds:.2f} s over HTTP, {ratio:.3f} times in process\n")
+
+
 def main() -> None:
     options = _options()
-    fields = {"prompt": "a red ball moves right", "seed": 3, "size": options.size, "num_frames": options.num_frames}
-    requests = [{**fields, "num_inference_steps": steps} for steps in options.steps]
-    result: dict[str, Any] = {
-        **circumstances("ray", "torch", "fastapi"),
-        "repeats": options.repeats,
-        **_measure_requests(requests, repeats=options.repeats, patience=options.patience),
-        "hops": _measure_hops(options.megabytes, repeats=options.repeats),
-    }
-    options.out.parent.mkdir(parents=True, exist_ok=True)
-    options.out.write_text(json.dumps(result, indent=2) + "\n")
-    for request in result["requests"]:
-        seconds, ratio = request["http_seconds"], request["http_over_in_process"]
-        steps = request["fields"]["num_inference_steps"]
-        sys.stdout.write(f"{steps} steps: {seconds:.2f} s over HTTP, {ratio:.3f} times in process\n")
+    one = OneRequest(num_frames=options.num_frames, size=options.size, steps=options.steps)
+    compare([one], forms=options.forms, rounds=options.repeats, patience=options.patience)
+    one.save(options.out, hops=_measure_hops(options.megabytes, repeats=options.repeats))
 
 
 def _options() -> argparse.Namespace:
@@ -65,67 +118,11 @@ def _options() -> argparse.Namespace:
     parser.add_argument("--size", default="128x128")
     parser.add_argument("--steps", type=int, nargs="+", default=[30, 8])
     parser.add_argument("--repeats", type=int, default=9)
+    parser.add_argument("--forms", default=BOTH)
     parser.add_argument("--megabytes", type=int, nargs="+", default=[1, 16, 128])
     parser.add_argument("--patience", type=float, default=600.0, help="seconds for the graph to get ready")
     parser.add_argument("--out", type=Path, default=RESULT)
     return parser.parse_args()
-
-
-def _measure_requests(requests: list[dict[str, Any]], *, repeats: int, patience: float) -> dict[str, Any]:
-    """Measure warm requests over HTTP and in this process, in turns, with the threads that the config gives every stage.
-
-    In turns, since the machine's speed drifts by more than the difference. `in_process_alone_seconds` is measured without the server,
-    before it starts and after it has stopped.
-    """
-    config = check_config(CONFIG)
-    settings = [d.get("user_config", {}) for app in config["applications"] for d in app["deployments"]]
-    (threads,) = {setting["threads"] for setting in settings if "threads" in setting}
-    torch.set_num_threads(threads)
-    keep_freed_memory()  # as the stages do
-    family = make_family("miniature")
-    reader, stages = RequestReader({family.name: family}), LocalStages(family, device=best_device())
-    plans = [reader.read(Body(fields, is_json=True)).plan for fields in requests]
-
-    def alone() -> list[float]:
-        return [medians(partial(run_here, plan, stages=stages), repeats=repeats)[0][0] for plan in plans]
-
-    before = alone()
-    numbers = count(1)
-    with (
-        tempfile.TemporaryDirectory() as folder,
-        running_server(CONFIG, port=free_port(), patience=patience, data=Path(folder)) as server,
-        httpx2.Client(timeout=None, trust_env=False) as client,
-    ):
-
-        def ask(fields: dict[str, Any]) -> httpx2.Response:
-            return client.post(f"{server.url}/v1/videos/sync", json=fields).raise_for_status()
-
-        def ask_for_another(fields: dict[str, Any]) -> httpx2.Response:
-            """Change the request, since the server caches results."""
-            number = next(numbers)
-            return ask({**fields, "seed": number, "prompt": f"{fields['prompt']} {number}"})
-
-        def measure(fields: dict[str, Any], plan: Plan) -> dict[str, Any]:
-            here = partial(run_here, plan, stages=stages)
-            (in_process, video), (over_http, answer) = medians(here, partial(ask_for_another, fields), repeats=repeats)
-            return {
-                "fields": fields,
-                "in_process_seconds": in_process,
-                "http_seconds": over_http,
-                "http_over_in_process": over_http / in_process,
-                "frames_are_identical": ask(fields).headers["x-aiprod-frames-sha256"] == video.frames_digest,
-                "server_timing": answer.headers["server-timing"],
-            }
-
-        measured = [measure(fields, plan) for fields, plan in zip(requests, plans, strict=True)]
-        again = _measure_again(client, server.url, requests[0], repeats=repeats)
-    both = zip(before, alone(), strict=True)
-    return {
-        "threads": threads,
-        "seconds_to_ready": server.seconds_to_ready,
-        "requests": [{**figures, "in_process_alone_seconds": list(pair)} for figures, pair in zip(measured, both, strict=True)],
-        "again": again,
-    }
 
 
 def _measure_again(client: httpx2.Client, url: str, fields: dict[str, Any], *, repeats: int) -> list[dict[str, Any]]:
