@@ -23,7 +23,7 @@ from aiprod_components.values import LatentGrid
 from deployments.config.defaults import API, DISPATCHER
 from deployments.config.settings import FamilyArgs
 from deployments.jobs.records import Claim
-from deployments.messages.orders import ForJob, Order, Report
+from deployments.messages.orders import ForJob, Order, Report, Wanted
 from deployments.stage.replica import StageReplica
 
 APPLICATION = "waiting"
@@ -72,8 +72,8 @@ class WaitingReplica(StageReplica):
 class Listener:
     """Takes the place of the dispatcher, and accepts all reports."""
 
-    async def report(self, report: Report) -> bool:
-        return True
+    async def report(self, *reports: Report) -> Wanted:
+        return Wanted.RESULT
 
 
 class All:

@@ -63,14 +63,14 @@ def find_programs() -> Path | None:
 
 
 @contextmanager
-def running_postgres(programs: Path) -> Iterator[Postgres]:
+def running_postgres(programs: Path, **changed: str) -> Iterator[Postgres]:
     with tempfile.TemporaryDirectory(prefix="pg", dir="/tmp") as name:  # short: the path of a socket has 107 characters
         folder, data, user = Path(name), Path(name) / "data", unprivileged()
         if user:
             shutil.chown(folder, user["user"], user["group"])
         initdb = [programs / "initdb", "-D", data, "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-locale", "--no-sync"]
         subprocess.run(initdb, check=True, capture_output=True, cwd=folder, **user)
-        settings = [word for name, value in HASTY.items() for word in ("-c", f"{name}={value}")]
+        settings = [word for name, value in (HASTY | changed).items() for word in ("-c", f"{name}={value}")]
         server = [*dying_with_us(), programs / "postgres", "-D", data, "-k", folder, *settings]
         with (folder / "log").open("w") as log, subprocess.Popen(server, text=True, stdout=log, stderr=log, cwd=folder, **user) as process:
             try:

@@ -55,6 +55,7 @@ class Api:
     service: VideoService
     storage: Storage
     reader: RequestReader
+    args: ApiArgs
     cancelled: list[str] = field(default_factory=list)
     woken: int = 0
     work: threading.Event = field(default_factory=threading.Event)  # there may be a new job
@@ -111,7 +112,7 @@ def make_api(folder: Path, reader: RequestReader = READER, **settings: Any) -> A
 
     service = VideoService(args, reader, storage, Dispatchers(wake, cancel))
     cluster = ClusterStatus(readiness, graph, metrics, keys=args.keys, allowed_origins=args.allowed_origins)
-    api = Api(make_app(service, reader, cluster), service, storage, reader)
+    api = Api(make_app(service, reader, cluster), service, storage, reader, args)
     return api
 
 

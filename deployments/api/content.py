@@ -73,7 +73,9 @@ def _locate(job: Job, variant: str) -> tuple[str, str]:
     if variant == "preview":
         if not job.progress.get("preview"):
             raise ConflictError(
-                f"video {job.id} is {job.shown_status} and has no preview; previews exist while it is denoised", field="variant"
+                f"video {job.id} is {job.shown_status} and has no preview; previews are made while it is denoised, once a client has "
+                "asked for one or watches the video",
+                field="variant",
             )
         return preview_key(job.id, job.attempt), "image/webp"
     if job.status != COMPLETED or job.output is None:

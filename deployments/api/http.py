@@ -17,7 +17,7 @@ from fastapi.sse import format_sse_event
 from aiprod_components.errors import AiprodError, UnauthenticatedError
 from aiprod_components.values import SOUND_TYPES
 from deployments.api import errors, explorer, playground
-from deployments.api.answers import FILE_HEADERS, video_headers
+from deployments.api.answers import FILE_HEADERS, video_headers, video_object
 from deployments.api.auth import METRICS, READ, WRITE, Caller
 from deployments.api.body import read_body
 from deployments.api.catalogue import describe_plan
@@ -132,7 +132,7 @@ class Routes:
         add("GET", "/v1/videos/{video_id}", self.get_video, video)
         add("DELETE", "/v1/videos/{video_id}", self.delete_video, answers({JSON: ref("DeletedVideo")}, 404))
         add("GET", "/v1/videos/{video_id}/content", self.download_video, content)
-        add("GET", "/v1/videos/{video_id}/events", self.watch_video, answers({EVENTS: EVENT}, 404))
+        add("GET", "/v1/videos/{video_id}/events", self.watch_video, answers({EVENTS: EVENT}, 400, 404))
         add("POST", "/v1/videos/{video_id}/cancel", self.cancel_video, answers({JSON: ref("Video")}, 404, 409))
         add("POST", "/v1/videos/{video_id}/remix", self.remix_video, CREATED, **takes("RemixFields", "RemixFields"))
         add("POST", "/v1/plans", self.plan_video, answers({JSON: ANY_OBJECT}, 400, 404, 413, 415), **asks)
@@ -174,10 +174,11 @@ class Routes:
         caller = await self._caller(request, WRITE)
         body = await read_body(request)
         async with created_for_waiting(self._service, body, caller=caller, idempotency_key=idempotency_key) as created:
-            video = await self._service.wait(created.video["id"], caller=caller)
+            job = await self._service.ended(created.video["id"], caller=caller)
+            video = video_object(job, position=None)
             if video["status"] != COMPLETED:
                 return _failure(video)
-            content = await self._service.content(video["id"], caller=caller)
+            content = await self._service.content_of(job)
         headers = {
             **video_headers(video, seconds=time.perf_counter() - started),
             "content-length": str(content.size),
@@ -253,10 +254,15 @@ class Routes:
             return RedirectResponse(content.link, 302)
         return _file_response(content, wanted if if_range in (None, tag) else None, tag=tag)
 
-    async def watch_video(self, request: Request, video_id: VideoId) -> Response:
+    async def watch_video(
+        self,
+        request: Request,
+        video_id: VideoId,
+        previews: Annotated[bool, Query(description="Send previews too. They are made only for videos whose client asks for them.")] = True,
+    ) -> Response:
         """Stream a video job's status and previews as server-sent events until it ends."""
         caller = await self._caller(request, READ)
-        events = self._service.watch(video_id, caller=caller)
+        events = self._service.watch(video_id, caller=caller, previews=previews)
         first = await anext(events)  # an unknown video is a 404, not a stream
         if request.method == "HEAD":
             await events.aclose()

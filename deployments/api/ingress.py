@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -24,6 +24,7 @@ from deployments.config.families import load_families
 from deployments.config.settings import ApiArgs
 from deployments.head.drain import is_draining
 from deployments.head.last_answer import LastAnswer
+from deployments.head.notices import Notices
 from deployments.head.peer import connected
 from deployments.head.survey import Survey, take_survey
 from deployments.jobs.threads import in_database_thread
@@ -63,7 +64,7 @@ class Ingress:
         self._reader = RequestReader(self._loaded.families, faults=self._loaded.faults, default=self._loaded.default)
         self._dispatcher = connected(dispatcher)
         self._head = LastAnswer(self._ask_head, unknown=Known())
-        self._waking: set[asyncio.Future[None]] = set()
+        self._waking = Notices(lambda ids: self._dispatcher.wake.remote(), about="new jobs")
         storage = open_storage(args)
         self._args, self._gauges, self._jobs = args, storage.gauges, storage.jobs
         self._service = VideoService(args, self._reader, storage, Dispatchers(self._wake, self._cancel))
@@ -80,15 +81,13 @@ class Ingress:
         if self._health_of(self._head.value)["status"] != "ready":
             self._head.refresh()
 
-    async def look_at_jobs(self) -> None:
-        """Look at the jobs that clients wait for: a dispatcher has ended one."""
-        self._service.look_at_jobs()
+    async def look_at_jobs(self, ids: Sequence[str] = ()) -> None:
+        """Look at these jobs, if clients wait for them: a dispatcher has ended them."""
+        self._service.look_at_jobs(ids)
 
     async def _wake(self) -> None:
         """Tell a dispatcher about a new job, without waiting: it also polls the database."""
-        task = asyncio.ensure_future(_log_failure(self._dispatcher.wake.remote()))
-        self._waking.add(task)  # the event loop holds tasks only weakly
-        task.add_done_callback(self._waking.discard)
+        self._waking.send()
 
     async def _cancel(self, job_id: str) -> None:
         try:
@@ -167,13 +166,6 @@ class Ingress:
             return await asyncio.wait_for(self._dispatcher.broadcast(method).results_async(), ANSWER_SECONDS)
         except (RayError, RayServeException, TimeoutError):
             return []
-
-
-async def _log_failure(response: Any) -> None:
-    try:
-        await response
-    except (RayError, RayServeException) as error:
-        log.info("waking the dispatcher failed: %s", type(error).__name__)
 
 
 def _describe_weights(weights: StageWeights | None) -> dict[str, str]:

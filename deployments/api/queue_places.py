@@ -1,20 +1,23 @@
 """The places of waiting jobs in the queue.
 
-A place depends on the jobs of all tenants, so one costs as much to find as all. In a long queue requests share a count: however many
-clients poll, counting takes a small part of the time.
+A place depends on the jobs of all tenants, so one costs as much to find as all. In a long queue requests share a count, which is renewed
+behind their backs: a request costs the same however long the queue is, and counting takes a small part of the time.
 """
 
 import asyncio
 import time
+from bisect import bisect_left
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
+from contextvars import Context
 
 from deployments.jobs.claiming import Waiting
 from deployments.jobs.records import QUEUED, Job
 from deployments.jobs.store import JobStore
-from deployments.jobs.threads import database_limit, in_database_thread
+from deployments.jobs.threads import in_database_thread
 
 SHORT = 200  # jobs, which are counted for each request: it takes no longer than reading a page of videos
-REUSE = 20  # a count of more is used for so many times as long as it took
+REUSE = 30  # a count of more is renewed after so many times as long as it took, and used until it is twice as old
 
 
 class QueuePlaces:
@@ -22,36 +25,48 @@ class QueuePlaces:
 
     def __init__(self, jobs: JobStore) -> None:
         self._jobs = jobs
-        self._shared, self._good_until = _Count(()), 0.0
-        self._counting = asyncio.Lock()
+        self._shared, self._counted_at, self._reuse_seconds = _Count(()), 0.0, 0.0
+        self._counting: asyncio.Task[_Count] | None = None
 
     async def find(self, jobs: Iterable[Job]) -> dict[str, int]:
         """Return the places of those jobs that wait, by id; 1 is next."""
         waiting = [job for job in jobs if job.status == QUEUED]
         if not waiting:
             return {}
-        if len(self._shared.places) <= SHORT:
-            count = await self._count()
+        count = self._shared if self._shared.length > SHORT else await self._count()
+        if count.length <= SHORT:
             return {job.id: count.places[job.id] for job in waiting if job.id in count.places}
-        async with database_limit(), self._counting:
-            count = self._shared if time.monotonic() < self._good_until else await self._count()
-        return {job.id: count.places.get(job.id) or count.place_of_new(job) for job in waiting}
+        if (age := time.monotonic() - self._counted_at) > self._reuse_seconds:
+            if self._counting is None or self._counting.done():
+                self._counting = asyncio.create_task(self._count(), context=Context())
+                self._counting.add_done_callback(lambda task: task.cancelled() or task.exception())  # the next request tries again
+            if age > 2 * self._reuse_seconds:
+                count = await asyncio.shield(self._counting)
+        return {job.id: count.places.get(job.id) or count.estimate(job) for job in waiting}
 
     async def _count(self) -> "_Count":
         began = time.monotonic()
         self._shared = count = _Count(await in_database_thread(self._jobs.queue_order))
-        ended = time.monotonic()
-        self._good_until = ended + REUSE * (ended - began)
+        self._counted_at = time.monotonic()
+        self._reuse_seconds = REUSE * (self._counted_at - began)
         return count
 
 
 class _Count:
-    """The queue as it was at one time."""
+    """The queue as it was at one time: its front, and samples of the rest."""
 
     def __init__(self, order: Sequence[Waiting]) -> None:
-        self.places = {job.id: place for place, job in enumerate(order, 1)}
-        self._last_places = {job.tenant: place for place, job in enumerate(order, 1)}
+        self.places, self.length = {job.id: job.place for job in order}, order[-1].place if order else 0
+        self._samples = defaultdict[str, list[Waiting]](list)
+        for job in order:
+            self._samples[job.tenant].append(job)
 
-    def place_of_new(self, job: Job) -> int:
-        """Estimate the place of a job that came later: after its tenant's others, or after one job of each other tenant."""
-        return self._last_places.get(job.tenant, len(self._last_places)) + 1
+    def estimate(self, job: Job) -> int:
+        """Return a place between those of the tenant's samples. A tenant's first job comes after one job of each other tenant."""
+        if not (samples := self._samples.get(job.tenant)):
+            return len(self._samples) + 1
+        index = bisect_left(samples, job.rank, key=lambda sample: sample.rank)
+        if index in (0, len(samples)):
+            return samples[-1].place + 1 if index else samples[0].place
+        before, after = samples[index - 1], samples[index]
+        return before.place + round((after.place - before.place) * (job.rank - before.rank) / (after.rank - before.rank))

@@ -6,7 +6,7 @@ import hashlib
 import json
 import secrets
 from collections import Counter
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator
 from contextlib import aclosing, contextmanager, suppress
 from dataclasses import dataclass
 from typing import Any
@@ -92,7 +92,7 @@ class VideoService:
         self._authenticator = Authenticator(storage.keys, are_needed=args.keys, rate=args.rate)
         self._derived = DerivedRequests(reader, storage)
         self._places = QueuePlaces(storage.jobs)
-        self._watcher = Watcher(storage.jobs, self._places)
+        self._watcher = Watcher(storage, self._places)
         self._threads = BodyThreads()
         self._streams: Counter[str] = Counter()
         self._analysing = asyncio.Lock()
@@ -111,11 +111,11 @@ class VideoService:
         async with self._threads.reserve(caller.tenant, media=has_media(body)) as run:
             return await run(self._reader.plan, await download_media(await run(self._reader.as_json, body), self._outgoing))
 
-    async def create(self, body: Body, *, caller: Caller, idempotency_key: str | None = None) -> Created:
+    async def create(self, body: Body, *, caller: Caller, idempotency_key: str | None = None, with_place: bool = True) -> Created:
         async def plan() -> Planned:
             return await self.plan(body, caller=caller), None
 
-        return await self._create_once(plan, caller, idempotency_key, sent=("create", body))
+        return await self._create_once(plan, caller, idempotency_key, sent=("create", body), with_place=with_place)
 
     async def remix(self, video_id: str, body: Body, *, caller: Caller, idempotency_key: str | None = None) -> Created:
         """Create a video with the seed and settings of another one and a new prompt."""
@@ -158,7 +158,7 @@ class VideoService:
         if wait:
             with self.reserve_stream(caller), suppress(TimeoutError):
                 async with asyncio.timeout(wait):
-                    return await self.wait(video_id, caller=caller)
+                    return await self._describe(await self.ended(video_id, caller=caller))
         return await self._describe(await self._find_job(video_id, caller))
 
     async def list(
@@ -192,10 +192,10 @@ class VideoService:
         await in_database_thread(self._storage.jobs.delete, caller.tenant, job.id)
         return {"id": job.id, "object": "video.deleted", "deleted": True}
 
-    async def watch(self, video_id: str, *, caller: Caller) -> AsyncGenerator[Event, None]:
+    async def watch(self, video_id: str, *, caller: Caller, previews: bool = True) -> AsyncGenerator[Event, None]:
         """Yield the job's status now and at every change, and previews. Ends after a final status."""
         with self.reserve_stream(caller):
-            async with aclosing(self.events(video_id, caller=caller)) as events:
+            async with aclosing(self.events(video_id, caller=caller, previews=previews)) as events:
                 async for event in events:
                     yield event
 
@@ -210,9 +210,11 @@ class VideoService:
         finally:
             self._streams[caller.tenant] -= 1
 
-    async def events(self, video_id: str, *, caller: Caller) -> AsyncGenerator[Event, None]:
+    async def events(self, video_id: str, *, caller: Caller, previews: bool = True) -> AsyncGenerator[Event, None]:
         """The events of `watch`, for callers that have reserved a stream."""
         job: Job | None = await self._find_job(video_id, caller)
+        if previews:
+            await self._want_previews(job)
         last_preview = (0, 0)
         async with aclosing(self._watcher.changes(job)) as changes:
             while job is not None:
@@ -220,18 +222,18 @@ class VideoService:
                 if job.status in FINAL:
                     return
                 preview = job.attempt, job.progress.get("preview", 0)
-                if preview[1] and preview != last_preview and (picture := await self._preview(job)):
+                if previews and preview[1] and preview != last_preview and (picture := await self._preview(job)):
                     last_preview = preview
                     yield Event("preview", {"image": picture})
                 job = await anext(changes)
         raise _not_found(video_id)
 
-    def look_at_jobs(self) -> None:
-        """Look at the watched jobs now: one has ended. Without this call that is seen a moment later."""
-        self._watcher.look()
+    def look_at_jobs(self, ids: Iterable[str]) -> None:
+        """Look at these jobs now: they have ended. Without this call that is seen a moment later."""
+        self._watcher.look(ids)
 
-    async def wait(self, video_id: str, *, caller: Caller) -> dict[str, Any]:
-        """Return the video once its status is final, for callers that have reserved a stream."""
+    async def ended(self, video_id: str, *, caller: Caller) -> Job:
+        """Return the job once its status is final, for callers that have reserved a stream."""
         job = await self._find_job(video_id, caller)
         if job.status in LIVE:
             async with aclosing(self._watcher.changes(job)) as changes:
@@ -240,7 +242,7 @@ class VideoService:
                         raise _not_found(video_id)
                     if (job := changed).status in FINAL:
                         break
-        return await self._describe(job)
+        return job
 
     def follow(self, caller: Caller) -> Followed:
         """Return an empty set of the caller's jobs to follow, for callers that have reserved a stream."""
@@ -248,7 +250,17 @@ class VideoService:
 
     async def content(self, video_id: str, *, caller: Caller, variant: str = "video") -> Content:
         job = await self._find_job(video_id, caller)
+        if variant == "preview":
+            await self._want_previews(job)
+        return await self.content_of(job, variant)
+
+    async def content_of(self, job: Job, variant: str = "video") -> Content:
         return await in_store_thread(find_content, job, variant, self._storage, seconds=CONTENT_SECONDS)
+
+    async def _want_previews(self, job: Job) -> None:
+        if job.status in LIVE and not job.watched:
+            with suppress(DatabaseUnavailableError):  # a database that only reads can still show the job
+                await in_database_thread(self._storage.jobs.watch, job.id)
 
     async def models(self) -> dict[str, Any]:
         """The answer of `GET /v1/models`, made anew each time: LoRAs are trained while the server runs."""
@@ -275,7 +287,7 @@ class VideoService:
         return job, rest
 
     async def _create_once(
-        self, plan: Callable[[], Awaitable[Planned]], caller: Caller, key: str | None, *, sent: tuple[str, Body]
+        self, plan: Callable[[], Awaitable[Planned]], caller: Caller, key: str | None, *, sent: tuple[str, Body], with_place: bool = True
     ) -> Created:
         """Plan and store a request, unless its idempotency key has made a video already.
 
@@ -314,7 +326,7 @@ class VideoService:
         job, replayed = await asyncio.shield(self._write(new, media))  # a client that leaves must not separate a job from its uploads
         if not replayed:
             await self._dispatchers.wake()
-        return Created(await self._describe(job), replayed)
+        return Created(await self._describe(job) if with_place else video_object(job, position=None), replayed)
 
     async def _write(self, new: NewJob, media: dict[str, bytes]) -> tuple[Job, bool]:
         """Write the uploads, then the row: a dispatcher may claim the job as soon as the row exists.

@@ -26,7 +26,7 @@ async def created_for_waiting(
     retry finds it.
     """
     with service.reserve_stream(caller):
-        creating = asyncio.ensure_future(service.create(body, caller=caller, idempotency_key=idempotency_key))
+        creating = asyncio.ensure_future(service.create(body, caller=caller, idempotency_key=idempotency_key, with_place=False))
         try:
             # Shielded: a client that disconnects now must not leave a video behind whose id nobody has.
             yield await asyncio.shield(creating)

@@ -48,7 +48,8 @@ DEFAULTS: Mapping[str, Mapping[str, Any]] = {
     INGRESS: _options(ongoing=2000, queued=1000, health_period=5, health_timeout=30)
     | {"backpressure_config": {"status_code": 429, "retry_after_s": 5}},
     # Reports of stages, each handled in a moment. It begins to work when it is configured, which Serve does only with a `user_config`.
-    DISPATCHER: _options(ongoing=1000, queued=1000, health_period=5, health_timeout=10) | {"user_config": {}},
+    DISPATCHER: _options(ongoing=1000, queued=1000, health_period=5, health_timeout=10)
+    | {"user_config": {}, "request_router_config": {"request_router_class": "deployments.head.owner_router:OwnerRouter"}},
 }
 
 

@@ -1,6 +1,7 @@
 """The state of one try at a job: the task that works on it, and whether the job may still be changed."""
 
 import asyncio
+import time
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager
 from enum import Enum, auto
@@ -28,6 +29,9 @@ class Attempt:
         self.run: JobRun | None = None
         self.workers_lost = job.workers_lost
         self.state = State.WORKING
+        self.began_at = time.monotonic()
+        self.has_reported = False
+        self.settled: Job | None = None  # the row, as this attempt left it
         self.asked: str | None = None
         self._calling: asyncio.Timeout | None = None
         self._reason = ""

@@ -23,6 +23,7 @@ from aiprod_components.errors import InvalidRequestError, StoreRefusedError, Una
 from aiprod_components.pipelines.first_frame import FIELD as FIRST_FRAME_MODEL
 from aiprod_components.plan import split_place
 from aiprod_components.stages import stages_of
+from deployments.config.defaults import INGRESS
 from deployments.config.families import load_families
 from deployments.config.settings import ApiArgs, DispatcherConfig
 from deployments.dispatcher.attempt import Attempt, State
@@ -31,13 +32,16 @@ from deployments.dispatcher.job_run import JobRun
 from deployments.dispatcher.known_stages import KnownStages
 from deployments.dispatcher.known_weights import KnownWeights, asked_stage
 from deployments.dispatcher.maintenance import Maintenance
-from deployments.dispatcher.notices import EndNotices
 from deployments.dispatcher.retry_rules import RETRIED, NotReadyError, retry_after
 from deployments.head.drain import DrainState
+from deployments.head.notices import Notices
+from deployments.head.own_replica import replica_id
+from deployments.head.peer import Peer
+from deployments.jobs.notifications import QUEUED, SURE_SECONDS, Listener
 from deployments.jobs.records import Claim, Job
 from deployments.jobs.step_index import Kept
 from deployments.jobs.threads import in_database_thread
-from deployments.messages.orders import Report
+from deployments.messages.orders import Report, Wanted
 from deployments.messages.weights import Weights
 from deployments.stage.signing import check_provenance
 from deployments.storage.stores import Storage, check_shared_storage, open_storage
@@ -51,7 +55,7 @@ from deployments.telemetry.starting import start
 log = logger(__name__)
 
 POLL_SECONDS = 0.5  # between two looks at the queue when no `wake` comes
-FLUSH_SECONDS = 0.5  # between two writes of a job's progress
+FLUSH_SECONDS = 0.5  # between two writes of the jobs' progress; a job that ends sooner writes none
 SURVEY_SECONDS, MISSING_SECONDS = 5.0, 1.0  # between two looks at the cluster; while a stage is missing
 RETRY_SECONDS = 1.0  # after a loop or a write has failed
 LAST_SECONDS = 2.0  # for the ends of jobs that are being written while the dispatcher stops: milliseconds, unless the database is away
@@ -79,7 +83,10 @@ class Dispatcher:
         self._heart: asyncio.Task[None] | None = None
         self._heart_thread = ThreadPoolExecutor(1, "heart")  # of its own: whatever else hangs, claims are renewed
         self._telemetry = DispatcherTelemetry(self.owner)
-        self._notices = EndNotices()
+        self._replica, self._ingress = replica_id(), Peer(INGRESS)
+        self._notices = Notices(self._tell_ingresses, about="ended jobs")
+        self._queued = Listener(self.storage.database, QUEUED, self._hear_of_job)
+        self._some_wait, self._looked_at = True, 0.0  # in the queue, for all that this dispatcher knows
         self._maintenance = Maintenance(args, self.files, self._telemetry)
 
     async def reconfigure(self, user_config: Mapping[str, Any]) -> None:
@@ -88,28 +95,37 @@ class Dispatcher:
             rounds = (self._claim_due, 0), (self._flush, FLUSH_SECONDS), (self._watch, 0), *self._maintenance.rounds
             self._loops = [asyncio.create_task(self._repeat(act, pause)) for act, pause in rounds]
             self._heart = asyncio.create_task(self._repeat(self._beat, 0))
+            self._queued.start()
 
     async def wake(self) -> None:
         """Look at the queue now: a job has come."""
+        self._some_wait = True
         self._wake.set()
 
-    async def report(self, report: Report) -> bool:
-        """Take a stage's message about a step. False tells the stage to stop: the job does not belong to that attempt any more."""
-        self._telemetry.reported(report)
-        claim = report.job.claim
+    def _hear_of_job(self, payload: str | None) -> None:
+        """Look at the queue with the next poll. All dispatchers hear of each job, and one of them is woken for it."""
+        self._some_wait = True
+
+    async def report(self, *reports: Report) -> Wanted:
+        """Take a stage's messages about the steps of one job."""
+        for report in reports:
+            self._telemetry.reported(report)
+        claim = reports[0].job.claim
         attempt = self._attempts.get(claim)
         if attempt is None or attempt.run is None or attempt.task.cancelling():
-            # Another dispatcher's job, or one that nobody works on any more: only its owner writes about it.
+            # Nobody works on the job any more, or its dispatcher did not answer: only that one writes about it.
             if await in_database_thread(self.storage.jobs.is_held, claim):
-                return True
-            await in_store_thread(self.files.handle_late_report, report)
-            return False
-        begins = not attempt.run.progress
-        attempt.run.note(report)
-        if begins:
-            await self._write(claim, attempt.run)
-        await in_database_thread(self.files.record, report)
-        return True
+                return Wanted.RESULT
+            await in_store_thread(self.files.handle_late_reports, reports)
+            return Wanted.NOTHING
+        for report in reports:
+            attempt.run.note(report)
+        if not attempt.has_reported:
+            attempt.has_reported = True
+            await self._write({claim: attempt.run})
+        if any(report.kept_bytes or report.published for report in reports):
+            await in_database_thread(self.files.record, reports)
+        return Wanted.PREVIEWS if attempt.run.is_watched else Wanted.RESULT
 
     async def cancel(self, job_id: str) -> bool:
         """Stop the work on a cancelled job and wait until its replicas are free. False: this dispatcher does not work on it."""
@@ -159,6 +175,7 @@ class Dispatcher:
         return self._end(loops)
 
     async def _end(self, loops: Sequence[asyncio.Task[None]]) -> None:
+        self._queued.stop()
         for task in loops:
             task.cancel()
         attempts = dict(self._attempts)
@@ -196,25 +213,38 @@ class Dispatcher:
         if (is_draining := self._stages.now.is_draining) != self._maintenance.is_draining:
             log.warning("the dispatcher %s", "claims no jobs until `aiprod drain --undo`" if is_draining else "claims jobs again")
             self._maintenance.is_draining = is_draining
-        while free := self._families_with_slots():
-            job = await in_database_thread(self.storage.jobs.claim, self.owner, self._config.lease_seconds, free, self._stages.now.missing)
-            if job is None:
-                break
-            attempt = self._attempts[Claim.of(job)] = Attempt(job, self._work)
-            attempt.task.add_done_callback(lambda task, claim=attempt.claim: self._leave(claim))
-        with suppress(asyncio.TimeoutError):
-            await asyncio.wait_for(self._wake.wait(), POLL_SECONDS)
         self._wake.clear()
+        if not self._queued.is_listening or time.monotonic() - self._looked_at > SURE_SECONDS:
+            self._some_wait = True
+        while self._some_wait and (slots := self._free_slots()):
+            self._some_wait, self._looked_at = False, time.monotonic()  # before the look, during which a job may come
+            claim = partial(self.storage.jobs.claim_some, self.owner, self._config.lease_seconds, slots, self._stages.now.missing)
+            claimed = await in_database_thread(claim)
+            self._some_wait |= claimed.has_left_some
+            for job in claimed.jobs:
+                attempt = self._attempts[Claim.of(job)] = Attempt(job, self._work)
+                attempt.task.add_done_callback(lambda task, claim=attempt.claim: self._leave(claim))
+            if not claimed.jobs:
+                break
+        with suppress(TimeoutError):
+            async with asyncio.timeout(POLL_SECONDS):
+                await self._wake.wait()
 
-    def _families_with_slots(self) -> list[str]:
+    def _free_slots(self) -> dict[str, int]:
         """Each family has slots of its own: one whose stages do not answer holds up no other."""
         taken = Counter(attempt.job.family for attempt in self._attempts.values())
         stages = self._stages.now
-        return [] if stages.is_draining else [family for family in stages.families if taken[family] < self._config.slots]
+        return (
+            {} if stages.is_draining else {family: free for family in stages.families if (free := self._config.slots - taken[family]) > 0}
+        )
 
     def _leave(self, claim: Claim) -> None:
         del self._attempts[claim]
-        self._wake.set()
+        if self._some_wait:
+            self._wake.set()
+
+    async def _tell_ingresses(self, ids: list[str]) -> None:
+        await (await self._ingress.handle()).broadcast("look_at_jobs", ids).results_async()
 
     def _runs(self) -> dict[Claim, JobRun]:
         return {claim: attempt.run for claim, attempt in self._attempts.items() if attempt.run is not None}
@@ -241,13 +271,21 @@ class Dispatcher:
         await asyncio.sleep(MISSING_SECONDS if stages.missing or not stages.families else SURVEY_SECONDS)
 
     async def _flush(self) -> None:
-        for claim, run in self._runs().items():
-            if run.is_dirty:
-                await self._write(claim, run)
+        before = time.monotonic() - FLUSH_SECONDS
+        working = (attempt for attempt in self._attempts.values() if attempt.state is State.WORKING and attempt.began_at < before)
+        if dirty := {attempt.claim: attempt.run for attempt in working if attempt.run is not None and attempt.run.is_dirty}:
+            await self._write(dirty)
 
-    async def _write(self, claim: Claim, run: JobRun) -> None:
-        run.is_dirty = False
-        await in_database_thread(self.storage.jobs.report, claim, run.progress, run.receipts)
+    async def _write(self, runs: Mapping[Claim, JobRun]) -> None:
+        """Write the progress of jobs, and learn which of them are watched."""
+        for run in runs.values():
+            run.is_dirty = False
+        watched = await in_database_thread(
+            self.storage.jobs.report_all, {claim: (run.progress, run.receipts) for claim, run in runs.items()}
+        )
+        for claim, run in runs.items():
+            run.is_dirty |= claim not in watched
+            run.is_watched |= watched.get(claim, False)
 
     async def _work(self, attempt: Attempt) -> None:
         """Make one attempt at a job, and count how it ended."""
@@ -264,7 +302,7 @@ class Dispatcher:
     async def _count(self, attempt: Attempt, began: float) -> None:
         """Count the attempt by what the job's row says now."""
         with suppress(UnavailableError):  # then it is not counted: no attempt lasts longer for that
-            now = await in_database_thread(self.storage.jobs.get, attempt.job.id)
+            now = attempt.settled or await in_database_thread(self.storage.jobs.get, attempt.job.id)
             hits = [] if attempt.run is None else attempt.run.hits
             self._telemetry.attempt_ended(attempt.job, now, began, hits=hits, is_lost=attempt.state is State.LOST)
             if now is not None and now.completed_at is not None and attempt.state is not State.LOST:
@@ -280,7 +318,12 @@ class Dispatcher:
                     return True
                 run, kept = prepared
                 output = await run.walk(kept)
-            await self._settle(attempt, self.storage.jobs.finish, output, run.receipts, self._args.retention_hours * 3600)
+            for report in run.unrecorded:
+                self._telemetry.reported(report)
+            await self._settle(attempt, self.files.finish, run, output)
+            if attempt.settled is None and run.unrecorded:
+                with suppress(UnavailableError):  # then its files go with the job
+                    await in_store_thread(self.files.handle_late_reports, run.unrecorded)
         except RETRIED as error:
             return await self._try_again(attempt, error)
         except InvalidRequestError as error:
@@ -297,12 +340,10 @@ class Dispatcher:
         try:
             if attempt.run is None:
                 handles, weights = await self._find_family(attempt)
-                fingerprint = weights.to_text()
-                if not await in_database_thread(self.storage.jobs.pin, attempt.claim, fingerprint):
-                    return None
-                attempt.run = await in_store_thread(partial(self.files.planner.plan, job, fingerprint, handles=handles))
+                attempt.run = await in_store_thread(partial(self.files.planner.plan, job, weights.to_text(), handles=handles))
+                attempt.run.dispatcher = self._replica
                 record_assigning(job, began)
-            return attempt.run, await in_store_thread(attempt.run.find_kept)
+            return None if (kept := await in_store_thread(attempt.run.pin)) is None else (attempt.run, kept)
         except StoreRefusedError:
             raise
         except (UnavailableError, RayError, RayServeException) as error:
@@ -339,16 +380,20 @@ class Dispatcher:
             await self._settle(attempt, jobs.release, retry.seconds)
         return True
 
-    async def _settle(self, attempt: Attempt, act: Callable[..., bool], *arguments: Any) -> None:
+    async def _settle(self, attempt: Attempt, act: Callable[..., Job | None], *arguments: Any) -> None:
         """Write how the attempt ended, however long the database is away."""
         attempt.begin_end()
         claim = attempt.claim
         while True:
             try:
-                if not await in_database_thread(act, claim, *arguments):
+                attempt.settled = await in_database_thread(act, claim, *arguments)
+                if attempt.settled is None:
                     attempt.state = State.LOST
                     log.warning("job %s: attempt %d has lost its claim, and its result is discarded", claim.id, claim.attempt)
-                self._notices.send()
+                elif attempt.settled.completed_at is None:
+                    self._some_wait = True
+                if not self.storage.database.notifies:
+                    self._notices.send(claim.id)
                 return
             except Exception as error:  # noqa: BLE001 - the job's end must not be lost
                 _log_retry(f"job {claim.id}: its end could not be written", error)

@@ -1,17 +1,19 @@
 """reports of finished steps -> the index in which other requests find their results; a removed job -> none of its files is left"""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import asdict
+from typing import Any
 
 from aiprod_components.errors import AiprodError
 from aiprod_components.families.base import Family
 from deployments.config.settings import ApiArgs
-from deployments.dispatcher.job_run import SHARED
+from deployments.dispatcher.job_run import SHARED, JobRun
 from deployments.dispatcher.planning import Planner
-from deployments.jobs.records import COMPLETED, Job
+from deployments.jobs.records import COMPLETED, Claim, Job
+from deployments.jobs.step_index import Kept
 from deployments.messages.orders import Report
-from deployments.storage.artifacts import state_key, step_key
+from deployments.storage.artifacts import state_key, step_key, video_prefix
 from deployments.storage.stores import Storage
 
 
@@ -22,24 +24,34 @@ class JobFiles:
         self._args, self._families, self.storage = args, families, storage
         self.planner = Planner(args, families, storage)
 
-    def record(self, report: Report) -> None:
-        """Put the result of a finished step into the index."""
-        job, published = report.job, report.published
-        if report.kept_bytes:
-            text = (report.receipt or {}).get("text")
-            self.storage.kept.record(job.scope, job.identity, job.location, report.kept_bytes, {"text": text} if text else {})
-        # A video's bytes count as its own job's. A signed video answers no other request: its manifest names its job.
-        if published is not None and self._args.provenance is None:
-            self.storage.kept.record(job.scope, job.identity, published.prefix, 0, asdict(published))
+    def record(self, reports: Iterable[Report]) -> None:
+        """Put the results of finished steps into the index."""
+        steps: dict[tuple[str, str], Kept] = {}
+        for report in reports:
+            job, published = report.job, report.published
+            if report.kept_bytes:
+                text = (report.receipt or {}).get("text")
+                steps[job.scope, job.identity] = Kept(job.location, report.kept_bytes, {"text": text} if text else {})
+            # A video's bytes count as its own job's. A signed video answers no other request: its manifest names its job.
+            if published is not None and self._args.provenance is None:
+                steps[job.scope, job.identity] = Kept(published.prefix, 0, asdict(published))
+        self.storage.kept.record_all(steps)
 
-    def handle_late_report(self, report: Report) -> None:
-        """Record the results of an attempt that completed its job before this report came; remove the video of any other."""
-        claim = report.job.claim
+    def finish(self, claim: Claim, run: JobRun, output: dict[str, Any]) -> Job | None:
+        """Complete a job, and index the results that were not reported, in one transaction. None: the claim is lost."""
+        with self.storage.database.write():
+            if job := self.storage.jobs.finish(claim, output, run.receipts, self._args.retention_hours * 3600):
+                self.record(run.unrecorded)
+        return job
+
+    def handle_late_reports(self, reports: Sequence[Report]) -> None:
+        """Record the results of an attempt that completed its job before these reports came; remove the video of any other."""
+        claim = reports[0].job.claim
         job = self.storage.jobs.get(claim.id)
         if job is not None and (job.status, job.attempt) == (COMPLETED, claim.attempt):
-            self.record(report)
-        elif report.published is not None:
-            self.storage.artifacts.delete_under(report.published.prefix)
+            self.record(reports)
+        elif any(report.published is not None for report in reports):
+            self.storage.artifacts.delete_under(video_prefix(claim.id, claim.attempt))
 
     def remove(self, job: Job) -> None:
         """Remove all files of a job and the results of its steps, except those that tenants share.

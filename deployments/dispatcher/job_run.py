@@ -49,6 +49,9 @@ class JobRun:
         self._previews: dict[str, int] = {}
         self._begun, self._ended, self._kept = set[str](), set[str](), set[str]()
         self._sent: set[str] = set()
+        self._carriers: dict[str, str] = {}  # of each step the first that takes its result, and with it its unsent reports
+        self.unrecorded: list[Report] = []  # ends of steps that came with the last result
+        self.is_watched, self.dispatcher = job.watched, ""
         self._tries = 0
 
     def _scope(self, *, has_upload: bool) -> str:
@@ -71,30 +74,41 @@ class JobRun:
             traceparent=self._traceparent,
             head_start=job.priority * self._args.queue.seconds_per_priority,
             is_repeated=self._tries > 1 or job.attempt > 1 or job.workers_lost > 0,
+            is_watched=self.is_watched,
+            dispatcher=self.dispatcher,
+            carries=tuple(source for source in dict.fromkeys(step.inputs) if self._carriers.get(source) == name),
         )
         return Order(name, step.call, whose)
 
     def note(self, report: Report) -> None:
         """Update the progress. Percent never falls, and reaches 100 only when the job is finished."""
-        if report.receipt is not None:
-            self._ended.add(report.step)
-            self.receipts = merge_receipts(self.receipts, [report.receipt])
-        elif report.step in self._ended:
-            return  # messages may overtake each other
-        self._begun.add(report.step)
         self._previews[report.step] = max(report.previews, self._previews.get(report.step, 0))
+        if report.receipt is not None:
+            self.receipts, self.is_dirty = merge_receipts(self.receipts, [report.receipt]), True
+        if report.step not in self._ended:  # a report may come after the end of its call
+            self._advance(report.step, report.stage, done=report.done, total=report.total, has_ended=report.receipt is not None)
+
+    def _end(self, step: Step) -> None:
+        if step.name not in self._ended:
+            self._advance(step.name, step.call.stage, has_ended=True)
+
+    def _advance(self, step: str, stage: str, *, done: int = 0, total: int = 0, has_ended: bool) -> None:
+        self._begun.add(step)
+        if has_ended:
+            self._ended.add(step)
+        work = sum(self._work[name] for name in self._ended | self._kept) + (self._work[step] * done / total if total else 0)
         self.progress = {
-            "percent": max(self._percent(report), self.progress.get("percent", 0)),
-            "step": report.step,
-            "stage": report.stage,
-            "done": report.done,
-            "total": report.total,
+            "percent": max(int(99 * work / sum(self._work.values())), self.progress.get("percent", 0)),
+            "step": step,
+            "stage": stage,
+            "done": done,
+            "total": total,
             "preview": sum(self._previews.values()),
         }
         self.is_dirty = True
 
     def active_stages(self) -> tuple[list[str], list[str]]:
-        """The stages that compute for the job now, and those in whose queue it waits, by the `place` of its steps."""
+        """The stages that compute for the job, and those in whose queue it waits, by `place`. A step says late that it has begun."""
         there = self._ended | self._kept
         running = [step.place for step in self.plan.steps if step.name in self._begun - self._ended]
         waiting = [step for step in steps_to_run(self.plan, kept=self._kept) if step.name not in self._begun]
@@ -104,24 +118,23 @@ class JobRun:
         """The stages that were called and have not said that they began, by `place`."""
         return [step.place for step in self.plan.steps if step.name in self._sent - self._begun]
 
-    def _percent(self, report: Report) -> int:
-        done = sum(self._work[name] for name in self._ended | self._kept)
-        if report.total and report.step not in self._ended:
-            done += self._work[report.step] * report.done / report.total
-        return int(99 * done / sum(self._work.values()))
+    def pin(self) -> dict[str, Kept] | None:
+        """Store the job's weights in its row, and return the steps whose results are kept. None: the claim is lost.
 
-    def find_kept(self) -> dict[str, Kept]:
-        """Steps whose results are kept: those in the index, and for a job that was tried before those in the artifact store.
-
+        A job that was tried before also looks in the artifact store, since not all of its steps were reported.
         Raises UnavailableError when the database or the store is away.
         """
-        is_repeated = self.job.attempt > 1
-        if is_repeated:  # what ended the last attempt may have been the store: ask it before anything is computed
+        is_repeated = self.job.attempt > 1 or self._tries > 0
+        if self.job.attempt > 1:  # what ended the last attempt may have been the store: ask it before anything is computed
             self._storage.artifacts.check(self.prefix)
         found: dict[str, Kept] = {}
-        for scope in set(self.scopes.values()):
-            names = {self.identities[name]: name for name in self.identities if self.scopes[name] == scope}
-            found |= {names[identity]: kept for identity, kept in self._storage.kept.find(scope, list(names)).items()}
+        with self._storage.database.write(lasts=False):
+            if (job := self._storage.jobs.pin(Claim.of(self.job), self._weights.to_text())) is None:
+                return None
+            for scope in set(self.scopes.values()):
+                names = {self.identities[name]: name for name in self.identities if self.scopes[name] == scope}
+                found |= {names[identity]: kept for identity, kept in self._storage.kept.find(scope, list(names)).items()}
+        self.is_watched |= job.watched
         if is_repeated:
             for name in self.identities.keys() - found.keys():
                 location = step_key(self.scopes[name], self.identities[name])
@@ -145,7 +158,7 @@ class JobRun:
         except MissingArtifactError:
             await in_store_thread(self._forget, kept)
             raise
-        self.receipts = merge_receipts(self.receipts, sealed.receipts)
+        self.receipts, self.unrecorded = merge_receipts(self.receipts, sealed.receipts), list(sealed.unsent)
         self._add_cache_hits(kept)
         return asdict(sealed.open())
 
@@ -154,8 +167,9 @@ class JobRun:
             self._sent.add(step.name)
             return self.order(step)
 
+        self._carriers = {source: step.name for step in reversed(steps_to_run(self.plan, kept=kept)) for source in step.inputs}
         try:
-            return await run_plan(self.plan, handles=self._handles, order=send, kept=kept)
+            return await run_plan(self.plan, handles=self._handles, order=send, kept=kept, ended=self._end)
         finally:
             self._sent.clear()
 

@@ -1,6 +1,7 @@
 """what every dispatcher does beside its jobs: remove what has expired, deliver webhooks, publish the live work for autoscaling"""
 
 import asyncio
+import time
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
@@ -17,6 +18,7 @@ from deployments.telemetry.dispatcher import DispatcherTelemetry
 from deployments.telemetry.logs import logger
 
 REAP_SECONDS, SWEEP_SECONDS, DELIVERY_SECONDS, CLEARING_SECONDS, PUBLISHING_SECONDS = 2.0, 30.0, 1.0, 3600.0, 1.0
+PUBLISHING_PAUSES, LONGEST_PAUSE = 30, 6.0  # times as long as it took; seconds, well below the `stale_seconds` of autoscaling
 AT_ONCE = 200
 IN_USE_SECONDS = 600.0  # a step that was used within them is not removed: a job may be reading it
 DELIVERIES_KEPT_SECONDS = 7 * 86_400.0
@@ -60,7 +62,10 @@ class Maintenance:
 
     async def publish(self) -> None:
         if not self.is_draining:  # else the work in the table is another cluster's, and no reason to start replicas here
+            began = time.monotonic()
             await asyncio.get_running_loop().run_in_executor(self._publishing, self._publisher.publish)
+            # It reads the whole queue, so a long one is read less often.
+            await asyncio.sleep(min(PUBLISHING_PAUSES * (time.monotonic() - began), LONGEST_PAUSE) - PUBLISHING_SECONDS)
 
     async def clear(self) -> None:
         """Remove files that no row names: a process died between writing the two, or a step's report was lost."""

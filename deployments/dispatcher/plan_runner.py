@@ -52,11 +52,12 @@ async def run_plan(
     handles: Mapping[str, DeploymentHandle],
     order: Callable[[Step], Order] = plain_order,
     kept: Mapping[str, KeptStep] | None = None,
+    ended: Callable[[Step], None] = lambda step: None,
 ) -> Sealed:
     """Run a plan on Ray Serve, which chooses a replica for each call.
 
     `handles` are the stages by the `place` of their steps, `kept` the steps that were finished before. `order` is called when a step
-    is sent, which is when its inputs are there.
+    is sent, which is when its inputs are there, and `ended` when its call has ended, perhaps with an error of its stage.
 
     Raises what a stage raised, UnavailableError when any call has lost its replica, RayServeException when a stage is full or not deployed.
     When it ends early, its caller's cancellation included, it first waits until all stages have stopped.
@@ -75,6 +76,7 @@ async def run_plan(
             step, response = calls.pop(end)
             if (failure := end.result()) is None:
                 results[step.name] = response
+                ended(step)
                 unsent, refused = [*refused, *unsent], []
             elif isinstance(failure, BackPressureError) and any(other.place == step.place for other, _ in calls.values()):
                 refused.append(step)  # until a call of this plan makes room: a plan may be wider than a stage's queue

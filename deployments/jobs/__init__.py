@@ -4,6 +4,7 @@
     admission.py    create a job, within the limits of the queue and its tenant
     claiming.py     claim the next job, in fair order
     transitions.py  change a claimed job, if the claim still holds
+    notifications.py  what PostgreSQL says of changed jobs
     outbox.py       webhooks to deliver
     step_index.py   index of the step cache
     keys.py         API keys and webhook secrets; tenants.py: limits of tenants

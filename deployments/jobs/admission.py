@@ -1,21 +1,21 @@
 """Create jobs: once for each idempotency key, and within the limits of the queue and the tenant.
 
 Each creation first locks the queue's one row. So counts are exact, a key is used once, and no job is older than one that a client has
-already listed.
+already listed. Counting reads the queue, so it is left out while a bound shows that there is room: each creation raises the bound, and each
+count sets it to the number of live jobs.
 """
 
-from dataclasses import asdict
+import math
 from typing import Any
 
-from sqlalchemy import ColumnElement, Connection, case, delete, func, insert, literal_column, select, update
+from sqlalchemy import ColumnElement, Connection, Table, bindparam, case, delete, func, insert, select, update
 
 from aiprod_components.errors import IdempotencyError, QueueFullError, QuotaError
 from deployments.config.settings import QueueArgs
 from deployments.jobs.clock import Clock
-from deployments.jobs.database import upsert
+from deployments.jobs.database import Upsert
 from deployments.jobs.records import QUEUED, Job, NewJob
-from deployments.jobs.tables import fairness, is_queued, jobs, spending
-from deployments.jobs.tenants import limits_of
+from deployments.jobs.tables import fairness, is_claimed, is_queued, jobs, spending, tenants
 from deployments.jobs.transitions import JOB
 
 HOURS = 24  # that a quota covers
@@ -23,18 +23,41 @@ QUOTA_RETRY_SECONDS = 120  # the longest `Retry-After` of the API; the quota its
 TICK = 1e-6  # seconds between two jobs at least, so that no two have the same time
 INITIAL: dict[str, Any] = {"status": QUEUED, "attempt": 0, "lost": 0, "begun": False, "progress": {}, "stages": [], "version": 1}
 
+_after = fairness.c.last_created_at + TICK
+LOCK_QUEUE = (  # and take a creation time that is later than every earlier one
+    update(fairness)
+    .values(last_created_at=case((Clock() > _after, Clock()), else_=_after), live_bound=fairness.c.live_bound + 1)
+    .returning(fairness.c.last_created_at, fairness.c.live_bound)
+)
+ADD_TO_TENANT = Upsert(
+    tenants,
+    lambda new: {"live_bound": tenants.c.live_bound + 1},
+    returning=(tenants.c.live_bound, tenants.c.max_queued, tenants.c.max_cost_per_day),
+    finish_tag=0.0,
+)
+BY_KEY = select(*JOB).where(jobs.c.tenant == bindparam("tenant"), jobs.c.idempotency_key == bindparam("key"))
+SPEND = Upsert(spending, lambda new: {"cost": spending.c.cost + new.cost}, returning=(spending.c.cost,))
+_own = spending.c.tenant == bindparam("tenant")
+FORGET_SPENT = delete(spending).where(_own, spending.c.hour <= bindparam("until"))
+SPENT = select(func.sum(spending.c.cost)).where(_own, spending.c.hour > bindparam("until"))
+ADD_JOB = insert(jobs).returning(*JOB)
+
 
 def admit(connection: Connection, job: NewJob, *, limits: QueueArgs) -> tuple[Job, bool]:
     """Create a job. Return it, and whether it existed before. Raises IdempotencyError, QueueFullError or QuotaError."""
-    created_at = _lock_queue(connection)
+    created_at, bound = connection.execute(LOCK_QUEUE).one()
     if job.idempotency_key is not None and (known := find_by_key(connection, job.tenant, job.idempotency_key, job.body_hash)) is not None:
         return known, True
-    limits = limits_of(connection, job.tenant, limits=limits)
-    _check_room(connection, job.tenant, limits=limits)
-    _spend(connection, job, hour=_hour(created_at), max_cost=limits.max_cost_per_day)
+    own_bound, most, max_cost = ADD_TO_TENANT(connection, {"tenant": job.tenant}).one()
+    most = limits.max_queued if most is None else most
+    if (own_bound is None or own_bound > most) and _count_queued(connection, tenants, tenant=job.tenant) >= most:
+        raise QueueFullError(f"queue limit reached: {most} of your videos are waiting; try again when one has started, or cancel one")
+    if (bound is None or bound > limits.max_queued_of_all) and _count_queued(connection, fairness) >= limits.max_queued_of_all:
+        raise QueueFullError(f"queue limit reached: {limits.max_queued_of_all} videos are waiting; try again when some have started")
+    _spend(connection, job, hour=_hour(created_at), max_cost=limits.max_cost_per_day if max_cost is None else max_cost)
     rank = created_at - job.priority * limits.seconds_per_priority
-    values = asdict(job) | INITIAL | {"created_at": created_at, "not_before": created_at, "rank": rank}
-    return Job(**connection.execute(insert(jobs).returning(*JOB), values).mappings().one()), False
+    values = vars(job) | INITIAL | {"created_at": created_at, "not_before": created_at, "rank": rank}
+    return Job(*connection.execute(ADD_JOB, values).one()), False
 
 
 def refund(connection: Connection, job: Job) -> None:
@@ -44,17 +67,9 @@ def refund(connection: Connection, job: Job) -> None:
         connection.execute(update(spending).where(*spent).values(cost=spending.c.cost - job.cost))
 
 
-def _lock_queue(connection: Connection) -> float:
-    """Lock the queue until the transaction ends. Return a creation time that is later than every earlier one."""
-    after = fairness.c.last_created_at + TICK
-    tick = update(fairness).values(last_created_at=case((Clock() > after, Clock()), else_=after))
-    return connection.execute(tick.returning(fairness.c.last_created_at)).scalar_one()
-
-
 def find_by_key(connection: Connection, tenant: str, key: str, body_hash: str | None) -> Job | None:
     """Return the job with this idempotency key, if there is one. Raises IdempotencyError if its body was another."""
-    same = select(*JOB).where(jobs.c.tenant == tenant, jobs.c.idempotency_key == key)
-    if (row := connection.execute(same).mappings().one_or_none()) is None:
+    if (row := connection.execute(BY_KEY, {"tenant": tenant, "key": key}).mappings().one_or_none()) is None:
         return None
     if row["body_hash"] != body_hash:
         raise IdempotencyError(
@@ -64,22 +79,21 @@ def find_by_key(connection: Connection, tenant: str, key: str, body_hash: str | 
     return Job(**row)
 
 
-def _check_room(connection: Connection, tenant: str, *, limits: QueueArgs) -> None:
-    if _are_queued(connection, own := limits.max_queued, jobs.c.tenant == tenant):
-        raise QueueFullError(f"queue limit reached: {own} of your videos are waiting; try again when one has started, or cancel one")
-    if _are_queued(connection, limits.max_queued_of_all):
-        raise QueueFullError(f"queue limit reached: {limits.max_queued_of_all} videos are waiting; try again when some have started")
+def _count_queued(connection: Connection, bounded: Table, *, tenant: str | None = None) -> int:
+    """Count the queued jobs of a tenant or of all, and store their bound. It includes the new job, and those that may be requeued."""
 
+    def own(table: Table) -> list[ColumnElement[bool]]:
+        return [] if tenant is None else [table.c.tenant == tenant]
 
-def _are_queued(connection: Connection, number: int, *where: ColumnElement[bool]) -> bool:
-    """Return whether at least this many jobs are queued, without counting the rest."""
-    nth = select(literal_column("1")).where(is_queued, *where).offset(number - 1).limit(1)
-    return number < 1 or connection.scalar(nth) is not None
+    counts = (select(func.count()).select_from(jobs).where(status, *own(jobs)).scalar_subquery() for status in (is_queued, is_claimed))
+    queued, claimed = connection.execute(select(*counts)).one()
+    connection.execute(update(bounded).where(*own(bounded)).values(live_bound=queued + claimed + 1))
+    return queued
 
 
 def _spend(connection: Connection, job: NewJob, *, hour: int, max_cost: float) -> None:
-    connection.execute(delete(spending).where(spending.c.tenant == job.tenant, spending.c.hour <= hour - HOURS))
-    spent = connection.scalar(select(func.sum(spending.c.cost)).where(spending.c.tenant == job.tenant)) or 0.0
+    old = {"tenant": job.tenant, "until": hour - HOURS}
+    spent = 0.0 if math.isinf(max_cost) else connection.scalar(SPENT, old) or 0.0
     if spent + job.cost > max_cost:
         later = "try again in some hours, or " if job.cost <= max_cost else ""
         raise QuotaError(
@@ -87,8 +101,8 @@ def _spend(connection: Connection, job: NewJob, *, hour: int, max_cost: float) -
             f"{later}ask for fewer frames, fewer steps or a smaller size",
             retry_after=QUOTA_RETRY_SECONDS,
         )
-    values = {"tenant": job.tenant, "hour": hour, "cost": job.cost}
-    upsert(connection, spending, values, change={"cost": spending.c.cost + job.cost})
+    if SPEND(connection, {"tenant": job.tenant, "hour": hour, "cost": job.cost}).scalar_one() == job.cost:  # the hour's first
+        connection.execute(FORGET_SPENT, old)
 
 
 def _hour(time: float) -> int:

@@ -18,6 +18,7 @@ from deployments.jobs.tables import ended_findings, ended_jobs, ended_steps
 
 DAY, HOUR = 86_400, 3600
 EPOCH = date(1970, 1, 1)
+ADD_JOBS, ADD_STEPS, ADD_FINDINGS = insert(ended_jobs), insert(ended_steps), insert(ended_findings)
 
 
 @dataclass(frozen=True)
@@ -113,11 +114,11 @@ class Analytics:
 def record_ended(connection: Connection, ended: Sequence[Job]) -> None:
     """Add the rows of jobs that have ended. Call it in the transaction that ends them, so that each job counts once."""
     if ended:
-        connection.execute(insert(ended_jobs), [_job_row(job) for job in ended])
+        connection.execute(ADD_JOBS, [_job_row(job) for job in ended])
     if steps := [_step_row(job, place, receipt) for job in ended for place, receipt in enumerate(job.receipts)]:
-        connection.execute(insert(ended_steps), steps)
+        connection.execute(ADD_STEPS, steps)
     if findings := [_finding_row(job, finding["kind"]) for job in ended for finding in (job.output or {}).get("findings") or ()]:
-        connection.execute(insert(ended_findings), findings)
+        connection.execute(ADD_FINDINGS, findings)
 
 
 def _job_row(job: Job) -> dict[str, Any]:

@@ -11,8 +11,9 @@ no tags of waiting jobs change when a tenant comes, or a job gets another priori
 rank: creation time minus a head start in seconds for their priority.
 """
 
-from collections.abc import Collection, Sequence
-from functools import lru_cache
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from functools import cache, lru_cache
 from typing import Any, NamedTuple
 
 from sqlalchemy import (
@@ -20,6 +21,7 @@ from sqlalchemy import (
     ColumnElement,
     Connection,
     Double,
+    Row,
     ScalarSelect,
     Select,
     and_,
@@ -34,52 +36,79 @@ from sqlalchemy import (
     union_all,
     update,
 )
+from sqlalchemy.sql.dml import ReturningUpdate
 
 from deployments.config.settings import QueueArgs
 from deployments.jobs.clock import Clock
-from deployments.jobs.database import upsert
-from deployments.jobs.records import IN_PROGRESS, Job
+from deployments.jobs.database import Upsert
+from deployments.jobs.records import IN_PROGRESS, Claimed, Job
 from deployments.jobs.tables import fairness, is_claimed, is_queued, jobs, tenants
 from deployments.jobs.transitions import apply, change
 from deployments.jobs.work import mark_of
 
 VIRTUAL_TIME = select(fairness.c.virtual_time).with_for_update()
+SET_TIME = update(fairness)
+CHARGE = Upsert(tenants, lambda new: {"finish_tag": new.finish_tag})
 WEIGHT = func.coalesce(tenants.c.weight, 1.0)  # a tenant's share, relative to the others
+_latest = select(func.max(tenants.c.finish_tag)).scalar_subquery()
+# Whether a job waits, and the latest finish tag if it is ahead of the virtual time.
+BACKLOG = select(
+    select(literal_column("1")).select_from(jobs).where(is_queued).exists(), case((_latest > fairness.c.virtual_time, _latest))
+).select_from(fairness)
+FRONT, SAMPLED = 1000, 100  # of a long queue the first so many jobs are listed, and then each so-manieth of a tenant
 
 
 class Waiting(NamedTuple):
-    """A queued job."""
+    """A queued job. The next one has place 1."""
 
     id: str
     tenant: str
+    rank: float
+    place: int
 
 
-def claim_next(
+def claim_some(
     connection: Connection,
     owner: str,
     *,
     lease_seconds: float,
-    families: Collection[str],
+    slots: Mapping[str, int],
     limits: QueueArgs,
+    most: int,
     missing: frozenset[str] = frozenset(),
-) -> Job | None:
-    """Claim for `owner` the next job of these families that needs no `missing` FAMILY.STAGE. Return None if none may run now."""
-    turns = _turns(tuple(sorted(set(families))), missing, limits.max_running)
+) -> Claimed:
+    """Claim for `owner` the next jobs that need no `missing` FAMILY.STAGE: of each family as many as it has `slots`, in all `most`."""
+    free, claimed = Counter(slots), list[Job]()
+
+    def turns(virtual_time: float) -> Sequence[Row[Any]]:
+        statement = _turns(tuple(sorted(+free)), missing, limits.max_running)
+        return connection.execute(statement, {"virtual_time": virtual_time}).all()
+
     # Most looks find nothing, and take no lock: a dispatcher whose host vanishes while it has this one holds up all claims and creations.
-    if connection.execute(turns, {"virtual_time": 0.0}).first() is None and _time_without_debts(connection) is None:
-        return None
-    virtual_time = connection.scalars(VIRTUAL_TIME).one()
-    for turn in connection.execute(turns, {"virtual_time": virtual_time}).all():
-        # `skip_locked`: somebody may be cancelling the job right now.
-        where = _waiting(turn.tenant, turn.family, missing)
-        first = select(jobs.c.id).where(where).order_by(jobs.c.rank, jobs.c.id).limit(1).with_for_update(skip_locked=True)
-        for job in apply(connection, change(jobs.c.id == first.scalar_subquery(), _claimed(owner, lease_seconds))):
-            if job.attempt == 1:  # the tenant does not pay for lost workers
-                _charge(connection, job, start=turn.start, weight=turn.weight)
-            return job
-    if (later := _time_without_debts(connection)) is not None:
-        connection.execute(update(fairness).values(virtual_time=later))
-    return None
+    waits, debt = connection.execute(BACKLOG).one()
+    if not (turns(0.0) if waits else debt):
+        return Claimed([], bool(waits))
+    virtual_time = before = connection.scalars(VIRTUAL_TIME).one()
+    while +free and len(claimed) < most:
+        for turn in turns(virtual_time):
+            whose = {"of_tenant": turn.tenant, "of_family": turn.family}
+            if found := apply(connection, _claim_first(missing), **whose, owner=owner, seconds=lease_seconds):
+                break
+        else:
+            break
+        (job,) = found
+        if job.attempt == 1:  # the tenant does not pay for lost workers
+            CHARGE(connection, {"tenant": job.tenant, "finish_tag": turn.start + job.cost / turn.weight})
+            virtual_time = turn.start
+        claimed.append(job)
+        free[job.family] -= 1
+    waits, debt = connection.execute(BACKLOG).one()
+    if not waits and debt and +free and len(claimed) < most:
+        # A busy period ends, and all start equally. Else a tenant that had used an idle machine would wait behind another's whole backlog.
+        virtual_time = debt
+    if virtual_time != before:
+        connection.execute(SET_TIME, {"virtual_time": virtual_time})
+    return Claimed(claimed, bool(waits))
 
 
 def count_waiting_for(connection: Connection, places: Sequence[str]) -> dict[str, int]:
@@ -89,13 +118,22 @@ def count_waiting_for(connection: Connection, places: Sequence[str]) -> dict[str
 
 
 def queue_order(connection: Connection) -> list[Waiting]:
-    """Return all queued jobs in the order of claims, if no other job is created."""
-    charged = case((jobs.c.attempt == 0, jobs.c.cost), else_=0.0)
-    before = func.sum(charged).over(partition_by=jobs.c.tenant, order_by=(jobs.c.rank, jobs.c.id), rows=(None, -1))
+    """Return queued jobs in the order of claims, if no other job is created: the FRONT, and of each tenant samples and both ends."""
+    return [Waiting(*row) for row in connection.execute(_queue_order())]
+
+
+@cache
+def _queue_order() -> Select[str, str, float, int]:
+    own: dict[str, Any] = {"partition_by": jobs.c.tenant, "order_by": (jobs.c.rank, jobs.c.id)}
+    before = func.sum(case((jobs.c.attempt == 0, jobs.c.cost), else_=0.0)).over(**own, rows=(None, -1))
     start = _later(fairness.c.virtual_time, func.coalesce(tenants.c.finish_tag, 0.0)) + func.coalesce(before, 0.0) / WEIGHT
+    is_sample = or_(func.row_number().over(**own) % SAMPLED == 1, func.lead(jobs.c.id).over(**own).is_(None))
     queue = jobs.outerjoin(tenants, tenants.c.tenant == jobs.c.tenant).join(fairness, true())
-    waiting = select(jobs.c.id, jobs.c.tenant).select_from(queue).where(is_queued).order_by(start, jobs.c.rank, jobs.c.tenant, jobs.c.id)
-    return [Waiting(*row) for row in connection.execute(waiting)]
+    tagged = select(jobs.c.id, jobs.c.tenant, jobs.c.rank, start.label("start"), is_sample.label("is_sample"))
+    job = tagged.select_from(queue).where(is_queued).subquery().c
+    place = func.row_number().over(order_by=(job.start, job.rank, job.tenant, job.id)).label("place")
+    placed = select(job.id, job.tenant, job.rank, job.is_sample, place).subquery().c
+    return select(placed.id, placed.tenant, placed.rank, placed.place).where(or_(placed.place <= FRONT, placed.is_sample)).order_by("place")
 
 
 @lru_cache
@@ -148,30 +186,19 @@ def _running(tenant: ColumnElement[str]) -> ScalarSelect[int]:
     return select(func.count()).select_from(jobs).where(is_claimed, jobs.c.tenant == tenant).scalar_subquery()
 
 
-def _claimed(owner: str, lease_seconds: float) -> dict[str, Any]:
-    return {
+@lru_cache
+def _claim_first(missing: frozenset[str]) -> ReturningUpdate[Any]:
+    """Build the claim of the first job `of_tenant` and `of_family`, by an `owner` for some `seconds`."""
+    waiting = _waiting(bindparam("of_tenant"), bindparam("of_family"), missing)
+    # `skip_locked`: somebody may be cancelling the job right now.
+    first = select(jobs.c.id).where(waiting).order_by(jobs.c.rank, jobs.c.id).limit(1).with_for_update(skip_locked=True)
+    claimed = {
         "status": IN_PROGRESS,
-        "owner": owner,
         "attempt": jobs.c.attempt + 1,
         "started_at": func.coalesce(jobs.c.started_at, Clock()),
-        "lease_until": Clock() + lease_seconds,
+        "lease_until": Clock() + bindparam("seconds", type_=Double),
     }
-
-
-def _charge(connection: Connection, job: Job, *, start: float, weight: float) -> None:
-    finish = start + job.cost / weight
-    upsert(connection, tenants, {"tenant": job.tenant, "finish_tag": finish}, change={"finish_tag": finish})
-    connection.execute(update(fairness).values(virtual_time=start))
-
-
-def _time_without_debts(connection: Connection) -> float | None:
-    """If the queue is empty and a tenant is ahead, return the virtual time from which all start equally (the end of a busy period).
-
-    Otherwise a tenant that had used an idle machine would later wait behind another one's whole backlog.
-    """
-    waits = select(literal_column("1")).select_from(jobs).where(is_queued).exists()
-    latest = select(func.max(tenants.c.finish_tag)).scalar_subquery()
-    return connection.scalar(select(latest).select_from(fairness).where(~waits, latest > fairness.c.virtual_time))
+    return change(jobs.c.id == first.scalar_subquery(), claimed)
 
 
 def _later(one: ColumnElement[float], other: ColumnElement[float]) -> ColumnElement[float]:

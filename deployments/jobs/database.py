@@ -4,13 +4,13 @@ import json
 import math
 import threading
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
 from functools import partial
 from typing import Any
 
-from sqlalchemy import URL, Connection, Engine, Table, make_url
+from sqlalchemy import URL, Column, Connection, CursorResult, Engine, Executable, Table, make_url
 from sqlalchemy.dialects import postgresql, sqlite
 from sqlalchemy.exc import ArgumentError, DBAPIError, InterfaceError, OperationalError
 from sqlalchemy.exc import TimeoutError as PoolTimeoutError
@@ -35,6 +35,8 @@ class Database:
     def __init__(self, engine: Engine) -> None:
         self.engine = engine
         self._writers = {lasts: engine.execution_options(writes=True, lasts=lasts) for lasts in (True, False)}
+        self._open = threading.local()
+        self.notifies: bool = engine.get_execution_options().get("notifies", False)
 
     @contextmanager
     def read(self) -> Iterator[Connection]:
@@ -44,14 +46,21 @@ class Database:
 
     @contextmanager
     def write(self, *, lasts: bool = True) -> Iterator[Connection]:
-        """Run a transaction that writes. It takes SQLite's only write lock at its beginning, so never nest two.
+        """Run a transaction that writes. Inside another one of this thread it is a part of that, so writes can share a commit.
 
         Without `lasts` SQLite does not wait for the disk. A power cut may then undo the transaction; a process that is killed does not.
 
         Raises UnavailableError. Nothing was written then, except if only the answer to the commit was lost.
         """
+        if (outer := getattr(self._open, "connection", None)) is not None:
+            yield outer
+            return
         with _explained(), self._writers[lasts].begin() as connection:
-            yield connection
+            self._open.connection = connection
+            try:
+                yield connection
+            finally:
+                self._open.connection = None
             if time.monotonic() > COMMIT_BY.get():
                 raise DatabaseUnavailableError(UNREACHABLE)
 
@@ -78,10 +87,19 @@ def open_database(url: str) -> Database:
     return Database(engine)
 
 
-def upsert(connection: Connection, table: Table, values: Mapping[str, Any], *, change: Mapping[str, Any]) -> None:
-    """Insert `values`, or make the `change` if there is a row with the primary key."""
-    insert = {"sqlite": sqlite.insert, "postgresql": postgresql.insert}[connection.dialect.name](table)
-    connection.execute(insert.values(values).on_conflict_do_update(index_elements=list(table.primary_key), set_=change))
+class Upsert:
+    """Inserts rows, or changes those whose primary key exists. `change` gets the columns of the new row; `fixed` values are SQL."""
+
+    def __init__(
+        self, table: Table, change: Callable[[Any], Mapping[str, Any]], *, returning: Sequence[Column[Any]] = (), **fixed: Any
+    ) -> None:
+        self._statements: dict[str, Executable] = {}
+        for dialect, insert in (("sqlite", sqlite.insert(table)), ("postgresql", postgresql.insert(table))):
+            statement = insert.values(fixed).on_conflict_do_update(index_elements=list(table.primary_key), set_=change(insert.excluded))
+            self._statements[dialect] = statement.returning(*returning) if returning else statement
+
+    def __call__(self, connection: Connection, rows: Mapping[str, Any] | Sequence[Mapping[str, Any]]) -> CursorResult[Any]:
+        return connection.execute(self._statements[connection.dialect.name], rows)
 
 
 def _parse(url: str) -> URL:

@@ -4,11 +4,22 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from sqlalchemy import func, literal_column, select
+from sqlalchemy import bindparam, func, literal_column, select
 
 from deployments.jobs.database import Database
 from deployments.jobs.records import COMPLETED, StepReceipt
 from deployments.jobs.tables import is_claimed, is_queued, jobs
+
+_is_new, _known = jobs.c.attempt == literal_column("0"), jobs.c.work.is_not(None)
+_started = select(jobs.c.family, jobs.c.work, jobs.c.stages, jobs.c.progress).where(_known)
+NEW = select(jobs.c.family, jobs.c.work, func.count()).where(is_queued, _is_new, _known).group_by(jobs.c.family, jobs.c.work)
+REQUEUED, CLAIMED = _started.where(is_queued, ~_is_new), _started.where(is_claimed)
+COMPLETED_SINCE = (
+    select(jobs.c.family, jobs.c.work, jobs.c.stages, jobs.c.completed_at)
+    .where(jobs.c.completed_at > bindparam("at"), jobs.c.status == COMPLETED, _known)
+    .order_by(jobs.c.completed_at.desc())
+    .limit(bindparam("most"))
+)
 
 
 @dataclass(frozen=True)
@@ -48,19 +59,12 @@ class LiveJobs:
 
     def read(self) -> tuple[list[NewJobs], list[StartedJob]]:
         """Return the live jobs of all tenants. New ones may be thousands, so the database counts them by their work."""
-        is_new = jobs.c.attempt == literal_column("0")
-        known = jobs.c.work.is_not(None)
-        new = select(jobs.c.family, jobs.c.work, func.count()).where(is_queued, is_new, known).group_by(jobs.c.family, jobs.c.work)
-        started = select(jobs.c.family, jobs.c.work, jobs.c.stages, jobs.c.progress)
         with self._database.read() as connection:
-            counted = [NewJobs(*row) for row in connection.execute(new)]
-            requeued = [StartedJob(*row) for row in connection.execute(started.where(is_queued, ~is_new, known))]
-            return counted, [*requeued, *(StartedJob(*row) for row in connection.execute(started.where(is_claimed, known)))]
+            counted = [NewJobs(*row) for row in connection.execute(NEW)]
+            return counted, [StartedJob(*row) for started in (REQUEUED, CLAIMED) for row in connection.execute(started)]
 
     def completed_since(self, at: float, *, limit: int) -> Sequence[CompletedJob]:
         """Return the latest jobs that were completed after this time, oldest first."""
-        columns = jobs.c.family, jobs.c.work, jobs.c.stages, jobs.c.completed_at
-        latest = select(*columns).where(jobs.c.completed_at > at, jobs.c.status == COMPLETED, jobs.c.work.is_not(None))
         with self._database.read() as connection:
-            rows = connection.execute(latest.order_by(jobs.c.completed_at.desc()).limit(limit)).all()
+            rows = connection.execute(COMPLETED_SINCE, {"at": at, "most": limit}).all()
         return [CompletedJob(*row) for row in reversed(rows)]

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, fields
 from typing import Any
 
-from sqlalchemy import Connection, delete, insert, select, update
+from sqlalchemy import Connection, Double, bindparam, delete, insert, select, update
 
 from deployments.jobs.clock import Clock
 from deployments.jobs.database import Database
@@ -34,6 +34,13 @@ class Delivery:
 
 
 DELIVERY = [outbox.c[field.name] for field in fields(Delivery)]
+_due = select(outbox.c.id).where(outbox.c.due_at <= Clock()).order_by(outbox.c.due_at, outbox.c.id).limit(bindparam("most"))
+TAKE = (
+    update(outbox)
+    .where(outbox.c.id.in_(_due.with_for_update(skip_locked=True)))
+    .values(tries=outbox.c.tries + 1, due_at=Clock() + bindparam("seconds", type_=Double))
+    .returning(*DELIVERY)
+)
 
 
 def announce(connection: Connection, ended: Iterable[Job]) -> None:
@@ -50,15 +57,8 @@ class Outbox:
 
     def claim_deliveries(self, limit: int, lease_seconds: float) -> list[Delivery]:
         """Claim deliveries that are due, oldest first. One without a result is due again when its lease has expired."""
-        due = select(outbox.c.id).where(outbox.c.due_at <= Clock()).order_by(outbox.c.due_at, outbox.c.id).limit(limit)
-        taken = (
-            update(outbox)
-            .where(outbox.c.id.in_(due.with_for_update(skip_locked=True)))
-            .values(tries=outbox.c.tries + 1, due_at=Clock() + lease_seconds)
-            .returning(*DELIVERY)
-        )
         with self._database.write() as connection:
-            deliveries = [Delivery(**row) for row in connection.execute(taken).mappings()]
+            deliveries = [Delivery(*row) for row in connection.execute(TAKE, {"most": limit, "seconds": lease_seconds})]
         return sorted(deliveries, key=lambda delivery: (delivery.created_at, delivery.id))
 
     def delivered(self, id: str) -> None:

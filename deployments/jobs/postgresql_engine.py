@@ -51,6 +51,8 @@ def make_postgresql_engine(url: URL, to_json: Callable[[Any], str]) -> Engine:
         # A statement that is prepared on one of the pooler's connections is unknown on the next.
         engine = _create(url, asked, to_json, prepare_threshold=None)
         event.listen(engine, "begin", partial(_set_locally, settings))
+    else:
+        engine.update_execution_options(notifies=True)  # a pooler hands a listening connection to others
     event.listen(engine, "handle_error", _leave_read_only_server)
     return engine
 

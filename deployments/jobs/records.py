@@ -80,6 +80,8 @@ class Job:
     begun: bool = False  # whether a stage has started in this attempt
     traceparent: str | None = None
     workers_lost: int = 0  # attempts that count towards `max_attempts`
+    rank: float = 0.0  # its order among its tenant's jobs
+    watched: bool = False  # whether a client has asked for previews
 
     @property
     def shown_status(self) -> str:
@@ -108,6 +110,14 @@ class Claim:
         if job.owner is None:
             raise ValueError(f"{job.id} is {job.status} and nobody has claimed it")
         return cls(job.id, job.attempt, job.owner)
+
+
+@dataclass(frozen=True)
+class Claimed:
+    """The jobs that a dispatcher got, and whether others still wait."""
+
+    jobs: list[Job]
+    has_left_some: bool
 
 
 @dataclass(frozen=True)

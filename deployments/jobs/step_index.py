@@ -3,18 +3,24 @@
 A row is written after its file and deleted before it. So a step that is found here has its file, unless it is being deleted right now.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from sqlalchemy import and_, delete, func, select, update
+from sqlalchemy import and_, bindparam, delete, func, select, update
 
 from deployments.jobs.clock import Clock
-from deployments.jobs.database import Database, upsert
+from deployments.jobs.database import Database, Upsert
 from deployments.jobs.tables import kept_steps
 
 STEPS = "steps/"  # steps below this prefix are deleted when they are unused; others with their video
 HIGHEST = "\U0010ffff"
+RECORD = Upsert(kept_steps, lambda new: {name: new[name] for name in ("location", "bytes", "meta", "used_at")}, used_at=Clock())
+_in_scope = kept_steps.c.scope == bindparam("of_scope")
+_asked = and_(_in_scope, kept_steps.c.identity.in_(bindparam("identities", expanding=True)))
+FIND = select(kept_steps.c.identity, kept_steps.c.location, kept_steps.c.bytes, kept_steps.c.meta).where(_asked)
+_free = select(kept_steps.c.identity).where(_asked).with_for_update(skip_locked=True)  # whoever has locked a row uses it too
+USE = update(kept_steps).where(_in_scope, kept_steps.c.identity.in_(_free.correlate(None))).values(used_at=Clock())
 
 
 @dataclass(frozen=True)
@@ -43,19 +49,24 @@ class KeptSteps:
         self._database = database
 
     def record(self, scope: str, identity: str, location: str, bytes: int, meta: dict[str, Any]) -> None:
-        """Add a step whose file is in the store. It replaces an earlier result of the same step."""
-        values = {"location": location, "bytes": bytes, "meta": meta, "used_at": Clock()}
-        with self._database.write(lasts=False) as connection:
-            upsert(connection, kept_steps, {"scope": scope, "identity": identity, **values}, change=values)
+        self.record_all({(scope, identity): Kept(location, bytes, meta)})
+
+    def record_all(self, steps: Mapping[tuple[str, str], Kept]) -> None:
+        """Add steps by scope and identity, whose files are in the store. Each replaces an earlier result of the same step."""
+        # In one order, so that two jobs with the same steps do not wait for each other's rows.
+        if rows := [{"scope": scope, "identity": identity, **vars(steps[scope, identity])} for scope, identity in sorted(steps)]:
+            with self._database.write(lasts=False) as connection:
+                RECORD(connection, rows)
 
     def find(self, scope: str, identities: Collection[str]) -> dict[str, Kept]:
         """Return the steps that are cached, and mark them as used."""
         if not identities:
             return {}
-        used = update(kept_steps).where(kept_steps.c.scope == scope, kept_steps.c.identity.in_(identities)).values(used_at=Clock())
-        columns = (kept_steps.c.identity, kept_steps.c.location, kept_steps.c.bytes, kept_steps.c.meta)
         with self._database.write(lasts=False) as connection:
-            return {row.identity: Kept(row.location, row.bytes, row.meta) for row in connection.execute(used.returning(*columns))}
+            rows = connection.execute(FIND, {"of_scope": scope, "identities": list(identities)})
+            if found := {row.identity: Kept(row.location, row.bytes, row.meta) for row in rows}:
+                connection.execute(USE, {"of_scope": scope, "identities": list(found)})
+        return found
 
     def forget(self, scope: str, identities: Collection[str]) -> int:
         """Delete steps, and return how many there were."""

@@ -3,7 +3,8 @@
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Literal
 
-from sqlalchemy import ColumnElement, Connection, and_, case, delete, func, not_, select, tuple_, update
+from sqlalchemy import ColumnElement, Connection, Double, and_, bindparam, case, delete, func, not_, select, tuple_, update
+from sqlalchemy.sql.dml import ReturningUpdate
 
 from aiprod_components.errors import ConflictError, NotFoundError
 from deployments.config.settings import QueueArgs
@@ -22,20 +23,38 @@ from deployments.jobs.records import (
     QUEUED,
     Changes,
     Claim,
+    Claimed,
     Job,
     NewJob,
     StepReceipt,
 )
 from deployments.jobs.tables import is_claimed, is_queued, jobs
-from deployments.jobs.transitions import JOB, WAITING, apply, change, conclude, end, held
+from deployments.jobs.transitions import HELD, JOB, WAITING, apply, change, conclude, end, ending, named
 
 shown_status = case((and_(is_claimed, not_(jobs.c.begun)), QUEUED), else_=jobs.c.status)  # as `Job.shown_status`
+AT_ONCE = 16  # claims in one transaction, for which all creations wait
+MOST_PARAMETERS = 10_000  # of a statement; SQLite takes 32,766
+FAILURE = {"status": FAILED, "expires_at": Clock() + KEPT_SECONDS}
+
+_in_seconds, _among = Clock() + bindparam("seconds", type_=Double), jobs.c.id.in_(bindparam("ids", expanding=True))
+_claim = jobs.c.id, jobs.c.attempt, jobs.c.owner
+_all_held = and_(_among, tuple_(*_claim).in_(bindparam("claims", expanding=True)), jobs.c.status == IN_PROGRESS)  # ids: for the index
+GET, GET_ALL = select(*JOB).where(jobs.c.id == bindparam("job")), select(*JOB).where(_among)
+VERSIONS = select(jobs.c.id, jobs.c.version).where(_among)
+IS_HELD = select(jobs.c.id).where(HELD)
+RENEW = update(jobs).where(_all_held).values(lease_until=_in_seconds).returning(*_claim)
+LOCK_HELD = select(*_claim, jobs.c.watched).where(_all_held).with_for_update(skip_locked=True)
+WRITE_PROGRESS = update(jobs).where(HELD).values(version=jobs.c.version + 1, begun=True)
+WATCH = update(jobs).where(jobs.c.id == bindparam("job")).values(watched=True)
+CHANGE, RELEASE = change(HELD, {}), change(HELD, {**WAITING, "not_before": _in_seconds})
+FINISH, FAIL = ending(HELD, {"status": COMPLETED, "expires_at": _in_seconds}), ending(HELD, FAILURE)
+LEASE_EXPIRED = select(jobs.c.id).where(is_claimed, jobs.c.lease_until < Clock()).with_for_update(skip_locked=True)
 
 
 class JobStore:
     """The jobs of all tenants, for any number of threads and processes.
 
-    Methods that take a claim change nothing and return False if the claim has been lost.
+    Methods that take a claim return the changed job. They change nothing, and return None or False, if the claim has been lost.
     """
 
     def __init__(self, database: Database, limits: QueueArgs) -> None:
@@ -55,22 +74,28 @@ class JobStore:
             return find_by_key(connection, tenant, key, body_hash)
 
     def get(self, id: str) -> Job | None:
-        return self._find(jobs.c.id == id)
+        with self._database.read() as connection:
+            row = connection.execute(GET, {"job": id}).one_or_none()
+        return None if row is None else Job(*row)
 
     def get_owned(self, tenant: str, id: str) -> Job | None:
-        return self._find(_owned(tenant, id))
+        return job if (job := self.get(id)) is not None and job.tenant == tenant else None
 
     def changed(self, versions: Mapping[str, int]) -> Changes:
         """Return the jobs that no longer have these versions."""
         if not versions:
             return Changes([], set())
         # Most often nothing has changed: watchers ask again and again.
-        now = select(jobs.c.id, jobs.c.version).where(jobs.c.id.in_(versions))
         with self._database.read() as connection:
-            there = {row.id: row.version for row in connection.execute(now)}
+            there = {job: version for ids in _pages(versions) for job, version in connection.execute(VERSIONS, {"ids": ids})}
             changed = [job for job, version in there.items() if version != versions[job]]
-            rows = connection.execute(select(*JOB).where(jobs.c.id.in_(changed))).mappings().all() if changed else []
-        return Changes([_job(row) for row in rows], versions.keys() - there.keys())
+            found = [Job(*row) for ids in _pages(changed) for row in connection.execute(GET_ALL, {"ids": ids})]
+        return Changes(found, versions.keys() - {job.id for job in found} - (there.keys() - set(changed)))
+
+    def watch(self, id: str) -> None:
+        """Note that a client wants the job's previews."""
+        with self._database.write(lasts=False) as connection:
+            connection.execute(WATCH, {"job": id})
 
     def ended_among(self, tenant: str, ids: Collection[str], limit: int) -> tuple[list[Job], set[str]]:
         """Return the `limit` jobs with these ids that ended first, and all of the ids that are the tenant's."""
@@ -98,80 +123,90 @@ class JobStore:
             return claiming.count_waiting_for(connection, places)
 
     def queue_order(self) -> list[claiming.Waiting]:
-        """Return the queued jobs, the next one first. It is an estimate: new jobs, busy stages and limits on running jobs change it."""
+        """Return queued jobs, of a long queue samples. It is an estimate: new jobs, busy stages and limits on running jobs change it."""
         with self._database.read() as connection:
             return claiming.queue_order(connection)
 
-    def claim(self, owner: str, lease_seconds: float, families: Collection[str], missing: frozenset[str] = frozenset()) -> Job | None:
-        """Claim the next job in fair order that needs no `missing` FAMILY.STAGE, or return None.
+    def claim_some(
+        self, owner: str, lease_seconds: float, slots: Mapping[str, int], missing: frozenset[str], most: int = AT_ONCE
+    ) -> Claimed:
+        """Claim the next jobs in fair order that need no `missing` FAMILY.STAGE, of each family at most as many as it has `slots`.
 
-        `owner` must end it, or renew its lease in time.
+        `owner` must end them, or renew their leases in time.
         """
-        if not families:
-            return None
         with self._database.write(lasts=False) as connection:
-            return claiming.claim_next(
-                connection, owner, lease_seconds=lease_seconds, families=families, missing=missing, limits=self._limits
+            return claiming.claim_some(
+                connection, owner, lease_seconds=lease_seconds, slots=slots, missing=missing, limits=self._limits, most=most
             )
 
-    def pin(self, claim: Claim, fingerprint: str) -> bool:
+    def claim(self, owner: str, lease_seconds: float, families: Collection[str], missing: frozenset[str] = frozenset()) -> Job | None:
+        """Claim one job of these families, or return None."""
+        claimed = self.claim_some(owner, lease_seconds, dict.fromkeys(families, 1), missing, most=1).jobs if families else []
+        return next(iter(claimed), None)
+
+    def pin(self, claim: Claim, fingerprint: str) -> Job | None:
         """Store the fingerprint of the weights and code that this attempt uses."""
-        return self._change(claim, {"fingerprint": fingerprint})
+        return self._change(CHANGE, claim, fingerprint=fingerprint)
 
     def heartbeat(self, claims: Collection[Claim], lease_seconds: float) -> set[Claim]:
         """Renew leases. Return the claims that still hold. An expired lease can be renewed until another dispatcher takes the job."""
         if not claims:
             return set()
-        columns = jobs.c.id, jobs.c.attempt, jobs.c.owner
-        fence = tuple_(*columns).in_([(claim.id, claim.attempt, claim.owner) for claim in claims])
-        named = jobs.c.id.in_([claim.id for claim in claims])  # for the index
-        renewal = update(jobs).where(named, fence, jobs.c.status == IN_PROGRESS).values(lease_until=Clock() + lease_seconds)
         with self._database.write(lasts=False) as connection:
-            return {Claim(*row) for row in connection.execute(renewal.returning(*columns))}
+            return {Claim(*row) for row in connection.execute(RENEW, {**_all_named(claims), "seconds": lease_seconds})}
 
     def is_held(self, claim: Claim) -> bool:
         """Return whether a claim still holds, without writing."""
         with self._database.read() as connection:
-            return connection.scalar(select(jobs.c.id).where(held(claim))) is not None
+            return connection.scalar(IS_HELD, named(claim)) is not None
 
     def report(self, claim: Claim, progress: dict[str, Any] | None = None, receipts: list[StepReceipt] | None = None) -> bool:
         """Store progress and receipts, and that a stage has started. What is None stays as it is."""
-        news = {"progress": progress, "stages": receipts}
-        return self._change(claim, {"begun": True, **{name: value for name, value in news.items() if value is not None}})
+        news = {name: value for name, value in {"progress": progress, "stages": receipts}.items() if value is not None}
+        return self._change(CHANGE, claim, begun=True, **news) is not None
 
-    def finish(self, claim: Claim, output: dict[str, Any], receipts: list[StepReceipt], retention_seconds: float | None) -> bool:
-        """Complete a job; without a retention it stays until somebody deletes it. False: another attempt has it, so delete your files."""
-        expires_at = None if retention_seconds is None else Clock() + retention_seconds
-        return self._end(claim, {"status": COMPLETED, "output": output, "stages": receipts, "expires_at": expires_at})
+    def report_all(self, news: Mapping[Claim, tuple[dict[str, Any], list[StepReceipt]]]) -> dict[Claim, bool]:
+        """Store progress and receipts of many jobs. Return for those that were written whether they are watched.
 
-    def fail(self, claim: Claim, error: dict[str, Any], receipts: list[StepReceipt]) -> bool:
-        return self._end(claim, {**self._failure(error), "stages": receipts})
+        Rows that are locked are left out: a heartbeat locks the same ones in another order.
+        """
+        with self._database.write(lasts=False) as connection:
+            watched = {Claim(*claim): is_watched for *claim, is_watched in connection.execute(LOCK_HELD, _all_named(news))}
+            if rows := [{**named(claim), "progress": news[claim][0], "stages": news[claim][1]} for claim in watched]:
+                connection.execute(WRITE_PROGRESS, rows)
+        return watched
 
-    def release(self, claim: Claim, delay: float = 0.0) -> bool:
+    def finish(self, claim: Claim, output: dict[str, Any], receipts: list[StepReceipt], retention_seconds: float | None) -> Job | None:
+        """Complete a job; without a retention it stays until somebody deletes it. None: another attempt has it, so delete your files."""
+        return self._end(FINISH, claim, output=output, stages=receipts, seconds=retention_seconds)
+
+    def fail(self, claim: Claim, error: dict[str, Any], receipts: list[StepReceipt]) -> Job | None:
+        return self._end(FAIL, claim, error=error, stages=receipts)
+
+    def release(self, claim: Claim, delay: float = 0.0) -> Job | None:
         """Requeue a job for at least `delay` seconds. The attempt does not count towards `max_attempts`."""
-        return self._change(claim, {**WAITING, "not_before": Clock() + delay})
+        return self._change(RELEASE, claim, seconds=delay)
 
-    def retry(self, claim: Claim, error: dict[str, Any], max_attempts: int, delay: float) -> bool:
+    def retry(self, claim: Claim, error: dict[str, Any], max_attempts: int, delay: float) -> Job | None:
         """Requeue a job after an attempt that counts; after `max_attempts` of them fail it with `error`."""
         with self._database.write() as connection:
-            return bool(self._retry(connection, held(claim), error, max_attempts=max_attempts, delay=delay))
+            return next(iter(_retry(connection, HELD, error, max_attempts=max_attempts, delay=delay, **named(claim))), None)
 
     def count_lost_worker(self, claim: Claim) -> None:
         """Count a lost worker, while the dispatcher keeps its claim. Clients see no change."""
         with self._database.write() as connection:
-            connection.execute(update(jobs).where(held(claim)).values(lost=jobs.c.lost + 1))
+            connection.execute(update(jobs).where(HELD).values(lost=jobs.c.lost + 1), named(claim))
 
     def reap(self, max_attempts: int) -> list[Job]:
         """Requeue jobs whose lease has expired, or fail them as `worker_lost` after `max_attempts`. Return them.
 
         Rows that another process is changing right now are skipped.
         """
-        expired = select(jobs.c.id).where(is_claimed, jobs.c.lease_until < Clock()).with_for_update(skip_locked=True)
         error = {"code": "worker_lost", "message": f"{max_attempts} workers in turn stopped while they made this video; try it once more"}
         with self._database.write() as connection:
-            if not (ids := connection.scalars(expired).all()):
+            if not (ids := connection.scalars(LEASE_EXPIRED).all()):
                 return []
-            return self._retry(connection, and_(jobs.c.id.in_(ids), is_claimed), error, max_attempts=max_attempts, delay=0.0)
+            return _retry(connection, and_(jobs.c.id.in_(ids), is_claimed), error, max_attempts=max_attempts, delay=0.0)
 
     def cancel(self, tenant: str, id: str) -> Job | None:
         """Cancel a job and return it. None: the tenant has no such job. Raises ConflictError if it is completed or failed.
@@ -180,7 +215,7 @@ class JobStore:
         """
         live = and_(_owned(tenant, id), jobs.c.status.in_(LIVE))
         with self._database.write() as connection:
-            if cancelled := end(connection, live, {"status": CANCELLED, "expires_at": Clock() + KEPT_SECONDS}):
+            if cancelled := end(connection, ending(live, {"status": CANCELLED, "expires_at": Clock() + KEPT_SECONDS})):
                 refund(connection, cancelled[0])
                 return cancelled[0]
         if (job := self.get_owned(tenant, id)) is not None and job.status != CANCELLED:
@@ -211,29 +246,13 @@ class JobStore:
         with self._database.write() as connection:
             return connection.execute(past).rowcount
 
-    def _find(self, where: ColumnElement[bool]) -> Job | None:
-        with self._database.read() as connection:
-            row = connection.execute(select(*JOB).where(where)).mappings().one_or_none()
-        return None if row is None else _job(row)
-
-    def _change(self, claim: Claim, values: dict[str, Any]) -> bool:
+    def _change(self, statement: ReturningUpdate[Any], claim: Claim, **values: Any) -> Job | None:
         with self._database.write(lasts=False) as connection:
-            return bool(apply(connection, change(held(claim), values)))
+            return next(iter(apply(connection, statement, **named(claim), **values)), None)
 
-    def _end(self, claim: Claim, values: dict[str, Any]) -> bool:
+    def _end(self, statement: ReturningUpdate[Any], claim: Claim, **values: Any) -> Job | None:
         with self._database.write() as connection:
-            return bool(end(connection, held(claim), values))
-
-    def _failure(self, error: dict[str, Any]) -> dict[str, Any]:
-        return {"status": FAILED, "error": error, "expires_at": Clock() + KEPT_SECONDS}
-
-    def _retry(
-        self, connection: Connection, claimed: ColumnElement[bool], error: dict[str, Any], *, max_attempts: int, delay: float
-    ) -> list[Job]:
-        """Requeue jobs after an attempt that counts, or fail those for which it was the last of `max_attempts`."""
-        lost = jobs.c.lost + 1
-        failed = end(connection, and_(claimed, lost >= max_attempts), {**self._failure(error), "lost": lost})
-        return failed + apply(connection, change(claimed, {**WAITING, "lost": lost, "not_before": Clock() + delay}))
+            return next(iter(end(connection, statement, **named(claim), **values)), None)
 
     def list(
         self, tenant: str, after: str | None, limit: int, order: Literal["asc", "desc"], status: str | None = None
@@ -255,6 +274,24 @@ class JobStore:
                 page = page.where(place < tuple_(*last) if order == "desc" else place > tuple_(*last))
             found = [_job(row) for row in connection.execute(page).mappings()]
         return found[:limit], len(found) > limit
+
+
+def _retry(
+    connection: Connection, claimed: ColumnElement[bool], error: dict[str, Any], *, max_attempts: int, delay: float, **parameters: Any
+) -> list[Job]:
+    """Requeue jobs after an attempt that counts, or fail those for which it was the last of `max_attempts`."""
+    lost = jobs.c.lost + 1
+    failed = end(connection, ending(and_(claimed, lost >= max_attempts), {**FAILURE, "error": error, "lost": lost}), **parameters)
+    return failed + apply(connection, change(claimed, {**WAITING, "lost": lost, "not_before": Clock() + delay}), **parameters)
+
+
+def _all_named(claims: Collection[Claim]) -> dict[str, Any]:
+    return {"ids": [claim.id for claim in claims], "claims": [(claim.id, claim.attempt, claim.owner) for claim in claims]}
+
+
+def _pages(ids: Collection[str]) -> list[list[str]]:
+    every = list(ids)
+    return [every[start : start + MOST_PARAMETERS] for start in range(0, len(every), MOST_PARAMETERS)]
 
 
 def _owned(tenant: str, id: str) -> ColumnElement[bool]:

@@ -20,6 +20,7 @@ from sqlalchemy import (
     Table,
     Text,
     TypeDecorator,
+    false,
     literal_column,
 )
 
@@ -91,6 +92,7 @@ jobs = Table(
     Column("version", Integer, nullable=False),
     Column("traceparent", Words),  # of the request that asked for it
     Column("work", Words),  # what its plan takes, by step and stage; opaque here
+    Column("watched", Boolean, nullable=False, server_default=false()),  # whether a client has asked for previews
     CheckConstraint(f"status IN {(*LIVE, *FINAL)}", name="status"),
     CheckConstraint("cost > 0", name="cost"),
     postgresql_with=_BUSY,
@@ -113,6 +115,7 @@ fairness = Table(
     Column("id", Integer, primary_key=True, autoincrement=False),
     Column("virtual_time", Real, nullable=False),
     Column("last_created_at", Real, nullable=False),
+    Column("live_bound", BigInteger),  # there are at most so many live jobs; null: unknown
 )
 
 # Missing rows and values mean the defaults of `QueueArgs`.
@@ -125,6 +128,7 @@ tenants = Table(
     Column("max_running", Integer),
     Column("max_cost_per_day", Real),
     Column("finish_tag", Real, nullable=False),
+    Column("live_bound", BigInteger),  # as in `fairness`
 )
 
 # The cost of each tenant's jobs by the hour, for quotas. Not in `jobs`, because deleting a video does not give its cost back.

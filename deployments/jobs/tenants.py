@@ -3,11 +3,10 @@
 import math
 from dataclasses import asdict, dataclass
 
-from sqlalchemy import Connection, select
+from sqlalchemy import select
 
 from aiprod_components.errors import ConfigError
-from deployments.config.settings import QueueArgs
-from deployments.jobs.database import Database, upsert
+from deployments.jobs.database import Database, Upsert
 from deployments.jobs.tables import api_keys, tenants
 
 LARGEST = 2**31 - 1  # that an integer column holds
@@ -25,6 +24,7 @@ class Tenant:
 
 
 TENANT = [tenants.c[name] for name in Tenant.__dataclass_fields__]
+PUT = Upsert(tenants, lambda new: {column.name: new[column.name] for column in TENANT}, finish_tag=0.0)
 
 
 class TenantStore:
@@ -41,9 +41,8 @@ class TenantStore:
             most = math.inf if name == "max_cost_per_day" else LARGEST
             if (value := getattr(tenant, name)) is not None and not 0 <= value <= most:
                 raise ConfigError(f"{name} must be 0 to {most:g}, got {value:g}", field=name)
-        values = asdict(tenant)
         with self._database.write() as connection:
-            upsert(connection, tenants, {**values, "finish_tag": 0.0}, change=values)
+            PUT(connection, asdict(tenant))
 
     def list(self) -> list[Tenant]:
         """Return all tenants by name, also those without settings that have had a job or a key."""
@@ -51,10 +50,3 @@ class TenantStore:
             keyed = {name: Tenant(name) for name in connection.scalars(select(api_keys.c.tenant).distinct())}
             known = {row["tenant"]: Tenant(**row) for row in connection.execute(select(*TENANT)).mappings()}
         return [tenant for _, tenant in sorted({**keyed, **known}.items())]
-
-
-def limits_of(connection: Connection, tenant: str, *, limits: QueueArgs) -> QueueArgs:
-    """Return the limits with the tenant's own in place of the defaults."""
-    own = select(tenants.c.max_queued, tenants.c.max_cost_per_day).where(tenants.c.tenant == tenant)
-    found = connection.execute(own).mappings().one_or_none() or {}
-    return limits.model_copy(update={name: value for name, value in found.items() if value is not None})

@@ -21,8 +21,11 @@ if TYPE_CHECKING:
     import torch
     from torch import Tensor
 
+    from deployments.messages.orders import Report
+
 # The version of what travels: replicas of two versions meet during a rolling update, and must refuse what they cannot read.
-SCHEMA = 3
+SCHEMA = 4
+LARGE_BYTES = 1_000_000  # less is copied faster than a thread is woken for it
 
 
 @dataclass(frozen=True)
@@ -65,12 +68,16 @@ class TensorBytes:
 
 @dataclass(frozen=True)
 class Sealed:
-    """A value on its way from one stage to the next, with the receipts of all steps that led to it: the last result tells all times."""
+    """A value on its way from one stage to the next, with the receipts of all steps that led to it: the last result tells all times.
+
+    `unsent` are reports of short steps, which reach the dispatcher with a later report or with the last result.
+    """
 
     kind: type
     parts: dict[str, Any]
     receipts: tuple[StepReceipt, ...]
     sealed_at: float = field(default_factory=time.time)
+    unsent: "tuple[Report, ...]" = ()
 
     @classmethod
     def of(cls, value: Any, *, receipts: tuple[StepReceipt, ...]) -> "Sealed":
@@ -80,17 +87,32 @@ class Sealed:
         parts = {f.name: getattr(value, f.name) for f in fields(value)}
         return cls(type(value), {name: TensorBytes.of(part) if _is_tensor(part) else part for name, part in parts.items()}, receipts)
 
+    @property
+    def nbytes(self) -> int:
+        """The size of its tensors and texts."""
+        sizes = (
+            part.nbytes if isinstance(part, TensorBytes) else len(part.encode())
+            for part in self.parts.values()
+            if isinstance(part, TensorBytes | str)
+        )
+        return sum(sizes)
+
     def open(self) -> Any:
         """Return the value, with copies of its tensors."""
         return self.kind(**{name: part.copy() if isinstance(part, TensorBytes) else part for name, part in self.parts.items()})
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return _read, (SCHEMA, self.kind, self.parts, self.receipts, self.sealed_at)
+        return _read, (SCHEMA, self.kind, self.parts, self.receipts, self.sealed_at, self.unsent)
 
 
 def merge_receipts(sources: Iterable[Sealed]) -> tuple[StepReceipt, ...]:
     """Return the receipts of all sources in order, each step's once."""
     return tuple({receipt["step"]: receipt for source in sources for receipt in source.receipts}.values())
+
+
+def is_small(value: Any) -> bool:
+    """Return whether a value that is to be sealed has at most LARGE_BYTES of tensors."""
+    return isinstance(value, str) or sum(part.nbytes for f in fields(value) if _is_tensor(part := getattr(value, f.name))) <= LARGE_BYTES
 
 
 def _is_tensor(part: Any) -> bool:

@@ -2,6 +2,7 @@
 
 import time
 from dataclasses import dataclass, field
+from enum import IntEnum
 from typing import Any
 
 from aiprod_components.plan import Call
@@ -28,7 +29,7 @@ class ForJob:
 
     `fingerprint` is of the weights that the step was planned for, `identity` and `scope` say where in `artifacts` its result is kept.
     `head_start`: by its priority, the job counts as having waited so many seconds longer. `is_repeated`: an earlier try may have left the
-    state of a step.
+    state of a step. `dispatcher` is the replica that gets the reports, and `carries` the inputs whose unsent reports this step takes on.
     """
 
     claim: Claim
@@ -41,6 +42,9 @@ class ForJob:
     traceparent: str | None = None
     head_start: float = 0.0
     is_repeated: bool = False
+    is_watched: bool = False
+    dispatcher: str = ""
+    carries: tuple[str, ...] = ()
 
     @property
     def location(self) -> str:
@@ -94,3 +98,11 @@ class Report:
     batches: tuple[int, ...] = ()
     kept_bytes: int = 0
     published: Published | None = None
+
+
+class Wanted(IntEnum):
+    """The answer to a report. NOTHING stops the work: the job does not belong to that attempt any more."""
+
+    NOTHING = 0
+    RESULT = 1
+    PREVIEWS = 2

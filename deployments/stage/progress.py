@@ -8,14 +8,17 @@ from typing import Any
 from aiprod_components.errors import CancelledError
 from aiprod_components.stages.base import Preview
 
-REPORT_SECONDS = 0.5  # between two reports of one call
+REPORT_SECONDS = 0.5  # between two reports of one call, at least
+SHARE, MOST_SECONDS = 0.1, 5.0  # of the work so far, between two reports that nobody watches
 MOST_MARKS = 8  # in the trace of a call
 
 
 class CallProgress:
     """The progress of one call.
 
-    `report` gets `done` and `total` every REPORT_SECONDS, and `show` the preview frames before that. `count` is called after each step.
+    `report` gets `done` and `total` now and then, by the seconds that the call has `worked`: one that mostly waits for its turns costs few
+    reports. While it `is_watched` they come every REPORT_SECONDS, and `show` gets the preview frames before.
+    `count` is called after each step.
     `marks` are for the call's trace: a few spans of steps, each with its first and its last step, how many there are in all, and the time.
     `batches` says of each sampler step how many requests took it together.
     """
@@ -26,10 +29,13 @@ class CallProgress:
         *,
         show: Callable[[Any], None] = lambda frames: None,
         count: Callable[[], None] = lambda: None,
+        is_watched: bool = True,
     ) -> None:
         self._report, self._show, self._count = report, show, count
         self._stopped = threading.Event()
-        self._reported_at = time.monotonic()
+        self.is_watched = is_watched
+        self.worked: Callable[[], float] = lambda: 0.0
+        self._reported_at, self._reported_work = time.monotonic(), 0.0
         self.marks: list[tuple[int, int, int, float]] = []
         self._first = 1  # step of the next mark
         self.batches: list[int] = []
@@ -50,7 +56,7 @@ class CallProgress:
     def watch(self, preview: Preview, *, together: int = 1) -> None:
         """Note a sampler step, before `advance` reports it, so that the report counts the preview."""
         self.batches.append(together)
-        if self._is_due and (frames := preview()) is not None:
+        if self.is_watched and self._is_due and (frames := preview()) is not None:
             self._show(frames)
 
     def advance(self, done: int, total: int) -> None:
@@ -61,10 +67,12 @@ class CallProgress:
             self._first = done + 1
         self.check(f"after step {done} of {total}")
         if self._report is not None and self._is_due:
-            self._reported_at = time.monotonic()
+            self._reported_at, self._reported_work = time.monotonic(), self.worked()
             self._report(done=done, total=total)
 
     @property
     def _is_due(self) -> bool:
         """Whether the next step will be reported."""
-        return self._report is not None and time.monotonic() - self._reported_at >= REPORT_SECONDS
+        if self.is_watched:
+            return self._report is not None and time.monotonic() - self._reported_at >= REPORT_SECONDS
+        return self.worked() - self._reported_work >= min(max(REPORT_SECONDS, SHARE * self._reported_work), MOST_SECONDS)

@@ -5,20 +5,18 @@ The event loop only waits, so health checks and cancellations are answered while
 
 import asyncio
 import contextvars
-import os
 import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import nullcontext
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
 import ray
 import torch
-from ray import serve
 from ray.exceptions import RayError
-from ray.serve.context import ReplicaContext
-from ray.serve.exceptions import RayServeException
 
 from aiprod_components.calls import EncodePrompt
 from aiprod_components.errors import CancelledError, InvalidRequestError, UnavailableError, WeightsChangedError
@@ -30,9 +28,10 @@ from aiprod_components.values import Video
 from deployments import ray_internals
 from deployments.config.defaults import DISPATCHER, MOST_TOGETHER, SHARED
 from deployments.config.settings import FamilyArgs, SharedArgs, SharedConfig, StageConfig
+from deployments.head.own_replica import replica_context, replica_id
 from deployments.head.peer import Peer
 from deployments.jobs.records import StepReceipt
-from deployments.messages.envelope import Sealed, merge_receipts
+from deployments.messages.envelope import LARGE_BYTES, Sealed, is_small, merge_receipts
 from deployments.messages.orders import ForJob, KeptStep, Order, Publish, Published
 from deployments.messages.threads import await_thread
 from deployments.messages.weights import StageWeights, publish_weights
@@ -47,7 +46,7 @@ from deployments.stage.publish import publish
 from deployments.stage.rank_actors import ranks_here
 from deployments.stage.reporter import JobReporter
 from deployments.stage.stage_thread import StageThread, Turn
-from deployments.stage.step_cache import StepCache
+from deployments.stage.step_cache import StepCache, is_worth_keeping
 from deployments.stage.weight_swap import SwappableStage
 from deployments.storage.artifacts import note_key
 from deployments.telemetry.job_spans import claim_fields
@@ -71,7 +70,7 @@ class Replica:
 
     def __init__(self, name: str, stages: Sequence[tuple[Family, str]]) -> None:
         start()
-        self._name, self._replica = name, _replica_id()
+        self._name, self._replica = name, replica_id()
         device, ranks = granted_device(), ranks_here()
         self._card = Card(device, has_neighbours=_has_neighbours())
         self._thread, self._others = StageThread(name, self._card), ThreadPoolExecutor(thread_name_prefix="files")
@@ -119,10 +118,7 @@ class Replica:
         job = order.job
         stage = self._find(job and job.family, order.call.stage)
         reporter = None if job is None else self._report(job, order.step, stage)
-        progress = CallProgress(count=self._count)
-        if reporter is not None:
-            progress = CallProgress(reporter.send, show=reporter.show, count=self._count)
-            reporter.on_refusal = progress.stop
+        progress = CallProgress(count=self._count) if reporter is None else reporter.progress
         whose = (None, "") if job is None else (job.traceparent, job.claim.id)
         with (
             log_context(step=order.step, **({} if job is None else claim_fields(job.claim, job.traceparent))),
@@ -132,7 +128,8 @@ class Replica:
             answered = asyncio.get_running_loop().create_future()
             self._answers.add(answered)
             try:
-                return await self._answer(stage, order, inputs, progress, reporter, spans)
+                async with nullcontext() if reporter is None else reporter.reporting():
+                    return await self._answer(stage, order, inputs, progress, reporter, spans)
             except torch.OutOfMemoryError as error:
                 log.warning("step %s ran out of memory: %s", order.step, error)
                 raise call_error(stage.family, stage.name) from None
@@ -149,7 +146,7 @@ class Replica:
                 answered.set_result(None)
 
     def _report(self, job: ForJob, step: str, stage: SwappableStage) -> JobReporter:
-        return JobReporter(job, step=step, stage=stage.name, write=self._cache.put_later, dispatcher=self._dispatcher)
+        return JobReporter(job, step=step, stage=stage.name, write=self._cache.put_later, count=self._count, dispatcher=self._dispatcher)
 
     async def _answer(
         self,
@@ -165,10 +162,13 @@ class Replica:
         ready_at = max([order.sent_at, *(source.sealed_at for source in inputs.values() if isinstance(source, Sealed))])
         spans.begin(queued=max(time.time() - ready_at, 0.0), work=order.call.work(stage.family.grid) if spans.are_wanted else None)
         state = None if job is None else KeptState(job, self._cache)
+        if job is not None and reporter is not None:
+            reporter.carry(report for name in job.carries if isinstance(source := inputs[name], Sealed) for report in source.unsent)
         with spans.phase(FETCH):
-            # Without files the call takes its place in the thread at once, before weights that are exchanged after it.
-            has_files = bool(inputs) or (job is not None and job.is_repeated)
-            opened, call = await self._beside(self._fetch, order, inputs, state) if has_files else ({}, order.call)
+            # With small inputs the call takes its place in the thread at once, before weights that are exchanged after it.
+            fetch = partial(self._fetch, order, inputs, state)
+            is_quick = all(isinstance(source, Sealed) and source.nbytes <= LARGE_BYTES for source in inputs.values())
+            opened, call = fetch() if is_quick and not (job and job.is_repeated) else await self._beside(fetch)
         turn = Turn(
             call,
             partial(self._begin, stage, job, reporter),
@@ -181,6 +181,8 @@ class Replica:
         )
         if job is not None and reporter is not None:
             turn.notes = StepNotes(partial(self._cache.store, job.artifacts), note_key(job.claim.id, order.step), is_over=reporter.is_over)
+            # Only the calls of a stepped stage wait between their steps.
+            progress.worked = lambda: time.monotonic() - reporter.began_at if turn.state is None else turn.seconds
         preset = self._presets[stage].find(call, fingerprint=None if job is None else job.fingerprint)
         with spans.phase(RUN):
             value = await await_thread(self._take(stage, turn), on_cancel=progress.stop) if preset is None else preset
@@ -190,13 +192,14 @@ class Replica:
         seconds = spans.seconds(FETCH) + turn.seconds + spans.seconds(PUBLISH)
         receipt = self._receipt(stage, order, value, ready_at=ready_at, run_seconds=seconds)
         receipt["cache_hit"] = preset is not None
-        sealed = await self._beside(Sealed.of, value, receipts=(*merge_receipts(opened.values()), receipt))
-        if job is not None and reporter is not None and state is not None:
-            published = value if isinstance(value, Published) else None
-            ended = {"receipt": receipt, "batches": tuple(progress.batches), "published": published}
-            self._cache.keep(sealed, job, then=lambda size: reporter.send(kept_bytes=size, **ended))
-            state.remove()
-        return sealed
+        seal = partial(Sealed.of, value, receipts=(*merge_receipts(opened.values()), receipt))
+        sealed = seal() if is_small(value) else await self._beside(seal)
+        if job is None or reporter is None or state is None:
+            return sealed
+        written = self._cache.keep(sealed, job) if is_worth_keeping(sealed, seconds=turn.seconds) else None
+        state.remove()
+        ended = {"receipt": receipt, "batches": tuple(progress.batches), "published": value if isinstance(value, Published) else None}
+        return replace(sealed, unsent=await reporter.end(written, may_wait=sealed.nbytes <= LARGE_BYTES, **ended))
 
     def _publish(self, video: Video, artifacts: str, to: Publish) -> Published:
         return publish(video, store=self._cache.store(artifacts), to=to)
@@ -246,7 +249,7 @@ class Replica:
                 fingerprint=mine,
             )
         if reporter is not None:
-            reporter.send()
+            reporter.begin()
         return stage.stage
 
     def _count(self) -> None:
@@ -286,7 +289,7 @@ class Replica:
 
     def _publish_weights(self, asked: Any, fault: str | None = None) -> None:
         """Publish which weights the stages have, for dispatchers and `GET /v1/graph`."""
-        if _replica_context() is None:
+        if replica_context() is None:
             return
         if fault is not None and isinstance(asked, str):  # clients must not learn where on the server the folder is
             fault = fault.replace(str(Path(asked)), Path(asked).name)
@@ -355,14 +358,6 @@ class SharedReplica(Replica):
         await super().apply_config(config)
 
 
-def _replica_context() -> ReplicaContext | None:
-    """Return None where a replica is made by hand, in a test or a notebook."""
-    try:
-        return serve.get_replica_context()
-    except RayServeException:
-        return None
-
-
 def _has_neighbours() -> bool:
     """Return whether other processes may use the GPU: Ray has given this one a part of it, or was not asked."""
     if not ray.is_initialized() or ray.get_runtime_context().get_actor_id() is None:
@@ -372,12 +367,7 @@ def _has_neighbours() -> bool:
 
 def _read_user_config(kind: type[StageConfig]) -> StageConfig | None:
     """Return what Serve will give to `reconfigure` once the replica is made; None: nothing."""
-    if (context := _replica_context()) is None:
+    if (context := replica_context()) is None:
         return StageConfig()
     config = getattr(context, ray_internals.deployment_config).user_config
     return None if config is None else kind.model_validate(config)
-
-
-def _replica_id() -> str:
-    context = _replica_context()
-    return f"process-{os.getpid()}" if context is None else context.replica_id.unique_id

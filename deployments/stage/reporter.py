@@ -1,8 +1,16 @@
-"""the progress of a job's step -> reports to the dispatchers, which the stage does not wait for; their "no" stops the work"""
+"""the progress of a job's step -> reports to the job's dispatcher, which the stage does not wait for; its answer can stop the work
+
+A report costs as much as a call. So a short step sends none: its end travels with its result, until QUIET_SECONDS of work have gathered or
+a later step reports. The dispatcher sees by itself that a call has ended.
+"""
 
 import asyncio
-from collections.abc import Callable
+import time
+from collections.abc import AsyncIterator, Callable, Iterable
+from concurrent.futures import Future
+from contextlib import asynccontextmanager
 from contextvars import Context
+from dataclasses import replace
 from typing import Any
 
 from ray.exceptions import RayError
@@ -10,33 +18,87 @@ from ray.serve.exceptions import RayServeException
 
 from aiprod_components.media.previews import encode_preview
 from deployments.head.peer import Peer
-from deployments.messages.orders import ForJob, Report
+from deployments.messages.orders import ForJob, Report, Wanted
+from deployments.stage.progress import CallProgress
 from deployments.storage.artifacts import preview_key
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-ANSWER_SECONDS = 10.0  # for the dispatchers to take a report; one that hangs must not keep back the others' answers
+ANSWER_SECONDS = 10.0  # for the dispatcher to take a report
+QUIET_SECONDS = 0.5
 
 
 class JobReporter:
-    """Reports one step of one job. Call it from any thread: it sends from the event loop in which it was made.
+    """Reports one step of one job, and has its `progress`. It sends from the event loop in which it was made.
 
-    `write` puts bytes into an artifact store, under a key, some time later.
+    `write` puts bytes into an artifact store, under a key, some time later. `count` is called after each sampler step.
     """
 
-    def __init__(self, job: ForJob, *, step: str, stage: str, write: Callable[[str, str, bytes], None], dispatcher: Peer) -> None:
+    def __init__(
+        self, job: ForJob, *, step: str, stage: str, write: Callable[[str, str, bytes], None], count: Callable[[], None], dispatcher: Peer
+    ) -> None:
         self._job, self._step, self._stage, self._write, self._dispatcher = job, step, stage, write, dispatcher
         self._loop = asyncio.get_running_loop()
-        self._previews = 0
+        self.progress = CallProgress(self._send_progress, show=self._show, count=count, is_watched=job.is_watched)
+        self.began_at = time.monotonic()
+        self._previews, self._is_quiet = 0, True
+        self._unsent: list[Report] = []
         self._sending: set[asyncio.Task[None]] = set()
-        self.on_refusal: Callable[[], None] = lambda: None  # called when the job does not belong to this attempt any more
+        self._timer: asyncio.TimerHandle | None = None
 
-    def show(self, frames: Any) -> None:
-        """Write a preview of the video where clients find it."""
-        claim = self._job.claim
-        self._write(self._job.artifacts, preview_key(claim.id, claim.attempt), encode_preview(frames))
-        self._previews += 1
+    def carry(self, reports: Iterable[Report]) -> None:
+        """Take on the unsent reports of earlier steps."""
+        self._unsent += reports
+
+    def begin(self) -> None:
+        """Say that the step has begun, if it still runs after QUIET_SECONDS. Call it from any thread."""
+        self.began_at = time.monotonic()
+        self._loop.call_soon_threadsafe(self._set_timer)
+
+    def _set_timer(self) -> None:
+        if self._is_quiet and self._timer is None:
+            self._timer = self._loop.call_later(0 if self.progress.is_watched else QUIET_SECONDS, self._send, self._report())
+
+    async def end(self, written: Future[int] | None, *, may_wait: bool, **what: Any) -> tuple[Report, ...]:
+        """Report the step's end, after its result is `written`, with the fields `what`. Return the reports that travel with the result.
+
+        The file must be there before the index names it. So a short step that `may_wait` does so; any other reports it later.
+        """
+        self._end_quiet()
+        end = self._report(**what)
+        if written is not None:
+            file = asyncio.wrap_future(written)
+            if may_wait and _seconds([*self._unsent, end]) < QUIET_SECONDS:
+                await asyncio.wait([file], timeout=QUIET_SECONDS)
+            if not file.done():
+                earlier = self._take_unsent()
+                file.add_done_callback(lambda file: self._send(*earlier, replace(end, kept_bytes=file.result())))
+                return ()
+            end = replace(end, kept_bytes=file.result())
+        if self._job.publish is None and _seconds([*self._unsent, end]) >= QUIET_SECONDS:
+            self._send(end)
+            return ()
+        return (*self._take_unsent(), end)
+
+    @asynccontextmanager
+    async def reporting(self) -> AsyncIterator[None]:
+        """Surround the work on the call. If it ends without a result, send the reports that this would have carried."""
+        try:
+            yield
+        except Exception:
+            if self._unsent:  # before the dispatcher learns of the error
+                await self._deliver(self._take_unsent())
+            raise
+        finally:
+            self._end_quiet()
+            if self._unsent:
+                self._send()
+
+    def _end_quiet(self) -> None:
+        self._is_quiet = False
+        if self._timer is not None:
+            self._timer.cancel()
 
     def is_over(self) -> bool:
         """Ask a dispatcher whether the job has ended, as when its client cancelled it. False if none answers. Not for the event loop."""
@@ -50,24 +112,39 @@ class JobReporter:
         except (RayError, RayServeException, TimeoutError):
             return False
 
-    def send(self, **what: Any) -> None:
-        """Send a Report with these fields; without any it says that the step has begun."""
-        report = Report(self._job, self._step, self._stage, previews=self._previews, **what)
-        self._loop.call_soon_threadsafe(self._start, report)
+    def _show(self, frames: Any) -> None:
+        claim = self._job.claim
+        self._write(self._job.artifacts, preview_key(claim.id, claim.attempt), encode_preview(frames))
+        self._previews += 1
 
-    def _start(self, report: Report) -> None:
-        task = self._loop.create_task(self._deliver(report))
+    def _send_progress(self, *, done: int, total: int) -> None:
+        self._loop.call_soon_threadsafe(self._send, self._report(done=done, total=total))
+
+    def _report(self, **what: Any) -> Report:
+        return Report(self._job, self._step, self._stage, previews=self._previews, **what)
+
+    def _take_unsent(self) -> list[Report]:
+        unsent, self._unsent = self._unsent, []
+        return unsent
+
+    def _send(self, *reports: Report) -> None:
+        self._end_quiet()
+        task = self._loop.create_task(self._deliver([*self._take_unsent(), *reports]), context=Context())  # it may outlive its call
         self._sending.add(task)  # the loop itself keeps only a weak reference
         task.add_done_callback(self._sending.discard)
 
-    async def _deliver(self, report: Report) -> None:
+    async def _deliver(self, reports: list[Report]) -> None:
         try:
-            # To all dispatchers, since Serve routes to deployments, not to replicas: one works on the job, and the others ask the database
-            # whether the claim still holds.
             async with asyncio.timeout(ANSWER_SECONDS):
-                answers = await (await self._dispatcher.handle()).broadcast("report", report).results_async()
-            if False in answers:
-                self.on_refusal()
+                wanted = await (await self._dispatcher.handle()).report.remote(*reports)
         except (RayError, RayServeException, TimeoutError) as error:
             # Progress comes again with the next report; a kept result is also found in the artifact store by the job's next attempt.
-            log.info("a report of step %s was lost: %s", report.step, type(error).__name__)
+            log.info("a report of step %s of job %s was lost: %s", self._step, self._job.claim.id, type(error).__name__)
+            return
+        self.progress.is_watched |= wanted is Wanted.PREVIEWS
+        if wanted is Wanted.NOTHING:
+            self.progress.stop()
+
+
+def _seconds(reports: Iterable[Report]) -> float:
+    return sum(report.receipt["run_seconds"] for report in reports if report.receipt is not None)

@@ -2,9 +2,8 @@
 
 from collections import OrderedDict
 from threading import Lock
-from typing import Any
 
-from deployments.messages.envelope import Sealed, TensorBytes
+from deployments.messages.envelope import Sealed
 
 MAX_BYTES = 128_000_000
 ENTRY_BYTES = 2_000  # of each entry beside its value: the identity, the envelope and Python's own objects
@@ -36,10 +35,4 @@ class ResultMemory:
 
 
 def _size(sealed: Sealed) -> int:
-    return ENTRY_BYTES + sum(map(_bytes_of, sealed.parts.values()))
-
-
-def _bytes_of(part: Any) -> int:
-    if isinstance(part, TensorBytes):
-        return memoryview(part.data).nbytes
-    return len(part.encode()) if isinstance(part, str) else 0
+    return ENTRY_BYTES + sealed.nbytes

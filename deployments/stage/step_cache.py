@@ -1,12 +1,11 @@
 """Keep a replica's results in memory and in the artifact store, and read those of earlier steps; `jobs/step_index.py` finds them."""
 
 import time
-from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import replace
 
 from aiprod_components.errors import UnavailableError
-from deployments.messages.envelope import Sealed
+from deployments.messages.envelope import LARGE_BYTES, Sealed
 from deployments.messages.orders import ForJob, KeptStep
 from deployments.messages.step_file import KINDS, from_bytes, to_bytes
 from deployments.stage.result_memory import ResultMemory
@@ -15,17 +14,25 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-# Before a result is written. Writing takes two processors and the memory, while the same bytes are on their way to the next stage: begun at
-# once, a file of 13 MB made that way half as long again.
+# Before a large result is written. Writing takes two processors and the memory, while the same bytes are on their way to the next stage:
+# begun at once, a file of 13 MB made that way half as long again.
 HAND_OVER_SECONDS = 0.025
+FILE_SECONDS, BYTES_A_SECOND = 0.002, 1e9  # what it takes to write, index and later remove a result
+WRITERS = 4  # of results: a bucket takes tens of milliseconds for each
+
+
+def is_worth_keeping(sealed: Sealed, *, seconds: float) -> bool:
+    """Return whether a result can be stored, and took longer to compute than that takes."""
+    return sealed.kind.__name__ in KINDS and seconds > FILE_SECONDS + sealed.nbytes / BYTES_A_SECOND
 
 
 class StepCache:
-    """Writes results in a thread of its own, a moment later: only another attempt or request may need them."""
+    """Writes results in threads of its own: only another attempt or request may need them."""
 
     def __init__(self) -> None:
         self._memory, self._stores = ResultMemory(), dict[str, ArtifactStore]()
-        self._writer = ThreadPoolExecutor(max_workers=1, thread_name_prefix="step-cache")
+        self._results = ThreadPoolExecutor(WRITERS, "step-cache")
+        self._writer = ThreadPoolExecutor(1, "previews-and-states")  # in order: each replaces the one before
 
     def store(self, url: str) -> ArtifactStore:
         if url not in self._stores:
@@ -43,19 +50,17 @@ class StepCache:
             self._memory.put(source.identity, known)
         return known
 
-    def keep(self, sealed: Sealed, job: ForJob, *, then: Callable[[int], None]) -> None:
-        """Keep a result, then call `then` with its bytes in the store: 0 for a published video, and when it could not be written."""
-        if sealed.kind.__name__ not in KINDS:
-            then(0)
-            return
+    def keep(self, sealed: Sealed, job: ForJob) -> Future[int]:
+        """Keep a result. The future has its bytes in the store once the file is complete, or 0 when it could not be written."""
         # Without receipts, as it will be read from the store: they are this job's, not those of another that finds the result.
         self._memory.put(job.identity, replace(sealed, receipts=()))
-        self._writer.submit(self._write, sealed, job, then)
+        return self._results.submit(self._write, sealed, job)
 
-    def _write(self, sealed: Sealed, job: ForJob, then: Callable[[int], None]) -> None:
-        time.sleep(HAND_OVER_SECONDS)
+    def _write(self, sealed: Sealed, job: ForJob) -> int:
+        if sealed.nbytes > LARGE_BYTES:
+            time.sleep(HAND_OVER_SECONDS)
         data = to_bytes(sealed)
-        then(len(data) if self._put(job.artifacts, job.location, data) else 0)
+        return len(data) if self._put(job.artifacts, job.location, data) else 0
 
     def put_later(self, artifacts: str, key: str, data: bytes | memoryview) -> None:
         """Write data that may be lost, without making the caller wait."""

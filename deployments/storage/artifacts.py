@@ -35,6 +35,7 @@ log = logger(__name__)
 CHUNK_BYTES = 1 << 20
 PARTS_AT_ONCE = 2  # of 5 MB: each has to arrive before the bucket counts as silent, over a slow line too
 LINK_SECONDS = 600
+_syncing = ThreadPoolExecutor(32, "sync")
 
 # Errors that only the operator can repair. Some have a type; others are recognised by their text: EPERM, EACCES, EROFS, an invalid key, a
 # missing bucket, a wrong region.
@@ -209,8 +210,7 @@ def sync(root: Path, *keys: str) -> None:
     """
     files = [root / key for key in keys]
     paths = dict.fromkeys([*files, *(folder for file in files for folder in file.parents if folder.is_relative_to(root))])
-    with ThreadPoolExecutor(len(paths)) as threads:
-        list(threads.map(_sync_path, paths))
+    list(_syncing.map(_sync_path, paths))
 
 
 def _sync_path(path: Path) -> None:

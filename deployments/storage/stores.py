@@ -10,7 +10,7 @@ from pathlib import Path
 from aiprod_components.errors import ConfigError
 from deployments.config.settings import ApiArgs
 from deployments.jobs.analytics import EndedJobs
-from deployments.jobs.database import open_database
+from deployments.jobs.database import Database, open_database
 from deployments.jobs.gauges import GaugeReader
 from deployments.jobs.keys import KeyStore, webhook_secret
 from deployments.jobs.live import LiveJobs
@@ -29,6 +29,7 @@ PEPPER_BYTES = 32
 class Storage:
     """The stores of one server. Their methods block: call them in a thread."""
 
+    database: Database
     jobs: JobStore
     live: LiveJobs
     ended: EndedJobs
@@ -51,6 +52,7 @@ def open_storage(args: ApiArgs) -> Storage:
     pepper = _pepper(args.folder)
     database = open_database(args.database_url)
     return Storage(
+        database=database,
         jobs=JobStore(database, args.queue),
         live=LiveJobs(database),
         ended=EndedJobs(database, gpu_hour_price=args.analytics.gpu_hour_price),

@@ -29,9 +29,9 @@ class DispatcherTelemetry:
             self._registry.observe(metric_table.WAIT_SECONDS, job.started_at - job.created_at, family=job.family)
 
     def reported(self, report: Report) -> None:
-        """Count a finished step. All dispatchers get the report; the one that claimed the job counts it, also after the job's end."""
+        """Count a finished step, also after the job's end."""
         receipt = report.receipt
-        if receipt is None or report.job.claim.owner != self._owner:
+        if receipt is None:
             return
         whose = {"family": report.job.family, "stage": report.stage}
         self._registry.observe(metric_table.STAGE_SECONDS, receipt["run_seconds"], **whose)

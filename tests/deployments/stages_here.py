@@ -37,7 +37,10 @@ Act = Callable[[Order, asyncio.Event], Awaitable[None]]
 
 
 class Stages:
-    """Stand-ins for the stages of a family: each answers a text. `act` says what happens in them; `runs` are the steps that they ran."""
+    """Stand-ins for the stages of a family: each answers a text, and reports as a long step does.
+
+    `act` says what happens in them; `runs` are the steps that they ran.
+    """
 
     def __init__(self, act: Act | None = None) -> None:
         self.act, self.runs = act, list[str]()
@@ -78,14 +81,8 @@ class Stages:
                 await asyncio.to_thread(store.put, file_key(job.publish.prefix, name), name.encode())
             published = Published(job.publish.prefix, {name: (kind, len(name)) for name, kind in FILES.items()}, "frames", FINDINGS)
         sealed = Sealed.of(published or value, receipts=(made,))
-        loop = asyncio.get_running_loop()
-        kept: asyncio.Future[int] = loop.create_future()
-
-        def note(size: int) -> None:
-            loop.call_soon_threadsafe(kept.set_result, size)
-
-        self.cache.keep(sealed, job, then=note)
-        report = self._report(Report(job, order.step, stage, receipt=made, kept_bytes=await kept, published=published))
+        kept = 0 if published else await asyncio.wrap_future(self.cache.keep(sealed, job))
+        report = self._report(Report(job, order.step, stage, receipt=made, kept_bytes=kept, published=published))
         if self.late_by:
             self._later.append(asyncio.ensure_future(_after(self.late_by, report)))
         else:
@@ -166,7 +163,7 @@ def stand_in_for_serve(
 
 def claim_nothing(patch: pytest.MonkeyPatch, dispatcher: Dispatcher) -> None:
     """As if all slots were taken: jobs wait until the patch is undone."""
-    patch.setattr(dispatcher, "_families_with_slots", list)
+    patch.setattr(dispatcher, "_free_slots", dict)
 
 
 @asynccontextmanager

@@ -45,17 +45,12 @@ class World:
         self.stage = handle(run=replica.run, fingerprint=replica.fingerprint)
         self.dispatcher = Dispatcher(self.args)
         self.is_over = handle(is_over=self.dispatcher.is_over).is_over
+        self.report = SimpleNamespace(remote=self.dispatcher.report)
         await self.dispatcher.reconfigure({"slots": 2})
         return self.dispatcher
 
     async def handle(self) -> "World":
         return self
-
-    def broadcast(self, name: str, report: Any) -> Any:
-        async def answers() -> list[bool]:
-            return [await self.dispatcher.report(report)]
-
-        return SimpleNamespace(results_async=answers)
 
     def ask(self, number: int, prompt: str) -> str:
         request = parse_request({"prompt": prompt, "num_frames": 9, "height": 64, "width": 64, "seed": 3}, family=self.family.make())

@@ -147,17 +147,14 @@ def test_an_expired_lease_is_counted_once(args, monkeypatch):
     assert found.value("aiprod_lease_losses_total", reason="taken") == 0
 
 
-def test_a_finished_step_is_counted_by_its_jobs_dispatcher(args, monkeypatch):
-    """Every dispatcher is told, also when the job is over."""
+def test_a_finished_step_is_counted_also_when_its_job_is_over(args, monkeypatch):
     made = receipt("draft", queued_seconds=0.5, run_seconds=2.0, gpus=4)
 
     async def run():
         async with working(args, Stages(), monkeypatch) as one:
             two = Dispatcher(args)
-            for dispatcher in (one, two):
-                job = ForJob(Claim("video_1", 1, one.owner), "file:///nowhere", "f", "i", "s", family="miniature")
-                report = Report(job, "draft", "denoiser", receipt=made, batches=(1, 2, 2))
-                await dispatcher.report(report)
+            job = ForJob(Claim("video_1", 1, one.owner), "file:///nowhere", "f", "i", "s", family="miniature")
+            await one.report(Report(job, "draft", "denoiser", receipt=made, batches=(1, 2, 2)))
             return await page_of(args, one, two)
 
     found = asyncio.run(run())

@@ -155,7 +155,7 @@ def test_after_the_database_was_away_others_get_time_to_renew_their_leases(args,
 
             def away(_):
                 monkeypatch.setattr(jobs, "reap", reap)
-                monkeypatch.setattr(dispatcher, "_families_with_slots", list)
+                monkeypatch.setattr(dispatcher, "_free_slots", dict)
                 jobs.create(new_job(1))
                 jobs.claim("another dispatcher", -1, ["miniature"])
                 raise DatabaseUnavailableError("away")

@@ -93,7 +93,7 @@ def test_processes_that_start_at_once_make_one_database(new_url):
         assert [worker.hear() for worker in workers] == ["opened"] * 4
     database = open_database(new_url)
     with database.read() as connection:
-        assert connection.execute(select(fairness)).all() == [(1, 0.0, 0.0)]
+        assert connection.execute(select(fairness)).all() == [(1, 0.0, 0.0, None)]
     database.close()
 
 
@@ -319,7 +319,7 @@ def test_time_limits_and_statements_that_a_pooler_lost_are_passing_errors(statem
 
 def test_an_error_of_a_statement_itself_is_told_as_it_is(database):
     with pytest.raises(DBAPIError):
-        run(database, "INSERT INTO fairness VALUES (1, 1, 1)")  # there is one with this key
+        run(database, "INSERT INTO fairness VALUES (1, 1, 1, 1)")  # there is one with this key
 
 
 @contextmanager

@@ -8,7 +8,7 @@ import pytest
 from sqlalchemy import text
 
 from deployments.config.settings import QueueArgs
-from deployments.jobs.claiming import claim_next
+from deployments.jobs.claiming import claim_some
 from deployments.jobs.records import Claim, Job
 from deployments.jobs.store import JobStore
 from deployments.jobs.tenants import Tenant, TenantStore
@@ -160,7 +160,7 @@ def test_the_order_of_the_queue_is_that_in_which_jobs_are_claimed(store, databas
         claim(store)
     order = store.queue_order()
     claimed = [claim(store) for _ in range(24)]
-    assert order == [(job.id, job.tenant) for job in claimed]
+    assert [(job.place, job.id) for job in order] == [(place, job.id) for place, job in enumerate(claimed, 1)]
 
 
 def test_a_claim_reads_a_hundred_rows_of_a_hundred_thousand_at_most(database):
@@ -203,7 +203,7 @@ def steps_of_a_claim(database):
     with database.write() as connection:
         driver = connection.connection.driver_connection
         driver.set_progress_handler(lambda: steps.append(None), 10)
-        assert claim_next(connection, "one", lease_seconds=LEASE, families=FAMILIES, limits=LIMITS) is not None
+        assert claim_some(connection, "one", lease_seconds=LEASE, slots=dict.fromkeys(FAMILIES, 1), limits=LIMITS, most=1).jobs
         driver.set_progress_handler(None, 0)
     return 10 * len(steps)
 
@@ -212,5 +212,5 @@ def rows_of_a_claim(database):
     read = text("SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_xact_user_tables WHERE relname = 'jobs'")
     with database.write() as connection:
         before = connection.execute(read).scalar_one()  # of this connection's last transactions
-        assert claim_next(connection, "one", lease_seconds=LEASE, families=FAMILIES, limits=LIMITS) is not None
+        assert claim_some(connection, "one", lease_seconds=LEASE, slots=dict.fromkeys(FAMILIES, 1), limits=LIMITS, most=1).jobs
         return connection.execute(read).scalar_one() - before
