@@ -4,6 +4,7 @@ import hashlib
 import json
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, fields, is_dataclass, replace
+from functools import cached_property
 from typing import Any, ClassVar, Generic, TypeVar
 
 from aiprod_components.values import LatentGrid, Upload
@@ -65,7 +66,7 @@ class Step:
         """The stage that takes the step, with its family where that is another one: `denoiser` or `flux.denoiser`."""
         return self.call.stage if self.other is None else f"{self.other.name}.{self.call.stage}"
 
-    @property
+    @cached_property
     def inputs(self) -> tuple[str, ...]:
         """The names of the steps whose results the call needs, in the order in which it names them."""
         return tuple(dict.fromkeys(ref.step for ref in refs_in(self.call)))

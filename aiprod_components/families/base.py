@@ -3,7 +3,9 @@
 Planning needs only this description. torch is loaded when a stage loads the first network.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from contextvars import ContextVar
 from dataclasses import dataclass, field, fields, replace
 from functools import cached_property
 from pathlib import Path
@@ -33,6 +35,18 @@ F = TypeVar("F", bound="Family")
 
 RANDOM = "random"  # the name that selects random weights, which are good for measurements only
 VIDEO_REWARD_FILES = ("model_config.json", "checkpoint-*/model.pth", "prompt_template.py", "base/config.json", "base/tokenizer.json")
+
+_listed = ContextVar[dict[int, tuple["Family", dict[str, LoraFile]]]]("listed")  # the family is held, so that its id stays its own
+
+
+@contextmanager
+def listing_loras_once() -> Iterator[None]:
+    """Let all of a block see the LoRAs that it saw first. Planning asks often, and each listing looks at every file."""
+    token = _listed.set(_listed.get({}))
+    try:
+        yield
+    finally:
+        _listed.reset(token)
 
 
 @dataclass(frozen=True)
@@ -314,8 +328,11 @@ class Family:
 
         One for several controls is there once for each. A trained one whose name is taken is there by the name of its version.
         """
-        given, trained = self._describe_loras(self.lora_files), self._describe_loras(published(self.name))
-        return trained | given | {lora.name: lora for name, lora in trained.items() if name in given}
+        listed = _listed.get({})
+        if id(self) not in listed:
+            given, trained = self._describe_loras(self.lora_files), self._describe_loras(published(self.name))
+            listed[id(self)] = self, trained | given | {lora.name: lora for name, lora in trained.items() if name in given}
+        return listed[id(self)][1]
 
     def other_lora(self, name: str) -> str:
         """Say how a trained LoRA is called whose name another one has; an empty text if there is none."""

@@ -3,12 +3,14 @@
 import re
 import tomllib
 import unicodedata
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cache
 from importlib.resources import files
 from typing import Any
 
 from aiprod_components.words import WORDS, words_in
+
+Parts = list[tuple[int, str]]  # of a prompt, each with its place
 
 MOST_NAMED = 12
 EXAMPLE = "a red star spinning above a blue ring"
@@ -87,14 +89,24 @@ def unknown_words(prompt: str) -> list[str]:
     symbols = [(at, character) for at, character in enumerate(text) if unicodedata.category(character) == "So" and character not in SINDHI]
     vocabularies = _vocabularies().values()
     found = [
-        *min(([(at, word) for at, word, plain in spaced if not known.has(plain)] for known in vocabularies), key=len),
-        *min(
+        *_least([(at, word) for at, word, plain in spaced if not known.has(plain)] for known in vocabularies),
+        *_least(
             ([part for run in unspaced for part in known.rest(run)] for known in vocabularies),
-            key=lambda parts: sum(len(text) for _, text in parts),
+            size=lambda parts: sum(len(text) for _, text in parts),
         ),
         *symbols,
     ]
     return list(dict.fromkeys(word for _, word in sorted(found)))
+
+
+def _least(unknown: Iterable[Parts], size: Callable[[Parts], int] = len) -> Parts:
+    """Return the least that a language leaves unknown. Once one knows all, the others are not asked."""
+    seen: list[Parts] = []
+    for parts in unknown:
+        if not parts:
+            return parts
+        seen.append(parts)
+    return min(seen, key=size)
 
 
 def phrases_for(slot: str, value: str) -> set[str]:

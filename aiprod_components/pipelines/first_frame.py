@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.families.base import Family
+from aiprod_components.families.base import Family, listing_loras_once
 from aiprod_components.pipelines import PIPELINES, default_pipeline, parse_request
 from aiprod_components.pipelines.camera import cameras_of
 from aiprod_components.pipelines.field_types import FirstFrame
@@ -17,6 +17,7 @@ FIELD, STEP = "first_frame_model", "still"
 LATER = Picture(b"made by " + FIELD.encode())  # in the place of the picture while the video is planned
 
 
+@listing_loras_once()
 def plan_video(request: VideoRequest, *, family: Family, families: Mapping[str, Family]) -> Plan:
     """Plan a request. `families` are those that can make its first frame. Raises InvalidRequestError when a model cannot make its part."""
     if not isinstance(request, FromPicture) or (name := request.first_frame_model) is None:

@@ -10,7 +10,8 @@ import statistics
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -31,21 +32,28 @@ IDLE_SECONDS, ALONE = 5.0, 20
 
 def main() -> None:
     options = read_options(__doc__, jobs=200, repeats=3, only="")
-    if (programs := find_programs()) is None:
-        sys.exit("PostgreSQL is not installed; install it, as by: apt-get install postgresql")
     result: dict[str, Any] = {}
-    with running_postgres(programs, **DURABLE) as postgres, tempfile.TemporaryDirectory() as data, cluster() as url:
+    with database_server() as postgres, tempfile.TemporaryDirectory() as data, cluster() as url:
         links = (serve.deployment(name=f"link{each}", max_ongoing_requests=AT_ONCE, **NO_CPUS)(Link).bind() for each in range(len(INPUTS)))
         chain = serve.run(serve.deployment(**NO_CPUS)(Chain).bind(*links), name="chain", route_prefix=None)
         for name, (has_server, dispatchers) in CASES.items():
             if options.only in ("", name):
-                deploy_api(api_args(Path(data), postgres.url() if has_server else None), dispatchers=dispatchers)
+                deploy_api(api_args(Path(data), postgres if has_server else None), dispatchers=dispatchers)
                 walk = lambda jobs: chain.walk.remote(jobs, AT_ONCE).result()  # noqa: E731
                 result[name] = _measure(partial(make_videos, url), walk, jobs=options.jobs, repeats=options.repeats)
                 sys.stdout.write(f"{name}: {json.dumps(result[name])}\n")
                 serve.delete(API)
     if not options.only:
         save("control_plane", {"jobs": options.jobs, "repeats": options.repeats, "cases": result}, packages=("ray", "sqlalchemy"))
+
+
+@contextmanager
+def database_server() -> Iterator[str]:
+    """Run a PostgreSQL that waits for its disk, and give its URL."""
+    if (programs := find_programs()) is None:
+        sys.exit("PostgreSQL is not installed; install it, as by: apt-get install postgresql")
+    with running_postgres(programs, **DURABLE) as postgres:
+        yield postgres.url()
 
 
 def _measure(make: Callable[..., None], walk: Callable[[int], None], *, jobs: int, repeats: int) -> dict[str, Any]:

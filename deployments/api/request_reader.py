@@ -28,7 +28,7 @@ from pydantic.fields import FieldInfo
 from pydantic_core import from_json
 
 from aiprod_components.errors import InvalidRequestError, UnavailableError, UnknownModelError, shown
-from aiprod_components.families.base import Family
+from aiprod_components.families.base import Family, listing_loras_once
 from aiprod_components.pipelines import PIPELINES, choose_pipeline, defaults_of, fields_of, parse_request, pipelines_of
 from aiprod_components.pipelines.field_errors import explain
 from aiprod_components.pipelines.first_frame import makes_stills, plan_video
@@ -97,6 +97,7 @@ class PlannedRequest:
     warnings: tuple[str, ...] = ()
 
 
+@listing_loras_once()
 def plan_request(
     request: VideoRequest, *, family: Family, families: Mapping[str, Family], options: JobFields, warnings: Iterable[str] = ()
 ) -> PlannedRequest:

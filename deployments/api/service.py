@@ -4,11 +4,10 @@ import asyncio
 import base64
 import hashlib
 import json
-import secrets
 from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator
 from contextlib import aclosing, contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from aiprod_components.errors import (
@@ -21,9 +20,8 @@ from aiprod_components.errors import (
     StoreUnavailableError,
     UnavailableError,
 )
-from aiprod_components.pipelines.storage import dump_request, needs_media
-from aiprod_components.plan import cost_of
-from deployments.api.answers import describe_request, page_object, video_object
+from aiprod_components.pipelines.storage import needs_media
+from deployments.api.answers import page_object, video_object
 from deployments.api.auth import ADMIN, Authenticator, Caller
 from deployments.api.body import Body
 from deployments.api.body_threads import BodyThreads, has_media
@@ -32,6 +30,7 @@ from deployments.api.content import Content, find_content, not_completed
 from deployments.api.derived_requests import DerivedRequests, split_source
 from deployments.api.following import Followed
 from deployments.api.media_downloads import download_media
+from deployments.api.new_job import new_job
 from deployments.api.queue_places import QueuePlaces
 from deployments.api.request_reader import PlannedRequest, RequestReader
 from deployments.api.watching import Watcher
@@ -40,7 +39,6 @@ from deployments.dispatcher.job_files import JobFiles
 from deployments.jobs.analytics import Analytics
 from deployments.jobs.records import COMPLETED, FINAL, LIVE, Job, NewJob
 from deployments.jobs.threads import database_limit, in_database_thread
-from deployments.jobs.work import graph_of, to_text
 from deployments.outgoing import Outgoing
 from deployments.storage.artifacts import preview_key, upload_key
 from deployments.storage.stores import Storage
@@ -306,23 +304,8 @@ class VideoService:
         planned, source = await plan()
         if planned.webhook_url is not None:
             self._outgoing.check(planned.webhook_url, field="webhook_url")
-        record, media = dump_request(planned.request)
-        new = NewJob(
-            id=f"video_{secrets.token_hex(16)}",
-            tenant=caller.tenant,
-            family=planned.family.name,
-            pipeline=planned.request.pipeline,
-            record=record,
-            shown=describe_request(planned.request, warnings=planned.warnings),
-            cost=cost_of(planned.plan),
-            priority=planned.priority,
-            remixed_from=None if source is None else source.id,
-            webhook_url=planned.webhook_url,
-            idempotency_key=key,
-            body_hash=body_hash,
-            traceparent=str(current()),
-            work=to_text(graph_of(planned.plan)),
-        )
+        new, media = new_job(planned, tenant=caller.tenant)
+        new = replace(new, remixed_from=source and source.id, idempotency_key=key, body_hash=body_hash, traceparent=str(current()))
         job, replayed = await asyncio.shield(self._write(new, media))  # a client that leaves must not separate a job from its uploads
         if not replayed:
             await self._dispatchers.wake()

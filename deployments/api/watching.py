@@ -21,7 +21,7 @@ log = logger(__name__)
 
 POLL_SECONDS = 0.25  # between two looks at all watched jobs, where the database does not say which have changed
 POLLS_PER_POSITION = 4
-POSITION_SHARE = 0.05  # by which a job must move to be shown again: in a long queue all move with each claim
+POSITION_SHARE = 0.1  # by which a job must move to be shown again: in a long queue all move with each claim
 
 
 @dataclass

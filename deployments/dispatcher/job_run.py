@@ -65,7 +65,7 @@ class JobRun:
         to = Publish(self.prefix, job.id, job.family, job.pipeline, self._args.provenance) if name == self.plan.output else None
         whose = ForJob(
             Claim.of(job),
-            self._args.artifacts_url,
+            self._storage.artifacts.url,
             self._weights.of(step.place),
             self.identities[name],
             self.scopes[name],

@@ -7,7 +7,8 @@ import pytest
 
 from deployments.api import queue_places
 from deployments.api.auth import Caller
-from tests.deployments.jobs.samples import create
+from deployments.jobs.claiming import SAMPLED
+from tests.deployments.jobs.samples import create, multiply
 from tests.served import Api
 
 
@@ -48,3 +49,12 @@ def test_many_clients_share_a_count_of_a_long_queue(api: Api, counts: list[int],
         return [[video["queue_position"] for video in (*page["data"], new)] for page in pages]
 
     assert asyncio.run(run()) == [[2, 4, 6, 7]] * 20 and counts == [9]
+
+
+def test_a_place_behind_the_front_of_a_long_queue_is_estimated_from_samples(api: Api, counts: list[int]) -> None:
+    first = create(api.storage.jobs, "local")
+    multiply(api.storage.database, first, 3000)
+    every = api.storage.jobs.list("local", None, 3001, "asc")[0]
+    places = asyncio.run(queue_places.QueuePlaces(api.storage.jobs).find(every))
+    in_order = sorted(every, key=lambda job: (job.rank, job.id))
+    assert max(abs(places[job.id] - place) for place, job in enumerate(in_order, 1)) < SAMPLED and counts[0] < 1100

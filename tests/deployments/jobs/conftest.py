@@ -56,4 +56,4 @@ def empty(database):
             connection.execute(text(f"TRUNCATE {', '.join(table.name for table in tables)}"))
         for table in tables:
             connection.execute(delete(table))
-        connection.execute(update(fairness).values(virtual_time=0.0, last_created_at=0.0))
+        connection.execute(update(fairness).values(virtual_time=0.0, last_created_at=0.0, live_bound=None))

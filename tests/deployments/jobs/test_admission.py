@@ -141,3 +141,13 @@ def test_jobs_created_at_once_have_an_order(store):
 def later(database, *, hours):
     with database.write() as connection:
         connection.execute(update(spending).values(hour=spending.c.hour - hours))
+
+
+def test_jobs_that_return_to_the_queue_count_though_it_was_not_counted_for_a_while(database):
+    store = JobStore(database, QueueArgs(max_queued=3))
+    create(store), create(store)
+    held = [Claim.of(claim(store)) for _ in range(2)]
+    create(store), create(store)
+    assert all(store.release(each) for each in held)
+    with pytest.raises(QueueFullError):
+        create(store)
