@@ -110,6 +110,10 @@ class ConfigError(AiprodError):
     code = "config_invalid"
 
 
+class UnsupportedOptionError(ConfigError):
+    """An option needs a kind of device or a package that this machine does not have."""
+
+
 class UnsatisfiableRangeError(InvalidRequestError):
     """The requested range of bytes lies outside the file, which has `size` bytes."""
 

@@ -18,7 +18,6 @@ from aiprod_components.architectures.hf import placement
 @contextmanager
 def offloading_on_the_cpu() -> Iterator[None]:
     away: dict[Tensor, Tensor] = {}
-    offload_blocks, check_device = placement.offload_blocks, placement.check_device
 
     def offload(group: Any) -> None:
         for weight in _weights_of(group) - away.keys():
@@ -31,9 +30,15 @@ def offloading_on_the_cpu() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(ModuleGroup, "offload_", offload)
         patch.setattr(ModuleGroup, "onload_", onload)
-        patch.setattr(placement, "offload_blocks", lambda network, device, in_stream: offload_blocks(network, device, in_stream=False))
-        patch.setattr(placement, "check_device", lambda options, device: options.offload == "group" or check_device(options, device))
+        without_cuda(patch)
         yield
+
+
+def without_cuda(patch: pytest.MonkeyPatch) -> None:
+    """Let any device take `offload: group`, without streams."""
+    offload_blocks, check_device = placement.offload_blocks, placement.check_device
+    patch.setattr(placement, "offload_blocks", lambda network, device, in_stream: offload_blocks(network, device, in_stream=False))
+    patch.setattr(placement, "check_device", lambda options, device: options.offload == "group" or check_device(options, device))
 
 
 def _weights_of(group: Any) -> set[Tensor]:

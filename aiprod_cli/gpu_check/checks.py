@@ -28,7 +28,7 @@ from aiprod_cli.gpu_check.small_models import small_model
 from aiprod_components.architectures import ARCHITECTURES, make_family
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.devices import CHOICE, CPU, nvidia_driver, usable_gpu
-from aiprod_components.errors import ConfigError
+from aiprod_components.errors import ConfigError, UnsupportedOptionError
 from aiprod_components.extras import install_command
 from aiprod_components.families.base import Family
 from aiprod_components.families.options import AUTO, FLOAT8, GROUP, PRODUCTS
@@ -65,7 +65,7 @@ class CannotRunError(Exception):
 
 @dataclass(frozen=True)
 class Place:
-    """Where a check runs. `cards` may share its work. What is no card with CUDA gets small sizes, and one timed run."""
+    """Says where a check runs, and how many `cards` may share its work. A device without CUDA gets small sizes, and one timed run."""
 
     device: torch.device
     cards: int
@@ -182,7 +182,7 @@ class Served:
         if self.shared and place.cards < 2:
             raise CannotRunError("this needs two cards")
         if self.own.get("compile") and place.device.type not in COMPILING:
-            raise CannotRunError(f"PyTorch does not compile for {place.device.type}")
+            raise CannotRunError(f"PyTorch does not compile for {place.device.type}; with {CHOICE}=cpu this is checked on the CPU")
         if self.model != "miniature" and find_spec("diffusers") is None:
             raise CannotRunError(f"this needs diffusers; install it with: {install_command('diffusers')}")
         weights = {} if self.model == "miniature" else {"weights": str(small_model(self.model, place.folder, heads=heads))}
@@ -193,7 +193,7 @@ class Served:
         count = 2 ** int(math.log2(min(place.cards, heads, self.most_ranks)))
         try:
             work = _load(own, plan, place, ranks={} if self.shared is None else {self.shared: Ranks(count, _start_rank)})
-        except ConfigError as error:  # as a replica would refuse to start
+        except UnsupportedOptionError as error:  # any other refusal to start is a fault
             raise CannotRunError(error.message) from error
         return work, _load(plain, plan, replace(place, device=CPU) if self.on_cpu else place, ranks={})
 

@@ -17,8 +17,10 @@ from aiprod_cli.gpu_check import check_gpus
 from aiprod_cli.gpu_check.checks import CHECKS, Checker, Kernel, Place, Work
 from aiprod_components.architectures import ARCHITECTURES
 from aiprod_components.errors import InvalidRequestError
+from aiprod_components.kernels import blocks
 from tests.graph import ROOT
 
+OF_CUDA = {f"kernel {name}" for name in (*blocks.PLAIN, "float8 product")}
 STAND_IN = "tests.client.stand_in_checker"
 # The options that choose files or a model, or divide it into stages that compute as before.
 NOT_COMPUTING = {"transformer", "transformer_2", "text_encoder", "vae", "variant", "upsampler", "distilled_lora", "split"}
@@ -39,7 +41,8 @@ def checker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Checker
 
 
 @pytest.mark.slow
-def test_it_runs_whole_on_the_simulated_device(tmp_path: Path) -> None:
+@pytest.mark.timeout(1800)  # 35 checks on a device that computes in Python
+def test_it_runs_whole_on_the_simulated_device(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     # By this entry point every process that imports torch has the device, as with a vendor's package.
     (package := tmp_path / "pretend-1.dist-info").mkdir()
     (package / "METADATA").write_text("Metadata-Version: 2.1\nName: pretend\nVersion: 1\n")
@@ -47,12 +50,16 @@ def test_it_runs_whole_on_the_simulated_device(tmp_path: Path) -> None:
     (tmp_path / "two_cards.py").write_text(
         "def load():\n    import torch, tests.pretend_device\n    torch.accelerator.device_count = lambda: 2\n"
     )
-    ended, report = doctor(tmp_path)
-    assert ended.returncode == 0, ended.stdout + ended.stderr
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setenv("GLOO_SOCKET_IFNAME", "lo")
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
+    made = check_gpus(file := tmp_path / "report.json", show=print, checker="tests.client.pretend_checker:Equipped")
+    report = json.loads(file.read_text())
+    assert made.is_well, [check.details or check.reason for check in made.checks if check.verdict == "failed"]
     assert [card["name"] for card in report["machine"]["cards"]] == ["pretend"] * 2
     assert [check["name"] for check in report["checks"]] == list(CHECKS)
     skipped = {check["name"]: check["reason"] for check in report["checks"] if check["verdict"] == "skipped"}
-    assert all(skipped.values()) and not [name for name in skipped if any(word in name for word in ("precision", "parallel", "cache"))]
+    assert all(skipped.values()) and skipped.keys() == {name for name in CHECKS if "compile" in name or name in OF_CUDA}
     assert all(check["seconds"] > 0 and check["errors"] for check in report["checks"] if check["name"] not in skipped)
 
 
@@ -128,6 +135,18 @@ def test_attention_with_a_wrong_scale_is_noticed(model: str, checker: Checker, m
     checker.checks = {"it": Spoilt()}
     result = checker.run("it")
     assert result.verdict == "failed" and (result.errors["draft"] or 0) > check.tolerance
+
+
+@pytest.mark.slow
+def test_an_attention_package_is_skipped_when_missing_and_fails_when_broken(
+    checker: Checker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    missing = checker.run("wan attention flash")
+    (tmp_path / "flash_attn.py").write_text("raise ImportError('undefined symbol')")
+    monkeypatch.syspath_prepend(tmp_path)
+    broken = checker.run("wan attention flash")
+    assert missing.verdict == "skipped" and "is not installed; install flash-attn" in str(missing.reason)
+    assert broken.verdict == "failed" and "is installed, but does not work on cpu" in str(broken.reason)
 
 
 @pytest.mark.parametrize(("model", "architecture"), [("miniature", "aiprod"), ("wan", "diffusers"), ("ltx2", "ltx2")])

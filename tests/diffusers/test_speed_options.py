@@ -115,7 +115,7 @@ def test_auto_is_the_fastest_backend_that_loses_nothing(seconds: dict[str, float
 
 @pytest.mark.parametrize("name", sorted(ATTENTIONS.keys() - {"native"}))
 def test_a_backend_that_does_not_work_is_refused_with_its_package(name: str) -> None:
-    with pytest.raises(ConfigError, match=f"attention {name} is not installed or does not work on cpu; install {ATTENTIONS[name].package}"):
+    with pytest.raises(ConfigError, match=f"attention {name} is not installed; install {ATTENTIONS[name].package}"):
         choose_attention(name, CPU, dtype=torch.bfloat16)
 
 

@@ -176,7 +176,7 @@ def _raylets(config: dict[str, Any], pools: Mapping[str, int]) -> Iterator[dict[
 
 
 def _call_family(body: Mapping[str, Any], count: int) -> list[Any]:
-    """So many plans given to the family by its handle, of which no dispatcher knows."""
+    """Give the family so many plans by its handle, of which no dispatcher knows."""
     from ray import serve
 
     from aiprod_capacity.graph import plan_of
@@ -189,7 +189,7 @@ def _call_family(body: Mapping[str, Any], count: int) -> list[Any]:
 
 
 def _plain(applications: Mapping[str, Any]) -> dict[str, Any]:
-    """Of Serve's record what the tests look at, in types that every process knows."""
+    """Return what the tests look at of Serve's record, in types that every process knows."""
     return {
         name: {
             "status": str(told["status"]),

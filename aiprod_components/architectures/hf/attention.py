@@ -4,6 +4,7 @@ A transformer's own `set_attention_backend` is not used: it also sets the backen
 """
 
 from functools import cache, partial
+from importlib.util import find_spec
 from typing import Any
 
 import torch
@@ -14,7 +15,7 @@ from torch.utils.hooks import RemovableHandle
 
 from aiprod_components.architectures.hf.options import ATTENTIONS, NATIVE
 from aiprod_components.architectures.hf.processors import own_processor
-from aiprod_components.errors import ConfigError
+from aiprod_components.errors import ConfigError, UnsupportedOptionError
 from aiprod_components.families.options import AUTO
 from aiprod_components.kernels.attention import attends, fastest
 
@@ -26,8 +27,11 @@ def choose_attention(option: str, device: torch.device, *, dtype: torch.dtype) -
     if option == AUTO:
         return _fastest(device, dtype)
     if option != NATIVE and not attends(partial(attend, option), device, dtype=dtype):
-        package = ATTENTIONS[option].package
-        raise ConfigError(f"attention {option} is not installed or does not work on {device}; install {package}, or leave attention out")
+        backend = ATTENTIONS[option]
+        if find_spec(backend.module) is None:
+            raise UnsupportedOptionError(f"attention {option} is not installed; install {backend.package}, or leave attention out")
+        way_out = f"install a build of {backend.package} for this GPU and torch {torch.__version__}, or leave attention out"
+        raise ConfigError(f"attention {option} is installed, but does not work on {device}; {way_out}")
     return option
 
 

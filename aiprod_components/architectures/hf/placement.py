@@ -7,26 +7,26 @@ import torch
 from torch import nn
 
 from aiprod_components.architectures.hf.options import ComputeOptions
-from aiprod_components.errors import ConfigError
+from aiprod_components.errors import UnsupportedOptionError
 from aiprod_components.families.options import FLOAT8, GROUP, PRODUCTS
 from aiprod_components.kernels.float8 import MULTIPLE, NARROW, Float8Linear, multiplies
 
 
 def check_device(options: ComputeOptions, device: torch.device) -> None:
-    """Raise ConfigError for options that the device does not support.
+    """Raise UnsupportedOptionError for options that the device does not support.
 
     `float8` needs no card that computes with it: weights are only kept so, and widened before use. A CPU widens for `float8_products` too.
     """
     if options.offload == GROUP and device.type != "cuda":
-        raise ConfigError(
+        raise UnsupportedOptionError(
             f"offload: group spares a CUDA card, and the device is {device.type}; leave offload out, or give the stage num_gpus"
         )
     if options.precision == PRODUCTS and device.type == "cuda" and not multiplies(device):
-        raise ConfigError(
+        raise UnsupportedOptionError(
             f"precision {PRODUCTS} needs a card that multiplies float8 by rows, such as an H100; for this one set precision: {FLOAT8}"
         )
     if options.precision in (FLOAT8, PRODUCTS) and device.type == "mps":
-        raise ConfigError(
+        raise UnsupportedOptionError(
             f"precision {options.precision} does not exist on Apple's GPU (MPS); set precision: bfloat16, or AIPROD_DEVICE=cpu"
         )
 

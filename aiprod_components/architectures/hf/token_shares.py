@@ -69,7 +69,8 @@ class Shares:
         return _exchange(self.group, parts, sent=[own.shape[0]] * self.ranks, received=sizes)
 
 
-@torch.compiler.disable(reason="compiled code would take memory for the exchange after the ranks have agreed")
+# Compiled code would take memory for the exchange after the ranks have agreed.
+@torch.compiler.disable()  # pyright: ignore[reportUntypedFunctionDecorator]
 def _exchange(group: dist.ProcessGroup, parts: Tensor, *, sent: list[int], received: list[int]) -> Tensor:
     parts, out = parts.contiguous(), parts.new_empty(sum(received), *parts.shape[1:])
     agree(group)
