@@ -25,10 +25,11 @@ from aiprod_components.families.base import Family
 from benchmarks.measuring import ROOT, read_options
 from deployments.config.serve_config import served_args
 from tests.diffusers.models import write_model
-from tests.diffusers.true_sizes import NAMED, write_true_model
+from tests.diffusers.true_sizes import NAMED, NAMED_LTX2, write_true_model
 
 PAGE = ROOT / "docs" / "models.md"
 CARDS = [CardKind(f"{size} GB", size) for size in (24, 48, 80, 141)]
+MODELS = (*NAMED, *NAMED_LTX2)
 HEAD = "| model | default video |"
 
 
@@ -43,27 +44,34 @@ def main() -> None:
 def table(folder_of: Callable[[str], Path]) -> str:
     """Return the table. Models with the same figures share a row."""
     rows: dict[str, list[str]] = {}
-    for name in NAMED:
-        rows.setdefault(" | ".join(_cells(str(folder_of(name)))), []).append(f"`{name}`")
+    for name in MODELS:
+        rows.setdefault(row_of(folder_of(name)), []).append(f"`{name}`")
     head = [f"{HEAD} {' | '.join(card.name for card in CARDS)} |", "|---" * (2 + len(CARDS)) + "|"]
     return "".join(f"{line}\n" for line in (*head, *(f"| {', '.join(names)} | {cells} |" for cells, names in rows.items())))
 
 
-def _cells(weights: str) -> list[str]:
-    plain = make_family("it", weights=weights)
-    request = default_request(plain)
-    rehearsal, video = Rehearsal(plain, request.plan(plain)), request.video
+@cache
+def rehearse_default(folder: Path) -> tuple[Family, Rehearsal]:
+    """Return the model in a folder that is named after it, and the rehearsal of its default video."""
+    plain = make_family("ltx2" if folder.name in NAMED_LTX2 else "it", weights=str(folder))
+    return plain, Rehearsal(plain, default_request(plain).plan(plain))
+
+
+def row_of(folder: Path) -> str:
+    """Return the cells after a model's name."""
+    plain, rehearsal = rehearse_default(folder)
+    video = default_request(plain).video
     size = f"{video.width}x{video.height}" + f"x{video.num_frames}" * (video.num_frames > 1)
-    return [size, *(_cell(plain, rehearsal, card) for card in CARDS)]
+    return " | ".join([size, *(_cell(plain, rehearsal, card) for card in CARDS)])
 
 
 def _cell(plain: Family, rehearsal: Rehearsal, card: CardKind) -> str:
     """Return the args that serve chooses, the gigabytes on the card with them, and those in main memory."""
     weights, needs = str(plain.weights), rehearsal.for_config() if is_tight(plain, [card]) else {}
-    config = make_config("it", weights, [card], sizes=needs.get("sizes", {}), working=needs.get("working", {})).config
+    config = make_config(plain.name, weights, [card], sizes=needs.get("sizes", {}), working=needs.get("working", {})).config
     (args,) = served_args(config)
     options = {name: value for name, value in args.items() if name not in ("name", "weights")}
-    family = make_family("it", weights=weights, **options)
+    family = make_family(plain.name, weights=weights, **options)
     peak, rehearsed = 0.0, outlined(family)
     for stage, each in sorted(rehearsal.stages.items(), key=lambda item: -item[1].peak):
         if each.peak > peak:  # options only save

@@ -21,7 +21,7 @@ from ray.serve.schema import (
     gRPCOptionsSchema,
 )
 
-from aiprod_components.calls import SampleRest
+from aiprod_components.calls import Sample, SampleRest
 from aiprod_components.errors import AiprodError, ConfigError
 from aiprod_components.families.base import VIDEO_REWARD_FILES, Family
 from aiprod_components.families.stage_weights import with_weights
@@ -185,6 +185,8 @@ def _family_faults(config: Mapping[str, Any], built: Mapping[str, Family | Aipro
                 yield f"{name}.args.name is {family.name!r}; give the application the family's name"
             yield from _folder_faults(family, at=f"{name}.args")
             yield from _stage_faults(application, family)
+            if not any(map(_is_denoiser_with_ranks, application.get("deployments") or [])) and (fault := family.unshared_fault):
+                yield f"{name}.args.{fault}, or give the denoiser placement_group_bundles"
         yield from slot_faults(application, at=name, slots=total_slots(config))
     yield from _sharing_faults(config, built)
     apis = applications_of(API_BUILDER, config)
@@ -200,6 +202,10 @@ def _family_faults(config: Mapping[str, Any], built: Mapping[str, Family | Aipro
                 own = served.get(offered.get("name"))
                 there = "no application here has these args" if own is None else f"application {offered['name']} has {own}; write the same"
                 yield f"{_name(application)}.args.families has {offered}, but {there}"
+
+
+def _is_denoiser_with_ranks(deployment: Mapping[str, Any]) -> bool:
+    return deployment["name"] in (Sample.stage, SampleRest.stage) and len(deployment.get("placement_group_bundles") or []) > 1
 
 
 def _sharing_faults(config: Mapping[str, Any], built: Mapping[str, Family | AiprodError]) -> Iterator[str]:
@@ -218,6 +224,8 @@ def _sharing_faults(config: Mapping[str, Any], built: Mapping[str, Family | Aipr
                 yield f"{at} is {args}, but elsewhere {family.name} has {served[family.name]}; write the same, or choose another name"
             else:
                 yield from _folder_faults(family, at=at)
+                if fault := family.unshared_fault:
+                    yield f"{at}.{fault}"
                 for stage in SharedArgs.model_validate(application["args"]).stages_of(family):
                     if any(map(_may_have_several, application.get("deployments") or [])) and (fault := family.replicas_fault(stage)):
                         yield f"{name}.{SHARED} may have several replicas, and {fault}; set num_replicas: 1"

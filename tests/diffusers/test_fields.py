@@ -38,6 +38,12 @@ QUICK = ("wan-vace",)
 ALL = [pytest.param(name, marks=() if name in QUICK else pytest.mark.slow) for name in MODELS | VARIANTS]
 
 
+@pytest.fixture(autouse=True)
+def _no_previews(monkeypatch):
+    """Fitting their colours takes longer than a video does. test_denoiser.py has them."""
+    monkeypatch.setattr("aiprod_components.architectures.diffusers.denoiser._colours_of", lambda family: None)
+
+
 def changes_for(served):
     """Return for each field the requests that try it."""
     side, frames, limits = served.side, served.frames, served.family.limits

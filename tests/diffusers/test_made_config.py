@@ -2,12 +2,14 @@
 
 import json
 import shutil
+from contextlib import nullcontext
 
 import pytest
 
 from aiprod_capacity.cards import CardKind
 from aiprod_cli.made_config import make_config
 from aiprod_cli.server_setup import ServerError
+from aiprod_components.errors import ConfigError
 from deployments.config.serve_config import check_config, served_args
 
 SMALL = [CardKind("L4", 24)]
@@ -52,3 +54,17 @@ def test_several_cards_keep_the_precision_that_one_keeps(count, main_memory, opt
 def test_parallel_is_refused_since_no_made_config_has_ranks(folder_of):
     with pytest.raises(ServerError, match=r"--arg parallel: guidance .* leave parallel out, or write a config"):
         chosen(folder_of("wan-2.1"), 2.8e9, parallel="guidance")
+
+
+@pytest.mark.parametrize(("cards", "bundles"), [(1, 1), (2, 1), (2, 2)], ids=["a shared process", "pools", "ranks"])
+def test_a_written_config_takes_parallel_only_with_ranks(cards, bundles, folder_of, tmp_path):
+    made = make_config("wan", str(folder_of("wan-2.1")), SMALL * cards)
+    served, api = made.config["applications"]
+    for args in (*served["args"].get("families", [served["args"]]), *api["args"]["families"]):
+        args["parallel"] = "guidance"
+    if bundles > 1:
+        denoiser = next(each for each in served["deployments"] if each["name"] == "denoiser")
+        denoiser |= {"placement_group_bundles": [{"CPU": 1, "GPU": 1}] * bundles, "placement_group_strategy": "STRICT_PACK"}
+    made.write(tmp_path / "made.yaml")
+    with nullcontext() if bundles > 1 else pytest.raises(ConfigError, match=r"wan\.args\..*parallel: guidance .* leave parallel out"):
+        check_config(tmp_path / "made.yaml")

@@ -54,10 +54,8 @@ def true_folder(folder_of: FolderOf, tmp_path_factory: pytest.TempPathFactory) -
     return cache(lambda name: write_true_model(name, tmp_path_factory.mktemp("true") / name, tiny=folder_of))
 
 
-@cache
 def needs_of(folder: Path) -> dict[str, StageNeeds]:
-    family = make_family("it", weights=str(folder))
-    return Rehearsal(family, default_request(family).plan(family)).stages
+    return fitting_configs.rehearse_default(folder)[1].stages
 
 
 def fit(folder: Path, *arguments: str) -> dict[str, Any]:
@@ -99,6 +97,23 @@ def test_a_denoiser_takes_the_work_and_the_memory_that_its_widths_say(name: str,
     # Beside these, a block holds a few copies of the tokens.
     least = 2 * tokens * inner * 2 + (tokens * 6 * width * 4 if name == "wan2.2-5b" else 0)
     assert least < needs.working < least + 7 * tokens * width * 4
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["wan2.1-1.3b", "ltx2", "aiprod"])
+def test_the_cache_counts_with_what_it_remembers_and_all_blocks(name: str, true_folder: FolderOf):
+    def denoiser(*more: str) -> dict[str, Any]:
+        model = ["it", "--weights", str(true_folder(name))] if name in WAN else [f"{name}/ti2vid_one_stage"]
+        said = json.loads(CliRunner().invoke(app, ["fit", *model, "--card", "H200", *more, "--json"]).stdout)
+        return next(each for each in said["stages"] if each["stage"] == "denoiser")
+
+    plain, cached = denoiser(), denoiser("--arg", "cache=0.1")
+    assert cached["tflop"] == pytest.approx(plain["tflop"], rel=0.01) and cached["peak_gb"] > plain["peak_gb"]
+    if name in WAN:
+        # Two tensors for each of two passes, of the last step and of this one. The last tensor is made after the peak, and the first
+        # block's result is held instead.
+        width, _, _, tokens = WAN[name]
+        assert cached["peak_gb"] - plain["peak_gb"] == pytest.approx(2 * 2 * 2 * tokens * width * 2 / 1e9, rel=0.15)
 
 
 @pytest.mark.slow
@@ -220,7 +235,8 @@ def test_offloading_is_counted_with_two_pinned_blocks(name: str, true_folder: Fo
 
 
 @pytest.mark.slow
-def test_the_table_of_configs_is_current(true_folder: FolderOf):
-    assert fitting_configs.table(true_folder) in fitting_configs.PAGE.read_text(encoding="utf-8"), (
-        "run python -m benchmarks.fitting_configs"
-    )
+@pytest.mark.parametrize("name", fitting_configs.MODELS)
+def test_the_table_of_configs_is_current(name: str, true_folder: FolderOf):
+    row, page = fitting_configs.row_of(true_folder(name)), fitting_configs.PAGE.read_text(encoding="utf-8")
+    named = re.findall(rf"^\| (.*) \| {re.escape(row)} \|$", page, re.MULTILINE)
+    assert f"`{name}`" in "".join(named), f"{name} has {row}; run python -m benchmarks.fitting_configs"

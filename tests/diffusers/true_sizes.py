@@ -7,11 +7,14 @@ from pathlib import Path
 from typing import Any
 
 import torch
+from safetensors.torch import save_file
 from torch import nn
 
 from aiprod_components.architectures.diffusers.family import DiffusersFamily
 from aiprod_components.architectures.hf.folder import stem_of
 from aiprod_components.architectures.hf.outline import build_network
+from aiprod_components.architectures.ltx2 import outline
+from tests.ltx2.folders import make_folder
 
 Sizes = Mapping[str, Any]  # where a config differs from the defaults of its class
 
@@ -93,6 +96,7 @@ NAMED: Mapping[str, tuple[str, Sizes]] = {
     "flux.2-klein-4b": ("flux-2-klein", {}),
     "flux.2-dev": ("flux-2-dev", {}),
 }
+NAMED_LTX2 = ("ltx2.0", "ltx2.3", "ltx2.3-distilled")  # the sizes of 2.5 are not known apart from those of 2.3
 
 
 def true_networks(model: str, family: DiffusersFamily, stage: str) -> list[nn.Module]:
@@ -106,6 +110,8 @@ def bytes_in_bfloat16(networks: list[nn.Module]) -> int:
 
 def write_true_model(name: str, folder: Path, *, tiny: Callable[[str], Path], **transformer: Any) -> Path:
     """Write the folder of a tiny model or a short name at its published size, but for `transformer`. `tiny` gives tiny models' folders."""
+    if name in NAMED_LTX2:
+        return _write_ltx2(name, folder)
     model, changed = NAMED.get(name, (name, {}))
     changed = {**changed, **transformer}
     shutil.copytree(tiny(model), folder, ignore=shutil.ignore_patterns("*.safetensors"))
@@ -118,6 +124,21 @@ def write_true_model(name: str, folder: Path, *, tiny: Callable[[str], Path], **
     for config in folder.glob("*/preprocessor_config.json"):
         side = json.loads((folder / "image_encoder/config.json").read_text())["image_size"]
         config.write_text(config.read_text().replace(": 32", f": {side}"))
+    return folder
+
+
+def _write_ltx2(name: str, folder: Path) -> Path:
+    """Write LTX-2 with all that two stages need. One layer stands for the distilled LoRA, which takes no memory once it is fused."""
+    version, _, distilled = name.removeprefix("ltx").partition("-")
+    make_folder(folder, version)
+    for part, (library, kind, sizes) in outline.PUBLISHED[version].items():
+        _write_part(_build((library, kind), sizes), folder / part)
+    scheduler = folder / "scheduler/scheduler_config.json"
+    scheduler.write_text(json.dumps(json.loads(scheduler.read_text()) | {"use_dynamic_shifting": not distilled}))
+    layer = "diffusion_model.transformer_blocks.0.attn1.to_q"
+    (folder / "loras").mkdir()
+    factors = {f"{layer}.lora_A.weight": torch.zeros(1, 4096), f"{layer}.lora_B.weight": torch.zeros(4096, 1)}
+    save_file(factors, folder / "loras/distilled.safetensors")
     return folder
 
 
