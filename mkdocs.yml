@@ -70,6 +70,7 @@ nav:
       - runbook.md
       - measurements.md
       - speed.md
+      - rivals.md
       - quality.md
   - Internals:
       - architecture.md

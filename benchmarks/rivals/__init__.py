@@ -1,0 +1,1 @@
+"""Wan on AIPROD beside SGLang and plain diffusers; `__main__.py` says what is measured."""
