@@ -1,8 +1,10 @@
 """Encode prompts with the text encoders of a model's own pipeline."""
 
+from functools import lru_cache
 from typing import cast
 
 import torch
+from torch import Tensor
 
 from aiprod_components.architectures.diffusers.family import DiffusersFamily
 from aiprod_components.architectures.diffusers.parts import load_parts
@@ -12,6 +14,10 @@ from aiprod_components.calls import EncodePrompt
 from aiprod_components.stages.base import Progress
 from aiprod_components.tensors import TensorTree
 
+# The pipelines that encode a negative prompt just as they encode a prompt, and return the pair.
+IN_PAIRS = ("WanPipeline", "WanImageToVideoPipeline", "SkyReelsV2Pipeline", "SkyReelsV2ImageToVideoPipeline")
+KEPT_NEGATIVES = 4  # most requests have the model's default
+
 
 class DiffusersPromptEncoder:
     def __init__(self, family: DiffusersFamily, *, device: torch.device) -> None:
@@ -19,9 +25,19 @@ class DiffusersPromptEncoder:
         for name in family.networks_of("text_encoder"):
             prepare_encoder(parts[name], family.options, device=device)
         self._pipeline = PartialPipeline(family, parts, device=device)
+        self._in_pairs = (family.kind.text or family.kind.pipeline).name in IN_PAIRS
+        self._negative = lru_cache(KEPT_NEGATIVES)(self._encode_alone)
 
     def run(self, call: EncodePrompt, progress: Progress) -> TensorTree:
         """Encode a prompt; without a negative one, as for a call without guidance."""
-        encoded = self._pipeline.encode_prompt(cast(str, call.prompt), negative_prompt=call.negative_prompt)
+        prompt, negative = cast(str, call.prompt), call.negative_prompt
+        if self._in_pairs and negative is not None:
+            encoded = [(self._encode_alone(prompt), self._negative(negative))]
+        else:
+            encoded = self._pipeline.encode_prompt(prompt, negative_prompt=negative)
         progress.advance(1, 1)
         return TensorTree.of(encoded)
+
+    def _encode_alone(self, text: str) -> Tensor:
+        ((embeds, _),) = self._pipeline.encode_prompt(text, negative_prompt=None)
+        return embeds.cpu()
