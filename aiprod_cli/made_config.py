@@ -134,9 +134,7 @@ def make_config(
     do not fit the cards.
     """
     args = {"name": model} | ({} if weights is None else {"weights": weights}) | dict(more)
-    family, is_shared = FamilyArgs.model_validate(args).make(), len(cards) == 1 and not pools
-    if fault := family.unshared_fault:
-        raise ServerError(f"--arg {fault}, or write a config with placement_group_bundles (docs/performance.md)")
+    family, is_shared = _family_without_ranks(args), len(cards) == 1 and not pools
     placement, batch = Placement(), MOST_TOGETHER
     if cards:
         loaded = [stage for stage in stages_of(family) if stage not in family.missing_weights]
@@ -176,6 +174,13 @@ def make_config(
     dispatcher = next(each for each in api["deployments"] if each["name"] == "dispatcher")
     dispatcher["user_config"] = {**dispatcher["user_config"], "slots": slots}
     return MadeConfig(config, _summary(cards, placement, is_shared=is_shared))
+
+
+def _family_without_ranks(args: Mapping[str, Any]) -> Family:
+    family = FamilyArgs.model_validate(args).make()
+    if fault := family.unshared_fault:
+        raise ServerError(f"--arg {fault}, or write a config with placement_group_bundles (docs/performance.md)")
+    return family
 
 
 def _deployment(name: str, replicas: int | None, *, threads: int, sharing: int) -> dict[str, Any]:

@@ -1,6 +1,7 @@
-"""Measure the capacity planner: its speed, and its predictions for shared cores; writes results/capacity.json.
+"""Measure the capacity planner: speed, pools against monoliths, and predictions for shared cores; writes results/capacity.json.
 
 python -m benchmarks.capacity scale       simulates a day with a million videos on 10,000 GPUs
+python -m benchmarks.capacity monolith    compares pools and monoliths for LTX-2 on the same traffic
 python -m benchmarks.capacity validate    load-tests the miniature on this machine, which must be idle, for about 40 minutes
 
 Each part replaces its own section of the file.
@@ -20,9 +21,9 @@ from aiprod_capacity.calibrate import calibrate_from_result, write_times
 from aiprod_capacity.model import Outcome
 from aiprod_capacity.plan import Search, make_plan
 from aiprod_capacity.pools import Pools
-from aiprod_capacity.report import latency_of, throughput_of
+from aiprod_capacity.report import latency_of, report_of, throughput_of
 from aiprod_capacity.scenario import Setting
-from aiprod_capacity.serve_config import read_served
+from aiprod_capacity.serve_config import Served, read_served
 from aiprod_capacity.simulate import simulate
 from aiprod_capacity.slo import parse_slo
 from aiprod_capacity.times import Times
@@ -43,12 +44,12 @@ LARGE = {"model": "ltx2", "pipeline": "ti2vid_two_stages", "size": "1920x1088", 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("part", choices=["scale", "validate"])
+    parser.add_argument("part", choices=["scale", "monolith", "validate"])
     parser.add_argument("--seconds", type=float, help="validate: use only the first seconds of each traffic, for a trial")
     parser.add_argument("--repeats", type=int, default=REPEATS)
     parser.add_argument("--out", type=Path, default=RESULT)
     options = parser.parse_args()
-    parts = {"scale": scale, "validate": lambda: validate(seconds=options.seconds, repeats=options.repeats)}
+    parts = {"scale": scale, "monolith": monolith, "validate": lambda: validate(seconds=options.seconds, repeats=options.repeats)}
     result = {**circumstances("numpy", "ray", "torch"), **parts[options.part]()}
     known = json.loads(options.out.read_text()) if options.out.exists() else {}
     options.out.parent.mkdir(parents=True, exist_ok=True)
@@ -66,7 +67,7 @@ def scale() -> dict[str, Any]:
         "cancel_after": 120,
     }
     traffic = Traffic.model_validate({"name": "a million a day", "seconds": 86_400, "classes": [each]})
-    setting = _guided(traffic)
+    setting = _ltx2("guided", traffic)
     begun, columns = time.perf_counter(), traffic.columns()
     arrived = time.perf_counter()
     search = Search(setting.model(), parse_slo("p95=1h"), columns, traffic.seconds, most=[GPUS] * len(setting.deployments))
@@ -110,10 +111,29 @@ def _gpus(setting: Setting, replicas: tuple[int, ...]) -> int:
     return sum(pool.units({stage: counts.get(stage, 0) for stage in pool.stages}) for pool in setting.pools.pools)
 
 
-def _guided(traffic: Traffic) -> Setting:
-    served, folder = read_served(ROOT / "examples/ltx2/eight-h100.yaml"), EXAMPLES / "ltx2"
-    pools = read_model(folder / "pools-guided.yaml", Pools)
+def _ltx2(kind: str, traffic: Traffic) -> Setting:
+    served = read_served(ROOT / {"guided": "examples/ltx2/eight-h100.yaml", "distilled": "examples/ltx2/l4-h100.yaml"}[kind])
+    folder = EXAMPLES / "ltx2"
+    pools = read_model(folder / {"guided": "pools-guided.yaml", "distilled": "pools.yaml"}[kind], Pools)
     return Setting(traffic, served.families, read_model(folder / "times.yaml", Times), pools, served.slots, served.limits)
+
+
+def monolith() -> dict[str, Any]:
+    """Plan the example traffic, distilled in float8 and guided in bfloat16, for several SLOs."""
+    compared: list[dict[str, Any]] = []
+    for kind in ("distilled", "guided"):
+        traffic = read_model(EXAMPLES / "ltx2/traffic.yaml", Traffic)
+        if kind == "guided":
+            guided = tuple(
+                each.model_copy(update={"request": {**each.request, "pipeline": "ti2vid_two_stages"}}) for each in traffic.classes
+            )
+            traffic = traffic.model_copy(update={"classes": guided})
+        setting = _ltx2(kind, traffic)
+        for slo in ("p95=1min", "p95=2min") if kind == "distilled" else ("p95=2min", "p95=5min"):
+            report = report_of(make_plan(setting, parse_slo(slo)), Served({}, {}, {}, 0))
+            kept = ("slo", "holds", "latency_seconds", "stages", "pools", "cost_per_1000_videos", "breaks_first", "monolith")
+            compared.append({"variant": kind, **{name: report[name] for name in kept}})
+    return {"source": "examples/capacity/ltx2: computed stage times and prices of an example", "compared": compared}
 
 
 def validate(*, seconds: float | None, repeats: int) -> dict[str, Any]:

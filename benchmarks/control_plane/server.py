@@ -4,7 +4,7 @@ import asyncio
 import json
 import tempfile
 import time
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from itertools import count
@@ -57,7 +57,7 @@ _AT_ZERO = {"min_replicas": 0, "initial_replicas": 0, "max_replicas": 1}
 
 def _stages() -> Iterator[Any]:
     for stage in stages_of(FAMILY.make()):
-        options = {**DEFAULTS[stage], **NO_CPUS, "max_ongoing_requests": AT_ONCE}
+        options: dict[str, Any] = {**DEFAULTS[stage], **NO_CPUS, "max_ongoing_requests": AT_ONCE}
         yield serve.deployment(name=stage, **options, autoscaling_config=None if stage in USED else _AT_ZERO)(IdleReplica).bind(
             FAMILY, stage
         )
@@ -70,7 +70,7 @@ def api_args(data: Path, database: str | None) -> ApiArgs:
 
 
 def deploy_api(args: ApiArgs, *, dispatchers: int) -> None:
-    options = {**DEFAULTS[DISPATCHER], **NO_CPUS, "num_replicas": dispatchers, "user_config": {"slots": AT_ONCE}}
+    options: dict[str, Any] = {**DEFAULTS[DISPATCHER], **NO_CPUS, "num_replicas": dispatchers, "user_config": {"slots": AT_ONCE}}
     dispatcher = serve.deployment(name=DISPATCHER, **options)(CountingDispatcher).bind(args)
     serve.run(serve.deployment(name=INGRESS, **DEFAULTS[INGRESS], **NO_CPUS)(CountingIngress).bind(args, dispatcher), name=API)
 
@@ -113,13 +113,14 @@ def processes() -> Iterator[tuple[str, psutil.Process]]:
             yield next((kind for mark, kind in kinds.items() if mark in title), "postgres" if "postgres" in title else "ray"), process
 
 
-def usage() -> Counter[str]:
+def usage() -> defaultdict[str, float]:
     """Return the CPU seconds of each kind of process so far, and the counts of all deployments."""
     handles = [*((stage, FAMILY.name) for stage in USED), (DISPATCHER, API), (INGRESS, API)]
-    used = Counter[str]()
+    used = defaultdict[str, float](float)
     for name, application in handles:
         for counts in serve.get_deployment_handle(name, app_name=application).broadcast("counts").results():
-            used.update(counts)
+            for kind, amount in counts.items():
+                used[kind] += amount
     for kind, process in processes():
         with suppress(psutil.Error):
             used[f"cpu {kind}"] += sum(process.cpu_times()[:4])  # with its children that have ended

@@ -99,7 +99,6 @@ class Routes:
         self._service, self._cluster = service, cluster
 
     def add_to(self, app: FastAPI) -> None:
-        video = answers({JSON: ref("Video")}, 404)
         file = {kind: {"type": "string", "format": "binary"} for kind in FILE_TYPES}
         whole = answers(file, 400, 404, 409, 416)
         content = {
@@ -129,7 +128,7 @@ class Routes:
         absent = {status: answer for status, answer in answers({}, 404).items() if status != 200}
         add("POST", "/v1/videos/characters", self.create_character, absent)
         add("GET", "/v1/videos/characters/{character_id}", self.get_character, absent)
-        add("GET", "/v1/videos/{video_id}", self.get_video, video)
+        add("GET", "/v1/videos/{video_id}", self.get_video, answers({JSON: ref("Video")}, 400, 404))
         add("DELETE", "/v1/videos/{video_id}", self.delete_video, answers({JSON: ref("DeletedVideo")}, 404))
         add("GET", "/v1/videos/{video_id}/content", self.download_video, content)
         add("GET", "/v1/videos/{video_id}/events", self.watch_video, answers({EVENTS: EVENT}, 400, 404))

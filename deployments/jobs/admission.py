@@ -8,7 +8,7 @@ count sets it to the number of live jobs.
 import math
 from typing import Any
 
-from sqlalchemy import ColumnElement, Connection, Table, bindparam, case, delete, func, insert, select, update
+from sqlalchemy import ColumnElement, Connection, ScalarSelect, Table, bindparam, case, delete, func, insert, select, update
 
 from aiprod_components.errors import IdempotencyError, QueueFullError, QuotaError
 from deployments.config.settings import QueueArgs
@@ -48,9 +48,9 @@ def admit(connection: Connection, job: NewJob, *, limits: QueueArgs) -> tuple[Jo
     created_at, bound = connection.execute(LOCK_QUEUE).one()
     if job.idempotency_key is not None and (known := find_by_key(connection, job.tenant, job.idempotency_key, job.body_hash)) is not None:
         return known, True
-    own_bound, most, max_cost = ADD_TO_TENANT(connection, {"tenant": job.tenant}).one()
-    most = limits.max_queued if most is None else most
-    if (own_bound is None or own_bound > most) and _count_queued(connection, tenants, tenant=job.tenant) >= most:
+    own = ADD_TO_TENANT(connection, {"tenant": job.tenant}).one()
+    most, max_cost = limits.max_queued if own.max_queued is None else own.max_queued, own.max_cost_per_day
+    if (own.live_bound is None or own.live_bound > most) and _count_queued(connection, tenants, tenant=job.tenant) >= most:
         raise QueueFullError(f"queue limit reached: {most} of your videos are waiting; try again when one has started, or cancel one")
     if (bound is None or bound > limits.max_queued_of_all) and _count_queued(connection, fairness) >= limits.max_queued_of_all:
         raise QueueFullError(f"queue limit reached: {limits.max_queued_of_all} videos are waiting; try again when some have started")
@@ -85,8 +85,10 @@ def _count_queued(connection: Connection, bounded: Table, *, tenant: str | None 
     def own(table: Table) -> list[ColumnElement[bool]]:
         return [] if tenant is None else [table.c.tenant == tenant]
 
-    counts = (select(func.count()).select_from(jobs).where(status, *own(jobs)).scalar_subquery() for status in (is_queued, is_claimed))
-    queued, claimed = connection.execute(select(*counts)).one()
+    def count(status: ColumnElement[bool]) -> ScalarSelect[int]:
+        return select(func.count()).select_from(jobs).where(status, *own(jobs)).scalar_subquery()
+
+    queued, claimed = connection.execute(select(count(is_queued), count(is_claimed))).one()
     connection.execute(update(bounded).where(*own(bounded)).values(live_bound=queued + claimed + 1))
     return queued
 

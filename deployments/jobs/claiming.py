@@ -80,7 +80,7 @@ def claim_some(
     """Claim for `owner` the next jobs that need no `missing` FAMILY.STAGE: of each family as many as it has `slots`, in all `most`."""
     free, claimed = Counter(slots), list[Job]()
 
-    def turns(virtual_time: float) -> Sequence[Row[Any]]:
+    def turns(virtual_time: float) -> Sequence[Row[str, str, float, float]]:
         statement = _turns(tuple(sorted(+free)), missing, limits.max_running)
         return connection.execute(statement, {"virtual_time": virtual_time}).all()
 

@@ -33,6 +33,7 @@ pytestmark = pytest.mark.slow
 ELSEWHERE = {"model", "pipeline", "priority", "webhook_url", "strict", "enhance_prompt", "first_frame_model"}
 PIPELINES = [name for name in SAMPLED if name != "optical_flow"]
 LORAS = {"distilled": {}, "style": {}, "jib": {"camera": "jib_up"}, **{name: {"control": name} for name in ("canny", "tracks", "flow")}}
+NEED_GUIDANCE = {"projected_guidance", "guidance_interval", "guidance_rescale"}
 SIDE, FRAMES = 64, 9
 STILL = {"num_frames": 1, "size": f"{2 * SIDE}x{SIDE}"}  # the tiny upsampler has one channel in a group, and cannot normalize one latent
 
@@ -183,7 +184,7 @@ def go_together(case, fields):
     return case.keys() <= fields(pipeline).keys() and not (
         ("skip_scale" in case.get("audio_guidance", {}) and case.get("skip_guidance") == {"scale": 0})
         or (is_still and ("double_frame_rate" in case or pipeline in ("keyframe_interpolation", "text_to_audio")))
-        or (case.get("guidance_scale") == 1 and (case.get("negative_prompt") or case.keys() & {"projected_guidance", "guidance_interval"}))
+        or (case.get("guidance_scale") == 1 and (case.get("negative_prompt") or case.keys() & NEED_GUIDANCE))
         or (case.get("modality_guidance_scale") == 1 and "modality_direction" in case)
         or {"tracks", "flow"} <= case.keys()
         or {"from_seconds", "input_reference"} <= case.keys()

@@ -9,6 +9,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from aiprod_components.errors import NumericalError, WeightsChangedError
 from deployments.config.settings import ApiArgs
 from deployments.dispatcher.dispatcher import Dispatcher
+from deployments.dispatcher.job_files import JobFiles
 from deployments.jobs.records import COMPLETED, Claim
 from deployments.messages.orders import ForJob, Report
 from deployments.telemetry.metric_table import METRICS
@@ -193,10 +194,10 @@ def test_a_completed_attempt_is_counted_even_if_the_databases_answer_is_lost(mea
     async def run():
         async with working(args, Stages(), monkeypatch) as dispatcher:
             jobs, written, answered, unheld = dispatcher.storage.jobs, threading.Event(), threading.Event(), threading.Semaphore(0)
-            finish, heartbeat = jobs.finish, jobs.heartbeat
+            finish, heartbeat = JobFiles.finish, jobs.heartbeat
 
-            def slow(claim, *rest):
-                is_written = finish(claim, *rest)
+            def slow(*given):
+                is_written = finish(*given)
                 written.set()
                 answered.wait(30)
                 return is_written
@@ -206,7 +207,7 @@ def test_a_completed_attempt_is_counted_even_if_the_databases_answer_is_lost(mea
                     unheld.release()
                 return held
 
-            monkeypatch.setattr(jobs, "finish", slow)
+            monkeypatch.setattr(JobFiles, "finish", slow)
             monkeypatch.setattr(jobs, "heartbeat", counted)
             video = ask(dispatcher, 1)
             assert await asyncio.to_thread(written.wait, 30)

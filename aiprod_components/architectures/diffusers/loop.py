@@ -135,6 +135,8 @@ class _Step:
         return predicted.sample
 
     def advance(self, scheduler: Any, step: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+        if getattr(scheduler, "begin_index", 0) is None:
+            scheduler.set_begin_index(0)  # else it looks the first timestep up, and skips a step where a high shift makes two equal
         self._fresh = self._fresh or _attributes(scheduler)
         if (carried := self._replayed) is not None:
             self._replayed = None

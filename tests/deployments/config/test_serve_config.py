@@ -60,7 +60,7 @@ def test_a_config_still_has_the_queues_and_timeouts_of_its_release(config):
     for name in released:
         effective = with_defaults(today[name])
         shared = {"max_ongoing_requests"} if name in STAGES else set()  # their calls take turns
-        same = DEFAULTS[name].keys() - shared - {"user_config"}
+        same = DEFAULTS[name].keys() - shared - {"user_config", "request_router_config"}
         assert {option: effective[option] for option in same} == {option: released[name][option] for option in same}
 
 
@@ -71,7 +71,9 @@ def test_serve_uses_the_defaults_and_what_a_config_sets_replaces_them():
     assert options["denoiser"]["max_queued_requests"] == 7
     for name, deployment in deployments(config).items():
         deployment.pop("autoscaling_config", None)  # to which Serve adds defaults of its own
-        assert with_defaults(deployment).items() <= (options[name] | {"name": name}).items(), name
+        expected = with_defaults(deployment)
+        assert expected.pop("request_router_config", {}).items() <= options[name]["request_router_config"].items(), name
+        assert expected.items() <= (options[name] | {"name": name}).items(), name
 
 
 def test_a_familys_root_has_no_process_until_it_is_called():

@@ -89,7 +89,7 @@ class JobStates(RuleBasedStateMachine):
         if claim:
             held = self.holds(claim)
             ended = self.store.finish(claim, {}, [], None) if completed else self.store.fail(claim, LOST, [])
-            assert ended == held
+            assert (ended is not None) == held
             if held:
                 self.finish(claim.id, COMPLETED if completed else FAILED)
 
@@ -97,7 +97,7 @@ class JobStates(RuleBasedStateMachine):
     def release(self, claim):
         if claim:
             held = self.holds(claim)
-            assert self.store.release(claim) == held
+            assert (self.store.release(claim) is not None) == held
             if held:
                 self.model[claim.id].wait()
 
@@ -105,7 +105,7 @@ class JobStates(RuleBasedStateMachine):
     def retry(self, claim):
         if claim:
             held = self.holds(claim)
-            assert self.store.retry(claim, LOST, MAX_ATTEMPTS, 0.0) == held
+            assert (self.store.retry(claim, LOST, MAX_ATTEMPTS, 0.0) is not None) == held
             if held:
                 self.lose(claim.id)
 

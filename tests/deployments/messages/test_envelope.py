@@ -83,7 +83,7 @@ def test_receipts_of_shared_ancestors_are_counted_once_and_in_order():
 
 
 def test_an_envelope_of_another_version_is_refused(monkeypatch):
-    stream = pickle.dumps(sealed(torch.zeros(1)))
+    stream, written = pickle.dumps(sealed(torch.zeros(1))), envelope.SCHEMA
     monkeypatch.setattr(envelope, "SCHEMA", 99)
-    with pytest.raises(ValueError, match="schema 3 and this one reads 99"):
+    with pytest.raises(ValueError, match=f"schema {written} and this one reads 99"):
         pickle.loads(stream)

@@ -157,7 +157,7 @@ def test_a_new_replica_raises_when_it_cannot_load_its_weights(replica):
 @pytest.mark.parametrize(("said", "serves_on"), [(None, True), ({}, False)])
 def test_a_replica_without_a_config_keeps_serving_when_its_first_config_is_wrong(said, serves_on, replica, monkeypatch):
     context = SimpleNamespace(_deployment_config=SimpleNamespace(user_config=said), replica_id=SimpleNamespace(unique_id="a"))
-    monkeypatch.setattr(module.serve, "get_replica_context", lambda: context)
+    monkeypatch.setattr("ray.serve.get_replica_context", lambda: context)
     monkeypatch.setattr(module, "publish_weights", lambda *what: None)
     begun = StageReplica(FamilyArgs(name="miniature"), "denoiser")
     with nullcontext() if serves_on else pytest.raises(CheckpointError):
