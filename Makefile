@@ -65,10 +65,13 @@ faults-cluster: $(DEVELOPMENT)  ## lose hosts, links and the head under a trickl
 loadtest: $(DEVELOPMENT)  ## two minutes of traffic against a latency target: docs/loadtest; HOST=URL (GRPC=HOST:PORT OUT=FOLDER) tests a running server
 	$(BIN)/python -m loadtests $(if $(HOST),--host $(HOST) --out $(or $(OUT),build/loadtest)) $(if $(GRPC),--grpc $(GRPC))
 
-bench: $(DEVELOPMENT)  ## measure the speed on this machine, in some 35 minutes: docs/speed.md
-	$(BIN)/python -m benchmarks.graph_overhead
+bench: $(DEVELOPMENT)  ## measure the speed on this machine, in about an hour: docs/speed.md; SGLANG=PROGRAM measures that too
+	$(BIN)/python -m benchmarks.control_plane costs
+	$(BIN)/python -m benchmarks.control_plane queue
+	$(BIN)/python -m benchmarks.control_plane load
+	$(BIN)/python -m benchmarks.servers
+	$(if $(SGLANG),$(BIN)/python -m benchmarks.rivals --sglang $(SGLANG))
 	$(BIN)/python -m benchmarks.pipelines
-	$(BIN)/python -m benchmarks.rush
 	$(BIN)/python -m benchmarks.growth
 	$(BIN)/python -m benchmarks.page
 

@@ -33,6 +33,21 @@ def save(name: str, result: Mapping[str, Any], *, packages: tuple[str, ...]) -> 
     (RESULTS / f"{name}.json").write_text(text + "\n", encoding="utf-8")
 
 
+def read(name: str) -> dict[str, Any]:
+    return json.loads((RESULTS / f"{name}.json").read_text(encoding="utf-8"))
+
+
+def measured(result: Mapping[str, Any]) -> str:
+    """Return a sentence that says when and where a result was measured."""
+    hardware = result["hardware"]
+    return f"Measured on {result['date'][:10]} at `{result['commit'][:7]}`, on {hardware['usable_cores']} cores of {hardware['cpu']}."
+
+
+def table(heads: tuple[str, ...], rows: list[tuple[Any, ...]]) -> str:
+    lines = [heads, ("---",) * len(heads), *rows]
+    return "\n".join("| " + " | ".join(str(cell) for cell in line) + " |" for line in lines) + "\n"
+
+
 def circumstances(*packages: str) -> dict[str, Any]:
     """Return date, commit, hardware, and the versions of Python and these packages."""
     return {

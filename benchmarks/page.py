@@ -3,14 +3,15 @@
 python -m benchmarks.page
 """
 
-import json
 from pathlib import Path
 from typing import Any
 
 from matplotlib import rc_context
 from matplotlib.figure import Figure
 
-from benchmarks.measuring import RESULTS, ROOT
+from benchmarks.control_plane.page import sections
+from benchmarks.measuring import ROOT, measured, read, table
+from benchmarks.rivals.figures import side_by_side
 
 PAGE, PLOT = ROOT / "docs/speed.md", "speed_growth.png"
 COLOURS = {"video": "#0072b2", "denoiser": "#009e73", "refiner": "#d55e00"}
@@ -27,15 +28,29 @@ QUIET: Any = {
     "xtick.color": "#555555",
     "ytick.color": "#555555",
 }
-HEAD = """# Speed of the miniature
+HEAD = """# Speed
 
-Written by `make bench`; do not edit it. Measured on {date} at commit `{commit}`, on {cores} cores of {cpu}. Each table compares what was
-measured in one run, since machines differ and drift.
+Written by `make bench`; do not edit it. Each table compares what was measured in one run, since machines differ and drift: compare
+seconds only within a table. Videos are the miniature's unless a section says otherwise. `serve_config.yaml` has a deployment for each
+stage; a [shared process](scaling.md#a-shared-process) has all stages in one.
+"""
+TINY = """
+## Tiny videos
+
+CPU time of all the server's processes for {videos} distilled videos ({frames} frames of {side}x{side}, {at_once} clients), idle time
+included. One process on one thread takes {alone:.0f} ms for each. {measured}
+
+"""
+RIVALS = """
+## Beside SGLang
+
+A random Wan on a CPU ([method](rivals.md)); ratios to SGLang in brackets. {measured}
+
 """
 ONE_REQUEST = """
 ## One request
 
-33 frames of 128x128, warm: by `POST /v1/videos/sync`, and the same plan in one process on as many threads, in turns.
+33 frames of 128x128, warm: by `POST /v1/videos/sync`, and the same plan in one process on as many threads, in turns. {measured}
 
 """
 AGAIN = """
@@ -47,15 +62,14 @@ The first request above, and others after it that find its results in the step c
 MANY = """
 ## Many requests
 
-{count} distilled videos of 128x128, a third each of {lengths} frames. The ways share the same cores, and take turns in {rounds} rounds.
-*One process* makes the videos in their order, with all cores; *whole pipelines* are replicas, one for each core. Neither keeps jobs,
-results or previews. *Tuned* is `threads: 1` for all stages but the VAE decoder, and `batch: 8`. Times are from the request to the file.
+{count} distilled videos of 128x128, a third each of {lengths} frames, on the same cores: medians of {rounds} rounds. *One process* makes
+the videos in their order, with all cores, and keeps neither jobs nor results. Times are from the request to the file. {measured}
 """
 GROWTH = """
 ## How cost grows
 
 In one process: a distilled video by its frames (at 128x128) and by its size (33 frames), and a sampler step by the requests that take it
-together (33 frames of 128x128).
+together (33 frames of 128x128). {measured}
 
 ![growth]({plot})
 
@@ -66,28 +80,29 @@ A batch pays where a request has few tokens. Sampler steps a second of so many r
 
 def main() -> None:
     graph, pipelines, rush, growth = (read(name) for name in ("graph_overhead", "pipelines", "rush", "growth"))
-    parts = head(growth), one_request(graph), asked_again(graph), by_pipeline(pipelines), many(rush), grown(growth)
+    servers = tiny(read("tiny_videos")), one_request(graph), asked_again(graph), many(rush), beside(read("rivals"))
+    parts = HEAD, *servers, sections(), by_pipeline(pipelines), grown(growth)
     PAGE.write_text("".join(parts), encoding="utf-8")
     plot(growth, PAGE.parent / PLOT)
 
 
-def read(name: str) -> dict[str, Any]:
-    return json.loads((RESULTS / f"{name}.json").read_text(encoding="utf-8"))
+def tiny(result: dict[str, Any]) -> str:
+    rows = [
+        (form, f"{1000 * each['cpu_seconds_a_video']:.0f} ms", f"{each['of_one_process']:.2f}", f"{each['idle_cores']:.2f}")
+        for form, each in result["forms"].items()
+    ]
+    text = TINY.format(**result, alone=1000 * result["one_process"]["cpu_seconds_a_video"], measured=measured(result))
+    return text + table(("", "CPU of a video", "relative", "cores when idle"), rows)
 
 
-def head(result: dict[str, Any]) -> str:
-    hardware = result["hardware"]
-    return HEAD.format(date=result["date"][:10], commit=result["commit"][:7], cores=hardware["usable_cores"], cpu=hardware["cpu"])
-
-
-def table(heads: tuple[str, ...], rows: list[tuple[Any, ...]]) -> str:
-    lines = [heads, ("---",) * len(heads), *rows]
-    return "\n".join("| " + " | ".join(str(cell) for cell in line) + " |" for line in lines) + "\n"
+def beside(result: dict[str, Any]) -> str:
+    return RIVALS.format(measured=measured(result)) + side_by_side(result["servers"])
 
 
 def one_request(result: dict[str, Any]) -> str:
     rows = [
         (
+            request["form"],
             f"{request['fields']['num_inference_steps']} + 3 guided",
             f"{request['http_seconds']:.2f} s",
             f"{request['in_process_seconds']:.2f} s",
@@ -95,7 +110,7 @@ def one_request(result: dict[str, Any]) -> str:
         )
         for request in result["requests"]
     ]
-    return ONE_REQUEST + table(("steps", "server", "one process", "ratio"), rows)
+    return ONE_REQUEST.format(measured=measured(result)) + table(("", "steps", "server", "one process", "ratio"), rows)
 
 
 def asked_again(result: dict[str, Any]) -> str:
@@ -113,12 +128,14 @@ def by_pipeline(result: dict[str, Any]) -> str:
         for row in result["pipelines"]
     ]
     heads = ("pipeline", "network calls of stages 1 and 2", "seconds", f"relative to `{result['baseline']}`")
-    return "\n## Pipelines\n\nIn one process.\n\n" + table(heads, rows)
+    return f"\n## Pipelines\n\nIn one process. {measured(result)}\n\n" + table(heads, rows)
 
 
 def many(result: dict[str, Any]) -> str:
     frames = result["frames"]
-    text = MANY.format(count=result["each"] * len(frames), lengths=", ".join(map(str, frames)), rounds=result["rounds"])
+    text = MANY.format(
+        count=result["each"] * len(frames), lengths=", ".join(map(str, frames)), rounds=result["rounds"], measured=measured(result)
+    )
     baseline = next(iter(result["ways"].values()))
     heads = ("", "videos an hour (by round)", "relative", "short ones: median", "p95", "last", "long ones: median", "all: mean")
     for traffic in baseline:
@@ -141,7 +158,7 @@ def grown(result: dict[str, Any]) -> str:
         (f"`{stage}`", f"{size}x{size}", *(f"{row['requests'] * batch[0]['seconds'] / row['seconds']:.2f}" for row in batch))
         for (stage, size), batch in batches.items()
     ]
-    return GROWTH.format(plot=PLOT) + table(("stage", "video", *counts), rows)
+    return GROWTH.format(plot=PLOT, measured=measured(result)) + table(("stage", "video", *counts), rows)
 
 
 def plot(result: dict[str, Any], file: Path) -> None:

@@ -36,8 +36,7 @@ from aiprod_cli.local_server import free_port, running_server
 from aiprod_components.architectures import ADDED, make_family
 from aiprod_components.written_values import read_model
 from benchmarks.capacity import EXAMPLES, load_test
-from benchmarks.measuring import RESULTS, ROOT, circumstances
-from benchmarks.page import table
+from benchmarks.measuring import RESULTS, ROOT, circumstances, measured, table
 from benchmarks.simulated_cards import NAME, RECORD, TIMES, Wait, real_family, take_waits
 from deployments.config.defaults import API, API_BUILDER, DISPATCHER, FAMILY, FAMILY_BUILDER, INGRESS, SHARED, SHARED_BUILDER
 from deployments.jobs.work import graph_of
@@ -199,13 +198,13 @@ class Bench:
         traffic = self._at_load(load)
         result, _ = self._send(url, traffic, seconds=self._seconds)
         rows, model = result["rows"], replace(self._setting.model(self._replicas), slots=SLOTS)
-        measured = {"p50": latency_at(rows, 0.5), "p95": latency_at(rows, 0.95), "a minute": result["throughput_per_minute"]}
+        real = {"p50": latency_at(rows, 0.5), "p95": latency_at(rows, 0.95), "a minute": result["throughput_per_minute"]}
         outcomes = [simulate(replace(model, seed=seed), traffic.columns()) for seed in range(SEEDS)]
         runs = [
             {"p50": each.quantile(0.5), "p95": each.quantile(0.95), "a minute": throughput_of(each, traffic.seconds)} for each in outcomes
         ]
-        planned = {figure: statistics.median(run[figure] for run in runs) for figure in measured}
-        return {"requests": len(rows), "measured": measured, "planned": planned, "planned_by_seed": runs}
+        planned = {figure: statistics.median(run[figure] for run in runs) for figure in real}
+        return {"requests": len(rows), "measured": real, "planned": planned, "planned_by_seed": runs}
 
     def _saturate(self, url: str, cards: Mapping[str, int]) -> dict[str, Any]:
         _, waits = self._send(url, self._at_load(OVERLOAD), seconds=self._seconds * 0.8)
@@ -251,11 +250,7 @@ def _shortened(traffic: Traffic, *, faster: float, seconds: float) -> Traffic:
 
 def describe(result: Mapping[str, Any]) -> str:
     """Return the figures as Markdown."""
-    hardware = result["hardware"]
-    text = (
-        f"Measured on {result['date'][:10]} at commit `{result['commit'][:7]}`, on {hardware['usable_cores']} cores of {hardware['cpu']}: "
-        f"one run, {result['faster']:g} times as fast as the cards would be.\n"
-    )
+    text = f"{measured(result)} One run, {result['faster']:g} times as fast as the cards would be.\n"
     if "price" in result:
         sides = result["price"]
         for_a_dollar = {name: side["videos_an_hour"] / side["price"] for name, side in sides.items()}

@@ -34,6 +34,7 @@ import numpy as np
 from aiprod_components.architectures.diffusers.kinds import WAN_NEGATIVE
 from aiprod_components.media.colours import as_rgb
 from benchmarks.measuring import read_options, save
+from benchmarks.rivals.figures import REFERENCE, side_by_side
 from benchmarks.rivals.model import TRANSFORMER, write_model
 from benchmarks.rivals.servers import Running, aiprod, plain_diffusers, sglang
 
@@ -46,7 +47,6 @@ LONG: Fields = {**VIDEO, "num_frames": 33, "num_inference_steps": 8}
 LESS_WORK: dict[str, Fields] = {"a step fewer": {"num_inference_steps": 3}, "no guidance": {"guidance_scale": 1.0}}
 SAME = "the same request"
 HEAD_START = 1.0  # seconds by which the long video is asked for earlier
-REFERENCE = "diffusers"
 
 
 class Client:
@@ -113,7 +113,7 @@ def main() -> None:
                 figures[name] = {"differences": differences, **_measure(client, server, repeats=options.repeats, many=options.many)}
                 sys.stdout.write(f"{name}: {json.dumps(figures[name])}\n")
                 sys.stdout.flush()
-    sys.stdout.write(table(figures))
+    sys.stdout.write(side_by_side(figures))
     if not options.only:
         asked = {"size": options.size, "many": options.many, "video": VIDEO, "short": SHORT, "long": LONG, "transformer": TRANSFORMER}
         version = options.sglang and subprocess.run([options.sglang, "version"], capture_output=True, text=True, check=True).stdout
@@ -150,22 +150,6 @@ def _measure(client: Client, server: Running, *, repeats: int, many: int) -> dic
         rounds.append({"one": one, "cpu_of_one": cpu, "videos_an_hour": 3600 * many / together, "behind": behind, "long_and_short": both})
     medians = {name: round(statistics.median(each[name] for each in rounds), 2) for name in rounds[0]}
     return {**medians, "rounds": [{name: round(value, 2) for name, value in each.items()} for each in rounds]}
-
-
-def table(figures: Mapping[str, Mapping[str, Any]]) -> str:
-    """Return the figures in Markdown, each with its ratio to SGLang's, or else to the first server's."""
-    titles = {
-        REFERENCE: "diffusers behind FastAPI",
-        "sglang": "SGLang",
-        "stages": "AIPROD, a deployment for each stage",
-        "shared": "AIPROD, stages in one process",
-    }
-    columns = {"one": "{:.2f} s", "cpu_of_one": "{:.1f} s", "videos_an_hour": "{:.0f}", "behind": "{:.2f} s"}
-    base = figures.get("sglang") or next(iter(figures.values()))
-    rows = [["", "one video", "its CPU time", "videos an hour", "a short one behind a long one"], ["---"] * 5]
-    for name, own in figures.items():
-        rows.append([titles[name], *(f"{form.format(own[key])} ({own[key] / base[key]:.2f})" for key, form in columns.items())])
-    return "".join(f"| {' | '.join(row)} |\n" for row in rows)
 
 
 if __name__ == "__main__":
