@@ -255,10 +255,7 @@ class _Streams:
 
         def prepare(index: int, wanted: Wanted | pb.CreateVideoRequest) -> tuple[str, pb.CreateVideoRequest]:
             request = pb.CreateVideoRequest()  # a copy: it may be sent again after the caller has changed its own
-            try:
-                request.CopyFrom(wanted if isinstance(wanted, pb.CreateVideoRequest) else ask_for(*many.split(wanted)))
-            except TypeError as error:
-                raise ValueError(f"a setting has the wrong type: {error}") from error
+            request.CopyFrom(wanted if isinstance(wanted, pb.CreateVideoRequest) else ask_for(*many.split(wanted)))
             many.check_size(request.ByteSize())
             return f"{prefix}{index}", request
 

@@ -61,6 +61,8 @@ class Following(_Exchange):
     """Asks for all ids at once."""
 
     async def __call__(self, pending: Mapping[str, None], *, wait: bool) -> Results:
-        record = read_record(await self._send(routes.ended(pending, wait=wait)), required="ended")
+        # The first request does not wait: only a server that has answered is given time to return.
+        request = routes.ended(pending, wait=wait and self.answered_at is not None)
+        record = read_record(await self._send(request), required="ended")
         jobs = [video_of(each) for each in record["ended"]]
         return [*((job.id, job, error_of_job(job)) for job in jobs), *((each, None, not_found(each)) for each in record["missing"])]

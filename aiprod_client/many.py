@@ -88,7 +88,7 @@ async def each_result(
                 index, item = (item.index, item.video) if isinstance(item, Result) else entry
                 try:
                     key, request = prepare(index, item)
-                except (AiprodClientError, OSError, ValueError) as error:
+                except (AiprodClientError, OSError, TypeError, ValueError) as error:
                     yield Result(index, error=_as_refusal(error))
                 else:
                     pending[key], flying = request, flying + 1
@@ -157,7 +157,8 @@ async def _patiently(
 
 
 def _as_refusal(error: Exception) -> AiprodClientError:
-    return error if isinstance(error, AiprodClientError) else AiprodClientError(str(error), code="invalid_request")
+    message = f"a setting has the wrong type: {error}" if isinstance(error, TypeError) else str(error)
+    return error if isinstance(error, AiprodClientError) else AiprodClientError(message, code="invalid_request")
 
 
 def key_prefix(idempotency_key: str | None) -> str:

@@ -116,6 +116,13 @@ def test_each_request_has_one_result_and_a_bad_one_fails_alone(site: Site, tmp_p
     assert site.prompts() == ["a ball", "fail, please", "a star"]
 
 
+def test_a_setting_of_a_type_that_cannot_be_sent_fails_alone(site: Site) -> None:
+    site.open(works=False)
+    requests = [("a ball", VideoSettings(seed={7})), ("a ball", VideoSettings(tracks=[7])), "a star"]  # type: ignore[arg-type]
+    results = by_index(site.client().create_many(requests))
+    assert [result.error and result.error.code for result in results] == ["invalid_request", "invalid_request", None]
+
+
 def test_the_limits_of_the_client_are_the_server_s() -> None:
     assert (many.MOST_BYTES, many.MOST_IN_FLIGHT) == (body.MAX_BYTES, following.MOST_IN_FLIGHT)
 
@@ -202,6 +209,28 @@ def test_a_server_that_restarts_loses_no_video_and_makes_none_twice(site: Site, 
         (i, f"ball {i}", None) for i in range(40)
     ]
     assert site.prompts() == balls(40) and "waiting 300 s for the server to return" in caplog.text
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("site", ["http"], indirect=True)
+def test_a_server_that_restarts_before_the_first_video_has_ended_is_waited_for(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    def restart() -> None:
+        eventually(lambda: looks)
+        time.sleep(0.1)
+        site.stop()
+        api.finish(api.claim())
+        site.start()
+
+    api, client, looks = site.open(works=False), site.client(), []
+    ended_among = api.storage.jobs.ended_among
+    monkeypatch.setattr(api.storage.jobs, "ended_among", lambda *asked: looks.append(asked) or ended_among(*asked))
+    created = list(client.create_many(balls(1)))
+    restarting = threading.Thread(target=restart)
+    restarting.start()
+    try:
+        assert [result.error for result in client.follow(created)] == [None]
+    finally:
+        restarting.join()
 
 
 @pytest.mark.slow
