@@ -297,6 +297,8 @@ class VideoService:
                 raise InvalidRequestError(
                     f"idempotency-key must have 1 to {LONGEST_KEY} characters, got {len(key)}", field="idempotency-key"
                 )
+            if "\0" in key:  # a message of CreateVideos can have it, and PostgreSQL cannot store it
+                raise InvalidRequestError("idempotency-key contains the character NUL; leave it out", field="idempotency-key")
             body_hash = await asyncio.to_thread(_hash_request, *sent)
             job = await in_database_thread(self._storage.jobs.replayed, caller.tenant, key, body_hash)
             if job is not None:

@@ -49,6 +49,11 @@ def test_a_client_that_does_not_read_is_refused_beyond_the_window(channel: grpc.
     assert refusal(call(channel, "CreateVideos", CreateVideosRequest(results_read=1))) == ("INVALID_ARGUMENT", "results_read")
 
 
+def test_a_key_that_postgresql_cannot_store_is_refused(channel: grpc.Channel) -> None:
+    [answer] = call(channel, "CreateVideos", CreateVideosRequest(request=BALL.request, idempotency_key="a\0b")).messages
+    assert (answer.refused.status, answer.refused.param) == (400, "idempotency-key")
+
+
 @pytest.mark.parametrize("ids", [[], [NOBODY] * 1001, ["x" * 129]], ids=["none", "many", "long"])
 def test_ids_beyond_the_limits_are_refused(api: Api, channel: grpc.Channel, ids: list[str]) -> None:
     assert refusal(call(channel, "FollowVideos", FollowVideosRequest(ids=ids))) == ("INVALID_ARGUMENT", "ids")
