@@ -1,5 +1,7 @@
 """the state of a long call between two steps -> the artifact store -> the replica that goes on when this one was killed"""
 
+from concurrent.futures import Future
+
 from aiprod_components.errors import MissingArtifactError, UnavailableError
 from aiprod_components.tensors import TensorTree
 from deployments.messages.envelope import Sealed
@@ -38,7 +40,9 @@ class KeptState:
             self._is_there = True
             self._cache.put_later(self._artifacts, self._key, to_bytes(Sealed.of(state, receipts=())))
 
-    def remove(self) -> None:
-        """Remove the state of a call that has been answered."""
-        if self._is_there:
+    def remove(self, *, after: Future[int] | None = None) -> None:
+        """Remove the state of a call that has been answered, `after` its result is written: until then a retry needs the state."""
+        if after is not None:
+            after.add_done_callback(lambda written: self.remove())
+        elif self._is_there:
             self._cache.delete_later(self._artifacts, self._key)

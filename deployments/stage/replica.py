@@ -197,7 +197,7 @@ class Replica:
         if job is None or reporter is None or state is None:
             return sealed
         written = self._cache.keep(sealed, job) if is_worth_keeping(sealed, seconds=turn.seconds) else None
-        state.remove()
+        state.remove(after=written)
         ended = {"receipt": receipt, "batches": tuple(progress.batches), "published": value if isinstance(value, Published) else None}
         return replace(sealed, unsent=await reporter.end(written, may_wait=sealed.nbytes <= LARGE_BYTES, **ended))
 

@@ -3,7 +3,7 @@
 import threading
 import time
 import weakref
-from concurrent.futures import wait
+from concurrent.futures import Future, wait
 from contextvars import ContextVar
 from dataclasses import dataclass, replace
 
@@ -264,6 +264,18 @@ def test_a_long_call_goes_on_in_another_replica_from_its_kept_state(tmp_path, mo
     state.remove()
     state._cache._writer.submit(int).result()
     assert not [file for file in tmp_path.rglob("*") if file.is_file()]
+
+
+def test_a_kept_state_stays_until_the_result_is_written(tmp_path):
+    job = ForJob(Claim("video_1", 1, "a"), f"file://{tmp_path}", "f", "identity", "scope")
+    cache, written, files = StepCache(), Future(), []
+    state = KeptState(job, cache)
+    state.write(TensorTree("[]", torch.zeros(1, dtype=torch.uint8)), seconds=10.0)
+    for act in (lambda: state.remove(after=written), lambda: written.set_result(1)):
+        act()
+        cache._writer.submit(int).result()
+        files.append(sum(file.is_file() for file in tmp_path.rglob("*")))
+    assert files == [1, 0]
 
 
 def test_a_stage_that_cannot_tell_its_kinds_apart_leaves_nobody_waiting(monkeypatch):
