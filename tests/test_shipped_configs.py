@@ -41,6 +41,7 @@ from tests.graph import ROOT
 from tests.ltx2.conftest import SHORT
 from tests.ltx2.folders import make_folder, make_lora
 from tests.ltx2.rank_processes import RankProcess
+from tests.parameters import slow_but
 from tests.pretend_offloading import offloading_on_the_cpu
 from tests.remote.engines import STAND_INS, running
 from tests.small_videos import CPU, NEAR, distances, plan_small_video, run_steps
@@ -170,7 +171,7 @@ def test_configs_are_found_in_every_place() -> None:
     assert {path.partition("/")[0] for path in SHIPPED} == {"serve_config.yaml", "aiprod_cli", "compose", "examples", "k8s"}
 
 
-@pytest.mark.parametrize("path", SHIPPED)
+@pytest.mark.parametrize("path", slow_but(SHIPPED, *(path for path in SHIPPED if not path.endswith("pairs.yaml"))))
 def test_a_shipped_config_makes_videos(path: str, folder_of: FolderOf, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     config = load_config(ROOT / path)
     (api,) = applications_of(API_BUILDER, config)

@@ -72,6 +72,7 @@ def test_a_stage_that_does_not_fit_is_named_with_the_ways_out_though_no_config_c
 
 
 @pytest.mark.parametrize(("name", "write"), [("ltx2", lambda at: make_folder(at, "2.3")), ("wan", lambda at: write_model("wan-2.1", at))])
+@pytest.mark.slow
 def test_models_of_diffusers_are_rehearsed_by_the_configs_in_their_folder(name: str, write: Callable[[Path], Path], tmp_path: Path):
     family = make_family(name, weights=str(write(tmp_path / name)))
     plan = understand("a red ball", VideoSettings(model=name, size="128x64", num_frames=17, seed=1), family=family).plan

@@ -112,6 +112,7 @@ def test_fractions_of_a_gpu_share_one_of_several_cards():
 
 @pytest.mark.parametrize(("name", "write"), [("ltx2", lambda at: make_folder(at, "2.3")), ("wan", lambda at: write_model("wan-2.1", at))])
 @pytest.mark.parametrize("precision", ["bfloat16", "float32"])
+@pytest.mark.slow
 def test_the_smallest_video_of_models_of_diffusers_is_rehearsed(name: str, write: Callable[[Path], Path], precision: str, tmp_path: Path):
     family = make_family(name, weights=str(write(tmp_path / name)), precision=precision)
     assert not list(find_refusals(family, alone("denoiser", family), H100))

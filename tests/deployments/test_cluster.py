@@ -78,7 +78,7 @@ def test_the_dashboards_server_which_asks_the_clouds_metadata_addresses_does_not
     assert "raylet" in programs and "dashboard.py" not in programs
 
 
-@pytest.mark.parametrize("pipeline", slow_but(pipelines_of(FAMILY), "ti2vid_two_stages", "keyframe_interpolation", "audio_to_video"))
+@pytest.mark.parametrize("pipeline", slow_but(pipelines_of(FAMILY), "ti2vid_two_stages", "keyframe_interpolation"))
 def test_the_same_frames_in_this_process_by_handle_and_over_http(pipeline, here, http):
     body = body_for(pipeline)
     plan = RequestReader({FAMILY.name: FAMILY}).read(parse_json(json.dumps(body).encode())).plan
@@ -104,6 +104,7 @@ def test_the_answer_says_how_long_each_step_took_and_where(http):
     assert ["draft", f"dur={milliseconds['draft']}", 'desc="denoiser"'] in entries
 
 
+@pytest.mark.slow
 def test_the_stage_reward_chooses_between_drafts(http):
     answer = http.post("/v1/videos/sync", json={**SMALL, "best_of": 2, "quality_threshold": 0.001})
     assert answer.status_code == 200, answer.text
@@ -184,6 +185,7 @@ def resident_bytes():
     return int(status["VmRSS"].split()[0]) * 1024
 
 
+@pytest.mark.slow
 def test_the_runner_s_memory_does_not_grow_with_what_it_orders(graph: Graph):
     handles = deploy()
     try:

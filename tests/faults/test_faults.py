@@ -37,6 +37,7 @@ def test_jobs_survive_the_death_of_what_works_on_them(graph: Graph):
         assert set(announced) == set(ids) and set(announced.values()) == {1}
 
 
+@pytest.mark.slow
 def test_a_job_killed_in_refinement_does_not_denoise_again(graph: Graph):
     with graph.client() as client:
         video_id = client.post("/v1/videos", json=LONG_REFINEMENT | {"seed": time.time_ns() % 10**6}).json()["id"]

@@ -49,6 +49,7 @@ def end(server):
     os.killpg(server.process.pid, signal.SIGKILL)
 
 
+@pytest.mark.slow
 def test_a_releases_jobs_go_on_with_one_that_a_lost_server_held(tmp_path):
     data = shutil.copytree(RELEASED / "129f7f1/data", tmp_path / "data")
     storage = open_storage(ApiArgs.model_validate({"families": [{"name": "miniature"}], "data": str(data)}))

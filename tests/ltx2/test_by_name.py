@@ -46,6 +46,7 @@ def refined(family):
     return run_plan(plan_small_video(family, pipeline="ti2vid_two_stages"), stages=LocalStages(family, device=CPU)).frames_digest
 
 
+@pytest.mark.slow
 def test_a_short_name_refines_as_the_folder_that_has_all_parts(hub, folder_of):
     family = FamilyArgs(name="ltx2.3", precision="float32").pinned().make()
     fingerprint = family.fingerprint

@@ -128,6 +128,7 @@ def test_a_threshold_below_every_change_leaves_out_nothing_and_changes_no_bit(ve
     assert plain.runs[0] == plain.runs[1] == 4 * (2 if version == "2.0" else 3)
 
 
+@pytest.mark.slow
 def test_a_greater_threshold_leaves_out_blocks_and_stays_near(cached: Cached):
     plain, some, every = cached(0), cached(SOME), cached(ALL)
     whole, nearly, hardly = (each.run(steps=12) for each in (plain, some, every))

@@ -109,6 +109,7 @@ def cases(version: str) -> dict[str, dict[str, Any]]:
 
 
 @pytest.mark.parametrize(("version", "ranks", "rope"), [("2.0", 2, "interleaved"), ("2.3", 2, "split"), ("2.5", 4, "split")])
+@pytest.mark.slow
 def test_ranks_compute_what_one_process_does(version: str, ranks: int, rope: str) -> None:
     """Measured: at most 3e-7 apart on two ranks and 1.5e-6 on four, of which each has three tokens."""
     recipe = partial(PlannedRequest, CONFIGS[version] | {"rope_type": rope})
@@ -180,6 +181,7 @@ def test_guided_drafts_are_the_same_by_two_ranks(version: str, folder_of: Folder
     assert max(found.values()) < TOLERANCE, found
 
 
+@pytest.mark.slow
 def test_every_rank_of_the_refiner_has_its_lora(folder_of: FolderOf) -> None:
     family = family_of(folder_of("2.3"), precision="float32")
     request = PROMPT | {"pipeline": "distilled", "num_frames": 9, "height": 64, "width": 64}

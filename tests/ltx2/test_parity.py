@@ -166,6 +166,7 @@ def test_text_to_video_in_one_stage_is_the_same(
 
 
 @pytest.mark.parametrize("version", ONE_VERSION)
+@pytest.mark.slow
 def test_two_guided_stages_are_the_same_in_bfloat16(version: str, family_of: FamilyOf, monolith_of: MonolithOf) -> None:
     family = family_of(version, "dev", "bfloat16")
     request = {**NEGATIVE, "num_frames": 9, "height": 64, "width": 128, "num_inference_steps": 2}
@@ -259,6 +260,7 @@ def test_keyframes_are_the_same(version: str, split: Split_, monolith_of: Monoli
 
 
 @pytest.mark.parametrize(("version", "asked"), one_version_each({"edges": ("dev", "edges", 1), "pose": ("distilled", "pose", 2)}))
+@pytest.mark.slow
 def test_a_reference_video_is_followed_the_same(version: str, asked: tuple[str, str, int], split: Split_, monolith_of: MonolithOf) -> None:
     variant, control, downscale = asked
     size = {"height": 128, "width": 256, "num_frames": 9}

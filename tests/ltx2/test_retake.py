@@ -73,6 +73,7 @@ def test_pictures_and_sound_outside_of_the_span_are_held_and_inside_made_anew(ve
     assert sound.samples.shape[2] / sound.sample_rate == pytest.approx(25 / 24, abs=1 / 25)  # within one audio latent
 
 
+@pytest.mark.slow
 def test_what_is_new_hears_what_stays(desk: Callable[..., Desk]) -> None:
     """The sound before and behind the span reaches the pictures in it."""
     here = desk("2.3")

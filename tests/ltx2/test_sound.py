@@ -39,6 +39,7 @@ def test_an_extension_holds_the_sound_at_the_end_of_what_it_carries_on(version: 
     assert not close(sound_of(other["draft_2"])[:, :, held:], after[:, :, held:])
 
 
+@pytest.mark.slow
 def test_the_sound_of_an_extension_is_decoded_as_one_and_begins_as_it_was(desk: Callable[..., Desk]) -> None:
     here = desk("2.3")
     source = here.ask(**ONE_STAGE)

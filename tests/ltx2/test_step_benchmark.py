@@ -21,6 +21,7 @@ CPU = torch.device("cpu")
 
 
 @pytest.mark.parametrize("case", ["guided draft", "distilled draft", "refinement"])
+@pytest.mark.slow
 def test_operations_are_counted_as_torch_counts_them(case: str):
     family = family_of(LTX2Options(), drawn(blank({**MODEL_23, **TINY}), CPU))
     stage = LTX2FlowStage(family, transformer="transformer", device=CPU)

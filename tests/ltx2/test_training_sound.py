@@ -72,6 +72,7 @@ def cached(plan: Planner, tmp_path_factory: pytest.TempPathFactory) -> Cached:
         ({"clips": "clips/quiet"}, OF_VIDEO),
     ],
 )
+@pytest.mark.slow
 def test_every_layer_of_a_group_learns(wishes: dict[str, Any], layers: set[str], plan: Planner, tmp_path: Path) -> None:
     factors = read_lora(carry_out(plan(tmp_path, **wishes), watcher=Quiet())).factors
     assert {name.split(".")[2] for name in factors} == layers
@@ -159,6 +160,7 @@ def test_broken_sound_stops_the_run_by_the_name_of_the_clip(cached: Cached, tmp_
         Flow(run.recipe, run.family, cast(Any, Oracle(broken)), [broken], prompts).errors(0)
 
 
+@pytest.mark.slow
 def test_a_killed_run_with_sound_ends_with_the_same_bytes(plan: Planner, tmp_path: Path) -> None:
     with pytest.raises(Killed):
         carry_out(plan(tmp_path / "killed"), watcher=Quiet(3))

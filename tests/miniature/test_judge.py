@@ -196,6 +196,7 @@ SPOILED: dict[str, Callable[[Scene, random.Random], Clip]] = {
 @thinned
 @pytest.mark.parametrize("mix", [SINGLE, PATTERNED], ids=["plain", "patterned"])
 @pytest.mark.parametrize("fault", SPOILED)
+@pytest.mark.slow
 def test_a_spoiled_clip_is_refused(fault: str, mix: SceneMix, step: int) -> None:
     rng = random.Random(4)
     readings = [read_clip(SPOILED[fault](scene, rng), frame_rate=FRAME_RATE) for scene in scenes(3, mix=mix, seed=4)[::step]]

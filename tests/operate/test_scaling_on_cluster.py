@@ -128,7 +128,6 @@ def test_a_burst_gets_replicas_by_its_work(cluster: PooledCluster):
     assert 0 not in there[there.index(1) :]
 
 
-@pytest.mark.central
 def test_a_replica_that_is_scaled_away_in_a_draft_finishes_it(cluster: PooledCluster):
     def scale(count):
         config = copy.deepcopy(cluster.config)

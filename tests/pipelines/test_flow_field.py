@@ -31,6 +31,7 @@ def saved(flow):
 FLOW = saved(np.ones((32, 1, 1, 2)))
 
 
+@pytest.mark.slow
 def test_a_thing_follows_the_flow_against_its_prompt():
     scene = Scene((Thing("ball", "red", "big", "moves right", "slowly", (-0.2, 0.1)),), "navy")
     truth = render([scene], num_frames=33, height=128, width=128, frame_rate=16)

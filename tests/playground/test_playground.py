@@ -273,6 +273,7 @@ def test_axe_finds_nothing_at_the_start_and_with_all_settings_open(open_page: Op
     assert violations(page, within=".composer", rules=rules) == []
 
 
+@pytest.mark.slow
 def test_axe_finds_nothing_on_a_phone_during_and_after_a_video(open_page: Open, server_url: str, video: str) -> None:
     page = open_page(server_url, color_scheme="dark", viewport={"width": 360, "height": 740}, has_touch=True, is_mobile=True)
     expect(page.get_by_role("button", name="Create video")).to_be_in_viewport(ratio=1)

@@ -265,6 +265,7 @@ def test_the_code_that_is_copied_makes_the_video(open_page: Open, server: Server
 
 
 @pytest.mark.skipif(shutil.which("curl") is None, reason="there is no curl here")
+@pytest.mark.slow
 def test_curl_sends_every_text_and_file_as_it_was_given(open_page: Open, server: Server, run_code: Any) -> None:
     name, tricky = 'a;b "c", d.png', '"Go" says a ball; it\'s $HOME, `ls` \\ and\na second line'
     for file, text in (("notes.txt", b"a secret"), (name, picture("green")["buffer"])):

@@ -22,6 +22,7 @@ from aiprod_components.stages.base import SteppedStage, run_steps
 from aiprod_components.tensors import Latents, PromptEmbeds
 from aiprod_components.training.tuning.adapters import Adapters
 from aiprod_components.values import VideoShape
+from tests.parameters import slow_but
 from tests.stages.watching import Counter
 
 VIDEO = VideoShape(num_frames=9, height=32, width=48, frame_rate=16.0)
@@ -274,7 +275,7 @@ def test_a_preview_is_of_the_clean_latents_that_a_step_leads_to(denoiser: Denois
     assert last is not None and torch.equal(last, shown(denoiser, denoiser.finish(steps[-1][1]).video))
 
 
-@pytest.mark.parametrize("sampler", EVALUATIONS)
+@pytest.mark.parametrize("sampler", slow_but(EVALUATIONS, "euler", "euler_ancestral"))
 def test_no_sampler_s_own_noise_is_in_a_preview(sampler: str, denoiser: Denoiser):
     sigmas = (*tuple(1 - step / 10 for step in range(10)), 0.0)
     steps = states_of(denoiser, replace(some_call(), sampling=Sampling(sigmas, Guidance(), 1, sampler)))

@@ -10,6 +10,7 @@ import pytest
 
 from aiprod_components.architectures import ARCHITECTURES
 from tests.forked import forked_after
+from tests.parameters import slow_but
 
 Compare = Callable[[str], dict[str, list[str]]]
 STEPS = {"num_inference_steps": 2}
@@ -77,7 +78,7 @@ def test_no_stage_of_any_family_is_left_out(compare: Compare) -> None:
     assert classes - compared == {ARCHITECTURES["remote"].stages["engine"].code}  # it asks another server, and computes nothing
 
 
-@pytest.mark.parametrize("model", ["miniature-cached", "ltx2-2.3"])
+@pytest.mark.parametrize("model", slow_but(["miniature-cached", "ltx2-2.3"], "miniature-cached"))
 def test_a_request_that_waits_for_its_turn_leaves_the_device_s_memory_to_the_other(
     model: str, process: ProcessPoolExecutor, tmp_path: Path
 ) -> None:

@@ -142,6 +142,7 @@ def test_the_invisible_mark_is_found_in_the_finished_video_and_only_there(side: 
         assert detect(marked[7:9], key="ours") > DETECTED  # two frames will do
 
 
+@pytest.mark.slow
 def test_frames_without_the_mark_score_like_a_standard_normal_variable() -> None:
     plain = [shown(clip) for clip in clips(3, side=128, num_frames=9).split(1)]
     scores = torch.tensor([detect(frames, key=f"key {number}") for frames in plain for number in range(100)])

@@ -27,6 +27,7 @@ from aiprod_components.models.backbone import Context, Tokens
 from aiprod_components.models.lora import read_lora
 from aiprod_components.pipelines.camera import cameras_of
 from aiprod_components.values import VideoShape
+from tests.parameters import slow_but
 
 RECIPES = Path(__file__).parents[2] / "aiprod_components" / "training" / "recipes"
 # Three latent frames: with exactly two, oneDNN's bfloat16 gradient of a padded 3x3x3 kernel reads uninitialized memory.
@@ -67,7 +68,7 @@ def train(recipe: Any, *, weights: Path) -> None:
     COMPONENTS[recipe.component][1](recipe, output=weights).train(weights / "run")
 
 
-@pytest.mark.parametrize("name", ["text_encoder", "vae_motion", "denoiser_long", "refiner"])
+@pytest.mark.parametrize("name", slow_but(["text_encoder", "vae_motion", "denoiser_long", "refiner"], "vae_motion", "refiner"))
 def test_a_recipe_trains_and_writes_weights_that_load(name: str, recipe_of, weights: Path):
     recipe = recipe_of(name)
     target = weights / f"{recipe.component}.safetensors"
@@ -84,6 +85,7 @@ def test_the_lora_of_a_move_learns_from_its_own_clips_alone(recipe_of, weights: 
     assert changed and changed <= {scene.camera for scene in scenes_of(range(4), mix=SceneMix(cameras=1))}
 
 
+@pytest.mark.slow
 def test_a_trained_backbone_reads_the_new_embeds_as_the_old():
     place: Any = {"weights": SHIPPED_WEIGHTS, "device": torch.device("cpu")}
     reader = BackboneReader("denoiser", **place)
@@ -121,6 +123,7 @@ def test_a_smaller_reference_covers_the_same_area(recipe_of, weights: Path):
 
 
 @pytest.mark.parametrize("name", ["canny", "distilled"])
+@pytest.mark.slow
 def test_training_a_lora_leaves_its_network_unchanged(name: str, recipe_of, weights: Path):
     shutil.rmtree(weights / "loras", ignore_errors=True)
     own = (weights / "denoiser.safetensors").read_bytes()
@@ -131,6 +134,7 @@ def test_training_a_lora_leaves_its_network_unchanged(name: str, recipe_of, weig
     assert any(pair.up.abs().max() > 0 for pair in read_lora(file.path).factors.values())
 
 
+@pytest.mark.slow
 def test_a_control_goes_on_learning_in_the_steps_of_a_request(recipe_of, weights: Path):
     file = weights / "loras" / "depth.safetensors"
     before = file.read_bytes()
@@ -212,6 +216,7 @@ def test_some_steps_append_pictures_of_later_frames(denoiser: FlowObjective):
     assert seconds.min() >= 1 / 16 and seconds.max() <= 8 / 16
 
 
+@pytest.mark.slow
 def test_the_held_out_loss_is_logged_with_every_checkpoint(recipe_of, weights: Path):
     train(recipe_of("denoiser"), weights=weights)
     last = json.loads((weights / "run/log.jsonl").read_text().splitlines()[-1])

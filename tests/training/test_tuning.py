@@ -148,6 +148,7 @@ def test_a_model_without_training_hooks_is_refused() -> None:
         make_recipe({"data": "clips"}, family)
 
 
+@pytest.mark.slow
 def test_a_run_that_was_begun_before_words_had_factors_goes_on(clips: Path, trained: Path, tmp_path: Path) -> None:
     with pytest.raises(Killed):
         carry_out(planned(clips, tmp_path, preservation={"word_factors": False}, save_every_seconds=0.001), watcher=Quiet(1))
@@ -159,6 +160,7 @@ def test_a_run_that_was_begun_before_words_had_factors_goes_on(clips: Path, trai
     assert "text" not in factors and read_lora(trained).factors.keys() == {*factors, "text"}
 
 
+@pytest.mark.slow
 def test_other_masks_or_another_order_of_the_clips_do_not_go_on_with_a_run(clips: Path, tmp_path: Path) -> None:
     table, mask = clips.parent / "rows.csv", write(tmp_path / "mask.mp4", moving(9), caption=None, heard=False)
     rows = [f"{clips}/0.mp4,a square,{mask}", f"{clips}/1.mp4,a ball,"]

@@ -31,25 +31,31 @@ def _machine_of_four_cores(tmp_path, monkeypatch):
 
 @pytest.fixture
 def start_other():
-    """Give a function that starts another working stage, and returns its process and the threads that it took."""
-    started = []
+    """Give a function that lets another stage begin to work, and returns its process and the threads that it took."""
 
     def work(pipe):
         torch.set_num_threads = pipe.send
+        pipe.recv()
         share = CoreShare()
         share.choose("auto")
         share.adjust()
         pipe.send(None)
         pipe.recv()
 
-    def start():
-        here, there = FORK.Pipe()
-        started.append((process := FORK.Process(target=work, args=[there], daemon=True), here))
+    # Forked here, since a child of the stage's thread can hang in a process that has other threads.
+    pipes = [FORK.Pipe() for _ in range(4)]
+    processes = [FORK.Process(target=work, args=[there], daemon=True) for _, there in pipes]
+    for process in processes:
         process.start()
+    idle = zip(processes, pipes, strict=True)
+
+    def start():
+        process, (here, _) = next(idle)
+        here.send("begin")
         return process, list(iter(here.recv, None))[-1]
 
     yield start
-    for process, _ in started:
+    for process in processes:
         process.kill()
         process.join()
 

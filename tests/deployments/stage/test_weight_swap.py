@@ -129,7 +129,7 @@ def test_a_replica_that_cannot_load_new_weights_serves_the_old_and_publishes_the
     }
     monkeypatch.setattr(NamesItsFolder, "fails", staticmethod(lambda family: family.folder_of("denoiser") == other))
     told = []
-    monkeypatch.setattr(module, "_replica_context", lambda: "Serve's")
+    monkeypatch.setattr(module, "replica_context", lambda: "Serve's")
     monkeypatch.setattr(module, "publish_weights", lambda *what: told.append(what))
 
     async def spoil():
