@@ -119,6 +119,7 @@ def test_ranks_compute_what_one_process_does(version: str, ranks: int, rope: str
     assert max(found.values()) < TOLERANCE, found
 
 
+@pytest.mark.slow
 def test_each_rank_computes_its_share_alone_and_fewer_tokens_than_ranks_are_refused() -> None:
     few, odd = arguments_for("2.3", frames=1, height=1, width=1), arguments_for("2.3", frames=3, height=3, width=3)
     with group_of(partial(PlannedRequest, TRANSFORMER_23), 2) as group, torch.inference_mode():
