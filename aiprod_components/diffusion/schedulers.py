@@ -44,13 +44,16 @@ def shifted_flow(num_inference_steps: int, *, shift: float) -> tuple[float, ...]
 def stretched_flow(num_inference_steps: int, *, shift: float, last: float = 0.1) -> tuple[float, ...]:
     """Stretch `shifted_flow` so that it falls from 1 to `last`, then to 0 (LTX-Video, HaCohen et al. 2024).
 
-    Computed in float32 in the same order as in diffusers, so that results are equal bit by bit.
+    Computed in float32 in the same order as in diffusers, so that results are equal bit by bit. At the shifts of very large videos that
+    rounds levels to 1, and stretching divides by zero: there the same formula is computed from the odds.
     """
-    times = np.linspace(1.0, 1 / num_inference_steps, num_inference_steps).astype(np.float32)
-    shifted = math.exp(shift) / (math.exp(shift) + (1 / times - 1) ** 1.0)
     if num_inference_steps == 1:
-        return (float(shifted[0]), 0.0)  # nothing to stretch: the only level is the first
-    remains = 1 - shifted
+        return (1.0, 0.0)  # nothing to stretch
+    times = np.linspace(1.0, 1 / num_inference_steps, num_inference_steps)
+    with np.errstate(all="ignore"):
+        remains = 1 - math.exp(shift) / (math.exp(shift) + (1 / times.astype(np.float32) - 1) ** 1.0)
+    if not np.all(np.diff(remains) > 0):
+        remains = (odds := 1 / times - 1) / (1 + odds * math.exp(-shift))
     stretched = 1 - remains / (remains[-1] / (1 - last))
     return (*(float(sigma) for sigma in stretched), 0.0)
 

@@ -52,7 +52,7 @@ def main() -> None:
 def new_jobs() -> Iterator[NewJob]:
     """Yield jobs as an ingress would store them, of one tenant after the other, each with a seed of its own."""
     family = FAMILY.make()
-    first = new_job(RequestReader({family.name: family}).plan(Body(new_video(), is_json=True)), tenant="")[0]
+    first = new_job(RequestReader({family.name: family}).read(Body(new_video(), is_json=True)), tenant="")[0]
     for seed, tenant in enumerate(cycle(TENANTS)):
         yield replace(first, id=f"video_{secrets.token_hex(16)}", tenant=tenant, record={**first.record, "seed": seed})
 

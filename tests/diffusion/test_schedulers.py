@@ -13,6 +13,7 @@ from aiprod_components.diffusion.schedulers import (
     karras,
     linear_quadratic,
     shifted_flow,
+    stretched_flow,
 )
 from aiprod_components.errors import InvalidRequestError
 
@@ -103,3 +104,9 @@ def test_explicit_sigmas_at_fault_are_refused_with_the_value_and_the_way_out(sig
         explicit(sigmas)
     assert refused.value.field == "sigmas" and refused.value.message.startswith("sigmas must")
     assert named in refused.value.message
+
+
+@pytest.mark.parametrize("shift", [17.0, 440.0])
+def test_stretched_levels_fall_at_the_shifts_of_the_largest_videos(shift):
+    # In the limit a level is 1 - 0.9 (1/t - 1) / (1/t_last - 1); here t is 1, 3/4, 1/2, 1/4.
+    assert stretched_flow(4, shift=shift) == pytest.approx((1.0, 0.9, 0.7, 0.1, 0.0), abs=1e-6)
