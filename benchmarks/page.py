@@ -10,7 +10,7 @@ from matplotlib import rc_context
 from matplotlib.figure import Figure
 
 from benchmarks.control_plane.page import sections
-from benchmarks.measuring import ROOT, measured, read, table
+from benchmarks.measuring import RESULTS, ROOT, measured, read, table
 from benchmarks.rivals.figures import side_by_side
 
 PAGE, PLOT = ROOT / "docs/speed.md", "speed_growth.png"
@@ -80,7 +80,7 @@ A batch pays where a request has few tokens. Sampler steps a second of so many r
 
 def main() -> None:
     graph, pipelines, rush, growth = (read(name) for name in ("graph_overhead", "pipelines", "rush", "growth"))
-    servers = tiny(read("tiny_videos")), one_request(graph), asked_again(graph), many(rush), beside(read("rivals"))
+    servers = tiny(read("tiny_videos")), one_request(graph), asked_again(graph), many(rush), beside_sglang()
     parts = HEAD, *servers, sections(), by_pipeline(pipelines), grown(growth)
     PAGE.write_text("".join(parts), encoding="utf-8")
     plot(growth, PAGE.parent / PLOT)
@@ -95,7 +95,10 @@ def tiny(result: dict[str, Any]) -> str:
     return text + table(("", "CPU of a video", "relative", "cores when idle"), rows)
 
 
-def beside(result: dict[str, Any]) -> str:
+def beside_sglang() -> str:
+    if not (RESULTS / "rivals.json").exists():
+        return ""
+    result = read("rivals")
     return RIVALS.format(measured=measured(result)) + side_by_side(result["servers"])
 
 

@@ -219,7 +219,11 @@ class Dispatcher:
         while self._some_wait and (slots := self._free_slots()):
             self._some_wait, self._looked_at = False, time.monotonic()  # before the look, during which a job may come
             claim = partial(self.storage.jobs.claim_some, self.owner, self._config.lease_seconds, slots, self._stages.now.missing)
-            claimed = await in_database_thread(claim)
+            try:
+                claimed = await in_database_thread(claim)
+            except UnavailableError:
+                self._some_wait = True  # no notification comes twice
+                raise
             self._some_wait |= claimed.has_left_some
             for job in claimed.jobs:
                 attempt = self._attempts[Claim.of(job)] = Attempt(job, self._work)
