@@ -72,7 +72,8 @@ class CountingDispatcher(Dispatcher, Counting):
 class CountingIngress(Ingress, Counting):  # pyright: ignore[reportUntypedBaseClass]
     async def __init__(self, args: ApiArgs, dispatcher: DeploymentHandle) -> None:  # pyright: ignore[reportIncompatibleMethodOverride]
         count_in_this_process()
-        await super().__init__(args, dispatcher)  # Serve's decorator has made it a coroutine
+        # Serve's decorator has made it a coroutine.
+        await super().__init__(args, dispatcher)  # pyright: ignore[reportGeneralTypeIssues]
 
 
 class Link:

@@ -29,6 +29,7 @@ from deployments.jobs.tables import jobs
 from deployments.storage.artifacts import file_key
 from deployments.storage.stores import Storage, open_storage
 
+ARRIVALS = 20  # watchers a second, which one ingress takes on a slow core
 SAMPLES = 5  # of the memory, after equal shares of the jobs
 
 
@@ -61,7 +62,7 @@ async def _work(url: str, storage: Storage, watched: dict[str, str], *, marks: l
             stream = (await client.get(f"{url}/v1/videos/{video_id}/events?previews=false")).raise_for_status().text
         return json.loads(stream.rpartition("data: ")[2].partition("\n")[0])["status"]
 
-    watchers = asyncio.gather(*(watch(video_id, key, place / 100) for place, (video_id, key) in enumerate(watched.items())))
+    watchers = asyncio.gather(*(watch(video_id, key, place / ARRIVALS) for place, (video_id, key) in enumerate(watched.items())))
     for mark in marks:
         while (job := await asyncio.to_thread(storage.jobs.get, mark)) is not None and job.completed_at is None:
             await asyncio.wait([watchers], timeout=1)
