@@ -2,6 +2,7 @@
 
 A place depends on the jobs of all tenants, so one costs as much to find as all. In a long queue requests share a count, which is renewed
 behind their backs: a request costs the same however long the queue is, and counting takes a small part of the time.
+One count runs at a time: those of many requests would take all threads of the database.
 """
 
 import asyncio
@@ -14,7 +15,7 @@ from contextvars import Context
 from deployments.jobs.claiming import Waiting
 from deployments.jobs.records import QUEUED, Job
 from deployments.jobs.store import JobStore
-from deployments.jobs.threads import in_database_thread
+from deployments.jobs.threads import database_limit, in_database_thread
 
 SHORT = 200  # jobs, which are counted for each request: it takes no longer than reading a page of videos
 REUSE = 30  # a count of more is renewed after so many times as long as it took, and used until it is twice as old
@@ -33,16 +34,32 @@ class QueuePlaces:
         waiting = [job for job in jobs if job.status == QUEUED]
         if not waiting:
             return {}
-        count = self._shared if self._shared.length > SHORT else await self._count()
+        count = self._shared if self._shared.length > SHORT else await self._count_anew()
         if count.length <= SHORT:
             return {job.id: count.places[job.id] for job in waiting if job.id in count.places}
         if (age := time.monotonic() - self._counted_at) > self._reuse_seconds:
-            if self._counting is None or self._counting.done():
-                self._counting = asyncio.create_task(self._count(), context=Context())
-                self._counting.add_done_callback(lambda task: task.cancelled() or task.exception())  # the next request tries again
+            counting = self._join_count()
             if age > 2 * self._reuse_seconds:
-                count = await asyncio.shield(self._counting)
+                count = await asyncio.shield(counting)
         return {job.id: count.places.get(job.id) or count.estimate(job) for job in waiting}
+
+    async def _count_anew(self) -> "_Count":
+        """Return a count that began after this call, so that it has the caller's jobs; or an earlier one that finds a long queue."""
+        async with database_limit():
+            if (earlier := self._running_count()) is not None and (count := await asyncio.shield(earlier)).length > SHORT:
+                return count
+            return await asyncio.shield(self._join_count())
+
+    def _running_count(self) -> "asyncio.Task[_Count] | None":
+        task = self._counting
+        return task if task is not None and not task.done() and task.get_loop() is asyncio.get_running_loop() else None
+
+    def _join_count(self) -> "asyncio.Task[_Count]":
+        """Return the count that runs, or start one."""
+        if (task := self._running_count()) is None:
+            task = self._counting = asyncio.create_task(self._count(), context=Context())
+            task.add_done_callback(lambda task: task.cancelled() or task.exception())  # the next request tries again
+        return task
 
     async def _count(self) -> "_Count":
         began = time.monotonic()

@@ -1,6 +1,7 @@
 """How much it takes to tell clients their places in a long queue."""
 
 import asyncio
+import threading
 from typing import Any
 
 import pytest
@@ -58,3 +59,41 @@ def test_a_place_behind_the_front_of_a_long_queue_is_estimated_from_samples(api:
     places = asyncio.run(queue_places.QueuePlaces(api.storage.jobs).find(every))
     in_order = sorted(every, key=lambda job: (job.rank, job.id))
     assert max(abs(places[job.id] - place) for place, job in enumerate(in_order, 1)) < SAMPLED and counts[0] < 1100
+
+
+@pytest.mark.parametrize(("short", "most"), [(5, 1), (200, 2)])
+def test_requests_that_come_together_to_a_new_ingress_share_a_count(
+    api: Api, counts: list[int], monkeypatch: pytest.MonkeyPatch, short: int, most: int
+) -> None:
+    monkeypatch.setattr(queue_places, "SHORT", short)
+    monkeypatch.setattr(queue_places, "REUSE", 1e6)
+    jobs, places = [create(api.storage.jobs) for _ in range(20)], queue_places.QueuePlaces(api.storage.jobs)
+
+    async def run() -> list[dict[str, int]]:
+        return await asyncio.gather(*(places.find([job]) for job in jobs))
+
+    assert asyncio.run(run()) == [{job.id: place} for place, job in enumerate(jobs, 1)] and len(counts) <= most
+
+
+def test_a_job_that_comes_during_a_count_of_a_short_queue_has_its_exact_place(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    first, places, count = create(api.storage.jobs), queue_places.QueuePlaces(api.storage.jobs), api.storage.jobs.queue_order
+    has_read, may_answer = threading.Event(), threading.Event()
+
+    def slow() -> Any:
+        order = count()
+        has_read.set()
+        may_answer.wait(60)
+        return order
+
+    monkeypatch.setattr(api.storage.jobs, "queue_order", slow)
+
+    async def run() -> list[list[int]]:
+        early = asyncio.create_task(places.find([first]))
+        await asyncio.to_thread(has_read.wait, 60)
+        late = asyncio.create_task(places.find([create(api.storage.jobs, "another")]))
+        await asyncio.sleep(0)
+        early.cancel()  # its client leaves
+        may_answer.set()
+        return [list((await late).values()), list((await places.find([first])).values())]
+
+    assert asyncio.run(run()) == [[2], [1]]
