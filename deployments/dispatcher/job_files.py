@@ -2,9 +2,10 @@
 
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from typing import Any
 
+from aiprod_components.calls import DecodeClip
 from aiprod_components.errors import AiprodError
 from aiprod_components.families.base import Family
 from deployments.config.settings import ApiArgs
@@ -65,9 +66,14 @@ class JobFiles:
         self.storage.artifacts.delete_under(f"videos/{job.id}")
 
     def _remove_steps(self, job: Job, fingerprint: str) -> None:
-        run = self.planner.plan(job, fingerprint)
-        for name, identity in run.identities.items():
-            if (scope := run.scopes[name]) != SHARED:
+        runs = [self.planner.plan(job, fingerprint)]
+        if any(isinstance(step.call, DecodeClip) for step in runs[0].plan.steps):
+            # A release without this call may have made the video: then its later chunks have other identities.
+            family = self._families[job.family]
+            families = {**self._families, job.family: replace(family, chaining=replace(family.chaining, decoded_bytes=0))}
+            runs.append(Planner(self._args, families, self.storage).plan(job, fingerprint))
+        for scope, identity in {(run.scopes[name], identity) for run in runs for name, identity in run.identities.items()}:
+            if scope != SHARED:
                 self.storage.kept.forget(scope, [identity])
                 self.storage.artifacts.delete(step_key(scope, identity))
                 if job.status != COMPLETED:  # then a step may have ended half-way

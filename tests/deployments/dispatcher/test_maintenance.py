@@ -1,6 +1,7 @@
 """what has run out is taken away: finished videos, their steps, and steps that nobody used lately"""
 
 import asyncio
+from dataclasses import replace
 
 import pytest
 from sqlalchemy import update
@@ -33,9 +34,9 @@ def files(args, storage):
     return JobFiles(args, {"miniature": FAMILY}, storage)
 
 
-def finished(storage, files, *, number, retention):
+def finished(storage, files, *, number, retention, **fields):
     """A finished job with its files and kept steps; the steps' places by name."""
-    storage.jobs.create(new_job(number, seed=number))
+    storage.jobs.create(new_job(number, seed=number, **fields))
     job = storage.jobs.claim("tester", 60, ["miniature"])
     assert storage.jobs.pin(Claim.of(job), "f")
     run = files.planner.plan(job, "f")
@@ -97,6 +98,13 @@ def test_removing_a_video_removes_its_tenants_results(storage, files):
     assert all(storage.artifacts.stat(place) is None for place in places.values())
     identities = files.planner.plan(job, "f").identities
     assert storage.kept.find(files.planner.plan(job, "f").scopes["video"], list(identities.values())) == {}
+
+
+def test_removing_a_long_video_of_a_release_without_decoded_chunks_removes_its_results(args, storage, files):
+    older = JobFiles(args, {"miniature": replace(FAMILY, chaining=replace(FAMILY.chaining, decoded_bytes=0))}, storage)
+    job, places = finished(storage, older, number=1, retention=3600, num_frames=81)
+    files.remove(job)
+    assert [name for name, place in places.items() if storage.artifacts.stat(place)] == []
 
 
 def test_removing_a_video_leaves_shared_results(tmp_path):
