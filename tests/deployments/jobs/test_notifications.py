@@ -5,8 +5,9 @@ from dataclasses import replace
 
 from sqlalchemy import text
 
+from aiprod_components.errors import DatabaseUnavailableError
 from deployments.api import watching
-from deployments.config.settings import QueueArgs
+from deployments.config.settings import ApiArgs, QueueArgs
 from deployments.dispatcher import dispatcher as dispatching
 from deployments.jobs import notifications
 from deployments.jobs.notifications import CHANGED, QUEUED, Listener
@@ -14,7 +15,7 @@ from deployments.jobs.records import Claim
 from deployments.jobs.store import JobStore
 from tests.deployments.jobs.conftest import empty
 from tests.deployments.jobs.samples import LEASE, claim, create
-from tests.deployments.stages_here import Stages, ask, working
+from tests.deployments.stages_here import Stages, ask, ended, working
 from tests.served import make_api
 
 
@@ -61,5 +62,26 @@ def test_a_job_is_claimed_and_its_end_is_seen_without_a_poll_or_a_call(postgres,
             caller = await api.service.authenticate(None, scope="read")
             video_id = ask(dispatcher, 1)
             return await asyncio.wait_for(api.service.ended(video_id, caller=replace(caller, tenant="a")), 60)
+
+    assert asyncio.run(run()).status == "completed"
+
+
+def test_a_job_is_claimed_although_the_claim_after_its_notification_failed(postgres, tmp_path, monkeypatch):
+    monkeypatch.setattr(dispatching, "SURE_SECONDS", 600)
+    for pause in ("POLL_SECONDS", "RETRY_SECONDS"):
+        monkeypatch.setattr(dispatching, pause, 0.02)
+    args = ApiArgs.model_validate({"families": [{"name": "miniature"}], "data": str(tmp_path), "database": postgres.create_schema("again")})
+
+    async def run():
+        async with working(args, Stages(), monkeypatch) as dispatcher:
+            await until(lambda: dispatcher._queued.is_listening and dispatcher._looked_at and not dispatcher._some_wait)
+            jobs, claim_some = dispatcher.storage.jobs, dispatcher.storage.jobs.claim_some
+
+            def away_once(*arguments):
+                monkeypatch.setattr(jobs, "claim_some", claim_some)
+                raise DatabaseUnavailableError("away")
+
+            monkeypatch.setattr(jobs, "claim_some", away_once)
+            return await ended(dispatcher, ask(dispatcher, 1))
 
     assert asyncio.run(run()).status == "completed"
