@@ -29,7 +29,7 @@ from deployments.jobs.tables import jobs
 from deployments.storage.artifacts import file_key
 from deployments.storage.stores import Storage, open_storage
 
-ARRIVALS = 20  # watchers that connect each second
+ARRIVALS = 100  # watchers that connect each second
 SAMPLES = 5  # of the memory, after equal shares of the jobs
 
 
