@@ -1,8 +1,8 @@
 """a model and the GPUs of this machine -> a serve config for them
 
 On a single GPU all stages share a process, which moves the weights of idle ones to main memory where it must. With several GPUs the
-stages that sample, which do nearly all of the work, get whole ones, and the other stages share one. Where that would take float8
-or offloading, which a single GPU does without, each GPU gets a shared process instead.
+stages that sample, which do nearly all of the work, get whole ones, and the other stages share one. Where that does not fit, or would take
+float8 or offloading that a single GPU does without, each GPU gets a shared process instead.
 """
 
 import json
@@ -102,9 +102,9 @@ class Placement:
     moves: bool = False
 
     @property
-    def is_plain(self) -> bool:
-        """Whether it does without float8, which changes the frames, and without offloading, which slows every step."""
-        return self.options.keys() <= {SPLIT}
+    def cost(self) -> tuple[bool, bool]:
+        """Whether it takes offloading, which slows every step, and float8, which changes the frames. Less is better, as in `SAVINGS`."""
+        return "offload" in self.options, "precision" in self.options
 
 
 def find_cards() -> list[CardKind]:
@@ -143,7 +143,7 @@ def make_config(
         found = place_in_one_process(needs, card, savings, main_memory=0 if card.name.startswith(APPLE) else main_memory / len(cards))
         if not is_shared:
             pooled = place_in_pools(needs, cards, savings, is_distilled=family.is_distilled)
-            is_shared = not pools and found is not None and found.is_plain and not (pooled is not None and pooled.is_plain)
+            is_shared = not pools and found is not None and (pooled is None or found.cost < pooled.cost)
             found = found if is_shared else pooled
         if found is None:
             without = "".join(f"leave out --arg {name}, " for name in _barred(more))

@@ -51,6 +51,13 @@ def test_several_cards_keep_the_precision_that_one_keeps(count, main_memory, opt
     assert {each["name"]: each["num_replicas"] for each in whole} == replicas
 
 
+@pytest.mark.parametrize("more", [{}, {"cache": 0.1}], ids=["pools would offload", "pools do not fit"])
+def test_two_small_cards_serve_with_the_args_of_one(more, folder_of):
+    sizes, weights = {"text_encoder": 11.4e9, "denoiser": 57.2e9, "vae_decoder": 0.5e9}, str(folder_of("wan-2.2-a14b"))
+    one, two = (served_args(make_config("wan", weights, SMALL * count, sizes=sizes, more=more).config) for count in (1, 2))
+    assert one == two == [{"name": "wan", "weights": weights, "precision": "float8", "split": True, **more}]
+
+
 def test_parallel_is_refused_since_no_made_config_has_ranks(folder_of):
     with pytest.raises(ServerError, match=r"--arg parallel: guidance .* leave parallel out, or write a config"):
         chosen(folder_of("wan-2.1"), 2.8e9, parallel="guidance")
