@@ -16,6 +16,8 @@ from aiprod_components.pipelines.mixins import Chunked, Prompted
 from aiprod_components.pipelines.video_request import check_steps, check_text
 from aiprod_components.values import VideoShape
 
+ROUNDS_TO_ONE = 1 - 2**-25  # the least noise level that is 1 in float32, in which samplers compute
+
 
 class GuidedRequest(Prompted, frozen=True):
     """The fields of guidance, steps and samplers."""
@@ -109,6 +111,12 @@ class GuidedRequest(Prompted, frozen=True):
             fixed = family.sampling.draft_shift if is_draft else None
             shift = family.sampling.shift.at(family.grid.tokens_of(video)) if fixed is None else fixed
             sigmas = self.sigmas or SCHEDULERS[self.scheduler](self.num_inference_steps, shift=shift)
+            if self.sigmas is None and len(sigmas) > 2 and sigmas[-2] >= ROUNDS_TO_ONE:
+                raise InvalidRequestError(
+                    f"scheduler {self.scheduler} leaves every step at pure noise in a video of {family.grid.tokens_of(video)} tokens; "
+                    "take stretched_flow, or a smaller or shorter video",
+                    field="scheduler",
+                )
             return Sampling(sigmas, self.guidance, seed, self.sampler, audio)
 
         return sampling

@@ -124,3 +124,10 @@ def test_a_sound_alone_is_one_chunk() -> None:
 
 def test_a_request_may_name_every_sampler_that_there_is() -> None:
     assert tuple(samplers.SAMPLERS) == tuple(EVALUATIONS)
+
+
+def test_a_scheduler_whose_levels_all_round_to_pure_noise_is_refused_with_one_that_works():
+    large = {"width": 3840, "height": 2176, "num_frames": 121}
+    message, field = refusal(LTX2, **large, scheduler="shifted_flow")
+    assert field == "scheduler" and "take stretched_flow" in message
+    assert sampling_of(LTX2, **large, scheduler="stretched_flow").sigmas[-2] == pytest.approx(0.1)
