@@ -16,8 +16,11 @@ def to_unit(pixels: UInt8[Tensor, "B T H W 3"]) -> Float[Tensor, "B 3 T H W"]:
 
 
 def to_bytes(unit: Float[Tensor, "B 3 T H W"]) -> UInt8[Tensor, "B T H W 3"]:
-    """[0, 1] -> bytes, rounded and clipped."""
-    return rearrange(unit.mul(255).round().clamp(0, 255).to(torch.uint8), "b c t h w -> b t h w c").contiguous()
+    """[0, 1] -> bytes, rounded in float32 and clipped."""
+    # In place, and under one name, so that each tensor is freed when the next is made: a device needs room for one float32 copy.
+    unit = unit.to(torch.float32, copy=True).mul_(255).round_().clamp_(0, 255)
+    unit = unit.to(torch.uint8)
+    return rearrange(unit, "b c t h w -> b t h w c").contiguous()
 
 
 def digest_of(frames: Frames) -> str:

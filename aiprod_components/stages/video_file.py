@@ -4,13 +4,12 @@ import hashlib
 from collections.abc import Iterator
 from typing import Literal, cast
 
-import torch
-from einops import rearrange
 from jaxtyping import Float, UInt8
 from torch import Tensor
 
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.media.encode import STILL_TYPES, encode_chunks, encode_still
+from aiprod_components.media.frames import to_bytes
 from aiprod_components.media.technical_check import TechnicalCheck
 from aiprod_components.tensors import Latents, Waveform
 from aiprod_components.values import Finding, Video
@@ -45,9 +44,7 @@ def make_video(chunks: Iterator[Pixels], call: DecodeVideo, *, watermark: Waterm
 def in_bytes(frames: Float[Tensor, "1 3 T H W"]) -> Iterator[Pixels]:
     """Yield frames with values from about -1 to 1, as diffusers' VAEs decode them, a few at a time."""
     for part in frames.split(CHUNK, dim=2) if frames.shape[2] else ():
-        # On the device, so that only bytes are copied; in place, so that it needs room for one float32 copy.
-        levels = (part * 0.5 + 0.5).clamp(0, 1).float().mul_(255).round_().to(torch.uint8)
-        yield rearrange(levels, "b c t h w -> b t h w c").contiguous().cpu()
+        yield to_bytes(part * 0.5 + 0.5).cpu()  # on the device, so that only bytes are copied
 
 
 def _encode(chunks: Iterator[Pixels], call: DecodeVideo) -> bytes:
