@@ -3,6 +3,7 @@
 import math
 from collections.abc import Collection
 from dataclasses import replace
+from itertools import pairwise
 from typing import Annotated, ClassVar, Literal, Self
 
 from pydantic import Field
@@ -20,6 +21,7 @@ from aiprod_components.pipelines.video_request import check_steps, check_text
 from aiprod_components.plan import PlanBuilder
 from aiprod_components.values import Footage
 
+SMALLEST_STEP = 1e-5  # between two sigmas: diffusers' samplers divide by it, in float32
 MOST_REFERENCES = 5
 
 
@@ -76,6 +78,9 @@ class Native(WithFormat, WithCamera, FromPicture, Prompted, frozen=True):
             check_steps(self.num_inference_steps, family=family)
         else:
             check_steps(len(check_sigmas(self.sigmas)) - 1, family=family, field="sigmas")
+            if close := [pair for pair in pairwise(self.sigmas) if pair[0] - pair[1] < SMALLEST_STEP]:
+                message = f"sigmas must lie at least {SMALLEST_STEP:g} apart, got {close[0][0]} and {close[0][1]}; leave one of them out"
+                raise InvalidRequestError(message, field="sigmas")
         if self.negative_prompt and not self._is_guided:
             message = (
                 f"negative_prompt needs guidance, and guidance_scale is {self.guidance_scale:g}; raise it or leave negative_prompt out"

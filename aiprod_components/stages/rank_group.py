@@ -1,8 +1,8 @@
 """Share a network's work among several processes (ranks), each with a device of its own.
 
 Rank 0 is the stage's process. It starts the others and sends them every call, which all ranks execute together. Between calls ranks wait
-without limit, within a call at most `timeout`. A rank that runs out of device memory tells the others before their next exchange (`agree`),
-and only that call fails. Any other error on one rank alone ends the whole group, so that no rank waits for ever.
+without limit, within a call at most `timeout`. A rank that runs out of device memory or refuses the call tells the others before their next
+exchange (`agree`), and only that call fails. Any other error on one rank alone ends the whole group, so that no rank waits for ever.
 """
 
 import gc
@@ -27,6 +27,7 @@ T = TypeVar("T")
 
 LEAVE_TIMEOUT = 10.0  # seconds
 LOCAL = "127.0.0.1"  # all ranks are on one node: they exchange too much in every block for a network between nodes
+WELL, REFUSES, FULL = range(3)  # votes, of which the highest counts
 
 
 @runtime_checkable
@@ -114,7 +115,7 @@ class RankWorker:
             arguments, options = _Unpickler(io.BytesIO(order.arguments), tensors).load()
             getattr(self._made, order.method)(*arguments, **options)
 
-        with suppress(AiprodError, RankMemoryError):  # rank 0 raises the same one
+        with suppress(AiprodError, RankMemoryError):  # rank 0 raises one too
             _together(work)
             return
         gc.collect()  # an error and its frames may refer to each other, and these hold what the call had on the device
@@ -172,7 +173,7 @@ class RankGroup:
                 self._fail(f"a rank was lost in {method}: {error}")
                 raise UnavailableError(f"{self._failure}; the stage is being restarted, try again") from error
             except AiprodError:
-                raise  # all ranks raised it, so the group still works
+                raise  # all ranks have left the call, so the group still works
             except BaseException:
                 self._fail(f"rank 0 left the others in {method}")
                 raise
@@ -270,34 +271,39 @@ class RankMemoryError(torch.OutOfMemoryError):
     """A rank has run out of device memory, and all ranks know it."""
 
 
+class RankRefusalError(AiprodError):
+    """Another rank has refused a call, and all ranks know it."""
+
+
 def agree(group: dist.ProcessGroup | None = None) -> None:
-    """Wait until every rank has all that it needs for the next exchange. Raises RankMemoryError when one has run out of memory instead.
+    """Wait until every rank has all that it needs for the next exchange. Raises RankMemoryError or RankRefusalError when one has not.
 
     Between this and the exchange no rank may take device memory. The vote goes from host to host, so it does not wait for the device.
     """
-    if _vote(group, is_full=False):
+    if (worst := _vote(group, WELL)) == FULL:
         raise RankMemoryError("another rank ran out of device memory")
+    if worst == REFUSES:
+        raise RankRefusalError("another rank refused the call, as when a LoRA is replaced while the ranks read it; try again")
 
 
-def _vote(group: dist.ProcessGroup | None, *, is_full: bool) -> bool:
-    """Return whether any rank is out of memory."""
-    votes = torch.tensor([int(is_full)], device="cpu")
-    dist.all_reduce(votes, group=group)
-    return bool(votes)
+def _vote(group: dist.ProcessGroup | None, own: int) -> int:
+    """Return the highest vote of all ranks."""
+    votes = torch.tensor([own], device="cpu")
+    dist.all_reduce(votes, dist.ReduceOp.MAX, group=group)
+    return int(votes)
 
 
 def _together(work: Callable[[], T]) -> T:
-    """Do this rank's part of a call. Out of memory, it answers the others' next `agree`; the last one is at the call's end."""
+    """Do this rank's part of a call. Its failure answers the others' next `agree`; the last one is at the call's end."""
     try:
         answer = work()
-    except RankMemoryError:
+    except (RankMemoryError, RankRefusalError):
         raise
     except (torch.OutOfMemoryError, AiprodError) as error:
         # Only the allocator's error is sure to come from outside an exchange. Loading a LoRA reports it as the cause of its own.
-        if any(isinstance(each, torch.OutOfMemoryError) for each in (error, error.__cause__)):
-            _vote(None, is_full=True)
+        is_full = any(isinstance(each, torch.OutOfMemoryError) for each in (error, error.__cause__))
+        if _vote(None, FULL if is_full else REFUSES) == FULL:
             raise RankMemoryError(str(error.__cause__ or error)) from error
-        agree()
         raise
     agree()
     return answer

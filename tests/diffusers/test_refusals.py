@@ -153,6 +153,7 @@ def test_a_model_lists_the_fields_that_it_has_and_no_others(reader: RequestReade
         ({"guidance_scale_2": 3}, "guidance_scale_2: wan has one transformer; leave it out"),
         ({"last_frame": image_url(picture())}, "last_frame: wan takes no last frame; leave it out, or name Wan's I2V"),
         ({"sigmas": [1, 0], "flow_shift": 5}, "sigmas are the steps, so flow_shift says nothing"),
+        ({"sigmas": [1, 0.999999, 0]}, "sigmas must lie at least 1e-05 apart, got 1.0 and 0.999999"),
         ({"sigmas": [0.9, 0]}, "sigmas must begin with 1, pure noise, got 0.9"),
         ({"pipeline": "distilled"}, "pipeline distilled is not for wan; leave pipeline out, or name another model"),
         ({"keyframes": []}, "pipeline keyframe_interpolation is not for wan"),

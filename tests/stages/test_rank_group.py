@@ -14,7 +14,7 @@ import torch.distributed as dist
 from torch import Tensor
 
 from aiprod_components.errors import InvalidRequestError, UnavailableError
-from aiprod_components.stages.rank_group import Factory, RankGroup, Ranks, RankSetup, agree
+from aiprod_components.stages.rank_group import Factory, RankGroup, RankRefusalError, Ranks, RankSetup, agree
 from tests.ltx2.rank_processes import CPU, RankProcess
 
 SOON = 30.0  # seconds, of a machine that does much else
@@ -30,7 +30,7 @@ class Adder:
         self._rank = group.rank()
 
     def add(self, numbers: list[Tensor], *, label: str) -> tuple[Tensor, str]:
-        if label == "refused":
+        if label in ("refused", f"refused by {self._rank}"):
             raise InvalidRequestError("that is no label")
         if label == f"fails on {self._rank}":
             raise KeyError(label)
@@ -76,6 +76,9 @@ def test_all_ranks_are_given_the_same_refuse_together_and_leave_in_order() -> No
         assert halves.tolist() == [[4.5, 1.5], [4.5, 1.5]]
         with pytest.raises(InvalidRequestError):
             add(group, "refused")
+        for rank, error in enumerate((InvalidRequestError, RankRefusalError)):
+            with pytest.raises(error):
+                add(group, f"refused by {rank}")
         assert add(group)[0].tolist() == [6.0, 6.0, 6.0]
     assert group.failure is None and not dist.is_initialized() and not follower.is_alive
     with pytest.raises(UnavailableError, match="the ranks have ended"):

@@ -28,7 +28,7 @@ from aiprod_components.values import LatentGrid, VideoShape
 
 SOUND = ("audio_vae", "sound_stream", "vocoder")  # weights without one of these are served silent
 
-DECODED_BYTES = 64 * 2**20  # of a video's frames: they travel, lie in the step cache, and are all in the decoder's memory at the end
+DECODED_BYTES = 64 * 2**20  # of a video's frames: they travel, and are all in the decoder's memory at the end
 BACKBONE = BackboneConfig(latent_channels=256, width=768, heads=12, attention_blocks=30, convolution_blocks=18)
 VAE = VideoVAEConfig(widths=(64, 128, 256, 512), latent_channels=256, attention_heads=8, attention_window=8, residual_blocks=(2, 2, 2, 2))
 UPSAMPLER = UpsamplerConfig(latent_channels=256, width=512, blocks=4)
