@@ -24,7 +24,7 @@ passed_response_tag = Lazy[Any]("ray.serve._private.usage:ServeUsageTag.DEPLOYME
 # Returns a call as a replica took it. Its end can be awaited without fetching its result, which a public `await` would do.
 accepted_call = "_fetch_future_result_async"
 
-# The attribute of a replica's context that has its `user_config`. In public it comes only after the constructor has loaded the weights.
+# The attribute of a replica's context that has its options. Of these only `user_config` is public, and comes after the constructor.
 deployment_config = "_deployment_config"
 
 # The key and namespace of the dashboard's address. Where it is missing, Ray Train waits 40 s for it, again and again.

@@ -29,7 +29,7 @@ from deployments.jobs.tables import jobs
 from deployments.storage.artifacts import file_key
 from deployments.storage.stores import Storage, open_storage
 
-ARRIVALS = 100  # watchers that connect each second
+ARRIVALS = 40  # watchers that connect each second: about as many as one busy ingress takes
 SAMPLES = 5  # of the memory, after equal shares of the jobs
 
 
@@ -59,8 +59,10 @@ async def _work(url: str, storage: Storage, watched: dict[str, str], *, marks: l
         await asyncio.sleep(delay)
         # A client of its own: one pool looks through all of its connections for each request.
         async with httpx2.AsyncClient(timeout=None, trust_env=False, verify=False, headers={"authorization": f"Bearer {key}"}) as client:
-            stream = (await client.get(f"{url}/v1/videos/{video_id}/events?previews=false")).raise_for_status().text
-        return json.loads(stream.rpartition("data: ")[2].partition("\n")[0])["status"]
+            answer = await client.get(f"{url}/v1/videos/{video_id}/events?previews=false")
+        if not answer.is_success:
+            raise RuntimeError(f"after {time.perf_counter() - began:.0f} s a watcher got {answer.status_code}: {answer.text}")
+        return json.loads(answer.text.rpartition("data: ")[2].partition("\n")[0])["status"]
 
     watchers = asyncio.gather(*(watch(video_id, key, place / ARRIVALS) for place, (video_id, key) in enumerate(watched.items())))
     for mark in marks:

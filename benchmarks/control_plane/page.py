@@ -34,7 +34,7 @@ NEEDS = """
 ## What a cluster needs
 
 *Computed* from the CPU time of a job on PostgreSQL above, for short videos of {seconds} GPU seconds, with each process at most half busy.
-Longer videos need fewer, but add a report every 5 s. An ingress comes with a proxy, and holds at most 2,000 open requests. Add one
+Longer videos need fewer, but add a report every 5 s. An ingress comes with a proxy, and holds at most 2,000 streams. Add one
 replica of each to survive a loss.
 
 """

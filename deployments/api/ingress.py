@@ -25,6 +25,7 @@ from deployments.config.settings import ApiArgs
 from deployments.head.drain import is_draining
 from deployments.head.last_answer import LastAnswer
 from deployments.head.notices import Notices
+from deployments.head.own_replica import replica_context
 from deployments.head.peer import connected
 from deployments.head.survey import Survey, take_survey
 from deployments.jobs.threads import in_database_thread
@@ -39,6 +40,7 @@ log = logger(__name__)
 ANSWER_SECONDS = 1.5  # to wait for the dispatchers' answers
 DIGITS = 12  # of a fingerprint, in answers
 CANCEL_SECONDS = 35.0  # to wait until a cancelled job's replica has finished its current step
+RAYS_CALLS, SPARE_CALLS = 1000, 100  # that Ray runs at once in any replica; that no stream may take
 
 
 @dataclass(frozen=True)
@@ -67,7 +69,7 @@ class Ingress:
         self._waking = Notices(lambda ids: self._dispatcher.wake.remote(), about="new jobs")
         storage = open_storage(args)
         self._args, self._gauges, self._jobs = args, storage.gauges, storage.jobs
-        self._service = VideoService(args, self._reader, storage, Dispatchers(self._wake, self._cancel))
+        self._service = VideoService(args, self._reader, storage, Dispatchers(self._wake, self._cancel), most_streams=_most_streams())
         self.grpc_service = GrpcService(self._service, health=self._health, local_only=not args.keys)
 
     def __serve_build_asgi_app__(self) -> FastAPI:
@@ -166,6 +168,16 @@ class Ingress:
             return await asyncio.wait_for(self._dispatcher.broadcast(method).results_async(), ANSWER_SECONDS)
         except (RayError, RayServeException, TimeoutError):
             return []
+
+
+def _most_streams() -> int:
+    """Return how many requests may stay open for long.
+
+    Above RAYS_CALLS, Serve lets a replica run exactly `max_ongoing_requests` calls, its health checks included: a full one would be killed.
+    """
+    context = replica_context()
+    accepted: int = 0 if context is None else getattr(context, ray_internals.deployment_config).max_ongoing_requests
+    return max(accepted, RAYS_CALLS) - SPARE_CALLS
 
 
 def _describe_weights(weights: StageWeights | None) -> dict[str, str]:

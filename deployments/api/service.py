@@ -4,6 +4,7 @@ import asyncio
 import base64
 import hashlib
 import json
+import math
 from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator
 from contextlib import aclosing, contextmanager, suppress
@@ -82,10 +83,12 @@ class Dispatchers:
 
 
 class VideoService:
-    """Every operation on videos. Raises AiprodErrors only."""
+    """Every operation on videos. Raises AiprodErrors only. It holds at most `most_streams` of all tenants together."""
 
-    def __init__(self, args: ApiArgs, reader: RequestReader, storage: Storage, dispatchers: Dispatchers) -> None:
-        self._reader, self._storage, self._dispatchers = reader, storage, dispatchers
+    def __init__(
+        self, args: ApiArgs, reader: RequestReader, storage: Storage, dispatchers: Dispatchers, *, most_streams: float = math.inf
+    ) -> None:
+        self._reader, self._storage, self._dispatchers, self._most_streams = reader, storage, dispatchers, most_streams
         self._files, self._outgoing = JobFiles(args, reader.families, storage), Outgoing(args.outgoing)
         self._authenticator = Authenticator(storage.keys, are_needed=args.keys, rate=args.rate)
         self._derived = DerivedRequests(reader, storage)
@@ -199,9 +202,11 @@ class VideoService:
 
     @contextmanager
     def reserve_stream(self, caller: Caller) -> Iterator[None]:
-        """Count a stream or a waiting request of the tenant. Raises RateLimitedError when it has too many."""
+        """Count a stream or a waiting request of the tenant. Raises RateLimitedError when it has too many, or all together have."""
         if self._streams[caller.tenant] >= MOST_STREAMS:
             raise RateLimitedError(f"{MOST_STREAMS} of your videos are watched or waited for already; close some, or poll instead")
+        if self._streams.total() >= self._most_streams:
+            raise RateLimitedError(f"this ingress holds {self._most_streams} streams and waiting requests already; try again, or poll")
         self._streams[caller.tenant] += 1
         try:
             yield

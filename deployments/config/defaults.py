@@ -44,8 +44,8 @@ DEFAULTS: Mapping[str, Mapping[str, Any]] = {
         "graceful_shutdown_timeout_s": 300,
         "ray_actor_options": {"num_cpus": 0},
     },
-    # A waiting client costs little, and the job queue has bounds of its own.
-    INGRESS: _options(ongoing=2000, queued=1000, health_period=5, health_timeout=30)
+    # A waiting client costs little, and the job queue has bounds of its own. Streams may take all but 100.
+    INGRESS: _options(ongoing=2100, queued=1000, health_period=5, health_timeout=30)
     | {"backpressure_config": {"status_code": 429, "retry_after_s": 5}},
     # Reports of stages, each handled in a moment. It begins to work when it is configured, which Serve does only with a `user_config`.
     DISPATCHER: _options(ongoing=1000, queued=1000, health_period=5, health_timeout=10)

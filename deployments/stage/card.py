@@ -37,7 +37,8 @@ class Card:
 
     def __init__(self, device: torch.device, *, has_neighbours: bool = False) -> None:
         self._device, self._has_neighbours = device, has_neighbours
-        self.clock: Callable[[], float] = time.process_time if device.type == "cpu" else time.perf_counter
+        self.is_cpu = device.type == "cpu"
+        self.clock: Callable[[], float] = time.process_time if self.is_cpu else time.perf_counter
         self._module: Any = torch.get_device_module(device)
         self.memory: Any = self._module if hasattr(self._module, "mem_get_info") else None
         self._stages: dict[str, Callable[[], Any]] = {}  # the one that computed last is the last

@@ -308,8 +308,8 @@ class StageThread:
             self.rounds.note(turn)
 
     def _measured_as(self, turn: Turn) -> Hashable:
-        """Return what steps have in common whose times can be compared: more threads take more CPU time for the same work."""
-        return turn.workload, self._cores.threads
+        """Return what steps have in common whose times can be compared: on a CPU, more threads take more time for the same work."""
+        return turn.workload, self._cores.threads if self._card.is_cpu else 0
 
     def _advance(self, turns: list[Turn]) -> None:
         first, rows = turns[0], sum(turn.state.rows for turn in turns)

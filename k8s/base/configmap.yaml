@@ -20,7 +20,7 @@ data:
   RAY_SERVE_PROXY_HEALTH_CHECK_TIMEOUT_S: "60"
   # Else every process does something ten times a second.
   RAY_SERVE_CONTROL_LOOP_INTERVAL_S: "0.3"
-  RAY_SERVE_METRICS_EXPORT_INTERVAL_MS: "1000"
+  RAY_SERVE_METRICS_EXPORT_INTERVAL_MS: "10000"
   # Serve's default would accept gRPC messages of two gigabytes.
   RAY_SERVE_GRPC_MAX_MESSAGE_SIZE: "40000000"
   # "1" puts HAProxy in place of Serve's own proxies. It is faster, but requests hang in it when the host of an ingress is lost.

@@ -4,7 +4,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from aiprod_components.errors import RateLimitedError
 from deployments.api import service
+from deployments.api.auth import Caller
 from deployments.api.poll_hint import poll_after
 from tests.api.asking import NOBODY, made
 
@@ -29,6 +31,16 @@ def test_a_get_that_has_waited_in_vain_answers_the_status_and_frees_its_place(ap
     monkeypatch.setattr(service, "MOST_STREAMS", 1)
     path = f"/v1/videos/{made(api)['id']}?wait=0.05"
     assert [api.client().get(path).json()["status"] for _ in range(2)] == ["queued"] * 2
+
+
+def test_an_ingress_that_all_tenants_together_have_filled_refuses_streams(api):
+    full = service.VideoService(api.args, api.reader, api.storage, service.Dispatchers(None, None), most_streams=2)
+    first, second, third = (Caller(tenant, frozenset()) for tenant in "abc")
+    with full.reserve_stream(first):
+        with full.reserve_stream(second), pytest.raises(RateLimitedError, match="holds 2 streams"), full.reserve_stream(third):
+            pass
+        with full.reserve_stream(third):
+            pass
 
 
 @pytest.mark.parametrize(("wait", "status"), [("-1", 400), ("301", 400), ("nan", 400), ("soon", 400), ("60", 404)])
