@@ -11,7 +11,7 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from itertools import cycle
 from pathlib import Path
 from typing import Any
@@ -29,7 +29,7 @@ from deployments.jobs.tables import jobs
 from deployments.storage.artifacts import file_key
 from deployments.storage.stores import Storage, open_storage
 
-ARRIVALS = 40  # watchers that connect each second: about as many as one busy ingress takes
+CONNECTING = 16  # watchers at once: an ingress that gets more than it has CPU time for answers 503
 SAMPLES = 5  # of the memory, after equal shares of the jobs
 
 
@@ -54,17 +54,21 @@ def main() -> None:
 async def _work(url: str, storage: Storage, watched: dict[str, str], *, marks: list[str]) -> dict[str, Any]:
     """Watch jobs, each with its tenant's key, and note the memory whenever one of the `marks` has ended."""
     began, megabytes = time.perf_counter(), list[dict[str, int]]()
+    connecting = asyncio.Semaphore(CONNECTING)
 
-    async def watch(video_id: str, key: str, delay: float) -> str:
-        await asyncio.sleep(delay)
-        # A client of its own: one pool looks through all of its connections for each request.
-        async with httpx2.AsyncClient(timeout=None, trust_env=False, verify=False, headers={"authorization": f"Bearer {key}"}) as client:
-            answer = await client.get(f"{url}/v1/videos/{video_id}/events?previews=false")
+    async def watch(video_id: str, key: str) -> str:
+        async with AsyncExitStack() as held:
+            async with connecting:
+                # A client of its own: one pool looks through all of its connections for each request.
+                client = await held.enter_async_context(httpx2.AsyncClient(timeout=None, trust_env=False, verify=False))
+                route, headers = f"{url}/v1/videos/{video_id}/events?previews=false", {"authorization": f"Bearer {key}"}
+                answer = await held.enter_async_context(client.stream("GET", route, headers=headers))
+            await answer.aread()
         if not answer.is_success:
             raise RuntimeError(f"after {time.perf_counter() - began:.0f} s a watcher got {answer.status_code}: {answer.text}")
         return json.loads(answer.text.rpartition("data: ")[2].partition("\n")[0])["status"]
 
-    watchers = asyncio.gather(*(watch(video_id, key, place / ARRIVALS) for place, (video_id, key) in enumerate(watched.items())))
+    watchers = asyncio.gather(*(watch(video_id, key) for video_id, key in watched.items()))
     for mark in marks:
         while (job := await asyncio.to_thread(storage.jobs.get, mark)) is not None and job.completed_at is None:
             await asyncio.wait([watchers], timeout=1)
@@ -72,6 +76,7 @@ async def _work(url: str, storage: Storage, watched: dict[str, str], *, marks: l
                 watchers.result()  # raises what a watcher has raised
         megabytes.append(await asyncio.to_thread(_memory))
         sys.stdout.write(f"after {time.perf_counter() - began:.0f} s: {megabytes[-1]}\n")
+        sys.stdout.flush()
     return {"watchers_saw": Counter(await watchers), "seconds": round(time.perf_counter() - began), "megabytes": megabytes}
 
 

@@ -23,7 +23,7 @@ most a thirtieth of the time. {measured}
 LOAD = """
 ## Under load
 
-On PostgreSQL, {jobs:,} jobs without work ran in a row, in {seconds} s, while {waiting:,} more waited and {watchers:,} clients streamed
+On PostgreSQL, {jobs:,} jobs without work ran in a row, while {waiting:,} more waited and {watchers:,} clients streamed
 events. {made:,} were completed at their first attempt and have their file, the database had {rows:,} jobs, and {saw:,} watchers saw
 theirs complete. {measured}
 
