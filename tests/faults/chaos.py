@@ -144,9 +144,11 @@ def await_all(graph: Graph, ids: Sequence[str], *, patience: float) -> dict[str,
             if videos.get(video_id, {}).get("status") in ("completed", "failed", "cancelled"):
                 continue
             with suppress(httpx2.HTTPError, ValueError):
-                answer = httpx2.get(f"{graph.url}/v1/videos/{video_id}", timeout=30, trust_env=False)
+                answer = httpx2.get(f"{graph.url}/v1/videos/{video_id}", timeout=30, trust_env=False, verify=False)
                 if answer.status_code == 200:
                     videos[video_id] = answer.json()
+            if video_id in videos and videos[video_id]["status"] in ("queued", "in_progress"):
+                time.sleep(0.05)  # polls take the server's cores
         if len(videos) == len(ids) and all(video["status"] not in ("queued", "in_progress") for video in videos.values()):
             break
         time.sleep(0.5)
