@@ -11,6 +11,7 @@ from sqlalchemy.exc import OperationalError
 
 from aiprod_components.errors import ConfigError
 from aiprod_components.extras import install_command
+from deployments.jobs.pool import POOL
 
 SETTINGS = {
     # A process that hangs in a transaction must not hold its locks for long.
@@ -60,7 +61,9 @@ def make_postgresql_engine(url: URL, to_json: Callable[[Any], str]) -> Engine:
 def _create(url: URL, query: Mapping[str, Any], to_json: Callable[[Any], str], **driver: Any) -> Engine:
     url = url.set(drivername="postgresql+psycopg", query=query)
     try:
-        return create_engine(url, isolation_level="READ COMMITTED", pool_pre_ping=True, json_serializer=to_json, connect_args=driver)
+        return create_engine(
+            url, isolation_level="READ COMMITTED", pool_pre_ping=True, json_serializer=to_json, connect_args=driver, **POOL
+        )
     except ImportError as error:
         raise ConfigError(f"PostgreSQL's driver is not installed; {install_command('postgresql')}") from error
 

@@ -11,6 +11,7 @@ from typing import Any
 from sqlalchemy import URL, Connection, Engine, create_engine, event
 
 from aiprod_components.errors import ConfigError
+from deployments.jobs.pool import POOL
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)
@@ -40,7 +41,7 @@ def make_sqlite_engine(url: URL, to_json: Callable[[Any], str]) -> Engine:
             kind,
         )
     # Without an isolation level the driver starts no transactions by itself; `_begin` does.
-    engine = create_engine(url, connect_args={"isolation_level": None, "timeout": BUSY_SECONDS}, json_serializer=to_json)
+    engine = create_engine(url, connect_args={"isolation_level": None, "timeout": BUSY_SECONDS}, json_serializer=to_json, **POOL)
     event.listen(engine, "connect", _set_up)
     event.listen(engine, "begin", _begin)
     return engine

@@ -12,7 +12,7 @@ from typing import TypeVar
 from aiprod_components.errors import DatabaseUnavailableError
 from deployments.jobs.database import COMMIT_BY, UNREACHABLE
 
-THREADS = 12  # fewer than the 15 connections of SQLAlchemy's pool: heartbeats and the artifact store's threads need some too
+THREADS = 12  # fewer than the connections of the pool: heartbeats and the artifact store's threads need some too
 WAIT_SECONDS = 10.0
 COMMIT_SECONDS = 1.0  # of these, for the answer to a commit
 
