@@ -53,7 +53,7 @@ ENVIRONMENT = {
     "RAY_SERVE_PROXY_HEALTH_CHECK_TIMEOUT_S": "60",
     # Else every process does something ten times a second. Serve's switches for throughput do not pay: with user code in the main thread
     # a job costs the same, and a router in the caller's loop cannot be made in a thread, which a lost head needs.
-    "RAY_SERVE_CONTROL_LOOP_INTERVAL_S": "1",
+    "RAY_SERVE_CONTROL_LOOP_INTERVAL_S": "0.3",  # 1 saves a fiftieth of a core, and the start takes 3 s longer
     "RAY_SERVE_METRICS_EXPORT_INTERVAL_MS": "10000",  # as often as Ray collects them
     "REPORTER_UPDATE_INTERVAL_MS": "15000",  # after which Ray's agent looks at every process of the machine again
     # From how many log files on Ray looks for new ones twice a second, instead of ten times.

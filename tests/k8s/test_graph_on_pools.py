@@ -180,7 +180,6 @@ def test_the_cluster_is_as_operated(documents: list[Document]) -> None:
 def test_serve_and_metrics_are_set_up_as_aiprod_serve_does_it(documents: list[Document]) -> None:
     (data,) = [each["data"] for each in of_kind(documents, "ConfigMap")]
     shared = {name: value for name, value in ENVIRONMENT.items() if name.startswith(("RAY_SERVE_", "RAY_AUTH_SKIP_"))}
-    del shared["RAY_SERVE_CONTROL_LOOP_INTERVAL_S"]  # a cluster's head has the time to replace replicas sooner
     assert data.items() >= shared.items()
 
 
