@@ -10,7 +10,7 @@ from matplotlib import rc_context
 from matplotlib.figure import Figure
 
 from benchmarks.control_plane.page import sections
-from benchmarks.measuring import RESULTS, ROOT, measured, read, table
+from benchmarks.measuring import ROOT, measured, read, table
 from benchmarks.rivals.figures import side_by_side
 
 PAGE, PLOT = ROOT / "docs/speed.md", "speed_growth.png"
@@ -96,8 +96,6 @@ def tiny(result: dict[str, Any]) -> str:
 
 
 def beside_sglang() -> str:
-    if not (RESULTS / "rivals.json").exists():
-        return ""
     result = read("rivals")
     return RIVALS.format(measured=measured(result)) + side_by_side(result["servers"])
 

@@ -4,7 +4,7 @@ import math
 from collections.abc import Mapping
 from typing import Any
 
-from benchmarks.measuring import RESULTS, measured, read, table
+from benchmarks.measuring import measured, read, table
 
 COSTS = """
 ## A job without work
@@ -49,8 +49,7 @@ GPU_SECONDS, BUSY = 30, 0.5
 
 def sections() -> str:
     costs, queue = read("control_plane"), read("control_plane_queue")
-    load = _load(read("control_plane_load")) if (RESULTS / "control_plane_load.json").exists() else ""
-    return _costs(costs) + _queue(queue) + load + _needs(costs, queue)
+    return _costs(costs) + _queue(queue) + _load(read("control_plane_load")) + _needs(costs, queue)
 
 
 def _costs(result: Mapping[str, Any]) -> str:
