@@ -94,6 +94,10 @@ class StoreRefusedError(StoreUnavailableError):
     code = "store_refused"
 
 
+class RankRefusalError(UnavailableError):
+    """Another rank has refused a call. All ranks have left it, so they take the next."""
+
+
 class WeightsChangedError(UnavailableError):
     """A stage has other weights or code than the job was planned for. The job must be planned again for `fingerprint`."""
 

@@ -21,7 +21,7 @@ import torch
 import torch.distributed as dist
 from torch import Tensor
 
-from aiprod_components.errors import AiprodError, UnavailableError
+from aiprod_components.errors import AiprodError, RankRefusalError, UnavailableError
 
 T = TypeVar("T")
 
@@ -167,7 +167,7 @@ class RankGroup:
             order, tensors = self._pack(method, arguments, options)
             try:
                 return self._call_all(order, tensors, partial(getattr(self.local, method), *arguments, **options))
-            except RankMemoryError:
+            except (RankMemoryError, RankRefusalError):
                 raise  # all ranks have left the call at the same exchange
             except (RuntimeError, UnavailableError) as error:
                 self._fail(f"a rank was lost in {method}: {error}")
@@ -269,10 +269,6 @@ class RankHolder:
 
 class RankMemoryError(torch.OutOfMemoryError):
     """A rank has run out of device memory, and all ranks know it."""
-
-
-class RankRefusalError(AiprodError):
-    """Another rank has refused a call, and all ranks know it."""
 
 
 def agree(group: dist.ProcessGroup | None = None) -> None:

@@ -13,8 +13,8 @@ import torch
 import torch.distributed as dist
 from torch import Tensor
 
-from aiprod_components.errors import InvalidRequestError, UnavailableError
-from aiprod_components.stages.rank_group import Factory, RankGroup, RankRefusalError, Ranks, RankSetup, agree
+from aiprod_components.errors import InvalidRequestError, RankRefusalError, UnavailableError
+from aiprod_components.stages.rank_group import Factory, RankGroup, Ranks, RankSetup, agree
 from tests.ltx2.rank_processes import CPU, RankProcess
 
 SOON = 30.0  # seconds, of a machine that does much else

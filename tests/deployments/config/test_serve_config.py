@@ -10,6 +10,7 @@ from ray.serve.schema import ServeApplicationSchema
 
 from aiprod_components.errors import ConfigError
 from aiprod_components.stage_table import STAGES
+from deployments.api.ingress import SPARE_CALLS
 from deployments.config.defaults import DEFAULTS, with_defaults
 from deployments.graph import FamilyArgs, check_config, default_api, default_family
 from tests.graph import CONFIG, ROOT
@@ -59,6 +60,8 @@ def test_a_config_still_has_the_queues_and_timeouts_of_its_release(config):
     assert today.keys() >= released.keys()
     for name in released:
         effective = with_defaults(today[name])
+        if name == "ingress":  # as many streams, and room beside them
+            effective["max_ongoing_requests"] -= SPARE_CALLS
         shared = {"max_ongoing_requests"} if name in STAGES else set()  # their calls take turns
         same = DEFAULTS[name].keys() - shared - {"user_config", "request_router_config"}
         assert {option: effective[option] for option in same} == {option: released[name][option] for option in same}
