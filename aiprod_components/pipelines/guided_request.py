@@ -111,7 +111,8 @@ class GuidedRequest(Prompted, frozen=True):
             fixed = family.sampling.draft_shift if is_draft else None
             shift = family.sampling.shift.at(family.grid.tokens_of(video)) if fixed is None else fixed
             sigmas = self.sigmas or SCHEDULERS[self.scheduler](self.num_inference_steps, shift=shift)
-            if self.sigmas is None and len(sigmas) > 2 and sigmas[-2] >= ROUNDS_TO_ONE:
+            is_chosen = self.sigmas is None and self.scheduler != family.sampling.scheduler  # the default goes with every offered size
+            if is_chosen and len(sigmas) > 2 and sigmas[-2] >= ROUNDS_TO_ONE:
                 raise InvalidRequestError(
                     f"scheduler {self.scheduler} leaves every step at pure noise in a video of {family.grid.tokens_of(video)} tokens; "
                     "take stretched_flow, or a smaller or shorter video",
