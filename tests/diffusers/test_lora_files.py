@@ -99,6 +99,7 @@ def test_every_form_of_names_has_every_source_of_alpha(key, where, wan, tmp_path
     ids=["DoRA", "LoKr of low rank", "LoKr"],
 )
 def test_dora_and_lokr_compute_what_peft_does(config, wan):
+    torch.manual_seed(0)  # PEFT draws the first weights
     adapted = inject_adapter_in_model(config, wan.load("transformer"))
     own = {key: weight for key, weight in adapted.named_parameters() if "lora_" in key or "lokr_" in key}
     lively(torch.nn.ParameterList(own.values()))
