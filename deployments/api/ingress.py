@@ -25,7 +25,7 @@ from deployments.config.settings import ApiArgs
 from deployments.head.drain import is_draining
 from deployments.head.last_answer import LastAnswer
 from deployments.head.notices import Notices
-from deployments.head.own_replica import replica_context
+from deployments.head.own_replica import deployment_options
 from deployments.head.peer import connected
 from deployments.head.survey import Survey, take_survey
 from deployments.jobs.threads import in_database_thread
@@ -175,8 +175,8 @@ def _most_streams() -> int:
 
     Above RAYS_CALLS, Serve lets a replica run exactly `max_ongoing_requests` calls, its health checks included: a full one would be killed.
     """
-    context = replica_context()
-    accepted: int = 0 if context is None else getattr(context, ray_internals.deployment_config).max_ongoing_requests
+    options = deployment_options()
+    accepted: int = 0 if options is None else options.max_ongoing_requests
     return max(accepted, RAYS_CALLS) - SPARE_CALLS
 
 

@@ -1,10 +1,13 @@
 """Read what Serve says of the replica that this process is."""
 
 import os
+from typing import Any
 
 from ray import serve
 from ray.serve.context import ReplicaContext
 from ray.serve.exceptions import RayServeException
+
+from deployments import ray_internals
 
 
 def replica_context() -> ReplicaContext | None:
@@ -13,6 +16,12 @@ def replica_context() -> ReplicaContext | None:
         return serve.get_replica_context()
     except RayServeException:
         return None
+
+
+def deployment_options() -> Any:
+    """Return the options of this replica's deployment, or None outside of Serve."""
+    context = replica_context()
+    return None if context is None else getattr(context, ray_internals.deployment_config)
 
 
 def replica_id() -> str:

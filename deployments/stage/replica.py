@@ -25,10 +25,9 @@ from aiprod_components.kernels.freed_memory import keep_freed_memory
 from aiprod_components.plan import Call, call_cost, fill
 from aiprod_components.stages.base import NotedStage, SharedStage
 from aiprod_components.values import Video
-from deployments import ray_internals
 from deployments.config.defaults import DISPATCHER, MOST_TOGETHER, SHARED
 from deployments.config.settings import FamilyArgs, SharedArgs, SharedConfig, StageConfig
-from deployments.head.own_replica import replica_context, replica_id
+from deployments.head.own_replica import deployment_options, replica_context, replica_id
 from deployments.head.peer import Peer
 from deployments.jobs.records import StepReceipt
 from deployments.messages.envelope import LARGE_BYTES, Sealed, is_small, merge_receipts
@@ -367,7 +366,6 @@ def _has_neighbours() -> bool:
 
 def _read_user_config(kind: type[StageConfig]) -> StageConfig | None:
     """Return what Serve will give to `reconfigure` once the replica is made; None: nothing."""
-    if (context := replica_context()) is None:
+    if (options := deployment_options()) is None:
         return StageConfig()
-    config = getattr(context, ray_internals.deployment_config).user_config
-    return None if config is None else kind.model_validate(config)
+    return None if options.user_config is None else kind.model_validate(options.user_config)
