@@ -78,7 +78,7 @@ class Native(WithFormat, WithCamera, FromPicture, Prompted, frozen=True):
             check_steps(self.num_inference_steps, family=family)
         else:
             check_steps(len(check_sigmas(self.sigmas)) - 1, family=family, field="sigmas")
-            if close := [pair for pair in pairwise(self.sigmas) if pair[0] - pair[1] < SMALLEST_STEP]:
+            if close := [pair for pair in pairwise(self.sigmas) if round(pair[0] - pair[1], 12) < SMALLEST_STEP]:
                 message = f"sigmas must lie at least {SMALLEST_STEP:g} apart, got {close[0][0]} and {close[0][1]}; leave one of them out"
                 raise InvalidRequestError(message, field="sigmas")
         if self.negative_prompt and not self._is_guided:

@@ -7,6 +7,7 @@ exchange (`agree`), and only that call fails. Any other error on one rank alone 
 
 import gc
 import io
+import logging
 import pickle
 import socket
 import threading
@@ -22,6 +23,8 @@ import torch.distributed as dist
 from torch import Tensor
 
 from aiprod_components.errors import AiprodError, RankRefusalError, UnavailableError
+
+log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
@@ -115,9 +118,13 @@ class RankWorker:
             arguments, options = _Unpickler(io.BytesIO(order.arguments), tensors).load()
             getattr(self._made, order.method)(*arguments, **options)
 
-        with suppress(AiprodError, RankMemoryError):  # rank 0 raises one too
+        try:
             _together(work)
             return
+        except (RankMemoryError, RankRefusalError):
+            pass  # rank 0 raises one too
+        except AiprodError as error:  # rank 0 may know only that this rank refused
+            log.warning("rank %d refused %s: %s", self._setup.rank, order.method, error)
         gc.collect()  # an error and its frames may refer to each other, and these hold what the call had on the device
 
     def leave(self) -> None:
@@ -167,13 +174,8 @@ class RankGroup:
             order, tensors = self._pack(method, arguments, options)
             try:
                 return self._call_all(order, tensors, partial(getattr(self.local, method), *arguments, **options))
-            except (RankMemoryError, RankRefusalError):
-                raise  # all ranks have left the call at the same exchange
-            except (RuntimeError, UnavailableError) as error:
-                self._fail(f"a rank was lost in {method}: {error}")
-                raise UnavailableError(f"{self._failure}; the stage is being restarted, try again") from error
-            except AiprodError:
-                raise  # all ranks have left the call, so the group still works
+            except (AiprodError, RankMemoryError):
+                raise  # all ranks have left the call at the same exchange, or the group has ended already
             except BaseException:
                 self._fail(f"rank 0 left the others in {method}")
                 raise
@@ -203,14 +205,28 @@ class RankGroup:
             _broadcast(tensors)
             return own()
 
-        self._send("execute", order)
+        self._reach(order, partial(self._send, "execute", order))
+        wait = partial(self._wait, timeout=self._timeout)
         try:
             answer = _together(work)
         except (AiprodError, RankMemoryError):
-            self._wait(timeout=self._timeout)
+            self._reach(order, wait)
             raise
-        self._wait(timeout=self._timeout)
+        except RuntimeError as error:  # PyTorch's, for a broken exchange
+            raise self._lose(order, error) from error
+        self._reach(order, wait)
         return answer
+
+    def _reach(self, order: Order, others: Callable[[], None]) -> None:
+        """Send to the other ranks or wait for them, and end the group when one is lost."""
+        try:
+            others()
+        except (RuntimeError, UnavailableError) as error:
+            raise self._lose(order, error) from error
+
+    def _lose(self, order: Order, error: Exception) -> UnavailableError:
+        self._fail(f"a rank was lost in {order.method}: {error}")
+        return UnavailableError(f"{self._failure}; the stage is being restarted, try again")
 
     def _leave(self) -> None:
         if self._failure is None:

@@ -1,5 +1,6 @@
 """When a rank dies, hangs or fails, callers get an error soon and nobody waits for ever."""
 
+import logging
 import multiprocessing
 import signal
 import threading
@@ -32,6 +33,8 @@ class Adder:
     def add(self, numbers: list[Tensor], *, label: str) -> tuple[Tensor, str]:
         if label in ("refused", f"refused by {self._rank}"):
             raise InvalidRequestError("that is no label")
+        if label == f"unavailable on {self._rank}":
+            raise UnavailableError("the store is away")
         if label == f"fails on {self._rank}":
             raise KeyError(label)
         total = torch.stack(numbers).sum(dim=0) * (self._rank + 1)
@@ -40,6 +43,10 @@ class Adder:
         dist.all_reduce(total)
         self._fill(label, "after")
         return total, label
+
+    def log_to(self, path) -> None:
+        if self._rank:
+            logging.getLogger("aiprod_components").addHandler(logging.FileHandler(path))
 
     def _fill(self, label: str, moment: str) -> None:
         if f"{self._rank} is full {moment}" in label:
@@ -83,6 +90,16 @@ def test_all_ranks_are_given_the_same_refuse_together_and_leave_in_order() -> No
     assert group.failure is None and not dist.is_initialized() and not follower.is_alive
     with pytest.raises(UnavailableError, match="the ranks have ended"):
         add(group)
+
+
+def test_what_is_unavailable_to_one_rank_fails_that_call_alone_and_the_reason_is_logged(tmp_path) -> None:
+    with two(Adder) as (group, _):
+        group.call("log_to", tmp_path / "log")
+        for rank, reason in enumerate(("the store is away", "another rank refused")):
+            with pytest.raises(UnavailableError, match=reason):
+                add(group, f"unavailable on {rank}")
+            assert add(group)[0].tolist() == [6.0, 6.0, 6.0]
+    assert (tmp_path / "log").read_text() == "rank 1 refused add: the store is away\n"
 
 
 def test_running_out_of_memory_on_any_rank_fails_that_call_alone() -> None:
