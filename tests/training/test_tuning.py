@@ -161,7 +161,7 @@ def test_a_run_that_was_begun_before_words_had_factors_goes_on(clips: Path, trai
 
 
 @pytest.mark.slow
-def test_other_masks_or_another_order_of_the_clips_do_not_go_on_with_a_run(clips: Path, tmp_path: Path) -> None:
+def test_a_run_goes_on_with_its_clips_in_another_order_but_not_with_other_masks(clips: Path, tmp_path: Path) -> None:
     table, mask = clips.parent / "rows.csv", write(tmp_path / "mask.mp4", moving(9), caption=None, heard=False)
     rows = [f"{clips}/0.mp4,a square,{mask}", f"{clips}/1.mp4,a ball,"]
     table.write_text("\n".join(["video,caption,mask", *rows]))
@@ -169,8 +169,7 @@ def test_other_masks_or_another_order_of_the_clips_do_not_go_on_with_a_run(clips
         carry_out(planned(table, tmp_path / "run"), watcher=Quiet(1))
     planned(table, tmp_path / "run")  # goes on
     table.write_text("\n".join(["video,caption,mask", *reversed(rows)]))
-    with pytest.raises(AiprodError, match="was begun with its clips in another order; put them back"):
-        planned(table, tmp_path / "run")
+    assert [clip.row.video.name for clip in planned(table, tmp_path / "run").used] == ["0.mp4", "1.mp4"]
     table.write_text("\n".join(["video,caption,mask", *rows]))
     write(mask, 255 - moving(9), caption=None, heard=False)
     with pytest.raises(AiprodError, match=r"was begun with other clips: 1 are new, changed or gone, such as .*0\.mp4"):

@@ -25,13 +25,24 @@ BESIDE = ("reference", "mask")  # subfolders whose files belong to the clip of t
 
 @dataclass(frozen=True)
 class Row:
-    """A clip as it was given. `name` is how messages call it. Without a caption, `caption` is empty."""
+    """A clip as it was given. `name` is how messages call it. Without a caption, `caption` is empty.
+
+    `fault` says why the row cannot be used, and `notes` what is unusual about its captions.
+    """
 
     name: str
     video: Path
     caption: str = ""
     reference: Path | None = None
     mask: Path | None = None
+    other_captions: tuple[str, ...] = ()
+    fault: str = ""
+    notes: tuple[str, ...] = ()
+
+    @property
+    def captions(self) -> tuple[str, ...]:
+        """All captions; each step draws one of them."""
+        return (self.caption, *self.other_captions) if self.caption else ()
 
 
 def read_rows(source: Path) -> list[Row]:

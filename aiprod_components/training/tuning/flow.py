@@ -9,7 +9,6 @@ A step depends on recipe, clips and its number alone.
 """
 
 import random
-import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -25,6 +24,7 @@ from aiprod_components.diffusion.conditioning import add_noise
 from aiprod_components.families.base import Family
 from aiprod_components.families.training import TrainedNetwork
 from aiprod_components.training.data.cache import Example, read_embeds, read_latents
+from aiprod_components.training.data.triggers import without_trigger
 from aiprod_components.training.tuning.adapters import Adapters
 from aiprod_components.training.tuning.batches import Batches
 from aiprod_components.training.tuning.loop import Loss, not_finite, step_rng
@@ -205,12 +205,6 @@ def texts_of(recipe: TuningRecipe, captions: Iterable[str]) -> list[str]:
     preservation, captions = recipe.preservation, list(captions)
     others = (*(without_trigger(caption, recipe.trigger) for caption in captions), *preservation.prompts) if preservation.share else ()
     return list(dict.fromkeys((UNPROMPTED, *captions, *others)))
-
-
-def without_trigger(caption: str, trigger: str | None) -> str:
-    """Return a caption as it would be without the new word, or its plural."""
-    bare = caption if trigger is None else re.sub(rf"{re.escape(trigger)}\w*", " ", caption, flags=re.IGNORECASE)
-    return " ".join(bare.split()).strip(" ,")
 
 
 def _references(examples: Sequence[Example]) -> Tensor | None:

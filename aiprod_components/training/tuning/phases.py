@@ -11,8 +11,9 @@ from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.models.checkpoint import save_model
 from aiprod_components.training.hooks import hooks_of
+from aiprod_components.training.tuning.dataset import Watcher
 from aiprod_components.training.tuning.export import COMPONENT
-from aiprod_components.training.tuning.planning import Run, Watcher, plan_run
+from aiprod_components.training.tuning.planning import Run, plan_run
 from aiprod_components.written_values import Strict, read_model
 
 BEGINNING = "0-beginning"  # the folder of a denoiser that has learnt nothing

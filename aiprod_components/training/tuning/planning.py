@@ -1,14 +1,12 @@
 """clips and wishes -> a complete recipe, checked clips, and what the run needs"""
 
-import json
 import os
 import re
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractContextManager
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any
 
 import torch
 
@@ -16,34 +14,21 @@ from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines import pipelines_of
-from aiprod_components.training.data.buckets import make_buckets, trained_shape
-from aiprod_components.training.data.cache import default_cache
-from aiprod_components.training.data.check import Clip, check_clips, trains_sound
-from aiprod_components.training.data.rows import Row, read_rows
+from aiprod_components.training.data.buckets import trained_shape
+from aiprod_components.training.data.check import Clip, trains_sound
 from aiprod_components.training.devices import check_device, device_fault
 from aiprod_components.training.hooks import hooks_of
 from aiprod_components.training.precision import fastest_dtype
+from aiprod_components.training.tuning.dataset import Watcher, as_begun, check_dataset
 from aiprod_components.training.tuning.estimate import Estimate, estimate, free_memory
 from aiprod_components.training.tuning.ordinary_prompts import ORDINARY
-from aiprod_components.training.tuning.recipe import FULL_RATE, TuningRecipe, check_same, is_run, open_family, read_tuning
-from aiprod_components.values import VideoShape
+from aiprod_components.training.tuning.recipe import FULL_RATE, TuningRecipe, check_same, is_run, open_family, read_tuning, with_data
 from aiprod_components.written_values import correct, describe
 
-ROWS = "data.jsonl"
 SAMPLINGS = 4  # of a run, beside the one before it begins
 # Of the clips, in a run that teaches a trigger. Where the first frame is given, it shows what the word means, and the word is not learnt.
 PRESERVED, FIRST_FRAMES = 0.2, 0.1
 SOUND_LAYERS = {"sound", "both"}  # groups with layers that learn from sound alone
-
-
-class Watcher(Protocol):
-    """Shows a run to the one who started it."""
-
-    def say(self, text: str) -> None: ...
-
-    def counted(self, what: str, total: int) -> AbstractContextManager[Callable[[int], None]]:
-        """Show how much of something is done. Gives a function that takes the number."""
-        ...
 
 
 @dataclass(frozen=True)
@@ -74,14 +59,13 @@ def plan_run(source: Path, wishes: Mapping[str, Any], *, folder: Path | None, wa
     Raises InvalidRequestError when it cannot begin, or was begun otherwise.
     """
     if is_run(source):
-        if wishes:
-            raise InvalidRequestError(
-                f"{source} is a run with a recipe of its own; leave out {', '.join(wishes)}", field=next(iter(wishes))
-            )
+        if others := [name for name in wishes if name != "data"]:
+            raise InvalidRequestError(f"{source} is a run with a recipe of its own; leave out {', '.join(others)}", field=others[0])
         recipe = read_tuning(source)
+        recipe = with_data(recipe, str(wishes.get("data", recipe.data)))
         _check_machine(recipe, workers=workers, begun_in=source)
         family = open_family(recipe)
-        return _check(recipe, family, _check_rows(recipe, family, watcher), folder=source, workers=workers)
+        return _check(recipe, family, check_dataset(recipe, family, watcher, folder=source), folder=source, workers=workers)
     family = make_family(wishes.get("model", "miniature"), weights=wishes.get("weights"))
     recipe = make_recipe({"data": str(source), **wishes}, family, workers=workers)
     _check_machine(recipe, workers=workers)
@@ -91,14 +75,14 @@ def plan_run(source: Path, wishes: Mapping[str, Any], *, folder: Path | None, wa
             f"{family.name} has a LoRA named {recipe.name} beside its weights, which would be served instead; add name=ANOTHER",
             field="name",
         )
-    clips = _check_rows(recipe, family, watcher)
+    folder = folder or Path("runs") / recipe.name
+    clips = check_dataset(recipe, family, watcher, folder=folder)
     recipe = _with_sound(recipe, wishes, clips)
     recipe = _with_steps(recipe, wishes, family, clips=sum(clip.bucket is not None for clip in clips))
-    folder = folder or Path("runs") / recipe.name
     if is_run(folder):
         begun = read_tuning(folder)
         check_same(recipe, begun, wishes, folder=folder)
-        recipe = begun  # what depends on the machine stays as it was when the run began
+        recipe = with_data(begun, recipe.data)  # what depends on the machine stays as it was when the run began
         _check_machine(recipe, workers=workers, begun_in=folder)
         clips = [replace(clip, with_sound=clip.with_sound and begun.sound) for clip in clips]
     return _check(recipe, family, clips, folder=folder, workers=workers)
@@ -127,6 +111,7 @@ def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> 
         "precision": str(fastest_dtype(device)).removeprefix("torch."),
         "threads": os.cpu_count() or 1,
         "device": device,
+        "directory": str(Path.cwd()),
         **wishes,
     }
     if kind == "full" and hooks.offloads:
@@ -215,52 +200,9 @@ def _with_steps(recipe: TuningRecipe, wishes: Mapping[str, Any], family: Family,
     return recipe.model_copy(update={"steps": steps, "samples": recipe.samples.model_copy(update={"every": every})})
 
 
-def _check_rows(recipe: TuningRecipe, family: Family, watcher: Watcher) -> list[Clip]:
-    """Check all clips. Raises InvalidRequestError where captions are missing, since such clips would vanish, or where no clip is left."""
-    rows = [_with_trigger(row, recipe) for row in read_rows(Path(recipe.data))]
-    with watcher.counted("checking clips", len(rows)) as watch:
-        clips = check_clips(
-            rows,
-            make_buckets(family, largest=VideoShape(**recipe.size.model_dump())),
-            facts=default_cache() / "facts",
-            needs_reference=recipe.reference is not None and recipe.reference.control == "video",
-            sound=recipe.sound,
-            watch=watch,
-        )
-    if recipe.sound and recipe.kind != "full" and set(recipe.layers) == {"sound"}:
-        reason = "has no sound, and only the layers of the sound are trained"
-        clips = [clip if clip.with_sound or clip.bucket is None else clip.left_out(reason) for clip in clips]
-    if wordless := [clip.row.name for clip in clips if clip.film is not None and not clip.row.caption]:
-        raise InvalidRequestError(
-            f"{len(wordless)} of {len(clips)} clips have no caption, such as {wordless[0]}; run `aiprod data caption`, give them one with "
-            "--caption, or take them away",
-            field="caption",
-        )
-    if all(clip.bucket is None for clip in clips):
-        raise InvalidRequestError(f"{recipe.data}: no clip can be used; {clips[0].row.name} {clips[0].reason}", field="data")
-    return clips
-
-
-def _with_trigger(row: Row, recipe: TuningRecipe) -> Row:
-    """Give a row without caption the common one, and let each caption have the trigger word."""
-    caption, trigger = row.caption or recipe.caption or "", recipe.trigger
-    if trigger and caption and trigger.casefold() not in caption.casefold():
-        caption = f"{trigger}, {caption}"
-    return replace(row, caption=caption)
-
-
 def _check(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, folder: Path, workers: int) -> Run:
     """Return the run. Raises InvalidRequestError when it does not fit the device, or was begun with other clips."""
-    if (folder / ROWS).is_file():
-        then, now = (
-            [json.loads(line) for line in text.splitlines()] for text in ((folder / ROWS).read_text(encoding="utf-8"), write_rows(clips))
-        )
-        noted = {name for row in then for name in row}  # early runs did not note references, masks and sound
-        now = [{name: value for name, value in row.items() if name in noted} for row in now]
-        if then != now:
-            names = sorted({row["video"] for row in (*then, *now) if row not in then or row not in now})
-            found = f"other clips: {len(names)} are new, changed or gone, such as {names[0]}" if names else "its clips in another order"
-            raise InvalidRequestError(f"{folder} was begun with {found}; put them back, or begin another run with --folder", field="data")
+    clips = as_begun(clips, recipe, family, folder=folder)
     if recipe.batch < workers:
         raise InvalidRequestError(
             f"batch {recipe.batch} leaves {workers - recipe.batch} of {workers} workers without a clip; raise batch, or lower --workers",
@@ -288,22 +230,3 @@ def fit_memory(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, w
         "size.width and size.height, or batch",
         field="size",
     )
-
-
-def write_rows(clips: Sequence[Clip]) -> str:
-    """Write what the steps of a run depend on as JSON lines, one for each clip."""
-    rows = (
-        {
-            "video": clip.row.name,
-            "digest": clip.digest,
-            "caption": clip.row.caption,
-            "bucket": None if clip.bucket is None else asdict(clip.bucket),
-            "reason": clip.reason or None,
-            "with_sound": clip.with_sound,
-            "reference": None,
-            "mask": None,
-            **clip.beside,
-        }
-        for clip in clips
-    )
-    return "".join(json.dumps(row, ensure_ascii=False) + "\n" for row in rows)

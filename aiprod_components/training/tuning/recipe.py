@@ -18,6 +18,7 @@ from aiprod_components.written_values import Strict, read_model
 FILE = "recipe.yaml"
 FULL_RATE = 0.1  # of a LoRA's learning rate, for all weights
 ALIASES = {"fetched": "offloaded", "divided": "sharded"}  # other names of fields
+PATHS = ("data", "weights", "denoiser")  # fields that may name a file or a folder
 TRAINED = tuple(name for name in CONTROLS if name != "flow")  # controls that a clip's own frames can show: motion is between them
 
 
@@ -93,6 +94,7 @@ class TuningRecipe(Strict):
     trained_as: Literal["float32", "bfloat16"] | None = None  # with kind full: the trained weights (None: as stored_as)
     sharded: bool = Field(default=False, validation_alias=AliasChoices("sharded", "divided"))  # each worker keeps a part of the weights
     data: str
+    directory: str | None = None  # where the run was begun, and where relative paths start
     kind: Literal["lora", "control", "full"] = "lora"
     reference: Reference | None = None
     trigger: str | None = None
@@ -162,8 +164,26 @@ def write_recipe(recipe: TuningRecipe, folder: Path) -> None:
 
 
 def read_tuning(folder: Path) -> TuningRecipe:
-    """Read the recipe of a run. Raises InvalidRequestError naming line, field and value."""
-    return read_model(folder / FILE, TuningRecipe)
+    """Read the recipe of a run, with paths that hold in the current directory. Raises InvalidRequestError naming line, field and value."""
+    recipe = read_model(folder / FILE, TuningRecipe)
+    # The folder above `runs` serves where a project has moved with its runs, and for early runs, which noted no directory.
+    starts = [Path(recipe.directory or "."), *(above.parent for above in folder.absolute().parents if above.name == "runs")]
+    return recipe.model_copy(update={name: _located(path, starts) for name in PATHS if (path := getattr(recipe, name)) is not None})
+
+
+def _located(path: str, starts: Iterable[Path]) -> str:
+    """Return a path as it is, unless it means something else from here. Names on the hub are found nowhere, and stay."""
+    place = next((start / path for start in starts if (start / path).exists()), None)
+    return path if place is None or _is_same_place(path, str(place)) else str(place)
+
+
+def _is_same_place(one: str | None, other: str | None) -> bool:
+    return one is not None and other is not None and Path(one).resolve() == Path(other).resolve()
+
+
+def with_data(recipe: TuningRecipe, data: str) -> TuningRecipe:
+    """Return the recipe of a run that goes on with its clips at this place."""
+    return recipe if _is_same_place(data, recipe.data) else recipe.model_copy(update={"data": str(Path(data).absolute())})
 
 
 def is_run(folder: Path) -> bool:
@@ -171,9 +191,10 @@ def is_run(folder: Path) -> bool:
 
 
 def check_same(recipe: TuningRecipe, begun: TuningRecipe, wishes: Iterable[str], *, folder: Path) -> None:
-    """Raise InvalidRequestError when a run was begun with other wishes."""
-    for name in ("data", "model", *(ALIASES.get(wish, wish) for wish in wishes)):
-        if (now := getattr(recipe, name)) != (then := getattr(begun, name)):
+    """Raise InvalidRequestError when a run was begun with other wishes. Its clips are compared by their content, elsewhere."""
+    for name in ("model", *(ALIASES.get(wish, wish) for wish in wishes if wish != "data")):
+        now, then = getattr(recipe, name), getattr(begun, name)
+        if now != then and not (name in PATHS and _is_same_place(now, then)):
             raise InvalidRequestError(
                 f"{folder} was begun with {name} {_shown(then)} and not {_shown(now)}; go on with `aiprod train {folder}`, or name "
                 "another --folder",

@@ -22,11 +22,12 @@ from aiprod_components.training.hooks import hooks_of, pattern_of
 from aiprod_components.training.optimizer import Muon
 from aiprod_components.training.precision import autocast
 from aiprod_components.training.tuning.adapters import Adapters
+from aiprod_components.training.tuning.dataset import Watcher, note_clips
 from aiprod_components.training.tuning.export import export_lora, export_weights
 from aiprod_components.training.tuning.flow import Flow, texts_of
 from aiprod_components.training.tuning.loop import Figures, Loop, Schedule, read_checkpoint, step_rng
 from aiprod_components.training.tuning.new_word import word_direction
-from aiprod_components.training.tuning.planning import ROWS, Run, Watcher, write_rows
+from aiprod_components.training.tuning.planning import Run
 from aiprod_components.training.tuning.ranks import count_ranks, is_first, own_share, shard, wait_for_all
 from aiprod_components.training.tuning.recipe import TuningRecipe, trained_family, write_recipe
 from aiprod_components.training.tuning.report import write_report
@@ -62,7 +63,7 @@ def carry_out(run: Run, *, watcher: Watcher) -> Path:
     torch.set_num_threads(max(recipe.threads // int(os.environ.get("LOCAL_WORLD_SIZE", "1")), 1))
     if is_first():
         write_recipe(recipe, folder)
-        (folder / ROWS).write_text(write_rows(run.clips), encoding="utf-8")
+        note_clips(run.clips, folder)
     examples, prompts = _encode(run, watcher)
     sampler, trackers = Sampler(recipe, family, examples, folder=folder), open_trackers(recipe, folder) if is_first() else []
     if sampler.prompts and is_first():
@@ -144,7 +145,7 @@ def _encode(run: Run, watcher: Watcher) -> tuple[list[Example], dict[str, Path]]
     """Return the clips as they are trained, and the file of each encoded caption."""
     reference, cache = run.recipe.reference, Cache(default_cache(), run.family, device=torch.device(run.recipe.device))
     control = None if reference is None else Control(reference.control, reference.downscale)
-    texts = texts_of(run.recipe, (clip.row.caption for clip in run.used))
+    texts = texts_of(run.recipe, (caption for clip in run.used for caption in clip.row.captions))
     if count_ranks() > 1:  # each encodes some, and then all find everything
         with watcher.counted("encoding clips", len(own_share(run.used))) as watch:
             cache.encode_clips(own_share(run.used), control=control, watch=watch)
@@ -165,7 +166,7 @@ def _attach_adapters(run: Run, network: TrainedNetwork, prompts: Mapping[str, Pa
     modules, fixed = pattern_of(run.recipe.layers, run.family), dict[str, Tensor]()
     preservation, reader = run.recipe.preservation, hooks_of(run.family).reader
     if preservation.share and preservation.word_factors and reader is not None:
-        captions = {clip.row.caption for clip in run.used}
+        captions = {caption for clip in run.used for caption in clip.row.captions}
         told, known = ([read_embeds(file) for text, file in prompts.items() if (text in captions) == new] for new in (True, False))
         fixed[reader] = word_direction(told, known)
     return Adapters(network.module, modules=modules, rank=run.recipe.rank, fixed=fixed).to(run.recipe.device)

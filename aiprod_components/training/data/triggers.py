@@ -1,0 +1,32 @@
+"""Put a trigger word into a caption, and take it out. It counts only as a whole word: "asks" does not have the trigger sks."""
+
+import re
+from functools import cache
+
+from aiprod_components.words import MARKS
+
+PLACEHOLDER = re.compile(r"\[trigger\]", re.IGNORECASE)  # as ai-toolkit's captions have it
+# Thai, Lao, Burmese, Khmer, Japanese and Chinese have no spaces between words, and Korean has none before its particles.
+UNSPACED = "\u0e00-\u0eff\u1000-\u109f\u1780-\u17ff\u3040-\u9fff\uac00-\ud7af\uf900-\ufaff\uff66-\uff9f"
+LETTER = rf"(?![{UNSPACED}])[\w{MARKS}]"  # which joins its neighbours to one word
+
+
+def with_trigger(caption: str, trigger: str) -> str:
+    """Return the caption with the trigger in place of [trigger], or in front where it has neither."""
+    caption = PLACEHOLDER.sub(lambda _: trigger, caption)
+    return caption if _as_word(trigger).search(caption) else f"{trigger}, {caption}"
+
+
+def without_trigger(caption: str, trigger: str | None) -> str:
+    """Return a caption as it would be without the new word, its plural and its possessive."""
+    bare = _as_word(trigger, ending="(?:e?s|['’]s)?").sub(" ", caption) if trigger else caption
+    return " ".join(bare.split()).strip(" ,")
+
+
+@cache
+def _as_word(trigger: str, *, ending: str = "") -> re.Pattern[str]:
+    """Return a pattern for the trigger. Where it begins or ends with a sign, as <sks> does, anything may stand beside it."""
+    trigger = trigger.strip()
+    before = f"(?<!{LETTER})" if re.match(LETTER, trigger) else ""
+    after = f"{ending}(?!{LETTER})" if re.match(LETTER, trigger[-1:]) else ""
+    return re.compile(before + r"\s+".join(map(re.escape, trigger.split())) + after, re.IGNORECASE)

@@ -1,0 +1,140 @@
+"""The clips of a run: checked with the recipe's captions, noted in its folder, and recognised when it goes on.
+
+A run knows its dataset by the content, captions and buckets of the clips that are used. Their place, names and order do not count, and
+neither do files that are left out.
+"""
+
+import json
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
+from dataclasses import asdict, replace
+from pathlib import Path
+from typing import Any, Protocol
+
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.families.base import Family
+from aiprod_components.training.data.buckets import make_buckets
+from aiprod_components.training.data.cache import default_cache
+from aiprod_components.training.data.check import Clip, check_clips
+from aiprod_components.training.data.prompts import as_prompt, with_prompts
+from aiprod_components.training.data.rows import read_rows
+from aiprod_components.training.data.triggers import PLACEHOLDER
+from aiprod_components.training.tuning.recipe import TuningRecipe
+from aiprod_components.values import VideoShape
+
+ROWS = "data.jsonl"
+SHOWN_NOTES = 5  # clips whose captions are remarked on; `aiprod data check` has all
+
+Noted = dict[str, Any]  # a line of ROWS
+
+
+class Watcher(Protocol):
+    """Shows a run to the one who started it."""
+
+    def say(self, text: str) -> None: ...
+
+    def counted(self, what: str, total: int) -> AbstractContextManager[Callable[[int], None]]:
+        """Show how much of something is done. Gives a function that takes the number."""
+        ...
+
+
+def check_dataset(recipe: TuningRecipe, family: Family, watcher: Watcher, *, folder: Path) -> list[Clip]:
+    """Check all clips for the run in this folder. Raises InvalidRequestError where no clip is left, or a new run lacks captions."""
+    is_begun = (folder / ROWS).is_file()
+    if is_begun and not Path(recipe.data).exists():
+        raise InvalidRequestError(
+            f"{recipe.data} does not exist; name the place that the clips have now: aiprod train {folder} data=CLIPS", field="data"
+        )
+    rows = [with_prompts(row, family, trigger=recipe.trigger, common=recipe.caption) for row in read_rows(Path(recipe.data))]
+    with watcher.counted("checking clips", len(rows)) as watch:
+        clips = check_clips(
+            rows,
+            make_buckets(family, largest=VideoShape(**recipe.size.model_dump())),
+            facts=default_cache() / "facts",
+            needs_reference=recipe.reference is not None and recipe.reference.control == "video",
+            sound=recipe.sound,
+            watch=watch,
+        )
+    if recipe.sound and recipe.kind != "full" and set(recipe.layers) == {"sound"}:
+        reason = "has no sound, and only the layers of the sound are trained"
+        clips = [clip if clip.with_sound or clip.bucket is None else clip.left_out(reason) for clip in clips]
+    if not is_begun:
+        _check_captions(clips)
+    if all(clip.bucket is None for clip in clips):
+        raise InvalidRequestError(f"{recipe.data}: no clip can be used; {clips[0].row.name} {clips[0].reason}", field="data")
+    noted = [clip.row for clip in clips if clip.bucket is not None and clip.row.notes]
+    for row in noted[:SHOWN_NOTES]:
+        watcher.say(f"{row.name}: {'; '.join(row.notes)}")
+    if len(noted) > SHOWN_NOTES:
+        watcher.say(f"{len(noted) - SHOWN_NOTES} more captions have notes; `aiprod data check` shows them")
+    return clips
+
+
+def _check_captions(clips: Sequence[Clip]) -> None:
+    """Raise InvalidRequestError for clips without a caption, which would vanish, and for a placeholder that would be trained."""
+    if wordless := [clip.row for clip in clips if clip.film is not None and not clip.row.caption]:
+        raise InvalidRequestError(
+            f"{len(wordless)} of {len(clips)} clips have no caption, such as {wordless[0].name}; run `aiprod data caption`, give them one "
+            f"with --caption, or take them away{''.join(f'; {note}' for note in wordless[0].notes)}",
+            field="caption",
+        )
+    if unfilled := [clip.row.name for clip in clips if clip.bucket is not None and any(map(PLACEHOLDER.search, clip.row.captions))]:
+        raise InvalidRequestError(f"the caption of {unfilled[0]} has [trigger]; name the word for it with --trigger", field="trigger")
+
+
+def note_clips(clips: Sequence[Clip], folder: Path) -> None:
+    """Write what the steps of a run depend on as JSON lines, one for each clip."""
+    (folder / ROWS).write_text("".join(json.dumps(_noted(clip), ensure_ascii=False) + "\n" for clip in clips), encoding="utf-8")
+
+
+def used_in(folder: Path) -> list[Noted]:
+    """Return what a run has noted of the clips that it uses."""
+    lines = (folder / ROWS).read_bytes().splitlines()  # of bytes: a text's lines also end at U+2028, which JSON leaves as it is
+    return [row for row in map(json.loads, lines) if row["bucket"] is not None]
+
+
+def as_begun(clips: Sequence[Clip], recipe: TuningRecipe, family: Family, *, folder: Path) -> list[Clip]:
+    """Return the clips in the order and with the captions that the run began with. Raises InvalidRequestError when they are others."""
+    if not (folder / ROWS).is_file():
+        return list(clips)
+    then = used_in(folder)
+    compared = sorted({name for row in then for name in row} - {"video", "reason"})  # early runs did not note references, masks and sound
+
+    def key(row: Noted) -> str:
+        return json.dumps([row.get(name) for name in compared], sort_keys=True)
+
+    here = defaultdict[str, list[Clip]](list)
+    for clip in (clip for clip in clips if clip.bucket is not None):
+        here[key(_noted(clip))].append(clip)
+    found, gone = list[Clip](), list[str]()
+    for row in then:
+        # Early runs took a part of a word for the trigger, and kept [trigger] and captions of any length.
+        prompt = as_prompt(row["caption"].removeprefix(f"{recipe.trigger}, "), family, trigger=recipe.trigger)
+        if same := here[key(row)] or here[key(row | {"caption": prompt})]:
+            clip = same.pop(0)
+            found.append(replace(clip, row=replace(clip.row, caption=row["caption"])))
+        else:
+            gone.append(row["video"])
+    if names := sorted({*gone, *(clip.row.name for new in here.values() for clip in new)}):
+        raise InvalidRequestError(
+            f"{folder} was begun with other clips: {len(names)} are new, changed or gone, such as {names[0]}; put them back, or begin "
+            "another run with --folder",
+            field="data",
+        )
+    return [*found, *(clip for clip in clips if clip.bucket is None)]
+
+
+def _noted(clip: Clip) -> Noted:
+    return {
+        "video": clip.row.name,
+        "digest": clip.digest,
+        "caption": clip.row.caption,
+        "other_captions": list(clip.row.other_captions),
+        "bucket": None if clip.bucket is None else asdict(clip.bucket),
+        "reason": clip.reason or None,
+        "with_sound": clip.with_sound,
+        "reference": None,
+        "mask": None,
+        **clip.beside,
+    }
