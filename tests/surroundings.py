@@ -10,7 +10,8 @@ import time
 from contextlib import suppress
 from typing import Any
 
-KEPT = ("AIPROD_TEST_PATIENCE", "AIPROD_CHROMIUM", "AIPROD_PLAYGROUND_URL")  # which are for the tests
+PROGRAMS = ("AIPROD_TEST_COMFYUI", "AIPROD_TEST_FASTVIDEO", "AIPROD_TEST_SGLANG")
+KEPT = ("AIPROD_TEST_PATIENCE", "AIPROD_CHROMIUM", "AIPROD_PLAYGROUND_URL", *PROGRAMS)  # which are for the tests
 # What the product, Ray, rich, typer and HTTP clients read: a developer's server, key, proxy or terminal is not the tests' business.
 READ = re.compile(
     r"(AIPROD|OTEL|RAY|PG)_?[A-Z_a-z]+|(https?|all|no)_proxy|(NO|FORCE|CLI)_?COLOR(_FORCE)?|TTY_COMPATIBLE|COLUMNS|LINES|LANGUAGE|LC_.*",
