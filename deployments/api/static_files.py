@@ -18,6 +18,8 @@ MEDIA_TYPES = {
     ".css": "text/css; charset=utf-8",
     ".js": "text/javascript; charset=utf-8",
     ".svg": "image/svg+xml",
+    ".png": "image/png",
+    ".mp4": "video/mp4",
     ".LICENSE": "text/plain; charset=utf-8",
     ".md": "text/plain; charset=utf-8",
 }

@@ -54,7 +54,7 @@ def test_the_strip_is_said_to_be_empty_only_once_it_is_loaded(open_page: Open) -
         said = open_page(server.url).locator(".gallery [role=status]")
         expect(said).to_have_text("Loading…")
         asked.set()
-        expect(said).to_have_text("Nothing yet. What you make is kept here.")
+        expect(said).to_have_text("Nothing yet. What you make appears here.")
 
 
 def test_a_copied_link_opens_an_old_video_and_those_between_are_fetched_when_asked_for(page: Any) -> None:

@@ -4,6 +4,7 @@ No test here knows how fast the server is: `AIPROD_PLAYGROUND_URL=http://127.0.0
 a real one.
 """
 
+import json
 import re
 from typing import Any
 
@@ -211,11 +212,11 @@ def test_a_path_is_drawn_or_typed(page: Any) -> None:
     page.get_by_label("What should happen?").evaluate(CHANGE)  # the form is drawn anew while the path is being typed
     page.get_by_label("Path 2, in pixels").blur()
     assert violations(page, within="[data-path=tracks]") == []
-    with page.expect_request("**/v1/videos") as sent:
-        create(page)
-    drawn, typed = sent.value.post_data_json["tracks"]
+    create(page)
+    expect(page.locator(".panel > .prompt")).to_have_text(PROMPT)
+    page.locator("summary", has_text="from code").click()
+    drawn, typed = json.loads(re.search(r"tracks=(\[.*\])", page.locator(".code pre").inner_text())[1])
     assert (drawn[0], drawn[-1]) == ([0, 32, 64], [8, 96, 64]) and typed == [[0, 20, 30], [8, 20, 90]]
-    expect(page.locator("#field-input_reference-fault")).to_contain_text("required for tracks")  # what moves is in the first frame
     choose(page, "Sound")  # which has no size
     expect(page.get_by_role("radio", name="Sound", exact=True)).to_be_checked()
 

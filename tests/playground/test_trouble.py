@@ -217,7 +217,7 @@ def test_a_picture_chooses_the_size_that_suits_it_and_another_file_is_refused_at
     page.locator("#field-input_reference").set_input_files([picture("green", size=(360, 640))])
     expect(page.get_by_label("Tall")).to_be_checked()
     page.locator("#field-input_reference").set_input_files([{"name": "no.png", "mimeType": "image/png", "buffer": b"no picture"}])
-    expect(page.locator("#field-input_reference-fault")).to_contain_text("input_reference")
+    expect(page.locator("#field-input_reference-fault")).to_contain_text("“First frame”")
 
 
 @pytest.fixture

@@ -1,8 +1,10 @@
 // The form that creates videos from a draft (model, pipeline, prompt, values), with its errors and its plan
 import { call, read } from "./api.js";
+import { beginningAt, makeFrame, stillFor } from "./firstframe.js";
 import { Given, Settings, focusField, placeOf } from "./form.js";
-import { ideasOf } from "./ideas.js";
-import { bodyOf, check, fieldsOf, fitted, makesStills, requestOf } from "./schema.js";
+import { ideasOf, isDemo } from "./ideas.js";
+import { Sample } from "./samples.js";
+import { GIVEN, bodyOf, check, fieldsOf, fitted, groupOf, makesStills, requestOf } from "./schema.js";
 import { Snippets } from "./snippets.js";
 import { TASKS, hasSpeeds, speedOf, taskOf, tasksOf, withFiles, withTask } from "./tasks.js";
 import { Button, Ideas, NARROW, Select, Tabs, Warnings, faultAttributes, html, useEffect, useMemo, useRef, useState, words } from "./view.js";
@@ -22,7 +24,8 @@ export function useDraft(families, draft) {
   const fields = useMemo(() => fieldsOf(family, pipeline, TASKS[task]), [family, pipeline, task]);
   const body = useMemo(() => bodyOf(fields, draft.values, { model: `${family.id}/${pipeline}`, prompt: draft.prompt }), [fields, draft]);
   const wrong = useMemo(() => ({ ...promptFault(draft.prompt, family.limits), ...check(fields, draft.values) }), [fields, draft]);
-  return { family, pipeline, task, fields, body, wrong, ...usePlan(body, wrong, ideasOf(family)[0].text) };
+  const still = useMemo(() => stillFor({ family, task, fields, body }, draft.values), [body]); // what has to be made first
+  return { family, pipeline, task, fields, body, still, wrong, ...usePlan(still ?? body, wrong, ideasOf(family)[0].text) };
 }
 
 function promptFault(prompt, limits) {
@@ -52,25 +55,34 @@ function usePlan(body, wrong, example) {
 
 /** `onMade` is called with the new videos and the draft of each. */
 export function Composer({ families, draft, setDraft, made, onMade }) {
-  const { family, pipeline, task, fields, body, wrong, plan, planProblem } = made;
+  const { family, pipeline, task, fields, body, still, wrong, plan, planProblem } = made;
   const [tried, setTried] = useState(false), [busy, setBusy] = useState(false), [refusal, setRefusal] = useState({});
   const attempt = useRef({}), [count, setCount] = useState(1), [wide] = useState(innerWidth >= NARROW);
   useEffect(() => setRefusal({}), [body]);
   useFiles(files => setDraft(old => withFiles(old, family, files)));
   useFit(fields, draft.values, change => setDraft(old => ({ ...old, values: { ...old.values, ...change } })));
-  const faults = shownFaults({ wrong, tried, planProblem, refusal });
+  const faults = shownFaults({ wrong, tried, planProblem, refusal, fields });
   const set = (name, value) => setDraft(old => ({ ...old, values: { ...old.values, [name]: value } }));
+  // Only a flat thing can be moved to where a path begins. With other models one sees the frame first, and then draws.
+  const isFrameFirst = Boolean(still) && !isDemo(family);
+  const framed = async () => {
+    const given = still ? await makeFrame(still) : body.files.input_reference;
+    const frame = given && task === "draw" && isDemo(family) ? await beginningAt(given, draft.values.tracks[0][0]) : given;
+    if (frame === body.files.input_reference) return body;
+    set("input_reference", frame);
+    return { ...body, files: { ...body.files, input_reference: frame } };
+  };
   const submit = async event => {
     event.preventDefault();
     if (busy) return;
     setTried(true);
-    const [first] = Object.keys(wrong);
+    const [first] = Object.keys(wrong).filter(path => !isFrameFirst || path !== "tracks");
     if (first) return focusField(placeOf(first));
     setBusy(true);
     try {
-      const videos = await createAll(body, count, attempt.current);
+      const asked = await framed(), { input_reference = draft.values.input_reference } = asked.files;
+      if (!isFrameFirst) onMade(await createAll(asked, count, attempt.current), { ...draft, values: { ...draft.values, input_reference } });
       setTried(false);
-      onMade(videos, draft);
     } catch (problem) {
       const path = placeOf(problem.param);
       setRefusal(path ? { faults: { [path]: problem } } : { message: problem.message });
@@ -92,6 +104,8 @@ export function Composer({ families, draft, setDraft, made, onMade }) {
         choose=${name => setDraft(old => withTask(old, family, name))} />
       <${Prompt} draft=${draft} setDraft=${setDraft} family=${family} fault=${faults.prompt} warnings=${plan?.warnings} />
       <${Given} ...${shared} />
+      ${still && html`<p class="help">The first frame is made from the prompt${isFrameFirst ? "; then draw on it." : ", with the thing where its path begins."}</p>`}
+      <${Sample} family=${family} task=${task} setDraft=${setDraft} refuse=${message => setRefusal({ message })} />
       ${hasSpeeds(task, family) && html`
         <${Tabs} name="speed" label="Quality" chosen=${speedOf({ pipeline })} options=${[["fast", "Fast"], ["best", "Best"]]}
           choose=${speed => setDraft(old => withTask(old, family, task, speed))} />`}
@@ -103,7 +117,7 @@ export function Composer({ families, draft, setDraft, made, onMade }) {
       <div class="send">
         ${refusal.message && html`<p class="alert" role="alert">${refusal.message}</p>`}
         <button class="primary" aria-busy=${String(busy)}>
-          ${busy ? "Creating…" : count > 1 ? `Create ${count} variations` : `Create ${makesStills(family) ? "picture" : "video"}`}</button>
+          ${busy ? "Creating…" : isFrameFirst ? "Create the first frame" : count > 1 ? `Create ${count} variations` : `Create ${makesStills(family) ? "picture" : "video"}`}</button>
         <div class="below">
           <${Tabs} name="count" label="How many variations" options=${[1, 2, 3, 4].map(n => [n, `${n}×`])} chosen=${count} choose=${setCount} />
           ${changed && html`<${Button} class="quiet" icon="again" onClick=${reset}>Reset the settings<//>`}
@@ -158,10 +172,17 @@ async function shapeOf(file) {
 }
 
 /** Missing fields are reported after the first try. The server's error is shown where the page has none. */
-function shownFaults({ wrong, tried, planProblem, refusal }) {
+function shownFaults({ wrong, tried, planProblem, refusal, fields }) {
   const own = Object.fromEntries(Object.entries(wrong).filter(([, { missing }]) => tried || !missing));
   const path = planProblem && placeOf(planProblem.param);
-  return { ...(path ? { [path]: planProblem } : {}), ...refusal.faults, ...own };
+  const servers = Object.entries({ ...(path ? { [path]: planProblem } : {}), ...refusal.faults });
+  return { ...Object.fromEntries(servers.map(([at, { message }]) => [at, { message: withLabels(message, fields) }])), ...own };
+}
+
+/** A message of the server, which names files and their settings as the form does: input_reference is "First frame". */
+function withLabels(message, fields) {
+  const labels = new Map(fields.filter(({ name }) => groupOf(name) === GIVEN).map(({ name, label }) => [name, `“${label}”`]));
+  return message.replace(/\b[a-z]+(_[a-z]+)+\b(?!=)/g, name => labels.get(name) ?? name);
 }
 
 /** Post a body once for each variation, with seeds that follow each other where one is given, else with the server's.
@@ -198,7 +219,7 @@ function Prompt({ draft, setDraft, family, fault, warnings = [] }) {
         ...${draft.prompt ? { dir: "auto" } : tongue} ...${faultAttributes(fault, "field-prompt-fault")}
         onInput=${e => set(e.target.value)}></textarea>
       ${fault && html`<p class="fault" id="field-prompt-fault">${fault.message}</p>`}
-      <${Warnings} of=${draft.prompt.trim() ? warnings : []} />
+      <${Warnings} of=${warnings} />
     </div>`;
 }
 

@@ -1,7 +1,8 @@
 // The frame of the page: header, banners, dialogs, and the start screen
 import { ANALYTICS } from "./analytics.js";
 import { declineKey, forgetKey, giveKey, hasKey, wantKey } from "./api.js";
-import { GREETING, ideasOf, introOf } from "./ideas.js";
+import { GREETING, ideasOf, introOf, isDemo } from "./ideas.js";
+import { ServeReal } from "./samples.js";
 import { isLive } from "./stream.js";
 import { Button, Dialog, Ideas, IconButton, faultAttributes, html, useState } from "./view.js";
 
@@ -46,6 +47,7 @@ export function Welcome({ family, use }) {
       <p class="lead" lang=${GREETING.lang} dir=${GREETING.dir}>${GREETING.text}</p>
       <p lang=${intro.lang} dir=${intro.dir}>${intro.text}</p>
       <${Ideas} ideas=${ideasOf(family)} use=${use} />
+      ${isDemo(family) && html`<small>It draws one shape at a time. Everything else needs <${ServeReal} /></small>`}
     </div>`;
 }
 

@@ -22,7 +22,7 @@ export function Gallery({ videos, isLoaded, chosen, hasMore, onOpen, onMore, see
     setFavourites(now);
   };
   const status = () => {
-    if (!videos.length) return isLoaded ? "Nothing yet. What you make is kept here." : "Loading…";
+    if (!videos.length) return isLoaded ? "Nothing yet. What you make appears here." : "Loading…";
     if (found.length) return found.length < videos.length && `${count(found.length, "video")} found`;
     if (isSeeking) return "Searching…";
     return isPicky && !favourites.length ? "No favourites yet. The star below a video makes it one, in this browser." : "None found.";
@@ -41,7 +41,15 @@ export function Gallery({ videos, isLoaded, chosen, hasMore, onOpen, onMore, see
         <${Card} key=${video.id} video=${video} chosen=${chosen.includes(video.id)} onOpen=${onOpen} act=${act}
           isFavourite=${favourites.includes(video.id)} favour=${favour} />`)}
       ${hasMore && html`<li class="more"><${Button} class="quiet" onClick=${onMore}>Show older videos<//></li>`}
-    </ul>`;
+    </ul>
+    <${Expiry} video=${videos.find(({ status }) => status === "completed")} />`;
+}
+
+/** How long the server keeps videos, told by the newest one. Nothing where it keeps them until they are deleted. */
+function Expiry({ video }) {
+  if (!video?.expires_at) return null;
+  const hours = +((video.expires_at - video.completed_at) / 3600).toPrecision(3);
+  return html`<p class="help">This server deletes a video after ${count(hours, "hour")}, favourites too. Download what you want to keep.</p>`;
 }
 
 function Card({ video, chosen, onOpen, act, isFavourite, favour }) {

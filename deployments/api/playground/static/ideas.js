@@ -29,7 +29,10 @@ function written(tag) {
 
 // Each text has its `lang` and `dir`, for the element that shows it.
 const inLanguage = ({ lang, dir }, text) => ({ text, lang, dir });
-const isDemo = ({ id }) => id === "miniature"; // its world is one of coloured shapes
+export const isDemo = ({ id }) => id === "miniature"; // its world is one of coloured shapes
 export const GREETING = inLanguage(greeter, greeter.greeting);
 export const introOf = family => (isDemo(family) ? inLanguage(greeter, greeter.intro) : inLanguage(ENGLISH, family.title));
-export const ideasOf = family => (isDemo(family) ? own.ideas.map(idea => inLanguage(own, idea)) : SCENES.map(scene => inLanguage(ENGLISH, scene)));
+const ideasIn = language => language.ideas.map(idea => inLanguage(language, idea));
+/** The prompts about shapes, which the samples show. */
+export const shapeIdeasOf = family => ideasIn(isDemo(family) ? own : ENGLISH);
+export const ideasOf = family => (isDemo(family) ? shapeIdeasOf(family) : SCENES.map(scene => inLanguage(ENGLISH, scene)));

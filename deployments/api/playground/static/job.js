@@ -163,7 +163,7 @@ function Facts({ video }) {
     Length: video.num_frames === 1 ? "Still picture" : video.seconds && duration(Number(video.seconds)),
     Size: video.size?.replace("x", " × "),
     Seed: video.seed,
-    "Kept until": day(video.expires_at),
+    "Kept until": day(video.expires_at) ?? (video.status === "completed" ? "you delete it" : undefined),
     Noticed: video.findings?.map(({ text }) => text).join("; "),
     From: video.remixed_from_video_id && html`<a href="#${video.remixed_from_video_id}">an earlier video</a>`,
   };

@@ -56,7 +56,7 @@ export function Tracks({ field, path, value = [], set, common, size, picture }) 
         </svg>
       </div>
       ${value.map((points, place) => html`
-        <div class="label" key=${place}>
+        <div class="label points" key=${place}>
           <${Points} label="Path ${place + 1}, in pixels" points=${points} width=${width} height=${height}
             set=${changed => set(value.map((old, number) => (number === place ? changed : old)))} />
           <${IconButton} icon="close" label="Remove path ${place + 1}" onClick=${() => put(value.filter((_, number) => number !== place))} />

@@ -1,0 +1,65 @@
+"""Render the pictures and clips that the page offers for its tasks: python -m deployments.api.playground.samples"""
+
+import json
+from dataclasses import replace
+from typing import NotRequired, TypedDict
+
+from aiprod_components.lab.world.render import render_frames, render_stills
+from aiprod_components.lab.world.scenes import Scene, Thing
+from aiprod_components.lab.world.sound import render_sound
+from aiprod_components.media.encode import encode_chunks, encode_still
+from aiprod_components.tensors import Waveform
+from deployments.api.playground import STATIC
+
+FOLDER = STATIC / "samples"
+FRAMES, RATE, SAMPLE_RATE = 33, 16.0, 48_000
+PICTURE_SIDE, CLIP_SIDE = 512, 256
+ORBITS, MOVES_RIGHT = 0, 2  # places in `greetings.EXAMPLES`
+
+
+class Sample(TypedDict):
+    """An idea by its place, and what is given with it: files by their fields, and paths in shares of the frame."""
+
+    idea: int
+    files: NotRequired[dict[str, str]]
+    keyframes: NotRequired[list[str]]
+    tracks: NotRequired[list[list[tuple[float, float]]]]
+
+
+# By the tasks of tasks.js. tests/playground/test_ideas.py has them judged.
+SAMPLES: dict[str, Sample] = {
+    "image": {"idea": MOVES_RIGHT, "files": {"input_reference": "ball-left.png"}},
+    "keyframes": {"idea": MOVES_RIGHT, "keyframes": ["ball-left.png", "ball-right.png"]},
+    "follow": {"idea": ORBITS, "files": {"reference_video": "pink-orbit.mp4"}},
+    "draw": {"idea": MOVES_RIGHT, "files": {"input_reference": "ball-left.png"}, "tracks": [[(0.35, 0.5), (0.65, 0.5)]]},
+    "retake": {"idea": ORBITS, "files": {"reference_video": "yellow-orbit.mp4"}},
+    "motion": {"idea": ORBITS, "files": {"reference_video": "yellow-orbit.mp4"}},
+    "hear": {"idea": ORBITS, "files": {"sound": "yellow-orbit.mp4"}},
+}
+TABLE = f"export default {json.dumps(SAMPLES)};\n"
+
+
+def make_files() -> dict[str, bytes]:
+    """Return the content of every file by its name."""
+    moving = Scene((Thing("ball", "orange", "big", "moves right", "slowly", start=(-0.15, 0.0)),), "navy")
+    left, right = render_stills([moving], seconds=[0, (FRAMES - 1) / RATE], height=PICTURE_SIDE, width=PICTURE_SIDE)[0]
+    orbiting = Thing("ball", "yellow", "big", "orbits", "slowly", start=(0.0, 0.0))
+    return {
+        "tasks.js": TABLE.encode(),
+        "ball-left.png": encode_still(left, format="png"),
+        "ball-right.png": encode_still(right, format="png"),
+        "yellow-orbit.mp4": _film(Scene((orbiting,), "black")),
+        "pink-orbit.mp4": _film(Scene((replace(orbiting, colour="pink"),), "teal")),
+    }
+
+
+def _film(scene: Scene) -> bytes:
+    frames = render_frames([scene], num_frames=FRAMES, height=CLIP_SIDE, width=CLIP_SIDE, frame_rate=RATE)
+    sound = render_sound(scene, num_samples=round(FRAMES / RATE * SAMPLE_RATE), sample_rate=SAMPLE_RATE)
+    return encode_chunks([frames], frame_rate=RATE, sound=Waveform(sound[None], SAMPLE_RATE))
+
+
+if __name__ == "__main__":
+    FOLDER.mkdir(exist_ok=True)
+    for name, content in make_files().items():
+        (FOLDER / name).write_bytes(content)

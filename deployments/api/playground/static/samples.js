@@ -1,0 +1,41 @@
+// A sample for each task that needs a file, and what the demo model cannot do with other files
+import { ideasOf, isDemo, shapeIdeasOf } from "./ideas.js";
+import SAMPLES from "./samples/tasks.js";
+import { Button, html } from "./view.js";
+
+const TYPES = { png: "image/png", mp4: "video/mp4" };
+const PHOTOS = ["Photos", "wan2.2-5b"], FOOTAGE = ["Real videos", "ltx2.3"];
+// Task -> what people would give it, and a model that can use that. Large files are not planned, so no warning comes in time.
+const BEYOND = { image: PHOTOS, keyframes: ["Photos", "ltx2.3"], follow: FOOTAGE, draw: ["Photos", "ltx2.3"], retake: FOOTAGE,
+  hear: ["Speech and music", "ltx2.3"] };
+
+export const ServeReal = ({ model = PHOTOS[1] }) => html`a real model, on a GPU and with the extra diffusers: <code>aiprod serve ${model}</code>`;
+
+async function fileOf(name) {
+  const answer = await fetch(new URL(`samples/${name}`, import.meta.url));
+  if (!answer.ok) throw new Error(`${name}: ${answer.status}`);
+  return new File([await answer.blob()], name, { type: TYPES[name.split(".").at(-1)] });
+}
+
+/** The values of the form, with files in place of their names. */
+async function valuesOf({ files = {}, keyframes, tracks }) {
+  const values = Object.fromEntries(await Promise.all(Object.entries(files).map(async ([field, name]) => [field, await fileOf(name)])));
+  if (keyframes) values.keyframes = await Promise.all(keyframes.map(async name => ({ image_url: await fileOf(name) })));
+  return tracks ? { ...values, tracks } : values;
+}
+
+/** A prompt that somebody has written stays. `refuse` gets a message when the files do not come. */
+export function Sample({ family, task, setDraft, refuse }) {
+  if (!(task in SAMPLES)) return null;
+  const ideas = shapeIdeasOf(family), [beyond, model] = BEYOND[task] ?? [];
+  const isOwn = prompt => prompt.trim() && ![...ideas, ...ideasOf(family)].some(({ text }) => text === prompt);
+  const use = values => setDraft(old => ({
+    ...old, prompt: isOwn(old.prompt) ? old.prompt : ideas[SAMPLES[task].idea].text, values: { ...old.values, input_reference: undefined, ...values },
+  }));
+  const fetchSample = () => valuesOf(SAMPLES[task]).then(use, () => refuse("The sample could not be fetched. Try again."));
+  return html`
+    <div class="sample">
+      <${Button} icon="picture" class="quiet add" onClick=${fetchSample}>Use a sample<//>
+      ${isDemo(family) && beyond && html`<p class="help">${beyond} are beyond this demo model. They need <${ServeReal} model=${model} /></p>`}
+    </div>`;
+}
