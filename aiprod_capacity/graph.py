@@ -4,7 +4,7 @@ from collections.abc import Hashable, Mapping
 from typing import Any
 
 from aiprod_capacity.traffic import Arrival, Traffic
-from aiprod_components.calls import Denoise, DenoiseSound, Refine, Sample
+from aiprod_components.calls import Denoise, DenoiseSound, Pause, Refine, Sample
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.plan import Call, Plan
@@ -37,6 +37,8 @@ def sampling_of(call: Call[Any]) -> tuple[int, Hashable]:
             return max(call.sampling.num_inference_steps, 1), (type(call), call.video)
         case Sample():
             return max(call.steps, 1), (type(call), call.video)
+        case Pause():
+            return call.steps, sampling_of(call.call)[1]
         case _:
             return 1, None
 

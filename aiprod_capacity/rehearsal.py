@@ -16,7 +16,7 @@ import torch
 from aiprod_capacity.cards import CardKind
 from aiprod_capacity.meter import CPU, META, Meter, Operation
 from aiprod_capacity.placed_stages import stored_shares
-from aiprod_components.calls import DecodeVideo, Denoise, DenoiseSound, Refine, Sample
+from aiprod_components.calls import DecodeVideo, Denoise, DenoiseSound, Pause, Refine, Sample
 from aiprod_components.errors import ConfigError
 from aiprod_components.families.base import Family
 from aiprod_components.local import NoProgress
@@ -176,5 +176,7 @@ def _shortened(call: Call[Any], *, is_cached: bool) -> Call[Any]:
             scale = max(call.guidance_scale, call.schedule.guidance_scale_2 or 0)
             schedule = replace(call.schedule, sigmas=None, guidance_scale_2=None)
             return replace(whole, num_inference_steps=2, high_steps=None, guidance_scale=scale, loras=(), schedule=schedule)
+        case Pause():
+            return _shortened(call.call, is_cached=is_cached)
         case _:
             return call

@@ -13,6 +13,7 @@ latents --DecodeClip--> a decoded clip, for DecodeVideo; --EncodeDecodedTail--> 
 sound, footage --EncodeSound--> audio latents, pinned in Denoise and Refine; --ReadSound--> waveform, for DecodeVideo
 prompt embeds --DenoiseSound--> audio latents --DecodeSound--> a sound alone
 prompt embeds, picture --EncodeFirstFrame--> latents, for Sample: prompt embeds --Sample--> latents, where a model has its own schedule
+Denoise, Sample --Pause--> the latents that their first steps head for, for the DecodeVideo of a draft
 footage --EstimateFlow--> optical flow --DrawFlow--> a video of the motion, to be shown or for EncodeFootage
 prompt, picture --RequestVideo--> a video from another server
 """
@@ -235,6 +236,10 @@ class Denoise(Call["Latents"]):
     loras: tuple[LoraUse, ...] = ()
     sound_pins: tuple[SoundPin, ...] = ()
 
+    @property
+    def steps(self) -> int:
+        return self.sampling.num_inference_steps
+
     def work(self, grid: LatentGrid) -> Work:
         return _sampling_work(grid, self.video, sampling=self.sampling, guides=self.guides)
 
@@ -282,6 +287,19 @@ class SampleRest(Sample):
     @property
     def steps(self) -> int:
         return self.num_inference_steps - super().steps
+
+
+@dataclass(frozen=True)
+class Pause(Call["Latents"]):
+    """Take the first `steps` sampler steps of a call, and return the latents that they head for. A server keeps the state, to go on."""
+
+    stage: ClassVar[str] = "denoiser"
+    call: Denoise | Sample
+    steps: int
+
+    def work(self, grid: LatentGrid) -> Work:
+        whole = self.call.work(grid)
+        return replace(whole, network_calls=max(round(whole.network_calls * self.steps / self.call.steps), 1))
 
 
 @dataclass(frozen=True)

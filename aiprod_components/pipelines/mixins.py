@@ -16,9 +16,10 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.families.loras import LoraFile
 from aiprod_components.pipelines.camera import CAMERAS, choose_camera
+from aiprod_components.pipelines.drafts import as_draft
 from aiprod_components.pipelines.field_types import UPSCALES, FirstFrame, LoraChoice, OneOf, Prompt, Upscale
 from aiprod_components.pipelines.video_request import VideoRequest, check_text
-from aiprod_components.plan import Input, PlanBuilder, Ref
+from aiprod_components.plan import Input, Plan, PlanBuilder, Ref
 from aiprod_components.values import VideoShape
 
 if TYPE_CHECKING:  # so that planning does not load torch
@@ -183,7 +184,17 @@ class WithFormat(Sized, frozen=True):
             raise InvalidRequestError(message, field="output_format")
 
 
-class Chunked(WithFormat, WithCamera, FromPicture, Prompted, frozen=True):
+class WithDraft(Sized, frozen=True):
+    """The plan can end early, with a video to look at."""
+
+    draft: bool = Field(default=False, description="Stop early with a rough video, at about a third of the cost. It can be finished later.")
+
+    def plan(self, family: Family) -> Plan:
+        plan = super().plan(family)
+        return as_draft(plan) if self.draft else plan
+
+
+class Chunked(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=True):
     """`ChunkRecorder` plans the video: it has any length, and the best of several drafts."""
 
     double_frame_rate: bool = Field(default=False, description="Insert a frame between every two: same duration, twice the frame rate.")
@@ -221,6 +232,9 @@ class Chunked(WithFormat, WithCamera, FromPicture, Prompted, frozen=True):
         for text in self.next_prompts:
             check_text(text, family=family, field="next_prompts")
         self._check_extends(family)
+        if self.draft and (self.best_of > 1 or self.quality_threshold is not None):
+            other = "best_of" if self.best_of > 1 else "quality_threshold"
+            raise InvalidRequestError(f"draft lets you choose, and {other} lets the model; leave one of them out", field="draft")
         chunks = len(self.spans(family))
         if len(self.next_prompts) > chunks - 1:
             raise InvalidRequestError(
@@ -253,6 +267,8 @@ class Chunked(WithFormat, WithCamera, FromPicture, Prompted, frozen=True):
 
     def warnings_for(self, family: Family) -> list[str]:
         said = super().warnings_for(family)
+        if self.draft and (shown := self.spans(family)[0][1]) < self.num_frames:
+            said.append(f"the draft shows the first {shown} of {self.num_frames} frames; the others are made when it is finished")
         if self.camera == "auto" and self.next_prompts:
             first, *later = (choose_camera("auto", prompt=text, named=(), family=family) for text in self.prompts)
             if other := next((lora for lora in later if lora and lora != first), None):

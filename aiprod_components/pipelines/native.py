@@ -16,7 +16,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.families.ranges import FlowShift, NoiseLevel, Scale
 from aiprod_components.media.footage import check_length, probe_footage
 from aiprod_components.pipelines.field_types import FootageField, OneOf, PictureField, Reference
-from aiprod_components.pipelines.mixins import FromPicture, Prompted, WithCamera, WithFormat
+from aiprod_components.pipelines.mixins import FromPicture, Prompted, WithCamera, WithDraft, WithFormat
 from aiprod_components.pipelines.video_request import check_steps, check_text
 from aiprod_components.plan import PlanBuilder
 from aiprod_components.values import Footage
@@ -25,7 +25,7 @@ SMALLEST_STEP = 1e-5  # between two sigmas: diffusers' samplers divide by it, in
 MOST_REFERENCES = 5
 
 
-class Native(WithFormat, WithCamera, FromPicture, Prompted, frozen=True):
+class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=True):
     """Text (and a first frame) to a video or a picture, as the model's own pipeline makes it."""
 
     refines: ClassVar[bool] = False

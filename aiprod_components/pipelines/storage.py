@@ -23,7 +23,10 @@ IN_ANY_RECORD = (
 def dump_request(request: VideoRequest) -> tuple[dict[str, Any], dict[str, bytes]]:
     """Return the request as JSON, and the bytes of its media by their SHA-256, which replaces them in the JSON."""
     media: dict[str, bytes] = {}
-    return _dump(request, media), media
+    record = _dump(request, media)
+    if not record.get("draft"):  # so that a server without this field can take the job, during an upgrade
+        record.pop("draft", None)
+    return record, media
 
 
 def load_request(record: dict[str, Any], *, media: Callable[[str], bytes], family: Family) -> VideoRequest:

@@ -1,11 +1,12 @@
 """The interfaces of stages, and of the progress that they report."""
 
 from collections.abc import Callable, Hashable, Iterable, Sequence
-from typing import Any, Protocol, TypeVar, runtime_checkable
+from typing import Any, Protocol, TypeVar, cast, runtime_checkable
 
 from jaxtyping import UInt8
 from torch import Tensor
 
+from aiprod_components.calls import Pause
 from aiprod_components.plan import Call
 from aiprod_components.tensors import TensorTree
 
@@ -77,6 +78,14 @@ class SteppedStage(Protocol[C, S, R]):
         ...
 
 
+class PausingStage(SteppedStage[C, S, R], Protocol[C, S, R]):
+    """A stepped stage that answers `Pause`."""
+
+    def foresee(self, before: S, after: S) -> R:
+        """Return the result that the network predicted in the step between these states."""
+        ...
+
+
 @runtime_checkable
 class SharedStage(Protocol):
     """A stage whose work several processes can share."""
@@ -117,16 +126,30 @@ class NotedStage(Stage[C, R], Protocol[C, R]):
 
 
 def run_steps(
-    stage: SteppedStage[C, S, R], call: C, progress: Progress, *, watch: Callable[[S, S], None] = lambda before, after: None
+    stage: SteppedStage[C, S, R], call: C | Pause, progress: Progress, *, watch: Callable[[S, S], None] = lambda before, after: None
 ) -> R:
     """Run all steps of a call. After each step `watch` gets the states before and after it, then `progress` is updated."""
-    state = stage.start(call)
-    while state.done < state.total:
+    before = state = start_steps(stage, call)
+    while state.done < last_step(call, state):
         before = state
         (state,) = stage.step([before])
         watch(before, state)
-        progress.advance(state.done, state.total)
-    return stage.finish(state)
+        progress.advance(state.done, last_step(call, state))
+    return end_steps(stage, call, before, state)
+
+
+def start_steps(stage: SteppedStage[Any, S, Any], call: object) -> S:
+    return stage.start(call.call if isinstance(call, Pause) else call)
+
+
+def last_step(call: object, state: StepState) -> int:
+    """Return after how many steps a call is answered."""
+    return min(call.steps, state.total) if isinstance(call, Pause) else state.total
+
+
+def end_steps(stage: SteppedStage[Any, S, R], call: object, before: S, after: S) -> R:
+    """Return the answer to a call, from the states before and after its last step."""
+    return cast(PausingStage[Any, S, R], stage).foresee(before, after) if isinstance(call, Pause) else stage.finish(after)
 
 
 def take_steps(steps: Sequence[Any], predict: Callable[[list[Any]], Iterable[Any]]) -> list[Any]:

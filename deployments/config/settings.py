@@ -149,6 +149,7 @@ class ApiArgs(_Strict):
     allowed_origins  other sites whose pages may call the API from a browser, such as https://app.example; "*": any, which needs keys
     rate             requests that one key may send to each ingress replica (without keys: all clients together)
     retention_hours  how long finished videos are kept
+    draft_hours      how long drafts are kept, with what it takes to finish them
     outgoing         whether requests may name URLs, of media and webhooks
     """
 
@@ -161,6 +162,7 @@ class ApiArgs(_Strict):
     allowed_origins: list[str] = []
     rate: str = "1200/minute"
     retention_hours: float = Field(default=24.0, gt=0)
+    draft_hours: float = Field(default=168.0, gt=0)
     queue: QueueArgs = QueueArgs()
     cache: CacheArgs = CacheArgs()
     outgoing: OutgoingPolicy = OutgoingPolicy()

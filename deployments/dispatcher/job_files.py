@@ -9,6 +9,7 @@ from aiprod_components.calls import DecodeClip
 from aiprod_components.errors import AiprodError
 from aiprod_components.families.base import Family
 from deployments.config.settings import ApiArgs
+from deployments.dispatcher.draft_files import is_draft
 from deployments.dispatcher.job_run import SHARED, JobRun
 from deployments.dispatcher.planning import Planner
 from deployments.jobs.records import COMPLETED, Claim, Job
@@ -40,8 +41,11 @@ class JobFiles:
 
     def finish(self, claim: Claim, run: JobRun, output: dict[str, Any]) -> Job | None:
         """Complete a job, and index the results that were not reported, in one transaction. None: the claim is lost."""
+        hours = self._args.draft_hours if is_draft(run.job) else self._args.retention_hours
+        if run.draft is not None and run.draft.warnings:
+            output = {**output, "warnings": run.draft.warnings}
         with self.storage.database.write():
-            if job := self.storage.jobs.finish(claim, output, run.receipts, self._args.retention_hours * 3600):
+            if job := self.storage.jobs.finish(claim, output, run.receipts, hours * 3600):
                 self.record(run.unrecorded)
         return job
 

@@ -10,11 +10,12 @@ from ray.serve.handle import DeploymentHandle
 from aiprod_components.errors import MissingArtifactError
 from aiprod_components.plan import Plan, Step, identify, uses_uploads
 from deployments.config.settings import ApiArgs
+from deployments.dispatcher.draft_files import DraftFiles
 from deployments.dispatcher.plan_runner import run_plan, steps_to_run
 from deployments.jobs.records import Claim, Job, StepReceipt
 from deployments.jobs.step_index import Kept
 from deployments.messages.envelope import Sealed
-from deployments.messages.orders import ForJob, KeptStep, Order, Publish, Report
+from deployments.messages.orders import ForDraft, ForJob, KeptStep, Order, Publish, Report
 from deployments.messages.weights import Weights
 from deployments.storage.artifacts import file_key, step_key, video_prefix
 from deployments.storage.stores import Storage
@@ -38,6 +39,7 @@ class JobRun:
         self.identities = identify(plan, fingerprint=weights.family, own=weights.own)
         self.scopes = {name: self._scope(has_upload=has_upload) for name, has_upload in uses_uploads(plan).items()}
         self.prefix = video_prefix(job.id, job.attempt)
+        self.draft = DraftFiles.of(job, plan, weights, storage.artifacts)
         self.receipts: list[StepReceipt] = list(job.receipts)
         self.hits: list[StepReceipt] = []  # of steps whose results were kept, an earlier attempt's own too
         self.progress: dict[str, Any] = dict(job.progress)
@@ -77,6 +79,7 @@ class JobRun:
             is_watched=self.is_watched,
             dispatcher=self.dispatcher,
             carries=tuple(source for source in dict.fromkeys(step.inputs) if self._carriers.get(source) == name),
+            draft=ForDraft() if self.draft is None else self.draft.for_step(step),
         )
         return Order(name, step.call, whose)
 
@@ -140,7 +143,7 @@ class JobRun:
                 location = step_key(self.scopes[name], self.identities[name])
                 if stat := self._storage.artifacts.stat(location):
                     found[name] = Kept(location=location, bytes=stat.size, meta={})
-        return found
+        return found if self.draft is None else self.draft.find(found)
 
     async def walk(self, kept: dict[str, Kept]) -> dict[str, Any]:
         """Run all steps but those that are kept, and return the job's output. Raises what `run_plan` raises."""

@@ -24,6 +24,15 @@ class Publish:
 
 
 @dataclass(frozen=True)
+class ForDraft:
+    """Keys of a draft's files. A step writes its `result`, and its state when it is `paused`. It goes on from the state `begun`."""
+
+    result: str | None = None
+    paused: str | None = None
+    begun: str | None = None
+
+
+@dataclass(frozen=True)
 class ForJob:
     """The job that a step belongs to.
 
@@ -45,6 +54,7 @@ class ForJob:
     is_watched: bool = False
     dispatcher: str = ""
     carries: tuple[str, ...] = ()
+    draft: ForDraft = ForDraft()
 
     @property
     def location(self) -> str:

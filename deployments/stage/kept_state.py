@@ -1,12 +1,13 @@
 """the state of a long call between two steps -> the artifact store -> the replica that goes on when this one was killed"""
 
 from concurrent.futures import Future
+from contextlib import suppress
 
 from aiprod_components.errors import MissingArtifactError, UnavailableError
 from aiprod_components.tensors import TensorTree
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import ForJob
-from deployments.messages.step_file import from_bytes, to_bytes
+from deployments.messages.step_file import KINDS, from_bytes, to_bytes
 from deployments.stage.step_cache import StepCache
 from deployments.storage.artifacts import state_key
 
@@ -19,16 +20,31 @@ class KeptState:
     def __init__(self, job: ForJob, cache: StepCache) -> None:
         self._artifacts, self._key, self._cache = job.artifacts, state_key(job.scope, job.identity), cache
         self._is_there = job.is_repeated
-        self._written_at = 0.0
+        self._draft, self._written_at = job.draft, 0.0
         self.found: TensorTree | None = None
 
     def find(self) -> None:
-        """Look for what an earlier try at the job has left."""
+        """Look for what an earlier try at the job has left, or else the draft that the job finishes. Without both the call begins anew."""
         if self._is_there:
-            try:
-                self.found = from_bytes(self._cache.store(self._artifacts).get(self._key)).open()
-            except (MissingArtifactError, UnavailableError):  # then the call begins anew
-                self._is_there = False
+            with suppress(UnavailableError):
+                self.found = self._read(self._key)
+            self._is_there = self.found is not None
+        if self.found is None and self._draft.begun is not None:
+            self.found = self._read(self._draft.begun)
+
+    def _read(self, key: str) -> TensorTree | None:
+        try:
+            return from_bytes(self._cache.store(self._artifacts).get(key)).open()
+        except MissingArtifactError:
+            return None
+
+    def keep_for_draft(self, result: Sealed, *, paused: TensorTree | None) -> None:
+        """Write what finishing a draft needs of this call, and wait for it. The result is the last: it says that the call is done."""
+        store = self._cache.store(self._artifacts)
+        if self._draft.paused is not None and paused is not None:
+            store.put(self._draft.paused, to_bytes(Sealed.of(paused, receipts=())))
+        if self._draft.result is not None and result.kind.__name__ in KINDS:
+            store.put(self._draft.result, to_bytes(result))
 
     def is_due(self, seconds: float) -> bool:
         """Whether the state should be written after so many seconds of work."""

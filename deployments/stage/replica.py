@@ -167,7 +167,7 @@ class Replica:
             # With small inputs the call takes its place in the thread at once, before weights that are exchanged after it.
             fetch = partial(self._fetch, order, inputs, state)
             is_quick = all(isinstance(source, Sealed) and source.nbytes <= LARGE_BYTES for source in inputs.values())
-            opened, call = fetch() if is_quick and not (job and job.is_repeated) else await self._beside(fetch)
+            opened, call = fetch() if is_quick and not (job and (job.is_repeated or job.draft.begun)) else await self._beside(fetch)
         turn = Turn(
             call,
             partial(self._begin, stage, job, reporter),
@@ -195,6 +195,8 @@ class Replica:
         sealed = seal() if is_small(value) else await self._beside(seal)
         if job is None or reporter is None or state is None:
             return sealed
+        if job.draft.result is not None:
+            await self._beside(state.keep_for_draft, sealed, paused=turn.paused)
         written = self._cache.keep(sealed, job) if is_worth_keeping(sealed, seconds=turn.seconds) else None
         state.remove(after=written)
         ended = {"receipt": receipt, "batches": tuple(progress.batches), "published": value if isinstance(value, Published) else None}

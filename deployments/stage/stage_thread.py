@@ -19,10 +19,11 @@ from typing import Any, TypeVar
 
 import torch
 
-from aiprod_components.calls import ChooseDraft, DenoiseAgain
+from aiprod_components.calls import ChooseDraft, DenoiseAgain, Pause
 from aiprod_components.errors import CancelledError
 from aiprod_components.plan import Call
-from aiprod_components.stages.base import NotedStage, Notes, SteppedStage
+from aiprod_components.stages.base import NotedStage, Notes, SteppedStage, end_steps, last_step, start_steps
+from aiprod_components.tensors import TensorTree
 from deployments.stage.batch_sizes import BatchSizes, StepTimes
 from deployments.stage.card import Card
 from deployments.stage.core_share import CoreShare, Threads
@@ -82,6 +83,7 @@ class Turn:
         self.seconds = 0.0
         self.stage: Any = None
         self.state: Any = None  # of a stepped stage
+        self.paused: TensorTree | None = None  # the state in which a `Pause` has ended
         self.notes: Notes | None = None
         self._parked: ParkedState | None = None
         self._begin, self.since = begin, time.monotonic() - head_start
@@ -111,11 +113,11 @@ class Turn:
         if isinstance(self.call, ChooseDraft):  # a few passes, and no state to share steps with
             return self.stage.run(self.call, progress)
         if isinstance(self.stage, SteppedStage):
-            self.state = self.stage.start(self.call)
+            self.state = start_steps(self.stage, self.call)
             if self._kept is not None and self._kept.found is not None:
                 self.state = self.stage.resume(self.state, self._kept.found)
                 self.progress.go_on_after(self.state.done)
-            return self._finish_if_done()
+            return self._finish_if_done(self.state)
         if isinstance(self.stage, NotedStage) and self.notes is not None:
             return self.stage.run_noted(self.call, self.progress, notes=self.notes)
         return self.stage.run(self.call, progress)
@@ -135,7 +137,7 @@ class Turn:
 
         While it is unknown how long a step of its kind takes (0), the call goes first.
         """
-        return urgency(waited=now - self.since, left=(self.state.total - self.state.done) * step_seconds)
+        return urgency(waited=now - self.since, left=(last_step(self.call, self.state) - self.state.done) * step_seconds)
 
     def park(self) -> None:
         """Leave the device's memory to other calls."""
@@ -157,13 +159,17 @@ class Turn:
     def _note(self, before: Any, state: Any, together: int) -> Any:
         self.state = state
         self.progress.watch(partial(self.stage.preview, before, state), together=together)
-        self.progress.advance(state.done, state.total)
-        if self._kept is not None and state.done < state.total and self._kept.is_due(self.seconds):
+        self.progress.advance(state.done, last := last_step(self.call, state))
+        if self._kept is not None and state.done < last and self._kept.is_due(self.seconds):
             self._kept.write(self.stage.keep(state), seconds=self.seconds)
-        return self._finish_if_done()
+        return self._finish_if_done(before)
 
-    def _finish_if_done(self) -> Any:
-        return self.stage.finish(self.state) if self.state.done == self.state.total else UNFINISHED
+    def _finish_if_done(self, before: Any) -> Any:
+        if self.state.done < last_step(self.call, self.state):
+            return UNFINISHED
+        if isinstance(self.call, Pause):
+            self.paused = self.stage.keep(self.state)
+        return end_steps(self.stage, self.call, before, self.state)
 
     def _work(self, function: Callable[[], Any]) -> None:
         """Run a part of the work, and answer when it is the last one. The seconds are counted before."""

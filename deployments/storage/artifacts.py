@@ -3,6 +3,7 @@
     videos/{job}/{attempt}/…        finished files; the job's row names the attempt that completed it
     videos/{job}/uploads/{digest}   files that were sent with the request
     videos/{job}/notes/{step}       what the next attempt at a step must know of the last one
+    videos/{job}/draft/{identity}   the results of a draft's steps, and with `.state` how far its last one is
     steps/{scope}/{identity}        the step cache: results of finished steps
     steps/{scope}/{identity}.state  how far a long step is, for a replica that goes on with it
 
@@ -66,6 +67,10 @@ def upload_key(job: str, digest: str) -> str:
 
 def note_key(job: str, step: str) -> str:
     return f"videos/{job}/notes/{step}"
+
+
+def draft_key(job: str, name: str = "") -> str:
+    return f"videos/{job}/draft/{name}"
 
 
 def step_key(scope: str, identity: str) -> str:

@@ -107,6 +107,7 @@ UNSAID = {
     "flow",
     "first_frame_model",
     "best_of",
+    "draft",
     "quality_threshold",
     *SILENT,
 }

@@ -12,7 +12,7 @@ from functools import partial
 from typing import cast
 
 import torch
-from jaxtyping import UInt8
+from jaxtyping import Float, UInt8
 from torch import Tensor
 
 from aiprod_components.architectures.aiprod.family import AiprodFamily
@@ -20,7 +20,7 @@ from aiprod_components.architectures.aiprod.network import FlowNetwork, Predicte
 from aiprod_components.architectures.aiprod.prepare import prepare_backbone
 from aiprod_components.architectures.aiprod.state import FlowState, start_flow
 from aiprod_components.architectures.aiprod.step import RunningStep
-from aiprod_components.calls import ChooseDraft, Denoise, DenoiseSound, LoraUse, Refine
+from aiprod_components.calls import ChooseDraft, Denoise, DenoiseSound, LoraUse, Pause, Refine
 from aiprod_components.errors import NumericalError
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.models.backbone import HybridBackbone
@@ -54,7 +54,7 @@ class FlowStage:
         self._loras = StageLoras(family, LoraFuser(backbone))
         self._preview = family.load("preview").to(device) if family.has("preview") else None
 
-    def run(self, call: Denoise | DenoiseSound | Refine | ChooseDraft, progress: Progress) -> Latents | AudioLatents:
+    def run(self, call: Denoise | DenoiseSound | Refine | Pause | ChooseDraft, progress: Progress) -> Latents | AudioLatents:
         return choose_draft(self, call, progress) if isinstance(call, ChooseDraft) else run_steps(self, call, progress)
 
     def start(self, call: Denoise | DenoiseSound | Refine) -> FlowState:
@@ -99,6 +99,10 @@ class FlowStage:
         assert sound is not None, "a request without pictures is for sound"
         return AudioLatents(sound)
 
+    def foresee(self, before: FlowState, after: FlowState) -> Latents | AudioLatents:
+        assert after.pictures is not None, "a sound has no draft"
+        return self.finish(replace(after, pictures=replace(after.pictures, x=_heading(before, after))))
+
     def keep(self, state: FlowState) -> TensorTree:
         """Keep the block cache too: without it the request would go on to another video."""
         return keep(state, block_cache={kind: (each.changed, each.added) for kind, each in state.block_cache.items()})
@@ -112,11 +116,17 @@ class FlowStage:
         """Return small frames of the clean latents that the step predicted, evenly spaced from the first to the last."""
         if self._preview is None or before.pictures is None or after.pictures is None:
             return None
-        velocity = None if after.done == after.total else after.pictures.velocity
-        data = after.pictures.x if velocity is None else before.pictures.x - before.pictures.levels(before.done) * velocity
+        data = _heading(before, after)
         count = data.shape[2]
         chosen = torch.linspace(0, count - 1, min(count, PREVIEW_FRAMES)).round().long()
         return to_bytes(self._preview(data[:, :, chosen.to(data.device)]).cpu())[0]
+
+
+def _heading(before: FlowState, after: FlowState) -> Float[Tensor, "1 C T H W"]:
+    """Return the clean latents that a step predicted."""
+    assert before.pictures is not None and after.pictures is not None, "only pictures are shown"
+    velocity = None if after.done == after.total else after.pictures.velocity
+    return after.pictures.x if velocity is None else before.pictures.x - before.pictures.levels(before.done) * velocity
 
 
 class Denoiser(FlowStage):

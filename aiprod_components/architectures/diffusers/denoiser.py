@@ -10,14 +10,14 @@ from jaxtyping import UInt8
 from torch import Tensor
 
 from aiprod_components.architectures.diffusers.family import DiffusersFamily
-from aiprod_components.architectures.diffusers.loop import LoopState, passes_of, take_step
+from aiprod_components.architectures.diffusers.loop import LoopState, passes_of, skip_to_end, take_step
 from aiprod_components.architectures.diffusers.network import Asked, Predicted, Transformers
 from aiprod_components.architectures.diffusers.options import GUIDANCE
 from aiprod_components.architectures.diffusers.parts import load_part, outline_parts
 from aiprod_components.architectures.diffusers.pipeline import PartialPipeline
-from aiprod_components.architectures.hf.preview import ColourMap, as_grid, expected, fit_colours
-from aiprod_components.calls import Sample, SampleRest
-from aiprod_components.errors import CheckpointError, NumericalError
+from aiprod_components.architectures.hf.preview import ColourMap, as_grid, fit_colours
+from aiprod_components.calls import Pause, Sample, SampleRest
+from aiprod_components.errors import CheckpointError, InvalidRequestError, NumericalError
 from aiprod_components.stages.base import Progress, run_steps
 from aiprod_components.stages.rank_group import RankHolder, Ranks
 from aiprod_components.tensors import TensorTree
@@ -33,7 +33,7 @@ class DiffusersDenoiser(RankHolder):
         self._transformers: Transformers = self._hold(partial(Transformers, family, self.stage), ranks, device=device)
         self._pipeline = PartialPipeline(family, outline_parts(family, self._transformers.modules, device=device), device=device)
 
-    def run(self, call: Sample, progress: Progress) -> TensorTree:
+    def run(self, call: Sample | Pause, progress: Progress) -> TensorTree:
         return run_steps(self, call, progress)
 
     def start(self, call: Sample) -> LoopState:
@@ -70,9 +70,15 @@ class DiffusersDenoiser(RankHolder):
         """Return what the VAE decodes, or the other pool goes on from. Raises NumericalError when numbers overflowed: a black video."""
         if state.call.high_steps is not None and not isinstance(state.call, SampleRest):
             return _kept(state)
-        if not state.result[0][0].isfinite().all():
-            raise NumericalError("the latents are not finite after the last step; lower guidance_scale or the scales of loras")
-        return TensorTree.of(state.result)
+        return _to_decode(state)
+
+    @torch.inference_mode()
+    def foresee(self, before: LoopState, after: LoopState) -> TensorTree:
+        if after.heading is None:
+            raise InvalidRequestError(
+                "draft needs a step of the first transformer; lower boundary_ratio, or leave draft out", field="draft"
+            )
+        return _to_decode(skip_to_end(self._pipeline, after))
 
     def keep(self, state: LoopState) -> TensorTree:
         """Keep the arguments of the passes that the cache remembers, and not its memory, which has gigabytes."""
@@ -88,18 +94,22 @@ class DiffusersDenoiser(RankHolder):
         return replace(state, **values, cached=cached, asked=asked)
 
     def preview(self, before: LoopState, after: LoopState) -> UInt8[Tensor, "T h w 3"] | None:
-        if self._colours is None or after.began is None or after.carried is None:
+        if self._colours is None or after.heading is None:
             return None
-        latents, sigmas = after.began
-        heading = expected(latents, after.carried["stepped"][0], sigmas=sigmas, done=after.taken)
         _, *shape = self._family.grid.shape_of(after.call.video)
         order, channels = self._family.kind.latents, self._colours.channels
-        grid = as_grid(heading, order=order, channels=channels, shape=(shape[0], shape[1], shape[2]))
+        grid = as_grid(after.heading, order=order, channels=channels, shape=(shape[0], shape[1], shape[2]))
         return self._colours.frames(grid[:, :, after.call.references :])
 
 
 class SecondDenoiser(DiffusersDenoiser):
     stage = SampleRest.stage
+
+
+def _to_decode(state: LoopState) -> TensorTree:
+    if not state.result[0][0].isfinite().all():
+        raise NumericalError("the latents are not finite after the last step; lower guidance_scale or the scales of loras")
+    return TensorTree.of(state.result)
 
 
 def _kept(state: LoopState, **more: Any) -> TensorTree:

@@ -33,7 +33,7 @@ class LoopState:
     carried   what the next step needs of the last: its `prediction`, what the scheduler returned and remembers, the generator's state
     result    after the last step, the arguments of `vae.decode`, in place and by name
     prepared  the first noise, and the generator's state after it, so that no step draws it again
-    began     for previews, the latents that the last step began with, and the scheduler's noise levels if it has some
+    heading   for previews and drafts, the clean latents that the last step predicted
     cached    what the cache remembers of the last step's passes, by transformer and number
     asked     for each of these the transformer's arguments, from which the cache's memory can be computed again
     """
@@ -45,7 +45,7 @@ class LoopState:
     carried: Mapping[str, Any] | None = None
     result: Any = None
     prepared: tuple[Any, Tensor] | None = None
-    began: tuple[Tensor, Tensor | None] | None = None
+    heading: Tensor | None = None
     cached: Mapping[Place, Computed] = field(default_factory=dict[Place, Computed])
     asked: Mapping[Place, Arguments] = field(default_factory=dict[Place, Arguments])
 
@@ -73,6 +73,14 @@ def passes_of(pipelines: PartialPipeline, state: LoopState) -> list[Asked]:
     passes, placeholder = list[Asked](), Predicted(state.carried["prediction"])
     _run(pipelines, _Step(state, lambda asked: passes.append(asked) or placeholder, only_asks=True))
     return passes
+
+
+def skip_to_end(pipelines: PartialPipeline, state: LoopState) -> LoopState:
+    """Return the state as if the last step of all had arrived where this one is heading. Computes no pass."""
+    assert state.carried is not None, "only a step tells where the latents head"
+    carried = {**state.carried, "stepped": (state.heading, *state.carried["stepped"][1:])}
+    ended = replace(state, taken=state.end if state.call.high_steps is None else state.call.num_inference_steps, carried=carried)
+    return _run(pipelines, _Step(ended, lambda asked: Predicted(carried["prediction"])))
 
 
 def _run(pipelines: PartialPipeline, step: "_Step") -> LoopState:
@@ -156,11 +164,18 @@ class _Step:
             taken=taken,
             end=steps if state.call.high_steps is None else state.end,
             carried={"prediction": last.sample, "stepped": stepped, "memory": memory, "noise": self.generator.get_state()},
-            began=(signature(step).bind(*args, **kwargs).arguments["sample"], getattr(scheduler, "sigmas", None)),
+            heading=_heading(scheduler, signature(step).bind(*args, **kwargs).arguments, stepped, step=state.taken),
             cached={place: each.computed for place, each in self._predicted.items() if each.computed is not None},
             asked=self._asked,
         )
         return stepped if taken == steps else stop()
+
+
+def _heading(scheduler: Any, given: Mapping[str, Any], stepped: tuple[Tensor, ...], *, step: int) -> Tensor:
+    """Return the clean latents that a step predicted. CogVideoX's schedulers return them; with all others the network gives a velocity."""
+    if len(stepped) > 1 or not hasattr(scheduler, "sigmas"):
+        return stepped[-1]
+    return (given["sample"] + (scheduler.sigmas[-1] - scheduler.sigmas[step]) * given["model_output"]).to(stepped[0].dtype)
 
 
 def _copied(args: tuple[Any, ...], kwargs: dict[str, Any]) -> Arguments:

@@ -76,14 +76,6 @@ def normalize(vae: Any, latents: Tensor) -> Tensor:
     return (latents - mean) * (known.get("scaling_factor") or 1.0) / by_channel("latents_std", 1.0)
 
 
-def expected(before: Tensor, after: Tensor, *, sigmas: Tensor | None, done: int) -> Tensor:
-    """Return the latents that the last step heads for, if noise falls along straight lines, or else the latents as they are."""
-    if sigmas is None or done >= len(sigmas):
-        return after
-    start, end = float(sigmas[done - 1]), float(sigmas[done])
-    return after + (after - before) * (end / (start - end)) if start > end else after
-
-
 def as_grid(latents: Tensor, *, order: str, channels: int, shape: tuple[int, int, int]) -> Float[Tensor, "B C T h w"]:
     """Arrange a pipeline's latents. They are tokens, `shape` of them in time, height and width, or have dimensions in this `order`."""
     if latents.ndim == 3:

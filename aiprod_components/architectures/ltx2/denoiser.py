@@ -17,7 +17,7 @@ from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.latents import Normalization, audio_grid_of, grid_of
 from aiprod_components.architectures.ltx2.network import JointNetwork, Predicted, Row
 from aiprod_components.architectures.ltx2.state import AUDIO_CHANNELS, JointState, Stream, placeholder_video, start_joint, start_sound
-from aiprod_components.calls import ChooseDraft, Denoise, DenoiseSound, Pass, Refine, Sampling
+from aiprod_components.calls import ChooseDraft, Denoise, DenoiseSound, Pass, Pause, Refine, Sampling
 from aiprod_components.diffusion.guiders import combine
 from aiprod_components.diffusion.samplers import Point, Query
 from aiprod_components.errors import CheckpointError, NumericalError
@@ -44,7 +44,7 @@ class LTX2FlowStage(RankHolder):
         self._network: JointNetwork = self._hold(partial(JointNetwork, family, transformer, fused=fused), ranks, device=device)
         self._normalization = Normalization.of_audio(family, device=torch.device("cpu"))  # states start and finish there
 
-    def run(self, call: Denoise | DenoiseSound | Refine | ChooseDraft, progress: Progress) -> Latents | AudioLatents:
+    def run(self, call: Denoise | DenoiseSound | Refine | Pause | ChooseDraft, progress: Progress) -> Latents | AudioLatents:
         return choose_draft(self, call, progress) if isinstance(call, ChooseDraft) else run_steps(self, call, progress)
 
     @torch.inference_mode()
@@ -81,6 +81,10 @@ class LTX2FlowStage(RankHolder):
         _, *shape = self._family.grid.shape_of(state.video)
         return Latents(grid_of(state.pictures.x, shape=(shape[0], shape[1], shape[2])).cpu(), sound, state.noise_state)
 
+    def foresee(self, before: JointState, after: JointState) -> Latents | AudioLatents:
+        assert after.heading is not None, "a step was taken"
+        return self.finish(replace(after, pictures=Stream(after.heading)))
+
     def keep(self, state: JointState) -> TensorTree:
         """Keep what the cache's memory was computed from, and not the memory, which can have gigabytes."""
         return keep(state, noise=state.noise_state, asked=state.block_cache.asked)
@@ -100,12 +104,10 @@ class LTX2FlowStage(RankHolder):
     @torch.inference_mode()
     def preview(self, before: JointState, after: JointState) -> UInt8[Tensor, "T h w 3"] | None:
         """Return small frames of the latents that the step heads for: a pixel for each."""
-        if self._colours is None or after.is_sound_alone:
+        if self._colours is None or after.is_sound_alone or after.heading is None:
             return None
-        start, end = after.sampling.sigmas[before.done : before.done + 2]
         _, frames, height, width = self._family.grid.shape_of(after.video)
-        heading = after.pictures.x + (after.pictures.x - before.pictures.x) * (end / (start - end))
-        return self._colours.frames(grid_of(heading, shape=(frames, height, width)))
+        return self._colours.frames(grid_of(after.heading, shape=(frames, height, width)))
 
 
 class LTX2Denoiser(LTX2FlowStage):
@@ -162,6 +164,7 @@ class _RunningStep:
         self.passes: tuple[Pass, ...] = sampling.passes_at(state.sigma)
         self._queries: list[Query] = [next(sampler) for sampler in self._samplers]
         self._points: list[Point] = []
+        self._heading: Tensor | None = None
         self._momenta = [state.pictures.momentum, state.sound.momentum]
         self._computed, self._asked = dict(state.block_cache.passes), dict(state.block_cache.asked)
 
@@ -181,6 +184,7 @@ class _RunningStep:
             if each.computed is not None and each.computed is not self._computed.get(kind):
                 self._computed[kind], self._asked[kind] = each.computed, (self._state.done, pictures.x, sound.x, pictures.sigma)
         velocities = [self._guided(predicted, part) for part in (0, 1)]
+        self._heading = pictures.x - pictures.sigma * velocities[0]
         queries: list[Query] = []
         for sampler, velocity in zip(self._samplers, velocities, strict=True):
             try:
@@ -198,6 +202,7 @@ class _RunningStep:
             done=self._state.done + 1,
             noise_state=self._generator.get_state(),
             block_cache=BlockCache(self._computed, self._asked),
+            heading=self._heading,
         )
 
     def _guided(self, predicted: dict[Pass, Predicted], part: int) -> Float[Tensor, "1 S C"]:

@@ -71,7 +71,7 @@ class JointState:
     """A request between two steps.
 
     Guides are tokens after those of the video. `positions` are each token's start and end in seconds and pixels. With `is_sound_alone`
-    only the audio is wanted, and no pass lets it attend to the video.
+    only the audio is wanted, and no pass lets it attend to the video. `heading` are the clean video tokens that the last step predicted.
     """
 
     pictures: Stream
@@ -88,6 +88,7 @@ class JointState:
     noise_state: UInt8[Tensor, "N"]
     block_cache: BlockCache = field(default_factory=BlockCache)
     is_sound_alone: bool = False
+    heading: Float[Tensor, "1 S C"] | None = None
 
     @property
     def total(self) -> int:
