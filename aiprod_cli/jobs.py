@@ -144,6 +144,12 @@ def remix(video: VideoId, prompt: NewPrompt, output: NewFile = None, server: Ser
 
 
 @app.command()
+def finish(video: VideoId, output: NewFile = None, server: ServerUrl = None, as_json: AsJson = False) -> None:
+    """Make the video of a draft, which was asked for with --draft. Prints the new id."""
+    _create(server, lambda client: client.finish(whole_video_id(client, video)), output, as_json=as_json)
+
+
+@app.command()
 def extend(
     video: VideoId,
     prompt: NewPrompt,
@@ -190,6 +196,11 @@ def _wait(server: str | None, video: str, output: Path | None, *, timeout: float
         err.print(times_table(StageTime(receipt.step, receipt.stage, receipt.run_seconds) for receipt in job.stages))
         if output is not None:
             _download(client, job.id, output)
+    if job.draft:
+        err.say(f"this is a draft; finish it with: aiprod jobs finish {job.id}")
+    elif job.finished_from_video_id is not None:  # only now is it known whether the draft was still of use
+        for warning in job.warnings:
+            err.say(warning)
     return job
 
 

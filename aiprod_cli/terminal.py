@@ -20,7 +20,7 @@ from aiprod_client.video import GeneratedVideo, StageTime, VideoJob
 # A job's fields that are shown as they are, and those that are times.
 PLAIN = (
     *("id", "status", "progress", "queue_position", "model", "pipeline", "prompt", "size", "num_frames", "fps", "seconds", "seed"),
-    *("priority", "cost", "remixed_from_video_id", "media_type", "frames_sha256", "quality"),
+    *("priority", "cost", "remixed_from_video_id", "finished_from_video_id", "media_type", "frames_sha256", "quality"),
 )
 TIMES = ("created_at", "completed_at", "expires_at")
 STAGE_STATE = re.compile(r"stage ([\w.-]+/\w+) is (loading|ready)")  # as deployments/stage/replica.py logs it
@@ -219,7 +219,7 @@ def print_jobs(jobs: Iterable[VideoJob]) -> None:
     rows = [
         (
             job.id,
-            job.status if job.is_final else f"{job.status} {job.progress} %",
+            ("draft" if job.draft and job.status == "completed" else job.status) if job.is_final else f"{job.status} {job.progress} %",
             "" if job.created_at is None else moment(job.created_at),
             job.model or "",
             job.size or "",
@@ -235,6 +235,8 @@ def job_facts(job: VideoJob) -> list[tuple[str, str]]:
     plain, times = ({name: getattr(job, name) for name in names} for names in (PLAIN, TIMES))
     facts = {name: str(value) for name, value in plain.items() if value is not None}
     facts |= {name: moment(value) for name, value in times.items() if value is not None}
+    if job.draft:
+        facts["draft"] = f"finish it with: aiprod jobs finish {job.id}"
     if job.current is not None:
         facts["current"] = f"{job.current.step} at {job.current.stage}, {job.current.done} of {job.current.total}"
     if job.warnings:

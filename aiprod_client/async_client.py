@@ -99,6 +99,18 @@ class Calls:
         body = {"prompt": prompt, **_given(webhook_url=webhook_url, priority=priority)}
         return await self._video(routes.new_video(body, path=f"/{routes.id_of(video)}/remix", key=idempotency_key))
 
+    async def finish(
+        self, video: str | VideoJob, *, webhook_url: str | None = None, priority: int | None = None, idempotency_key: str | None = None
+    ) -> VideoJob:
+        """Create the video job of a completed draft. It goes on where the draft stopped.
+
+        Args:
+          video: A video that was created with `draft=True`, or its id.
+          webhook_url, priority, idempotency_key: As in `create`.
+        """
+        body = _given(webhook_url=webhook_url, priority=priority)
+        return await self._video(routes.new_video(body, path=f"/{routes.id_of(video)}/finish", key=idempotency_key))
+
     async def edit(
         self,
         prompt: str,

@@ -65,6 +65,7 @@ class Client:
 
     create = _blocking(Calls.create)
     remix = _blocking(Calls.remix)
+    finish = _blocking(Calls.finish)
     edit = _blocking(Calls.edit)
     extend = _blocking(Calls.extend)
     retrieve = _blocking(Calls.retrieve)

@@ -126,6 +126,10 @@ class GrpcClient:
         """Create a video job with the settings and the seed of another video and a new prompt."""
         return self._call("RemixVideo", pb.RemixVideoRequest(id=video_id, prompt=prompt), idempotency_key).video
 
+    def finish(self, video_id: str, *, idempotency_key: str | None = None) -> pb.Video:
+        """Create the video job of a completed draft. It goes on where the draft stopped."""
+        return self._call("FinishVideo", pb.FinishVideoRequest(id=video_id), idempotency_key).video
+
     def edit(self, request: pb.EditVideoRequest, *, idempotency_key: str | None = None) -> pb.Video:
         """Create a video job that follows the motion of another video."""
         return self._call("EditVideo", request, idempotency_key).video

@@ -67,6 +67,7 @@ class VideoJob:
     `warnings` are sentences: what differs from the request, or was not understood.
     `findings` is what the technical check noticed in the finished video (None: it was not made). `quality` is the score of the draft that
     was chosen, from 0 to 1 (None: drafts were not judged).
+    A `draft` can be finished; the new job names it in `finished_from_video_id`.
     `record` is the server's whole answer, including fields that this version of the client does not know.
     """
 
@@ -98,6 +99,8 @@ class VideoJob:
     warnings: tuple[str, ...] = ()
     findings: tuple[Finding, ...] | None = None
     quality: float | None = None
+    draft: bool = False
+    finished_from_video_id: str | None = None
 
     @property
     def is_final(self) -> bool:

@@ -4,8 +4,11 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from aiprod_components.pipelines.mixins import Chunked
+from aiprod_components.pipelines.drafts import draft_shape
+from aiprod_components.pipelines.mixins import Chunked, WithDraft
 from aiprod_components.pipelines.video_request import VideoRequest
+from aiprod_components.plan import Plan
+from deployments.dispatcher.draft_files import FINISHED_FROM
 from deployments.jobs.records import COMPLETED, IN_PROGRESS, QUEUED, Job, StepReceipt
 
 # The headers of a video file that `POST /v1/videos/sync` returns.
@@ -20,9 +23,10 @@ FILE_HEADERS = {
 MOST_WARNINGS = 2000  # characters: proxies refuse an answer whose headers exceed some kilobytes
 
 
-def describe_request(request: VideoRequest, *, warnings: Sequence[str] = ()) -> dict[str, Any]:
+def describe_request(request: VideoRequest, plan: Plan, *, warnings: Sequence[str] = ()) -> dict[str, Any]:
     """The fields of the Video object that come from the request."""
-    video = request.finished_video
+    is_draft = isinstance(request, WithDraft) and request.draft
+    video = draft_shape(plan) if is_draft else request.finished_video
     seconds = video.num_frames / video.frame_rate
     return {
         "prompt": request.prompts[-1] if isinstance(request, Chunked) and request.extends else request.prompt,
@@ -31,6 +35,7 @@ def describe_request(request: VideoRequest, *, warnings: Sequence[str] = ()) -> 
         "num_frames": video.num_frames,
         "fps": video.frame_rate,
         "seed": request.seed,
+        "draft": is_draft,
         "warnings": list(warnings),
     }
 
@@ -49,8 +54,10 @@ def video_object(job: Job, *, position: int | None) -> dict[str, Any]:
         "created_at": int(job.created_at),
         "completed_at": _seconds(job.completed_at) if status == COMPLETED else None,
         "expires_at": _seconds(job.expires_at),
-        "warnings": [],  # of jobs that were stored without
+        "draft": False,  # of jobs that were stored without
+        FINISHED_FROM: None,
         **job.shown,
+        "warnings": [*job.shown.get("warnings", ()), *output.get("warnings", ())],
         "error": job.error,
         "remixed_from_video_id": job.remixed_from,
         "priority": job.priority,

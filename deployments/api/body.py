@@ -39,7 +39,7 @@ class Body:
     is_json: bool = False
 
 
-async def read_body(request: Request) -> Body:
+async def read_body(request: Request, *, may_be_empty: bool = False) -> Body:
     """Read a request's body. Raises InvalidRequestError, or HTTPException 413 or 415.
 
     JSON is told by its first byte under any other content type than multipart: `curl -d` calls it a form.
@@ -52,6 +52,8 @@ async def read_body(request: Request) -> Body:
         return parse_form(await _multipart_items(bounded))
     data = await bounded.body()
     if not data.strip():
+        if may_be_empty:
+            return parse_json(b"{}")
         raise InvalidRequestError('the body is empty; send JSON, such as {"prompt": "a red ball"}')
     if kind == "application/json" or data.removeprefix(BOM_UTF8).lstrip()[:1] == b"{":
         return parse_json(data) if len(data) <= PARSED_AT_ONCE else await asyncio.to_thread(parse_json, data)

@@ -80,4 +80,4 @@ def _abilities(family: Family) -> dict[str, Any]:
 
 
 def describe_plan(asked: PlannedRequest) -> dict[str, Any]:
-    return {**describe(asked.plan), **describe_request(asked.request, warnings=asked.warnings)}
+    return {**describe(asked.plan), **describe_request(asked.request, asked.plan, warnings=asked.warnings)}

@@ -1,7 +1,8 @@
-"""Requests that build on a finished video: remixes, extensions and edits."""
+"""Requests that build on a finished video: remixes, extensions, edits, and the video of a draft."""
 
 import math
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 
 from pydantic import Field
 
@@ -9,6 +10,7 @@ from aiprod_components.errors import InvalidRequestError, MissingArtifactError, 
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines.derived import extend_request, remix_request
 from aiprod_components.pipelines.field_errors import Model, validated
+from aiprod_components.pipelines.first_frame import plan_video
 from aiprod_components.pipelines.fitting import nearest
 from aiprod_components.pipelines.video_request import VideoRequest
 from deployments.api.body import Body, drop_blanks, drop_unknown_empty
@@ -34,6 +36,10 @@ REFERENCE = "reference_video"
 INHERITED = {"size": ("width", "height"), "num_frames": ("seconds",), "fps": ()}
 
 Changed = tuple[VideoRequest, list[str]]  # a new request, and what its client should know
+
+
+class FinishFields(JobFields):
+    """The body of a finish. It may be left out."""
 
 
 class RemixFields(JobFields):
@@ -76,6 +82,14 @@ class DerivedRequests:
         fields = _validate(RemixFields, body)
         return self._plan(source, fields, lambda request, family: (remix_request(request, prompt=fields.prompt), []))
 
+    def finish(self, draft: Job, body: Body) -> PlannedRequest:
+        """Plan the draft's request as if it had asked for the video at once."""
+        planned = self._plan(
+            draft, _validate(FinishFields, body), lambda request, family: (request.model_copy(update={"draft": False}), [])
+        )
+        begun = plan_video(planned.request.model_copy(update={"draft": True}), family=planned.family, families=self._reader.families)
+        return replace(planned, finishes=(draft.id, begun))
+
     def extend(self, source: Job, body: Body) -> PlannedRequest:
         """Plan a longer video that begins with the source."""
         fields = _validate(ExtensionFields, body)
@@ -110,7 +124,7 @@ class DerivedRequests:
         fields = {**(defaults if body.is_json else {name: str(value) for name, value in defaults.items()}), **body.fields}
         return Body(fields, {**body.files, REFERENCE: self._video(source)}, body.is_json)
 
-    def _plan(self, source: Job, fields: RemixFields, change: Callable[[VideoRequest, Family], Changed]) -> PlannedRequest:
+    def _plan(self, source: Job, fields: JobFields, change: Callable[[VideoRequest, Family], Changed]) -> PlannedRequest:
         self._reader.check_fault(source.family)
         if source.family not in self._reader.families:
             raise NotFoundError(f"model {source.family} of video {source.id} is not served any more", field="video")

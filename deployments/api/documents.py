@@ -8,7 +8,8 @@ from fastapi.openapi.utils import get_openapi
 from pydantic import BaseModel, Field, TypeAdapter
 from pydantic.json_schema import models_json_schema
 
-from deployments.api.derived_requests import ExtensionFields, RemixFields
+from aiprod_components.pipelines.video_request import MAX_SEED
+from deployments.api.derived_requests import ExtensionFields, FinishFields, RemixFields
 from deployments.api.following import LONGEST_ID, MOST_ANSWERED, MOST_IN_FLIGHT
 from deployments.api.request_reader import RequestReader
 from deployments.api.uploads import URL_KEYS
@@ -80,6 +81,8 @@ class Video(BaseModel):
     warnings: list[str] = Field(description="What differs from the request, or was not understood, in sentences.")
     error: JobError | None
     remixed_from_video_id: str | None = Field(description="The video that this one was made from, by a remix, edit or extension.")
+    draft: bool = Field(description="Whether it is a draft, which can be finished. Size and length are those of the draft's own file.")
+    finished_from_video_id: str | None = Field(description="The draft that this video finishes.")
     priority: int
     queue_position: int | None = Field(description="1 is next; null when the job does not wait. An estimate.")
     current: CurrentStep | None
@@ -126,6 +129,46 @@ class DeletedVideo(BaseModel):
     deleted: Literal[True]
 
 
+class ImageFields(BaseModel, extra="allow"):
+    """The body of a request for pictures. It also takes the fields of a video request, but for its length."""
+
+    prompt: str = Field(min_length=1, description="What the pictures show.")
+    model: str | None = Field(default=None, description="A model family, or FAMILY/PIPELINE.")
+    n: int = Field(default=1, ge=1, le=10, description="Number of pictures.")
+    size: str | None = Field(default=None, description="WIDTHxHEIGHT in pixels, or `auto`: the model's own.")
+    seed: int = Field(default=-1, ge=-1, le=MAX_SEED, description="Seed of the first picture; the others count on from it. -1: any.")
+    output_format: Literal["png", "webp", "jpeg"] = "png"
+    response_format: Literal["b64_json", "url"] = Field(
+        default="b64_json", description="A `url` needs the API key, as every download does."
+    )
+    quality: Literal["auto", "standard"] = Field(default="auto", description="Has no effect; `num_inference_steps` has.")
+    background: Literal["auto", "opaque"] = "auto"
+    moderation: Literal["auto"] = Field(default="auto", description="The operator decides.")
+    stream: Literal[False] = False
+    user: str | None = Field(default=None, description="Ignored.")
+    safety_identifier: str | None = Field(default=None, description="Ignored.")
+
+
+class Image(BaseModel):
+    """A picture, as `b64_json` or as `url`."""
+
+    b64_json: str | None = None
+    url: str | None = None
+    revised_prompt: str | None = Field(description="The enhanced prompt.")
+    id: str = Field(description="Its job, which the routes of videos know.")
+    seed: int
+
+
+class Images(BaseModel):
+    """The pictures of one request."""
+
+    created: int
+    size: str
+    output_format: str
+    warnings: list[str]
+    data: list[Image]
+
+
 class ErrorPart(BaseModel):
     """The error as OpenAI's clients expect it."""
 
@@ -146,7 +189,10 @@ class Problem(BaseModel):
 
 
 ANALYTICS = TypeAdapter(Analytics)
-DOCUMENTS: tuple[type[BaseModel], ...] = (Video, VideoPage, VideoIds, EndedVideos, DeletedVideo, Problem, RemixFields)
+DOCUMENTS: tuple[type[BaseModel], ...] = (
+    *(Video, VideoPage, VideoIds, EndedVideos, DeletedVideo, Problem),
+    *(RemixFields, FinishFields, ImageFields, Images),
+)
 MEANINGS = {
     400: "Invalid request. `detail` says what is wrong and how to fix it, `error.param` names the field.",
     401: "The API key is missing, unknown, expired or revoked.",
@@ -162,7 +208,7 @@ MEANINGS = {
     503: "A part of the server is unavailable. Retry after the time in `retry-after`.",
 }
 ALWAYS = (401, 403, 429, 500, 503)
-TAGS = {"/v1/videos": "Videos", "/v1/plans": "Videos", "/v1/models": "Models", "/": "Server"}
+TAGS = {"/v1/videos": "Videos", "/v1/plans": "Videos", "/v1/images": "Images", "/v1/models": "Models", "/": "Server"}
 SERVERS = [{"url": "/", "description": "The server that this document comes from."}]
 
 
@@ -183,10 +229,10 @@ def problem_answer(status: int) -> dict[str, Any]:
     return {"description": MEANINGS[status], "content": {PROBLEM: {"schema": ref("Problem")}}, "headers": headers}
 
 
-def takes(schema: str, form: str | None = None) -> dict[str, Any]:
+def takes(schema: str, form: str | None = None, *, required: bool = True) -> dict[str, Any]:
     """A route's body, as JSON and perhaps as a form."""
     content = {kind: {"schema": ref(name)} for kind, name in {"application/json": schema, "multipart/form-data": form}.items() if name}
-    return {"requestBody": {"required": True, "content": content}}
+    return {"requestBody": {"required": required, "content": content}}
 
 
 def tag_of(path: str) -> str:

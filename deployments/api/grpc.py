@@ -95,6 +95,9 @@ class GrpcService:
     async def remix_video(self, request: pb.RemixVideoRequest, context: RayServegRPCContext) -> pb.CreateVideoResponse:
         return await self._create(partial(self._service.remix, request.id), request, context)
 
+    async def finish_video(self, request: pb.FinishVideoRequest, context: RayServegRPCContext) -> pb.CreateVideoResponse:
+        return await self._create(partial(self._service.finish, request.id), request, context)
+
     async def edit_video(self, request: pb.EditVideoRequest, context: RayServegRPCContext) -> pb.CreateVideoResponse:
         return await self._create(self._service.edit, request, context)
 

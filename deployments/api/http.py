@@ -25,6 +25,7 @@ from deployments.api.content import Content, parse_range
 from deployments.api.documents import ANALYTICS, Status, answers, describe_api, ref, tag_of, takes
 from deployments.api.etags import is_known
 from deployments.api.following import read_ids
+from deployments.api.images import images_object, make_images, read_images
 from deployments.api.local_clients import check_local, is_loopback
 from deployments.api.other_sites import allow_origins, refuse_origin
 from deployments.api.poll_hint import poll_after
@@ -58,7 +59,8 @@ EVENT = {
     "required": ["event", "data"],
 }
 FILE_TYPES = ("video/mp4", "image/png", "image/webp", "image/jpeg", *SOUND_TYPES.values())
-CREATED = answers({JSON: ref("Video")}, 400, 404, 409, 413, 415, 422)
+REFUSED = (400, 404, 409, 413, 415, 422)  # what a request that creates a job may be answered
+CREATED = answers({JSON: ref("Video")}, *REFUSED)
 
 
 @dataclass(frozen=True)
@@ -120,7 +122,7 @@ class Routes:
 
         add("POST", "/v1/videos", self.create_video, CREATED, **asks)
         add("GET", "/v1/videos", self.list_videos, answers({JSON: ref("VideoPage")}, 400, 404))
-        made = answers(file, 400, 404, 409, 413, 415, 422, headers=FILE_HEADERS)
+        made = answers(file, *REFUSED, headers=FILE_HEADERS)
         add("POST", "/v1/videos/sync", self.generate_video, made, **asks)
         add("POST", "/v1/videos/edits", self.edit_video, CREATED, **takes("EditRequest", "EditForm"))
         add("POST", "/v1/videos/extensions", self.extend_video, CREATED, **takes("ExtensionRequest", "ExtensionRequest"))
@@ -134,6 +136,8 @@ class Routes:
         add("GET", "/v1/videos/{video_id}/events", self.watch_video, answers({EVENTS: EVENT}, 400, 404))
         add("POST", "/v1/videos/{video_id}/cancel", self.cancel_video, answers({JSON: ref("Video")}, 404, 409))
         add("POST", "/v1/videos/{video_id}/remix", self.remix_video, CREATED, **takes("RemixFields", "RemixFields"))
+        add("POST", "/v1/videos/{video_id}/finish", self.finish_video, CREATED, **takes("FinishFields", required=False))
+        add("POST", "/v1/images/generations", self.generate_images, answers({JSON: ref("Images")}, *REFUSED), **takes("ImageFields"))
         add("POST", "/v1/plans", self.plan_video, answers({JSON: ANY_OBJECT}, 400, 404, 413, 415), **asks)
         add("GET", "/v1/models", self.list_models, plain)
         add("GET", "/v1/graph", self.get_graph, plain)
@@ -155,6 +159,10 @@ class Routes:
     async def remix_video(self, request: Request, video_id: VideoId, idempotency_key: IdempotencyKey = None) -> Response:
         """Create a video with the seed and settings of another one and a new prompt."""
         return await self._create(partial(self._service.remix, video_id), request, idempotency_key)
+
+    async def finish_video(self, request: Request, video_id: VideoId, idempotency_key: IdempotencyKey = None) -> Response:
+        """Create the video of a completed draft. It goes on where that stopped, and has the frames of the same request made at once."""
+        return await self._create(partial(self._service.finish, video_id), request, idempotency_key, may_be_empty=True)
 
     async def edit_video(self, request: Request, idempotency_key: IdempotencyKey = None) -> Response:
         """Create a video that follows the motion and outlines of a finished or uploaded video."""
@@ -184,6 +192,15 @@ class Routes:
             "content-disposition": describe_name(content.name),
         }
         return StreamingResponse(content.read(0, content.size), media_type=content.media_type, headers=headers)
+
+    async def generate_images(self, request: Request, idempotency_key: IdempotencyKey = None) -> Response:
+        """Make pictures and wait for them, as OpenAI's images API does. Each is a job of one frame. Disconnecting cancels them."""
+        caller = await self._caller(request, WRITE)
+        asked, bodies = read_images(await read_body(request))
+        jobs = await make_images(self._service, bodies, caller=caller, idempotency_key=idempotency_key)
+        if failed := next((job for job in jobs if job.status != COMPLETED), None):
+            return _failure(video_object(failed, position=None))
+        return JSONResponse(await images_object(self._service, jobs, asked, base_url=str(request.base_url)))
 
     async def list_videos(
         self,
@@ -320,9 +337,11 @@ class Routes:
         health = await self._cluster.readiness()
         return JSONResponse(health, 200 if health["status"] == "ready" else 503)
 
-    async def _create(self, operation: Callable[..., Awaitable[Created]], request: Request, key: str | None) -> Response:
+    async def _create(
+        self, operation: Callable[..., Awaitable[Created]], request: Request, key: str | None, *, may_be_empty: bool = False
+    ) -> Response:
         caller = await self._caller(request, WRITE)
-        created = await operation(await read_body(request), caller=caller, idempotency_key=key)
+        created = await operation(await read_body(request, may_be_empty=may_be_empty), caller=caller, idempotency_key=key)
         headers = _poll_hint(created.video) | ({"idempotent-replayed": "true"} if created.replayed else {})
         return JSONResponse(created.video, headers=headers)
 

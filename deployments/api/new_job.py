@@ -1,11 +1,14 @@
 """a planned request -> the job that is stored for it"""
 
 import secrets
+from dataclasses import replace
 
+from aiprod_components.pipelines.drafts import lasting_steps
 from aiprod_components.pipelines.storage import dump_request
-from aiprod_components.plan import cost_of
+from aiprod_components.plan import Plan, cost_of
 from deployments.api.answers import describe_request
 from deployments.api.request_reader import PlannedRequest
+from deployments.dispatcher.draft_files import FINISHED_FROM
 from deployments.jobs.records import NewJob
 from deployments.jobs.work import graph_of, to_text
 
@@ -19,10 +22,19 @@ def new_job(planned: PlannedRequest, *, tenant: str) -> tuple[NewJob, dict[str, 
         family=planned.family.name,
         pipeline=planned.request.pipeline,
         record=record,
-        shown=describe_request(planned.request, warnings=planned.warnings),
+        shown=describe_request(planned.request, planned.plan, warnings=planned.warnings),
         cost=cost_of(planned.plan),
         priority=planned.priority,
         webhook_url=planned.webhook_url,
         work=to_text(graph_of(planned.plan)),
     )
-    return job, media
+    return job if planned.finishes is None else _finishing(job, planned.plan, *planned.finishes), media
+
+
+def _finishing(job: NewJob, plan: Plan, draft_id: str, draft: Plan) -> NewJob:
+    """Return the job without the work that its draft has done."""
+    whole, lasting = graph_of(plan), {step.name for step in lasting_steps(draft)}
+    done = {task.step: task.units for task in graph_of(draft).tasks if task.step in lasting}
+    left = replace(whole, tasks=tuple(replace(task, units=task.units - done.get(task.step, 0.0)) for task in whole.tasks))
+    share = sum(task.units for task in left.tasks) / sum(task.units for task in whole.tasks)
+    return replace(job, shown={**job.shown, FINISHED_FROM: draft_id}, cost=share * job.cost, work=to_text(left))

@@ -87,7 +87,10 @@ class VideoFields(JobFields):
 
 @dataclass(frozen=True)
 class PlannedRequest:
-    """A validated request with its plan, the options of its job, and what its client should know."""
+    """A validated request with its plan, the options of its job, and what its client should know.
+
+    `finishes` are the id and the plan of the draft that it goes on from.
+    """
 
     family: Family
     request: VideoRequest
@@ -95,6 +98,7 @@ class PlannedRequest:
     priority: int = 0
     webhook_url: str | None = None
     warnings: tuple[str, ...] = ()
+    finishes: tuple[str, Plan] | None = None
 
 
 @listing_loras_once()

@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator
 from contextlib import aclosing, contextmanager, suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any
 
 from aiprod_components.errors import (
@@ -36,6 +37,7 @@ from deployments.api.queue_places import QueuePlaces
 from deployments.api.request_reader import PlannedRequest, RequestReader
 from deployments.api.watching import Watcher
 from deployments.config.settings import ApiArgs
+from deployments.dispatcher.draft_files import FINISHED_FROM, copy_draft, is_draft
 from deployments.dispatcher.job_files import JobFiles
 from deployments.jobs.analytics import Analytics
 from deployments.jobs.records import COMPLETED, FINAL, LIVE, Job, NewJob
@@ -127,6 +129,20 @@ class VideoService:
                 return await run(self._derived.remix, source, body), source
 
         return await self._create_once(plan, caller, idempotency_key, sent=(f"remix {video_id}", body))
+
+    async def finish(self, video_id: str, body: Body, *, caller: Caller, idempotency_key: str | None = None) -> Created:
+        """Create the video that a draft shows the beginning of."""
+
+        async def plan() -> Planned:
+            draft = await self._find_job(video_id, caller)
+            if not is_draft(draft):
+                raise ConflictError(f"video {draft.id} is no draft; create one with draft: true, and finish that", field="video_id")
+            if draft.status != COMPLETED:
+                raise not_completed(draft, field="video_id")
+            async with self._threads.reserve(caller.tenant, media=needs_media(draft.record)) as run:
+                return await run(self._derived.finish, draft, body), None
+
+        return await self._create_once(plan, caller, idempotency_key, sent=(f"finish {video_id}", body))
 
     async def edit(self, body: Body, *, caller: Caller, idempotency_key: str | None = None) -> Created:
         """Create a video that follows a finished or uploaded one."""
@@ -287,6 +303,8 @@ class VideoService:
         job = await self._find_job(video_id, caller, field="video")
         if job.status != COMPLETED:
             raise not_completed(job, field="video")
+        if is_draft(job):
+            raise ConflictError(f"video {job.id} is a draft; finish it, and name the finished video", field="video")
         return job, rest
 
     async def _create_once(
@@ -319,13 +337,15 @@ class VideoService:
         return Created(await self._describe(job) if with_place else video_object(job, position=None), replayed)
 
     async def _write(self, new: NewJob, media: dict[str, bytes]) -> tuple[Job, bool]:
-        """Write the uploads, then the row: a dispatcher may claim the job as soon as the row exists.
+        """Write the uploads and a draft's files, then the row: a dispatcher may claim the job as soon as the row exists.
 
         Where it is not known how far this came, the files stay: dispatchers remove those that no job names.
         """
         keys = {upload_key(new.id, digest): data for digest, data in media.items()}
         for key, data in keys.items():
             await in_store_thread(self._storage.artifacts.put, key, data)
+        if draft_id := new.shown.get(FINISHED_FROM):
+            await in_store_thread(partial(copy_draft, self._storage.artifacts, draft_id, to=new.id))
         is_used = False
         try:
             job, replayed = await in_database_thread(self._storage.jobs.create, new)
@@ -335,8 +355,8 @@ class VideoService:
             is_used = True  # perhaps: only the answer to the commit may be lost
             raise
         finally:
-            if keys and not is_used:
-                await in_store_thread(self._storage.artifacts.delete, *keys)
+            if (keys or draft_id) and not is_used:
+                await in_store_thread(self._storage.artifacts.delete_under, f"videos/{new.id}")
 
     async def _find_job(self, video_id: str, caller: Caller, *, field: str | None = None) -> Job:
         job = await in_database_thread(self._storage.jobs.get_owned, caller.tenant, _check_id(video_id))

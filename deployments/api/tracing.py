@@ -10,8 +10,8 @@ from deployments.telemetry.traces import answering
 
 TRACEPARENT = "traceparent"
 # Other routes are polled while a video is made, and would only add noise.
-METHOD, ROUTES, POLLED = "POST", "/v1/videos", "/v1/videos/wait"
-RPCS = ("CreateVideo", "RemixVideo", "EditVideo", "ExtendVideo", "GenerateVideo", "CancelVideo")
+METHOD, ROUTES, POLLED = "POST", ("/v1/videos", "/v1/images"), "/v1/videos/wait"
+RPCS = ("CreateVideo", "RemixVideo", "FinishVideo", "EditVideo", "ExtendVideo", "GenerateVideo", "CancelVideo")
 
 
 class TracedRequests:

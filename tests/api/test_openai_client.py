@@ -1,5 +1,6 @@
-"""Every call of the unmodified `openai` client's `videos`, against a running server."""
+"""Every call of the unmodified `openai` client's `videos`, and its `images.generate`, against a running server."""
 
+import base64
 import io
 import json
 import time
@@ -61,6 +62,22 @@ def test_create_and_poll_with_a_file_and_extra_fields(client: OpenAI) -> None:
     assert done.completed_at is not None and done.expires_at is not None and done.created_at <= done.completed_at < done.expires_at
     stages = {line["stage"] for line in done.to_dict()["stages"]}  # type: ignore[union-attr]
     assert stages == {"text_encoder", "vae_encoder", "denoiser", "upsampler", "refiner", "audio_decoder", "vae_decoder"}
+
+
+def test_images_are_the_stills_of_their_seeds(client: OpenAI) -> None:
+    made = client.images.generate(prompt="a red ball", n=2, **ASKED, extra_body={"seed": 4, "num_inference_steps": 2})
+    pictures = [Image.open(io.BytesIO(base64.b64decode(image.b64_json or ""))) for image in made.data or ()]
+    still = Image.open(io.BytesIO(client.videos.download_content(make(client, "a red ball", num_frames=1, seed=5).id).content))
+    assert [(each.format, each.size) for each in pictures] == [("PNG", (64, 64))] * 2
+    assert pictures[0].tobytes() != pictures[1].tobytes() == still.tobytes()
+
+
+def test_a_draft_is_finished_by_a_plain_post(client: OpenAI) -> None:
+    fields = {"seed": 21, "num_inference_steps": 9}
+    draft, expected = make(client, "a red ball", draft=True, **fields), make(client, "a red ball", **fields)
+    client.videos.delete(expected.id)  # with its steps
+    finished = client.videos.poll(client.post(f"/videos/{draft.id}/finish", cast_to=openai.types.Video).id, poll_interval_ms=100).to_dict()
+    assert (finished["frames_sha256"], finished["warnings"]) == (expected.to_dict()["frames_sha256"], expected.to_dict()["warnings"])
 
 
 def test_the_list_comes_in_pages_and_the_client_turns_them(client: OpenAI) -> None:

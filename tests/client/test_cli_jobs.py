@@ -179,3 +179,12 @@ def test_a_server_that_is_not_there_is_a_failure() -> None:
     message = refused(run("jobs", "show", "video_1"), code=1)
     assert message.startswith(f"{NOBODY} cannot be reached")
     assert message.endswith("; start a server with `aiprod serve`, or name another one with --server")
+
+
+def test_a_draft_is_listed_as_one_and_finished(server: Server, tmp_path: Path) -> None:
+    drafted = run("jobs", "create", "a red ball", "--draft", "-o", str(tmp_path / "draft.mp4"), server=server.url)
+    draft = drafted.stdout.strip()
+    assert f"aiprod jobs finish {draft}" in drafted.stderr
+    assert run("jobs", "list", server=server.url).stdout.splitlines()[1].split()[:2] == [draft, "draft"]
+    video = json.loads(run("jobs", "finish", "last", "-o", str(tmp_path / "video.mp4"), "--json", server=server.url).stdout)
+    assert (video["status"], video["draft"], video["finished_from_video_id"]) == ("completed", False, draft)

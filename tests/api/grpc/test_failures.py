@@ -34,7 +34,10 @@ AS_HTTP = {
     499: "CANCELLED",
     503: "UNAVAILABLE",
 }
-WRITING = {"CreateVideo", "CreateVideos", "GenerateVideo", "RemixVideo", "EditVideo", "ExtendVideo", "CancelVideo", "DeleteVideo"}
+WRITING = {
+    *("CreateVideo", "CreateVideos", "GenerateVideo", "RemixVideo", "FinishVideo", "EditVideo", "ExtendVideo"),
+    *("CancelVideo", "DeleteVideo"),
+}
 ALL_RPCS = [rpc.name for rpc in RPCS]
 
 

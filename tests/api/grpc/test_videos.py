@@ -197,6 +197,13 @@ def test_a_video_is_remixed_edited_and_extended(client: GrpcClient) -> None:
     assert client.edit(edit).pipeline == "ic_lora"
 
 
+def test_a_draft_is_finished(client: GrpcClient) -> None:
+    draft = client.get(finished(client, ask_for("a red ball", VideoSettings(draft=True))))
+    video = client.finish(draft.id)
+    assert (draft.draft, draft.size, draft.HasField("finished_from_video_id")) == (True, "64x64", False)
+    assert (video.draft, video.size, video.seed, video.finished_from_video_id) == (False, "128x128", draft.seed, draft.id)
+
+
 def test_a_plan_is_http_s_plan_with_its_seed_to_the_last_digit(client: GrpcClient, api: Api) -> None:
     request = ask_for("a red ball", VideoSettings(seed=2**63 - 1))
     answer = client.plan(request)

@@ -54,6 +54,11 @@ class VideoServiceStub:
                 request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.RemixVideoRequest.SerializeToString,
                 response_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CreateVideoResponse.FromString,
                 _registered_method=True)
+        self.FinishVideo = channel.unary_unary(
+                '/aiprod.v1.VideoService/FinishVideo',
+                request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.FinishVideoRequest.SerializeToString,
+                response_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CreateVideoResponse.FromString,
+                _registered_method=True)
         self.EditVideo = channel.unary_unary(
                 '/aiprod.v1.VideoService/EditVideo',
                 request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.EditVideoRequest.SerializeToString,
@@ -144,6 +149,13 @@ class VideoServiceServicer:
 
     def RemixVideo(self, request, context):
         """Creates a video with the seed and settings of another one and a new prompt.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def FinishVideo(self, request, context):
+        """Creates the video of a completed draft. It goes on where the draft stopped.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -255,6 +267,11 @@ def add_VideoServiceServicer_to_server(servicer, server):
             'RemixVideo': grpc.unary_unary_rpc_method_handler(
                     servicer.RemixVideo,
                     request_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.RemixVideoRequest.FromString,
+                    response_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CreateVideoResponse.SerializeToString,
+            ),
+            'FinishVideo': grpc.unary_unary_rpc_method_handler(
+                    servicer.FinishVideo,
+                    request_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.FinishVideoRequest.FromString,
                     response_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CreateVideoResponse.SerializeToString,
             ),
             'EditVideo': grpc.unary_unary_rpc_method_handler(
@@ -425,6 +442,33 @@ class VideoService:
             target,
             '/aiprod.v1.VideoService/RemixVideo',
             deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.RemixVideoRequest.SerializeToString,
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CreateVideoResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def FinishVideo(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/aiprod.v1.VideoService/FinishVideo',
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.FinishVideoRequest.SerializeToString,
             deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CreateVideoResponse.FromString,
             options,
             channel_credentials,
