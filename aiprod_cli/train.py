@@ -6,6 +6,7 @@ import subprocess
 import sys
 from collections import Counter
 from functools import partial
+from math import ceil
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -15,6 +16,7 @@ import yaml
 from aiprod_cli.data import counted
 from aiprod_cli.exits import err
 from aiprod_cli.local_server import interruptible, own_cluster
+from aiprod_cli.named_models import family_args
 from aiprod_cli.terminal import print_facts
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.text_files import read_yaml
@@ -23,6 +25,7 @@ if TYPE_CHECKING:
     from aiprod_components.training.tuning.planning import Run
 
 SHOWN_CAPTIONS = 5
+REAL_MODEL = "wan2.2-5b"  # the newest Wan that one consumer's card trains at its full size
 RECIPES = (".yaml", ".yml")
 
 Source = Annotated[
@@ -53,7 +56,11 @@ def train(
     source: Source = None,
     settings: Settings = None,
     model: Annotated[
-        str | None, typer.Option(help="The model family to train for: miniature, aiprod or ltx2. [default: miniature]")
+        str | None,
+        typer.Option(
+            help="The model to train for: miniature, aiprod, ltx2, or a Wan by its short name, such as wan2.2-5b, its name on the hub, or "
+            "its folder. [default: miniature]"
+        ),
     ] = None,
     weights: Annotated[str | None, typer.Option(help="The folder of weights for --model.")] = None,
     trigger: Annotated[str | None, typer.Option(help="A new word for what the clips show. It also names the LoRA.")] = None,
@@ -62,6 +69,9 @@ def train(
         typer.Option(help="Train a LoRA that follows a reference video, seen through this control: canny, detail, or video as it is."),
     ] = None,
     full: Annotated[bool, typer.Option("--full", help="Train all weights instead of a LoRA.")] = False,
+    from_lora: Annotated[
+        list[str] | None, typer.Option(help="Begin with this LoRA: a file, or a name that the model serves. Twice for a pair.")
+    ] = None,
     caption: Annotated[str | None, typer.Option(help="The caption of all clips that have none.")] = None,
     prompt: Annotated[list[str] | None, typer.Option(help="What the samples show. Can be repeated. [default: captions of clips]")] = None,
     folder: Annotated[Path | None, typer.Option(help="The folder of the run. [default: runs/NAME]")] = None,
@@ -71,7 +81,7 @@ def train(
     only_plan: Annotated[bool, typer.Option("--plan", help="Show what would be trained, and end.")] = False,
     output: Annotated[Path | None, typer.Option(help="With a recipe (.yaml): the folder where weights are read and written.")] = None,
 ) -> None:
-    """Train a LoRA on clips of your own. A run that was stopped goes on with the same command."""
+    """Train a LoRA on clips of your own. A run that was stopped goes on with the same command; a finished one with more steps=N."""
     if source is None:
         raise InvalidRequestError("name a folder of clips, such as: aiprod train clips/ --trigger zorb", field="clips")
     has_phases = source.suffix in RECIPES and isinstance(content := read_yaml(source).content, dict) and "phases" in content
@@ -81,7 +91,10 @@ def train(
         raise typer.Exit(subprocess.run(command, check=False).returncode)
     if full and control:
         raise InvalidRequestError("--full trains no LoRA, and --control needs one; leave one of them out", field="control")
-    options = {"model": model, "weights": weights, "trigger": trigger, "caption": caption}
+    options = {"model": model, "weights": weights, "trigger": trigger, "caption": caption, "from_lora": from_lora}
+    if model is not None and weights is None and ("/" in model or (Path(model) / "model_index.json").is_file()):
+        named = family_args(model, None)  # so the family has the name under which `aiprod serve` offers it
+        options |= {"model": named["name"], "weights": named.get("weights")}
     wishes: dict[str, Any] = {name: value for name, value in options.items() if value is not None}
     if control:
         wishes |= {"kind": "control", "reference": {"control": control}}
@@ -111,10 +124,13 @@ def train(
 
 
 def _tell_end(run: "Run", result: Path) -> None:
-    err.say(f"{result} is ready; {run.folder / 'report.html'} shows the samples")
+    from aiprod_components.training.tuning.card import options_for
+
     recipe, spoken = run.recipe, shlex.quote(run.used[0].row.caption)
+    made = f"{result} is" if len(run.results) == 1 else f"{' and '.join(map(str, run.results))} are"
+    err.say(f"{made} ready; {run.folder / 'report.html'} shows the samples")
     if recipe.kind == "lora":
-        err.say(f"running servers know it already: aiprod generate {spoken} --lora {recipe.name} --model {recipe.model}")
+        err.say(f"running servers know it already: aiprod generate {spoken} {options_for(recipe, run.family)}")
 
 
 def _add(wishes: dict[str, Any], setting: str) -> None:
@@ -134,23 +150,37 @@ def _add(wishes: dict[str, Any], setting: str) -> None:
 
 def _show(run: "Run") -> None:
     """Print the plan: what is trained, on which clips, and what that takes."""
+    from aiprod_components.training.tuning.estimate import duration
+
     recipe = run.recipe
-    sizes = Counter(f"{clip.bucket.width}x{clip.bucket.height}, {clip.bucket.num_frames} frames" for clip in run.used if clip.bucket)
+    sizes = Counter(
+        f"{clip.bucket.width}x{clip.bucket.height}, {_count(clip.bucket.num_frames, 'frame')}" for clip in run.used if clip.bucket
+    )
     laps = recipe.steps * recipe.batch / len(run.used)
+    seen = f"each is seen about {_count(round(laps), 'time')}" if laps >= 1 else "not all are seen"
     trained = "all weights" if recipe.kind == "full" else f"a LoRA of rank {recipe.rank} in {', '.join(recipe.layers)}"
+    noises = " and then ".join(f"for {expert.noise} noise" for expert in run.experts if expert.noise)
+    ways = {f"weights in {recipe.stored_as}": recipe.stored_as, "offloaded": recipe.offloaded, "sharded": recipe.sharded}
+    memory = f"{run.needs.memory / 1e9:.1f} GB" if run.needs.memory >= 1e9 else f"{ceil(run.needs.memory / 1e6)} MB"
     facts = [
         ("clips", f"{len(run.used)} of {len(run.clips)}; {'; '.join(f'{size}: {count}' for size, count in sizes.most_common(4))}"),
         *(("left out", f"{clip.row.name}: {clip.reason}") for clip in run.clips if clip.bucket is None),
-        *([("sound", f"of {sum(clip.with_sound for clip in run.used)} of {len(run.used)} clips")] if recipe.sound else []),
+        *([("sound", f"of {sum(clip.with_sound for clip in run.used)} of {_count(len(run.used), 'clip')}")] if recipe.sound else []),
         ("trained", f"{trained}, for {recipe.model}"),
-        ("steps", f"{recipe.steps} with {recipe.batch} clips, so each is seen about {laps:.0f} times"),
-        ("memory", f"about {run.needs.memory / 1e9:.1f} GB on {recipe.device}"),
-        ("time", f"about {_duration(run.needs.seconds)}, samples not counted"),
+        *(("begins with", lora) for lora in recipe.from_lora),
+        ("steps", f"{recipe.steps} with {_count(recipe.batch, 'clip')}{f' {noises}' if noises else ''}, so {seen}"),
+        ("memory", ", ".join([f"about {memory} on {recipe.device}", *(way for way, is_chosen in ways.items() if is_chosen)])),
+        ("time", f"about {duration(run.needs.seconds)}, samples not counted"),
         ("folder", str(run.folder)),
     ]
     facts += [("caption", clip.row.caption) for clip in run.used[:SHOWN_CAPTIONS]]
     print_facts(facts)
+    if warning := run.warning:
+        words = {"--trigger": recipe.trigger, "--caption": recipe.caption, "--model": REAL_MODEL}
+        command = ["aiprod", "train", recipe.data, *(part for option, value in words.items() if value for part in (option, value))]
+        apart = ["--folder", f"{run.folder}-{REAL_MODEL}"]  # this run's folder may be taken by then
+        err.say(f"warning: {warning}. Train a real model, on a GPU: {shlex.join(command + apart)}")
 
 
-def _duration(seconds: float) -> str:
-    return f"{seconds / 60:.0f} min" if seconds < 5400 else f"{seconds / 3600:.1f} h"
+def _count(number: int, thing: str) -> str:
+    return f"{number} {thing}{'' if number == 1 else 's'}"

@@ -102,7 +102,7 @@ def _fit(trainer: "TorchTrainer", story: "_Story") -> str:
 
 
 def _last_save(folder: Path) -> float:
-    return (folder / CHECKPOINT).stat().st_mtime if (folder / CHECKPOINT).is_file() else 0.0
+    return max((file.stat().st_mtime for place in (CHECKPOINT, f"*/{CHECKPOINT}") for file in folder.glob(place)), default=0.0)
 
 
 @contextmanager

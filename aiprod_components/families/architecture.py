@@ -73,6 +73,7 @@ class Architecture(Generic[F]):
     without_weights   a hint at the version, options -> a family that can be planned but not run (None: it has random weights, or none)
     outline           a family -> the same on the meta device, for `aiprod fit` (None: it computes nothing here)
     training          what `aiprod train` needs of it (None: it cannot be trained)
+    trained           the short names of published models that it trains, beside `names`
     convert           turns a single checkpoint file into a folder, for `aiprod convert`
     warnings          a family, a request and its plan -> what the client should know
     sound_is_optional whether pools without the stages for sound are planned silent
@@ -92,6 +93,7 @@ class Architecture(Generic[F]):
     without_weights: Lazy[Callable[[str, Mapping[str, Any]], F]] | None = None
     outline: Lazy[Callable[[F], F]] | None = None
     training: "Lazy[Training[F]] | None" = None
+    trained: tuple[str, ...] = ()
     convert: Lazy[Callable[..., list[str]]] | None = None
     warnings: Lazy[Callable[[F, Any, Plan], list[str]]] | None = None
     sound_is_optional: bool = False

@@ -1,18 +1,23 @@
 """The record by which `aiprod train` knows an architecture. One that can be trained fills it in, in its `training.py`."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Generic, Protocol, TypeVar
 
+import numpy as np
 import torch
-from jaxtyping import Float
+from jaxtyping import Float, UInt8
 from torch import Tensor, nn
 
 from aiprod_components.tensors import PromptEmbeds
 from aiprod_components.values import VideoShape
 
 F = TypeVar("F")
+
+LATENTS = "latents"  # the name of a clip's own tensor, among those that are encoded of it
+NOTHING_GIVEN: Mapping[str, Tensor] = {}
+ALL_LEVELS = (0.0, 1.0)
 
 
 @dataclass(frozen=True)
@@ -40,12 +45,48 @@ class TrainedNetwork(Protocol):
         video: VideoShape,
         reference: Float[Tensor, "B C T h w"] | None,
         sound: Float[Tensor, "B L C"] | None = None,
+        given: Mapping[str, Tensor] = NOTHING_GIVEN,
     ) -> Float[Tensor, "B N C"]:
         """Return the velocity of each token. The reference's tokens are clean, and nothing is predicted for them.
 
         `sound` are tokens at the highest of each clip's `levels`, for a network that trains sound. Their velocities follow the video's.
+        `given` is what the architecture's `Codec` has encoded of the clips beside their latents.
         """
         ...
+
+
+class Codec(Protocol):
+    """Converts clips and captions to what a `TrainedNetwork` takes."""
+
+    def encode_clip(self, pixels: UInt8[Tensor, "1 T H W 3"], video: VideoShape) -> dict[str, Tensor]:
+        """Return the `LATENTS` in the family's grid, and by other names whatever else the network needs of the clip."""
+        ...
+
+    def encode_prompt(self, text: str) -> PromptEmbeds: ...
+
+    def for_decoder(self, latents: Float[Tensor, "1 C T H W"]) -> Any:
+        """Return latents as the stage `vae_decoder` takes them."""
+        ...
+
+
+@dataclass(frozen=True)
+class Expert(Generic[F]):
+    """A denoiser that is trained by itself, at the noise `levels` that it is asked at. `family` has no other one.
+
+    `noise` tells the two of Wan 2.2 A14B apart: high or low.
+    """
+
+    family: F
+    noise: str | None = None
+    levels: tuple[float, float] = ALL_LEVELS
+
+    @property
+    def label(self) -> str:
+        """The name of its folder in a run, which is empty for a model's only denoiser."""
+        return "" if self.noise is None else f"{self.noise}_noise"
+
+    def lora_name(self, name: str) -> str:
+        return name if self.noise is None else f"{name}_{self.label}"
 
 
 @dataclass(frozen=True)
@@ -62,6 +103,7 @@ class Defaults:
     uses_muon: bool = False
     composition: float = 0.0
     noise_spread: float = 1.0
+    sample_steps: int | None = None  # None: as many as requests have by default
     ordinary_prompts: tuple[str, ...] = ()  # that the model follows without a LoRA (empty: scenes of the real world)
 
     def steps(self, clips: int, *, batch: float) -> int:
@@ -80,27 +122,45 @@ class SoundTokens(Generic[F]):
 class Training(Generic[F]):
     """How the denoiser of an architecture is trained. `F` is the class of its families.
 
-    layers      groups of layers, as patterns of their names; the first three are trained by default
-    network     loads the denoiser
-    save        writes a network with these unsharded weights, laid out as in the family's folder
-    defaults    a family, and whether the run teaches a new word -> its settings
-    offloads    whether its weights can be stored in float8 and offloaded, by the options `precision` and `offload`
-    sound       None: only the video is trained. Otherwise `layers` has the groups `video`, `sound` and `both`
-    reader      the layer through which the whole network sees a prompt's embeds, if there is one
-    frozen      the ending of the names of layers that are never trained
-    untrained   a denoiser with random weights, with which a curriculum begins (None: its sizes are not known)
-    check_lora  raises CheckpointError when other programs would not load a LoRA file
-    repository  the base model on the Hugging Face Hub, whose LoRAs diffusers and ComfyUI load
+    layers            groups of layers, as patterns of their names; the first three are trained by default
+    network           loads the denoiser
+    save              writes a network with these unsharded weights, laid out as in the family's folder
+    defaults          a family, and whether the run teaches a new word -> its settings
+    fault             why a family of this architecture cannot be trained (None: it can)
+    warning           a family, and pictures of its clips -> why it will not learn them (None: it will)
+    experts           the denoisers of a family, which are trained one after the other
+    codec             None: the stages that serve encode clips and captions
+    shift             the mean log-odds of the noise levels at which a video is trained
+    pins_first_frame  whether a first frame can be given as tokens without noise
+    kept              numbers that a block keeps for the backward pass, for each token and unit of width
+    offloads          whether its weights can be stored in float8 and offloaded, by the options `precision` and `offload`
+    sound             None: only the video is trained. Otherwise `layers` has the groups `video`, `sound` and `both`
+    reader            the layer through which the whole network sees a prompt's embeds, if there is one
+    frozen            the ending of the names of layers that are never trained
+    untrained         a denoiser with random weights, with which a curriculum begins (None: its sizes are not known)
+    file_name         a layer's name -> that in a LoRA's file, by which ComfyUI knows it
+    names_family      whether that file is for the family of this name alone; otherwise for any whose shapes fit
+    check_lora        raises CheckpointError when other programs would not load a LoRA file
+    repository        the base model on the Hugging Face Hub, whose LoRAs diffusers and ComfyUI load
     """
 
     layers: Mapping[str, str]
     network: Callable[[F, Placement], TrainedNetwork]
     save: Callable[[Any, Mapping[str, Tensor], Path], None]
     defaults: Callable[[F, bool], Defaults] = lambda family, teaches_word: Defaults()
+    fault: Callable[[F], str | None] = lambda family: None
+    warning: Callable[[F, Iterable[UInt8[np.ndarray, "H W 3"]]], str | None] = lambda family, pictures: None
+    experts: Callable[[F], Sequence[Expert[F]]] = lambda family: (Expert(family),)
+    codec: Callable[[F, torch.device], Codec] | None = None
+    shift: Callable[[Any, VideoShape], float] = lambda family, video: family.sampling.shift.at(family.grid.tokens_of(video))
+    pins_first_frame: Callable[[F], bool] = lambda family: True
+    kept: Callable[[F], int] = lambda family: 34
     offloads: bool = False
     sound: SoundTokens[F] | None = None
     reader: str | None = None
     frozen: str | None = None
     untrained: Callable[[F], nn.Module | None] = lambda family: None
+    file_name: Callable[[str], str] = lambda layer: layer
+    names_family: bool = True
     check_lora: Callable[[F, Path], None] = lambda family, file: None
     repository: Callable[[F], str | None] = lambda family: None

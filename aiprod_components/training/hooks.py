@@ -2,18 +2,22 @@
 
 from collections.abc import Sequence
 
-from aiprod_components.architectures import FAMILIES
+from aiprod_components.architectures import ARCHITECTURES
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.families.training import Training
 
 
 def hooks_of(family: Family) -> Training[Family]:
-    """Return the training hooks of a family. Raises InvalidRequestError when it has none."""
-    if family.architecture.training is None:
-        others = ", ".join(name for name, architecture in FAMILIES.items() if architecture.training is not None)
-        raise InvalidRequestError(f"{family.name} can be served but not trained here; choose --model from {others}", field="model")
-    return family.architecture.training.load()
+    """Return the training hooks of a family. Raises InvalidRequestError, naming the models that have some, when it has none."""
+    hooks = None if family.architecture.training is None else family.architecture.training.load()
+    fault = hooks and hooks.fault(family)
+    if hooks is None or fault:
+        others = ", ".join(name for each in ARCHITECTURES.values() if each.training for name in (*each.names, *each.trained))
+        raise InvalidRequestError(
+            f"{family.name} can be served but not trained here{f': {fault}' if fault else ''}; choose --model from {others}", field="model"
+        )
+    return hooks
 
 
 def pattern_of(groups: Sequence[str], family: Family) -> str:

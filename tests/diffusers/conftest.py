@@ -23,3 +23,12 @@ def _one_thread() -> Iterator[None]:
 def folder_of(tmp_path_factory: pytest.TempPathFactory) -> FolderOf:
     """`folder_of("wan-2.1")`: to be read, not written to."""
     return cache(lambda name: write_model(name, tmp_path_factory.mktemp("diffusers") / name))
+
+
+@pytest.fixture(scope="module")
+def own_folders(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """Keep what training caches and publishes out of the user's folders."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("XDG_CACHE_HOME", str(tmp_path_factory.mktemp("cache")))
+        patch.setenv("AIPROD_DATA", str(tmp_path_factory.mktemp("data")))
+        yield

@@ -1,23 +1,25 @@
 """The backbone of AIPROD v2 in training."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import cast
 
+import numpy as np
 import torch
 import torch.nn.functional as F
 from einops import rearrange, repeat
-from jaxtyping import Float
+from jaxtyping import Float, UInt8
 from torch import Tensor, nn
 from torch.utils.checkpoint import checkpoint
 
 from aiprod_components.architectures.aiprod.family import AiprodFamily
 from aiprod_components.diffusion.conditioning import GuideTokens
 from aiprod_components.diffusion.positions import grid_positions, guide_positions
-from aiprod_components.families.training import Defaults, Placement, Training
+from aiprod_components.families.training import NOTHING_GIVEN, Defaults, Placement, Training
 from aiprod_components.miniature import SHIPPED_WEIGHTS
+from aiprod_components.miniature.given_pictures import shows_world
 from aiprod_components.models.backbone import BackboneConfig, Context, HybridBackbone, tokens_of
 from aiprod_components.models.checkpoint import save_model
 from aiprod_components.tensors import PromptEmbeds
@@ -48,6 +50,7 @@ class AiprodNetwork:
         video: VideoShape,
         reference: Float[Tensor, "B C T h w"] | None,
         sound: Float[Tensor, "B L C"] | None = None,
+        given: Mapping[str, Tensor] = NOTHING_GIVEN,
     ) -> Float[Tensor, "B N C"]:
         assert sound is None, "planning refuses sound for this network"
         tokens = tokens_of(
@@ -83,6 +86,12 @@ def _defaults(family: AiprodFamily, teaches_word: bool) -> Defaults:
     return replace(NEW_WORD, ordinary_prompts=tuple(ORDINARY_PROMPTS.read_text("utf-8").splitlines())) if teaches_word else MINIATURE
 
 
+def _warning(family: AiprodFamily, pictures: Iterable[UInt8[np.ndarray, "H W 3"]]) -> str | None:
+    if family.weights != SHIPPED_WEIGHTS or all(map(shows_world, pictures)):
+        return None
+    return "the miniature is a demo that draws coloured shapes on a plain ground, and cannot learn other footage, such as these clips"
+
+
 def _untrained(family: AiprodFamily) -> nn.Module | None:
     config = family.components["denoiser"].config
     return HybridBackbone(config) if isinstance(config, BackboneConfig) else None
@@ -98,6 +107,7 @@ TRAINING = Training[AiprodFamily](
     network=AiprodNetwork,
     save=_save,
     defaults=_defaults,
+    warning=_warning,
     reader="text",
     untrained=_untrained,
 )

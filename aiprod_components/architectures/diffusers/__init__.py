@@ -31,4 +31,6 @@ ARCHITECTURE = Architecture[Family](
     pipelines=("native",),
     preloads=("diffusers.pipelines.pipeline_utils",),
     outline=Lazy(f"{__name__}.outline:outline"),
+    training=Lazy(f"{__name__}.training:TRAINING"),
+    trained=("wan2.2-5b", "wan2.2-t2v", "wan2.2-i2v", "wan2.1-1.3b", "wan2.1-14b", "wan2.1-i2v-480p", "wan2.1-i2v-720p", "wan2.1-flf2v"),
 )

@@ -6,26 +6,22 @@ alone, so that a muted clip does not teach silence.
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 from typing import Any, cast
 
 import torch
-import torch.nn.functional as F
 from einops import rearrange
 from jaxtyping import Float
 from torch import Tensor, nn
 
+from aiprod_components.architectures.hf.training import check_in_diffusers, place_for_training, save_transformer
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.latents import Normalization, audio_grid_of, audio_tokens_of, tokens_of
 from aiprod_components.architectures.ltx2.network import TIMESTEPS
 from aiprod_components.architectures.ltx2.prepare import prepare_transformer
 from aiprod_components.architectures.ltx2.state import AUDIO_CHANNELS, guide_positions
 from aiprod_components.calls import Guide
-from aiprod_components.errors import CheckpointError
-from aiprod_components.families.options import FLOAT8
-from aiprod_components.families.training import Placement, SoundTokens, Training
-from aiprod_components.kernels.float8 import NARROW
+from aiprod_components.families.training import NOTHING_GIVEN, Placement, SoundTokens, Training
 from aiprod_components.tensors import Latents, PromptEmbeds
 from aiprod_components.values import VideoShape
 
@@ -48,14 +44,10 @@ class LTX2Network:
     """The transformer of stage 1."""
 
     def __init__(self, family: LTX2Family, placement: Placement) -> None:
-        self._family, self._device, options = family, placement.device, family.options
+        self._family, self._device = family, placement.device
         transformer: Any = family.load(family.transformer)
-        if placement.offloaded:
-            _offload(transformer.transformer_blocks, stored_as=NARROW if options.precision == FLOAT8 else options.dtype)
-            options = replace(options, precision="bfloat16" if options.precision == FLOAT8 else options.precision)
+        options = place_for_training(transformer, family.options, placement)
         transformer = prepare_transformer(transformer, options, device=self._device, moved=not placement.sharded)
-        if placement.checkpointing:
-            transformer.enable_gradient_checkpointing()
         self.module: nn.Module = transformer
         self.blocks: Sequence[nn.Module] = tuple(transformer.transformer_blocks)
 
@@ -68,6 +60,7 @@ class LTX2Network:
         video: VideoShape,
         reference: Float[Tensor, "B C T h w"] | None,
         sound: Float[Tensor, "B L C"] | None = None,
+        given: Mapping[str, Tensor] = NOTHING_GIVEN,
     ) -> Float[Tensor, "B N C"]:
         transformer: Any = self.module
         count, grid, dtype = len(noisy), self._family.grid, self._family.dtype
@@ -113,28 +106,6 @@ class LTX2Network:
         return own if sound is None else torch.cat([own, audio_velocity], dim=1)
 
 
-def _offload(blocks: nn.Module, *, stored_as: torch.dtype) -> None:
-    """Keep the frozen matrices of blocks in main memory, and have a copy of each on the device only while it computes."""
-    for layer in (layer for layer in blocks.modules() if isinstance(layer, nn.Linear)):
-        weight = layer.weight.detach().to("cpu", stored_as)
-        if torch.cuda.is_available():
-            weight = weight.pin_memory()
-        del layer.weight  # no parameter, so that it stays where it is when the network moves
-        layer.weight = weight  # type: ignore[assignment]
-        layer.forward = partial(_multiply_offloaded, layer)  # type: ignore[method-assign]
-
-
-def _multiply_offloaded(layer: nn.Linear, x: Tensor) -> Tensor:
-    return F.linear(x, layer.weight.to(x.device, non_blocking=True).to(x.dtype), layer.bias)
-
-
-def _save(network: Any, weights: Mapping[str, Tensor], path: Path) -> None:
-    with torch.device("meta"):
-        whole = network.from_config(network.config)
-    whole.load_state_dict(weights, assign=True)
-    whole.save_pretrained(path)
-
-
 def _sound_tokens(family: LTX2Family, latents: Tensor) -> Tensor:
     return Normalization.of_audio(family, device=latents.device).normalize(audio_tokens_of(latents))
 
@@ -144,27 +115,18 @@ def _sound_latents(family: LTX2Family, tokens: Tensor) -> Tensor:
 
 
 def _check_in_diffusers(family: LTX2Family, file: Path) -> None:
-    """Load a LoRA into diffusers' transformer without weights. Raises CheckpointError when a factor finds no place there."""
-    from diffusers.loaders.lora_pipeline import LTX2LoraLoaderMixin
     from diffusers.models.transformers.transformer_ltx2 import LTX2VideoTransformer3DModel
-    from safetensors.torch import load_file
 
     model_class: Any = LTX2VideoTransformer3DModel
     with torch.device("meta"):
         transformer = model_class.from_config(family.config(family.transformer))
-    state: Any = LTX2LoraLoaderMixin.lora_state_dict(load_file(file))
-    transformer.load_lora_adapter(state, adapter_name="trained", prefix="transformer", low_cpu_mem_usage=True)
-    loaded = {name.replace(".trained.", ".") for name, _ in transformer.named_parameters() if "lora_" in name}
-    if left := [key for key in state if key.removeprefix("transformer.") not in loaded]:
-        raise CheckpointError(
-            f"{file} has {len(left)} factors for which diffusers has no place, such as {left[0]}; this is a bug of the trainer"
-        )
+    check_in_diffusers(file, transformer=transformer, loader="LTX2LoraLoaderMixin")
 
 
 TRAINING = Training[LTX2Family](
     layers={group: rf"^transformer_blocks\.\d+\.({inside})$" for group, inside in GROUPS.items()},
     network=LTX2Network,
-    save=_save,
+    save=save_transformer,
     offloads=True,
     sound=SoundTokens(_sound_tokens, _sound_latents),
     frozen=".to_gate_logits",  # trained, the gates turn to NaN

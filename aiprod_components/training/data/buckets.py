@@ -4,10 +4,11 @@ import math
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
-from aiprod_components.calls import Denoise
+from aiprod_components.calls import Denoise, Sample
 from aiprod_components.families.base import Family
 from aiprod_components.media.films import Film
 from aiprod_components.pipelines import parse_request
+from aiprod_components.training.hooks import hooks_of
 from aiprod_components.values import VideoShape, exact_rate
 
 ASPECTS = (21 / 9, 16 / 9, 3 / 2, 4 / 3, 1.0, 3 / 4, 2 / 3, 9 / 16)
@@ -27,8 +28,11 @@ class Misfit:
 
 def trained_shape(family: Family) -> VideoShape:
     """Return the size and length that the family's default pipeline asks the denoiser for."""
+    hooks_of(family)  # a model that cannot be trained has no such shape
+    if family.required_fields:  # it plans nothing without pictures, and has one stage
+        return family.video
     plan = parse_request({"prompt": "a clip"}, family=family).plan(family)
-    return next(step.call.video for step in plan.steps if isinstance(step.call, Denoise))
+    return next(step.call.video for step in plan.steps if isinstance(step.call, Denoise | Sample))
 
 
 def make_buckets(family: Family, *, largest: VideoShape | None = None) -> tuple[VideoShape, ...]:
@@ -38,7 +42,8 @@ def make_buckets(family: Family, *, largest: VideoShape | None = None) -> tuple[
     lengths = [frames]
     while lengths[-1] > FEWEST_LATENT_FRAMES:
         lengths.append(max(round(lengths[-1] * SHORTER), FEWEST_LATENT_FRAMES))
-    lengths.append(1)  # for pictures
+    if "image" not in family.required_fields:  # a model that is given the first frame learns nothing from that alone
+        lengths.append(1)  # for pictures
     sizes = dict.fromkeys(
         (_multiple(math.sqrt(area * aspect), grid.space), _multiple(math.sqrt(area / aspect), grid.space))
         for area in (share * shape.height * shape.width for share in AREAS)
@@ -52,6 +57,9 @@ def make_buckets(family: Family, *, largest: VideoShape | None = None) -> tuple[
 
 def choose_bucket(film: Film, buckets: Iterable[VideoShape]) -> VideoShape | Misfit:
     """Return the bucket that a clip is trained in. Pictures have their own."""
+    buckets = tuple(buckets)
+    if film.num_frames == 1 and buckets and all(bucket.num_frames > 1 for bucket in buckets):
+        return Misfit("is a picture, and this model learns only what follows one; train its twin for text, whose LoRAs it takes")
     buckets = tuple(bucket for bucket in buckets if (bucket.num_frames == 1) == (film.num_frames == 1))
     if not buckets:
         return Misfit("fits none of the trained sizes; raise size.num_frames, or choose another size.width and size.height")

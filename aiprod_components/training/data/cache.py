@@ -13,7 +13,8 @@ from pathlib import Path
 from typing import Any
 
 import torch
-from jaxtyping import Float
+from jaxtyping import Float, UInt8
+from safetensors import safe_open
 from safetensors.torch import load_file, save_file
 from torch import Tensor
 
@@ -21,6 +22,7 @@ from aiprod_components.calls import DecodeAudio, DecodeVideo, EncodeFrames, Enco
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.families.fingerprint import digest_of_file, files_below, files_in, fingerprint_of, sample_of_file
+from aiprod_components.families.training import LATENTS, Codec
 from aiprod_components.local import LocalStages, NoProgress
 from aiprod_components.media.controls import CONTROLS
 from aiprod_components.media.encode import encode_sound
@@ -51,6 +53,7 @@ class Example:
     """A clip as it is trained: the files of its latents, of its reference's, and of its mask; and what messages call it.
 
     `follows` is the video that the reference was made of. `sound` has the normalized tokens of its sound, where that is trained.
+    `source` is the clip's own file.
     """
 
     name: str
@@ -61,14 +64,37 @@ class Example:
     mask: Path | None = None
     follows: Path | None = None
     sound: Path | None = None
+    source: Path | None = None
 
 
 def read_latents(file: Path, *, name: str) -> Float[Tensor, "1 ..."]:
     """Read what was cached. Raises InvalidRequestError, naming the clip, when it has numbers that are not finite."""
-    latents = load_file(file)["latents"]
+    latents = load_file(file)[LATENTS]
     if not latents.isfinite().all():
         raise InvalidRequestError(f"the latents of {name} are not finite; delete {file}, and leave the clip out if it happens again")
     return latents
+
+
+def read_given(file: Path) -> dict[str, Tensor]:
+    """Read what was cached of a clip beside its latents."""
+    with safe_open(file, "pt") as tensors:
+        return {name: tensors.get_tensor(name) for name in tensors.keys() if name != LATENTS}  # noqa: SIM118
+
+
+@dataclass(frozen=True)
+class StageCodec:
+    """The `Codec` of architectures whose stages answer AIPROD's own calls."""
+
+    stages: LocalStages
+
+    def encode_clip(self, pixels: UInt8[Tensor, "1 T H W 3"], video: VideoShape) -> dict[str, Tensor]:
+        return {LATENTS: self.stages["vae_encoder"].run(EncodeFrames(Frames(pixels, video.frame_rate), video), NoProgress()).video}
+
+    def encode_prompt(self, text: str) -> PromptEmbeds:
+        return self.stages["text_encoder"].run(EncodePrompt(text, None), NoProgress())
+
+    def for_decoder(self, latents: Float[Tensor, "1 C T H W"]) -> Latents:
+        return Latents(latents)
 
 
 class Cache:
@@ -78,26 +104,31 @@ class Cache:
         self._folder, self._family, self._device = folder, family, device
         self._sound_tokens = hooks_of(family).sound
 
+    def _open(self) -> tuple[LocalStages, Codec]:
+        """Return stages and a codec that have loaded nothing yet, and free their networks when they are dropped."""
+        stages, own = LocalStages(self._family, device=self._device), hooks_of(self._family).codec
+        return stages, StageCodec(stages) if own is None else own(self._family, self._device)
+
     def encode_clips(self, clips: Sequence[Clip], *, control: Control | None = None, watch: Watch) -> list[Example]:
         """Encode what is not there yet, and return the clips that are used. Raises InvalidRequestError naming a clip that overflows."""
         examples = list[Example]()
-        stages = LocalStages(self._family, device=self._device)
+        stages, codec = self._open()
         for clip in clips:
             if clip.bucket is not None:
-                examples.append(self._encode(clip, clip.bucket, control, stages))
+                examples.append(self._encode(clip, clip.bucket, control, stages, codec))
                 watch(len(examples))
         return examples
 
-    def _encode(self, clip: Clip, video: VideoShape, control: Control | None, stages: LocalStages) -> Example:
+    def _encode(self, clip: Clip, video: VideoShape, control: Control | None, stages: LocalStages, codec: Codec) -> Example:
         def latents_of(path: Path, digest: str, shape: VideoShape, seen_through: str | None) -> Path:
             file = self._file("latents", [digest, asdict(shape), seen_through, self._fingerprints["vae_encoder"]])
             if not file.is_file():
                 pixels = torch.from_numpy(read_film(path, shape))[None]
                 shown = pixels if seen_through is None else CONTROLS[seen_through](pixels)
-                latents = stages["vae_encoder"].run(EncodeFrames(Frames(shown, shape.frame_rate), shape), NoProgress()).video
-                if not latents.isfinite().all():
+                encoded = codec.encode_clip(shown, shape)
+                if not all(tensor.isfinite().all() for tensor in encoded.values()):
                     raise InvalidRequestError(f"the latents of {clip.row.name} are not finite; leave the clip out", field="data")
-                save_whole({"latents": latents.contiguous()}, file)
+                save_whole({name: tensor.contiguous() for name, tensor in encoded.items()}, file)
             return file
 
         row = clip.row
@@ -108,7 +139,7 @@ class Cache:
         own = latents_of(row.video, clip.digest, video, None)
         mask = None if row.mask is None else self._mask(row.mask, video)
         sound = self._sound(clip, video, stages) if clip.with_sound else None
-        return Example(row.name, row.caption, video, own, reference, mask, follows, sound)
+        return Example(row.name, row.caption, video, own, reference, mask, follows, sound, row.video)
 
     def _sound(self, clip: Clip, video: VideoShape, stages: LocalStages) -> Path:
         """Keep the sound of the clip's span as the denoiser sees it."""
@@ -122,7 +153,7 @@ class Cache:
             tokens = self._sound_tokens.of_latents(self._family, latents)
             if not tokens.isfinite().all():
                 raise InvalidRequestError(f"the latents of the sound of {clip.row.name} are not finite; leave the clip out", field="data")
-            save_whole({"latents": tokens.contiguous()}, file)
+            save_whole({LATENTS: tokens.contiguous()}, file)
         return file
 
     def _mask(self, path: Path, video: VideoShape) -> Path:
@@ -135,21 +166,21 @@ class Cache:
 
     def encode_texts(self, texts: Iterable[str], *, watch: Watch) -> dict[str, Path]:
         """Encode prompts that are not there yet, and return the file of each."""
-        stages = LocalStages(self._family, device=self._device)
+        _, codec = self._open()
         files = {text: self._file("prompts", [text, self._fingerprints["text_encoder"]]) for text in texts}
         for done, (text, file) in enumerate(files.items(), 1):
             if not file.is_file():
-                embeds = stages["text_encoder"].run(EncodePrompt(text, None), NoProgress())
+                embeds = codec.encode_prompt(text)
                 save_whole({name: part.contiguous() for name, part in vars(embeds).items() if part is not None}, file)
             watch(done)
         return files
 
     def decode(self, examples: Sequence[Example], folder: Path, *, watch: Watch) -> None:
         """Write cached clips as videos, as the model will know them."""
-        stages = LocalStages(self._family, device=self._device)
+        stages, codec = self._open()
         folder.mkdir(parents=True, exist_ok=True)
         for done, example in enumerate(examples, 1):
-            latents = Latents(read_latents(example.latents, name=example.name))
+            latents = codec.for_decoder(read_latents(example.latents, name=example.name))
             sound = None
             if example.sound is not None and self._sound_tokens is not None:
                 tokens = read_latents(example.sound, name=f"the sound of {example.name}")
@@ -196,5 +227,5 @@ def _fingerprint(family: Family, stage: str) -> str:
         elif (folder := family.folder_of(network)) is not None:
             weights += files_in(network, folder, f"{network}.safetensors", f"{network}.json")
             weights += files_below(network, folder / network if (folder / network).is_dir() else None, ".safetensors", ".json")
-    tables = {"family": family.name, "stage": stage, "options": asdict(family.options), **named}
+    tables = {"family": family.name, "stage": stage, "options": asdict(family.options), "given": sorted(family.required_fields), **named}
     return fingerprint_of(tables, weights, digest=sample_of_file)

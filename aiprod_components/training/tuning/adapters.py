@@ -77,8 +77,8 @@ class Adapters(nn.Module):
 
     @torch.no_grad()
     def set_lora(self, lora: Lora) -> None:
-        """Set the factors to those of a LoRA of the same layers. If its rank is lower, the others stay as they are."""
-        for layer, adapter in self._adapters.items():
-            pair = lora.factors[layer]
+        """Set the factors to those of a LoRA. Where it has fewer layers or a lower rank, the others stay as they are."""
+        for layer, pair in lora.factors.items():
+            adapter = self._adapters[layer]
             adapter.down[: len(pair.down)].copy_(pair.down)
-            adapter.up[:, : len(pair.down)].copy_(pair.up.flatten(start_dim=1) * pair.strength)
+            adapter.up[:, : len(pair.down)].copy_(pair.up.flatten(start_dim=1).float() * pair.strength)

@@ -13,12 +13,13 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.training.hooks import hooks_of
 from aiprod_components.training.tuning.dataset import used_in
-from aiprod_components.training.tuning.recipe import TuningRecipe, is_run, open_family, read_tuning
+from aiprod_components.training.tuning.recipe import TuningRecipe, experts_of, is_run, lora_files, open_family, read_tuning
 from aiprod_components.training.tuning.samples import FOLDER, WITHOUT
 
 CARD = "README.md"
 # What means something to Markdown or to the hub's formulas: anywhere, and at the begin of a line.
 SIGNS = re.compile(r"[\\`*_\[\]<>&~|#$]|^[-+=]|(?<=\d)[.)](?= |$)")
+PICTURES = {"image": "--image first.png", "last_frame": "--last-frame last.png"}
 SHOWN = (
     "steps",
     "batch",
@@ -47,25 +48,26 @@ def files_to_publish(run: Path, *, repository: str) -> dict[str, Path | bytes]:
         raise InvalidRequestError(
             f"{run} trained all weights, and only LoRAs are published; upload its folder with: hf upload {repository} {run}", field="run"
         )
-    if not (file := run / f"{recipe.name}.safetensors").is_file():
+    family = open_family(recipe)
+    files = lora_files(recipe, family, folder=run)
+    if not all(file.is_file() for file in files):
         raise InvalidRequestError(f"{run} has not ended; go on with: aiprod train {run}", field="run")
     samples = list(_last_samples(run))
-    card = write_card(recipe, open_family(recipe), clips=len(used_in(run)), samples=samples, repository=repository)
+    card = write_card(recipe, family, clips=len(used_in(run)), samples=samples, repository=repository)
     shown = {f"{FOLDER}/{sample.video.name}": sample.video for sample in samples}
-    return {CARD: card.encode(), file.name: file, **shown}
+    return {CARD: card.encode(), **{file.name: file for file in files}, **shown}
 
 
 def write_card(recipe: TuningRecipe, family: Family, *, clips: int, samples: list[Sample], repository: str) -> str:
     """Write the model card. The hub reads what is above it."""
-    base = hooks_of(family).repository(family)
-    facts: dict[str, Any] = {"license": "other", "license_name": "that-of-the-base-model", "pipeline_tag": "text-to-video"}
-    facts |= {"tags": ["lora", "text-to-video", "aiprod"]}
+    base, task = hooks_of(family).repository(family), "image-to-video" if family.required_fields else "text-to-video"
+    names = {expert.lora_name(recipe.name): expert.noise for expert in experts_of(recipe, family)}
+    facts: dict[str, Any] = {"license": "other", "license_name": "that-of-the-base-model", "pipeline_tag": task}
+    facts |= {"tags": ["lora", task, "aiprod"]}
     facts |= {} if base is None else {"base_model": base, "base_model_relation": "adapter"}
     facts |= {} if recipe.trigger is None else {"instance_prompt": recipe.trigger}
     prompt = shlex.quote(samples[0].prompt if samples else recipe.trigger or "a prompt")
-    chosen = (
-        f"--lora {recipe.name}" if recipe.reference is None else f"--pipeline ic_lora --control {recipe.name} --reference-video clip.mp4"
-    )
+    files = " and ".join(f"`{name}.safetensors`" for name in names)
     lines = [
         f"---\n{yaml.safe_dump(facts, sort_keys=False, allow_unicode=True)}---",
         f"# {_as_text(recipe.name)}",
@@ -73,17 +75,35 @@ def write_card(recipe: TuningRecipe, family: Family, *, clips: int, samples: lis
         + (f" Its trigger word is {_as_code(recipe.trigger)}." if recipe.trigger else ""),
         *(f'<video src="{FOLDER}/{sample.video.name}" controls loop muted></video>\n\n> {_as_text(sample.prompt)}' for sample in samples),
         "## Use",
-        f"AIPROD: put `{recipe.name}.safetensors` into the folder `loras` of the model, then",
-        _as_block(f"aiprod generate {prompt} {chosen} --model {shlex.quote(recipe.model)}"),
+        f"AIPROD: put {files} into the folder `loras` of the model, then",
+        _as_block(f"aiprod generate {prompt} {options_for(recipe, family)}"),
     ]
     if base is not None:
-        lines.append(f'diffusers: `pipeline.load_lora_weights("{repository}")`. ComfyUI: put the file into `models/loras`.')
+        calls = " and ".join(f'`pipeline.load_lora_weights("{repository}"{_load_arguments(*each)})`' for each in names.items())
+        lines.append(f"diffusers: {calls}. ComfyUI: put {files} into `models/loras`.")
     table = "".join(f"| {name} | {_written(getattr(recipe, name))} |\n" for name in SHOWN)
     lines += [
         f"## Training\n\n| | |\n|---|---|\n{table}".rstrip(),
         f"## Licence\n\nThat of the base model, {family.title}: {family.licence}.",
     ]
     return "\n\n".join(lines) + "\n"
+
+
+def options_for(recipe: TuningRecipe, family: Family) -> str:
+    """Return the options with which `aiprod generate` uses what a run has trained."""
+    if recipe.reference is None:
+        chosen = [f"--lora {expert.lora_name(recipe.name)}" for expert in experts_of(recipe, family)]
+    else:
+        chosen = [f"--pipeline ic_lora --control {recipe.name} --reference-video clip.mp4"]
+    pictures = [option for field, option in PICTURES.items() if field in family.required_fields]
+    return " ".join([*chosen, *pictures, f"--model {shlex.quote(recipe.model)}"])
+
+
+def _load_arguments(name: str, noise: str | None) -> str:
+    """Return what tells diffusers which file of a pair is for which transformer."""
+    if noise is None:
+        return ""
+    return f', weight_name="{name}.safetensors"' + (", load_into_transformer_2=True" if noise == "low" else "")
 
 
 def _as_text(text: str) -> str:

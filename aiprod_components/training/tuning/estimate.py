@@ -5,18 +5,18 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cache
 from math import ceil, prod
+from statistics import fmean
 from timeit import repeat
 
 import torch
 
 from aiprod_components.families.base import Family
 from aiprod_components.training.data.check import Clip
-from aiprod_components.training.hooks import pattern_of
-from aiprod_components.training.tuning.recipe import TuningRecipe
+from aiprod_components.training.hooks import hooks_of, pattern_of
+from aiprod_components.training.tuning.recipe import TuningRecipe, experts_of
 
 STORED_BYTES = {"float8": 1, "bfloat16": 2, "float32": 4}
 TRAINED_BYTES = 4 * 5  # of each trained number: itself, its gradient, two of the optimizer and the average, in float32
-KEPT = 34  # numbers that a block computes for each token and unit of width, and keeps for the backward pass
 PASSES = 3  # one forward, two backward; with recomputation one more forward
 ELSEWHERE = 1e15  # operations a second that an H100 promises in bfloat16
 REACHED = 0.4  # of the speed of one large product, by a step's many small ones
@@ -36,11 +36,12 @@ def estimate(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, wor
     chosen = re.compile(pattern_of(recipe.layers, family))
     weights = sum(map(prod, shapes.values()))
     factors = sum(recipe.rank * (shape[0] + prod(shape[1:])) for name, shape in shapes.items() if chosen.search(name))
-    blocks = {match[1] for name in shapes if (match := re.match(r"(\w+blocks\.\d+)\.", name))}
+    blocks = {match[1] for name in shapes if (match := re.match(r"(\w*blocks\.\d+)\.", name))}
     width = max(shape[0] for name, shape in shapes.items() if re.search(r"attn1\.to_out\.0|attention\.out", name))
-    block = sum(prod(shape) for name, shape in shapes.items() if re.match(r"\w+blocks\.\d+\.", name)) / max(len(blocks), 1)
-    tokens = [ceil(recipe.batch / workers) * _tokens_of(clip, recipe, family) for clip in clips if clip.bucket is not None]
-    held = KEPT + len(blocks) if recipe.checkpointing else KEPT * len(blocks)
+    block = sum(prod(shape) for name, shape in shapes.items() if re.match(r"\w*blocks\.\d+\.", name)) / max(len(blocks), 1)
+    rows, tokens = ceil(recipe.batch / workers), [_tokens_of(clip, recipe, family) for clip in clips if clip.bucket is not None]
+    of_block = hooks_of(family).kept(family)
+    held = of_block + len(blocks) if recipe.checkpointing else of_block * len(blocks)
     number = 2 if recipe.precision == "bfloat16" else 4  # bytes
     stored = STORED_BYTES[recipe.stored_as or family.options.dtype_name]
     kept, share = stored * weights, workers if recipe.sharded else 1
@@ -51,8 +52,17 @@ def estimate(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, wor
     trained = weights / share if recipe.kind == "full" else factors
     passes = PASSES + recipe.checkpointing - (0 if recipe.kind == "full" else 1)  # frozen weights need no gradient
     passes += recipe.preservation.share  # asked once more, without the LoRA
-    work = 2 * weights * passes * sum(tokens) / len(tokens) * recipe.steps
-    return Estimate(kept + TRAINED_BYTES * trained + number * held * width * max(tokens), work / _speed(recipe.device, recipe.precision))
+    of_pass = fmean(count * (2 * weights + 4 * count * width * len(blocks)) for count in tokens)  # layers, and attention
+    work = of_pass * passes * rows * recipe.steps * len(experts_of(recipe, family))
+    memory = kept + TRAINED_BYTES * trained + number * held * width * rows * max(tokens)
+    return Estimate(memory, work / _speed(recipe.device, recipe.precision))
+
+
+def duration(seconds: float) -> str:
+    """Write a time in the unit that suits it."""
+    if seconds < 90:
+        return f"{max(seconds, 1):.0f} s"
+    return f"{seconds / 60:.0f} min" if seconds < 5400 else f"{seconds / 3600:.1f} h"
 
 
 def _tokens_of(clip: Clip, recipe: TuningRecipe, family: Family) -> int:

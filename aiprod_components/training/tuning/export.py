@@ -15,7 +15,8 @@ from aiprod_components.errors import CheckpointError, NumericalError
 from aiprod_components.families.base import Family
 from aiprod_components.families.loras import REFERENCE_FACTOR, describe_lora
 from aiprod_components.families.stage_weights import with_weights
-from aiprod_components.models.lora import Lora, read_lora, save_lora
+from aiprod_components.families.training import Expert
+from aiprod_components.models.lora import Lora, save_lora
 from aiprod_components.training.hooks import hooks_of
 from aiprod_components.training.tuning.adapters import Adapters
 from aiprod_components.training.tuning.ranks import gathered, is_first
@@ -28,18 +29,19 @@ LEAST_EFFECT = 1e-4  # of what the network computes; below it nobody would see a
 Predict = Callable[[], Tensor]
 
 
-def export_lora(adapters: Adapters, file: Path, *, family: Family, reference: Reference | None, predict: Predict) -> None:
+def export_lora(adapters: Adapters, file: Path, *, expert: Expert[Family], reference: Reference | None, predict: Predict) -> None:
     """Write a LoRA, and check it. `predict` asks the network for an answer, which the LoRA must change.
 
     Raises NumericalError for factors that must not be served, and CheckpointError when the file does not hold what was trained.
     """
-    lora = adapters.as_lora(file.stem)
+    lora, family = adapters.as_lora(file.stem), expert.family
     _check_factors(lora)
     partial = file.with_name(f"{file.stem}.partial")
-    save_lora(lora, partial, metadata=_metadata(family, reference), prefix=PREFIX)
+    renamed = {hooks_of(family).file_name(layer): pair for layer, pair in lora.factors.items()}
+    save_lora(Lora(lora.name, renamed), partial, metadata=_metadata(expert, reference), prefix=PREFIX)
     try:
         _check_file(partial, lora, family=family)
-        effect = _effect_of(read_lora(partial), adapters, predict)
+        effect = _effect_of(family.load_lora(partial), adapters, predict)
         if effect < LEAST_EFFECT:
             raise NumericalError(
                 f"the LoRA changes nothing that could be seen (by {effect:.1e}); raise learning_rate or steps", field="learning_rate"
@@ -79,8 +81,12 @@ def _check_factors(lora: Lora) -> None:
         raise NumericalError("the LoRA is zero: nothing was learnt; raise learning_rate or steps", field="learning_rate")
 
 
-def _metadata(family: Family, reference: Reference | None) -> Mapping[str, str]:
-    own = {"family": family.lora_family, "component": COMPONENT}
+def _metadata(expert: Expert[Family], reference: Reference | None) -> Mapping[str, str]:
+    own = {"component": COMPONENT}
+    if hooks_of(expert.family).names_family:
+        own["family"] = expert.family.lora_family
+    if expert.noise is not None:
+        own["transformer"] = expert.noise
     if reference is None:
         return own | {"refines": "yes"}  # or stage 2 would draw what is new as something that it knows
     factor = str(reference.downscale)
@@ -94,7 +100,7 @@ def _check_file(file: Path, lora: Lora, *, family: Family) -> None:
     )
     if described.fault is not None:
         raise CheckpointError(f"{file} was written and does not fit: {described.fault}; this is a bug of the trainer")
-    again = read_lora(file).factors
+    again = family.load_lora(file).factors
     for module, pair in lora.factors.items():
         if module not in again or not torch.allclose(again[module].up.float(), pair.up.cpu().float(), rtol=1e-2, atol=1e-6):
             raise CheckpointError(f"{file} was written, and reads otherwise at {module}; look at the disk, and export it again")

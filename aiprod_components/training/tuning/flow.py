@@ -11,6 +11,7 @@ A step depends on recipe, clips and its number alone.
 import random
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -22,9 +23,10 @@ from torch import Tensor
 
 from aiprod_components.diffusion.conditioning import add_noise
 from aiprod_components.families.base import Family
-from aiprod_components.families.training import TrainedNetwork
-from aiprod_components.training.data.cache import Example, read_embeds, read_latents
+from aiprod_components.families.training import ALL_LEVELS, TrainedNetwork
+from aiprod_components.training.data.cache import Example, read_embeds, read_given, read_latents
 from aiprod_components.training.data.triggers import without_trigger
+from aiprod_components.training.hooks import hooks_of
 from aiprod_components.training.tuning.adapters import Adapters
 from aiprod_components.training.tuning.batches import Batches
 from aiprod_components.training.tuning.loop import Loss, not_finite, step_rng
@@ -65,7 +67,10 @@ class Errors:
 
 
 class Flow:
-    """Computes the errors of steps. `prompts` maps all texts of `texts_of` to their encoded files, `adapters` are those of a LoRA."""
+    """Computes the errors of steps. `prompts` maps all texts of `texts_of` to their encoded files, `adapters` are those of a LoRA.
+
+    Noise is drawn between the two `levels`.
+    """
 
     def __init__(
         self,
@@ -75,9 +80,10 @@ class Flow:
         examples: Sequence[Example],
         prompts: Mapping[str, Path],
         adapters: Adapters | None = None,
+        levels: tuple[float, float] = ALL_LEVELS,
     ) -> None:
         self._recipe, self._network, self._prompts, self._adapters = recipe, network, prompts, adapters
-        self._shift, self._grid = family.sampling.shift, family.grid
+        self._shift, self._grid, self._bounds = partial(hooks_of(family).shift, family), family.grid, levels
         self.batches = Batches(examples, size=recipe.batch, steps=recipe.steps, seed=recipe.seed)
 
     def loss(self, step: int) -> Loss:
@@ -185,14 +191,16 @@ class Flow:
             video=examples[0].video,
             reference=_references(examples),
             sound=sound,
+            given=_given(examples),
         )
 
     def _levels(
         self, shape: Sequence[int], examples: Sequence[Example], rng: random.Random, generator: torch.Generator
     ) -> Float[Tensor, "B 1 T H W"]:
         """Draw a noise level for each clip; more tokens need more noise to hide as much. A given first frame has none."""
-        shift = self._shift.at(self._grid.tokens_of(examples[0].video)) + self._recipe.stress.composition
-        drawn = torch.sigmoid(shift + self._recipe.noise_spread * torch.randn(len(examples), 1, 1, 1, 1, generator=generator))
+        shift = self._shift(examples[0].video) + self._recipe.stress.composition
+        normal = torch.randn(len(examples), 1, 1, 1, 1, generator=generator)
+        drawn = _logit_normal(normal, mean=shift, spread=self._recipe.noise_spread, bounds=self._bounds)
         levels = drawn.expand(-1, 1, *shape[2:]).clone()
         for row in range(len(levels)):
             if rng.random() < self._recipe.given.first_frame and shape[2] > 1:
@@ -205,6 +213,20 @@ def texts_of(recipe: TuningRecipe, captions: Iterable[str]) -> list[str]:
     preservation, captions = recipe.preservation, list(captions)
     others = (*(without_trigger(caption, recipe.trigger) for caption in captions), *preservation.prompts) if preservation.share else ()
     return list(dict.fromkeys((UNPROMPTED, *captions, *others)))
+
+
+def _logit_normal(normal: Tensor, *, mean: float, spread: float, bounds: tuple[float, float]) -> Tensor:
+    """Convert standard normal numbers to levels with normal log-odds. Within `bounds` the distribution keeps its shape."""
+    if bounds == ALL_LEVELS:
+        return torch.sigmoid(mean + spread * normal)
+    least, most = torch.special.ndtr((torch.tensor(bounds).double().logit() - mean) / spread)
+    within = torch.special.ndtri(least.lerp(most, torch.special.ndtr(normal.double())))
+    return torch.sigmoid(mean + spread * within).float().clamp(*bounds)
+
+
+def _given(examples: Sequence[Example]) -> dict[str, Tensor]:
+    of_clips = [read_given(example.latents) for example in examples]
+    return {name: torch.cat([given[name] for given in of_clips]) for name in of_clips[0]}
 
 
 def _references(examples: Sequence[Example]) -> Tensor | None:

@@ -94,6 +94,7 @@ class Loop:
     def run(self, *, watch: Callable[[int, Figures | None], None]) -> None:
         """Take all steps that are left. After each, `watch` is told its number, and now and then the figures that were logged."""
         saved, recent = time.monotonic(), list[Figures]()
+        resumed = {"resumed_from": self.step} if self.step else {}  # for the first line that is logged
         while self.step < self.schedule.steps:
             began = time.monotonic()
             recent.append(self._take_step() | {"seconds": time.monotonic() - began})
@@ -101,8 +102,8 @@ class Loop:
             figures, is_last = None, self.step == self.schedule.steps
             if self.step % LOG_EVERY == 0 or is_last:
                 figures = {name: sum(each[name] for each in recent) / len(recent) for name in recent[0]}
-                self.log(figures)
-                recent.clear()
+                self.log(figures, **resumed)
+                recent, resumed = [], {}
             if decide(time.monotonic() - saved > self.schedule.checkpoint_every_seconds, device=self.device) or is_last:
                 self._save()
                 saved, self.saved_step = time.monotonic(), self.step
@@ -145,10 +146,11 @@ class Loop:
             parameter.copy_(average)
             average.copy_(own)
 
-    def log(self, figures: Figures) -> None:
+    def log(self, figures: Figures, **counts: int) -> None:
         if is_first():
+            rounded = {name: float(f"{value:.5g}") for name, value in figures.items()}
             with (self.folder / LOG).open("a") as log:
-                log.write(json.dumps({"step": self.step, **{name: float(f"{value:.5g}") for name, value in figures.items()}}) + "\n")
+                log.write(json.dumps({"step": self.step, **counts, **rounded}) + "\n")
 
     def _save(self) -> None:
         """Write everything that the next step needs; a crash while writing leaves the checkpoint before.
@@ -194,6 +196,11 @@ class Loop:
 def read_checkpoint(folder: Path, *, mmap: bool = False) -> dict[str, Any]:
     """Read the last checkpoint of a run; it is empty when there is none."""
     return torch.load(folder / CHECKPOINT, map_location="cpu", mmap=mmap, weights_only=True) if (folder / CHECKPOINT).is_file() else {}
+
+
+def saved_step(folder: Path) -> int:
+    """Return the step from which a run would go on."""
+    return read_checkpoint(folder, mmap=True).get("step", 0)
 
 
 def _tensors_of(state: Mapping[str, Any]) -> dict[str, Any]:

@@ -51,12 +51,12 @@ def plan_phases(file: Path, wishes: Mapping[str, Any], *, folder: Path | None, w
         if denoiser is not None:
             own["denoiser"] = str(denoiser)
         place = folder / f"{number}-{phase.name}"
-        run = plan_run(Path(phase.data), common | own, folder=place, watcher=watcher, workers=workers)
-        if run.result.exists():
+        run = plan_run(Path(phase.data), common | own, folder=place, watcher=watcher, workers=workers, extends=False)
+        if run.has_ended:
             watcher.say(f"phase {phase.name} has ended before")
         else:
             yield run
-        if run.recipe.kind == "full" and run.result.exists():
+        if run.recipe.kind == "full" and run.has_ended:
             denoiser = place
 
 

@@ -3,31 +3,52 @@
 import os
 import re
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from importlib.util import find_spec
+from math import ceil
 from pathlib import Path
 from typing import Any
 
 import torch
 
-from aiprod_components.architectures import make_family
+from aiprod_components.architectures import check_packages, make_family, pin_names
+from aiprod_components.catalogue import CATALOGUE
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
-from aiprod_components.pipelines import pipelines_of
-from aiprod_components.training.data.buckets import trained_shape
+from aiprod_components.families.training import Expert
+from aiprod_components.media.films import read_film
+from aiprod_components.pipelines import default_pipeline, pipelines_of
+from aiprod_components.training.data.buckets import frames_at, trained_shape
 from aiprod_components.training.data.check import Clip, trains_sound
 from aiprod_components.training.devices import check_device, device_fault
 from aiprod_components.training.hooks import hooks_of
 from aiprod_components.training.precision import fastest_dtype
 from aiprod_components.training.tuning.dataset import Watcher, as_begun, check_dataset
 from aiprod_components.training.tuning.estimate import Estimate, estimate, free_memory
+from aiprod_components.training.tuning.from_lora import with_room
 from aiprod_components.training.tuning.ordinary_prompts import ORDINARY
-from aiprod_components.training.tuning.recipe import FULL_RATE, TuningRecipe, check_same, is_run, open_family, read_tuning, with_data
+from aiprod_components.training.tuning.recipe import (
+    FULL_RATE,
+    ONE_STAGE,
+    TuningRecipe,
+    check_same,
+    experts_of,
+    is_run,
+    lora_files,
+    open_family,
+    read_tuning,
+    with_data,
+    with_more_steps,
+)
+from aiprod_components.training.tuning.samples import FOLLOWING
+from aiprod_components.values import VideoShape
 from aiprod_components.written_values import correct, describe
 
 SAMPLINGS = 4  # of a run, beside the one before it begins
 # Of the clips, in a run that teaches a trigger. Where the first frame is given, it shows what the word means, and the word is not learnt.
 PRESERVED, FIRST_FRAMES = 0.2, 0.1
+LOOKED_AT, GLANCE = 3, VideoShape(1, 64, 64, 16.0)  # clips, and the size at which their first frames are
 SOUND_LAYERS = {"sound", "both"}  # groups with layers that learn from sound alone
 
 
@@ -42,50 +63,77 @@ class Run:
     needs: Estimate
 
     @property
-    def result(self) -> Path:
-        """The file that is there when the run has ended."""
+    def experts(self) -> list[Expert[Family]]:
+        return experts_of(self.recipe, self.family)
+
+    @property
+    def results(self) -> list[Path]:
+        """The files that are there when the run has ended, one for each of the `experts`."""
         if self.recipe.kind == "full":
-            return self.family.file_of(self.family.networks_of("denoiser")[0], self.folder)
-        return self.folder / f"{self.recipe.name}.safetensors"
+            return [self.family.file_of(self.family.networks_of("denoiser")[0], self.folder)]
+        return lora_files(self.recipe, self.family, folder=self.folder)
+
+    @property
+    def has_ended(self) -> bool:
+        return all(file.exists() for file in self.results)
+
+    @property
+    def warning(self) -> str | None:
+        """Why the model will not learn these clips, judged by a few of them."""
+        looked_at = self.used[:: ceil(len(self.used) / LOOKED_AT)]
+        return hooks_of(self.family).warning(self.family, (read_film(clip.row.video, GLANCE)[0] for clip in looked_at))
 
     @property
     def used(self) -> list[Clip]:
         return [clip for clip in self.clips if clip.bucket is not None]
 
 
-def plan_run(source: Path, wishes: Mapping[str, Any], *, folder: Path | None, watcher: Watcher, workers: int = 1) -> Run:
+def plan_run(
+    source: Path, wishes: Mapping[str, Any], *, folder: Path | None, watcher: Watcher, workers: int = 1, extends: bool = True
+) -> Run:
     """Plan a run on clips, or the one that goes on in the folder `source`. `wishes` are fields of the recipe that differ from the defaults.
 
-    Raises InvalidRequestError when it cannot begin, or was begun otherwise.
+    If it `extends`, a run that was begun may get more steps. Raises InvalidRequestError when it cannot begin, or was begun otherwise.
     """
     if is_run(source):
-        if others := [name for name in wishes if name != "data"]:
-            raise InvalidRequestError(f"{source} is a run with a recipe of its own; leave out {', '.join(others)}", field=others[0])
-        recipe = read_tuning(source)
-        recipe = with_data(recipe, str(wishes.get("data", recipe.data)))
-        _check_machine(recipe, workers=workers, begun_in=source)
-        family = open_family(recipe)
-        return _check(recipe, family, check_dataset(recipe, family, watcher, folder=source), folder=source, workers=workers)
-    family = make_family(wishes.get("model", "miniature"), weights=wishes.get("weights"))
-    recipe = make_recipe({"data": str(source), **wishes}, family, workers=workers)
+        return _go_on(source, wishes, watcher=watcher, workers=workers)
+    model = wishes.get("model", "miniature")
+    if model in CATALOGUE:
+        check_packages(f"model {model}")  # before anything is fetched
+    weights = wishes.get("weights") or pin_names(model, {}).get("weights")  # a short name's, at the commit of today
+    family = make_family(model, weights=weights)
+    recipe = make_recipe({"data": str(source), "weights": weights, **wishes}, family, workers=workers)
+    folder = folder or Path("runs") / recipe.name
+    if is_run(folder):  # what was not wished stays as it was when the run began
+        more = {"steps": recipe.steps} if extends and "steps" in wishes else {}
+        check_same(recipe, read_tuning(folder), {name: wish for name, wish in wishes.items() if name not in more}, folder=folder)
+        return _go_on(folder, {"data": recipe.data, **more}, watcher=watcher, workers=workers)
     _check_machine(recipe, workers=workers)
     family = open_family(recipe)
-    if recipe.kind != "full" and recipe.name in family.lora_files:
+    taken = [file.stem for file in lora_files(recipe, family, folder=folder) if file.stem in family.lora_files]
+    if taken and recipe.kind != "full":
         raise InvalidRequestError(
-            f"{family.name} has a LoRA named {recipe.name} beside its weights, which would be served instead; add name=ANOTHER",
-            field="name",
+            f"{family.name} has a LoRA named {taken[0]} beside its weights, which would be served instead; add name=ANOTHER", field="name"
         )
-    folder = folder or Path("runs") / recipe.name
     clips = check_dataset(recipe, family, watcher, folder=folder)
     recipe = _with_sound(recipe, wishes, clips)
+    if recipe.from_lora:
+        recipe = with_room(recipe, family, wished=wishes)
+    if "num_frames" not in wishes.get("size", {}) and (shorter := _shortened(recipe, family, clips, workers=workers)):
+        watcher.say(f"memory allows {shorter.size.num_frames} frames of each clip, not {recipe.size.num_frames}; smaller ones allow more")
+        recipe, clips = shorter, check_dataset(shorter, family, watcher, folder=folder)
     recipe = _with_steps(recipe, wishes, family, clips=sum(clip.bucket is not None for clip in clips))
-    if is_run(folder):
-        begun = read_tuning(folder)
-        check_same(recipe, begun, wishes, folder=folder)
-        recipe = with_data(begun, recipe.data)  # what depends on the machine stays as it was when the run began
-        _check_machine(recipe, workers=workers, begun_in=folder)
-        clips = [replace(clip, with_sound=clip.with_sound and begun.sound) for clip in clips]
     return _check(recipe, family, clips, folder=folder, workers=workers)
+
+
+def _go_on(folder: Path, wishes: Mapping[str, Any], *, watcher: Watcher, workers: int) -> Run:
+    if others := [name for name in wishes if name not in ("data", "steps")]:
+        raise InvalidRequestError(f"{folder} is a run with a recipe of its own; leave out {', '.join(others)}", field=others[0])
+    recipe = read_tuning(folder)
+    recipe = with_data(with_more_steps(recipe, wishes.get("steps", recipe.steps), folder=folder), str(wishes.get("data", recipe.data)))
+    _check_machine(recipe, workers=workers, begun_in=folder)
+    family = open_family(recipe)
+    return _check(recipe, family, check_dataset(recipe, family, watcher, folder=folder), folder=folder, workers=workers)
 
 
 def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> TuningRecipe:
@@ -118,7 +166,13 @@ def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> 
         content.setdefault("trained_as", "float32")  # bfloat16 rounds small updates away
     if isinstance(content["layers"], str):
         content["layers"] = [content["layers"]]
-    parts: dict[str, dict[str, Any]] = {"size": asdict(trained_shape(family)), "samples": {"every": 1}}
+    if begins := content.get("from_lora"):
+        listed = begins if isinstance(begins, list | tuple) else [begins]
+        content["from_lora"] = [str(Path(each).absolute()) if Path(each).is_file() else each for each in map(str, listed)]
+    samples: dict[str, Any] = {"every": 1, "steps": suited.sample_steps}
+    if ONE_STAGE not in family.architecture.pipelines:
+        samples["pipeline"] = default_pipeline(family)
+    parts: dict[str, dict[str, Any]] = {"size": asdict(trained_shape(family)), "samples": samples}
     if teaches_word:
         parts |= {
             "preservation": {"share": PRESERVED, "prompts": suited.ordinary_prompts or ORDINARY, "word_factors": True},
@@ -126,6 +180,8 @@ def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> 
             "stress": {"composition": suited.composition},
         }
         content.setdefault("noise_spread", suited.noise_spread)
+    if not hooks.pins_first_frame(family):
+        parts["given"] = {"first_frame": 0.0}
     for name, defaults in parts.items():
         given = wishes.get(name, {})
         content[name] = {**defaults, **given} if isinstance(given, Mapping) else given
@@ -144,6 +200,16 @@ def _check_options(recipe: TuningRecipe, family: Family) -> None:
     for name, is_offered in offered.items():
         if getattr(recipe, name) and not is_offered:
             raise InvalidRequestError(f"{family.name} cannot be trained with the option {name}; leave it out", field=name)
+    noises = [expert.noise for expert in hooks.experts(family)]
+    if not experts_of(recipe, family):
+        raise InvalidRequestError(f"{family.name} has no transformer for {recipe.transformer} noise; leave it out", field="transformer")
+    if recipe.kind == "full" and any(noises):
+        raise InvalidRequestError(f"--full trains one transformer, and {family.name} has two; leave it out to get LoRAs", field="kind")
+    if recipe.kind == "control" and FOLLOWING not in family.architecture.pipelines:
+        raise InvalidRequestError(f"{family.name} follows no reference video; leave --control out, or choose --model ltx2", field="control")
+    if recipe.given.first_frame and not hooks.pins_first_frame(family):
+        when = "always" if family.required_fields else "never"
+        raise InvalidRequestError(f"{family.name} is {when} given a first frame; leave given.first_frame out", field="given.first_frame")
     if recipe.kind == "full" and recipe.offloaded:
         raise InvalidRequestError("offloaded weights cannot be trained, and --full trains all; leave one of them out", field="offloaded")
     if recipe.kind != "full" and recipe.trained_as:
@@ -210,6 +276,23 @@ def _check(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, folde
         )
     recipe, needs = fit_memory(recipe, family, clips, workers=workers)
     return Run(recipe, open_family(recipe), clips, folder, needs)
+
+
+def _shortened(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, workers: int) -> TuningRecipe | None:
+    """Return the recipe with the longest clips that fit the memory. None: they fit as they are, or not even a second of them does."""
+    for frames in range(recipe.size.num_frames, ceil(recipe.size.frame_rate), -family.grid.time):
+        is_whole = frames == recipe.size.num_frames
+        with suppress(InvalidRequestError):
+            fit_memory(recipe, family, clips if is_whole else [_cut(clip, frames) for clip in clips], workers=workers)
+            return None if is_whole else recipe.model_copy(update={"size": recipe.size.model_copy(update={"num_frames": frames})})
+    return None
+
+
+def _cut(clip: Clip, frames: int) -> Clip:
+    """Return a clip in the longest bucket that it can get where none has more frames."""
+    if clip.film is None or clip.bucket is None or clip.bucket.num_frames == 1:
+        return clip
+    return replace(clip, bucket=replace(clip.bucket, num_frames=min(frames, frames_at(clip.film, clip.bucket.frame_rate))))
 
 
 def fit_memory(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, workers: int = 1) -> tuple[TuningRecipe, Estimate]:

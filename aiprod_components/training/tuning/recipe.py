@@ -1,7 +1,8 @@
 """What a run does, complete: written into its folder when it begins, and what counts from then on."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
+from functools import reduce
 from pathlib import Path
 from typing import Any, Literal
 
@@ -12,13 +13,16 @@ from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.families.stage_weights import with_weights
+from aiprod_components.families.training import Expert
 from aiprod_components.media.controls import CONTROLS
+from aiprod_components.training.hooks import hooks_of
 from aiprod_components.written_values import Strict, read_model
 
 FILE = "recipe.yaml"
 FULL_RATE = 0.1  # of a LoRA's learning rate, for all weights
 ALIASES = {"fetched": "offloaded", "divided": "sharded"}  # other names of fields
 PATHS = ("data", "weights", "denoiser")  # fields that may name a file or a folder
+ONE_STAGE = "ti2vid_one_stage"
 TRAINED = tuple(name for name in CONTROLS if name != "flow")  # controls that a clip's own frames can show: motion is between them
 
 
@@ -68,7 +72,8 @@ class Samples(Strict):
     every: PositiveInt
     prompts: tuple[str, ...] = ()
     count: int = Field(default=2, ge=0)
-    pipeline: str = "ti2vid_one_stage"
+    pipeline: str = ONE_STAGE
+    steps: PositiveInt | None = None  # of the sampler (None: as many as requests have by default)
 
 
 class Size(Strict):
@@ -97,6 +102,8 @@ class TuningRecipe(Strict):
     directory: str | None = None  # where the run was begun, and where relative paths start
     kind: Literal["lora", "control", "full"] = "lora"
     reference: Reference | None = None
+    from_lora: tuple[str, ...] = ()  # files or served names of LoRAs to begin with, one for each transformer
+    transformer: Literal["high", "low", "both"] = "both"  # of the two of Wan 2.2 A14B, by their noise; each takes `steps`
     trigger: str | None = None
     caption: str | None = None  # of clips that have none
     size: Size
@@ -135,6 +142,8 @@ class TuningRecipe(Strict):
             raise ValueError("reference belongs to kind control, and to no other; give both or neither")
         if self.preservation.share and not self.teaches_word:
             raise ValueError("preservation is for a LoRA with a trigger, without which prompts stay as they are; name one, or leave it out")
+        if self.kind == "full" and self.from_lora:
+            raise ValueError("from_lora begins a LoRA, and --full trains none; leave one of them out")
         if self.kind == "full" and self.optimizer == "muon":
             raise ValueError("optimizer muon is for the factors of a LoRA; leave it out")
         return self
@@ -147,6 +156,16 @@ def open_family(recipe: TuningRecipe) -> Family:
         return family
     folder = Path(recipe.denoiser)
     return with_weights(family, "denoiser", folder) if family.has("denoiser") else replace(family, replaced={"denoiser": folder})
+
+
+def experts_of(recipe: TuningRecipe, family: Family) -> list[Expert[Family]]:
+    """Return the denoisers that a recipe trains, in their order."""
+    return [expert for expert in hooks_of(family).experts(family) if recipe.transformer in ("both", expert.noise)]
+
+
+def lora_files(recipe: TuningRecipe, family: Family, *, folder: Path) -> list[Path]:
+    """Return the LoRAs that a run ends with: one for each denoiser."""
+    return [folder / f"{expert.lora_name(recipe.name)}.safetensors" for expert in experts_of(recipe, family)]
 
 
 def trained_family(recipe: TuningRecipe, family: Family) -> Family:
@@ -190,16 +209,34 @@ def is_run(folder: Path) -> bool:
     return (folder / FILE).is_file()
 
 
-def check_same(recipe: TuningRecipe, begun: TuningRecipe, wishes: Iterable[str], *, folder: Path) -> None:
+def check_same(recipe: TuningRecipe, begun: TuningRecipe, wishes: Mapping[str, Any], *, folder: Path) -> None:
     """Raise InvalidRequestError when a run was begun with other wishes. Its clips are compared by their content, elsewhere."""
-    for name in ("model", *(ALIASES.get(wish, wish) for wish in wishes if wish != "data")):
-        now, then = getattr(recipe, name), getattr(begun, name)
+    for name in ("model", *_wished_fields(wishes)):
+        now, then = (reduce(lambda part, field: getattr(part, field, None), name.split("."), each) for each in (recipe, begun))
         if now != then and not (name in PATHS and _is_same_place(now, then)):
             raise InvalidRequestError(
                 f"{folder} was begun with {name} {_shown(then)} and not {_shown(now)}; go on with `aiprod train {folder}`, or name "
                 "another --folder",
                 field=name,
             )
+
+
+def _wished_fields(wishes: Mapping[str, Any]) -> Iterator[str]:
+    for name, value in wishes.items():
+        if isinstance(value, Mapping):
+            yield from (f"{name}.{part}" for part in value)
+        elif name != "data":
+            yield ALIASES.get(name, name)
+
+
+def with_more_steps(recipe: TuningRecipe, steps: object, *, folder: Path) -> TuningRecipe:
+    """Return the recipe of a run that goes on to this step. Raises InvalidRequestError for an earlier one."""
+    if type(steps) is not int or steps < recipe.steps:
+        raise InvalidRequestError(
+            f"{folder} has {recipe.steps} steps, and steps is {_shown(steps)}; name more in all, or begin another run with --folder",
+            field="steps",
+        )
+    return recipe.model_copy(update={"steps": steps})
 
 
 def _shown(value: Any) -> str:

@@ -1,9 +1,11 @@
 """log.jsonl and the samples -> report.html: curves, and each prompt's videos without and with the LoRA, step by step"""
 
 import json
+import re
 from collections.abc import Sequence
 from html import escape
 from pathlib import Path
+from typing import Any
 
 from aiprod_components.training.tuning.loop import LOG
 from aiprod_components.training.tuning.recipe import TuningRecipe
@@ -29,18 +31,23 @@ video {{ border-radius: 4px; height: 128px; image-rendering: pixelated }}
 """
 
 
-def write_report(recipe: TuningRecipe, prompts: Sequence[str], *, folder: Path) -> None:
-    """Write the report of a run as it stands."""
-    log = folder / LOG
-    records = [json.loads(line) for line in log.read_text().splitlines()] if log.is_file() else []
-    last = max((record["step"] for record in records), default=0)
-    facts = f"{recipe.kind} for {recipe.model}, step {last} of {recipe.steps}, from {recipe.data}"
+def write_report(recipe: TuningRecipe, prompts: Sequence[str], *, folder: Path, experts: Sequence[str] = ("",)) -> None:
+    """Write the report of a run as it stands. `experts` are the labels of its denoisers."""
+    logs = {f"{label}: " if label else "": _read_log(folder / label / LOG) for label in experts}
+    reached = (f"{label}step {max((each['step'] for each in records), default=0)} of {recipe.steps}" for label, records in logs.items())
+    facts = f"{recipe.kind} for {recipe.model}, {', '.join(reached)}, from {recipe.data}"
     curves = "\n".join(
-        _curve(title, [(record["step"], record[name]) for record in records if name in record]) for name, title in CURVES.items()
+        _curve(label + title, [(record["step"], record[name]) for record in records if name in record])
+        for label, records in logs.items()
+        for name, title in CURVES.items()
     )
     samples = "\n".join(_row(number, prompt, folder=folder) for number, prompt in enumerate(prompts, 1))
     page = PAGE.format(title=escape(recipe.name), facts=escape(facts), curves=curves, samples=samples)
     (folder / "report.html").write_text(page, encoding="utf-8")
+
+
+def _read_log(log: Path) -> list[dict[str, Any]]:
+    return [json.loads(line) for line in log.read_text().splitlines()] if log.is_file() else []
 
 
 def _curve(title: str, points: Sequence[tuple[int, float]]) -> str:
@@ -63,7 +70,11 @@ def _row(number: int, prompt: str, *, folder: Path) -> str:
     made = sorted((folder / FOLDER).glob(f"*/{number}.mp4"), key=lambda file: (file.parent.name != WITHOUT, file.parent.name))
     shown = "".join(
         f'<figure><video src="{file.relative_to(folder).as_posix()}" autoplay loop muted playsinline controls></video>'
-        f"<figcaption>{'without' if file.parent.name == WITHOUT else f'step {int(file.parent.name)}'}</figcaption></figure>"
+        f"<figcaption>{_title(file.parent.name)}</figcaption></figure>"
         for file in made
     )
     return f"<h2>{escape(prompt)}</h2>\n{shown}" if made else ""
+
+
+def _title(samples: str) -> str:
+    return re.sub(r"0*(\d+)$", r"step \1", samples).replace("-", ", ")

@@ -1,9 +1,11 @@
 """A planned run -> cached latents -> steps with samples -> a result that is checked"""
 
 import fcntl
+import gc
 import os
+import shutil
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -14,8 +16,9 @@ import torch
 from torch import Tensor, nn
 
 from aiprod_components.errors import InvalidRequestError
+from aiprod_components.families.base import Family
 from aiprod_components.families.trained_loras import publish
-from aiprod_components.families.training import Placement, TrainedNetwork
+from aiprod_components.families.training import Expert, Placement, TrainedNetwork
 from aiprod_components.training.data.cache import Cache, Control, Example, default_cache, read_embeds
 from aiprod_components.training.devices import check_device
 from aiprod_components.training.hooks import hooks_of, pattern_of
@@ -23,18 +26,20 @@ from aiprod_components.training.optimizer import Muon
 from aiprod_components.training.precision import autocast
 from aiprod_components.training.tuning.adapters import Adapters
 from aiprod_components.training.tuning.dataset import Watcher, note_clips
+from aiprod_components.training.tuning.estimate import duration
 from aiprod_components.training.tuning.export import export_lora, export_weights
 from aiprod_components.training.tuning.flow import Flow, texts_of
-from aiprod_components.training.tuning.loop import Figures, Loop, Schedule, read_checkpoint, step_rng
+from aiprod_components.training.tuning.from_lora import first_lora
+from aiprod_components.training.tuning.loop import Figures, Loop, Schedule, read_checkpoint, saved_step, step_rng
 from aiprod_components.training.tuning.new_word import word_direction
 from aiprod_components.training.tuning.planning import Run
 from aiprod_components.training.tuning.ranks import count_ranks, is_first, own_share, shard, wait_for_all
 from aiprod_components.training.tuning.recipe import TuningRecipe, trained_family, write_recipe
 from aiprod_components.training.tuning.report import write_report
-from aiprod_components.training.tuning.samples import Sampler, Trained
-from aiprod_components.training.tuning.trackers import open_trackers
+from aiprod_components.training.tuning.samples import Sampler, Trained, name_of_step
+from aiprod_components.training.tuning.trackers import Tracker, open_trackers
 
-LOCK = ".lock"
+LOCK, CHECKPOINTS = ".lock", "checkpoints"
 
 
 @contextmanager
@@ -54,54 +59,89 @@ def claim_run(folder: Path) -> Iterator[None]:
 
 
 def carry_out(run: Run, *, watcher: Watcher) -> Path:
-    """Train to the last step, from where the run was. Return the file of the LoRA, or the folder of the weights.
+    """Train to the last step, from where the run was. Return the file of the LoRA (of two, the last), or the folder of the weights.
 
     Several ranks all call this, and the first writes the files.
     """
     recipe, family, folder = run.recipe, run.family, run.folder
     check_device(recipe.device)  # the plan may be one for another machine
     torch.set_num_threads(max(recipe.threads // int(os.environ.get("LOCAL_WORLD_SIZE", "1")), 1))
+    left = [expert for expert, file in zip(run.experts, run.results, strict=True) if not _has_ended(run, expert, file)]
     if is_first():
         write_recipe(recipe, folder)
         note_clips(run.clips, folder)
     examples, prompts = _encode(run, watcher)
+    gc.collect()  # hooks hold their networks in cycles
     sampler, trackers = Sampler(recipe, family, examples, folder=folder), open_trackers(recipe, folder) if is_first() else []
     if sampler.prompts and is_first():
         watcher.say("making samples without the LoRA")
         sampler.make(0, None)
+    for expert in left:
+        _train(run, expert, examples, prompts, sampler=sampler, trackers=trackers, watcher=watcher)
+        gc.collect()
+    if is_first():
+        _report(run, sampler)
+        for file in run.results if recipe.kind != "full" else ():
+            publish(file, family=family.name)
+    return folder if recipe.kind == "full" else run.results[-1]
 
+
+def _has_ended(run: Run, expert: Expert[Family], file: Path) -> bool:
+    """Return whether a LoRA is that of the last step. Whole weights are written anew, since those of fewer steps stay until then."""
+    return run.recipe.kind != "full" and file.is_file() and saved_step(run.folder / expert.label) == run.recipe.steps
+
+
+def _train(
+    run: Run,
+    expert: Expert[Family],
+    examples: Sequence[Example],
+    prompts: Mapping[str, Path],
+    *,
+    sampler: Sampler,
+    trackers: Sequence[Tracker],
+    watcher: Watcher,
+) -> None:
+    """Load one denoiser, take the steps that it has left, and write its result."""
+    recipe, own, label = run.recipe, run.folder / expert.label, expert.label
+    own.mkdir(exist_ok=True)
     placement = Placement(torch.device(recipe.device), recipe.checkpointing, recipe.offloaded, _is_sharded(recipe))
-    network = hooks_of(family).network(trained_family(recipe, family), placement)
+    network = hooks_of(run.family).network(trained_family(recipe, expert.family), placement)
     adapters = None if recipe.kind == "full" else _attach_adapters(run, network, prompts)
-    flow = Flow(recipe, family, network, examples, prompts, adapters)
-    result = _Result(run, flow, network, adapters)
-    loop = make_loop(recipe, flow, result.trained, folder=folder)
+    if adapters is not None and not saved_step(own) and (first := first_lora(recipe, run.family, expert)):
+        adapters.set_lora(first)
+    flow = Flow(recipe, run.family, network, examples, prompts, adapters, expert.levels)
+    result = _Result(run, expert, flow, network, adapters)
+    loop = make_loop(recipe, flow, result.trained, folder=own)
+    earlier = [each.label for each in run.experts].index(label) * recipe.steps  # trackers take no step twice
 
     def watch_step(step: int, figures: Figures | None) -> None:
         show(step)
         for tracker in trackers if figures is not None else ():
-            tracker.log(figures or {}, step=step)
+            tracker.log({f"{label}/{name}" if label else name: value for name, value in (figures or {}).items()}, step=earlier + step)
         if sampler.prompts and (step % recipe.samples.every == 0 or step == recipe.steps):
             with loop.averaged():
-                trained = result.export(folder / "checkpoints" / ("latest" if recipe.kind == "full" else f"{step:06}"))
+                trained = result.export(run.folder / CHECKPOINTS / ("latest" if recipe.kind == "full" else name_of_step(step, label)))
             if not is_first():
                 return  # the next step waits for the first rank
             with _out_of_the_way(network.module, recipe):
-                sampler.make(step, trained)
-            write_report(recipe, sampler.prompts, folder=folder)
+                sampler.make(step, trained, expert=label)
+            _report(run, sampler)
 
+    what = f"training {label.replace('_', ' ')}".strip()
     if loop.step == 0:
         _try_largest(recipe, flow, result.trained, watcher)
-    with watcher.counted("training", recipe.steps) as show:
+    else:
+        watcher.say(f"{what} resumes from step {loop.step} of {recipe.steps}")
+        if is_first():
+            result.set_aside(run.folder / CHECKPOINTS / name_of_step(loop.step, label))
+    with watcher.counted(what, recipe.steps) as show:
         loop.run(watch=watch_step)
     with loop.averaged():
-        result.export(folder)
-    file = folder / f"{recipe.name}.safetensors"
-    if is_first():
-        write_report(recipe, sampler.prompts, folder=folder)
-        if recipe.kind != "full":
-            publish(file, family=family.name)
-    return folder if recipe.kind == "full" else file
+        result.export(run.folder)
+
+
+def _report(run: Run, sampler: Sampler) -> None:
+    write_report(run.recipe, sampler.prompts, folder=run.folder, experts=[expert.label for expert in run.experts])
 
 
 def make_loop(recipe: TuningRecipe, flow: Flow, trained: nn.Module, *, folder: Path) -> Loop:
@@ -175,8 +215,9 @@ def _attach_adapters(run: Run, network: TrainedNetwork, prompts: Mapping[str, Pa
 class _Result:
     """What is trained: adapters of the network, or the network itself."""
 
-    def __init__(self, run: Run, flow: Flow, network: TrainedNetwork, adapters: Adapters | None) -> None:
+    def __init__(self, run: Run, expert: Expert[Family], flow: Flow, network: TrainedNetwork, adapters: Adapters | None) -> None:
         self._run, self._flow, self._network, self._adapters = run, flow, network.module, adapters
+        self._expert, self._name = expert, f"{expert.lora_name(run.recipe.name)}.safetensors"
         self.trained = network.module.requires_grad_(True) if adapters is None else adapters
         frozen = hooks_of(run.family).frozen
         for name, layer in network.module.named_modules():
@@ -184,6 +225,12 @@ class _Result:
                 layer.requires_grad_(False)
         if _is_sharded(run.recipe):
             shard(network.module, network.blocks)
+
+    def set_aside(self, place: Path) -> None:
+        """Move the LoRA with which a run of fewer steps ended: it must not pass for the result."""
+        if (file := self._run.folder / self._name).is_file():
+            place.mkdir(parents=True, exist_ok=True)
+            file.replace(place / self._name)
 
     def export(self, place: Path) -> Trained:
         """Write it into a folder, checked, and return it as it is served.
@@ -198,11 +245,13 @@ class _Result:
     def _export(self, place: Path) -> Trained:
         recipe, family = self._run.recipe, self._run.family
         if self._adapters is None:
-            return Trained(export_weights(self._network, place, family=family), None)
+            return Trained(export_weights(self._network, place, family=family))
         place.mkdir(parents=True, exist_ok=True)
-        file = place / f"{recipe.name}.safetensors"
-        export_lora(self._adapters, file, family=family, reference=recipe.reference, predict=self._predict)
-        return Trained(replace(family, lora_folder=place), recipe.name)
+        export_lora(self._adapters, place / self._name, expert=self._expert, reference=recipe.reference, predict=self._predict)
+        partners = [file for file in self._run.results if file.name != self._name and file.is_file()]
+        for file in partners if place != self._run.folder else ():  # samples show both transformers' LoRAs
+            shutil.copyfile(file, place / file.name)
+        return Trained(replace(family, lora_folder=place), (Path(self._name).stem, *(file.stem for file in partners)))
 
     def _predict(self) -> Tensor:
         with torch.no_grad(), autocast(self._run.recipe.device, getattr(torch, self._run.recipe.precision)):
@@ -223,4 +272,4 @@ def _try_largest(recipe: TuningRecipe, flow: Flow, trained: nn.Module, watcher: 
         ) from error
     trained.zero_grad()
     seconds = time.monotonic() - began
-    watcher.say(f"a step takes up to {seconds:.2g} s, all {recipe.steps} up to {recipe.steps * seconds / 60:.0f} min")
+    watcher.say(f"a step takes up to {seconds:.2g} s, all {recipe.steps} up to {duration(recipe.steps * seconds)}")

@@ -11,13 +11,15 @@ import torch
 from aiprod_components.families.base import Family
 from aiprod_components.families.options import GROUP
 from aiprod_components.local import NoProgress
+from aiprod_components.media.encode import encode_still
+from aiprod_components.media.films import read_film
 from aiprod_components.media.video_probe import MAX_BYTES
 from aiprod_components.pipelines import parse_request, pipelines_of
 from aiprod_components.plan import Plan, fill
 from aiprod_components.stages import make_stage
 from aiprod_components.training.data.cache import Example
 from aiprod_components.training.tuning.recipe import TuningRecipe
-from aiprod_components.values import Footage
+from aiprod_components.values import Footage, Picture
 
 FOLDER, WITHOUT = "samples", "without"
 FOLLOWING = "ic_lora"  # the pipeline of LoRAs that take a reference
@@ -25,10 +27,15 @@ FOLLOWING = "ic_lora"  # the pipeline of LoRAs that take a reference
 
 @dataclass(frozen=True)
 class Trained:
-    """What was trained, as it is served: the family that has it, and the LoRA's name (None: the weights themselves were trained)."""
+    """What was trained, as it is served: the family that has it, and the names of its LoRAs (none: the weights were trained)."""
 
     family: Family
-    lora: str | None
+    loras: tuple[str, ...] = ()
+
+
+def name_of_step(step: int, expert: str = "") -> str:
+    """Return the name of the folders with a step's samples and LoRA. `expert` is the label of one of two."""
+    return f"{expert}-{step:06}" if expert else f"{step:06}"
 
 
 class Sampler:
@@ -52,18 +59,20 @@ class Sampler:
         if recipe.samples.prompts and count:
             chosen = [replace(chosen[index % count], caption=prompt) for index, prompt in enumerate(recipe.samples.prompts)]
         self._examples = chosen
-        self._pipeline = recipe.samples.pipeline
+        self._pipeline, self._steps = recipe.samples.pipeline, recipe.samples.steps
         self.prompts = tuple(example.caption for example in chosen)
 
-    def make(self, step: int, trained: Trained | None) -> None:
+    def make(self, step: int, trained: Trained | None, *, expert: str = "") -> None:
         """Write the videos of a step: with what was trained so far, or with the model as it was. Those that are there stay."""
-        folder = self._folder / (WITHOUT if trained is None else f"{step:06}")
+        folder = self._folder / (WITHOUT if trained is None else name_of_step(step, expert))
         files = [folder / f"{number}.mp4" for number in range(1, len(self._examples) + 1)]
         if all(file.is_file() for file in files):
             return
-        family, lora = (self._family, None) if trained is None else (trained.family, trained.lora)
+        family, loras = (self._family, ()) if trained is None else (trained.family, trained.loras)
+        if family.can_split:  # the GPU has room for the one transformer that is trained
+            family = replace(family, options=family.options.changed(split=True))
         plans = [
-            parse_request(self._record(example, seed, lora), family=family).plan(family) for seed, example in enumerate(self._examples)
+            parse_request(self._record(example, seed, loras), family=family).plan(family) for seed, example in enumerate(self._examples)
         ]
         with torch.random.fork_rng():  # the run's random numbers stay as they are
             videos = self._run(plans, family)
@@ -72,16 +81,29 @@ class Sampler:
             file.with_suffix(".txt").write_text(prompt, encoding="utf-8")
             file.write_bytes(video.data)
 
-    def _record(self, example: Example, seed: int, lora: str | None) -> dict[str, Any]:
+    def _record(self, example: Example, seed: int, loras: Sequence[str]) -> dict[str, Any]:
         """Return the request for a sample, as a client would send it."""
         video = example.video
         record: dict[str, Any] = {"prompt": example.caption, "seed": seed, "num_frames": video.num_frames, "frame_rate": video.frame_rate}
-        if lora is not None and self._follows:
+        if loras and self._follows:
             assert example.follows is not None
             shown = {"footage": Footage(example.follows.read_bytes())}
-            return record | {"height": 2 * video.height, "width": 2 * video.width, "reference_video": shown, "control": lora}
-        record |= {"height": video.height, "width": video.width, "pipeline": self._pipeline}
-        return record if lora is None else record | {"loras": [{"name": lora, "scale": 1.0}]}
+            return record | {"height": 2 * video.height, "width": 2 * video.width, "reference_video": shown, "control": loras[0]}
+        record |= {"height": video.height, "width": video.width, "pipeline": self._pipeline, **self._pictures(example)}
+        if video.num_frames == 1:
+            record["output_format"] = "mp4"  # as the report shows it
+        if self._steps is not None:
+            record["num_inference_steps"] = self._steps
+        return record | {"loras": [{"name": name, "scale": 1.0} for name in loras]} if loras else record
+
+    def _pictures(self, example: Example) -> dict[str, Any]:
+        """Return the frames of a clip without which the model makes nothing, as fields of a request."""
+        if not (needed := self._family.required_fields):
+            return {}
+        assert example.source is not None
+        frames = torch.from_numpy(read_film(example.source, example.video))
+        first, last = (Picture(encode_still(frames[place], format="png")) for place in (0, -1))
+        return {field: value for field, value in (("image", {"picture": first}), ("last_frame", last)) if field in needed}
 
     def _run(self, plans: Sequence[Plan], family: Family) -> list[Any]:
         """Run all plans side by side, one stage after the other, so that only one is in memory at a time and each is loaded once."""

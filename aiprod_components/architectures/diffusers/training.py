@@ -1,0 +1,135 @@
+"""Wan's transformers in training. The other models of diffusers are only served.
+
+A given picture reaches the transformer as in diffusers' pipelines: Wan 2.2 5B has a noise level for each token, which is 0 in the first
+frame; the models for pictures alone get it in further channels (`wan_codec.py`).
+"""
+
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import torch
+import torch.nn.functional as F
+from einops import rearrange
+from jaxtyping import Float
+from torch import Tensor, nn
+
+from aiprod_components.architectures.diffusers.family import NOISES, DiffusersFamily
+from aiprod_components.architectures.diffusers.kinds import WAN, WAN_PICTURE, WAN_VACE
+from aiprod_components.architectures.diffusers.loras import wan_name
+from aiprod_components.architectures.diffusers.wan_codec import CONDITION, SEEN, WanCodec, as_latents, as_tokens
+from aiprod_components.architectures.hf.prepare import prepare_transformer
+from aiprod_components.architectures.hf.training import check_in_diffusers, place_for_training, save_transformer
+from aiprod_components.catalogue import CATALOGUE
+from aiprod_components.families.training import NOTHING_GIVEN, Defaults, Expert, Placement, Training
+from aiprod_components.tensors import PromptEmbeds
+from aiprod_components.values import VideoShape
+
+TIMESTEPS = 1000
+# DiffSynth-Studio trains every Wan at this shift. At the 12 or 16 with which some are sampled, low noise would hardly ever be drawn.
+MOST_SHIFT = 5.0
+SAMPLE_STEPS = 20  # of the samples, in place of 40 or 50: they are made several times
+KEPT, KEPT_WITH_TOKEN_LEVELS = 40, 70  # what autograd saves of a block, and half as much again for gradients
+PROJECTIONS = r"to_(q|k|v|out\.0)"
+# Group -> its layers in each block. The first three are what other trainers change.
+GROUPS = {
+    "attention": rf"attn1\.{PROJECTIONS}",
+    "text": rf"attn2\.{PROJECTIONS}",
+    "feed_forward": r"ffn\.net\.(0\.proj|2)",
+    "picture": r"attn2\.add_[kv]_proj",
+}
+
+
+class WanNetwork:
+    """The family's only transformer; each `Expert` of Wan 2.2 A14B has a family with one."""
+
+    def __init__(self, family: DiffusersFamily, placement: Placement) -> None:
+        (name,) = family.networks_of("denoiser")
+        self._family, self._device = family, placement.device
+        transformer: Any = family.load(name)
+        options = place_for_training(transformer, family.options, placement)
+        self.module: nn.Module = prepare_transformer(transformer, options, device=self._device, moved=not placement.sharded)
+        self.blocks: Sequence[nn.Module] = tuple(transformer.blocks)
+
+    def predict(
+        self,
+        noisy: Float[Tensor, "B C T H W"],
+        *,
+        levels: Float[Tensor, "B 1 T H W"],
+        prompts: Sequence[PromptEmbeds],
+        video: VideoShape,
+        reference: Float[Tensor, "B C T h w"] | None,
+        sound: Float[Tensor, "B L C"] | None = None,
+        given: Mapping[str, Tensor] = NOTHING_GIVEN,
+    ) -> Float[Tensor, "B N C"]:
+        assert reference is None and sound is None, "planning refuses both for this network"
+        latents, timestep = as_latents(noisy), rearrange(levels * TIMESTEPS, "b 1 t h w -> b (t h w)")
+        length, dtype = self._family.kind.call["max_sequence_length"], self._family.options.dtype
+        inputs = {
+            "hidden_states": torch.cat([latents, given[CONDITION]], dim=1) if CONDITION in given else latents,
+            "encoder_hidden_states": torch.cat([F.pad(each.embeds, (0, 0, 0, length - each.embeds.shape[1])) for each in prompts]),
+            **({"encoder_hidden_states_image": given[SEEN]} if SEEN in given else {}),
+        }
+        (velocity,) = self.module(
+            **{name: tensor.to(self._device, dtype) for name, tensor in inputs.items()},
+            timestep=(timestep if _has_token_levels(self._family) else timestep[:, -1]).to(self._device),
+            return_dict=False,
+        )
+        return rearrange(as_tokens(velocity), "b c t h w -> b (t h w) c")
+
+
+def _has_token_levels(family: DiffusersFamily) -> bool:
+    return bool(family.kind.where.get("expand_timesteps"))
+
+
+def _fault(family: DiffusersFamily) -> str | None:
+    kind = family.kind
+    if kind.class_name is not None:
+        return f"training would undo the distillation of {kind.title}, and it takes the LoRAs of the Wan that it was made of"
+    if kind.pipeline == WAN_VACE:
+        return f"{kind.title} takes the LoRAs of the Wan 2.1 of its size"
+    return None if kind.pipeline in (WAN, WAN_PICTURE) else f"it is {kind.title}, and of diffusers' models only Wan is trained"
+
+
+def _experts(family: DiffusersFamily) -> Sequence[Expert[DiffusersFamily]]:
+    if family.boundary is None:
+        return (Expert(family),)
+    levels = {"high": (family.boundary, 1.0), "low": (0.0, family.boundary)}
+    others = {name: part for name, part in family.parts.items() if name not in NOISES}
+    alone = {noise: replace(family, parts={**others, name: family.parts[name]}) for name, noise in NOISES.items() if family.has(name)}
+    return tuple(Expert(own, noise, levels[noise]) for noise, own in alone.items())
+
+
+def _shift(family: DiffusersFamily, video: VideoShape) -> float:
+    sampled = family.kind.shift_at(video.height * video.width, own=family.own_shift) or family.own_shift or MOST_SHIFT
+    return math.log(min(sampled, MOST_SHIFT))
+
+
+def _check_lora(family: DiffusersFamily, file: Path) -> None:
+    check_in_diffusers(file, transformer=family.outline(family.networks_of("denoiser")[0]), loader=str(family.kind.pipeline.lora_loader))
+
+
+def _repository(family: DiffusersFamily) -> str | None:
+    published = family.hub or CATALOGUE.get(family.name)
+    return published and published.repository
+
+
+TRAINING = Training[DiffusersFamily](
+    layers={group: rf"^blocks\.\d+\.({inside})$" for group, inside in GROUPS.items()},
+    network=WanNetwork,
+    save=save_transformer,
+    defaults=lambda family, teaches_word: Defaults(sample_steps=SAMPLE_STEPS),
+    fault=_fault,
+    experts=_experts,
+    codec=WanCodec,
+    shift=_shift,
+    pins_first_frame=_has_token_levels,
+    kept=lambda family: KEPT_WITH_TOKEN_LEVELS if _has_token_levels(family) else KEPT,
+    offloads=True,
+    file_name=wan_name,
+    names_family=False,
+    check_lora=_check_lora,
+    repository=_repository,
+)

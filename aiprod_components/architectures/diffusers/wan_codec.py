@@ -1,0 +1,94 @@
+"""clips and captions -> what Wan's transformer is given in training, computed as diffusers' pipelines compute it"""
+
+from functools import cached_property
+from typing import Any
+
+import torch
+from einops import rearrange
+from jaxtyping import Float, UInt8
+from PIL import Image
+from torch import Tensor
+
+from aiprod_components.architectures.diffusers.family import DiffusersFamily
+from aiprod_components.architectures.diffusers.parts import load_part
+from aiprod_components.architectures.diffusers.text_encoder import DiffusersPromptEncoder
+from aiprod_components.calls import EncodePrompt
+from aiprod_components.families.training import LATENTS
+from aiprod_components.local import NoProgress
+from aiprod_components.tensors import PromptEmbeds, TensorTree
+from aiprod_components.values import VideoShape
+
+# Beside the latents, for models that begin with a picture: more channels of the input, and for Wan 2.1 what CLIP sees.
+CONDITION, SEEN = "condition", "image_embeds"
+PATCH = 2  # latents along each side of a token
+
+
+def as_tokens(latents: Float[Tensor, "B c T h w"]) -> Float[Tensor, "B C T H W"]:
+    """Convert the VAE's latents to the family's grid, which has one place for each token."""
+    return rearrange(latents, "b c t (h y) (w x) -> b (c y x) t h w", y=PATCH, x=PATCH)
+
+
+def as_latents(tokens: Float[Tensor, "B C T H W"]) -> Float[Tensor, "B c T h w"]:
+    return rearrange(tokens, "b (c y x) t h w -> b c t (h y) (w x)", y=PATCH, x=PATCH)
+
+
+class WanCodec:
+    """Loads each encoder at its first use."""
+
+    def __init__(self, family: DiffusersFamily, device: torch.device) -> None:
+        self._family, self._device = family, device
+
+    @torch.inference_mode()
+    def encode_clip(self, pixels: UInt8[Tensor, "1 T H W 3"], video: VideoShape) -> dict[str, Tensor]:
+        frames = rearrange(pixels.to(self._device), "b t h w c -> b c t h w") / 255 * 2 - 1
+        encoded = {LATENTS: as_tokens(self._encode(frames))}
+        if given := [frame for field, frame in (("image", 0), ("last_frame", -1)) if field in self._family.required_fields]:
+            encoded[CONDITION] = self._condition(frames, given)
+            if self._family.has("image_encoder"):
+                encoded[SEEN] = self._see([Image.fromarray(pixels[0, frame].numpy()) for frame in given])
+        return {name: tensor.cpu() for name, tensor in encoded.items()}
+
+    def _encode(self, frames: Float[Tensor, "1 3 T H W"]) -> Float[Tensor, "1 c t h w"]:
+        mean, deviation = self._statistics
+        return (self._vae.encode(frames).latent_dist.mode() - mean) / deviation
+
+    def _condition(self, frames: Float[Tensor, "1 3 T H W"], given: list[int]) -> Float[Tensor, "1 c t h w"]:
+        """Return a mask of the given frames, and the latents of a video that is grey elsewhere. Those of grey are not zero."""
+        known, time = torch.zeros(frames.shape[2], device=self._device), self._family.grid.time
+        known[given] = 1
+        latents = self._encode(frames * known[:, None, None])
+        mask = rearrange(torch.cat([known[:1].expand(time - 1), known]), "(t c) -> 1 c t 1 1", c=time)  # the first latent has one frame
+        return torch.cat([mask.expand(-1, -1, -1, *latents.shape[3:]), latents], dim=1)
+
+    def _see(self, pictures: list[Image.Image]) -> Float[Tensor, "pictures N E"]:
+        processor, encoder = self._clip
+        return encoder(**processor(images=pictures, return_tensors="pt").to(self._device), output_hidden_states=True).hidden_states[-2]
+
+    @torch.inference_mode()
+    def encode_prompt(self, text: str) -> PromptEmbeds:
+        """Leave out the zeros with which the pipeline pads: they would take 4 MB for each caption."""
+        ((padded, _),) = self._text_encoder.run(EncodePrompt(text, None), NoProgress()).open(torch.device("cpu"))
+        embeds = padded[:, : int(padded[0].any(dim=-1).nonzero().max()) + 1].clone()
+        return PromptEmbeds(embeds, torch.ones(embeds.shape[:2], dtype=torch.bool))
+
+    def for_decoder(self, latents: Float[Tensor, "1 C T H W"]) -> TensorTree:
+        mean, deviation = self._statistics
+        return TensorTree.of(((as_latents(latents).to(self._device) * deviation + mean,), {}))
+
+    @cached_property
+    def _statistics(self) -> tuple[Tensor, Tensor]:
+        config = self._vae.config
+        mean, deviation = torch.tensor([config.latents_mean, config.latents_std], device=self._device)[..., None, None, None]
+        return mean, deviation
+
+    @cached_property
+    def _vae(self) -> Any:
+        return load_part(self._family, "vae").to(self._device)
+
+    @cached_property
+    def _clip(self) -> tuple[Any, Any]:
+        return load_part(self._family, "image_processor"), load_part(self._family, "image_encoder").to(self._device)
+
+    @cached_property
+    def _text_encoder(self) -> DiffusersPromptEncoder:
+        return DiffusersPromptEncoder(self._family, device=self._device)

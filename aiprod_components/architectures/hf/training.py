@@ -1,0 +1,67 @@
+"""Train any transformer of diffusers: place its weights, save them, and check that diffusers loads its LoRA."""
+
+from collections.abc import Mapping
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any, TypeVar
+
+import torch
+import torch.nn.functional as F
+from torch import Tensor, nn
+
+from aiprod_components.architectures.hf.options import ComputeOptions
+from aiprod_components.architectures.hf.placement import blocks_of
+from aiprod_components.errors import CheckpointError
+from aiprod_components.families.options import FLOAT8
+from aiprod_components.families.training import Placement
+from aiprod_components.kernels.float8 import NARROW
+
+Options = TypeVar("Options", bound=ComputeOptions)
+
+
+def place_for_training(transformer: Any, options: Options, placement: Placement) -> Options:
+    """Offload and checkpoint the blocks as `placement` says. Return the options that are left for `prepare_transformer`."""
+    if placement.checkpointing:
+        transformer.enable_gradient_checkpointing()
+    if not placement.offloaded:
+        return options
+    for block in blocks_of(transformer).values():
+        _offload(block, stored_as=NARROW if options.precision == FLOAT8 else options.dtype)
+    return replace(options, precision=options.dtype_name)
+
+
+def _offload(block: nn.Module, *, stored_as: torch.dtype) -> None:
+    """Keep the frozen matrices of a block in main memory, and have a copy of each on the device only while it computes."""
+    for layer in (layer for layer in block.modules() if isinstance(layer, nn.Linear)):
+        weight = layer.weight.detach().to("cpu", stored_as)
+        if torch.cuda.is_available():
+            weight = weight.pin_memory()
+        del layer.weight  # no parameter, so that it stays where it is when the network moves
+        layer.weight = weight  # type: ignore[assignment]
+        layer.forward = partial(_multiply_offloaded, layer)  # type: ignore[method-assign]
+
+
+def _multiply_offloaded(layer: nn.Linear, x: Tensor) -> Tensor:
+    return F.linear(x, layer.weight.to(x.device, non_blocking=True).to(x.dtype), layer.bias)
+
+
+def save_transformer(network: Any, weights: Mapping[str, Tensor], path: Path) -> None:
+    with torch.device("meta"):
+        whole = network.from_config(network.config)
+    whole.load_state_dict(weights, assign=True)
+    whole.save_pretrained(path)
+
+
+def check_in_diffusers(file: Path, *, transformer: Any, loader: str) -> None:
+    """Load a LoRA into a transformer without weights, by this class of diffusers. Raises CheckpointError for factors without a place."""
+    from diffusers.loaders import lora_pipeline
+    from safetensors.torch import load_file
+
+    state = getattr(lora_pipeline, loader).lora_state_dict(load_file(file))
+    transformer.load_lora_adapter(state, adapter_name="trained", prefix="transformer", low_cpu_mem_usage=True)
+    loaded = {name.replace(".trained.", ".") for name, _ in transformer.named_parameters() if "lora_" in name}
+    if left := [key for key in state if key.removeprefix("transformer.") not in loaded]:
+        raise CheckpointError(
+            f"{file} has {len(left)} factors for which diffusers has no place, such as {left[0]}; this is a bug of the trainer"
+        )
