@@ -11,6 +11,7 @@ the same methods for asyncio, `aiprod_client.grpc_client` speaks gRPC. Every err
 """
 
 from aiprod_client.async_client import AsyncClient
+from aiprod_client.batches import Batch, BatchResult
 from aiprod_client.client import Client
 from aiprod_client.errors import (
     AiprodClientError,
@@ -42,6 +43,8 @@ from aiprod_client.webhooks import verify_webhook
 __all__ = [
     "AiprodClientError",
     "AsyncClient",
+    "Batch",
+    "BatchResult",
     "Client",
     "Content",
     "Event",

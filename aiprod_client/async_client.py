@@ -10,6 +10,7 @@ from typing import Any, Self, TypeVar
 
 from aiprod_client import downloads, http_exchanges, many, routes
 from aiprod_client.backends import AsyncBackend
+from aiprod_client.batches import BatchCalls
 from aiprod_client.connection import Connection, Request
 from aiprod_client.errors import AiprodClientError, NoAnswerError, VideoTimeoutError, error_of_job
 from aiprod_client.events import follow
@@ -29,7 +30,7 @@ Models = list[dict[str, Any]]
 T = TypeVar("T")
 
 
-class Calls:
+class Calls(BatchCalls):
     """The calls of the API.
 
     Each raises AiprodClientError if the server refuses the request, and NoAnswerError if it cannot be reached or does not answer.
@@ -318,7 +319,7 @@ class Calls:
 
 
 class AsyncClient(Calls):
-    """`Client` for asyncio: the same calls, awaited. `iterate`, `stream`, `create_many` and `follow` are used with `async for`.
+    """`Client` for asyncio: the same calls, awaited. Those that iterate, such as `stream` and `follow`, are used with `async for`.
 
     `on_change` may be a coroutine function. To leave an `async for` early, close the iterator with `contextlib.aclosing`.
     """

@@ -7,6 +7,7 @@ from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 
 from aiprod_client.async_client import Calls
 from aiprod_client.backends import BlockingBackend, run, run_each
+from aiprod_client.batches import Batch, BatchResult
 from aiprod_client.connection import Connection
 from aiprod_client.many import IN_FLIGHT, PATIENCE, Result, Wanted
 from aiprod_client.retries import DEFAULT_RETRIES, Retries
@@ -79,6 +80,12 @@ class Client:
     models = _blocking(Calls.models)
     ready = _blocking(Calls.ready)
     applications = _blocking(Calls.applications)
+    upload_requests = _blocking(Calls.upload_requests)
+    delete_file = _blocking(Calls.delete_file)
+    create_batch = _blocking(Calls.create_batch)
+    retrieve_batch = _blocking(Calls.retrieve_batch)
+    list_batches = _blocking(Calls.list_batches)
+    cancel_batch = _blocking(Calls.cancel_batch)
 
     def iterate(self, *, limit: int = 100, order: str = "desc") -> Iterator[VideoJob]:
         return run_each(self.calls.iterate(limit=limit, order=order))
@@ -96,5 +103,9 @@ class Client:
     ) -> Iterator[Result[VideoJob]]:
         return run_each(self.calls.follow(videos, in_flight=in_flight, patience=patience))
 
+    def follow_batch(self, batch: str | Batch, *, on_change: Callable[[Batch], object] | None = None) -> Iterator[BatchResult]:
+        return run_each(self.calls.follow_batch(batch, on_change=on_change))
+
+    follow_batch.__doc__ = Calls.follow_batch.__doc__
     iterate.__doc__, stream.__doc__ = Calls.iterate.__doc__, Calls.stream.__doc__
     create_many.__doc__, follow.__doc__ = Calls.create_many.__doc__, Calls.follow.__doc__

@@ -176,6 +176,34 @@ class GrpcClient:
         """Return a video's file: `video`, `thumbnail`, `spritesheet` or `preview`."""
         return b"".join(chunk.data for chunk in self.chunks(pb.DownloadVideoRequest(id=video_id, variant=variant)))
 
+    def upload_file(self, content: bytes) -> pb.File:
+        """Upload the requests of a batch, as JSON lines."""
+        return self._call("CreateFile", pb.CreateFileRequest(content=content, filename="requests.jsonl"))
+
+    def download_file(self, file_id: str) -> bytes:
+        """Return the requests or the results of a batch."""
+        return b"".join(chunk.data for chunk in self._stream("DownloadFile", pb.DownloadFileRequest(id=file_id)))
+
+    def delete_file(self, file_id: str) -> None:
+        """Delete a file of requests or of results."""
+        self._call("DeleteFile", pb.DeleteFileRequest(id=file_id))
+
+    def create_batch(self, file_id: str, *, hours: int = 24, idempotency_key: str | None = None) -> pb.Batch:
+        """Create a batch of a file's requests. Lines that are not finished after so many `hours` expire."""
+        return self._call("CreateBatch", pb.CreateBatchRequest(input_file_id=file_id, completion_window=f"{hours}h"), idempotency_key)
+
+    def get_batch(self, batch_id: str) -> pb.Batch:
+        """Get the current state of a batch."""
+        return self._call("GetBatch", pb.GetBatchRequest(id=batch_id))
+
+    def batches(self, *, limit: int = 20, after: str | None = None) -> Sequence[pb.Batch]:
+        """List the newest batches, or those that are older than the one whose id is `after`."""
+        return self._call("ListBatches", pb.ListBatchesRequest(limit=limit, after=after)).data
+
+    def cancel_batch(self, batch_id: str) -> pb.Batch:
+        """Cancel a batch. Its finished videos stay."""
+        return self._call("CancelBatch", pb.CancelBatchRequest(id=batch_id))
+
     def models(self) -> Sequence[pb.Model]:
         """List the model families of the server."""
         return self._call("ListModels", pb.ListModelsRequest()).models

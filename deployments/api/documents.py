@@ -9,6 +9,7 @@ from pydantic import BaseModel, Field, TypeAdapter
 from pydantic.json_schema import models_json_schema
 
 from aiprod_components.pipelines.video_request import MAX_SEED
+from deployments.api.batch_documents import BATCH_DOCUMENTS
 from deployments.api.derived_requests import ExtensionFields, FinishFields, RemixFields
 from deployments.api.following import LONGEST_ID, MOST_ANSWERED, MOST_IN_FLIGHT
 from deployments.api.request_reader import RequestReader
@@ -198,7 +199,7 @@ MEANINGS = {
     401: "The API key is missing, unknown, expired or revoked.",
     403: "The API key lacks the scope that this needs.",
     404: "Not found.",
-    409: "The video's status does not allow this.",
+    409: "The status of the video or the batch does not allow this.",
     413: "The body is too large.",
     415: "The content type is not supported.",
     416: "The range lies outside the file.",
@@ -208,7 +209,15 @@ MEANINGS = {
     503: "A part of the server is unavailable. Retry after the time in `retry-after`.",
 }
 ALWAYS = (401, 403, 429, 500, 503)
-TAGS = {"/v1/videos": "Videos", "/v1/plans": "Videos", "/v1/images": "Images", "/v1/models": "Models", "/": "Server"}
+TAGS = {
+    "/v1/videos": "Videos",
+    "/v1/plans": "Videos",
+    "/v1/images": "Images",
+    "/v1/files": "Batches",
+    "/v1/batches": "Batches",
+    "/v1/models": "Models",
+    "/": "Server",
+}
 SERVERS = [{"url": "/", "description": "The server that this document comes from."}]
 
 
@@ -243,7 +252,7 @@ def tag_of(path: str) -> str:
 def describe_api(app: FastAPI, reader: RequestReader) -> dict[str, Any]:
     """The OpenAPI document of what is served here."""
     document = get_openapi(title=app.title, version=app.version, description=app.description, routes=app.routes, servers=SERVERS)
-    _, schemas = models_json_schema([(model, "validation") for model in DOCUMENTS], ref_template=f"{REF}{{model}}")
+    _, schemas = models_json_schema([(model, "validation") for model in (*DOCUMENTS, *BATCH_DOCUMENTS)], ref_template=f"{REF}{{model}}")
     components: dict[str, Any] = document.setdefault("components", {})
     analytics = ANALYTICS.json_schema(ref_template=f"{REF}{{model}}", mode="serialization")
     components["schemas"] = {**schemas["$defs"], **analytics.pop("$defs"), "Analytics": analytics, **_request_schemas(reader)}

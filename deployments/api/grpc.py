@@ -4,6 +4,7 @@ Ray Serve's gRPC proxy calls the method of the ingress that bears the RPC's name
 each calls `self.grpc_service`, and gives every exception a status, since Serve would send the traceback.
 """
 
+import io
 import json
 import re
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
@@ -14,6 +15,7 @@ from typing import Any, TypeVar
 from urllib.parse import unquote
 
 import grpc
+from google.protobuf.json_format import ParseDict
 from google.protobuf.message import Message
 from ray.serve.exceptions import BackPressureError
 from ray.serve.grpc_util import RayServegRPCContext
@@ -31,6 +33,7 @@ from deployments.api.service import Created, Event, VideoService
 from deployments.api.tracing import RPCS as RPCS_TRACED
 from deployments.api.tracing import TRACEPARENT
 from deployments.api.waiting import created_for_waiting
+from deployments.batches.lines import ENDPOINT, MOST_BYTES
 from deployments.jobs.records import CANCELLED, COMPLETED
 from deployments.telemetry.logs import logger
 from deployments.telemetry.span_names import RPC_METHOD, RPC_STATUS, RPC_SYSTEM
@@ -174,6 +177,40 @@ class GrpcService:
             async for chunk in chunks:
                 yield pb.GenerateVideoResponse(chunk=chunk)
 
+    async def create_file(self, request: pb.CreateFileRequest, context: RayServegRPCContext) -> pb.File:
+        caller = await self._caller(context, scope=WRITE)
+        if len(content := request.content) > MOST_BYTES:
+            raise errors.InvalidRequestError(f"content must be at most {MOST_BYTES} bytes; split it into several batches", field="content")
+        file = await self._service.batches.create_file(io.BytesIO(content), {"purpose": "batch"}, filename=request.filename, caller=caller)
+        return ParseDict(file, pb.File(), ignore_unknown_fields=True)
+
+    async def download_file(self, request: pb.DownloadFileRequest, context: RayServegRPCContext) -> AsyncGenerator[pb.VideoChunk, None]:
+        content = await self._service.batches.content(request.id, caller=await self._caller(context, scope=READ))
+        async with aclosing(_chunks(content, start=0, end=content.size)) as chunks:
+            async for chunk in chunks:
+                yield chunk
+
+    async def delete_file(self, request: pb.DeleteFileRequest, context: RayServegRPCContext) -> pb.DeleteFileResponse:
+        await self._service.batches.delete_file(request.id, caller=await self._caller(context, scope=WRITE))
+        return pb.DeleteFileResponse()
+
+    async def create_batch(self, request: pb.CreateBatchRequest, context: RayServegRPCContext) -> pb.Batch:
+        caller, key = await self._caller(context, scope=WRITE), _metadata(context, "idempotency-key")
+        given = {"completion_window": request.completion_window or None, "metadata": dict(request.metadata) or None}
+        fields = {"input_file_id": request.input_file_id, "endpoint": ENDPOINT, **given}
+        return _batch(await self._service.batches.create(fields, caller=caller, idempotency_key=key))
+
+    async def get_batch(self, request: pb.GetBatchRequest, context: RayServegRPCContext) -> pb.Batch:
+        return _batch(await self._service.batches.get(request.id, caller=await self._caller(context, scope=READ)))
+
+    async def list_batches(self, request: pb.ListBatchesRequest, context: RayServegRPCContext) -> pb.ListBatchesResponse:
+        caller, limit = await self._caller(context, scope=READ), request.limit if request.HasField("limit") else PAGE
+        page = await self._service.batches.list(caller=caller, after=request.after or None, limit=limit)
+        return ParseDict(page, pb.ListBatchesResponse(), ignore_unknown_fields=True)
+
+    async def cancel_batch(self, request: pb.CancelBatchRequest, context: RayServegRPCContext) -> pb.Batch:
+        return _batch(await self._service.batches.cancel(request.id, caller=await self._caller(context, scope=WRITE)))
+
     async def list_models(self, request: pb.ListModelsRequest, context: RayServegRPCContext) -> pb.ListModelsResponse:
         await self._caller(context, scope=READ)
         return pb.ListModelsResponse(models=[model_message(record) for record in (await self._service.models())["data"]])
@@ -300,6 +337,10 @@ def _metadata(context: RayServegRPCContext, name: str) -> str | None:
 
 def _created(created: Created) -> pb.CreateVideoResponse:
     return pb.CreateVideoResponse(video=video_message(created.video), replayed=created.replayed)
+
+
+def _batch(record: dict[str, Any]) -> pb.Batch:
+    return ParseDict(record, pb.Batch(), ignore_unknown_fields=True)
 
 
 def _event(event: Event) -> dict[str, Any]:

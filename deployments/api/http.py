@@ -19,6 +19,7 @@ from aiprod_components.values import SOUND_TYPES
 from deployments.api import errors, explorer, playground
 from deployments.api.answers import FILE_HEADERS, video_headers, video_object
 from deployments.api.auth import METRICS, READ, WRITE, Caller
+from deployments.api.batch_routes import BatchRoutes
 from deployments.api.body import read_body
 from deployments.api.catalogue import describe_plan
 from deployments.api.content import Content, parse_range
@@ -139,6 +140,7 @@ class Routes:
         add("POST", "/v1/videos/{video_id}/finish", self.finish_video, CREATED, **takes("FinishFields", required=False))
         add("POST", "/v1/images/generations", self.generate_images, answers({JSON: ref("Images")}, *REFUSED), **takes("ImageFields"))
         add("POST", "/v1/plans", self.plan_video, answers({JSON: ANY_OBJECT}, 400, 404, 413, 415), **asks)
+        BatchRoutes(self._service.batches, self._caller).add_by(add)
         add("GET", "/v1/models", self.list_models, plain)
         add("GET", "/v1/graph", self.get_graph, plain)
         add("GET", "/v1/analytics", self.get_analytics, answers({JSON: ref("Analytics")}, 400))

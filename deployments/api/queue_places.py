@@ -30,8 +30,8 @@ class QueuePlaces:
         self._counting: asyncio.Task[_Count] | None = None
 
     async def find(self, jobs: Iterable[Job]) -> dict[str, int]:
-        """Return the places of those jobs that wait, by id; 1 is next."""
-        waiting = [job for job in jobs if job.status == QUEUED]
+        """Return the places of those jobs that wait, by id; 1 is next. The jobs of batches have none."""
+        waiting = [job for job in jobs if job.status == QUEUED and job.deadline is None]
         if not waiting:
             return {}
         count = self._shared if self._shared.length > SHORT else await self._count_anew()

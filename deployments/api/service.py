@@ -25,6 +25,7 @@ from aiprod_components.errors import (
 from aiprod_components.pipelines.storage import needs_media
 from deployments.api.answers import page_object, video_object
 from deployments.api.auth import ADMIN, Authenticator, Caller
+from deployments.api.batch_service import BatchService
 from deployments.api.body import Body
 from deployments.api.body_threads import BodyThreads, has_media
 from deployments.api.catalogue import list_models
@@ -99,6 +100,7 @@ class VideoService:
         self._threads = BodyThreads()
         self._streams: Counter[str] = Counter()
         self._analysing = asyncio.Lock()
+        self.batches = BatchService(storage, dispatchers.wake)
 
     @property
     def content_origins(self) -> list[str]:

@@ -59,11 +59,11 @@ def seconds_left(
     return left
 
 
-def group(jobs: Iterable[tuple[int, Mapping[str, float]]]) -> LiveWork:
+def group(jobs: Iterable[tuple[float, Mapping[str, float]]], *, horizon: float = 0.0) -> LiveWork:
     """Group jobs that still need the same stages. Each item is a number of equal jobs, and the seconds that one of them needs by stage."""
     groups: dict[frozenset[str], Group] = {}
     for count, left in jobs:
         known = groups.get(frozenset(left), Group(0.0, dict.fromkeys(left, 0.0)))
         seconds = {stage: spent + count * left[stage] for stage, spent in known.seconds.items()}
-        groups[frozenset(left)] = Group(known.jobs + count, seconds)
+        groups[frozenset(left)] = Group(known.jobs + count, seconds, horizon)
     return tuple(found for stages, found in groups.items() if stages)

@@ -16,22 +16,28 @@ log = logger(__name__)
 
 
 class Group(NamedTuple):
-    """Jobs that still need the same stages: how many, and the seconds of work that they need of each stage together."""
+    """Jobs that still need the same stages: how many, and the seconds of work that they need of each stage together.
+
+    The jobs of a batch have a `horizon` of their own: the seconds in which they should be done.
+    """
 
     jobs: float
     seconds: Mapping[str, float]
+    horizon: float = 0.0
 
 
 LiveWork = tuple[Group, ...]  # each job is in one group; a stage that no job needs is in none
 
 
 def to_text(work: LiveWork, *, at: float) -> str:
-    groups = [[group.jobs, {stage: round(seconds, 3) for stage, seconds in group.seconds.items()}] for group in work]
-    return json.dumps({"at": at, "work": groups})
+    groups = [[jobs, {stage: round(spent, 3) for stage, spent in seconds.items()}, horizon] for jobs, seconds, horizon in work]
+    # Apart, since an older controller reads pairs.
+    return json.dumps({"at": at, "work": [each[:2] for each in groups if not each[2]], "batches": [each for each in groups if each[2]]})
 
 
 def from_text(text: str | bytes) -> LiveWork:
-    return tuple(Group(jobs, seconds) for jobs, seconds in json.loads(text)["work"])
+    record = json.loads(text)
+    return tuple(Group(*each) for each in (*record["work"], *record.get("batches", ())))
 
 
 def _key(family: str) -> str:

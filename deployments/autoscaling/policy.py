@@ -33,12 +33,12 @@ class Stage:
 
 
 def needs_of(work: LiveWork, limits: Mapping[str, int], *, horizon: float) -> dict[str, float]:
-    """Return the busy replicas (fractions included) that each stage needs to finish all known work within the horizon.
+    """Return the busy replicas (fractions included) that each stage needs to finish all known work within the horizon, or a batch's own.
 
     If a stage may not have that many, the jobs that still need it take longer, so their other stages need fewer; jobs that are past it are
     not affected. A stage never needs more replicas than it has jobs, because a job is at one stage at a time.
     """
-    spans = [max(horizon, max(group.seconds.values()) / group.jobs) for group in work]  # seconds until each group is done
+    spans = [max(horizon, group.horizon, max(group.seconds.values()) / group.jobs) for group in work]  # seconds until each is done
     for _ in limits:  # each round settles the narrowest stage that is left
         loads = {stage: _load(stage, work, spans) / limit for stage, limit in limits.items()}
         narrowest = max(loads, key=loads.__getitem__)

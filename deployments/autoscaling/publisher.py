@@ -1,14 +1,16 @@
 """Publish, for the autoscaling policy, the seconds of work that live jobs still need of each stage."""
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import replace
 
 from deployments.autoscaling.demand import Rates, group, seconds_left
 from deployments.autoscaling.live_work import LiveWork, write_live_work
-from deployments.jobs.live import LiveJobs, StartedJob
+from deployments.jobs.live import LiveJobs, NewJobs, StartedJob, Unread
 from deployments.jobs.work import Task, from_text
 
 LEARNED_AT_ONCE = 200  # completed jobs; a new dispatcher learns from the latest so many
+SHARE = 0.9  # of the time until a batch's deadline in which it should be done; the rest is for wrong estimates
 
 
 class LiveWorkPublisher:
@@ -38,18 +40,34 @@ class LiveWorkPublisher:
 
     def _live_work(self) -> Mapping[str, LiveWork]:
         new, started = self._jobs.read()
-        needs: dict[str, list[tuple[int, Mapping[str, float]]]] = defaultdict(list)
-        for alike in new:
+        unread = self._jobs.unread() if any(job.deadline is not None for job in (*new, *started)) else {}
+        horizons: dict[float | None, float] = {deadline: max(SHARE * rest.seconds, 0.0) for deadline, rest in unread.items()}
+        needs: dict[tuple[str, float | None], list[tuple[float, Mapping[str, float]]]] = defaultdict(list)
+        for alike in (*new, *_estimate_unread(new, started, unread)):
             for family, tasks in _by_family(from_text(alike.family, alike.work)).items():
-                needs[family].append((alike.count, seconds_left(tasks, self._rates)))
+                needs[family, alike.deadline].append((alike.count, seconds_left(tasks, self._rates)))
         for job in started:
             for family, tasks in _by_family(from_text(job.family, job.work)).items():
-                needs[family].append((1, self._left_of(job, tasks)))
-        return {family: group(jobs) for family, jobs in needs.items()}
+                needs[family, job.deadline].append((1, self._left_of(job, tasks)))
+        work: dict[str, LiveWork] = defaultdict(tuple)
+        for (family, deadline), jobs in needs.items():
+            work[family] += group(jobs, horizon=horizons.get(deadline, 0.0))
+        return work
 
     def _left_of(self, job: StartedJob, tasks: Iterable[Task]) -> dict[str, float]:
         ended = [receipt["step"] for receipt in job.receipts]
         return seconds_left(tasks, self._rates, ended=ended, progress=dict(_progress(job)))
+
+
+def _estimate_unread(new: Iterable[NewJobs], started: Iterable[StartedJob], unread: Mapping[float, Unread]) -> Iterator[NewJobs]:
+    """Yield the jobs that the unread lines of each batch will be, if they are like its live ones."""
+    live = [*new, *(NewJobs(job.family, job.work, 1, job.deadline) for job in started)]
+    counts = Counter[float | None]()
+    for alike in live:
+        counts[alike.deadline] += alike.count
+    for alike in live:
+        if alike.deadline in unread and (count := round(unread[alike.deadline].lines * alike.count / counts[alike.deadline])):
+            yield replace(alike, count=count)
 
 
 def _by_family(tasks: Iterable[Task]) -> dict[str, list[Task]]:

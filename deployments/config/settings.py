@@ -103,7 +103,7 @@ class QueueArgs(_Strict):
     """Limits of the job queue. `max_queued_of_all` for all tenants together, the others for each (see `aiprod tenants set`).
 
     `seconds_per_priority` is the head start in the queue that one point of a job's priority gives. Costs are in thousands of token passes,
-    as in the answer of `POST /v1/plans`.
+    as in the answer of `POST /v1/plans`. A tenant may have `max_batches` that have not ended, and `max_file_bytes` in their files.
     """
 
     max_queued_of_all: int = Field(default=10_000, ge=1)
@@ -111,6 +111,8 @@ class QueueArgs(_Strict):
     max_running: int = Field(default=1_000, ge=1)
     max_cost_per_day: float = Field(default=math.inf, gt=0)
     seconds_per_priority: float = Field(default=36.0, ge=0)
+    max_batches: int = Field(default=100, ge=0)
+    max_file_bytes: int = Field(default=2_000_000_000, ge=0)
 
 
 class CacheArgs(_Strict):
@@ -220,7 +222,7 @@ class ApiArgs(_Strict):
 class DispatcherConfig(_Strict):
     """A dispatcher's `user_config`.
 
-    slots            jobs of each family that it runs at once
+    slots            jobs of each family that it runs at once, and as many of batches
     lease_seconds    after so long without a heartbeat another dispatcher takes its jobs
     max_attempts     attempts at a job; only those count that lost a process or were refused by the artifact store
     refused_seconds  pause before the next attempt after the artifact store refused

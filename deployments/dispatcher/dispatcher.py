@@ -1,6 +1,7 @@
 """job table -> a claimed job -> its plan run on the stages -> where its video is, written into its row
 
 A dispatcher claims only as many jobs as it has slots for, and only those whose stages are there, so the others wait in the table.
+The jobs of batches have slots of their own, and are claimed only while others could be too.
 Heartbeats renew its claims. Once a claim is lost, the database refuses what the dispatcher writes, and the job's calls are cancelled.
 """
 
@@ -23,6 +24,8 @@ from aiprod_components.errors import InvalidRequestError, StoreRefusedError, Una
 from aiprod_components.pipelines.first_frame import FIELD as FIRST_FRAME_MODEL
 from aiprod_components.plan import split_place
 from aiprod_components.stages import stages_of
+from deployments.batches.feeder import Feeder
+from deployments.batches.places import BatchPlaces
 from deployments.config.defaults import INGRESS
 from deployments.config.families import load_families
 from deployments.config.settings import ApiArgs, DispatcherConfig
@@ -71,7 +74,8 @@ class Dispatcher:
             check_provenance(args.provenance)
         self._args = args
         self.storage: Storage = open_storage(args)
-        self._families = load_families(args).families
+        loaded = load_families(args)
+        self._families = loaded.families
         self.files = JobFiles(args, self._families, self.storage)
         self._weights = {name: KnownWeights(name, stages_of(family)) for name, family in self._families.items()}
         self._stages = KnownStages(self._families)
@@ -88,14 +92,17 @@ class Dispatcher:
         self._queued = Listener(self.storage.database, QUEUED, self._hear_of_job)
         self._some_wait, self._looked_at = True, 0.0  # in the queue, for all that this dispatcher knows
         self._maintenance = Maintenance(args, self.files, self._telemetry)
+        self._feeder = Feeder(args, loaded, self.storage, self._wake.set)
+        self._places = BatchPlaces(lambda place: self._stages.now.spare.get(place, 1))
 
     async def reconfigure(self, user_config: Mapping[str, Any]) -> None:
         self._config = self._maintenance.config = DispatcherConfig.model_validate(user_config)
         if not self._loops:
-            rounds = (self._claim_due, 0), (self._flush, FLUSH_SECONDS), (self._watch, 0), *self._maintenance.rounds
+            rounds = (self._claim_due, 0), (self._flush, FLUSH_SECONDS), (self._watch, 0), (self._feeder.feed, 0), *self._maintenance.rounds
             self._loops = [asyncio.create_task(self._repeat(act, pause)) for act, pause in rounds]
             self._heart = asyncio.create_task(self._repeat(self._beat, 0))
             self._queued.start()
+            self._feeder.wake()
 
     async def wake(self) -> None:
         """Look at the queue now: a job has come."""
@@ -176,6 +183,7 @@ class Dispatcher:
 
     async def _end(self, loops: Sequence[asyncio.Task[None]]) -> None:
         self._queued.stop()
+        self._feeder.stop()
         for task in loops:
             task.cancel()
         attempts = dict(self._attempts)
@@ -212,7 +220,7 @@ class Dispatcher:
         # Noted here, where no claim is under way: who is told that this dispatcher drains can rely on its count of jobs.
         if (is_draining := self._stages.now.is_draining) != self._maintenance.is_draining:
             log.warning("the dispatcher %s", "claims no jobs until `aiprod drain --undo`" if is_draining else "claims jobs again")
-            self._maintenance.is_draining = is_draining
+            self._maintenance.is_draining = self._feeder.is_paused = is_draining
         self._wake.clear()
         if not self._queued.is_listening or time.monotonic() - self._looked_at > SURE_SECONDS:
             self._some_wait = True
@@ -226,24 +234,41 @@ class Dispatcher:
                 raise
             self._some_wait |= claimed.has_left_some
             for job in claimed.jobs:
-                attempt = self._attempts[Claim.of(job)] = Attempt(job, self._work)
-                attempt.task.add_done_callback(lambda task, claim=attempt.claim: self._leave(claim))
+                self._begin(job)
+            if claimed.has_batches:
+                self._feeder.notice()
             if not claimed.jobs:
                 break
+        await self._claim_of_batches()
         with suppress(TimeoutError):
             async with asyncio.timeout(POLL_SECONDS):
                 await self._wake.wait()
 
+    async def _claim_of_batches(self) -> None:
+        while self._feeder.has_jobs:
+            taken = Counter(attempt.job.family for attempt in self._attempts.values() if attempt.job.deadline is not None)
+            families = [family for family in self._free_slots() if taken[family] < self._config.slots]
+            claim = partial(self.storage.jobs.claim_of_batches, self.owner, self._config.lease_seconds, families, self._stages.now.missing)
+            if not families or (job := await in_database_thread(claim)) is None:
+                return
+            self._begin(job)
+            self._feeder.wake()
+
+    def _begin(self, job: Job) -> None:
+        attempt = self._attempts[Claim.of(job)] = Attempt(job, self._work)
+        attempt.task.add_done_callback(lambda task: self._leave(attempt.claim))
+
     def _free_slots(self) -> dict[str, int]:
         """Each family has slots of its own: one whose stages do not answer holds up no other."""
-        taken = Counter(attempt.job.family for attempt in self._attempts.values())
+        taken = Counter(attempt.job.family for attempt in self._attempts.values() if attempt.job.deadline is None)
         stages = self._stages.now
         return (
             {} if stages.is_draining else {family: free for family in stages.families if (free := self._config.slots - taken[family]) > 0}
         )
 
     def _leave(self, claim: Claim) -> None:
-        del self._attempts[claim]
+        if self._attempts.pop(claim).job.deadline is not None:
+            self._feeder.wake()
         if self._some_wait:
             self._wake.set()
 
@@ -346,6 +371,7 @@ class Dispatcher:
                 handles, weights = await self._find_family(attempt)
                 attempt.run = await in_store_thread(partial(self.files.planner.plan, job, weights.to_text(), handles=handles))
                 attempt.run.dispatcher = self._replica
+                attempt.run.places = None if job.deadline is None else self._places
                 record_assigning(job, began)
             return None if (kept := await in_store_thread(attempt.run.pin)) is None else (attempt.run, kept)
         except StoreRefusedError:

@@ -9,6 +9,7 @@ from ray.serve.handle import DeploymentHandle
 
 from aiprod_components.errors import MissingArtifactError
 from aiprod_components.plan import Plan, Step, identify, uses_uploads
+from deployments.batches.places import BatchPlaces
 from deployments.config.settings import ApiArgs
 from deployments.dispatcher.draft_files import DraftFiles
 from deployments.dispatcher.plan_runner import run_plan, steps_to_run
@@ -54,6 +55,7 @@ class JobRun:
         self._carriers: dict[str, str] = {}  # of each step the first that takes its result, and with it its unsent reports
         self.unrecorded: list[Report] = []  # ends of steps that came with the last result
         self.is_watched, self.dispatcher = job.watched, ""
+        self.places: BatchPlaces | None = None  # for the job of a batch
         self._tries = 0
 
     def _scope(self, *, has_upload: bool) -> str:
@@ -78,6 +80,7 @@ class JobRun:
             is_repeated=self._tries > 1 or job.attempt > 1 or job.workers_lost > 0,
             is_watched=self.is_watched,
             dispatcher=self.dispatcher,
+            yields=job.deadline is not None,
             carries=tuple(source for source in dict.fromkeys(step.inputs) if self._carriers.get(source) == name),
             draft=ForDraft() if self.draft is None else self.draft.for_step(step),
         )
@@ -172,7 +175,7 @@ class JobRun:
 
         self._carriers = {source: step.name for step in reversed(steps_to_run(self.plan, kept=kept)) for source in step.inputs}
         try:
-            return await run_plan(self.plan, handles=self._handles, order=send, kept=kept, ended=self._end)
+            return await run_plan(self.plan, handles=self._handles, order=send, kept=kept, ended=self._end, places=self.places)
         finally:
             self._sent.clear()
 

@@ -3,6 +3,7 @@
 Another cluster may share the job table, as during an upgrade, and can do what this one cannot.
 """
 
+import math
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -12,10 +13,11 @@ from ray.serve.handle import DeploymentHandle
 from aiprod_components.errors import UnavailableError
 from aiprod_components.families.base import Family
 from aiprod_components.stages import stages_of
+from deployments.config.defaults import API, DISPATCHER
 from deployments.dispatcher.plan_runner import find_stages, not_running
 from deployments.head.drain import is_draining
 from deployments.head.last_answer import LastAnswer
-from deployments.head.survey import take_survey
+from deployments.head.survey import Survey, take_survey
 
 SILENT_SECONDS = 10.0  # after which the head counts as lost
 
@@ -28,6 +30,7 @@ class Stages:
     missing   these, and stages that load for the first time: a job that needs one is not claimed
     empty     stages without a replica, which only the head can start
     families  those of which some stage is not missing
+    spare     the calls that this dispatcher's batch jobs may have at each stage
     """
 
     absent: Mapping[str, str] = field(default_factory=dict[str, str])
@@ -35,6 +38,7 @@ class Stages:
     empty: frozenset[str] = frozenset()
     families: tuple[str, ...] = ()
     is_draining: bool = False
+    spare: Mapping[str, int] = field(default_factory=dict[str, int])
 
 
 class KnownStages:
@@ -88,4 +92,11 @@ class KnownStages:
             empty=frozenset(there - survey.replicas.keys()),
             families=tuple(sorted({places[place] for place in usable})),
             is_draining=is_draining(),
+            spare={place: _spare(place, survey) for place in places},
         )
+
+
+def _spare(place: str, survey: Survey) -> int:
+    """Return this dispatcher's share of half of the calls that each replica accepts: at least one, which starts a stage without any."""
+    calls = survey.replicas.get(place, 0) * max(survey.accepted.get(place, 1) // 2, 1)
+    return max(math.ceil(calls / survey.replicas.get(f"{API}.{DISPATCHER}", 1)), 1)

@@ -13,6 +13,7 @@ from deployments.dispatcher.webhooks import Deliverer
 from deployments.jobs.step_index import STEPS
 from deployments.jobs.threads import in_database_thread
 from deployments.outgoing import Outgoing
+from deployments.storage.artifacts import BATCH_FILES, batch_file_key
 from deployments.storage.threads import in_store_thread
 from deployments.telemetry.dispatcher import DispatcherTelemetry
 from deployments.telemetry.logs import logger
@@ -68,7 +69,7 @@ class Maintenance:
             await asyncio.sleep(min(PUBLISHING_PAUSES * (time.monotonic() - began), LONGEST_PAUSE) - PUBLISHING_SECONDS)
 
     async def clear(self) -> None:
-        """Remove files that no row names: a process died between writing the two, or a step's report was lost."""
+        """Remove what batches have left, and files that no row names: a process died between the two, or a step's report was lost."""
         await in_store_thread(self._clear, seconds=None)
 
     def _clear(self) -> None:
@@ -76,11 +77,20 @@ class Maintenance:
         gone = _among(artifacts.folders("videos"), lambda names: self._storage.jobs.changed(dict.fromkeys(names, 0)).gone)
         videos = {f"videos/{name}" for name in gone}
         steps = _among(artifacts.keys_under(STEPS), self._storage.kept.unnamed)
+        loose = steps | self._clear_batches()
         # Only what was unnamed an hour ago as well: an upload is there a moment before its job, and a step before its report.
         for folder in videos & before:
             artifacts.delete_under(folder)
-        artifacts.delete(*(steps & before))
-        self._unowned = (videos | steps) - before
+        artifacts.delete(*(loose & before))
+        self._unowned = (videos | loose) - before
+
+    def _clear_batches(self) -> set[str]:
+        """Remove old batches and expired files. Return the keys of the files that have no row."""
+        storage = self._storage
+        storage.batches.purge()
+        storage.artifacts.delete(*map(batch_file_key, storage.files.purge()))
+        ids = [key.rpartition("/")[2] for key in storage.artifacts.keys_under(BATCH_FILES)]
+        return set(map(batch_file_key, _among(ids, storage.files.unnamed)))
 
     def _sweep(self) -> None:
         storage = self._storage

@@ -12,8 +12,9 @@ from ray.serve.exceptions import BackPressureError, RayServeException, ReplicaUn
 from ray.serve.handle import DeploymentHandle
 
 from aiprod_components.errors import CancelledError, UnavailableError
-from aiprod_components.plan import Plan, Step
+from aiprod_components.plan import Plan, Step, split_place
 from deployments import ray_internals
+from deployments.batches.places import BatchPlaces
 from deployments.config.defaults import SHARED
 from deployments.head.peer import connected
 from deployments.messages.envelope import Sealed
@@ -53,11 +54,13 @@ async def run_plan(
     order: Callable[[Step], Order] = plain_order,
     kept: Mapping[str, KeptStep] | None = None,
     ended: Callable[[Step], None] = lambda step: None,
+    places: BatchPlaces | None = None,
 ) -> Sealed:
     """Run a plan on Ray Serve, which chooses a replica for each call.
 
     `handles` are the stages by the `place` of their steps, `kept` the steps that were finished before. `order` is called when a step
-    is sent, which is when its inputs are there, and `ended` when its call has ended, perhaps with an error of its stage.
+    is sent, which is when its inputs are there, and `ended` when its call has ended, perhaps with an error of its stage. The steps of a
+    batch's job wait for `places` first.
 
     Raises what a stage raised, UnavailableError when any call has lost its replica, RayServeException when a stage is full or not deployed.
     When it ends early, its caller's cancellation included, it first waits until all stages have stopped.
@@ -70,8 +73,13 @@ async def run_plan(
             # No input whose replica was lost: Serve's router would take that for an outage of the next one, and resend for ever.
             for step in [step for step in unsent if results.keys() >= set(step.inputs)]:
                 unsent.remove(step)
+                place = ".".join(split_place(step.place, family=plan.family))
+                if places is not None:
+                    await places.wait(place)
                 response = handles[step.place].run.remote(order(step), **{name: results[name] for name in step.inputs})
-                calls[asyncio.create_task(_end_of(response))] = step, response
+                calls[end := asyncio.create_task(_end_of(response))] = step, response
+                if places is not None:
+                    places.hold(place, end)
             end = (await asyncio.wait(calls, return_when=asyncio.FIRST_COMPLETED))[0].pop()
             step, response = calls.pop(end)
             if (failure := end.result()) is None:

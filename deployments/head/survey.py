@@ -30,6 +30,7 @@ class Survey:
     serving       deployments that have a replica, or are scaled to zero and start one for a call
     loading       others, whose first replica is on its way
     hosts         the application of each stage that is in a shared process
+    accepted      the calls that a replica of each deployment accepts
     """
 
     applications: Mapping[str, str] = field(default_factory=dict[str, str])
@@ -39,6 +40,7 @@ class Survey:
     loading: frozenset[str] = frozenset()
     weakened: frozenset[str] = frozenset()
     hosts: Mapping[str, str] = field(default_factory=dict[str, str])
+    accepted: Mapping[str, int] = field(default_factory=dict[str, int])
 
     def why_unplaced(self, place: str) -> str | None:
         return self.unplaced.get(f"{self.hosts[place]}.{SHARED}" if place in self.hosts else place)
@@ -76,6 +78,7 @@ def survey_of(applications: Mapping[str, Any], nodes: Sequence[Mapping[str, Any]
         serving=frozenset(serving),
         loading=frozenset(deployments.keys() - serving - failing - nodeless),
         hosts=hosts,
+        accepted={name: details["deployment_config"].get("max_ongoing_requests", 1) for name, details in deployments.items()},
     )
 
 

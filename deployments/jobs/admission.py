@@ -2,7 +2,7 @@
 
 Each creation first locks the queue's one row. So counts are exact, a key is used once, and no job is older than one that a client has
 already listed. Counting reads the queue, so it is left out while a bound shows that there is room: each creation raises the bound, and each
-count sets it to the number of live jobs.
+count sets it to the number of live jobs. The jobs of batches are outside these limits, but not outside the quota.
 """
 
 import math
@@ -15,7 +15,7 @@ from deployments.config.settings import QueueArgs
 from deployments.jobs.clock import Clock
 from deployments.jobs.database import Upsert
 from deployments.jobs.records import QUEUED, Job, NewJob
-from deployments.jobs.tables import fairness, is_claimed, is_queued, jobs, spending, tenants
+from deployments.jobs.tables import fairness, is_claimed, is_ordinary, is_queued, jobs, spending, tenants
 from deployments.jobs.transitions import JOB
 
 HOURS = 24  # that a quota covers
@@ -50,10 +50,11 @@ def admit(connection: Connection, job: NewJob, *, limits: QueueArgs) -> tuple[Jo
         return known, True
     own = ADD_TO_TENANT(connection, {"tenant": job.tenant}).one()
     most, max_cost = limits.max_queued if own.max_queued is None else own.max_queued, own.max_cost_per_day
-    if (own.live_bound is None or own.live_bound > most) and _count_queued(connection, tenants, tenant=job.tenant) >= most:
-        raise QueueFullError(f"queue limit reached: {most} of your videos are waiting; try again when one has started, or cancel one")
-    if (bound is None or bound > limits.max_queued_of_all) and _count_queued(connection, fairness) >= limits.max_queued_of_all:
-        raise QueueFullError(f"queue limit reached: {limits.max_queued_of_all} videos are waiting; try again when some have started")
+    if job.deadline is None:
+        if (own.live_bound is None or own.live_bound > most) and _count_queued(connection, tenants, tenant=job.tenant) >= most:
+            raise QueueFullError(f"queue limit reached: {most} of your videos are waiting; try again when one has started, or cancel one")
+        if (bound is None or bound > limits.max_queued_of_all) and _count_queued(connection, fairness) >= limits.max_queued_of_all:
+            raise QueueFullError(f"queue limit reached: {limits.max_queued_of_all} videos are waiting; try again when some have started")
     _spend(connection, job, hour=_hour(created_at), max_cost=limits.max_cost_per_day if max_cost is None else max_cost)
     rank = created_at - job.priority * limits.seconds_per_priority
     values = vars(job) | INITIAL | {"created_at": created_at, "not_before": created_at, "rank": rank}
@@ -86,7 +87,7 @@ def _count_queued(connection: Connection, bounded: Table, *, tenant: str | None 
         return [] if tenant is None else [table.c.tenant == tenant]
 
     def count(status: ColumnElement[bool]) -> ScalarSelect[int]:
-        return select(func.count()).select_from(jobs).where(status, *own(jobs)).scalar_subquery()
+        return select(func.count()).select_from(jobs).where(status, is_ordinary, *own(jobs)).scalar_subquery()
 
     queued, claimed = connection.execute(select(count(is_queued), count(is_claimed))).one()
     connection.execute(update(bounded).where(*own(bounded)).values(live_bound=queued + claimed + 1))

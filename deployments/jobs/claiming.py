@@ -9,6 +9,9 @@ This is start-time fair queueing (Goyal, Vin and Cheng, 1997):
 A new tenant is served next, and nobody collects turns by staying away. Tags are computed when a job is claimed, not when it is created. So
 no tags of waiting jobs change when a tenant comes, or a job gets another priority or is cancelled. Within a tenant jobs are ordered by
 rank: creation time minus a head start in seconds for their priority.
+
+The jobs of batches have no part in this. They are claimed for slots of their own: of the tenant that has the fewest jobs running for its
+weight, the one with the earliest deadline.
 """
 
 from collections import Counter
@@ -42,7 +45,7 @@ from deployments.config.settings import QueueArgs
 from deployments.jobs.clock import Clock
 from deployments.jobs.database import Upsert
 from deployments.jobs.records import IN_PROGRESS, Claimed, Job
-from deployments.jobs.tables import fairness, is_claimed, is_queued, jobs, tenants
+from deployments.jobs.tables import batches, fairness, is_claimed, is_ordinary, is_queued, is_unended, jobs, tenants
 from deployments.jobs.transitions import apply, change
 from deployments.jobs.work import mark_of
 
@@ -51,9 +54,11 @@ SET_TIME = update(fairness)
 CHARGE = Upsert(tenants, lambda new: {"finish_tag": new.finish_tag})
 WEIGHT = func.coalesce(tenants.c.weight, 1.0)  # a tenant's share, relative to the others
 _latest = select(func.max(tenants.c.finish_tag)).scalar_subquery()
-# Whether a job waits, and the latest finish tag if it is ahead of the virtual time.
+# Whether a job waits, the latest finish tag if it is ahead of the virtual time, and whether a batch is live.
 BACKLOG = select(
-    select(literal_column("1")).select_from(jobs).where(is_queued).exists(), case((_latest > fairness.c.virtual_time, _latest))
+    select(literal_column("1")).select_from(jobs).where(is_queued, is_ordinary).exists(),
+    case((_latest > fairness.c.virtual_time, _latest)),
+    select(batches.c.id).where(is_unended).exists(),
 ).select_from(fairness)
 FRONT, SAMPLED = 1000, 100  # of a long queue the first so many jobs are listed, and then each so-manieth of a tenant
 
@@ -85,9 +90,9 @@ def claim_some(
         return connection.execute(statement, {"virtual_time": virtual_time}).all()
 
     # Most looks find nothing, and take no lock: a dispatcher whose host vanishes while it has this one holds up all claims and creations.
-    waits, debt = connection.execute(BACKLOG).one()
+    waits, debt, has_batches = connection.execute(BACKLOG).one()
     if not (turns(0.0) if waits else debt):
-        return Claimed([], bool(waits))
+        return Claimed([], bool(waits), bool(has_batches))
     virtual_time = before = connection.scalars(VIRTUAL_TIME).one()
     while +free and len(claimed) < most:
         for turn in turns(virtual_time):
@@ -102,13 +107,24 @@ def claim_some(
             virtual_time = turn.start
         claimed.append(job)
         free[job.family] -= 1
-    waits, debt = connection.execute(BACKLOG).one()
+    waits, debt, has_batches = connection.execute(BACKLOG).one()
     if not waits and debt and +free and len(claimed) < most:
         # A busy period ends, and all start equally. Else a tenant that had used an idle machine would wait behind another's whole backlog.
         virtual_time = debt
     if virtual_time != before:
         connection.execute(SET_TIME, {"virtual_time": virtual_time})
-    return Claimed(claimed, bool(waits))
+    return Claimed(claimed, bool(waits), bool(has_batches))
+
+
+def claim_of_batches(
+    connection: Connection, owner: str, *, lease_seconds: float, families: Sequence[str], limits: QueueArgs, missing: frozenset[str]
+) -> Job | None:
+    """Claim for `owner` the next job of a batch that is of one of the `families`, and needs no `missing` FAMILY.STAGE."""
+    for turn in connection.execute(_turns(tuple(sorted(families)), missing, limits.max_running, of_batches=True)).all():
+        whose = {"of_tenant": turn.tenant, "of_family": turn.family}
+        if found := apply(connection, _claim_first(missing, of_batches=True), **whose, owner=owner, seconds=lease_seconds):
+            return found[0]
+    return None
 
 
 def count_waiting_for(connection: Connection, places: Sequence[str]) -> dict[str, int]:
@@ -130,31 +146,36 @@ def _queue_order() -> Select[str, str, float, int]:
     is_sample = or_(func.row_number().over(**own) % SAMPLED == 1, func.lead(jobs.c.id).over(**own).is_(None))
     queue = jobs.outerjoin(tenants, tenants.c.tenant == jobs.c.tenant).join(fairness, true())
     tagged = select(jobs.c.id, jobs.c.tenant, jobs.c.rank, start.label("start"), is_sample.label("is_sample"))
-    job = tagged.select_from(queue).where(is_queued).subquery().c
+    job = tagged.select_from(queue).where(is_queued, is_ordinary).subquery().c
     place = func.row_number().over(order_by=(job.start, job.rank, job.tenant, job.id)).label("place")
     placed = select(job.id, job.tenant, job.rank, job.is_sample, place).subquery().c
     return select(placed.id, placed.tenant, placed.rank, placed.place).where(or_(placed.place <= FRONT, placed.is_sample)).order_by("place")
 
 
 @lru_cache
-def _turns(families: Sequence[str], missing: frozenset[str], max_running: int) -> Select[str, str, float, float]:
+def _turns(
+    families: Sequence[str], missing: frozenset[str], max_running: int, *, of_batches: bool = False
+) -> Select[str, str, float, float]:
     """Select the tenants and families that have a job which may run, the next one first. Reads one job of each, not the whole backlog.
 
-    It has the parameter `virtual_time`.
+    Unless it is `of_batches`, it has the parameter `virtual_time`.
     """
     backlogged, wanted = _backlogged_tenants(), union_all(*(select(literal(family).label("family")) for family in families)).cte("wanted")
-    rank = select(jobs.c.rank).where(_waiting(backlogged.c.tenant, wanted.c.family, missing)).order_by(jobs.c.rank, jobs.c.id).limit(1)
+    order = _order(of_batches=of_batches)
+    rank = select(order[0]).where(_waiting(backlogged.c.tenant, wanted.c.family, missing, of_batches=of_batches)).order_by(*order).limit(1)
     heads = (
         select(backlogged.c.tenant, wanted.c.family, rank.correlate(backlogged, wanted).scalar_subquery().label("rank"))
         .select_from(backlogged.join(wanted, true()))
         .where(backlogged.c.tenant.is_not(None))
         .cte("heads")
     )
-    start = _later(bindparam("virtual_time", type_=Double), func.coalesce(tenants.c.finish_tag, 0.0)).label("start")
+    running = _running(heads.c.tenant, of_batches=of_batches)
+    tag = _later(bindparam("virtual_time", type_=Double), func.coalesce(tenants.c.finish_tag, 0.0))
+    start = (running / WEIGHT if of_batches else tag).label("start")
     return (
         select(heads.c.tenant, heads.c.family, start, WEIGHT.label("weight"))
         .select_from(heads.outerjoin(tenants, tenants.c.tenant == heads.c.tenant))
-        .where(heads.c.rank.is_not(None), _running(heads.c.tenant) < func.coalesce(tenants.c.max_running, max_running))
+        .where(heads.c.rank.is_not(None), running < func.coalesce(tenants.c.max_running, max_running))
         .order_by(start, heads.c.rank, heads.c.tenant)
     )
 
@@ -169,9 +190,14 @@ def _backlogged_tenants() -> CTE:
     return backlogged.union_all(select(following).where(backlogged.c.tenant.is_not(None)))
 
 
-def _waiting(tenant: Any, family: Any, missing: frozenset[str]) -> ColumnElement[bool]:
-    can_run = (~_needs(place) for place in sorted(missing))
-    return and_(is_queued, jobs.c.tenant == tenant, jobs.c.family == family, jobs.c.not_before <= Clock(), *can_run)
+def _order(*, of_batches: bool) -> list[ColumnElement[Any]]:
+    """Return the columns that order the jobs of one tenant."""
+    return [*([jobs.c.deadline] if of_batches else []), jobs.c.rank, jobs.c.id]
+
+
+def _waiting(tenant: Any, family: Any, missing: frozenset[str], *, of_batches: bool) -> ColumnElement[bool]:
+    kind, can_run = ~is_ordinary if of_batches else is_ordinary, (~_needs(place) for place in sorted(missing))
+    return and_(is_queued, kind, jobs.c.tenant == tenant, jobs.c.family == family, jobs.c.not_before <= Clock(), *can_run)
 
 
 def _needs(place: str) -> ColumnElement[bool]:
@@ -182,16 +208,18 @@ def _needs(place: str) -> ColumnElement[bool]:
     return or_(is_own, work.contains(mark_of(place), autoescape=True))
 
 
-def _running(tenant: ColumnElement[str]) -> ScalarSelect[int]:
-    return select(func.count()).select_from(jobs).where(is_claimed, jobs.c.tenant == tenant).scalar_subquery()
+def _running(tenant: ColumnElement[str], *, of_batches: bool) -> ScalarSelect[int]:
+    """Count a tenant's claimed jobs. Those of batches count only against batches."""
+    counted = select(func.count()).select_from(jobs).where(is_claimed, jobs.c.tenant == tenant)
+    return (counted if of_batches else counted.where(is_ordinary)).scalar_subquery()
 
 
 @lru_cache
-def _claim_first(missing: frozenset[str]) -> ReturningUpdate[Any]:
+def _claim_first(missing: frozenset[str], *, of_batches: bool = False) -> ReturningUpdate[Any]:
     """Build the claim of the first job `of_tenant` and `of_family`, by an `owner` for some `seconds`."""
-    waiting = _waiting(bindparam("of_tenant"), bindparam("of_family"), missing)
+    waiting = _waiting(bindparam("of_tenant"), bindparam("of_family"), missing, of_batches=of_batches)
     # `skip_locked`: somebody may be cancelling the job right now.
-    first = select(jobs.c.id).where(waiting).order_by(jobs.c.rank, jobs.c.id).limit(1).with_for_update(skip_locked=True)
+    first = select(jobs.c.id).where(waiting).order_by(*_order(of_batches=of_batches)).limit(1).with_for_update(skip_locked=True)
     claimed = {
         "status": IN_PROGRESS,
         "attempt": jobs.c.attempt + 1,

@@ -7,19 +7,24 @@ from sqlalchemy import func, select
 from deployments.jobs.clock import Clock
 from deployments.jobs.database import Database
 from deployments.jobs.records import IN_PROGRESS, QUEUED
-from deployments.jobs.tables import is_claimed, is_queued, jobs, kept_steps, outbox
+from deployments.jobs.tables import batches, files, is_claimed, is_ordinary, is_queued, is_unended, jobs, kept_steps, outbox
 
 WAITING, GIVEN_UP = "waiting", "given_up"
 
 
 @dataclass(frozen=True)
 class Gauges:
-    """Jobs by (family, status), seconds that each family's oldest queued job has waited, webhooks by state, bytes of the step cache."""
+    """Jobs by (family, status), seconds that each family's oldest queued job has waited, webhooks by state, bytes of the step cache.
+
+    `batch_lines` have no result yet; their jobs are not among the others. `file_bytes` are those of the batches' files.
+    """
 
     jobs: dict[tuple[str, str], int]
     oldest: dict[str, float]
     webhooks: dict[str, int]
     kept_bytes: int
+    batch_lines: int
+    file_bytes: int
 
 
 class GaugeReader:
@@ -29,18 +34,19 @@ class GaugeReader:
         self._database = database
 
     def read(self) -> Gauges:
-        waiting = select(jobs.c.family, func.count(), Clock() - func.min(jobs.c.created_at)).where(is_queued).group_by(jobs.c.family)
-        claimed = select(jobs.c.family, jobs.c.begun, func.count()).where(is_claimed).group_by(jobs.c.family, jobs.c.begun)
+        waiting = select(jobs.c.family, func.count(), Clock() - func.min(jobs.c.created_at)).where(is_queued, is_ordinary)
+        claimed = select(jobs.c.family, jobs.c.begun, func.count()).where(is_claimed, is_ordinary)
         events = select(func.count(outbox.c.due_at), func.count())
-        kept = select(func.coalesce(func.sum(kept_steps.c.bytes), 0))
+        lines = select(func.sum(batches.c.total - batches.c.completed - batches.c.failed)).where(is_unended)
+        sums = (select(func.sum(kept_steps.c.bytes)), lines, select(func.sum(files.c.bytes)))
         counts: dict[tuple[str, str], int] = {}
         oldest: dict[str, float] = {}
         with self._database.read() as connection:
-            for family, number, seconds in connection.execute(waiting):
+            for family, number, seconds in connection.execute(waiting.group_by(jobs.c.family)):
                 counts[family, QUEUED], oldest[family] = number, float(seconds)
-            for family, has_begun, number in connection.execute(claimed):
+            for family, has_begun, number in connection.execute(claimed.group_by(jobs.c.family, jobs.c.begun)):
                 place = family, IN_PROGRESS if has_begun else QUEUED  # the status that clients see
                 counts[place] = counts.get(place, 0) + number
             due, all_events = connection.execute(events).one()
-            kept_bytes = int(connection.execute(kept).scalar_one())
-        return Gauges(counts, oldest, {WAITING: due, GIVEN_UP: all_events - due}, kept_bytes)
+            totals = connection.execute(select(*(each.scalar_subquery() for each in sums))).one()
+        return Gauges(counts, oldest, {WAITING: due, GIVEN_UP: all_events - due}, *(int(total or 0) for total in totals))

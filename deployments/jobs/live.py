@@ -6,13 +6,20 @@ from typing import Any
 
 from sqlalchemy import bindparam, func, literal_column, select
 
+from deployments.jobs.clock import Clock
 from deployments.jobs.database import Database
 from deployments.jobs.records import COMPLETED, StepReceipt
-from deployments.jobs.tables import is_claimed, is_queued, jobs
+from deployments.jobs.tables import batches, is_claimed, is_queued, is_unended, jobs
 
 _is_new, _known = jobs.c.attempt == literal_column("0"), jobs.c.work.is_not(None)
-_started = select(jobs.c.family, jobs.c.work, jobs.c.stages, jobs.c.progress).where(_known)
-NEW = select(jobs.c.family, jobs.c.work, func.count()).where(is_queued, _is_new, _known).group_by(jobs.c.family, jobs.c.work)
+_started = select(jobs.c.family, jobs.c.work, jobs.c.stages, jobs.c.progress, jobs.c.deadline).where(_known)
+_new = select(jobs.c.family, jobs.c.work, func.count(), jobs.c.deadline).where(is_queued, _is_new, _known)
+NEW = _new.group_by(jobs.c.family, jobs.c.work, jobs.c.deadline)
+UNREAD = (
+    select(batches.c.deadline, func.sum(batches.c.total - batches.c.taken), batches.c.deadline - Clock())
+    .where(is_unended, batches.c.outcome.is_(None))
+    .group_by(batches.c.deadline)
+)
 REQUEUED, CLAIMED = _started.where(is_queued, ~_is_new), _started.where(is_claimed)
 COMPLETED_SINCE = (
     select(jobs.c.family, jobs.c.work, jobs.c.stages, jobs.c.completed_at)
@@ -29,6 +36,7 @@ class NewJobs:
     family: str
     work: str
     count: int
+    deadline: float | None = None
 
 
 @dataclass(frozen=True)
@@ -39,6 +47,15 @@ class StartedJob:
     work: str
     receipts: list[StepReceipt]
     progress: dict[str, Any]
+    deadline: float | None = None
+
+
+@dataclass(frozen=True)
+class Unread:
+    """The lines of a batch that have no job yet, and the seconds until its deadline."""
+
+    lines: int
+    seconds: float
 
 
 @dataclass(frozen=True)
@@ -62,6 +79,11 @@ class LiveJobs:
         with self._database.read() as connection:
             counted = [NewJobs(*row) for row in connection.execute(NEW)]
             return counted, [StartedJob(*row) for started in (REQUEUED, CLAIMED) for row in connection.execute(started)]
+
+    def unread(self) -> dict[float, Unread]:
+        """Return what the batches in progress have not read, by their deadlines."""
+        with self._database.read() as connection:
+            return {deadline: Unread(lines, float(seconds)) for deadline, lines, seconds in connection.execute(UNREAD)}
 
     def completed_since(self, at: float, *, limit: int) -> Sequence[CompletedJob]:
         """Return the latest jobs that were completed after this time, oldest first."""

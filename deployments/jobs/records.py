@@ -45,6 +45,7 @@ class NewJob:
     body_hash: str | None = None
     traceparent: str | None = None  # W3C Trace Context: the trace, and the span of the request
     work: str | None = None  # the work of its steps, from `work.to_text`
+    deadline: float | None = None  # of its batch
 
 
 @dataclass(frozen=True)
@@ -82,6 +83,7 @@ class Job:
     workers_lost: int = 0  # attempts that count towards `max_attempts`
     rank: float = 0.0  # its order among its tenant's jobs
     watched: bool = False  # whether a client has asked for previews
+    deadline: float | None = None  # of its batch; a job that has one yields to all others
 
     @property
     def shown_status(self) -> str:
@@ -114,10 +116,11 @@ class Claim:
 
 @dataclass(frozen=True)
 class Claimed:
-    """The jobs that a dispatcher got, and whether others still wait."""
+    """The jobs that a dispatcher got, whether others still wait, and whether a batch is live."""
 
     jobs: list[Job]
     has_left_some: bool
+    has_batches: bool = False
 
 
 @dataclass(frozen=True)

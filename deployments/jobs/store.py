@@ -47,7 +47,8 @@ LOCK_HELD = select(*_claim, jobs.c.watched).where(_all_held).with_for_update(ski
 WRITE_PROGRESS = update(jobs).where(HELD).values(version=jobs.c.version + 1, begun=True)
 WATCH = update(jobs).where(jobs.c.id == bindparam("job")).values(watched=True)
 CHANGE, RELEASE = change(HELD, {}), change(HELD, {**WAITING, "not_before": _in_seconds})
-FINISH, FAIL = ending(HELD, {"status": COMPLETED, "expires_at": _in_seconds}), ending(HELD, FAILURE)
+_retained = func.coalesce(jobs.c.deadline, Clock()) + bindparam("seconds", type_=Double)  # a batch's videos outlast the batch
+FINISH, FAIL = ending(HELD, {"status": COMPLETED, "expires_at": _retained}), ending(HELD, FAILURE)
 LEASE_EXPIRED = select(jobs.c.id).where(is_claimed, jobs.c.lease_until < Clock()).with_for_update(skip_locked=True)
 
 
@@ -137,6 +138,13 @@ class JobStore:
         with self._database.write(lasts=False) as connection:
             return claiming.claim_some(
                 connection, owner, lease_seconds=lease_seconds, slots=slots, missing=missing, limits=self._limits, most=most
+            )
+
+    def claim_of_batches(self, owner: str, lease_seconds: float, families: Sequence[str], missing: frozenset[str]) -> Job | None:
+        """Claim the next job of a batch, which no other method claims, or return None."""
+        with self._database.write(lasts=False) as connection:
+            return claiming.claim_of_batches(
+                connection, owner, lease_seconds=lease_seconds, families=families, missing=missing, limits=self._limits
             )
 
     def claim(self, owner: str, lease_seconds: float, families: Collection[str], missing: frozenset[str] = frozenset()) -> Job | None:

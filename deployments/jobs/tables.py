@@ -93,12 +93,14 @@ jobs = Table(
     Column("traceparent", Words),  # of the request that asked for it
     Column("work", Words),  # what its plan takes, by step and stage; opaque here
     Column("watched", Boolean, nullable=False, server_default=false()),  # whether a client has asked for previews
+    Column("deadline", Real),  # of its batch; a job that has one yields to all others
     CheckConstraint(f"status IN {(*LIVE, *FINAL)}", name="status"),
     CheckConstraint("cost > 0", name="cost"),
     postgresql_with=_BUSY,
 )
 # Literals, not parameters: otherwise the planner does not see that the partial indexes below contain all these rows.
 is_queued, is_claimed = (jobs.c.status == literal_column(f"'{status}'") for status in LIVE)
+is_ordinary = jobs.c.deadline.is_(None)  # no index has it: each batch has only a few live jobs to read past
 _backlogs = (jobs.c.tenant, jobs.c.family, jobs.c.rank, jobs.c.id)
 Index("ix_jobs_queued", *_backlogs, sqlite_where=is_queued, postgresql_where=is_queued)
 # The status is redundant here. Without it SQLite counts a tenant's running jobs with the index of idempotency keys, through all its jobs.
@@ -231,3 +233,61 @@ kept_steps = Table(
 )
 Index(None, kept_steps.c.used_at)
 Index(None, kept_steps.c.location)
+
+# `files.py` and `batches.py` explain the columns of these three.
+files = Table(
+    "files",
+    metadata,
+    Column("id", Words, primary_key=True),
+    Column("tenant", Words, nullable=False),
+    Column("filename", Words, nullable=False),
+    Column("purpose", Words, nullable=False),
+    Column("bytes", BigInteger, nullable=False),
+    Column("lines", Integer, nullable=False),
+    Column("created_at", Real, nullable=False),
+    Column("expires_at", Real, nullable=False),
+)
+Index(None, files.c.tenant, files.c.created_at, files.c.id)
+
+batches = Table(
+    "batches",
+    metadata,
+    Column("id", Words, primary_key=True),
+    Column("tenant", Words, nullable=False),
+    Column("input_file", Words, nullable=False),
+    Column("hours", Integer, nullable=False),
+    Column("labels", JSON(none_as_null=True)),
+    Column("kept_seconds", Integer, nullable=False),
+    Column("idempotency_key", Words),
+    Column("created_at", Real, nullable=False),
+    Column("deadline", Real, nullable=False),
+    Column("input_bytes", BigInteger, nullable=False),
+    Column("total", Integer, nullable=False),
+    Column("read_bytes", BigInteger, nullable=False),
+    Column("read_lines", Integer, nullable=False),
+    Column("taken", Integer, nullable=False),
+    Column("completed", Integer, nullable=False),
+    Column("failed", Integer, nullable=False),
+    Column("outcome", Words),
+    Column("stopped_at", Real),
+    Column("ended_at", Real),
+    Column("output_file", Words),
+    Column("error_file", Words),
+)
+is_unended = batches.c.ended_at.is_(None)
+Index(None, batches.c.tenant, batches.c.created_at, batches.c.id)
+Index(None, batches.c.tenant, batches.c.idempotency_key, unique=True)
+Index(None, batches.c.ended_at)
+
+batch_lines = Table(
+    "batch_lines",
+    metadata,
+    Column("batch", Words, primary_key=True),
+    Column("number", Integer, primary_key=True, autoincrement=False),
+    Column("custom_id", Words),
+    Column("job", Words),
+    Column("place", Integer),  # among the ended lines of its batch, from 1; null while it is open
+    Column("result", JSON(none_as_null=True)),
+)
+Index(None, batch_lines.c.batch, batch_lines.c.custom_id)
+Index(None, batch_lines.c.batch, batch_lines.c.place)

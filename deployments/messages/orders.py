@@ -39,6 +39,7 @@ class ForJob:
     `fingerprint` is of the weights that the step was planned for, `identity` and `scope` say where in `artifacts` its result is kept.
     `head_start`: by its priority, the job counts as having waited so many seconds longer. `is_repeated`: an earlier try may have left the
     state of a step. `dispatcher` is the replica that gets the reports, and `carries` the inputs whose unsent reports this step takes on.
+    The job of a batch `yields` to all others.
     """
 
     claim: Claim
@@ -54,6 +55,7 @@ class ForJob:
     is_watched: bool = False
     dispatcher: str = ""
     carries: tuple[str, ...] = ()
+    yields: bool = False
     draft: ForDraft = ForDraft()
 
     @property

@@ -177,6 +177,7 @@ class Replica:
             head_start=0.0 if job is None else job.head_start,
             cost=call_cost(order.call, order.call.work(stage.family.grid)) or 1.0,
             kept=state,
+            yields=job is not None and job.yields,
         )
         if job is not None and reporter is not None:
             turn.notes = StepNotes(partial(self._cache.store, job.artifacts), note_key(job.claim.id, order.step), is_over=reporter.is_over)

@@ -4,6 +4,7 @@ The calls of a stepped stage share the thread: between two steps it chooses anew
 a step together where that pays (`batch_sizes.py`) and fits (`step_memory.py`). What the others have on the device waits in main memory.
 The calls of other stages run alone, the one first that has waited longest for its cost; a choice between drafts too.
 The head start of a priority counts as waiting in both. Where several stages share the thread, `rounds.py` says first which calls may go on.
+The calls of batches wait while there is any other (`yielding.py`).
 """
 
 import contextvars
@@ -34,6 +35,7 @@ from deployments.stage.progress import CallProgress
 from deployments.stage.rounds import Rounds
 from deployments.stage.step_memory import StepMemory
 from deployments.stage.urgency import urgency
+from deployments.stage.yielding import Yielding
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)
@@ -62,6 +64,7 @@ class Turn:
     `begin` returns the stage once the thread is ready for the call. With a `head_start` the call counts as having waited so much longer:
     `since` is that much earlier. `place` is its FAMILY.STAGE, and calls of one `job` have the same id. `cost` is its estimated work.
     `kept` holds the state of a long call, and `notes` are for a stage whose work goes on without this process.
+    The call of a batch's job `yields`.
     """
 
     def __init__(
@@ -75,9 +78,10 @@ class Turn:
         head_start: float = 0.0,
         cost: float = 1.0,
         kept: KeptState | None = None,
+        yields: bool = False,
     ) -> None:
         self.call, self.progress, self._kept = call, progress, kept
-        self.place, self.head_start, self.cost = place, head_start, cost
+        self.place, self.head_start, self.cost, self.yields = place, head_start, cost, yields
         self.job: Hashable = job or object()
         self.answer = Future[Any]()
         self.seconds = 0.0
@@ -203,7 +207,7 @@ class StageThread:
         self._card = card or Card(torch.device("cpu"))
         self._memory, self._cores = StepMemory(self._card), CoreShare()
         self._durations = StepTimes()  # of single steps as a client sees them, whatever the device's clock says
-        self.sizes, self.rounds = BatchSizes(), Rounds(self._card)
+        self.sizes, self.rounds, self._yielding = BatchSizes(), Rounds(self._card), Yielding()
 
     def submit(self, function: Callable[..., T], *arguments: Any) -> Future[T]:
         """Run a function when all calls before it have been answered. Those after it wait for it."""
@@ -260,7 +264,7 @@ class StageThread:
                 with _answering(work[0]):
                     work[0].set_result(work[1]())
             return
-        chosen = self.rounds.choose([*calls, *self._stepped])
+        chosen = self.rounds.choose(self._yielding.choose([*calls, *self._stepped]))
         self._cores.adjust()
         if arrived := [turn for turn in chosen if turn in calls]:
             now = time.monotonic()

@@ -6,6 +6,7 @@
     videos/{job}/draft/{identity}   the results of a draft's steps, and with `.state` how far its last one is
     steps/{scope}/{identity}        the step cache: results of finished steps
     steps/{scope}/{identity}.state  how far a long step is, for a replica that goes on with it
+    files/{file}                    the requests or the results of a batch
 
 A file appears whole or not at all, also in a folder.
 """
@@ -19,7 +20,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from datetime import timedelta
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 from urllib.parse import urlsplit
 
 import obstore
@@ -36,6 +37,7 @@ log = logger(__name__)
 CHUNK_BYTES = 1 << 20
 PARTS_AT_ONCE = 2  # of 5 MB: each has to arrive before the bucket counts as silent, over a slow line too
 LINK_SECONDS = 600
+BATCH_FILES = "files"
 _syncing = ThreadPoolExecutor(32, "sync")
 
 # Errors that only the operator can repair. Some have a type; others are recognised by their text: EPERM, EACCES, EROFS, an invalid key, a
@@ -71,6 +73,10 @@ def note_key(job: str, step: str) -> str:
 
 def draft_key(job: str, name: str = "") -> str:
     return f"videos/{job}/draft/{name}"
+
+
+def batch_file_key(file: str) -> str:
+    return f"{BATCH_FILES}/{file}"
 
 
 def step_key(scope: str, identity: str) -> str:
@@ -113,7 +119,7 @@ class ArtifactStore:
                 f"artifacts {url!r} cannot be opened ({error}); name file:///FOLDER, s3://BUCKET/PREFIX, gs://… or az://…"
             ) from error
 
-    def put(self, key: str, data: bytes | memoryview, *, media_type: str | None = None, is_lasting: bool = True) -> None:
+    def put(self, key: str, data: bytes | memoryview | IO[bytes], *, media_type: str | None = None, is_lasting: bool = True) -> None:
         """Write a file. A lasting one outlives a power cut from then on. A bucket sends it with its type and name."""
         try:
             with _translate_errors(key):
@@ -145,6 +151,11 @@ class ArtifactStore:
         """Return a file's content. Raises MissingArtifactError."""
         with _translate_errors(key):
             return bytes(obstore.get(self._store, key).bytes())
+
+    def get_range(self, key: str, *, start: int, end: int) -> bytes:
+        """Return the bytes from `start` to before `end`. Raises MissingArtifactError."""
+        with _translate_errors(key):
+            return bytes(obstore.get_range(self._store, key, start=start, end=end))
 
     def stat(self, key: str) -> Stat | None:
         """Return a file's size and tag, or None if there is no such file."""

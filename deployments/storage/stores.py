@@ -10,7 +10,9 @@ from pathlib import Path
 from aiprod_components.errors import ConfigError
 from deployments.config.settings import ApiArgs
 from deployments.jobs.analytics import EndedJobs
+from deployments.jobs.batches import BatchStore
 from deployments.jobs.database import Database, open_database
+from deployments.jobs.files import FileStore
 from deployments.jobs.gauges import GaugeReader
 from deployments.jobs.keys import KeyStore, webhook_secret
 from deployments.jobs.live import LiveJobs
@@ -31,6 +33,8 @@ class Storage:
 
     database: Database
     jobs: JobStore
+    batches: BatchStore
+    files: FileStore
     live: LiveJobs
     ended: EndedJobs
     kept: KeptSteps
@@ -54,6 +58,8 @@ def open_storage(args: ApiArgs) -> Storage:
     return Storage(
         database=database,
         jobs=JobStore(database, args.queue),
+        batches=BatchStore(database, max_live=args.queue.max_batches),
+        files=FileStore(database, max_bytes=args.queue.max_file_bytes),
         live=LiveJobs(database),
         ended=EndedJobs(database, gpu_hour_price=args.analytics.gpu_hour_price),
         kept=KeptSteps(database),

@@ -25,7 +25,7 @@ class DispatcherTelemetry:
 
     def claimed(self, job: Job) -> None:
         job_spans.record_queue(job)
-        if job.attempt == 1 and job.started_at is not None:
+        if job.attempt == 1 and job.started_at is not None and job.deadline is None:
             self._registry.observe(metric_table.WAIT_SECONDS, job.started_at - job.created_at, family=job.family)
 
     def reported(self, report: Report) -> None:
@@ -76,7 +76,8 @@ class DispatcherTelemetry:
             job_spans.record_job(job)
         if status == COMPLETED:
             seconds = (job.completed_at or time.time()) - job.created_at
-            self._registry.observe(metric_table.JOB_SECONDS, seconds, family=job.family, pipeline=job.pipeline)
+            if job.deadline is None:  # the job of a batch is meant to wait
+                self._registry.observe(metric_table.JOB_SECONDS, seconds, family=job.family, pipeline=job.pipeline)
             for finding in (job.output or {}).get("findings") or ():
                 self._registry.add(metric_table.FINDINGS, family=job.family, kind=finding["kind"])
 

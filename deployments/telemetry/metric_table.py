@@ -29,6 +29,8 @@ QUEUE_LIMIT = Metric("aiprod_queue_limit_jobs", "gauge", "Largest number of queu
 WEBHOOKS = Metric("aiprod_webhooks", "gauge", "Webhook events by state: waiting for delivery, given_up.", ("state",))
 KEPT_BYTES = Metric("aiprod_kept_bytes", "gauge", "Bytes in the step cache.")
 KEPT_LIMIT = Metric("aiprod_kept_limit_bytes", "gauge", "Bytes that the step cache may take before old steps are deleted.")
+BATCH_LINES = Metric("aiprod_batch_lines", "gauge", "Lines of batches without a result. The queue's metrics leave their jobs out.")
+FILE_BYTES = Metric("aiprod_file_bytes", "gauge", "Bytes of the batches' files: requests and results.")
 RUNNING = Metric("aiprod_application_running", "gauge", "1 if Serve reports the application as RUNNING, otherwise 0.", ("application",))
 DISPATCHERS = Metric("aiprod_dispatchers", "gauge", "Dispatchers that answered the last scrape.")
 HEAD_SILENCE = Metric("aiprod_head_silent_seconds", "gauge", "Seconds since Ray's head last answered the ingress; 0 while it answers.")
@@ -81,5 +83,5 @@ DELIVERIES = Metric(
 METRICS = (
     *(QUEUE_JOBS, OLDEST_WAIT, QUEUE_LIMIT, WEBHOOKS, KEPT_BYTES, KEPT_LIMIT, RUNNING, DISPATCHERS, REPLICAS, STAGE_JOBS),
     *(JOBS_ENDED, ATTEMPTS, JOB_SECONDS, WAIT_SECONDS, STAGE_SECONDS, STAGE_WAIT, BATCH_SIZE, GPU_SECONDS, CACHE_HITS, STORED_BYTES),
-    *(HEAD_SILENCE, FINDINGS, LEASE_LOSSES, DELIVERIES),
+    *(HEAD_SILENCE, FINDINGS, LEASE_LOSSES, DELIVERIES, BATCH_LINES, FILE_BYTES),
 )

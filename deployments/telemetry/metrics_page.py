@@ -50,6 +50,8 @@ def _of_database(measured: Gauges, *, families: Sequence[str]) -> dict[Metric, V
         metric_table.OLDEST_WAIT: {(family,): seconds for family, seconds in (dict.fromkeys(families, 0.0) | measured.oldest).items()},
         metric_table.WEBHOOKS: {(state,): number for state, number in measured.webhooks.items()},
         metric_table.KEPT_BYTES: {(): measured.kept_bytes},
+        metric_table.BATCH_LINES: {(): measured.batch_lines},
+        metric_table.FILE_BYTES: {(): measured.file_bytes},
     }
 
 

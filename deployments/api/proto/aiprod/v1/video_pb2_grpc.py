@@ -109,6 +109,41 @@ class VideoServiceStub:
                 request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.DownloadVideoRequest.SerializeToString,
                 response_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.VideoChunk.FromString,
                 _registered_method=True)
+        self.CreateFile = channel.unary_unary(
+                '/aiprod.v1.VideoService/CreateFile',
+                request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CreateFileRequest.SerializeToString,
+                response_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.File.FromString,
+                _registered_method=True)
+        self.DownloadFile = channel.unary_stream(
+                '/aiprod.v1.VideoService/DownloadFile',
+                request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.DownloadFileRequest.SerializeToString,
+                response_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.VideoChunk.FromString,
+                _registered_method=True)
+        self.DeleteFile = channel.unary_unary(
+                '/aiprod.v1.VideoService/DeleteFile',
+                request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.DeleteFileRequest.SerializeToString,
+                response_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.DeleteFileResponse.FromString,
+                _registered_method=True)
+        self.CreateBatch = channel.unary_unary(
+                '/aiprod.v1.VideoService/CreateBatch',
+                request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CreateBatchRequest.SerializeToString,
+                response_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.Batch.FromString,
+                _registered_method=True)
+        self.GetBatch = channel.unary_unary(
+                '/aiprod.v1.VideoService/GetBatch',
+                request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.GetBatchRequest.SerializeToString,
+                response_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.Batch.FromString,
+                _registered_method=True)
+        self.ListBatches = channel.unary_unary(
+                '/aiprod.v1.VideoService/ListBatches',
+                request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.ListBatchesRequest.SerializeToString,
+                response_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.ListBatchesResponse.FromString,
+                _registered_method=True)
+        self.CancelBatch = channel.unary_unary(
+                '/aiprod.v1.VideoService/CancelBatch',
+                request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CancelBatchRequest.SerializeToString,
+                response_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.Batch.FromString,
+                _registered_method=True)
         self.ListModels = channel.unary_unary(
                 '/aiprod.v1.VideoService/ListModels',
                 request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.ListModelsRequest.SerializeToString,
@@ -232,6 +267,55 @@ class VideoServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def CreateFile(self, request, context):
+        """Uploads the requests of a batch: at most 50,000 JSON lines.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def DownloadFile(self, request, context):
+        """Streams the requests or the results of a batch, as DownloadVideo does.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def DeleteFile(self, request, context):
+        """Deletes a file, unless a batch is reading it.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def CreateBatch(self, request, context):
+        """Creates a batch, which makes a video for each line of a file while replicas have nothing else to do.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetBatch(self, request, context):
+        """Gets a batch's status and progress.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListBatches(self, request, context):
+        """Lists your batches, the newest first.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def CancelBatch(self, request, context):
+        """Cancels a batch. Finished videos stay.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ListModels(self, request, context):
         """Lists the served models with their pipelines, fields, defaults and limits.
         """
@@ -323,6 +407,41 @@ def add_VideoServiceServicer_to_server(servicer, server):
                     servicer.DownloadVideo,
                     request_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.DownloadVideoRequest.FromString,
                     response_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.VideoChunk.SerializeToString,
+            ),
+            'CreateFile': grpc.unary_unary_rpc_method_handler(
+                    servicer.CreateFile,
+                    request_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CreateFileRequest.FromString,
+                    response_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.File.SerializeToString,
+            ),
+            'DownloadFile': grpc.unary_stream_rpc_method_handler(
+                    servicer.DownloadFile,
+                    request_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.DownloadFileRequest.FromString,
+                    response_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.VideoChunk.SerializeToString,
+            ),
+            'DeleteFile': grpc.unary_unary_rpc_method_handler(
+                    servicer.DeleteFile,
+                    request_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.DeleteFileRequest.FromString,
+                    response_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.DeleteFileResponse.SerializeToString,
+            ),
+            'CreateBatch': grpc.unary_unary_rpc_method_handler(
+                    servicer.CreateBatch,
+                    request_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CreateBatchRequest.FromString,
+                    response_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.Batch.SerializeToString,
+            ),
+            'GetBatch': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetBatch,
+                    request_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.GetBatchRequest.FromString,
+                    response_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.Batch.SerializeToString,
+            ),
+            'ListBatches': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListBatches,
+                    request_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.ListBatchesRequest.FromString,
+                    response_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.ListBatchesResponse.SerializeToString,
+            ),
+            'CancelBatch': grpc.unary_unary_rpc_method_handler(
+                    servicer.CancelBatch,
+                    request_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CancelBatchRequest.FromString,
+                    response_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.Batch.SerializeToString,
             ),
             'ListModels': grpc.unary_unary_rpc_method_handler(
                     servicer.ListModels,
@@ -740,6 +859,195 @@ class VideoService:
             '/aiprod.v1.VideoService/DownloadVideo',
             deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.DownloadVideoRequest.SerializeToString,
             deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.VideoChunk.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def CreateFile(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/aiprod.v1.VideoService/CreateFile',
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CreateFileRequest.SerializeToString,
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.File.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DownloadFile(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_stream(
+            request,
+            target,
+            '/aiprod.v1.VideoService/DownloadFile',
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.DownloadFileRequest.SerializeToString,
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.VideoChunk.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DeleteFile(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/aiprod.v1.VideoService/DeleteFile',
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.DeleteFileRequest.SerializeToString,
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.DeleteFileResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def CreateBatch(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/aiprod.v1.VideoService/CreateBatch',
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CreateBatchRequest.SerializeToString,
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.Batch.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetBatch(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/aiprod.v1.VideoService/GetBatch',
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.GetBatchRequest.SerializeToString,
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.Batch.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListBatches(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/aiprod.v1.VideoService/ListBatches',
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.ListBatchesRequest.SerializeToString,
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.ListBatchesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def CancelBatch(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/aiprod.v1.VideoService/CancelBatch',
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CancelBatchRequest.SerializeToString,
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.Batch.FromString,
             options,
             channel_credentials,
             insecure,

@@ -1,0 +1,150 @@
+"""Batches: many videos that the server makes while it has nothing else to do. `Client` and `AsyncClient` have these calls."""
+
+import json
+from collections.abc import AsyncGenerator, Callable, Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Any
+from uuid import uuid4
+
+import httpx2
+
+from aiprod_client import downloads
+from aiprod_client.connection import Connection, Request
+from aiprod_client.errors import AiprodClientError
+from aiprod_client.responses import read_record, video_of
+from aiprod_client.routes import VIDEOS, id_of
+from aiprod_client.video import JobError, VideoJob
+
+MOST_LINES, MOST_BYTES = 50_000, 200_000_000  # of a batch
+ENDS = ("completed", "expired", "failed", "cancelled")
+POLL_SECONDS = 1.0
+
+
+@dataclass(frozen=True)
+class Batch:
+    """A batch of `total` lines, of which some are `completed` and some have `failed`. `record` is the server's whole answer."""
+
+    id: str
+    status: str
+    total: int
+    completed: int
+    failed: int
+    record: Mapping[str, Any] = field(repr=False)
+
+    @property
+    def is_final(self) -> bool:
+        """Whether the batch has ended."""
+        return self.status in ENDS
+
+
+@dataclass(frozen=True)
+class BatchResult:
+    """What became of a line of a batch: a complete `video`, or an `error`."""
+
+    custom_id: str | None
+    video: VideoJob | None
+    error: JobError | None
+
+
+class BatchCalls:
+    """The calls of files and batches."""
+
+    _connection: Connection
+
+    async def upload_requests(self, requests: Iterable[tuple[str, Mapping[str, Any]]]) -> str:
+        """Upload the requests of a batch, and return the id of their file.
+
+        Args:
+          requests: At most 50,000 pairs of an id of your own and a body, as `VideoSettings.body(prompt)` returns it.
+        """
+        content = bytearray()
+        for count, (custom_id, body) in enumerate(requests, 1):
+            content += json.dumps({"custom_id": custom_id, "method": "POST", "url": VIDEOS, "body": dict(body)}).encode() + b"\n"
+            if count > MOST_LINES or len(content) > MOST_BYTES:
+                message = f"a batch has at most {MOST_LINES} requests and {MOST_BYTES} bytes; split it before request {count}"
+                raise AiprodClientError(message, code="invalid_request", param="requests")
+        form = httpx2.Request(
+            "POST", "http://encoded.invalid", data={"purpose": "batch"}, files={"file": ("requests.jsonl", bytes(content))}
+        )
+        request = Request("POST", "/v1/files", content=form.read(), headers={"content-type": form.headers["content-type"]})
+        return (await self._record(request))["id"]
+
+    async def delete_file(self, file_id: str) -> None:
+        """Delete a file of requests or of results."""
+        await self._connection.send(Request("DELETE", f"/v1/files/{id_of(file_id)}"))
+
+    async def create_batch(self, file_id: str, *, hours: int = 24, idempotency_key: str | None = None) -> Batch:
+        """Create a batch. Returns at once; `follow_batch` gives its results.
+
+        Args:
+          file_id: What `upload_requests` has returned.
+          hours: Lines that are not finished after so many expire.
+          idempotency_key: Repeating the call with the same key returns the same batch. By default each call has a new key.
+        """
+        body = json.dumps({"input_file_id": file_id, "endpoint": VIDEOS, "completion_window": f"{hours}h"}).encode()
+        headers = {"content-type": "application/json", "idempotency-key": idempotency_key or str(uuid4())}
+        return _batch_of(await self._record(Request("POST", "/v1/batches", content=body, headers=headers)))
+
+    async def retrieve_batch(self, batch: str | Batch) -> Batch:
+        """Get the current state of a batch."""
+        return _batch_of(await self._record(Request("GET", _path_of(batch))))
+
+    async def list_batches(self, *, limit: int = 20, after: str | None = None) -> list[Batch]:
+        """List the newest batches, at most 100, or those that are older than the one whose id is `after`."""
+        request = Request("GET", "/v1/batches", params={"limit": limit, **({} if after is None else {"after": after})})
+        return [_batch_of(record) for record in (await self._record(request, required="data"))["data"]]
+
+    async def cancel_batch(self, batch: str | Batch) -> Batch:
+        """Cancel a batch. Its finished videos stay."""
+        return _batch_of(await self._record(Request("POST", f"{_path_of(batch)}/cancel")))
+
+    async def follow_batch(
+        self, batch: str | Batch, *, on_change: Callable[[Batch], object] | None = None
+    ) -> AsyncGenerator[BatchResult, None]:
+        """Iterate over a BatchResult for each line of a batch, as they end. Leaving early cancels nothing.
+
+        Args:
+          batch: The batch, or its id.
+          on_change: Called with each new state of the batch.
+        """
+        seen, last = set[int](), None
+        while last is None or not last.is_final:
+            now = await self.retrieve_batch(batch)
+            if on_change is not None and now != last:
+                await self._connection.backend.notify(on_change, now)
+            last, known = now, len(seen)
+            if now.completed + now.failed > known:
+                async for record in self._results(now, after=known):
+                    if record["line"] not in seen:
+                        seen.add(record["line"])
+                        yield _result_of(record)
+            if len(seen) == known and not now.is_final:
+                await self._connection.backend.sleep(POLL_SECONDS)
+
+    async def _results(self, batch: Batch, *, after: int) -> AsyncGenerator[dict[str, Any], None]:
+        """Yield the next results of a batch that runs, or all of one that has ended."""
+        if not batch.is_final:
+            for record in (await self._record(Request("GET", f"{_path_of(batch)}/results", {"after": after}), required="data"))["data"]:
+                yield record
+        for file_id in filter(None, (batch.record["output_file_id"], batch.record["error_file_id"])):
+            content = await downloads.download(self._connection, Request("GET", f"/v1/files/{id_of(file_id)}/content"), None)
+            for line in content.data.splitlines():
+                yield json.loads(line)
+
+    async def _record(self, request: Request, *, required: str = "id") -> dict[str, Any]:
+        return read_record(await self._connection.send(request), required=required)
+
+
+def _path_of(batch: str | Batch) -> str:
+    return f"/v1/batches/{id_of(batch if isinstance(batch, str) else batch.id)}"
+
+
+def _batch_of(record: dict[str, Any]) -> Batch:
+    counts = record["request_counts"]
+    return Batch(record["id"], record["status"], counts["total"], counts["completed"], counts["failed"], record)
+
+
+def _result_of(record: dict[str, Any]) -> BatchResult:
+    if (error := record["error"]) is not None:
+        return BatchResult(record["custom_id"], None, JobError(error["code"], error["message"]))
+    return BatchResult(record["custom_id"], video_of(record["response"]["body"]), None)

@@ -1,0 +1,140 @@
+"""The HTTP routes of files and batches, as OpenAI's API has them. Each calls one operation of the batch service."""
+
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from typing import Annotated, Any, Literal
+
+from fastapi import Header, Path, Query, Request
+from fastapi.responses import JSONResponse, Response, StreamingResponse
+from starlette.datastructures import FormData, UploadFile
+from starlette.exceptions import HTTPException
+from starlette.formparsers import MultiPartException, MultiPartParser
+
+from aiprod_components.errors import InvalidRequestError
+from deployments.api.auth import READ, WRITE, Caller
+from deployments.api.batch_service import JSON_LINES, LONGEST_NAME, MOST_BATCHES, BatchService
+from deployments.api.body import parse_form, read_body
+from deployments.api.documents import answers, ref, takes
+from deployments.batches.lines import MOST_BYTES, MOST_LINES
+from deployments.jobs.files import MOST_FILES
+from deployments.storage.file_names import describe_name
+
+JSON, FORM = "application/json", "multipart/form-data"
+FORM_BYTES = 10_000  # beside the file
+
+FileId = Annotated[str, Path(description="The file's id.")]
+BatchId = Annotated[str, Path(description="The batch's id.")]
+After = Annotated[str | None, Query(description="Return those after this id: the previous page's `last_id`.")]
+Key = Annotated[str | None, Header(min_length=1, max_length=LONGEST_NAME, description="The same key and body return the same batch.")]
+
+
+class BatchRoutes:
+    """One method for each route. `caller` checks that a request has a scope."""
+
+    def __init__(self, service: BatchService, caller: Callable[[Request, str], Awaitable[Caller]]) -> None:
+        self._service, self._caller = service, caller
+
+    def add_by(self, add: Callable[..., None]) -> None:
+        form: dict[str, Any] = {"required": True, "content": {FORM: {"schema": ref("FileForm")}}}
+        add("POST", "/v1/files", self.create_file, answers({JSON: ref("File")}, 400, 413, 415), requestBody=form)
+        add("GET", "/v1/files", self.list_files, answers({JSON: ref("FilePage")}, 400, 404))
+        add("GET", "/v1/files/{file_id}", self.get_file, answers({JSON: ref("File")}, 404))
+        add("DELETE", "/v1/files/{file_id}", self.delete_file, answers({JSON: ref("DeletedFile")}, 404, 409))
+        add("GET", "/v1/files/{file_id}/content", self.download_file, answers({JSON_LINES: {"type": "string", "format": "binary"}}, 404))
+        add("POST", "/v1/batches", self.create_batch, answers({JSON: ref("Batch")}, 400, 404, 413, 415, 422), **takes("BatchFields"))
+        add("GET", "/v1/batches", self.list_batches, answers({JSON: ref("BatchPage")}, 400, 404))
+        add("GET", "/v1/batches/{batch_id}", self.get_batch, answers({JSON: ref("Batch")}, 404))
+        add("POST", "/v1/batches/{batch_id}/cancel", self.cancel_batch, answers({JSON: ref("Batch")}, 404, 409))
+        add("GET", "/v1/batches/{batch_id}/results", self.list_batch_results, answers({JSON: ref("BatchResults")}, 400, 404))
+
+    async def create_file(self, request: Request) -> Response:
+        """Upload the requests of a batch: at most 50,000 JSON lines and 200 MB. They are stored in UTF-8, with Unix line ends."""
+        caller = await self._caller(request, WRITE)
+        form = await _read_form(request)
+        try:
+            if not isinstance(file := form.get("file"), UploadFile):
+                raise InvalidRequestError(
+                    "file is required; send it as a file of the form, as in curl -F file=@requests.jsonl", field="file"
+                )
+            fields = parse_form([(name, value) for name, value in form.multi_items() if isinstance(value, str)]).fields
+            return JSONResponse(await self._service.create_file(file.file, fields, filename=file.filename or "", caller=caller))
+        finally:
+            await form.close()
+
+    async def list_files(
+        self,
+        request: Request,
+        after: After = None,
+        limit: Annotated[int, Query(ge=1, le=MOST_FILES, description="Files per page.")] = MOST_FILES,
+        order: Annotated[Literal["asc", "desc"], Query(description="Sort order, by creation time.")] = "desc",
+        purpose: Annotated[str | None, Query(description="Return only `batch` or `batch_output`.")] = None,
+    ) -> Response:
+        """List your files, one page at a time."""
+        caller = await self._caller(request, READ)
+        return JSONResponse(await self._service.list_files(caller=caller, after=after, limit=limit, order=order, purpose=purpose))
+
+    async def get_file(self, request: Request, file_id: FileId) -> Response:
+        """Get a file's name, size and times."""
+        return JSONResponse(await self._service.get_file(file_id, caller=await self._caller(request, READ)))
+
+    async def delete_file(self, request: Request, file_id: FileId) -> Response:
+        """Delete a file, unless a batch is reading it."""
+        return JSONResponse(await self._service.delete_file(file_id, caller=await self._caller(request, WRITE)))
+
+    async def download_file(self, request: Request, file_id: FileId) -> Response:
+        """Download a file."""
+        content = await self._service.content(file_id, caller=await self._caller(request, READ))
+        headers = {"content-length": str(content.size), "content-disposition": describe_name(content.name)}
+        body = content.read(0, 0 if request.method == "HEAD" else content.size)
+        return StreamingResponse(body, media_type=content.media_type, headers=headers)
+
+    async def create_batch(self, request: Request, idempotency_key: Key = None) -> Response:
+        """Create a batch, which makes a video for each line of a file while replicas have nothing else to do."""
+        caller = await self._caller(request, WRITE)
+        return JSONResponse(await self._service.create((await read_body(request)).fields, caller=caller, idempotency_key=idempotency_key))
+
+    async def list_batches(
+        self, request: Request, after: After = None, limit: Annotated[int, Query(ge=1, le=MOST_BATCHES, description="Per page.")] = 20
+    ) -> Response:
+        """List your batches, the newest first."""
+        return JSONResponse(await self._service.list(caller=await self._caller(request, READ), after=after, limit=limit))
+
+    async def get_batch(self, request: Request, batch_id: BatchId) -> Response:
+        """Get a batch's status and progress."""
+        return JSONResponse(await self._service.get(batch_id, caller=await self._caller(request, READ)))
+
+    async def cancel_batch(self, request: Request, batch_id: BatchId) -> Response:
+        """Cancel a batch. It is `cancelling` until its files are written; finished videos stay."""
+        return JSONResponse(await self._service.cancel(batch_id, caller=await self._caller(request, WRITE)))
+
+    async def list_batch_results(
+        self,
+        request: Request,
+        batch_id: BatchId,
+        after: Annotated[int, Query(ge=0, le=MOST_LINES, description="How many results you have already.")] = 0,
+    ) -> Response:
+        """Get the next 100 results of a batch that runs. Once it has ended, this is empty, and its files have all. Not in OpenAI's API."""
+        return JSONResponse(await self._service.results(batch_id, caller=await self._caller(request, READ), after=after))
+
+
+async def _read_form(request: Request) -> FormData:
+    """Read a form whose one file goes to the disk. Raises InvalidRequestError, or HTTPException 413 or 415."""
+    if not (kind := request.headers.get("content-type", "")).lower().startswith(FORM):
+        raise HTTPException(415, f"content-type must be {FORM}, got {kind[:60]!r}")
+    said = request.headers.get("content-length", "")
+    _check_size(int(said) if said.isdecimal() else 0)
+
+    async def chunks() -> AsyncGenerator[bytes, None]:
+        size = 0
+        async for chunk in request.stream():
+            _check_size(size := size + len(chunk))
+            yield chunk
+
+    try:
+        return await MultiPartParser(request.headers, chunks(), max_files=1, max_fields=10).parse()
+    except MultiPartException as error:
+        raise InvalidRequestError(f"the body is not a valid form: {error.message}; send one file, and the field purpose") from error
+
+
+def _check_size(size: int) -> None:
+    if size > MOST_BYTES + FORM_BYTES:
+        raise HTTPException(413, f"the file must be at most {MOST_BYTES} bytes; split it into several batches")

@@ -1,0 +1,115 @@
+"""Every operation on files and batches, for HTTP and gRPC. It only writes rows: dispatchers do the work (`deployments/batches`)."""
+
+from collections.abc import Awaitable, Callable, Mapping
+from tempfile import TemporaryFile
+from typing import IO, Any, TypeVar
+
+from pydantic import BaseModel, ValidationError
+
+from aiprod_components.errors import InvalidRequestError, NotFoundError, QuotaError
+from aiprod_components.pipelines.field_errors import explain
+from deployments.api.answers import page_object
+from deployments.api.auth import Caller
+from deployments.api.batch_documents import BatchFields, FileForm, batch_object, file_object
+from deployments.api.content import Content
+from deployments.batches.lines import copy_lines
+from deployments.jobs.batches import NewBatch
+from deployments.jobs.files import INPUT, MOST_FILES, NewFile, new_file_id
+from deployments.jobs.threads import in_database_thread
+from deployments.storage.artifacts import batch_file_key
+from deployments.storage.stores import Storage
+from deployments.storage.threads import in_store_thread
+
+JSON_LINES = "application/jsonl"
+MOST_BATCHES = MOST_RESULTS = 100  # on a page
+LONGEST_NAME = 255  # of a file, and of an idempotency key
+
+Fields = TypeVar("Fields", bound=BaseModel)
+
+
+class BatchService:
+    """Raises AiprodErrors only. `wake` tells a dispatcher that there is work."""
+
+    def __init__(self, storage: Storage, wake: Callable[[], Awaitable[None]]) -> None:
+        self._storage, self._wake = storage, wake
+
+    async def create_file(self, content: IO[bytes], fields: Mapping[str, Any], *, filename: str, caller: Caller) -> dict[str, Any]:
+        """Store the content, then its row. Where it is not known how far this came, dispatchers remove a file that has none."""
+        kept = _validate(FileForm, {**fields, "file": None}).expires_after.seconds
+        file = await in_store_thread(self._store, content, filename[:LONGEST_NAME], caller.tenant)
+        try:
+            return file_object(await in_database_thread(self._storage.files.create, file, kept))
+        except QuotaError:
+            await in_store_thread(self._storage.artifacts.delete, batch_file_key(file.id))
+            raise
+
+    def _store(self, content: IO[bytes], filename: str, tenant: str) -> NewFile:
+        with TemporaryFile() as copy:
+            lines = copy_lines(content, copy)
+            file = NewFile(new_file_id(), tenant, filename, INPUT, copy.tell(), lines)
+            copy.seek(0)
+            self._storage.artifacts.put(batch_file_key(file.id), copy)
+        return file
+
+    async def get_file(self, file_id: str, *, caller: Caller) -> dict[str, Any]:
+        return file_object(await in_database_thread(self._storage.files.get, caller.tenant, file_id))
+
+    async def list_files(
+        self, *, caller: Caller, after: str | None = None, limit: int = MOST_FILES, order: str = "desc", purpose: str | None = None
+    ) -> dict[str, Any]:
+        found, has_more = await in_database_thread(
+            self._storage.files.page, caller.tenant, after, _check(limit, MOST_FILES), order, purpose
+        )
+        return page_object(list(map(file_object, found)), has_more=has_more)
+
+    async def content(self, file_id: str, *, caller: Caller) -> Content:
+        file, artifacts = await in_database_thread(self._storage.files.get, caller.tenant, file_id), self._storage.artifacts
+        if (stat := await in_store_thread(artifacts.stat, key := batch_file_key(file.id))) is None:
+            raise NotFoundError(f"the content of file {file.id} does not exist any more")
+        return Content(f"{file.id}.jsonl", key, JSON_LINES, stat.size, stat.etag, artifacts)
+
+    async def delete_file(self, file_id: str, *, caller: Caller) -> dict[str, Any]:
+        await in_database_thread(self._storage.files.delete, caller.tenant, file_id)
+        await in_store_thread(self._storage.artifacts.delete, batch_file_key(file_id))
+        return {"id": file_id, "object": "file", "deleted": True}
+
+    async def create(self, fields: Mapping[str, Any], *, caller: Caller, idempotency_key: str | None = None) -> dict[str, Any]:
+        asked = _validate(BatchFields, {name: value for name, value in fields.items() if value is not None})
+        if idempotency_key is not None and not 1 <= len(idempotency_key) <= LONGEST_NAME:
+            message = f"idempotency-key must have 1 to {LONGEST_NAME} characters, got {len(idempotency_key)}"
+            raise InvalidRequestError(message, field="idempotency-key")
+        hours, kept = int(asked.completion_window.removesuffix("h")), asked.output_expires_after.seconds
+        new = NewBatch(caller.tenant, asked.input_file_id, hours, asked.metadata, kept, idempotency_key)
+        batch = await in_database_thread(self._storage.batches.create, new)
+        await self._wake()
+        return batch_object(batch)
+
+    async def get(self, batch_id: str, *, caller: Caller) -> dict[str, Any]:
+        return batch_object(await in_database_thread(self._storage.batches.get, caller.tenant, batch_id))
+
+    async def list(self, *, caller: Caller, after: str | None = None, limit: int = 20) -> dict[str, Any]:
+        found, has_more = await in_database_thread(self._storage.batches.page, caller.tenant, after, _check(limit, MOST_BATCHES))
+        return page_object([batch_object(batch) for batch in found], has_more=has_more)
+
+    async def cancel(self, batch_id: str, *, caller: Caller) -> dict[str, Any]:
+        return batch_object(await in_database_thread(self._storage.batches.cancel, caller.tenant, batch_id))
+
+    async def results(self, batch_id: str, *, caller: Caller, after: int = 0) -> dict[str, Any]:
+        """Return the next results of a batch that runs; none once it has ended, since its lines are then being deleted."""
+        store = self._storage.batches
+        found = await in_database_thread(store.results, batch_id, after, MOST_RESULTS)
+        batch = await in_database_thread(store.get, caller.tenant, batch_id)
+        return {"object": "list", "data": found if batch.ended_at is None else []}
+
+
+def _validate(model: type[Fields], fields: Mapping[str, Any]) -> Fields:
+    try:
+        return model.model_validate(fields)
+    except ValidationError as error:
+        raise explain(error, known=list(model.model_fields)) from error
+
+
+def _check(limit: int, most: int) -> int:
+    if not 1 <= limit <= most:
+        raise InvalidRequestError(f"limit must be 1 to {most}, got {limit}", field="limit")
+    return limit

@@ -1,0 +1,86 @@
+"""a refused line, or the end of its job -> its result; all results of a batch -> its output file and its error file"""
+
+import json
+from collections.abc import Iterator
+from contextlib import ExitStack, suppress
+from tempfile import TemporaryFile
+from typing import Any
+
+from aiprod_components.errors import AiprodError, MissingArtifactError
+from deployments.api.answers import video_object
+from deployments.api.errors import problem, status_of
+from deployments.batches.lines import unread_lines
+from deployments.jobs.batches import EXPIRED, Batch, OpenLine, Result
+from deployments.jobs.files import OUTPUT, NewFile, new_file_id
+from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, Job
+from deployments.storage.artifacts import batch_file_key
+from deployments.storage.stores import Storage
+
+# A batch's outcome -> the error of the lines that it has not finished.
+UNFINISHED: dict[str | None, dict[str, Any]] = {
+    None: {"code": "cancelled", "message": "the video was cancelled or deleted; send the line again if it is wanted"},
+    CANCELLED: {"code": "batch_cancelled", "message": "the batch was cancelled before this video was made"},
+    EXPIRED: {"code": "batch_expired", "message": "the completion window ended before this video was made; send the line again"},
+    FAILED: {"code": "batch_failed", "message": "the server has lost the batch's input file; send the lines without a result again"},
+}
+
+
+def refused(batch: Batch, line: OpenLine, error: AiprodError) -> Result:
+    """Return the result of a line that got no job. It has the error twice: programs look for it in either place."""
+    status = status_of(error)
+    body = json.loads(bytes(problem(status, error.message, code=error.code, param=error.field).body))
+    return _result(batch, line, answer=(status, {"error": body["error"]}), error=body["error"])
+
+
+def ended(batch: Batch, line: OpenLine, job: Job | None) -> Result:
+    """Return the result of a line whose job has ended, was deleted, or will never be created."""
+    if job is not None and job.status == COMPLETED:
+        return _result(batch, line, answer=(200, video_object(job, position=None)), error=None)
+    return _result(batch, line, answer=None, error=(job and job.error) or UNFINISHED[batch.outcome])
+
+
+def _result(batch: Batch, line: OpenLine, *, answer: tuple[int, dict[str, Any]] | None, error: dict[str, Any] | None) -> Result:
+    request_id = f"batch_req_{batch.id.removeprefix('batch_')}_{line.number}"
+    return {
+        "id": request_id,
+        "custom_id": line.custom_id,
+        "line": line.number,
+        "response": None if answer is None else {"status_code": answer[0], "request_id": request_id, "body": answer[1]},
+        "error": error,
+    }
+
+
+def close(batch: Batch, storage: Storage) -> None:
+    """Write the files of a settled batch, and end it. Of two processes that do this at once, the second removes its files."""
+    files = _write_files(batch, storage)
+    with storage.database.write():
+        if is_first := storage.batches.close(batch, {f"{kind}_file": file.id for kind, file in files.items()}):
+            for file in files.values():
+                storage.files.create(file, batch.kept_seconds)
+    if not is_first:
+        storage.artifacts.delete(*(batch_file_key(file.id) for file in files.values()))
+    storage.batches.purge()
+
+
+def _write_files(batch: Batch, storage: Storage) -> dict[str, NewFile]:
+    """Store the `output` and the `error` file, if it has any line."""
+    counts, files = {"output": 0, "error": 0}, dict[str, NewFile]()
+    with ExitStack() as stack:
+        written = {kind: stack.enter_context(TemporaryFile()) for kind in counts}
+        for result in _all_results(batch, storage):
+            kind = "output" if result["error"] is None else "error"
+            written[kind].write(json.dumps(result).encode() + b"\n")
+            counts[kind] += 1
+        for kind, content in written.items():
+            if counts[kind]:
+                files[kind] = NewFile(new_file_id(), batch.tenant, f"{batch.id}_{kind}.jsonl", OUTPUT, content.tell(), counts[kind])
+                content.seek(0)
+                storage.artifacts.put(batch_file_key(files[kind].id), content)
+    return files
+
+
+def _all_results(batch: Batch, storage: Storage) -> Iterator[Result]:
+    yield from storage.batches.all_results(batch.id)
+    with suppress(MissingArtifactError):
+        for line in unread_lines(batch, storage.artifacts):
+            yield ended(batch, OpenLine(line.number, line.custom_id(), None), None)

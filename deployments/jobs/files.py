@@ -1,0 +1,125 @@
+"""The rows of tenants' files: the requests and the results of batches. Their content is in the artifact store."""
+
+import secrets
+from collections.abc import Collection
+from dataclasses import dataclass, fields
+from typing import Any
+
+from sqlalchemy import Connection, Row, Select, Table, and_, delete, func, insert, select, tuple_
+
+from aiprod_components.errors import ConflictError, NotFoundError, QuotaError, shown
+from deployments.jobs.admission import QUOTA_RETRY_SECONDS
+from deployments.jobs.clock import Clock
+from deployments.jobs.database import Database, Upsert
+from deployments.jobs.tables import batches, files, is_unended, tenants
+
+INPUT, OUTPUT = "batch", "batch_output"  # purposes
+MOST_FILES = 10_000  # of a tenant
+
+LOCK_TENANT = Upsert(tenants, lambda new: {"tenant": new.tenant}, finish_tag=0.0)  # so that its limits are exact
+_is_read = select(batches.c.id).where(is_unended, batches.c.input_file == files.c.id).exists()
+
+
+@dataclass(frozen=True)
+class NewFile:
+    """A file whose content is stored. `lines` counts those that are not blank."""
+
+    id: str
+    tenant: str
+    filename: str
+    purpose: str
+    bytes: int
+    lines: int
+
+
+@dataclass(frozen=True)
+class File(NewFile):
+    """A file's row."""
+
+    created_at: float
+    expires_at: float
+
+
+FILE = [files.c[field.name] for field in fields(File)]
+
+
+def new_file_id() -> str:
+    return f"file-{secrets.token_hex(16)}"
+
+
+class FileStore:
+    """The files of all tenants. One that has expired, or is another tenant's, is not found: methods raise NotFoundError."""
+
+    def __init__(self, database: Database, *, max_bytes: int) -> None:
+        self._database, self._max_bytes = database, max_bytes
+
+    def create(self, file: NewFile, kept_seconds: int) -> File:
+        """Add a file. Raises QuotaError for an upload beyond its tenant's limits; results count, but are never refused."""
+        with self._database.write() as connection:
+            if file.purpose == INPUT:
+                self._check_room(connection, file)
+            added = insert(files).values(**vars(file), created_at=Clock(), expires_at=Clock() + kept_seconds).returning(*FILE)
+            return File(*connection.execute(added).one())
+
+    def _check_room(self, connection: Connection, file: NewFile) -> None:
+        LOCK_TENANT(connection, {"tenant": file.tenant})
+        used = select(func.count(), func.coalesce(func.sum(files.c.bytes), 0)).where(_kept(file.tenant))
+        count, size = connection.execute(used).one()
+        if count >= MOST_FILES or size + file.bytes > self._max_bytes:
+            raise QuotaError(
+                f"your {count} files have {size} bytes and this one {file.bytes}, and the limits are {MOST_FILES} files and "
+                f"{self._max_bytes} bytes; delete some",
+                field="file",
+                retry_after=QUOTA_RETRY_SECONDS,
+            )
+
+    def get(self, tenant: str, id: str, field: str | None = None) -> File:
+        with self._database.read() as connection:
+            return find_file(connection, tenant, id, field=field)
+
+    def page(self, tenant: str, after: str | None, limit: int, order: str, purpose: str | None) -> tuple[list[File], bool]:
+        """Return a page of the tenant's files, and whether there are more."""
+        wanted = select(*FILE).where(_kept(tenant), *([] if purpose is None else [files.c.purpose == purpose]))
+        with self._database.read() as connection:
+            rows = read_page(connection, files, wanted, tenant=tenant, after=after, limit=limit + 1, order=order)
+        return [File(*row) for row in rows[:limit]], len(rows) > limit
+
+    def delete(self, tenant: str, id: str) -> None:
+        """Delete a file's row. Raises ConflictError while a batch reads the file."""
+        with self._database.write() as connection:
+            LOCK_TENANT(connection, {"tenant": tenant})
+            find_file(connection, tenant, id)
+            if not connection.execute(delete(files).where(files.c.id == id, ~_is_read)).rowcount:
+                raise ConflictError(f"file {id} is the input of a batch that has not ended; wait for its end, or cancel it")
+
+    def purge(self) -> list[str]:
+        """Delete the rows of expired files that no batch reads, and return their ids."""
+        with self._database.write() as connection:
+            return list(connection.scalars(delete(files).where(files.c.expires_at <= Clock(), ~_is_read).returning(files.c.id)))
+
+    def unnamed(self, ids: Collection[str]) -> set[str]:
+        """Return those of the ids that have no row."""
+        with self._database.read() as connection:
+            return set(ids) - set(connection.scalars(select(files.c.id).where(files.c.id.in_(ids))))
+
+
+def find_file(connection: Connection, tenant: str, id: str, *, field: str | None = None) -> File:
+    if (row := connection.execute(select(*FILE).where(_kept(tenant), files.c.id == id)).one_or_none()) is None:
+        raise NotFoundError(f"there is no file {shown(id)}; GET /v1/files lists those there are", field=field)
+    return File(*row)
+
+
+def read_page(
+    connection: Connection, table: Table, wanted: Select[Any], *, tenant: str, after: str | None, limit: int, order: str
+) -> list[Row[Any]]:
+    """Return wanted rows by their creation time. Raises NotFoundError if the tenant has no row `after`."""
+    place, is_falling = (table.c.created_at, table.c.id), order == "desc"
+    if after is not None:
+        if (last := connection.execute(select(*place).where(table.c.tenant == tenant, table.c.id == after)).one_or_none()) is None:
+            raise NotFoundError(f"{shown(after)} is none of your {table.name}; start without `after`", field="after")
+        wanted = wanted.where(tuple_(*place) < tuple_(*last) if is_falling else tuple_(*place) > tuple_(*last))
+    return list(connection.execute(wanted.order_by(*(column.desc() if is_falling else column for column in place)).limit(limit)))
+
+
+def _kept(tenant: str) -> Any:
+    return and_(files.c.tenant == tenant, files.c.expires_at > Clock())
