@@ -6,7 +6,9 @@ takes microseconds, and the system frees the byte of a process that dies.
 
 import math
 import os
+import sys
 import tempfile
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Literal
@@ -18,6 +20,9 @@ from deployments.telemetry.logs import logger
 log = logger(__name__)
 
 QUOTA = Path("/sys/fs/cgroup/cpu.max")  # of a container: microseconds or "max", and their period
+
+# Three steps of niceness halve a thread's weight. The small stages between these keep theirs, since they cost little.
+NICENESS = {"denoiser": 6, "denoiser_2": 3, "refiner": 3}
 
 Threads = int | Literal["auto"]
 
@@ -66,6 +71,15 @@ class CoreShare:
         if threads != self.threads:  # each call empties a cache of oneDNN's kernels
             torch.set_num_threads(threads)
             self.threads = threads
+
+
+def yield_to_later_stages(stages: Sequence[str]) -> None:
+    """Lower the priority of this thread and of those that it starts, the more the earlier its process's stages come.
+
+    With more working stages than cores, the newest requests would slow the last steps of the oldest, and all would queue at the decoder.
+    """
+    if sys.platform == "linux":  # elsewhere niceness is the whole process's
+        os.nice(min(NICENESS.get(stage, 0) for stage in stages))
 
 
 def usable_cores() -> int:

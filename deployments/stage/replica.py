@@ -35,6 +35,7 @@ from deployments.messages.orders import ForJob, KeptStep, Order, Publish, Publis
 from deployments.messages.threads import await_thread
 from deployments.messages.weights import StageWeights, publish_weights
 from deployments.stage.card import Card
+from deployments.stage.core_share import yield_to_later_stages
 from deployments.stage.device import granted_device
 from deployments.stage.kept_state import KeptState
 from deployments.stage.notes import StepNotes
@@ -82,6 +83,8 @@ class Replica:
         self._cache, self._presets = StepCache(), {stage: PresetPrompts(stage) for stage in self._stages}
         configured = _read_user_config(self._config)
         weights = (configured or StageConfig()).weights  # so that the family's are not loaded first
+        if not self._gpus and configured is not None and configured.threads == "auto":
+            self._thread.submit(yield_to_later_stages, [stage.name for stage in self._stages])
         for stage in self._stages:
             self._load(stage, weights)
         self._dispatcher = Peer(DISPATCHER)

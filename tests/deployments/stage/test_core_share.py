@@ -2,6 +2,7 @@
 
 import multiprocessing
 import os
+import sys
 import tempfile
 
 import pytest
@@ -11,7 +12,7 @@ from pydantic import ValidationError
 from deployments.config.settings import StageConfig
 from deployments.config.waiting_threads import spinning
 from deployments.stage import core_share
-from deployments.stage.core_share import CoreShare, usable_cores
+from deployments.stage.core_share import CoreShare, usable_cores, yield_to_later_stages
 from deployments.stage.progress import CallProgress
 from deployments.stage.stage_thread import StageThread, Turn
 from tests.threads import torch_threads
@@ -123,3 +124,16 @@ def test_other_values_are_refused_with_both_ways_out(given):
 def test_threads_spin_only_where_no_stage_keeps_several_beside_others(threads, spins):
     deployments = [{"user_config": {"threads": each}} for each in threads]
     assert bool(spinning({"applications": [{"deployments": [*deployments, {"name": "ingress"}]}, {}]})) is spins
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has a niceness for each thread")
+def test_earlier_stages_yield_the_cores_to_later_ones_in_their_computing_thread_alone():
+    def niceness(*stages):
+        thread = StageThread("stage")
+        thread.submit(yield_to_later_stages, stages)
+        return thread.submit(os.nice, 0).result()
+
+    if (own := os.nice(0)) > 12:
+        pytest.skip("this process has almost the lowest priority already")
+    assert niceness("denoiser") > niceness("refiner") > niceness("vae_decoder") == own
+    assert niceness("denoiser", "vae_decoder") == os.nice(0) == own
