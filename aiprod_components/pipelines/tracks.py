@@ -1,5 +1,6 @@
 """Tracks of a request: paths of things, as points of frame, x and y."""
 
+from collections import Counter
 from dataclasses import replace
 from typing import Annotated
 
@@ -12,9 +13,12 @@ from aiprod_components.plan import PlanBuilder
 from aiprod_components.values import Picture, Track, VideoShape
 
 MOVED = 4  # pictures in a chunk that show where things have moved
+MOST_TRACKS, MOST_POINTS = 16, 1000
 
 Place = Annotated[float, Field(allow_inf_nan=False)]
-Points = Annotated[tuple[tuple[Annotated[int, Field(ge=0)], Place, Place], ...], Field(min_length=1, max_length=1000)]
+Points = Annotated[
+    tuple[tuple[Annotated[int, Field(ge=0)], Place, Place], ...], Field(min_length=1, max_length=MOST_POINTS, fail_fast=True)
+]
 
 
 def check_tracks(tracks: tuple[Track, ...], video: VideoShape) -> None:
@@ -26,8 +30,7 @@ def check_tracks(tracks: tuple[Track, ...], video: VideoShape) -> None:
                 if not 0 <= value <= most:
                     message = f"tracks.{number} leaves the video: {name} must be 0 to {most}, got {value:g}"
                     raise InvalidRequestError(message, field="tracks")
-        frames = [frame for frame, _, _ in track]
-        if twice := [frame for frame in frames if frames.count(frame) > 1]:
+        if twice := [frame for frame, times in Counter(frame for frame, _, _ in track).items() if times > 1]:
             raise InvalidRequestError(f"tracks.{number} is in two places at frame {twice[0]}; give it one", field="tracks")
 
 

@@ -17,10 +17,12 @@ from starlette.requests import Request
 from starlette.types import Message, Receive
 
 from aiprod_components.errors import InvalidRequestError
+from aiprod_components.pipelines.tracks import MOST_POINTS, MOST_TRACKS
 
 MAX_BYTES = 35_000_000  # the largest video in base64, and other fields
-MAX_VALUES = 2000  # in a body, at any depth; real requests have far fewer
-MOST_MARKS = 3 * MAX_VALUES + 1  # texts, commas, lists and objects that JSON of MAX_VALUES values can have
+MAX_VALUES = 2000  # in a body beside its tracks, at any depth; real requests have far fewer
+TRACKS, MAX_TRACK_VALUES = "tracks", MOST_TRACKS * (1 + 4 * MOST_POINTS)  # a point is a list of three numbers
+MOST_MARKS = 3 * MAX_VALUES + MAX_TRACK_VALUES + 1  # texts, commas, lists and objects that JSON of so many values can have
 MARK = re.compile(rb'"[^"\\]*+(?:\\.[^"\\]*+)*+"?|[,\[{]', re.DOTALL)
 PARSED_AT_ONCE = 100_000  # bytes; larger bodies are parsed in a thread, so that other requests need not wait
 EXACT = 2**53  # larger doubles do not hold every integer
@@ -168,16 +170,29 @@ def check_count(fields: Any) -> None:
 
     PostgreSQL cannot store NUL.
     """
-    count, waiting = 0, [fields]
+    tracks = fields.get(TRACKS) if isinstance(fields, dict) else None
+    if _has_more(tracks, MAX_TRACK_VALUES):
+        raise too_many_points()
+    if _has_more(fields if tracks is None else fields | {TRACKS: None}, MAX_VALUES):
+        raise _too_many()
+
+
+def _has_more(whole: Any, most: int) -> bool:
+    count, waiting = 0, [whole]
     while waiting:
         value = waiting.pop()
         inner = value.values() if isinstance(value, dict) else value if isinstance(value, list) else ()
         if isinstance(value, str) and "\0" in value:
             raise InvalidRequestError("a text contains the character NUL; leave it out")
         count += len(inner)
-        if count > MAX_VALUES:
-            raise _too_many()
+        if count > most:
+            return True
         waiting.extend(inner)
+    return False
+
+
+def too_many_points() -> InvalidRequestError:
+    return InvalidRequestError(f"tracks must be at most {MOST_TRACKS} of at most {MOST_POINTS} points each; leave some out", field=TRACKS)
 
 
 def _too_many() -> InvalidRequestError:

@@ -12,7 +12,10 @@ from starlette.exceptions import HTTPException
 from aiprod_components.errors import InvalidRequestError
 from deployments.api import body, request_reader
 from deployments.api.body import MAX_VALUES, MOST_MARKS, PARSED_AT_ONCE, Body, check_marks, parse_form, parse_json
-from tests.api.asking import received
+from deployments.api.proto.aiprod.v1.video_pb2 import CreateVideoRequest
+from deployments.api.proto.messages import read_body
+from tests.api.asking import data_url, received
+from tests.bodies import picture
 from tests.served import READER
 
 JSON, FORM = b'{"seed": 1}', b"seed=1"
@@ -50,7 +53,7 @@ CROWDS = {
     "numbers": b'{"a":[' + b"1," * 1_000_000 + b"1]}",
     "groups in each other": b'{"a":' * 1_000_000,
     "names": b"{" + b'"a":1,' * 1_000_000 + b'"a":1}',
-    "after a long text": b'{"a":"' + b'\\",' * 1_000_000 + b'","b":[' + b"[]," * 10_000 + b"[]]}",
+    "after a long text": b'{"a":"' + b'\\",' * 1_000_000 + b'","b":[' + b"[]," * 100_000 + b"[]]}",
 }
 
 
@@ -113,3 +116,21 @@ def test_a_long_body_is_parsed_in_a_thread(size: int, elsewhere: bool, monkeypat
     sent = {"prompt": "a" * size}
     assert received(json.dumps(sent).encode(), content_type="application/json").fields == sent
     assert [thread != threading.get_ident() for thread in threads] == [elsewhere]
+
+
+def test_as_many_tracks_and_points_as_the_schema_allows_are_read_by_http_and_grpc() -> None:
+    tracks = [[[frame, 1.5, 2] for frame in range(1000)]] * 16
+    message = read_body(CreateVideoRequest(prompt="x", settings={"tracks": tracks}))
+    assert parse_json(json.dumps({"tracks": tracks}).encode()).fields["tracks"] == message.fields["tracks"] == tracks
+    more = {"tracks": [*tracks, [[0, 1, 2]]]}
+    for read in (lambda: parse_json(json.dumps(more).encode()), lambda: read_body(CreateVideoRequest(prompt="x", settings=more))):
+        with pytest.raises(InvalidRequestError, match="tracks must be at most 16 of at most 1000 points each"):
+            read()
+
+
+def test_sixteen_tracks_with_a_point_in_each_frame_are_planned() -> None:
+    tracks = [[[frame, 10 + frame, 8 + 7 * track] for frame in range(33)] for track in range(16)]
+    fields = {"prompt": "a red ball", "pipeline": "ic_lora", "input_reference": {"image_url": data_url(picture())}, "tracks": tracks}
+    form = [(name, value if isinstance(value, str) else json.dumps(value)) for name, value in fields.items() if name != "input_reference"]
+    for sent in (parse_json(json.dumps(fields).encode()), parse_form([*form, ("input_reference", picture())])):
+        assert len(READER.read(sent).request.tracks) == 16

@@ -10,7 +10,7 @@ from google.protobuf.message import Message
 from google.protobuf.struct_pb2 import ListValue, Struct, Value
 
 from aiprod_components.errors import InvalidRequestError
-from deployments.api.body import MAX_BYTES, MAX_VALUES, Body, check_count, whole_numbers
+from deployments.api.body import MAX_BYTES, MAX_TRACK_VALUES, MAX_VALUES, TRACKS, Body, check_count, too_many_points, whole_numbers
 from deployments.api.proto.aiprod.v1.video_pb2 import Model, Preview, Video
 
 TIMES = ("created_at", "completed_at", "expires_at")
@@ -39,15 +39,25 @@ def read_body(request: Message) -> Body:
 
 def _check_size(settings: Struct) -> None:
     """Raises InvalidRequestError for too many values, before they are converted: millions would block the event loop."""
-    count = 0
-    waiting: list[Struct | ListValue] = [settings]
+    tracks = _nested(settings.fields[TRACKS]) if TRACKS in settings.fields else None
+    of_tracks = 0 if tracks is None else _count(tracks, most=MAX_TRACK_VALUES)
+    if of_tracks > MAX_TRACK_VALUES:
+        raise too_many_points()
+    if _count(settings, most=MAX_VALUES + of_tracks) > MAX_VALUES + of_tracks:
+        raise InvalidRequestError(f"settings has more than {MAX_VALUES} values; leave out what is not needed", field="settings")
+
+
+def _count(whole: Struct | ListValue, *, most: int) -> int:
+    """Count the values at any depth, until they are more than `most`."""
+    count, waiting = 0, [whole]
     while waiting:
         inner = waiting.pop()
         values = inner.fields.values() if isinstance(inner, Struct) else inner.values
         count += len(values)
-        if count > MAX_VALUES:
-            raise InvalidRequestError(f"settings has more than {MAX_VALUES} values; leave out what is not needed", field="settings")
+        if count > most:
+            break
         waiting.extend(nested for value in values if (nested := _nested(value)) is not None)
+    return count
 
 
 def _nested(value: Value) -> Struct | ListValue | None:
