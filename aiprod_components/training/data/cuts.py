@@ -1,15 +1,23 @@
-"""Find the cuts of a film: frames that differ from the one before much more than their neighbours do."""
+"""Find the cuts of a film: frames that motion explains much less than it does their neighbours.
+
+Plain differences between frames miss cuts beside fast motion, and take a dropped frame or a jolt of the camera for one.
+"""
 
 import numpy as np
-from jaxtyping import UInt8
+from einops import reduce
+from jaxtyping import Int16, UInt8
+from numpy.lib.stride_tricks import sliding_window_view
+from PIL import Image
 
-LEAST = 8.0  # mean difference in levels; noise and compression stay below
-RATIO = 3.0  # to the differences nearby, which are high too where things move fast or a light flashes
-NEARBY = 2  # frames on each side
+WIDTH, HEIGHT = 64, 32  # at which frames are compared, whatever their aspect is
+BLOCK, REACH = 8, 4  # pixels of the squares that move, and how far they may
+LEAST = 4.0  # mean difference in levels; noise and compression stay below
+RATIO = 1.75  # to the differences nearby, which are high too where a light flashes
+NEARBY = 4  # frames on each side: animation and slow cameras show each picture up to four times
 
 
 class CutFinder:
-    """Sees the frames of a film in their order. Fades and dissolves are no cuts."""
+    """Sees the frames of a film in their order. Fades, dissolves and flashes are no cuts."""
 
     def __init__(self) -> None:
         self._last: np.ndarray | None = None
@@ -18,10 +26,11 @@ class CutFinder:
 
     def see(self, at: float, picture: UInt8[np.ndarray, "h w 3"]) -> None:
         """Compare a small picture of the frame at this time with the one before."""
-        seen = picture.astype(np.int16)
+        seen = np.asarray(Image.fromarray(picture).resize((WIDTH, HEIGHT), Image.Resampling.BOX), np.int16)
         if self._last is not None:
+            change = float(np.abs(seen - self._last).mean())
             self._times.append(at)
-            self._changes.append(float(np.abs(seen - self._last).mean()))
+            self._changes.append(_unexplained(self._last, seen) if change > LEAST / RATIO else change)  # less decides nothing
         self._last = seen
 
     @property
@@ -31,3 +40,12 @@ class CutFinder:
         nearby = [offset for offset in range(2 * NEARBY + 1) if offset != NEARBY]
         highest = np.max([changes[offset : offset + len(self._changes)] for offset in nearby], axis=0)
         return [at for at, change, near in zip(self._times, self._changes, highest, strict=True) if change > max(LEAST, RATIO * near)]
+
+
+def _unexplained(before: Int16[np.ndarray, "H W 3"], after: Int16[np.ndarray, "H W 3"]) -> float:
+    """Return the mean difference that is left when each block of a frame is compared with the most alike place nearby in the one before."""
+    padded = np.pad(before, ((REACH, REACH), (REACH, REACH), (0, 0)), mode="edge")
+    moved = sliding_window_view(padded.reshape(len(padded), -1), (HEIGHT, WIDTH * 3))[:, ::3]
+    differences = np.abs(moved - after.reshape(HEIGHT, -1))
+    rows = reduce(differences, "y x (h block) w -> (y x) h w", "sum", block=BLOCK)
+    return float(reduce(rows, "move h (w block) -> move h w", "sum", block=BLOCK * 3).min(axis=0).sum()) / after.size
