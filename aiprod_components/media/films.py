@@ -3,19 +3,25 @@
 Pictures are films of one frame.
 """
 
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+import os
+import resource
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
-from math import isfinite
+from functools import partial
+from itertools import takewhile
+from math import ceil, isfinite
 from pathlib import Path
+from threading import Event
+from typing import Generic, TypeVar
 
 import numpy as np
 from jaxtyping import Float, UInt8
-from PIL import Image
 
 from aiprod_components.errors import InvalidMediaError
 from aiprod_components.media.footage import receive_frames
-from aiprod_components.media.pictures import read_picture, read_whole_picture
+from aiprod_components.media.pictures import read_picture
 from aiprod_components.media.sandbox import Answers, Limits, Task, read_in_sandbox, unreadable
 from aiprod_components.media.sounds import Block, cut_sound, receive_blocks
 from aiprod_components.values import Picture, VideoShape, exact_rate
@@ -27,7 +33,9 @@ MAX_SIDE = 65_536  # of a size that the sandbox reports
 PICTURE_ENDINGS = (".png", ".jpg", ".jpeg", ".webp", ".avif")
 UNEVEN = 1.9  # how much longer some frames stay than others where the rate is variable
 SAMPLE_RATE = 48_000
+MOST_TOGETHER = 256  # files that one process reads
 
+T = TypeVar("T")
 See = Callable[[float, UInt8[np.ndarray, "h w 3"]], None]
 
 
@@ -55,26 +63,48 @@ def watch_film(path: Path, *, side: int, see: See = lambda at, picture: None) ->
 
     Raises InvalidMediaError, whose `field` is the file's name, when the file is damaged, truncated or not a video.
     """
-    if is_picture(path):
-        return _look_at(path, side=side, see=see)
-    with _reading(path, "watch_film", side=side) as (task, answers):
-        facts = answers.header(task)
-        match facts:
-            case {"small": [int(across), int(down)], "width": int(width), "height": int(height)} if (
-                0 < across <= side and 0 < down <= side and 0 < width <= MAX_SIDE and 0 < height <= MAX_SIDE
-            ):
-                pass
-            case _:
-                raise unreadable(task, "it reported an impossible shape")
-        times = list[float]()
-        while isinstance(at := (answer := answers.header(task)).get("at"), float) and isfinite(at):
-            picture = np.empty((down, across, 3), np.uint8)
-            answers.fill(task, picture.reshape(-1).data)
-            times.append(at)
-            see(at - times[0], picture)
-        end = answer.get("end")
-        if not times or not isinstance(end, float) or not isfinite(end):
-            raise unreadable(task, "it reported an impossible length")
+    with _reading(path, _watching(path), side=side) as (task, answers):
+        return _receive_film(task, answers, side=side, see=see)
+
+
+def watch_films(
+    paths: Sequence[Path], *, side: int, look: Callable[[Path, Callable[[See], Film]], T], watch: Callable[[], None]
+) -> list[T | InvalidMediaError]:
+    """Do what `watch_film` does with many files, in few processes. Returns what `look` makes of each, or why it cannot be read.
+
+    `look` gets a path, and a function that decodes it for a `see`. It runs in several threads, as does `watch` after each file.
+    """
+
+    def receive(path: Path, task: Task, answers: Answers) -> T:
+        return look(path, lambda see: _receive_film(task, answers, side=side, see=see))
+
+    return _read_many([_Order(path, _watching(path), {"side": side}, partial(receive, path)) for path in paths], watch=watch)
+
+
+def _watching(path: Path) -> str:
+    return "watch_picture" if is_picture(path) else "watch_film"
+
+
+def _receive_film(task: Task, answers: Answers, *, side: int, see: See) -> Film:
+    facts = answers.header(task)
+    match facts:
+        case {"small": [int(across), int(down)], "width": int(width), "height": int(height)} if (
+            0 < across <= side and 0 < down <= side and 0 < width <= MAX_SIDE and 0 < height <= MAX_SIDE
+        ):
+            pass
+        case _:
+            raise unreadable(task, "it reported an impossible shape")
+    times = list[float]()
+    while isinstance(at := (answer := answers.header(task)).get("at"), float) and isfinite(at):
+        picture = np.empty((down, across, 3), np.uint8)
+        answers.fill(task, picture.reshape(-1).data)
+        times.append(at)
+        see(at - times[0], picture)
+    end = answer.get("end")
+    if not times or not isinstance(end, float) or not isfinite(end):
+        raise unreadable(task, "it reported an impossible length")
+    if task.kind == "watch_picture":
+        return Film(width, height, 0.0, 1)
     seconds, has_even_rate = _length_of(times, end)
     traits = {name: bool(facts.get(name)) for name in ("is_turned", "is_hdr", "has_sound")}
     misstated = stated if isinstance(stated := answer.get("misstated"), float) and isfinite(stated) else None
@@ -132,12 +162,69 @@ def stream_film_sound(path: Path, spans: Iterable[tuple[float, float]]) -> Itera
             yield samples / np.abs(samples).max(initial=1.0)
 
 
-def _look_at(path: Path, *, side: int, see: See) -> Film:
-    pixels = read_whole_picture(_open(path), field=path.name)
-    small = Image.fromarray(pixels)
-    small.thumbnail((side, side))
-    see(0.0, np.asarray(small))
-    return Film(pixels.shape[1], pixels.shape[0], 0.0, 1)
+def measure_peaks(beginnings: Sequence[tuple[Path, float]]) -> list[float | InvalidMediaError]:
+    """Return the largest sample in the first so many seconds of each file, or why its sound cannot be read. Takes few processes."""
+
+    def receive(seconds: float, task: Task, answers: Answers) -> float:
+        blocks = list(receive_blocks(task, answers, any_length=True))
+        return float(np.abs(cut_sound(blocks, sample_rate=SAMPLE_RATE, start=0.0, seconds=seconds, task=task)).max(initial=0.0))
+
+    orders = [_Order(path, "read_film_sound", {"until": seconds}, partial(receive, seconds)) for path, seconds in beginnings]
+    return _read_many(orders, watch=lambda: None)
+
+
+@dataclass(frozen=True)
+class _Order(Generic[T]):
+    """A file, the sandbox's task for it, and the function that takes the answers."""
+
+    path: Path
+    kind: str
+    arguments: dict[str, object]
+    receive: Callable[[Task, Answers], T]
+
+
+def _read_many(orders: Sequence[_Order[T]], *, watch: Callable[[], None]) -> list[T | InvalidMediaError]:
+    """Share the files among as many threads as there are processors. A confined process opens nothing, so all its files are open."""
+    threads, is_over = os.cpu_count() or 1, Event()
+    open_files = resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 2 // threads
+    size = max(min(ceil(len(orders) / threads), open_files, MOST_TOGETHER), 1)
+
+    def read(first: int) -> list[T | InvalidMediaError]:
+        share, results = orders[first : first + size], list[T | InvalidMediaError]()
+        while len(results) < len(share) and not is_over.is_set():
+            with closing(_read_together(share[len(results) :])) as coming:
+                for result in takewhile(lambda _: not is_over.is_set(), coming):
+                    results.append(result)
+                    watch()
+        return results
+
+    with ThreadPoolExecutor(threads) as pool:
+        try:
+            return [result for results in pool.map(read, range(0, len(orders), size)) for result in results]
+        finally:
+            is_over.set()  # or Ctrl-C would wait for hundreds of files
+
+
+def _read_together(orders: Sequence[_Order[T]]) -> Generator[T | InvalidMediaError]:
+    """Yield the results of one process until it is lost, and at least one. Only its first file is blamed for that: others try again."""
+    with ExitStack() as stack:
+        tasks, descriptors = list[Task | InvalidMediaError](), list[int]()
+        for order in orders:
+            try:
+                descriptors.append(stack.enter_context(order.path.open("rb", buffering=0)).fileno())
+                tasks.append(Task(order.kind, order.path.name, b"", REMEDY, {"descriptor": descriptors[-1], **order.arguments}))
+            except OSError as error:
+                tasks.append(_unopened(order.path, error))
+        sent = [task for task in tasks if isinstance(task, Task)]
+        answers = stack.enter_context(read_in_sandbox(sent, limits=PATIENT, descriptors=descriptors))
+        for order, task in zip(orders, tasks, strict=True):
+            try:
+                yield order.receive(task, answers) if isinstance(task, Task) else task
+            except InvalidMediaError as error:
+                if answers.has_refused or task is sent[0]:
+                    yield error
+                if not answers.has_refused:
+                    return
 
 
 def _open(path: Path) -> Picture:

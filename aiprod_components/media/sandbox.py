@@ -26,7 +26,7 @@ START_SECONDS = 60.0  # starting takes a tenth of a second, but the machine may 
 END_SECONDS = 5.0  # for the child to exit after it closed its pipe
 # At most this many children at a time, since each may use a whole processor. Further requests wait.
 CHILD_SLOTS = BoundedSemaphore(os.cpu_count() or 1)
-PICTURE_TASKS = ("check_picture", "read_picture", "read_whole_picture")
+PICTURE_TASKS = ("check_picture", "read_picture", "read_whole_picture", "watch_picture")
 CHILD = """
 import json, sys
 sys.path[:], limits = json.loads(sys.argv[1])
@@ -65,14 +65,16 @@ class Task:
 
 
 class Answers:
-    """The child's answers to its tasks, in order."""
+    """The child's answers to its tasks, in order. `has_refused`: the last one was its own refusal, so it goes on with the next task."""
 
     def __init__(self, process: subprocess.Popen[bytes], limits: Limits, *, late: Event) -> None:
         self._process, self._limits, self._late = process, limits, late
         self._pipe = cast(io.BufferedReader, process.stdout)
+        self.has_refused = False
 
     def header(self, task: Task) -> dict[str, Any]:
         """Return the next answer's header. Raises InvalidMediaError: the child's own refusal, or the limit that ended the child."""
+        self.has_refused = False
         try:
             header = receive(self._pipe)
         except ValueError:
@@ -82,6 +84,7 @@ class Answers:
         if header.get("out_of_memory"):
             raise _refusal(task, f"needs more than {self._limits.memory_bytes >> 20} MiB of memory to read")
         if (message := header.get("error")) is not None:
+            self.has_refused = True
             raise InvalidMediaError(str(message)[:MAX_ERROR], field=task.field)
         return header
 

@@ -1,5 +1,6 @@
 """What the sandbox's child does for pictures, for which it needs no FFmpeg."""
 
+import io
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
@@ -29,6 +30,15 @@ class PictureReaders:
     def read_picture(self, upload: Upload, *, height: int, width: int) -> Iterator[Answer]:
         image = decode_picture(upload.data, field=upload.field)
         yield {}, fit_picture(image, height=height, width=width).tobytes()
+
+    def watch_picture(self, upload: Upload, *, descriptor: int, side: int) -> Iterator[Answer]:
+        """Answer as for a film of one frame."""
+        image = decode_picture(io.FileIO(descriptor, closefd=False).readall(), field=upload.field)
+        facts = {"width": image.width, "height": image.height}
+        image.thumbnail((side, side))
+        yield facts | {"small": image.size}, b""
+        yield {"at": 0.0}, image.tobytes()
+        yield {"end": 0.0}, b""
 
     def read_whole_picture(self, upload: Upload) -> Iterator[Answer]:
         image = decode_picture(upload.data, field=upload.field)

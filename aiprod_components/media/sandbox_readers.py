@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from fractions import Fraction
+from itertools import takewhile
 
 from av.audio.frame import AudioFrame
 
@@ -39,8 +40,9 @@ class Readers(PictureReaders):
     def read_sound(self, upload: Upload) -> Iterator[Answer]:
         yield from _as_blocks(decode_sound(upload.data, field=upload.field))
 
-    def read_film_sound(self, upload: Upload, *, descriptor: int) -> Iterator[Answer]:
-        yield from _as_blocks(decode_film_sound(descriptor, field=upload.field))
+    def read_film_sound(self, upload: Upload, *, descriptor: int, until: float | None = None) -> Iterator[Answer]:
+        frames = decode_film_sound(descriptor, field=upload.field)
+        yield from _as_blocks(takewhile(lambda timed: until is None or timed[1] < until, frames))
 
 
 def _as_blocks(frames: Iterator[tuple[AudioFrame, float]]) -> Iterator[Answer]:
