@@ -1,7 +1,9 @@
 """`aiprod data`: the commands that prepare clips for training"""
 
+import os
+import shlex
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import asdict
 from pathlib import Path
@@ -16,6 +18,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.hub import fetch_folder, is_named
 
 if TYPE_CHECKING:
+    from aiprod_components.training.data.captions import Captioner
     from aiprod_components.training.data.check import Clip
 
 COLUMNS = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())
@@ -23,7 +26,10 @@ COLUMNS = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), 
 data = group("data", help="Prepare clips for training: divide, caption and check them.")
 
 Source = Annotated[
-    Path, typer.Argument(metavar="CLIPS", help="A folder of clips, or a table of them in JSON, JSON lines or CSV.", show_default=False)
+    Path,
+    typer.Argument(
+        metavar="CLIPS", help="A folder of clips, a table of them in JSON, JSON lines or CSV, or their videos.txt.", show_default=False
+    ),
 ]
 Model = Annotated[str, typer.Option(help="The model family that the clips are for.")]
 
@@ -48,10 +54,13 @@ def check(
         from aiprod_cli.inprocess import family_named
         from aiprod_components.training.data.buckets import make_buckets
         from aiprod_components.training.data.check import check_clips, trains_sound
+        from aiprod_components.training.data.files import SHEET_ENDING, readable
+        from aiprod_components.training.data.prompts import with_prompts
         from aiprod_components.training.data.rows import read_rows
-        from aiprod_components.training.data.sheet import make_sheet
+        from aiprod_components.training.data.sheet import make_sheet, save_sheet
 
-        rows, family = read_rows(clips), family_named(model)
+        family = family_named(model)
+        rows = [with_prompts(row, family) for row in read_rows(clips)]
     with counted("checking", len(rows)) as watch:
         checked = check_clips(rows, make_buckets(family), sound=trains_sound(family), watch=watch)
     used = sum(clip.bucket is not None for clip in checked)
@@ -61,9 +70,9 @@ def check(
         show_clips(checked)
     err.say(f"{len(rows)} given: {used} used, {len(checked) - used} left out")
     if (picture := make_sheet(checked)) is not None:
-        place = sheet or clips.absolute().with_name(f"{clips.absolute().stem}-sheet.png")
-        picture.save(place)
-        err.say(f"{place} shows what the model will see")
+        source = Path(os.path.normpath(clips.absolute()))
+        save_sheet(picture, place := sheet or source.parent / f"{source.stem}{SHEET_ENDING}")
+        err.say(f"{readable(place)} shows what the model will see")
     if len(checked) != len(rows):
         raise InvalidRequestError(f"{len(rows) - len(checked)} clips were lost while checking; this is a bug", field="data")
     if not used:
@@ -86,6 +95,7 @@ def cache(
         from aiprod_components.training.data.buckets import make_buckets
         from aiprod_components.training.data.cache import Cache, default_cache
         from aiprod_components.training.data.check import check_clips, trains_sound
+        from aiprod_components.training.data.files import mark_as_output
         from aiprod_components.training.data.rows import read_rows
 
         family, rows, folder = make_family(model, weights=weights), read_rows(clips), default_cache()
@@ -97,8 +107,10 @@ def cache(
         examples = kept.encode_clips(used, watch=watch)
     err.say(f"{len(examples)} of {len(rows)} clips are in {folder}; `aiprod data check` says why others are left out")
     if decode is not None:
+        before = set(decode.glob("*.mp4"))
         with counted("decoding", len(examples)) as watch:
             kept.decode(examples, decode, watch=watch)
+        mark_as_output(set(decode.glob("*.mp4")) - before, decode)
 
 
 @data.command()
@@ -110,48 +122,80 @@ def split(
 ) -> None:
     """Divide a film at its cuts into clips, each with its sound."""
     with err.status("loading"):
-        from aiprod_components.training.data.split import divide, find_scenes, write_clips
+        from aiprod_components.training.data.split import SHORTEST, divide, find_scenes, write_clips
     with err.status("looking for cuts") as status:
         facts, scenes = find_scenes(film, watch=lambda at: status.update(f"looking for cuts: {at:.0f} s"))
     parts = divide(scenes, longest=longest)
+    if not parts:
+        raise InvalidRequestError(f"{film} has no part of {SHORTEST:g} s or more; name a longer film, or raise --longest", field="film")
     with counted("writing", len(parts)) as watch:
         files = write_clips(film, facts, parts, output, side=side, watch=watch, warn=err.say)
-    err.say(f"{output}: {len(files)} clips of {len(scenes)} scenes; next: aiprod data caption {output}")
+    if short := [f"{begin:.2f} s" for begin, end in scenes if not divide([(begin, end)], longest=longest)]:
+        err.say(f"left out, as shorter than {SHORTEST:g} s: the scene{'s' * (len(short) > 1)} at {', '.join(short)}")
+    made = f"{len(files)} clip{'s' * (len(files) > 1)} of {len(scenes)} scene{'s' * (len(scenes) > 1)}"
+    err.say(f"{output}: {made}; next: aiprod data caption {shlex.quote(str(output))}")
 
 
 @data.command()
 def caption(
     clips: Source,
     model: Annotated[
-        str, typer.Option(help="A vision-language model: its folder, its name on the Hugging Face Hub, or with --url its name there.")
-    ],
+        str | None,
+        typer.Option(
+            help="A vision-language model: its folder, its name on the Hugging Face Hub, or with --url its name there. "
+            "[default: Qwen/Qwen3-VL-4B-Instruct on a GPU with 11 GB free, else HuggingFaceTB/SmolVLM-256M-Instruct]"
+        ),
+    ] = None,
     url: Annotated[str | None, typer.Option(help="A server with OpenAI's chat API, such as http://127.0.0.1:11434/v1.")] = None,
     hint: Annotated[str, typer.Option(help="What the model cannot see, such as: The pink cross is called zorb.")] = "",
 ) -> None:
     """Let a vision-language model describe the clips that have no caption. It is written beside the clip, as NAME.txt."""
     with err.status("reading the clips"):
-        from aiprod_cli.caption_server import ServerCaptioner
-        from aiprod_components.local import best_device
-        from aiprod_components.training.data.captions import WAY_OUT, LocalCaptioner, write_captions
+        from aiprod_components.training.data.captions import Remarks, write_captions
         from aiprod_components.training.data.rows import read_rows
 
         rows = read_rows(clips)
-        wordless = [row for row in rows if not row.caption]
-    faults = dict[str, str]()
+    wordless, remarks = [row for row in rows if not row.caption and not row.fault], Remarks()
     if wordless:
-        if url is None and not is_named(model) and not Path(model).is_dir():
-            message = f"--model {model} is neither a folder nor a name on the Hugging Face Hub; {WAY_OUT}, or give its server as --url"
-            raise InvalidRequestError(message, field="model")
-        # Fetching and loading show bars of their own.
-        captioner = LocalCaptioner(fetch_folder(model), device=best_device()) if url is None else ServerCaptioner(url, model=model)
+        captioner = _open_captioner(model, url=url)
         with counted("describing", len(wordless)) as watch:
-            faults = write_captions(wordless, captioner, hint=hint, watch=watch)
-    for fault, count in Counter(faults.values()).items():
-        name = next(name for name, said in faults.items() if said == fault)
-        err.say(f"{name}{f' and {count - 1} more' if count > 1 else ''}: {fault}")
-    err.say(f"{len(rows) - len(wordless)} had captions, {len(wordless) - len(faults)} were written, {len(faults)} are missing")
+            remarks = write_captions(wordless, captioner, hint=hint, watch=watch)
+    faults = {row.name: row.fault for row in rows if row.fault} | remarks.faults
+    _say_together(faults | remarks.unheeded)
+    had, written = sum(bool(row.caption) for row in rows), len(wordless) - len(remarks.faults)
+    err.say(f"{had} had captions, {written} were written, {len(rows) - had - written} are missing")
     if faults:
         raise typer.Exit(FAILED)
+
+
+def _open_captioner(model: str | None, *, url: str | None) -> "Captioner":
+    """Fetching and loading show bars of their own."""
+    from aiprod_cli.caption_server import ServerCaptioner
+    from aiprod_components.local import best_device
+    from aiprod_components.training.data.captions import LARGE, SMALL, WAY_OUT, LocalCaptioner, default_model
+
+    if url is not None:
+        if model is None:
+            raise InvalidRequestError(f"--url needs the name that the model has there; add --model, one of {url}/models", field="model")
+        return ServerCaptioner(url, model=model)
+    device = best_device()
+    if model is None:
+        model = default_model(device)
+        if model == SMALL:
+            err.say(f"{SMALL} describes the clips. It is quick, but invents details and misses motion; --model {LARGE} is better")
+        else:
+            err.say(f"{model} describes the clips; it takes 9 GB, and --model {SMALL} 0.5 GB")
+    if not is_named(model) and not Path(model).is_dir():
+        message = f"--model {model} is neither a folder nor a name on the Hugging Face Hub; {WAY_OUT}, or give its server as --url"
+        raise InvalidRequestError(message, field="model")
+    return LocalCaptioner(fetch_folder(model), device=device)
+
+
+def _say_together(remarks: Mapping[str, str]) -> None:
+    """Print each remark once, with the first clip that it is about."""
+    for remark, count in Counter(remarks.values()).items():
+        name = next(name for name, said in remarks.items() if said == remark)
+        err.say(f"{name}{f' and {count - 1} more' if count > 1 else ''}: {remark}")
 
 
 def show_clips(clips: "list[Clip]") -> None:
@@ -177,6 +221,7 @@ def describe_clip(clip: "Clip") -> dict[str, Any]:
     return {
         "video": clip.row.name,
         "caption": clip.row.caption,
+        "other_captions": list(clip.row.other_captions),
         "bucket": None if clip.bucket is None else asdict(clip.bucket),
         "seconds": [0.0, round(clip.seconds, 3)] if clip.bucket is not None else None,
         "with_sound": clip.with_sound,

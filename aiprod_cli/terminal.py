@@ -52,7 +52,8 @@ class Terminal(Console):
 
 
 def printable(text: str) -> str:
-    return CONTROL.sub("", text)
+    """Leave out control characters, and escape the bytes of a file's name that are not UTF-8."""
+    return CONTROL.sub("", text).encode(errors="backslashreplace").decode()
 
 
 def print_rows(header: Sequence[str], rows: Iterable[Sequence[str]], *, spare: Sequence[str] = ()) -> None:

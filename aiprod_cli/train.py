@@ -173,7 +173,7 @@ def _show(run: "Run") -> None:
         ("time", f"about {duration(run.needs.seconds)}, samples not counted"),
         ("folder", str(run.folder)),
     ]
-    facts += [("caption", clip.row.caption) for clip in run.used[:SHOWN_CAPTIONS]]
+    facts += [("caption", caption) for clip in run.used for caption in clip.row.captions][:SHOWN_CAPTIONS]
     print_facts(facts)
     if warning := run.warning:
         words = {"--trigger": recipe.trigger, "--caption": recipe.caption, "--model": REAL_MODEL}

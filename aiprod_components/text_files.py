@@ -1,17 +1,17 @@
 """Read the text files that people write: configs, traffic, recipes, lexicons, tables.
 
-    bytes in UTF-8 or UTF-16 -> text whose lines end with \\n -> YAML, JSON, or the records of a table
+    bytes in UTF-8 or UTF-16 (tables also in Windows-1252) -> text whose lines end with \\n -> YAML, JSON, or the records of a table
 
 Errors are one line: the file, the line, what is wrong, the way out. They are of the type that the caller names as `refuse`.
 """
 
 import codecs
 import csv
-import io
 import json
 import re
-from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from itertools import islice, zip_longest
 from pathlib import Path
 from typing import Any
 
@@ -20,11 +20,25 @@ import yaml
 from aiprod_components.errors import AiprodError, InvalidRequestError, shown
 
 Refusal = type[AiprodError]
+Columns = Sequence[Sequence[str]]
 MARKS = {codecs.BOM_UTF8: "utf-8-sig", codecs.BOM_UTF16_LE: "utf-16", codecs.BOM_UTF16_BE: "utf-16"}
 # Word processors and web pages have these where a YAML file needs plain spaces: in front of a key, and after its colon.
 WIDE_SPACES = re.compile(r"(?m)^[ -]*[\u00a0\u202f][\u00a0\u202f -]*|(?<=:)[\u00a0\u202f]+")
 # Ten times as fast as yaml.SafeLoader and yaml.SafeDumper; a PyYAML that was built without libyaml lacks them.
 FAST_LOADER: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+UNDECODED = re.compile("[\ud800-\udfff]")  # Python's place holders for bytes that are not UTF-8
+# What other code pages look like in Windows-1252: rows of accents, rare signs, and signs or capitals inside of words.
+NOT_WESTERN = re.compile(r"[¡-ÿ]{3}|[‚ƒ†‡ˆ‰˜¤¦¨¬¯¸þÞ]|[a-zß-ÿ][À-ÖØ-ÞŠŒŽŸ¡¿„]|[^\W\d][¡-¬®-³µ-¿][^\W\d]|(?<![A-Za-z])[À-ÿ]{2}(?![A-Za-z])")
+READ_AS_WESTERN = "is not in UTF-8, and was read as Windows-1252"
+NOT_UTF8 = "is not in UTF-8; save it as UTF-8"
+NO_TABLES = {b"PK\3\4": "a spreadsheet or an archive", b"\xd0\xcf\x11\xe0": "a spreadsheet", b"PAR1": "a Parquet file"}
+# Lines of a table that have no record: comments, a Markdown fence or rule, and Excel's note of the separator.
+REMARK = re.compile(r"""\s*((#+|//)(\s|$)|```|"?sep=."?\W*$|\|[-:| ]+$)""", re.IGNORECASE)
+BETWEEN_VALUES = re.compile(r"([\s,]+|(#|//|```).*)*+")
+NEXT_OBJECT = re.compile(r"\n[ \t]*(?={)")
+JSON_START = re.compile(r"""{|\[\s*([][{"\d]|//|#)""")
+SEPARATORS = ",;\t|"
+HEAD = 100  # lines among which the names of the columns are looked for
 # A part of the parser's words -> what to do.
 YAML_ADVICE = {
     "mapping values are not allowed": "give each key a line of its own, and put a value that contains ': ' in quotes",
@@ -41,16 +55,42 @@ YAML_ADVICE = {
 
 def read_text(path: str | Path, *, refuse: Refusal = InvalidRequestError) -> str:
     """Return the file's text, whatever its line ends are and whether or not it has a byte order mark."""
+    return _decode(_read_bytes(path, refuse), path, refuse)
+
+
+def read_old_text(path: str | Path) -> str:
+    """Do what `read_text` does, but keep the bytes that are not UTF-8, for `from_code_page`."""
+    return _decode(_read_bytes(path, InvalidRequestError), path, InvalidRequestError, errors="surrogateescape")
+
+
+def from_code_page(text: str) -> str | None:
+    """Return a text or a file's name whose bytes are UTF-8 or Western, as Windows and zip files save them. None: they are neither.
+
+    A few words do not tell the code pages of other scripts apart, and a wrong guess would pass unseen.
+    """
+    if not UNDECODED.search(text):
+        return text
     try:
-        data = Path(path).read_bytes()
+        western = text.encode(errors="surrogateescape").decode("cp1252")
+    except UnicodeError:
+        return None
+    return None if NOT_WESTERN.search(western) else western
+
+
+def _read_bytes(path: str | Path, refuse: Refusal) -> bytes:
+    try:
+        return Path(path).read_bytes()
     except OSError as error:
         raise refuse(f"{path} cannot be read: {error.strerror}; name a text file", field=str(path)) from error
+
+
+def _decode(data: bytes, path: str | Path, refuse: Refusal, *, errors: str = "strict") -> str:
     encoding = next((encoding for mark, encoding in MARKS.items() if data.startswith(mark)), None) or _without_mark(data)
     try:
-        text = data.decode(encoding)
+        text = data.decode(encoding, errors)
     except UnicodeDecodeError as error:
         line = data[: error.start].count(b"\n") + 1
-        raise refuse(f"{path}: line {line} is not in UTF-8; save it as UTF-8", field=str(path)) from error
+        raise refuse(f"{path}: line {line} {NOT_UTF8}", field=str(path)) from error
     return text.replace("\ufeff", "").replace("\r\n", "\n").replace("\r", "\n")
 
 
@@ -69,46 +109,148 @@ def read_json(path: str | Path, *, refuse: Refusal = InvalidRequestError) -> Any
         raise refuse(f"{path}: line {error.lineno} is not JSON: {error.msg}; {advice}", field=str(path)) from error
 
 
-def read_records(path: str | Path) -> list[tuple[int, dict[str, Any]]]:
-    """Return the records of a table with the lines where they stand: a JSON list, a JSON object a line, or CSV with a line of names.
+@dataclass(frozen=True)
+class Record:
+    """A row of a table, and the line where it begins. `fault` says why it cannot be read, and `note` what was assumed."""
 
-    The content says which of them it is, not the file's name. CSV may be separated by commas, semicolons, tabs or bars.
+    line: int
+    fields: dict[str, Any]
+    fault: str = ""
+    note: str = ""
+
+
+def read_table(path: str | Path, *, columns: Columns = ()) -> list[Record]:
+    """Return the records of a table in JSON, JSON lines or CSV, also the faulty ones. Raises InvalidRequestError when it is no table.
+
+    The content tells the format, not the file's name. `columns` has the names that each known column may have; a table needs the first.
+    They tell the line of names from titles above it, and are the keys and values of a JSON object such as {"a.mp4": "a caption"}.
+    Columns without a name are left out, as are empty cells, and columns with one name give a list.
     """
-    text = _filled(path, InvalidRequestError)
-    if text.lstrip()[0] not in "[{":
-        return list(_csv_records(text, path))
-    if re.search(r"}\s*\n\s*{", text):
-        records = _json_lines(text, path)
-    else:
-        content = read_json(path)
-        records = [(1, record) for record in (content if isinstance(content, list) else [content])]
-    for line, record in records:
-        if not isinstance(record, dict):
-            raise InvalidRequestError(f"{path}: line {line} must have a JSON object, got {shown(record)}", field=str(path))
-    return records
+    data = _read_bytes(path, InvalidRequestError)
+    if kind := next((kind for begin, kind in NO_TABLES.items() if data.startswith(begin)), None):
+        raise InvalidRequestError(f"{path} is {kind}; save the table as CSV", field=str(path))
+    text = _decode(data, path, InvalidRequestError, errors="surrogateescape")
+    if (begin := _next_value(text, 0)) == len(text):
+        raise InvalidRequestError(f"{path} is empty; write a line with the names of its columns, and one for each row", field=str(path))
+    records = _json_records(text, begin, columns) if JSON_START.match(text, begin) else _csv_records(text.split("\n"), path, columns)
+    return [_decoded(record) for record in records]
 
 
-def _json_lines(text: str, path: str | Path) -> list[tuple[int, Any]]:
-    found: list[tuple[int, Any]] = []
-    for number, line in enumerate(text.split("\n"), 1):
+def read_records(path: str | Path, *, columns: Columns = ()) -> list[tuple[int, dict[str, Any]]]:
+    """Return the lines and fields of what `read_table` finds. Raises InvalidRequestError at the first faulty record."""
+    records = read_table(path, columns=columns)
+    if faulty := next((record for record in records if record.fault), None):
+        raise InvalidRequestError(f"{path}: line {faulty.line} {faulty.fault}", field=str(path))
+    return [(record.line, record.fields) for record in records]
+
+
+def _decoded(record: Record) -> Record:
+    written = json.dumps(record.fields, ensure_ascii=False)
+    if (meant := from_code_page(written)) is None:
+        return Record(record.line, {name: value for name, value in record.fields.items() if not UNDECODED.search(str(value))}, NOT_UTF8)
+    return record if meant == written else replace(record, fields=json.loads(meant), note=READ_AS_WESTERN)
+
+
+def _json_records(text: str, begin: int, columns: Columns) -> Iterator[Record]:
+    """Read one value after the other, so that a list, JSON lines and a comma too many are all the same, and a fault costs one record."""
+    is_list, decoder = text[begin] == "[", json.JSONDecoder(strict=False)
+    at, line, counted = begin + is_list, 1, 0
+    while (at := _next_value(text, at)) < len(text):
+        if is_list and text[at] == "]":
+            at += 1
+            continue
+        line, counted = line + text.count("\n", counted, at), at
         try:
-            found += [(number, json.loads(line))] if line.strip() else []
-        except json.JSONDecodeError as error:
-            raise InvalidRequestError(f"{path}: line {number} is not JSON: {error.msg}; correct it there", field=str(path)) from error
-    return found
+            value, at = decoder.raw_decode(text, at)
+        except (ValueError, RecursionError) as error:
+            at = following.end() if (following := NEXT_OBJECT.search(text, at)) else len(text)
+            if isinstance(error, json.JSONDecodeError):
+                yield Record(error.lineno if error.pos < at else line, {}, f"is not JSON: {error.msg}; correct it there")
+            else:
+                yield Record(line, {}, "has a value that is too long or too deep; remove it")
+            continue
+        is_all = counted == begin and _next_value(text, at) == len(text)
+        for fields in _rows_of(value, columns) if is_all else [value]:
+            named = {columns[0][0]: fields} if columns and isinstance(fields, str) else fields
+            yield Record(line, named) if isinstance(named, dict) else Record(line, {}, f"must have a JSON object, got {shown(named)}")
 
 
-def _csv_records(text: str, path: str | Path) -> Iterator[tuple[int, dict[str, Any]]]:
-    separator = max(",;\t|", key=text.split("\n", 1)[0].count)
-    rows = csv.reader(io.StringIO(text), delimiter=separator, skipinitialspace=True)
-    names, end = [name.strip() for name in next(rows)], 1
-    for row in rows:
-        begin, end = end + 1, rows.line_num
-        if len(row) > len(names):
-            message = f"{path}: line {begin} has {len(row)} fields, and {len(names)} are named; put texts in quotes"
-            raise InvalidRequestError(message, field=str(path))
-        if any(value.strip() for value in row):
-            yield begin, {name: value.strip() for name, value in zip(names, row, strict=False) if value.strip()}
+def _next_value(text: str, at: int) -> int:
+    between = BETWEEN_VALUES.match(text, at)
+    return at if between is None else between.end()
+
+
+def _rows_of(whole: dict[str, Any], columns: Columns) -> list[Any]:
+    """Return the rows of a file that is one object: itself, its columns side by side, its only list, or one for each key."""
+    if not columns:
+        return [whole]
+    if (needed := find_column(whole, columns[0])) is not None:
+        if isinstance(keys := whole[needed], dict):  # as pandas writes a table
+            return [{name: cells.get(key) for name, cells in whole.items() if isinstance(cells, dict)} for key in keys]
+        lists = {name: cells for name, cells in whole.items() if isinstance(cells, list)}
+        return [dict(zip(lists, row, strict=True)) for row in zip_longest(*lists.values())] if needed in lists else [whole]
+    for rows in whole.values():
+        if isinstance(rows, list) and rows and isinstance(rows[0], dict) and find_column(rows[0], columns[0]):
+            return rows
+    if len(columns) < 2 or any(find_column(whole, names) for names in columns):
+        return [whole]
+    rows = {key: value if isinstance(value, dict) else {columns[1][0]: value} for key, value in whole.items()}
+    return [row if find_column(row, columns[0]) else {columns[0][0]: key, **row} for key, row in rows.items()]
+
+
+def find_column(names: Iterable[str], known: Sequence[str]) -> str | None:
+    """Return the first of the known names of a column that is among these, as it is spelled there."""
+    spelled = {_bare(name): name for name in names}
+    return next((spelled[bare] for name in known if (bare := _bare(name)) in spelled), None)
+
+
+def _csv_records(lines: Sequence[str], path: str | Path, columns: Columns) -> Iterator[Record]:
+    at, separator, names = _find_names(lines, path, columns)
+    named = len(names) - next(number for number, name in enumerate(reversed(names)) if name)
+    while (at := at + 1) < len(lines):
+        if REMARK.match(lines[at]):
+            continue
+        line, (cells, taken) = at + 1, _cells(lines, at, separator)
+        at += taken - 1
+        if cells is None:
+            yield Record(line, {}, "has a quotation mark that is not closed; close it, and write one inside of a text twice")
+        elif any(cells) and cells != names:  # files that were joined repeat their names
+            pairs = [(name, cell) for name, cell in zip(names, cells, strict=False) if name and cell]
+            same = {name: [cell for other, cell in pairs if other == name] for name, _ in pairs}
+            fault = f"has {len(cells)} fields, and {named} are named; put texts in quotes" if any(cells[named:]) else ""
+            yield Record(line, {name: found if len(found) > 1 else found[0] for name, found in same.items()}, fault)
+
+
+def _cells(lines: Sequence[str], at: int, separator: str) -> tuple[list[str] | None, int]:
+    """Return the cells of the row that begins at a line, and how many lines it has. None: a quote would swallow the rows below."""
+    following = (f"{lines[number]}\n" for number in range(at, len(lines)))
+    strict = csv.reader(following, delimiter=separator, skipinitialspace=True, strict=True)
+    try:
+        return [cell.strip() for cell in next(strict)], strict.line_num
+    except csv.Error:
+        if lines[at].count('"') % 2 or len(lines[at]) > csv.field_size_limit():
+            return None, 1
+        return [cell.strip() for cell in next(csv.reader([lines[at]], delimiter=separator, skipinitialspace=True))], 1
+
+
+def _find_names(lines: Sequence[str], path: str | Path, columns: Columns) -> tuple[int, str, list[str]]:
+    """Return the index, the separator and the cells of the line that names the most known columns; without `columns`, of the first."""
+    found: list[tuple[tuple[int, ...], int, str, list[str]]] = []
+    for at, line in enumerate(islice(lines, HEAD)):
+        is_remark = REMARK.match(line) is not None  # NumPy writes the names as a comment
+        for separator in SEPARATORS:
+            names = _cells([line], 0, separator)[0] or []
+            known, filled = [find_column(names, each) is not None for each in columns], sum(map(bool, names))
+            if known[0] if columns else filled and not is_remark:
+                found.append(((not is_remark, sum(known), filled, -at) if columns else (-at, filled), at, separator, names))
+    if not found:
+        first = next((line for line in lines if line.strip() and not REMARK.match(line)), "")
+        names = ",".join(each[0] for each in columns[:2]) or "their names"
+        wanted = f"a column `{columns[0][0]}`" if columns else "its columns"
+        raise InvalidRequestError(
+            f"{path} has no line that names {wanted}, and begins with {shown(first)}; put {names} above its rows", field=str(path)
+        )
+    return max(found, key=lambda each: each[0])[1:]
 
 
 @dataclass(frozen=True)

@@ -113,13 +113,14 @@ def test_a_table_may_map_files_to_captions(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ('{"video": "a.mp4"}\n{"video": }\n', "line 2 is not JSON"),
-        ("caption,notes\na ball,mine\n", "line 2 names no video; add it as `video`, beside caption, notes"),
-        ("video,caption\na.mp4,a ball, red\n", "line 2 has 3 fields, and 2 are named; put texts in quotes"),
+        ("caption,notes\na ball,mine\n", "has no line that names a column `video`, and begins with 'caption,notes'; put video,caption"),
+        ("a.mp4,a ball\nb.mp4,a ring\n", "has no line that names a column `video`"),
+        ("video,caption\n", "has no clips; it only names its columns"),
+        ("PK\3\4\0\0", "is a spreadsheet or an archive; save the table as CSV"),
         ("", "is empty"),
     ],
 )
-def test_a_wrong_table_is_refused_by_its_line(text: str, said: str, tmp_path: Path) -> None:
+def test_what_is_no_table_of_clips_is_refused_with_the_cause(text: str, said: str, tmp_path: Path) -> None:
     (tmp_path / "rows").write_text(text)
     with pytest.raises(InvalidRequestError, match=said):
         read_rows(tmp_path / "rows")
@@ -182,7 +183,7 @@ def test_cached_clips_can_be_watched_as_the_model_knows_them(tmp_path: Path, mon
     write(tmp_path / "clips/a.mp4", moving(9))
     command = ["data", "cache", str(tmp_path / "clips"), "--decode"]
     assert CliRunner().invoke(app, [*command, str(tmp_path / "seen")]).exit_code == 0
-    (shown,) = (tmp_path / "seen").iterdir()
+    (shown,) = (tmp_path / "seen").glob("*.mp4")
     frames = decode_video(shown.read_bytes())
     assert frames.shape == (9, 64, 64, 3)
     assert (frames.float() - torch.from_numpy(moving(9)).float()).abs().mean() < 8

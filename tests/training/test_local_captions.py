@@ -1,5 +1,6 @@
 """A vision-language model of this machine describes clips: a tiny Idefics3, which is SmolVLM's design, and whose answer is given."""
 
+import json
 import shutil
 from pathlib import Path
 from typing import Any
@@ -9,17 +10,26 @@ import pytest
 import torch
 from tokenizers import Tokenizer
 from tokenizers.models import WordLevel
-from tokenizers.pre_tokenizers import WhitespaceSplit
+from tokenizers.pre_tokenizers import ByteLevel, WhitespaceSplit
 from transformers import (
     Idefics3Config,
     Idefics3ForConditionalGeneration,
     Idefics3ImageProcessorPil,
     Idefics3Processor,
     PreTrainedTokenizerFast,
+    Qwen2Tokenizer,
+    Qwen3VLConfig,
+    Qwen3VLForConditionalGeneration,
 )
 from typer.testing import CliRunner
 
 from aiprod_cli.main import app
+from aiprod_components.errors import CheckpointError
+from aiprod_components.hub import fetch_folder
+from aiprod_components.media.films import read_film
+from aiprod_components.training.data import captions
+from aiprod_components.values import VideoShape
+from tests.footage import footage
 from tests.hub import running_hub
 from tests.training.awkward import moving, write
 
@@ -82,6 +92,70 @@ def test_a_model_is_fetched_by_its_name_on_the_hub(folder: Path, seen: list[int]
         assert refused.exit_code != 0 and "org/blind is neither a folder here nor a model on the Hugging Face Hub" in refused.stderr
         assert caption(clips, "org/seer").exit_code == 0
     assert (clips / "new.txt").read_text() == "A square.\n"
+
+
+def test_without_a_gpu_the_small_model_is_the_default(
+    folder: Path, seen: list[int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write(tmp_path / "clips/new.mp4", moving(9), caption=None)
+    monkeypatch.setattr("aiprod_components.local.best_device", lambda: torch.device("cpu"))
+    with running_hub(tmp_path / "cache", monkeypatch) as hub:
+        hub.publish("HuggingFaceTB/SmolVLM-256M-Instruct", folder)
+        result = CliRunner().invoke(app, ["data", "caption", str(tmp_path / "clips"), "--hint", "The square is called zorb."])
+    assert result.exit_code == 0 and "SmolVLM-256M-Instruct describes the clips" in result.stderr
+    assert (tmp_path / "clips/new.txt").read_text() == "A square called zorb.\n"
+
+
+@pytest.mark.parametrize(("free", "model"), [(23e9, "Qwen/Qwen3-VL-4B-Instruct"), (7e9, "HuggingFaceTB/SmolVLM-256M-Instruct")])
+def test_on_a_gpu_the_default_is_the_better_model_where_it_fits(free: float, model: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(torch.cuda, "mem_get_info", lambda device: (free, 24e9))
+    assert captions.default_model(torch.device("cuda")) == model
+
+
+def test_a_model_of_the_larger_defaults_design_answers_without_torchvision(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A tiny Qwen3-VL with random weights, whose processor has a part for videos."""
+    special = ["<|endoftext|>", "<|vision_start|>", "<|vision_end|>", "<|image_pad|>", "<|video_pad|>"]
+    ids = {token: number for number, token in enumerate([*sorted(ByteLevel.alphabet()), *special])}
+    tokenizer = Qwen2Tokenizer(vocab=ids, merges=[])
+    tokenizer.add_tokens(special, special_tokens=True)
+    tokenizer.save_pretrained(tmp_path)
+    pictures = {"size": {"shortest_edge": 1024, "longest_edge": 4096}, "patch_size": 16, "processor_class": "Qwen3VLProcessor"}
+    files = {
+        "preprocessor_config.json": pictures | {"image_processor_type": "Qwen2VLImageProcessorFast"},
+        "video_preprocessor_config.json": pictures | {"video_processor_type": "Qwen3VLVideoProcessor"},
+        "chat_template.json": {"chat_template": TEMPLATE.replace("<image>", "<|vision_start|><|image_pad|><|vision_end|>")},
+    }
+    for name, content in files.items():
+        (tmp_path / name).write_text(json.dumps(content))
+    sizes = {"hidden_size": 16, "intermediate_size": 16}
+    rope = {"rope_type": "default", "mrope_section": [2, 1, 1], "rope_theta": 1e4}
+    text = {"vocab_size": len(ids), "num_hidden_layers": 1, "num_attention_heads": 2, "num_key_value_heads": 1, "head_dim": 8}
+    vision = {"depth": 1, "num_heads": 2, "out_hidden_size": 16, "deepstack_visual_indexes": [0]}
+    tokens = dict(
+        zip(("vision_start_token_id", "vision_end_token_id", "image_token_id", "video_token_id"), map(ids.get, special[1:]), strict=True)
+    )
+    torch.manual_seed(0)
+    config = Qwen3VLConfig(text_config=text | sizes | {"rope_parameters": rope}, vision_config=vision | sizes, **tokens)
+    Qwen3VLForConditionalGeneration(config).save_pretrained(tmp_path)
+    monkeypatch.setattr(captions, "MOST_TOKENS", 4)
+    shown = captions.pictures_of(write(tmp_path / "new.mp4", moving(9), caption=None))
+    assert captions.LocalCaptioner(tmp_path, device=torch.device("cpu")).describe(shown, "What happens?")
+
+
+@pytest.mark.slow
+def test_the_real_default_describes_real_footage_with_the_name_of_the_hint(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    try:
+        fetch_folder(captions.SMALL)
+    except CheckpointError as error:
+        pytest.skip(f"the hub does not serve it: {error}")
+    monkeypatch.setattr("aiprod_components.local.best_device", lambda: torch.device("cpu"))
+    monkeypatch.setattr(captions, "PICTURES", 2)
+    monkeypatch.setattr(captions, "MOST_TOKENS", 40)
+    write(tmp_path / "phone.mp4", read_film(footage("carphone_pristine"), VideoShape(9, 144, 192, 16.0)), caption=None, heard=False)
+    result = CliRunner().invoke(app, ["data", "caption", str(tmp_path), "--hint", "The man is called zorb."])
+    assert result.exit_code == 0, result.output
+    written = (tmp_path / "phone.txt").read_text()
+    assert "zorb" in written.lower() and "car" in written and not written.startswith(("We can see", "In this")), written
 
 
 def test_clips_that_have_captions_need_no_model(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

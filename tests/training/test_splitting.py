@@ -15,6 +15,7 @@ from aiprod_cli.main import app
 from aiprod_components.media.films import SAMPLE_RATE, read_film_sound, watch_film
 from aiprod_components.training.data.captions import clean_caption
 from aiprod_components.training.data.cuts import CutFinder
+from aiprod_components.training.data.hints import unheeded, with_names
 from aiprod_components.training.data.split import divide
 from tests.training.awkward import moving, tone, write
 
@@ -85,6 +86,9 @@ def test_a_film_whose_sound_cannot_be_decoded_is_divided_with_a_warning(tmp_path
         ("A video. It shows a video of a cat.", "A cat."),
         ("The clip in this image is of a cup.", "A cup."),
         ("A cat. It sits. It looks! It is grey. It is day. Cats are social animals.", "A cat. It sits. It looks! It is grey. It is day."),
+        ("We can see there is a rabbit. There is a tree.", "A rabbit. There is a tree."),
+        ("A van. Here's a detailed description of the scene:\n\n1. It is white.\n2. It moves.", "A van. It is white. It moves."),
+        ("Here’s a detailed description…: 1. A van passes.", "A van passes."),
         ("The scene is dark. It shows.", "The scene is dark. It shows."),
     ],
 )
@@ -132,3 +136,29 @@ def test_a_server_describes_the_clips_that_have_no_caption(chat: tuple[str, list
     assert "1 had captions, 1 were written, 0 are missing" in result.stderr
     assert ((tmp_path / "new.txt").read_text(), (tmp_path / "mine.txt").read_text()) == ("8 squares.\n", "my own words")
     assert "zorb" in asked[-1]["messages"][0]["content"][-1]["text"]
+    assert "new.mp4: the model did not use the name zorb; write it into the caption" in result.stderr
+
+
+@pytest.mark.parametrize(
+    ("hint", "written", "lacks"),
+    [
+        ("The big grey rabbit is called zorb.", "A rabbit called zorb sees a man. The rabbit runs.", ""),
+        (
+            "The man in the suit is named John Doe, and the rabbit's name is zorb",
+            "A rabbit called zorb sees a man called John Doe. The rabbit runs.",
+            "",
+        ),
+        ('Call the man "ohwx man".', "A rabbit sees a man called ohwx man. The rabbit runs.", ""),
+        ("The hare is called zorb.", None, "the name zorb"),
+        ("It is called rab.", None, "the name rab"),
+        ("It was filmed in Paris.", None, "words of the hint: Paris"),
+        ("Der Hase heißt zorb.", None, "words of the hint: Hase"),
+        ("The rabbit runs.", None, ""),
+        ("", None, ""),
+    ],
+)
+def test_a_hint_is_honoured_or_what_the_caption_lacks_is_said(hint: str, written: str | None, lacks: str) -> None:
+    said = "A rabbit sees a man. The rabbit runs."
+    assert with_names(said, hint) == (written or said)
+    report = unheeded(written or said, hint)
+    assert lacks in report and bool(report) == bool(lacks)

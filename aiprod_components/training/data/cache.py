@@ -65,6 +65,7 @@ class Example:
     follows: Path | None = None
     sound: Path | None = None
     source: Path | None = None
+    other_captions: tuple[str, ...] = ()
 
 
 def read_latents(file: Path, *, name: str) -> Float[Tensor, "1 ..."]:
@@ -139,7 +140,7 @@ class Cache:
         own = latents_of(row.video, clip.digest, video, None)
         mask = None if row.mask is None else self._mask(row.mask, video)
         sound = self._sound(clip, video, stages) if clip.with_sound else None
-        return Example(row.name, row.caption, video, own, reference, mask, follows, sound, row.video)
+        return Example(row.name, row.caption, video, own, reference, mask, follows, sound, row.video, row.other_captions)
 
     def _sound(self, clip: Clip, video: VideoShape, stages: LocalStages) -> Path:
         """Keep the sound of the clip's span as the denoiser sees it."""

@@ -3,6 +3,7 @@
 import re
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -14,6 +15,8 @@ from PIL import Image
 from aiprod_components.errors import AiprodError, CheckpointError, ConfigError
 from aiprod_components.media.films import watch_film
 from aiprod_components.models.pretrained import first_sentence
+from aiprod_components.training.data.files import readable
+from aiprod_components.training.data.hints import unheeded, with_names
 from aiprod_components.training.data.rows import Row
 
 PICTURES = 8  # of a clip, evenly spaced
@@ -21,7 +24,10 @@ SIDE = 448  # pixels
 MOST_TOKENS, MOST_SENTENCES = 300, 5  # of a caption
 # Options of image processors that cut a picture into enlarged parts, to read small print. Eight pictures would then fill a context.
 CUTTING = ("do_image_splitting", "crop_to_patches", "split_image")
-WAY_OUT = "name another one, such as HuggingFaceTB/SmolVLM-256M-Instruct"
+# Both are under Apache-2.0. The first is made for sequences of frames and follows instructions, but takes minutes for a clip on a CPU.
+LARGE, SMALL = "Qwen/Qwen3-VL-4B-Instruct", "HuggingFaceTB/SmolVLM-256M-Instruct"
+LARGE_NEEDS = 11e9  # bytes of a GPU: 9 GB of weights, and eight pictures
+WAY_OUT = f"name another one, such as {SMALL}"
 # Small models answer to a longer list of what to tell with one word, or with the list.
 INSTRUCTION = (
     "Describe in detail what {happens} in this {medium}, in three to five sentences. Say only what can be seen, such as the place, the "
@@ -35,16 +41,19 @@ SHOWS = r"(shows?|depicts?|captures?|features?|presents?|displays?|portrays?|ill
 PREAMBLES = re.compile(
     "|".join(
         (
-            r"here('s| is)[^:.]*:",
             r"(sure|certainly|of course)[,!.]",
             rf"(in|throughout) (this|the|these) {MEDIUM},?",
             rf"(this|the|these) {MEDIUM} {SHOWS}",
             rf"an? {MEDIUM}( of| showing| depicting|\.)",
             rf"it {SHOWS}",
+            r"(we|i|you|one) can see( that)?",
+            r"there (is|are)\b",
         )
     ),
     re.IGNORECASE,
 )
+# What models put between their sentences: announcements, and the numbers and dashes of lists.
+ASIDES = re.compile(r"\bhere(['’]s| is| are)\b[^:.]*(\.\.\.)?:|^\s*(\d+[.)]|[-•])(?=\s|$)|(?<=: )1\.(?=\s|$)", re.IGNORECASE | re.MULTILINE)
 
 
 class Captioner(Protocol):
@@ -55,29 +64,44 @@ class Captioner(Protocol):
     def describe(self, pictures: Sequence[Image.Image], instruction: str) -> str: ...
 
 
-def write_captions(rows: Sequence[Row], captioner: Captioner, *, hint: str = "", watch: Callable[[int], None]) -> dict[str, str]:
-    """Write a caption beside each clip that has none. Return why others got none, by name.
+@dataclass(frozen=True)
+class Remarks:
+    """By the names of clips: why some got no caption, and what the captions of others lack of the hint."""
+
+    faults: dict[str, str] = field(default_factory=dict[str, str])
+    unheeded: dict[str, str] = field(default_factory=dict[str, str])
+
+
+def default_model(device: torch.device) -> str:
+    """Return the best model that describes a clip within about a minute on this device."""
+    return LARGE if device.type == "cuda" and torch.cuda.mem_get_info(device)[0] >= LARGE_NEEDS else SMALL
+
+
+def write_captions(rows: Sequence[Row], captioner: Captioner, *, hint: str = "", watch: Callable[[int], None]) -> Remarks:
+    """Write a caption beside each of these clips.
 
     `hint` tells the model what it cannot see, such as a name. `watch` is told how many clips are done.
     """
-    faults = dict[str, str]()
+    remarks = Remarks()
 
     def write(row: Row) -> None:
         try:
             pictures = pictures_of(row.video)
             instruction = VIDEO if len(pictures) > 1 else PICTURE
-            caption = clean_caption(captioner.describe(pictures, f"{instruction} {hint}".strip()))
+            caption = with_names(clean_caption(captioner.describe(pictures, f"{instruction} {hint}".strip())), hint)
             if not caption:
-                faults[row.name] = "the model said nothing"
+                remarks.faults[row.name] = "the model said nothing"
                 return
             _write_beside(row.video, caption)
+            if lacking := unheeded(caption, hint):
+                remarks.unheeded[row.name] = lacking
         except (AiprodError, OSError) as error:
-            faults[row.name] = str(error)
+            remarks.faults[row.name] = readable(str(error))
 
     with ThreadPoolExecutor(captioner.at_once) as threads:
         for done, _ in enumerate(threads.map(write, rows), 1):
             watch(done)
-    return faults
+    return remarks
 
 
 def _write_beside(video: Path, caption: str) -> None:
@@ -90,7 +114,7 @@ def _write_beside(video: Path, caption: str) -> None:
 
 def clean_caption(text: str) -> str:
     """Return what a model says of a clip on one line: as many sentences as it was asked for, without phrases about the video itself."""
-    text = re.sub(r"\s+", " ", re.sub(r"[*#`]+", "", text)).strip().strip('"“”').strip()
+    text = re.sub(r"\s+", " ", ASIDES.sub("", re.sub(r"[*#`]+", "", text))).strip().strip('"“”').strip()
     while found := PREAMBLES.match(text):
         text = text[found.end() :].strip()
     sentences = re.split(r"(?<=[.!?]) ", text[:1].upper() + text[1:])
@@ -115,20 +139,38 @@ def pictures_of(video: Path) -> list[Image.Image]:
     return [Image.fromarray(kept[index]) for index in chosen]
 
 
+def _load_processor(folder: Path, **options: Any) -> Any:
+    """Load a model's processor. Its part for videos needs torchvision, and is left empty without that: frames are shown as pictures."""
+    from transformers import PROCESSOR_MAPPING, AutoConfig, AutoProcessor
+    from transformers.video_processing_utils import VideoProcessorMixin
+
+    try:
+        return AutoProcessor.from_pretrained(folder, **options)
+    except ImportError:
+        whole: Any = PROCESSOR_MAPPING[type(AutoConfig.from_pretrained(folder, **options))]
+
+    class ForPictures(whole):
+        def check_argument_for_proper_class(self, argument_name: str, argument: Any) -> Any:
+            """Even the check of that part needs torchvision."""
+            return None if argument_name == "video_processor" else super().check_argument_for_proper_class(argument_name, argument)
+
+    return ForPictures.from_pretrained(folder, **options, video_processor=VideoProcessorMixin())
+
+
 class LocalCaptioner:
     """A vision-language model from a `transformers` folder. Code in the folder is never executed."""
 
     at_once = 1
 
     def __init__(self, folder: Path, *, device: torch.device) -> None:
-        from transformers import AutoModelForImageTextToText, AutoProcessor
+        from transformers import AutoModelForImageTextToText
 
         local: dict[str, Any] = {"local_files_only": True, "trust_remote_code": False}
         dtype = torch.float32 if device.type == "cpu" else "auto"  # many processors only emulate half precision
         try:
-            self._processor: Any = AutoProcessor.from_pretrained(folder, **local)
+            self._processor: Any = _load_processor(folder, **local)
             model: Any = AutoModelForImageTextToText.from_pretrained(folder, **local, dtype=dtype)
-        except ImportError as error:  # many processors need torchvision
+        except ImportError as error:
             raise ConfigError(f"{folder} needs a package that is not installed: {first_sentence(error)}") from error
         except Exception as error:  # transformers raises anything for a folder that it does not understand
             reason = first_sentence(error)
@@ -150,4 +192,4 @@ class LocalCaptioner:
         answer = self._model.generate(**asked, max_new_tokens=MOST_TOKENS, do_sample=False, repetition_penalty=1.1)
         ids = answer[0, asked["input_ids"].shape[1] :]
         text = self._processor.decode(ids, skip_special_tokens=True)
-        return text if len(ids) < MOST_TOKENS else text[: text.rfind(".") + 1]  # without the sentence that was cut off
+        return text if len(ids) < MOST_TOKENS else text[: text.rfind(".") + 1] or text  # without the sentence that was cut off

@@ -1,31 +1,23 @@
 """rows -> every file decoded once -> for each row its bucket, or why it is left out"""
 
-import json
-import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
-
-import numpy as np
-from jaxtyping import UInt8
 
 from aiprod_components.errors import InvalidMediaError
 from aiprod_components.families.base import Family
-from aiprod_components.families.fingerprint import digest_of_file
-from aiprod_components.media.films import Film, read_film_sound, watch_film
+from aiprod_components.media.films import Film, measure_peaks
 from aiprod_components.training.data.buckets import Misfit, choose_bucket, enlargement, frames_at
-from aiprod_components.training.data.cuts import CutFinder
+from aiprod_components.training.data.files import readable
+from aiprod_components.training.data.looking import Looked, Pixels, look_at
 from aiprod_components.training.data.rows import Row
 from aiprod_components.training.hooks import hooks_of
 from aiprod_components.values import VideoShape
 
-SIDE = 160  # of the small pictures that are looked at
-SHEET_PICTURES = 4  # of each clip
 SAME_RATE = 0.01
 AUDIBLE = 1e-3  # of full scale, -60 dB: a track that stays below it was muted
 
-Pixels = UInt8[np.ndarray, "h w 3"]
+Seen = Mapping[Path, Looked | InvalidMediaError]
 
 
 @dataclass(frozen=True)
@@ -69,102 +61,76 @@ def check_clips(
     sound: bool = False,
     watch: Callable[[int], None] = lambda done: None,
 ) -> list[Clip]:
-    """Check all rows, as many at a time as there are processors. `watch` is told how many are done.
+    """Check all rows. `watch` is told how many are done.
 
     The folder `facts` has what earlier checks found out, by content. Clips that are known there are not decoded, and have no pictures.
     With `sound`, the sound of each clip is checked too.
     """
 
-    def check(row: Row) -> Clip:
-        clip = _check(row, buckets, facts=facts, needs_reference=needs_reference)
-        return _check_sound(clip, facts=facts) if sound else clip
-
-    clips = list[Clip]()
-    with ThreadPoolExecutor(os.cpu_count()) as threads:
-        for clip in threads.map(check, rows):
-            clips.append(clip)
-            watch(len(clips))
-    return list(_without_doubles(clips))
+    videos = [row.video for row in rows if not row.fault]
+    beside = [file for row in rows if not row.fault for file in (row.reference, row.mask) if file is not None]
+    seen = look_at(videos, beside, buckets=buckets, facts=facts, watch=lambda share: watch(int(share * len(rows))))
+    clips = [_check(row, seen, buckets, needs_reference=needs_reference) for row in rows]
+    watch(len(rows))
+    return list(_without_doubles(_check_sound(clips, facts=facts) if sound else clips))
 
 
-def _check(row: Row, buckets: Sequence[VideoShape], *, facts: Path | None, needs_reference: bool) -> Clip:
-    try:
-        longest = max(bucket.num_frames / bucket.frame_rate for bucket in buckets)
-        looked = _look(row.video, longest=longest, facts=facts)
-        clip = Clip(row, looked.digest, looked.film)
-        if not row.caption:
-            return replace(clip, reason="has no caption")
-        bucket = choose_bucket(looked.film, buckets)
-        if isinstance(bucket, Misfit):
-            return replace(clip, reason=bucket.reason)
-        beside = _check_beside(row, bucket, facts=facts, needs_reference=needs_reference)
-    except InvalidMediaError as error:
-        return Clip(row, reason=_for_a_person(error))
-    clip = replace(clip, bucket=bucket, beside=beside)
-    pictures = [picture for at, picture in looked.pictures if at <= clip.seconds]
-    chosen = dict.fromkeys(np.linspace(0, len(pictures) - 1, SHEET_PICTURES).round().astype(int).tolist()) if pictures else ()
-    return replace(clip, notes=tuple(_notes(looked, clip)), pictures=tuple(pictures[index] for index in chosen))
+def _check(row: Row, seen: Seen, buckets: Sequence[VideoShape], *, needs_reference: bool) -> Clip:
+    if row.fault:
+        return Clip(row, reason=row.fault)
+    if isinstance(looked := seen[row.video], InvalidMediaError):
+        return Clip(row, reason=_for_a_person(looked))
+    clip = Clip(row, looked.digest, looked.film)
+    if not row.caption:
+        return replace(clip, reason="; ".join(("has no caption", *row.notes)))
+    bucket = choose_bucket(looked.film, buckets)
+    if isinstance(bucket, Misfit):
+        return replace(clip, reason=bucket.reason)
+    if needs_reference and row.reference is None:
+        return replace(clip, reason="has no reference; put one of the same name into the folder reference")
+    digests = dict[str, str]()
+    for kind, file in (("reference", row.reference), ("mask", row.mask)):
+        if file is None:
+            continue
+        if isinstance(other := seen[file], InvalidMediaError):
+            return replace(clip, reason=f"its {kind} {readable(file)} {_for_a_person(other)}")
+        if other.film.num_frames > 1 and frames_at(other.film, bucket.frame_rate) < bucket.num_frames:
+            return replace(clip, reason=f"has a {kind} that is too short: {other.film.seconds:.2f} s")
+        digests[kind] = other.digest
+    clip = replace(clip, bucket=bucket, beside=digests, pictures=looked.pictures)
+    return replace(clip, notes=(*row.notes, *_notes(looked, clip)))
 
 
-def _check_sound(clip: Clip, *, facts: Path | None) -> Clip:
-    """Mark a clip whose span has sound, and note of the others why their video is trained alone."""
-    if clip.bucket is None or clip.film is None or clip.film.num_frames == 1:
-        return clip
-    try:
-        if clip.film.has_sound and _is_audible(clip, facts=facts):
+def _check_sound(clips: Sequence[Clip], *, facts: Path | None) -> list[Clip]:
+    """Mark the clips whose span has sound, and note of the others why their video is trained alone."""
+
+    def mark_of(clip: Clip) -> Path | None:
+        """Return the file which says that an earlier check has heard the clip."""
+        return None if facts is None else facts / f"{clip.digest}-{clip.seconds:.3f}.audible"
+
+    tracked = [clip for clip in clips if clip.bucket is not None and clip.film is not None and clip.film.has_sound]
+    unheard = [(clip.row.video, clip.seconds) for clip in tracked if (mark := mark_of(clip)) is None or not mark.is_file()]
+    peaks = dict(zip(unheard, measure_peaks(unheard), strict=True))
+
+    def check(clip: Clip) -> Clip:
+        if clip.bucket is None or clip.film is None or clip.film.num_frames == 1:
+            return clip
+        if not clip.film.has_sound:
+            reason = "is silent: it has no sound track"
+        elif isinstance(peak := peaks.get((clip.row.video, clip.seconds), 1.0), InvalidMediaError):
+            reason = _for_a_person(peak)
+        elif peak <= AUDIBLE:
+            reason = "is silent"
+        else:
+            if (mark := mark_of(clip)) is not None:
+                mark.touch()
             return replace(clip, with_sound=True)
-        reason = "is silent" if clip.film.has_sound else "is silent: it has no sound track"
-    except InvalidMediaError as error:
-        reason = _for_a_person(error)
-    return replace(clip, notes=(*clip.notes, f"{reason}; its video is trained alone"))
+        return replace(clip, notes=(*clip.notes, f"{reason}; its video is trained alone"))
+
+    return [check(clip) for clip in clips]
 
 
-def _is_audible(clip: Clip, *, facts: Path | None) -> bool:
-    """Decode the sound of the clip's span, unless an earlier check has heard it."""
-    heard = None if facts is None else facts / f"{clip.digest}-{clip.seconds:.3f}.audible"
-    if heard is not None and heard.is_file():
-        return True
-    is_audible = bool(np.abs(read_film_sound(clip.row.video, seconds=clip.seconds)).max() > AUDIBLE)
-    if is_audible and heard is not None:
-        heard.touch()
-    return is_audible
-
-
-@dataclass(frozen=True)
-class _Looked:
-    """What was seen of a file."""
-
-    digest: str
-    film: Film
-    cuts: tuple[float, ...] = ()
-    pictures: Sequence[tuple[float, Pixels]] = ()
-
-
-def _look(path: Path, *, longest: float, facts: Path | None) -> _Looked:
-    """Decode a file, or recall what is known of its content. Pictures are kept of its first `longest` seconds."""
-    if not path.is_file():
-        raise InvalidMediaError(f"{path.name} does not exist", field=path.name)
-    digest = digest_of_file(path)
-    known = None if facts is None else facts / f"{digest}.json"
-    if known is not None and known.is_file():
-        record = json.loads(known.read_text())
-        return _Looked(digest, Film(**record["film"]), tuple(record["cuts"]))
-    finder, seen = CutFinder(), list[tuple[float, Pixels]]()
-
-    def see(at: float, picture: Pixels) -> None:
-        finder.see(at, picture)
-        if at <= longest:
-            seen.append((at, picture))
-
-    film = watch_film(path, side=SIDE, see=see)
-    looked = _Looked(digest, film, tuple(finder.cuts), seen)
-    if known is not None:
-        known.parent.mkdir(parents=True, exist_ok=True)
-        known.write_text(json.dumps({"film": asdict(film), "cuts": looked.cuts}))
-    return looked
-
-
-def _notes(looked: _Looked, clip: Clip) -> Iterator[str]:
+def _notes(looked: Looked, clip: Clip) -> Iterator[str]:
     """Say what people would not expect of the clip."""
     film, bucket = looked.film, clip.bucket
     assert bucket is not None
@@ -186,21 +152,6 @@ def _notes(looked: _Looked, clip: Clip) -> Iterator[str]:
         yield f"has a cut at {', '.join(inside)} s; `aiprod data split` divides it there"
 
 
-def _check_beside(row: Row, bucket: VideoShape, *, facts: Path | None, needs_reference: bool) -> dict[str, str]:
-    """Return the digests of the clip's reference and mask. Raises InvalidMediaError when one is missing, damaged or too short."""
-    if needs_reference and row.reference is None:
-        raise InvalidMediaError(f"{row.name} has no reference; put one of the same name into the folder reference", field=row.name)
-    digests = dict[str, str]()
-    for kind, file in (("reference", row.reference), ("mask", row.mask)):
-        if file is None:
-            continue
-        looked = _look(file, longest=0.0, facts=facts)
-        film, digests[kind] = looked.film, looked.digest
-        if film.num_frames > 1 and frames_at(film, bucket.frame_rate) < bucket.num_frames:
-            raise InvalidMediaError(f"{row.name} has a {kind} that is too short: {film.seconds:.2f} s", field=row.name)
-    return digests
-
-
 def _without_doubles(clips: Sequence[Clip]) -> Iterator[Clip]:
     """Leave out clips that an earlier row has with the same caption, reference and mask: they would count twice."""
     first = dict[tuple[str, ...], Clip]()
@@ -208,10 +159,10 @@ def _without_doubles(clips: Sequence[Clip]) -> Iterator[Clip]:
         if clip.bucket is None:
             yield clip
             continue
-        same = first.setdefault((clip.digest, clip.row.caption, *map(str, clip.beside.items())), clip)
+        same = first.setdefault((clip.digest, *clip.row.captions, *map(str, clip.beside.items())), clip)
         yield clip if same is clip else clip.left_out(f"is the same as {same.row.name}")
 
 
 def _for_a_person(error: InvalidMediaError) -> str:
     """Return an error about a file as it reads beside the file's name."""
-    return error.message.removeprefix(f"{error.field} ").replace("; send ", "; save it as ")
+    return readable(error.message.removeprefix(f"{error.field} ")).replace("; send ", "; save it as ")

@@ -5,13 +5,13 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from aiprod_components.families.base import Family
-from aiprod_components.training.data.rows import Row
+from aiprod_components.training.data.rows import Row, plain_caption
 from aiprod_components.training.data.triggers import PLACEHOLDER, with_trigger
 
 
 def with_prompts(row: Row, family: Family, *, trigger: str | None = None, common: str | None = None) -> Row:
     """Return the row with its captions as they are trained, and notes on what is lost of them. `common` serves a row that has none."""
-    written = row.captions or ((common,) if common else ())
+    written = row.captions or ((plain_caption(common),) if common else ())
     if not written:
         return row
     first, *others = prompts = [as_prompt(caption, family, trigger=trigger) for caption in written]
@@ -22,7 +22,7 @@ def with_prompts(row: Row, family: Family, *, trigger: str | None = None, common
 
 def as_prompt(caption: str, family: Family, *, trigger: str | None) -> str:
     """Return one caption as it is trained."""
-    most = family.limits.max_prompt_bytes
+    caption, most = plain_caption(caption), family.limits.max_prompt_bytes
     if not trigger:
         return _shorten(caption, most)
     # Twice, since the trigger may have stood in the part that is cut off.

@@ -1,12 +1,16 @@
-"""checked clips -> a picture of what the model will see: a few frames of each clip, cropped as in training, above its caption"""
+"""checked clips -> a picture of what the model will see: a few frames of each clip at its trained size, above its caption"""
 
 from collections.abc import Sequence
 from math import ceil
+from pathlib import Path
 
-from PIL import Image, ImageDraw
+from PIL import Image, ImageDraw, PngImagePlugin
 
+from aiprod_components.errors import InvalidRequestError
 from aiprod_components.media.picture_decoder import fit_picture
-from aiprod_components.training.data.check import SHEET_PICTURES, Clip
+from aiprod_components.training.data.check import Clip
+from aiprod_components.training.data.files import SHEET_MARK
+from aiprod_components.training.data.looking import SHEET_PICTURES
 
 ROW = 120  # pixels of a frame's height
 TEXT = 28
@@ -29,6 +33,16 @@ def make_sheet(clips: Sequence[Clip]) -> Image.Image | None:
     return sheet
 
 
+def save_sheet(sheet: Image.Image, file: Path) -> None:
+    """Write a sheet with a mark, so that it is never taken for a picture to train on. Raises InvalidRequestError."""
+    header = PngImagePlugin.PngInfo()
+    header.add_text("Software", SHEET_MARK)
+    try:
+        sheet.save(file, pnginfo=header, comment=SHEET_MARK)
+    except (OSError, ValueError) as error:
+        raise InvalidRequestError(f"{file} cannot be written ({error}); name another .png with --sheet", field="sheet") from error
+
+
 def _width(clip: Clip) -> int:
     """Return the width of a frame on the sheet."""
     assert clip.bucket is not None
@@ -42,7 +56,8 @@ def _strip(clip: Clip, column: int) -> Image.Image:
     strip = Image.new("RGB", (column, ROW + TEXT), "white")
     height = round(width * bucket.height / bucket.width)
     for place, pixels in enumerate(clip.pictures):
-        strip.paste(fit_picture(Image.fromarray(pixels), height=height, width=width), (place * width, 0))
+        trained = fit_picture(Image.fromarray(pixels), height=min(height, bucket.height), width=min(width, bucket.width))
+        strip.paste(trained.resize((width, height), Image.Resampling.NEAREST), (place * width, 0))
     draw = ImageDraw.Draw(strip)
     draw.text((2, ROW + 1), f"{clip.row.name}: {bucket.width}x{bucket.height}, {bucket.num_frames} frames", fill="#555555")
     draw.text((2, ROW + 13), clip.row.caption[: column // 6], fill="black")

@@ -19,7 +19,7 @@ from aiprod_components.training.data.cuts import CutFinder
 from aiprod_components.values import VideoShape
 
 SIDE = 64  # of the pictures in which cuts are looked for
-SHORTEST = 0.5  # seconds; shorter scenes are flashes
+SHORTEST = 0.5  # seconds; shorter scenes are left out
 
 
 def find_scenes(film: Path, *, watch: Callable[[float], None]) -> tuple[Film, list[tuple[float, float]]]:

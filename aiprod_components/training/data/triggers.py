@@ -14,7 +14,11 @@ LETTER = rf"(?![{UNSPACED}])[\w{MARKS}]"  # which joins its neighbours to one wo
 def with_trigger(caption: str, trigger: str) -> str:
     """Return the caption with the trigger in place of [trigger], or in front where it has neither."""
     caption = PLACEHOLDER.sub(lambda _: trigger, caption)
-    return caption if _as_word(trigger).search(caption) else f"{trigger}, {caption}"
+    return caption if has_word(caption, trigger) else f"{trigger}, {caption}"
+
+
+def has_word(text: str, word: str) -> bool:
+    return _as_word(word).search(text) is not None
 
 
 def without_trigger(caption: str, trigger: str | None) -> str:

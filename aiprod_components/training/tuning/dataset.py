@@ -113,7 +113,7 @@ def as_begun(clips: Sequence[Clip], recipe: TuningRecipe, family: Family, *, fol
         prompt = as_prompt(row["caption"].removeprefix(f"{recipe.trigger}, "), family, trigger=recipe.trigger)
         if same := here[key(row)] or here[key(row | {"caption": prompt})]:
             clip = same.pop(0)
-            found.append(replace(clip, row=replace(clip.row, caption=row["caption"])))
+            found.append(replace(clip, row=replace(clip.row, caption=row["caption"], other_captions=tuple(row.get("other_captions", ())))))
         else:
             gone.append(row["video"])
     if names := sorted({*gone, *(clip.row.name for new in here.values() for clip in new)}):

@@ -107,7 +107,7 @@ class Flow:
         levels = self._levels(shape, examples, rng, generator)
         noise = torch.randn(shape, generator=generator)
         sound_noise = self._sound_noise(examples, generator)
-        prompts = [self._prompt_for(example.caption, rng) for example in examples]
+        prompts = [self._prompt_for(example, rng) for example in examples]
         preserved = tuple(row for row, prompt in enumerate(prompts) if prompt.preserved)
         own = own_share(range(len(examples)))
         rows = list(own) or [0]  # a rank without a clip computes one that does not count, since the others wait for it
@@ -126,8 +126,9 @@ class Flow:
             return None
         return torch.randn(len(examples), self._grid.audio_tokens_of(examples[0].video), self._grid.channels, generator=generator)
 
-    def _prompt_for(self, caption: str, rng: random.Random) -> Prompt:
-        """Draw what a clip is shown with: its caption, or a prompt without the trigger."""
+    def _prompt_for(self, example: Example, rng: random.Random) -> Prompt:
+        """Draw what a clip is shown with: one of its captions, or a prompt without the trigger."""
+        caption = rng.choice((example.caption, *example.other_captions)) if example.other_captions else example.caption
         preservation = self._recipe.preservation
         if preservation.share and rng.random() < preservation.share:
             others = (without_trigger(caption, self._recipe.trigger), *preservation.prompts)

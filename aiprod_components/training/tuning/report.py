@@ -7,6 +7,7 @@ from html import escape
 from pathlib import Path
 from typing import Any
 
+from aiprod_components.training.data.files import readable
 from aiprod_components.training.tuning.loop import LOG
 from aiprod_components.training.tuning.recipe import TuningRecipe
 from aiprod_components.training.tuning.samples import FOLDER, WITHOUT
@@ -35,7 +36,7 @@ def write_report(recipe: TuningRecipe, prompts: Sequence[str], *, folder: Path, 
     """Write the report of a run as it stands. `experts` are the labels of its denoisers."""
     logs = {f"{label}: " if label else "": _read_log(folder / label / LOG) for label in experts}
     reached = (f"{label}step {max((each['step'] for each in records), default=0)} of {recipe.steps}" for label, records in logs.items())
-    facts = f"{recipe.kind} for {recipe.model}, {', '.join(reached)}, from {recipe.data}"
+    facts = f"{recipe.kind} for {recipe.model}, {', '.join(reached)}, from {readable(recipe.data)}"
     curves = "\n".join(
         _curve(label + title, [(record["step"], record[name]) for record in records if name in record])
         for label, records in logs.items()

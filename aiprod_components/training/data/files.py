@@ -1,0 +1,113 @@
+"""a folder -> the files that may belong to a dataset, without AIPROD's own output; and names as people mean them"""
+
+import os
+import unicodedata
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.media.films import PICTURE_ENDINGS
+from aiprod_components.text_files import from_code_page
+
+MEDIA_ENDINGS = (".mp4", ".mov", ".m4v", ".webm", ".mkv", ".avi", ".gif", *PICTURE_ENDINGS)
+SYSTEM_FILES = {"thumbs.db", "desktop.ini", "__macosx", "@eadir", "$recycle.bin", "system volume information", "lost+found"}
+RUN_FILES = ("recipe.yaml", "data.jsonl")  # by which the folder of a run is known
+RUN_FOLDERS = ("samples", "checkpoints")
+OWN_FILES = ".aiprod-output"  # lists the files beside it that a command wrote to be looked at
+SHEET_MARK = "AIPROD contact sheet"  # stands in its header
+SHEET_ENDING = "-sheet.png"
+
+
+def list_files(folder: Path, above: frozenset[Path] = frozenset()) -> Iterator[Path]:
+    """Yield the files below a folder, links that lead nowhere, and subfolders that cannot be listed. Raises InvalidRequestError.
+
+    `above` are the folders on the way here: a link back to one of them is not followed.
+    """
+    if (real := folder.resolve()) in above:
+        return
+    try:
+        entries = {path.name: path for path in folder.iterdir()}
+    except OSError as error:
+        if not above:
+            raise InvalidRequestError(f"{folder} cannot be listed: {error.strerror}; name another folder", field="data") from error
+        yield folder
+        return
+    is_run = all(name in entries for name in RUN_FILES)
+    if is_run and above:
+        return
+    own = {*(RUN_FOLDERS if is_run else ()), *_own_files(folder)}
+    for name, path in entries.items():
+        if not name.startswith(".") and name.lower() not in SYSTEM_FILES and name not in own:
+            yield from list_files(path, above | {real}) if path.is_dir() else [path]
+
+
+def mark_as_output(files: Iterable[Path], folder: Path) -> None:
+    """Note that these files of a folder are no clips to train on."""
+    names = {*_own_files(folder), *(file.name for file in files)}
+    (folder / OWN_FILES).write_bytes(os.fsencode("\n".join(sorted(names))))
+
+
+def _own_files(folder: Path) -> list[str]:
+    try:
+        return os.fsdecode((folder / OWN_FILES).read_bytes()).split("\n")
+    except OSError:
+        return []
+
+
+def is_sheet(file: Path) -> bool:
+    """Return whether a file without a caption is a contact sheet: by its usual name, or by its header."""
+    if file.suffix.lower() not in PICTURE_ENDINGS:
+        return False
+    try:
+        with file.open("rb") as content:
+            return file.name.endswith(SHEET_ENDING) or SHEET_MARK.encode() in content.read(1024)
+    except OSError:
+        return False
+
+
+def readable(name: str | Path) -> str:
+    """Return a name that can be printed and written, also where its bytes are not UTF-8."""
+    parts = str(name).split("/")
+    return "/".join(from_code_page(part) or part.encode(errors="surrogateescape").decode(errors="backslashreplace") for part in parts)
+
+
+@dataclass(frozen=True)
+class _Listing:
+    """The entries of a folder by their folded names, with and without endings."""
+
+    by_name: dict[str, list[Path]]
+    by_stem: dict[str, list[Path]]
+
+
+class Folders:
+    """Finds files by name, however their accents, capitals and code page were saved. Lists each folder once."""
+
+    def __init__(self) -> None:
+        self._listed = dict[Path, _Listing]()
+
+    def find(self, folder: Path, name: str) -> Path | None:
+        """Return the entry of a folder that a name means."""
+        alike = self._list(folder).by_name.get(_folded(name), [])
+        if len(alike) != 1:
+            return next((file for file in alike if file.name == name), None)
+        return alike[0]
+
+    def namesakes(self, folder: Path, stem: str) -> list[Path]:
+        """Return the entries of a folder that have this name before their ending."""
+        alike = self._list(folder).by_stem.get(_folded(stem), [])
+        return [file for file in alike if file.stem == stem] or alike
+
+    def _list(self, folder: Path) -> _Listing:
+        if folder not in self._listed:
+            listing = self._listed[folder] = _Listing({}, {})
+            with suppress(OSError, ValueError):  # a table may name anything
+                for file in sorted(folder.iterdir(), key=str):
+                    listing.by_name.setdefault(_folded(file.name), []).append(file)
+                    listing.by_stem.setdefault(_folded(file.stem), []).append(file)
+        return self._listed[folder]
+
+
+def _folded(name: str) -> str:
+    return unicodedata.normalize("NFC", readable(name)).casefold()

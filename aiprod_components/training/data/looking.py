@@ -1,0 +1,99 @@
+"""files -> each content decoded once, or recalled from an earlier check -> its facts, its cuts and a few pictures"""
+
+import json
+import os
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import asdict, dataclass
+from itertools import count
+from pathlib import Path
+
+import numpy as np
+from jaxtyping import UInt8
+
+from aiprod_components.errors import InvalidMediaError
+from aiprod_components.families.fingerprint import digest_of_file
+from aiprod_components.media.films import Film, See, watch_films
+from aiprod_components.training.data.buckets import Misfit, choose_bucket
+from aiprod_components.training.data.cuts import CutFinder
+from aiprod_components.values import VideoShape
+
+SIDE = 160  # of the small pictures that are looked at
+SHEET_PICTURES = 4  # of each clip
+
+Pixels = UInt8[np.ndarray, "h w 3"]
+
+
+@dataclass(frozen=True)
+class Looked:
+    """What was seen of a file."""
+
+    digest: str
+    film: Film
+    cuts: tuple[float, ...] = ()
+    pictures: tuple[Pixels, ...] = ()
+
+
+def look_at(
+    videos: Sequence[Path], beside: Sequence[Path], *, buckets: Sequence[VideoShape], facts: Path | None, watch: Callable[[float], None]
+) -> dict[Path, Looked | InvalidMediaError]:
+    """Return what was seen of each file, or why it cannot be read. `watch` is told the share of the work that is done.
+
+    `videos` get pictures of the span that is trained. The folder `facts` has what was seen before, by content and without pictures.
+    """
+    longest = max(map(_seconds, buckets))
+    files = list(dict.fromkeys((*videos, *beside)))
+    with ThreadPoolExecutor(os.cpu_count()) as threads:
+        digests = dict(zip(files, threads.map(_digest_of, files), strict=True))
+    # The first file of each content, which is a video where one has it.
+    first = {digest: file for file, digest in reversed(digests.items()) if isinstance(digest, str)}
+    seen: dict[str, Looked | InvalidMediaError] = {digest: known for digest in first if (known := _recall(digest, facts)) is not None}
+    new, pictured, done = {file: digest for digest, file in first.items() if digest not in seen}, set(videos), count(1)
+
+    def look(file: Path, decode: Callable[[See], Film]) -> Looked:
+        finder, frames = CutFinder(), list[tuple[float, Pixels]]()
+
+        def see(at: float, picture: Pixels) -> None:
+            finder.see(at, picture)
+            if file in pictured and at <= longest:
+                frames.append((at, picture))
+
+        film = decode(see)
+        span = _seconds(choose_bucket(film, buckets)) if frames else 0.0
+        looked = Looked(new[file], film, tuple(finder.cuts), _evenly([picture for at, picture in frames if at <= span]))
+        if facts is not None:
+            facts.mkdir(parents=True, exist_ok=True)
+            (facts / f"{looked.digest}.json").write_text(json.dumps({"film": asdict(film), "cuts": looked.cuts}))
+        return looked
+
+    seen |= zip(new.values(), watch_films(list(new), side=SIDE, look=look, watch=lambda: watch(next(done) / len(new))), strict=True)
+    return {file: seen[digest] if isinstance(digest, str) else digest for file, digest in digests.items()}
+
+
+def _seconds(bucket: VideoShape | Misfit) -> float:
+    return 0.0 if isinstance(bucket, Misfit) else bucket.num_frames / bucket.frame_rate
+
+
+def _digest_of(file: Path) -> str | InvalidMediaError:
+    try:
+        if file.is_file():
+            return digest_of_file(file)
+        fault = "is no file that can be read" if file.exists() else "does not exist"
+    except OSError as error:
+        fault = f"cannot be opened: {error.strerror}"
+    return InvalidMediaError(f"{file.name} {fault}", field=file.name)
+
+
+def _recall(digest: str, facts: Path | None) -> Looked | None:
+    if facts is None:
+        return None
+    try:
+        record = json.loads((facts / f"{digest}.json").read_text())
+    except (OSError, ValueError):  # also one that a killed command left incomplete
+        return None
+    return Looked(digest, Film(**record["film"]), tuple(record["cuts"]))
+
+
+def _evenly(pictures: Sequence[Pixels]) -> tuple[Pixels, ...]:
+    chosen = dict.fromkeys(np.linspace(0, len(pictures) - 1, SHEET_PICTURES).round().astype(int).tolist()) if pictures else ()
+    return tuple(pictures[index] for index in chosen)

@@ -1,0 +1,134 @@
+"""A table gives the same records in every ordinary dress, and a fault costs one of them."""
+
+import csv
+import io
+import json
+
+import pytest
+from hypothesis import HealthCheck, given, settings
+from hypothesis import strategies as st
+
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.text_files import from_code_page, read_records, read_table
+
+COLUMNS = (("video", "file"), ("caption", "text"))
+ROWS = [{"video": "a.mp4", "caption": "a café, at night"}, {"video": "#2.mp4", "caption": "it’s red"}]
+CSV = 'video,caption\na.mp4,"a café, at night"\n#2.mp4,it’s red\n'
+LINES = "".join(json.dumps(row, ensure_ascii=False) + "\n" for row in ROWS)
+DRESSES = {
+    "pandas' index": ',video,caption\n0,a.mp4,"a café, at night"\n1,#2.mp4,it’s red\n',
+    "R's index": '"","video","caption"\n"1","a.mp4","a café, at night"\n"2","#2.mp4","it’s red"\n',
+    "a title": f"My clips,\n,\n{CSV}",
+    "a title that is a column's name": f"Video\n{CSV}",
+    "details of an export": f"File,clips.csv\nExported;today\n\n{CSV}",
+    "names of groups": f"source,words\n{CSV}",
+    "sep=": "sep=;\nvideo;caption\na.mp4;a café, at night\n#2.mp4;it’s red\n",
+    "comments": '# video, caption, and "more\n' + CSV.replace("\n#2", '\n// it"s later\n#2') + "# the end\n",
+    "a fence": f"```csv\n{CSV}```\n",
+    "Markdown": "| video | caption |\n|---|:--|\n| a.mp4 | a café, at night |\n| #2.mp4 | it’s red |\n",
+    "two files joined": CSV.replace("\n#2", "\nvideo,caption\n#2"),
+    "empty columns and rows": 'video,caption,\na.mp4,"a café, at night" ,,\n,,\n#2.mp4,it’s red\n',
+    "JSON lines with comments": f"// mine\n```json\n{LINES}```\n",
+    "JSON lines with commas": LINES.replace("}\n", "},\n"),
+    "a list with a comma too many": "[\n" + LINES.replace("}\n", "},\n") + "]",
+    "objects one after the other": "\n".join(json.dumps(row, indent=2) for row in ROWS),
+    "a list in an object": json.dumps({"version": 1, "data": ROWS}),
+    "keys and texts": json.dumps({row["video"]: row["caption"] for row in ROWS}),
+    "keys and objects": json.dumps({row["video"]: {"caption": row["caption"]} for row in ROWS}),
+    "pandas' columns": json.dumps({name: {number: row[name] for number, row in enumerate(ROWS)} for name in ROWS[0]}),
+    "pandas' index of objects": json.dumps(dict(enumerate(ROWS))),
+    "columns as lists": json.dumps({name: [row[name] for row in ROWS] for name in ROWS[0]}),
+}
+QUICKLY = settings(max_examples=150, derandomize=True, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+
+
+@pytest.mark.parametrize("dress", DRESSES)
+def test_a_table_is_read_in_every_dress_and_encoding(dress, tmp_path):
+    for encoding in ("utf-8", "utf-8-sig", "utf-16", "cp1252"):
+        (tmp_path / "table").write_bytes(DRESSES[dress].replace("\n", "\r\n").encode(encoding))
+        assert [fields for _, fields in read_records(tmp_path / "table", columns=COLUMNS)] == ROWS, encoding
+
+
+@pytest.mark.parametrize(
+    ("bad", "fault"),
+    [
+        (b"b.mp4,a ball, red", "has 3 fields, and 2 are named; put texts in quotes"),
+        (b'b.mp4,"a ball', "has a quotation mark that is not closed"),
+        ("b.mp4,красный мяч".encode("cp1251"), "is not in UTF-8; save it as UTF-8"),
+        (b'{"video": "b.mp4", "caption":', "is not JSON"),
+        (b'{"video": "b.mp4", "caption": "a ball', "is not JSON"),
+        (b"{'video': 'b.mp4'}", "is not JSON"),
+        (b'{"video": ' + b"[" * 100_000, "has a value that is too long or too deep"),
+    ],
+    ids=range(7),
+)
+def test_a_bad_row_is_named_by_its_line_and_costs_no_other(bad, fault, tmp_path):
+    *above, last = (LINES if bad.startswith(b"{") else CSV.replace("it’s red", '"it’s red"')).encode().splitlines()
+    (tmp_path / "table").write_bytes(b"\n".join([*above, bad, last]))
+    first, faulty, second = read_table(tmp_path / "table", columns=COLUMNS)
+    assert [first.fields, second.fields] == ROWS and (faulty.line, faulty.fault[: len(fault)]) == (len(above) + 1, fault)
+    with pytest.raises(InvalidRequestError, match=f"table: line {faulty.line} {fault}"):
+        read_records(tmp_path / "table", columns=COLUMNS)
+
+
+def test_without_known_columns_the_first_line_names_them(tmp_path):
+    (tmp_path / "table").write_text("# mine\nsep=;\nprompt;seed\na ball, red;7\n")
+    assert read_records(tmp_path / "table") == [(4, {"prompt": "a ball, red", "seed": "7"})]
+
+
+@pytest.mark.parametrize("text", ["it’s “red” – très", "Größe, Übermaß und Äpfel", "¿Qué año? ¡Sí!", "créée à 20 °C…", "CAFÉ für 3 €"])
+def test_western_texts_are_read_from_their_code_page(text):
+    assert from_code_page(text.encode("cp1252").decode(errors="surrogateescape")) == text
+
+
+@pytest.mark.parametrize(
+    ("text", "code_page"),
+    [
+        ("красный мяч", "cp1251"),
+        ("一个红色的球", "gbk"),
+        ("a 球 rolls", "gbk"),
+        ("赤いボール", "cp932"),
+        ("빨간 공", "cp949"),
+        ("żółta piłka", "cp1250"),
+        ("un café", "cp850"),
+        ("un café", "mac-roman"),
+    ],
+)
+def test_other_code_pages_are_not_taken_for_western(text, code_page):
+    assert from_code_page(text.encode(code_page).decode(errors="surrogateescape")) is None
+
+
+@QUICKLY
+@given(captions=st.lists(st.text('ab,;|\t"\n#/`{[é球 '), min_size=1, max_size=4), separator=st.sampled_from(",;\t|"))
+def test_what_the_csv_module_writes_is_read_back(captions, separator, tmp_path):
+    written = io.StringIO()
+    csv.writer(written, delimiter=separator).writerows([("video", "caption"), *(("a.mp4", caption) for caption in captions)])
+    (tmp_path / "table").write_bytes(written.getvalue().encode())
+    read = read_records(tmp_path / "table", columns=COLUMNS)
+    assert [fields.get("caption", "") for _, fields in read] == [caption.strip() for caption in captions]
+
+
+PIECES = [
+    b"video",
+    b"caption",
+    b'"video":',
+    b'"a"',
+    b"1",
+    b"null",
+    b"\xe9",
+    b"\0",
+    b"\n",
+    b"# ",
+    *(bytes([sign]) for sign in b'{}[]",;:\\'),
+]
+
+
+@QUICKLY
+@given(pieces=st.lists(st.sampled_from(PIECES), max_size=20), columns=st.sampled_from([(), COLUMNS]))
+def test_any_file_gives_records_or_a_refusal(pieces, columns, tmp_path):
+    (tmp_path / "table").write_bytes(b"".join(pieces))
+    try:
+        records = read_table(tmp_path / "table", columns=columns)
+    except InvalidRequestError:
+        return
+    assert all(isinstance(record.fields, dict) and record.line > 0 for record in records)
