@@ -65,7 +65,7 @@ function Page({ families }) {
           <h2 id="viewer-title" class="away" tabindex="-1" ref=${viewer}>
             ${shown.length > 1 ? `${shown.length} videos side by side` : chosen ? `Video: ${chosen.prompt}` : "Video"}</h2>
           ${shown.length > 1
-            ? html`<${SideBySide} videos=${shown} watched=${watched} preview=${preview} open=${acts.open} />`
+            ? html`<${SideBySide} videos=${shown} watched=${watched} preview=${preview} open=${acts.open} act=${acts.act} />`
             : chosen ? html`<${Job} key=${chosen.id} video=${chosen} preview=${preview} act=${acts.act} make=${acts.make} />`
             : html`<${Welcome} family=${made.family} use=${use} />`}
         </section>
@@ -112,6 +112,10 @@ function useActs({ videos, families, family, hash, viewer, setDraft, setNotice, 
       return problem;
     }
   };
+  const finish = async video => {
+    arrived([await send(`v1/videos/${video.id}/finish`, {})], remixed(video, video.prompt));
+    viewer.current.focus({ preventScroll: true }); // the button is gone
+  };
   const rerun = video => { setDraft(draftOf(video, families)); announce("The form has this video's settings."); focusPrompt(); };
   /** The frame at which the player stands begins the next video. */
   const frame = async () => {
@@ -132,7 +136,7 @@ function useActs({ videos, families, family, hash, viewer, setDraft, setNotice, 
   };
   const more = async () => { const first = await videos.more(); setTimeout(focusCard, 0, first?.id); };
   const warned = action => async (...given) => { try { await action(...given); } catch (problem) { warn(problem); } };
-  const acts = { rerun, compare, frame: warned(frame), cancel: warned(cancel), remove: setDeleting };
+  const acts = { rerun, compare, frame: warned(frame), cancel: warned(cancel), finish: warned(finish), remove: setDeleting };
   return {
     deleting, open, arrived, make,
     act: (name, video) => acts[name](video),

@@ -11,6 +11,7 @@ import { Button, Ideas, NARROW, Select, Tabs, Warnings, faultAttributes, html, u
 
 const PLANNING_DELAY = 400; // ms after the last key
 const PLANNING_BYTES = 4_000_000; // larger bodies are not sent just for a plan
+const DRAFTS = 4; // rough videos to choose from
 
 export function emptyDraft(family) {
   return { model: family.id, task: "text", pipeline: family.default_pipeline, prompt: "", values: {} };
@@ -72,7 +73,7 @@ export function Composer({ families, draft, setDraft, made, onMade }) {
     set("input_reference", frame);
     return { ...body, files: { ...body.files, input_reference: frame } };
   };
-  const submit = async event => {
+  const submit = async (event, { asDrafts = false } = {}) => {
     event.preventDefault();
     if (busy) return;
     setTried(true);
@@ -81,7 +82,8 @@ export function Composer({ families, draft, setDraft, made, onMade }) {
     setBusy(true);
     try {
       const asked = await framed(), { input_reference = draft.values.input_reference } = asked.files;
-      if (!isFrameFirst) onMade(await createAll(asked, count, attempt.current), { ...draft, values: { ...draft.values, input_reference } });
+      const [sent, times] = asDrafts ? [{ ...asked, record: { ...asked.record, draft: true } }, DRAFTS] : [asked, count];
+      if (!isFrameFirst) onMade(await createAll(sent, times, attempt.current), { ...draft, values: { ...draft.values, input_reference } });
       setTried(false);
     } catch (problem) {
       const path = placeOf(problem.param);
@@ -116,8 +118,13 @@ export function Composer({ families, draft, setDraft, made, onMade }) {
       <${Snippets} body=${body} />
       <div class="send">
         ${refusal.message && html`<p class="alert" role="alert">${refusal.message}</p>`}
-        <button class="primary" aria-busy=${String(busy)}>
-          ${busy ? "Creating…" : isFrameFirst ? "Create the first frame" : count > 1 ? `Create ${count} variations` : `Create ${makesStills(family) ? "picture" : "video"}`}</button>
+        <div class="actions">
+          <button class="primary" aria-busy=${String(busy)}>
+            ${busy ? "Creating…" : isFrameFirst ? "Create the first frame" : count > 1 ? `Create ${count} variations` : `Create ${makesStills(family) ? "picture" : "video"}`}</button>
+          ${"draft" in family.pipelines[pipeline].fields.properties && !isFrameFirst && html`
+            <${Button} title="Rough versions, at about a third of the cost each. Finish the one that you like."
+              onClick=${event => submit(event, { asDrafts: true })}>${DRAFTS} drafts<//>`}
+        </div>
         <div class="below">
           <${Tabs} name="count" label="How many variations" options=${[1, 2, 3, 4].map(n => [n, `${n}×`])} chosen=${count} choose=${setCount} />
           ${changed && html`<${Button} class="quiet" icon="again" onClick=${reset}>Reset the settings<//>`}

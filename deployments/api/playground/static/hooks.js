@@ -53,10 +53,10 @@ export function useWatching(id, live, { onVideo, onProblem }) {
 export function useJobPlan(video, families) {
   const [plans, setPlans] = useState({});
   useEffect(() => {
-    if (!video || video.id in plans || isDerived(video)) return;
+    if (!video || video.id in plans || isDerived(video) || video.finished_from_video_id) return; // that costs less than its plan
     const draft = draftOf(video, families), { model, pipeline, prompt, values } = draft;
     const family = families.find(({ id }) => id === model), fields = fieldsOf(family, pipeline, TASKS[taskOf(draft, family)]);
-    const body = bodyOf(fields, values, { model: `${model}/${pipeline}`, prompt });
+    const body = bodyOf(fields, values, { model: `${model}/${pipeline}`, prompt, ...(video.draft && { draft: true }) });
     const keep = plan => setPlans(old => ({ ...old, [video.id]: plan }));
     read("v1/plans", { method: "POST", quiet: true, ...requestOf(body) }).then(keep, () => keep(undefined));
   }, [video?.id]);

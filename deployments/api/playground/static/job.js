@@ -4,9 +4,9 @@ import { Button, Icon, Warnings, reducesMotion, copied, duration, faultAttribute
 import { isLive, isSound } from "./stream.js";
 
 /** A video's status in a few words. */
-export function stateOf({ status, queue_position: position, current, progress, seconds, num_frames: frames }) {
+export function stateOf({ status, queue_position: position, current, progress, seconds, num_frames: frames, draft }) {
   if (status === "queued") return position > 1 ? `Queued, ${position - 1} ahead` : position === 1 ? "Queued, next in line" : "Queued";
-  if (status === "completed") return frames === 1 ? "Still" : duration(Number(seconds));
+  if (status === "completed") return draft ? "Draft" : frames === 1 ? "Still" : duration(Number(seconds));
   if (status !== "in_progress") return words(status);
   if (!current) return `In progress, ${progress} %`;
   const { stage, done, total } = current;
@@ -15,7 +15,7 @@ export function stateOf({ status, queue_position: position, current, progress, s
 
 /** Text for screen readers: changes at each stage, and at each quarter of a long one. */
 export function milestoneOf(video) {
-  if (video.status === "completed") return "The video is finished.";
+  if (video.status === "completed") return video.draft ? "The draft is ready." : "The video is finished.";
   if (video.status === "failed") return `The video failed: ${video.error?.message ?? "no reason was given"}`;
   const { stage, done = 0, total = 0 } = video.current ?? {};
   if (video.status !== "in_progress" || total < 8) return stateOf(video).replace(/, step.*/, "");
@@ -33,9 +33,9 @@ export function useMedia(video, variant) {
 }
 
 const WHOLE = new Set(["native", "remote", "optical_flow"]); // pipelines whose videos cannot be extended
-/** Whether an action works for a video: sound files cannot be extended either. */
+/** Whether an action works for a video: sound files and drafts cannot be extended either. */
 export const isOffered = (name, video) =>
-  video.status === "completed" && !(name === "extend" && (isSound(video) || WHOLE.has(video.pipeline)));
+  video.status === "completed" && !(name === "extend" && (isSound(video) || video.draft || WHOLE.has(video.pipeline)));
 
 export function Job({ video, preview, act, make }) {
   const [panel, setPanel] = useState(null); // the form that is open below the video: remix, extend or none
@@ -104,7 +104,7 @@ function Progress({ video }) {
 
 function Actions({ video, content, panel, setPanel, act, share }) {
   const download = () => html`
-    <a class="button primary" href=${content.url} download=${fileName(video, content.type)}><${Icon} name="down" />Download</a>`;
+    <a class="button ${video.draft ? "" : "primary"}" href=${content.url} download=${fileName(video, content.type)}><${Icon} name="down" />Download</a>`;
   const next = name => html`
     <${Button} key=${name} icon=${name} aria-expanded=${String(panel === name)} onClick=${() => setPanel(panel === name ? null : name)}>
       ${words(name)}
@@ -112,6 +112,7 @@ function Actions({ video, content, panel, setPanel, act, share }) {
   return html`
     <div class="actions">
       ${isLive(video) && html`<${Button} icon="close" onClick=${() => act("cancel", video)}>Cancel<//>`}
+      <${Finish} video=${video} act=${act} />
       ${content && download()}
       ${["remix", "extend"].filter(name => isOffered(name, video)).map(next)}
       ${content && !isSound(video) && html`
@@ -120,6 +121,19 @@ function Actions({ video, content, panel, setPanel, act, share }) {
       ${content && html`<${Button} icon="link" class="quiet" onClick=${share}>Copy link<//>`}
       ${!isLive(video) && html`<${Button} icon="trash" class="quiet" onClick=${() => act("remove", video)}>Delete<//>`}
     </div>`;
+}
+
+/** The button that has a completed draft finished. */
+export function Finish({ video, act }) {
+  const [busy, setBusy] = useState(false);
+  const finish = async () => {
+    if (busy) return;
+    setBusy(true);
+    await act("finish", video);
+    setBusy(false);
+  };
+  return video.draft && video.status === "completed" && html`
+    <${Button} class="primary" aria-busy=${String(busy)} aria-label="Finish the draft with seed ${video.seed}" onClick=${finish}>Finish<//>`;
 }
 
 /** The form to remix or extend this video. */
@@ -166,6 +180,7 @@ function Facts({ video }) {
     "Kept until": day(video.expires_at) ?? (video.status === "completed" ? "you delete it" : undefined),
     Noticed: video.findings?.map(({ text }) => text).join("; "),
     From: video.remixed_from_video_id && html`<a href="#${video.remixed_from_video_id}">an earlier video</a>`,
+    Finishes: video.finished_from_video_id && html`<a href="#${video.finished_from_video_id}">a draft</a>`,
   };
   return html`<${List} facts=${facts} />`;
 }

@@ -2,7 +2,7 @@
 import { timed } from "./tracks.js";
 import { words } from "./view.js";
 
-const ELSEWHERE = new Set(["model", "pipeline", "prompt", "seconds", "strict", "flow"]); // num_frames replaces seconds; nobody types a flow
+const ELSEWHERE = new Set(["model", "pipeline", "prompt", "seconds", "strict", "flow", "draft"]); // num_frames replaces seconds; nobody types a flow; a button makes drafts
 const LABELS = {
   num_frames: "Length", num_inference_steps: "Steps", guidance_scale: "Guidance", fps: "Frames per second", loras: "LoRAs",
   input_reference: "First frame", first_frame_model: "First frame made by", image_strength: "Hold on to the first frame", scale: "Scale", image_url: "Picture",
@@ -290,6 +290,7 @@ export function requestOf({ record, files }) {
 
 /** A video's settings as values of the form, without defaults. */
 export function valuesFrom(video, fields) {
-  const plain = fields.filter(({ name, kind }) => video[name] != null && ![...FILES, "rows", "keyframes", "tracks"].includes(kind));
+  const isKnown = name => video[name] != null && !(video.draft && ["size", "num_frames", "fps"].includes(name)); // a draft shows its own
+  const plain = fields.filter(({ name, kind }) => isKnown(name) && ![...FILES, "rows", "keyframes", "tracks"].includes(kind));
   return Object.fromEntries(plain.filter(({ name, initial }) => !same(video[name], initial)).map(({ name }) => [name, video[name]]));
 }

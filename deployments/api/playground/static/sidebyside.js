@@ -1,10 +1,10 @@
-// Several videos side by side: variations of one request, or any two to compare
-import { Screen, stateOf, useMedia } from "./job.js";
+// Several videos side by side: variations or drafts of one request, or any two to compare
+import { Finish, Screen, stateOf, useMedia } from "./job.js";
 import { isLive, isSound } from "./stream.js";
 import { Button, html, useRef } from "./view.js";
 
 /** `watched`: the one whose `preview` is known. */
-export function SideBySide({ videos, watched, preview, open }) {
+export function SideBySide({ videos, watched, preview, open, act }) {
   const all = useRef(null), same = videos.every(({ prompt }) => prompt === videos[0].prompt);
   const restart = () => { for (const video of all.current.querySelectorAll("video")) { video.currentTime = 0; video.play(); } };
   return html`
@@ -14,11 +14,11 @@ export function SideBySide({ videos, watched, preview, open }) {
         <${Button} onClick=${restart}>Play together<//>
       </header>
       <ul>${videos.map(video => html`
-        <${Tile} key=${video.id} video=${video} prompt=${!same} preview=${video.id === watched.id && preview} open=${open} />`)}</ul>
+        <${Tile} key=${video.id} video=${video} prompt=${!same} preview=${video.id === watched.id && preview} open=${open} act=${act} />`)}</ul>
     </article>`;
 }
 
-function Tile({ video, prompt, preview, open }) {
+function Tile({ video, prompt, preview, open, act }) {
   const content = useMedia(video, "video");
   return html`
     <li>
@@ -30,5 +30,6 @@ function Tile({ video, prompt, preview, open }) {
         <small>${isLive(video) ? stateOf(video) : `Seed ${video.seed}`}</small>
         <${Button} class="quiet" aria-label="Open only the video with seed ${video.seed}" onClick=${() => open(video)}>Open<//>
       </div>
+      <${Finish} video=${video} act=${act} />
     </li>`;
 }

@@ -34,7 +34,7 @@ export function draftOf(video, families) {
 }
 
 /** Whether the Video object lacks settings that the video was made with. */
-export const isDerived = video => Boolean(video.remixed_from_video_id) && !recipes.has(video.id);
+export const isDerived = video => Boolean(video.remixed_from_video_id || video.draft) && !recipes.has(video.id);
 
 // --- the list, in the server's order: newest first
 const later = (old, seen) => (old && !isLive(old) ? old : seen); // a late answer cannot restart a video that has ended
