@@ -94,8 +94,8 @@ def _in_folder(folder: Path, folders: Folders) -> Iterator[Row]:
         place = file.relative_to(folder)
         if file.suffix.lower() in OTHER_ENDINGS or (place.parts[0] in BESIDE and len(place.parts) > 1):
             continue
-        beside = {kind: _namesake(folder / kind / place.parent, place.stem, folders) for kind in BESIDE}
-        own = _with_caption_beside(Row(readable(place.as_posix()), file, **beside), folders)
+        reference, mask = (_namesake(folder / kind / place.parent, place.stem, folders) for kind in BESIDE)
+        own = _with_caption_beside(Row(readable(place.as_posix()), file, reference=reference, mask=mask), folders)
         real = os.path.realpath(file) if listed or no_clips else ""
         if real in listed:
             yield from _joined(own, listed.pop(real))
@@ -216,9 +216,9 @@ def _row_of(record: Record, table: Path, folders: Folders) -> Row:
     if wrong := [text for text in texts if not isinstance(text, str)]:
         return replace(row, fault=f"{place} has the caption {shown(wrong[0])}; write a text, or a list of texts")
     first, *others = dict.fromkeys(filter(None, (plain_caption(str(text)) for text in texts))) or [""]
-    beside = {kind: _path(table.parent, str(found[kind]).strip(), folders) if found.get(kind) else None for kind in BESIDE}
+    reference, mask = (_path(table.parent, str(found[kind]).strip(), folders) if found.get(kind) else None for kind in BESIDE)
     notes = (f"{place} {record.note}",) if record.note else ()
-    return Row(row.name, row.video, first, beside["reference"], beside["mask"], tuple(others), notes=notes)
+    return Row(row.name, row.video, first, reference, mask, tuple(others), notes=notes)
 
 
 def _texts_in(value: object) -> list[object]:
