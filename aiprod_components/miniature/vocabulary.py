@@ -8,12 +8,10 @@ from functools import cache
 from importlib.resources import files
 from typing import Any
 
-from aiprod_components.words import WORDS, words_in
+from aiprod_components.words import WORDS
 
 Parts = list[tuple[int, str]]  # of a prompt, each with its place
 
-MOST_NAMED = 12
-EXAMPLE = "a red star spinning above a blue ring"
 # Scripts without spaces between words: Thai, Lao, Burmese, Khmer, Chinese characters, kana and their marks.
 UNSPACED = re.compile(
     r"[\u0e01-\u0eff\u1000-\u1049\u1780-\u17d3"
@@ -62,21 +60,6 @@ SYNONYMS = {
 }
 
 
-def warn_of_prompts(prompts: Iterable[str], *, loras: Iterable[str] = ()) -> str | None:
-    """Return a sentence that names the unknown words of the prompts, or None when all are known. `loras` teach what their names say."""
-    taught = {word.casefold() for name in loras for word in words_in(name)}
-    found = {word.casefold(): word for prompt in prompts for word in (*unknown_words(prompt), *_other_grounds(prompt))}
-    unknown = [word for plain, word in found.items() if plain not in taught]
-    if not unknown:
-        return None
-    more = f" and {len(unknown) - MOST_NAMED} more" if len(unknown) > MOST_NAMED else ""
-    shapes = ", ".join(_lexicons()["en"]["shape"])
-    return (
-        f'This demo model draws one or two coloured shapes that move ({shapes}), such as "{EXAMPLE}". '
-        f"It did not understand: {', '.join(unknown[:MOST_NAMED])}{more}"
-    )
-
-
 def unknown_words(prompt: str) -> list[str]:
     """Return the words that the prompt's language has not in its lexicon, in their order.
 
@@ -84,14 +67,14 @@ def unknown_words(prompt: str) -> list[str]:
     """
     text = unicodedata.normalize("NFC", prompt)
     words = [match for match in WORDS.finditer(UNSPACED.sub(lambda run: " " * len(run[0]), text)) if len(match[0]) > 1]
-    spaced = [(match.start(), match[0], _plain(match[0])) for match in words]
+    spaced = [(match.start(), match[0], plain(match[0])) for match in words]
     unspaced = list(UNSPACED.finditer(text))
     symbols = [(at, character) for at, character in enumerate(text) if unicodedata.category(character) == "So" and character not in SINDHI]
-    vocabularies = _vocabularies().values()
+    all_known = vocabularies().values()
     found = [
-        *_least([(at, word) for at, word, plain in spaced if not known.has(plain)] for known in vocabularies),
+        *_least([(at, word) for at, word, bare in spaced if not known.has(bare)] for known in all_known),
         *_least(
-            ([part for run in unspaced for part in known.rest(run)] for known in vocabularies),
+            ([part for run in unspaced for part in known.rest(run)] for known in all_known),
             size=lambda parts: sum(len(text) for _, text in parts),
         ),
         *symbols,
@@ -112,43 +95,51 @@ def _least(unknown: Iterable[Parts], size: Callable[[Parts], int] = len) -> Part
 def phrases_for(slot: str, value: str) -> set[str]:
     """Return what the lexicons of all languages call a value, such as `dolly in` of slot `camera`."""
     found = set[str]()
-    for table in _lexicons().values():
+    for table in lexicons().values():
         word, paradigms = table[slot][value], table.get("paradigms", {})
         # A text may begin with one of the lexicon's phrases, such as its words for a camera.
-        parts = [*_texts([inner for name, inner in table["phrases"].items() if f"{{{name}}}" in str(word)], paradigms)]
-        found |= {text.replace(JOINT, part) for text in _texts(word, paradigms) for part in parts or [JOINT]}
+        parts = [*texts_in([inner for name, inner in table["phrases"].items() if f"{{{name}}}" in str(word)], paradigms)]
+        found |= {text.replace(JOINT, part) for text in texts_in(word, paradigms) for part in parts or [JOINT]}
     return {text for text in found if JOINT not in text and "\n" not in text}
 
 
-def _other_grounds(prompt: str) -> Iterator[str]:
+def other_grounds(prompt: str) -> Iterator[str]:
     """Yield the backgrounds that an English prompt wants in a colour that only things have."""
-    english = _lexicons()["en"]
-    others = {*_texts(english["colour"], {})} - {*_texts(english["background"], {})}
+    english = lexicons()["en"]
+    others = {*texts_in(english["colour"], {})} - {*texts_in(english["background"], {})}
     yield from (match[0] for match in GROUND.finditer(prompt) if match[1].casefold() in others)
 
 
-class _Vocabulary:
+class Vocabulary:
     """All texts of one lexicon, as words and as pieces of unspaced writing."""
 
     def __init__(self, texts: Iterable[str]) -> None:
         texts = [unicodedata.normalize("NFC", text) for text in texts]
-        self._words = {_plain(word) for text in texts for word in WORDS.findall(text)}
+        self._words = {plain(word) for text in texts for word in WORDS.findall(text)}
         # Words that others are joined to, as in Arabic and Swahili: "wa{shape}", "{subject}jizungusha".
-        self._heads = {_plain(word) for text in texts for word in re.findall(rf"({WORDS.pattern}){JOINT}", text)}
-        self._tails = {_plain(word) for text in texts for word in re.findall(rf"{JOINT}({WORDS.pattern})", text)}
+        self._heads = {plain(word) for text in texts for word in re.findall(rf"({WORDS.pattern}){JOINT}", text)}
+        self._tails = {plain(word) for text in texts for word in re.findall(rf"{JOINT}({WORDS.pattern})", text)}
         self._stems = {word[:-1] for word in self._words if len(word) > 4}
         runs = {run for text in texts for run in UNSPACED.findall(text)}
         parts = {run[start:end] for run in runs for start in range(len(run)) for end in range(start + 2, len(run) + 1)}
         self._pieces = runs | parts
         self._longest = max(map(len, self._pieces), default=0)
 
-    def has(self, plain: str) -> bool:
+    def has(self, word: str) -> bool:
         """Whether a word is known, perhaps with another ending: balls, bounced. It comes without case and accents."""
-        shorter = [plain[:-cut] for cut in (1, 2) if len(plain) - cut >= 2 + cut]
-        if not self._words.isdisjoint([plain, *shorter]) or plain in self._stems or (len(plain) > 4 and plain[:-1] in self._stems):
+        shorter = [word[:-cut] for cut in (1, 2) if len(word) - cut >= 2 + cut]
+        if not self._words.isdisjoint([word, *shorter]) or word in self._stems or (len(word) > 4 and word[:-1] in self._stems):
             return True
-        parts = [(plain[:end], plain[end:]) for end in range(1, len(plain))] if self._heads or self._tails else []
-        return any((head in self._heads and tail in self._words) or (head in self._words and tail in self._tails) for head, tail in parts)
+        return bool(self.parts(word))
+
+    def parts(self, word: str) -> tuple[str, ...]:
+        """Return the two known words that are joined in one; nothing for any other word."""
+        if word in self._words or not (self._heads or self._tails):
+            return ()
+        for head, tail in ((word[:end], word[end:]) for end in range(1, len(word))):
+            if (head in self._heads and tail in self._words) or (head in self._words and tail in self._tails):
+                return head, tail
+        return ()
 
     def rest(self, run: re.Match[str]) -> Iterator[tuple[int, str]]:
         """Yield what remains of unspaced writing when as much as possible of it is covered by known pieces."""
@@ -171,40 +162,40 @@ class _Vocabulary:
 
 
 @cache
-def _lexicons() -> Mapping[str, Mapping[str, Any]]:
+def lexicons() -> Mapping[str, Mapping[str, Any]]:
     folder = files("aiprod_components.miniature") / "lexicon"
     return {file.name.removesuffix(".toml"): tomllib.loads(file.read_text(encoding="utf-8")) for file in sorted(folder.iterdir(), key=str)}
 
 
 @cache
-def _vocabularies() -> Mapping[str, _Vocabulary]:
+def vocabularies() -> Mapping[str, Vocabulary]:
     return {
-        language: _Vocabulary(
-            [*SMALL_WORDS.get(language, "").split(), *SYNONYMS.get(language, "").split(), *_texts(table, table.get("paradigms", {}))]
+        language: Vocabulary(
+            [*SMALL_WORDS.get(language, "").split(), *SYNONYMS.get(language, "").split(), *texts_in(table, table.get("paradigms", {}))]
         )
-        for language, table in _lexicons().items()
+        for language, table in lexicons().items()
     }
 
 
-def _texts(value: object, paradigms: Mapping[str, object]) -> Iterator[str]:
+def texts_in(value: object, paradigms: Mapping[str, object]) -> Iterator[str]:
     """Yield the texts below a value of a lexicon: with all their endings, and without the marks of templates."""
     if isinstance(value, dict):
         for name, inner in value.items():
             if name not in NOT_WORDS:
-                yield from _texts(inner, paradigms)
+                yield from texts_in(inner, paradigms)
     elif isinstance(value, list):
         for inner in value:
-            yield from _texts(inner, paradigms)
+            yield from texts_in(inner, paradigms)
     elif isinstance(value, str):
         stem, mark, rest = value.partition("~")
         if not mark:
             yield TEMPLATE_MARKS.sub(lambda mark: JOINT if mark[1] else "\n", value)
             return
         name = re.split(r"\W", rest, maxsplit=1)[0]
-        for ending in _texts(paradigms[name], paradigms):
-            yield from _texts(stem + ending + rest.removeprefix(name), paradigms)
+        for ending in texts_in(paradigms[name], paradigms):
+            yield from texts_in(stem + ending + rest.removeprefix(name), paradigms)
 
 
-def _plain(word: str) -> str:
+def plain(word: str) -> str:
     """Without case and accents, which many leave out."""
     return "".join(letter for letter in unicodedata.normalize("NFKD", word.casefold()) if not unicodedata.combining(letter))

@@ -10,7 +10,7 @@ from PIL import Image
 
 from aiprod_components.lab.world.render import render_frames
 from aiprod_components.lab.world.scenes import SceneMix, sample_scene
-from aiprod_components.miniature.given_pictures import SIDE, shows_world
+from aiprod_components.miniature.given_pictures import SIDE, shows_pattern, shows_world
 
 
 def is_known(image: Image.Image) -> bool:
@@ -42,3 +42,10 @@ def test_a_shape_on_a_ground_that_the_world_has_not_is_not() -> None:
     drawing = Image.new("RGB", (100, 100), "white")
     drawing.paste((220, 40, 40), (30, 30, 60, 60))
     assert not is_known(drawing)
+
+
+def test_a_patterned_ground_is_told_from_a_plain_one() -> None:
+    rng, mix = random.Random(7), SceneMix(two_objects=0.5, patterns=0.7, pairs="all")
+    scenes = [sample_scene(rng, mix=mix) for _ in range(40)]
+    frames = render_frames(scenes, num_frames=1, height=SIDE, width=SIDE, frame_rate=1.0)[:, 0].numpy()
+    assert [shows_pattern(frame) for frame in frames] == [scene.pattern != "plain" for scene in scenes]

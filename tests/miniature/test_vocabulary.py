@@ -9,7 +9,7 @@ import pytest
 from aiprod_components.lab.world.captions import write_caption
 from aiprod_components.lab.world.grammar import PHRASINGS
 from aiprod_components.lab.world.scenes import SceneMix, sample_scene
-from aiprod_components.miniature.vocabulary import EXAMPLE, unknown_words, warn_of_prompts
+from aiprod_components.miniature.vocabulary import unknown_words
 from tests.miniature.test_captions import every_language
 
 
@@ -66,23 +66,8 @@ def test_other_endings_cases_accents_and_everyday_synonyms_are_no_unknown_words(
     assert unknown_words(prompt) == []
 
 
-def test_a_warning_says_what_the_model_draws_and_stays_short() -> None:
-    assert warn_of_prompts(["a red ball", "an orange star on a gray background"]) is None
-    assert warn_of_prompts([EXAMPLE]) is None
-    said = (
-        "This demo model draws one or two coloured shapes that move (ball, square, triangle, star, ring, cross), "
-        f'such as "{EXAMPLE}". It did not understand: '
-    )
-    assert warn_of_prompts(["two red balls"]) == said + "two"
-    assert warn_of_prompts(["a cat", "a Cat at sunset"]) == said + "Cat, sunset"
-    assert warn_of_prompts(["a green ball on a white background"]) == said + "white background"
-    assert warn_of_prompts(["a Zorb moves", "two balls"], loras=["zorb", "my-two"]) is None
-    many = [f"wrd{number}" for number in range(100)]
-    assert warn_of_prompts([" ".join(many)]) == f"{said}{', '.join(many[:12])} and 88 more"
-
-
 def test_torch_is_not_needed() -> None:
     code = (
-        "import sys; from aiprod_components.miniature import vocabulary as v; v.unknown_words('a cat'); assert 'torch' not in sys.modules"
+        "import sys; from aiprod_components.miniature import advice; advice.warn_of_prompts(['a cat']); assert 'torch' not in sys.modules"
     )
     subprocess.run([sys.executable, "-c", code], check=True)

@@ -3,7 +3,8 @@
 from typing import Any
 
 from aiprod_components.lab.world.grammar import LANGUAGES
-from deployments.api.playground.greetings import FOLDER, GREETINGS, make_files, write_ideas
+from aiprod_components.miniature.advice import EXAMPLES
+from deployments.api.playground.greetings import FOLDER, GREETINGS, make_examples, make_files, write_ideas
 from tests.playground.actions import expect
 from tests.playground.conftest import Open
 
@@ -40,7 +41,9 @@ def test_the_first_known_language_is_taken_in_its_script_and_english_where_it_do
 
 def test_the_files_are_what_the_lexicons_say() -> None:
     kept = {path.name: path.read_text(encoding="utf-8") for path in FOLDER.iterdir()}
-    assert kept == make_files(), "run: python -m deployments.api.playground.greetings"
+    assert (kept, EXAMPLES.read_text(encoding="utf-8")) == (make_files(), make_examples()), (
+        "run: python -m deployments.api.playground.greetings"
+    )
 
 
 def test_every_language_has_a_greeting() -> None:

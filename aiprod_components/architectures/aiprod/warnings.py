@@ -1,26 +1,46 @@
-"""Tell a client what the shipped miniature cannot make of a request. Decodes the request's pictures."""
+"""Tell a client what the shipped miniature cannot make of a request. Decodes the request's pictures, and the beginning of its video."""
 
 from aiprod_components.calls import EncodePicture, EncodePrompt
 from aiprod_components.families.base import Family
 from aiprod_components.miniature import SHIPPED_WEIGHTS
-from aiprod_components.miniature.given_pictures import warn_of_pictures
+from aiprod_components.miniature.advice import warn_of_camera, warn_of_prompts
+from aiprod_components.miniature.given_pictures import is_plain, warn_of_footage, warn_of_pictures
 from aiprod_components.miniature.small_drafts import warn_of_draft
-from aiprod_components.miniature.vocabulary import warn_of_prompts
 from aiprod_components.pipelines.drafts import without_pause
+from aiprod_components.pipelines.ic_lora import ICLora
 from aiprod_components.pipelines.mixins import WithLoras
+from aiprod_components.pipelines.retake import Retake
 from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.plan import Plan
-from aiprod_components.values import Picture
+from aiprod_components.values import Footage, Picture
 
 
 def warn_of_request(family: Family, request: VideoRequest, plan: Plan) -> list[str]:
     if family.weights != SHIPPED_WEIGHTS:
         return []
     encoded = [step.call.picture for step in plan.steps if isinstance(step.call, EncodePicture)]
+    pictures, scene = [picture for picture in encoded if isinstance(picture, Picture)], _scene_of(request)
     prompts = list(request.prompts) if any(isinstance(step.call, EncodePrompt) for step in plan.steps) else []
+    is_filmed = request.has_pictures and scene is None and _moves_camera(request, family)
     warnings = (
         warn_of_prompts(prompts, loras=[lora.name for lora in request.loras] if isinstance(request, WithLoras) else []),
-        warn_of_pictures([picture for picture in encoded if isinstance(picture, Picture)]),
+        warn_of_pictures(pictures),
+        None if scene is None else warn_of_footage(scene),
+        warn_of_camera(request.prompt, is_given_plain=is_plain(pictures[0]) if pictures else None) if is_filmed else None,
         warn_of_draft(without_pause(plan), video=request.video, sides=request.sides(family)),
     )
     return list(filter(None, warnings))
+
+
+def _scene_of(request: VideoRequest) -> Footage | None:
+    """Return the given video that the model has to draw again, or to follow."""
+    if isinstance(request, Retake) or (isinstance(request, ICLora) and request.reference_shows == "scene"):
+        return request.reference_video and request.reference_video.footage
+    return None
+
+
+def _moves_camera(request: VideoRequest, family: Family) -> bool:
+    if not isinstance(request, WithLoras) or request.num_frames == 1:
+        return False
+    named = [family.lora(lora.name) for lora in request.loras]
+    return any(lora and lora.camera not in (None, "static") for lora in (*named, request.camera_lora(named, family)))

@@ -51,6 +51,13 @@ class BackboneReader:
         return (layer(queries, self._backbone.text(embeds), mask) - wanted).square().mean() / spread.clamp(min=1e-6)
 
     @torch.no_grad()
+    def read(self, embeds: Float[Tensor, "B S E"], mask: Bool[Tensor, "B S"], *, queries: int) -> Float[Tensor, "B L A"]:
+        """Return what each layer answers to so many queries, which are always the same."""
+        text, picked = self._backbone.text(embeds), random.Random(0).sample(range(len(self._asked[0])), queries)
+        pairs = zip(self._layers, self._asked, strict=True)
+        return torch.stack([layer(asked[picked].expand(len(text), -1, -1), text, mask).flatten(1) for layer, asked in pairs], dim=1)
+
+    @torch.no_grad()
     def _collect(self, weights: Path, device: torch.device) -> list[Float[Tensor, "N W"]]:
         """Let the backbone denoise clips with English captions, and keep what its cross-attentions get."""
         scenes = scenes_of(range(CLIPS), mix=SceneMix())

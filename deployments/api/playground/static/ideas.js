@@ -32,7 +32,8 @@ const inLanguage = ({ lang, dir }, text) => ({ text, lang, dir });
 export const isDemo = ({ id }) => id === "miniature"; // its world is one of coloured shapes
 export const GREETING = inLanguage(greeter, greeter.greeting);
 export const introOf = family => (isDemo(family) ? inLanguage(greeter, greeter.intro) : inLanguage(ENGLISH, family.title));
-const ideasIn = language => language.ideas.map(idea => inLanguage(language, idea));
-/** The prompts about shapes, which the samples show. */
-export const shapeIdeasOf = family => ideasIn(isDemo(family) ? own : ENGLISH);
-export const ideasOf = family => (isDemo(family) ? shapeIdeasOf(family) : SCENES.map(scene => inLanguage(ENGLISH, scene)));
+// A language has null in the place of an idea that the model misreads in it.
+const ideasIn = language => language.ideas.map(idea => idea && inLanguage(language, idea));
+/** The prompts about shapes by their places, for the samples. */
+export const shapeIdeasOf = family => ideasIn(isDemo(family) ? own : ENGLISH).map((idea, place) => idea ?? ideasIn(ENGLISH)[place]);
+export const ideasOf = family => (isDemo(family) ? ideasIn(own).filter(Boolean) : SCENES.map(scene => inLanguage(ENGLISH, scene)));

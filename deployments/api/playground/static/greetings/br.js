@@ -7,7 +7,7 @@ export default {
     "ur volotenn vras velen oc'h ober kelc'hioù gorrek war un drekleur du",
     "ur volotenn vras wenn o vrasaat gorrek war un drekleur glas-gwer",
     "ur volotenn vras orañjez o vont gorrek war-du an tu dehou war un drekleur glas teñval",
-    "ur c'harrez bras glas o vont gorrek war-du an tu kleiz war un drekleur du",
+    null,
     "ur walenn vras roz o vont gorrek war-laez war un drekleur du",
     "ur volotenn vras vouk o vihanaat gorrek war un drekleur louet"
   ]

@@ -7,7 +7,7 @@ export default {
     "una palla ghjalla grande si move pianu pianu in cerchju nantu à un fondu neru",
     "una palla bianca grande cresce pianu pianu nantu à un fondu verde turchinu",
     "una palla arancia grande si move pianu pianu versu diritta nantu à un fondu turchinu scuru",
-    "un quadratu turchinu grande si move pianu pianu versu manca nantu à un fondu neru",
+    null,
     "un anellu rosa grande colla pianu pianu nantu à un fondu neru",
     "una palla viola grande diventa più chjuca pianu pianu nantu à un fondu grisgiu"
   ]

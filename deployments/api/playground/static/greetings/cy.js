@@ -7,7 +7,7 @@ export default {
     "pêl fawr felyn yn symud yn araf mewn cylch ar gefndir du",
     "pêl fawr wen yn tyfu'n araf ar gefndir gwyrddlas",
     "pêl fawr oren yn symud yn araf i'r dde ar gefndir glas tywyll",
-    "sgwâr mawr glas yn symud yn araf i'r chwith ar gefndir du",
+    null,
     "modrwy fawr binc yn symud yn araf i fyny ar gefndir du",
     "pêl fawr borffor yn crebachu'n araf ar gefndir llwyd"
   ]

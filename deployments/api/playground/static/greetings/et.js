@@ -6,7 +6,7 @@ export default {
   "ideas": [
     "suur kollane pall liigub aeglaselt ringiratast mustal taustal",
     "suur valge pall kasvab aeglaselt sinakasrohelisel taustal",
-    "suur oranž pall liigub aeglaselt paremale tumesinisel taustal",
+    null,
     "suur sinine ruut liigub aeglaselt vasakule mustal taustal",
     "suur roosa rõngas liigub aeglaselt üles mustal taustal",
     "suur lilla pall kahaneb aeglaselt hallil taustal"

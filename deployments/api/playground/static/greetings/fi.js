@@ -6,7 +6,7 @@ export default {
   "ideas": [
     "iso keltainen pallo kiertää hitaasti ympyrää mustalla taustalla",
     "iso valkoinen pallo kasvaa hitaasti sinivihreällä taustalla",
-    "iso oranssi pallo liikkuu hitaasti oikealle tummansinisellä taustalla",
+    null,
     "iso sininen neliö liikkuu hitaasti vasemmalle mustalla taustalla",
     "iso vaaleanpunainen rengas liikkuu hitaasti ylöspäin mustalla taustalla",
     "iso violetti pallo kutistuu hitaasti harmaalla taustalla"

@@ -4,7 +4,7 @@ export default {
   "ideas": [
     "nnukwu bọọlụ na-acha odo odo na-aga n'okirikiri nwayọ nwayọ, ndabere na-acha oji",
     "nnukwu bọọlụ na-acha ọcha na-ebuwanye ibu nwayọ nwayọ, ndabere na-acha anụnụ anụnụ na akwụkwọ ndụ",
-    "nnukwu bọọlụ na-acha oroma na-aga n'aka nri nwayọ nwayọ, ndabere na-acha anụnụ anụnụ gbara ọchịchịrị",
+    null,
     "nnukwu sukwia na-acha anụnụ anụnụ na-aga n'aka ekpe nwayọ nwayọ, ndabere na-acha oji",
     "nnukwu mgbaaka na-acha pinki na-arị elu nwayọ nwayọ, ndabere na-acha oji",
     "nnukwu bọọlụ na-acha pọpụl na-adịwanye obere nwayọ nwayọ, ndabere na-acha ntụ ntụ"

@@ -6,7 +6,7 @@ export default {
   "ideas": [
     "bal kuning gedhe obah nggawe bunderan alon-alon ing latar ireng",
     "bal putih gedhe saya gedhe alon-alon ing latar ijo toska",
-    "bal oranye gedhe obah nengen alon-alon ing latar biru tuwa",
+    null,
     "kothak biru gedhe obah ngiwa alon-alon ing latar ireng",
     "gelang jambon gedhe obah munggah alon-alon ing latar ireng",
     "bal ungu gedhe saya cilik alon-alon ing latar abu-abu"

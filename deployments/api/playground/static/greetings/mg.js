@@ -7,7 +7,7 @@ export default {
     "baolina lehibe mavo iray mihetsika manao faribolana moramora eo amin'ny ambadika mainty",
     "baolina lehibe fotsy iray mihalehibe moramora eo amin'ny ambadika manga somary maitso",
     "baolina lehibe volomboasary iray mihetsika miankavanana moramora eo amin'ny ambadika manga antitra",
-    "efamira lehibe manga iray mihetsika miankavia moramora eo amin'ny ambadika mainty",
+    null,
     "peratra lehibe mavokely iray miakatra moramora eo amin'ny ambadika mainty",
     "baolina lehibe volomparasy iray mihakely moramora eo amin'ny ambadika volondavenona"
   ]

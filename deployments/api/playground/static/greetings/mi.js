@@ -7,6 +7,6 @@ export default {
     "he pōro karaka nui e āta neke ana ki te matau i runga i te papamuri kahurangi pōuri",
     "he tapawhā rite kahurangi nui e āta neke ana ki te mauī i runga i te papamuri pango",
     "he mōwhiti māwhero nui e neke pōturi ana ki runga i runga i te papamuri pango",
-    "he pōro waiporoporo nui e āta iti haere ana i runga i te papamuri kiwikiwi"
+    null
   ]
 };

@@ -6,7 +6,7 @@ export default {
   "ideas": [
     "ballun kbir isfar qed jiċċaqlaq bil-mod f'ċirku fuq sfond iswed",
     "ballun kbir abjad qed jikber bil-mod fuq sfond blu fl-aħdar",
-    "ballun kbir oranġjo qed jiċċaqlaq bil-mod lejn il-lemin fuq sfond blu skur",
+    null,
     "kwadrat kbir blu qed jiċċaqlaq bil-mod lejn ix-xellug fuq sfond iswed",
     "ċurkett kbir roża qed jitla' bil-mod fuq sfond iswed",
     "ballun kbir vjola qed jiċkien bil-mod fuq sfond griż"

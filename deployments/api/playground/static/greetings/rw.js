@@ -5,8 +5,8 @@ export default {
     "umupira munini w'umuhondo uri kuzenguruka mu ruziga buhoro, imbuganyuma y'umukara",
     "umupira munini w'umweru uri kugenda uba munini buhoro, imbuganyuma y'icyatsi kijya gusa n'ubururu",
     "umupira munini w'oranje uri kugana iburyo buhoro, imbuganyuma y'ubururu bwijimye",
-    "kare nini y'ubururu iri kugana ibumoso buhoro, imbuganyuma y'umukara",
+    null,
     "impeta nini y'iroza iri kuzamuka buhoro, imbuganyuma y'umukara",
-    "umupira munini w'idoma uri kugenda uba muto buhoro, imbuganyuma y'ikijuju"
+    null
   ]
 };

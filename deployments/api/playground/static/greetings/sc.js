@@ -9,6 +9,6 @@ export default {
     "una botza manna colore de aràngiu si movet a bellu a bellu a destra in unu isfundu biaitu iscuru",
     "unu cuadradu mannu biaitu si movet a bellu a bellu a manca in unu isfundu nieddu",
     "unu aneddu mannu rosa si movet a bellu a bellu in artu in unu isfundu nieddu",
-    "una botza manna viola si faghet prus pitica a bellu a bellu in unu isfundu grisu"
+    null
   ]
 };

@@ -7,7 +7,7 @@ export default {
     "bolo e kgolo e tshehla e tsamaya ka sedikadikwe butle, bokamorao bo botsho",
     "bolo e kgolo e tshweu e ntse e hola butle, bokamorao ba mmala wa teal",
     "bolo e kgolo ya mmala wa lamunu e ya ho le letona butle, bokamorao ba mmala wa navy",
-    "sekwere se seholo se botala ba lehodimo se ya ho le letshehadi butle, bokamorao bo botsho",
+    null,
     "lesale le leholo le pinki le ya hodimo butle, bokamorao bo botsho",
     "bolo e kgolo e perese e ntse e fokotseha butle, bokamorao bo boputswa"
   ]

@@ -9,6 +9,6 @@ export default {
     "mpira mkubwa wa machungwa unasogea kulia polepole kwenye mandharinyuma ya bluu iliyokolea",
     "mraba mkubwa wa bluu unasogea kushoto polepole kwenye mandharinyuma nyeusi",
     "pete kubwa ya waridi inapanda juu polepole kwenye mandharinyuma nyeusi",
-    "mpira mkubwa wa zambarau unazidi kuwa mdogo polepole kwenye mandharinyuma ya kijivu"
+    null
   ]
 };

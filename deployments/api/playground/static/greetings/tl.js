@@ -7,7 +7,7 @@ export default {
     "mabagal na gumagalaw nang pabilog ang isang malaking dilaw na bola sa itim na background",
     "mabagal na lumalaki ang isang malaking puting bola sa teal na background",
     "mabagal na gumagalaw pakanan ang isang malaking kahel na bola sa navy blue na background",
-    "mabagal na gumagalaw pakaliwa ang isang malaking asul na parisukat sa itim na background",
+    null,
     "mabagal na gumagalaw pataas ang isang malaking rosas na singsing sa itim na background",
     "mabagal na lumiliit ang isang malaking lilang bola sa abuhing background"
   ]

@@ -6,7 +6,7 @@ export default {
   "ideas": [
     "katta sariq shar sekin doira boʻylab harakatlanmoqda, qora fonda",
     "katta oq shar sekin kattalashmoqda, koʻkish yashil fonda",
-    "katta toʻq sariq shar sekin oʻngga ketmoqda, toʻq koʻk fonda",
+    null,
     "katta koʻk kvadrat sekin chapga ketmoqda, qora fonda",
     "katta pushti halqa sekin yuqoriga chiqmoqda, qora fonda",
     "katta binafsharang shar sekin kichraymoqda, kulrang fonda"

@@ -1,0 +1,62 @@
+"""Tell a client which prompts the miniature cannot draw, with one that it can in the same language. Needs no torch."""
+
+import json
+from collections.abc import Iterable, Sequence
+from functools import cache
+from pathlib import Path
+
+from aiprod_components.miniature.palette import BACKGROUNDS
+from aiprod_components.miniature.prompts import language_of, patterns_in, read_prompt
+from aiprod_components.miniature.vocabulary import lexicons, other_grounds, unknown_words
+from aiprod_components.words import words_in
+
+# By language, the first of the page's ideas and its sentence on the model. `deployments/api/playground/greetings.py` writes it.
+EXAMPLES = Path(__file__).with_name("examples.json")
+FOR_SCENES, FOR_FOOTAGE = "wan2.2-5b", "ltx2.3"  # of the catalogue
+MOST_NAMED = 12
+
+
+def one_of(words: Iterable[str]) -> str:
+    *some, last = words
+    return f"{', '.join(some)} or {last}"
+
+
+def serve_real(model: str) -> str:
+    return f"a real model, on a GPU and with the extra diffusers: `aiprod serve {model}`"
+
+
+def warn_of_prompts(prompts: Sequence[str], *, loras: Iterable[str] = ()) -> str | None:
+    """Return sentences on unknown words and on several things, or None. `loras` teach what their names say."""
+    taught = {word.casefold() for name in loras for word in words_in(name)}
+    grounds = {prompt: list(other_grounds(prompt)) for prompt in prompts}
+    found = {word.casefold(): word for prompt in prompts for word in (*unknown_words(prompt), *grounds[prompt])}
+    unknown = [word for plain, word in found.items() if plain not in taught]
+    faults = []
+    if any(read_prompt(prompt).has_several for prompt in prompts if not grounds[prompt]):
+        faults.append("It cannot draw two things, nor a second colour")
+    if unknown:
+        more = f" and {len(unknown) - MOST_NAMED} more" if len(unknown) > MOST_NAMED else ""
+        faults.append(f"It did not understand: {', '.join(unknown[:MOST_NAMED])}{more}")
+    if not faults:
+        return None
+    example = _examples()[language_of(" ".join(prompts))]
+    draws = f"one {one_of(lexicons()['en']['shape'])} on a ground of {one_of(BACKGROUNDS)}"
+    said = f'This demo model draws {draws}, such as "{example["idea"]}"; anything else needs {serve_real(FOR_SCENES)}. {". ".join(faults)}'
+    return f"{example['intro']} {said}" if "intro" in example else said
+
+
+def warn_of_camera(prompt: str, *, is_given_plain: bool | None) -> str | None:
+    """Return sentences if a moving camera would see a plain ground, else None. `is_given_plain` is None without a given picture."""
+    said = read_prompt(prompt)
+    if is_given_plain is False or (is_given_plain is None and said.values("pattern")):
+        return None
+    way_out = "Give a picture with a pattern" if is_given_plain else f"Make the background {one_of(patterns_in(said.language))}"
+    return (
+        f"This demo model cannot show a moving camera on a plain ground, where only the shape drifts. {way_out}, "
+        f"or serve {serve_real(FOR_SCENES)}"
+    )
+
+
+@cache
+def _examples() -> dict[str, dict[str, str]]:
+    return json.loads(EXAMPLES.read_text(encoding="utf-8"))

@@ -1,0 +1,112 @@
+"""a prompt -> its language, and the shapes, colours and patterns that it names, by the miniature's lexicons. Needs no torch."""
+
+import unicodedata
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import cache
+
+from aiprod_components.miniature.vocabulary import JOINT, SMALL_WORDS, UNSPACED, lexicons, plain, texts_in, vocabularies
+from aiprod_components.models.languages import find_language
+from aiprod_components.words import WORDS
+
+# Evidence for a language, in letters of words that it knows. Short words are known in many by chance.
+FOUND, ENGLISH, FOREIGN_LETTER = 6, 4, -2
+# Of two phrases that read alike, the later slot's counts. The first three are read since they contain others: "dark blue", "in a circle".
+SLOTS = ("camera", "motion", "relation", "background", "pattern", "colour", "shape")
+
+
+@dataclass(frozen=True)
+class Said:
+    """A prompt's language, and the slots with their values that it names, in their order."""
+
+    language: str
+    named: tuple[tuple[str, str], ...]
+
+    def values(self, slot: str) -> list[str]:
+        return [value for name, value in self.named if name == slot]
+
+    @property
+    def has_several(self) -> bool:
+        """Whether it asks for more than one shape or colour. A shape that is named twice may be the same one."""
+        shapes = self.values("shape")
+        return len({*shapes}) > 1 or len({*self.values("colour")}) > 1 or (len(shapes) > 1 and bool(self.values("relation")))
+
+
+def read_prompt(prompt: str) -> Said:
+    """Find the phrases of the prompt's language in it, at each place the longest."""
+    language = language_of(prompt)
+    phrases, tokens = _phrases(language), _tokens(prompt, language)
+    longest, named, at = max(map(len, phrases)), list[tuple[str, str]](), 0
+    while at < len(tokens):
+        phrase = next((part for size in range(longest, 0, -1) if (part := tokens[at : at + size]) in phrases), ())
+        named += phrases.get(phrase) or _colour_stems(language).get(tokens[at][:-1], ())
+        at += len(phrase) or 1
+    return Said(language, tuple(named))
+
+
+def language_of(prompt: str) -> str:
+    """Return the lexicon's language that fits a prompt best, also one that the miniature does not understand."""
+    text = unicodedata.normalize("NFC", prompt)
+    runs, words = list(UNSPACED.finditer(text)), [plain(word) for word in WORDS.findall(UNSPACED.sub(" ", text)) if len(word) > 1]
+    unknown: dict[str, int] = {}
+    for language in dict.fromkeys((*SMALL_WORDS, *lexicons())):  # the most spoken ones first
+        known = vocabularies()[language]
+        parts = [*(word for word in words if not known.has(word)), *(part for run in runs for _, part in known.rest(run))]
+        if not parts:
+            return language
+        unknown[language] = sum(map(len, parts))
+    found, letters = find_language(text), _letters(text)
+    head_start = {"en": ENGLISH} | ({} if found is None else {found.code: FOUND})
+    return max(unknown, key=lambda each: head_start.get(each, 0) - unknown[each] + FOREIGN_LETTER * len(letters - _alphabet(each)))
+
+
+def patterns_in(language: str) -> list[str]:
+    """Return the plainest word of a language for each pattern."""
+    table = lexicons()[language]
+    return [" ".join(next(texts_in(word, table.get("paradigms", {}))).replace(JOINT, "").split()) for word in table["pattern"].values()]
+
+
+@cache
+def _phrases(language: str) -> dict[tuple[str, ...], tuple[tuple[str, str], ...]]:
+    """Return the tokens of each phrase with what it names."""
+    table = lexicons()[language]
+    phrases: dict[tuple[str, ...], tuple[tuple[str, str], ...]] = {
+        tokens: ((slot, value),)
+        for slot in SLOTS
+        for value, word in table[slot].items()
+        for text in texts_in(word, table.get("paradigms", {}))
+        for part in text.split(JOINT)
+        if (tokens := _tokens(part, language))
+    }
+    if language == "en":  # which has a plural for all shapes, though "crosses" is rather a verb
+        plural = {tokens: named for tokens, named in phrases.items() if named[0][0] == "shape" and not tokens[-1].endswith("s")}
+        phrases |= {(*tokens[:-1], f"{tokens[-1]}s"): (*named, ("shape", "more")) for tokens, named in plural.items()}
+    return phrases
+
+
+@cache
+def _colour_stems(language: str) -> dict[str, tuple[tuple[str, str], ...]]:
+    """Return colours without their last letter, which is another before a ground than before a shape: "auf weißem Hintergrund"."""
+    words = {tokens[0]: named for tokens, named in _phrases(language).items() if len(tokens) == 1 and named[0][0] == "colour"}
+    return {word[:-1]: named for word, named in words.items() if len(word) > 4 and language != "en"}
+
+
+def _tokens(text: str, language: str) -> tuple[str, ...]:
+    """Split a text into words without what is joined to them, and unspaced writing into characters."""
+
+    def split() -> Iterator[str]:
+        for word in WORDS.findall(UNSPACED.sub(lambda run: f" {' '.join(run[0])} ", unicodedata.normalize("NFC", text))):
+            yield from vocabularies()[language].parts(plain(word)) or (plain(word),)
+
+    return tuple(filter(None, split()))
+
+
+@cache
+def _alphabet(language: str) -> frozenset[str]:
+    table = lexicons()[language]
+    return _letters(" ".join(texts_in(table, table.get("paradigms", {}))))
+
+
+def _letters(text: str) -> frozenset[str]:
+    """Return the letters and accents of a text that English has not."""
+    return frozenset(letter for word in WORDS.findall(unicodedata.normalize("NFD", text.casefold())) for letter in word if letter > "z")
