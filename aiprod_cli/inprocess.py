@@ -7,6 +7,7 @@ errors.
 import json
 import time
 from collections.abc import Callable
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from aiprod_client.settings import VideoSettings
@@ -51,17 +52,18 @@ def understand(prompt: str, settings: VideoSettings, *, family: Family) -> Plann
 def generate(request: VideoRequest, *, plan: Plan, stages: "LocalStages", watch: "Callable[[Step], Progress]") -> GeneratedVideo:
     from aiprod_components.local import run_plan
 
-    starts: list[float] = []
+    starts, warnings = list[float](), list[str]()
 
     def timed(step: Step) -> "Progress":
         starts.append(time.perf_counter())
         return watch(step)
 
-    video = run_plan(plan, stages=stages, watch=timed)
+    video = run_plan(plan, stages=stages, watch=timed, warn=warnings.append)
     ends = [*starts[1:], time.perf_counter()]
     timings = tuple(StageTime(step.name, step.call.stage, end - start) for step, start, end in zip(plan.steps, starts, ends, strict=True))
     seconds = ends[-1] - starts[0]
-    return GeneratedVideo(video.data, request.seed, request.pipeline, video.frames_digest, seconds, timings, video.media_type)
+    made = GeneratedVideo(video.data, request.seed, request.pipeline, video.frames_digest, seconds, timings, video.media_type)
+    return replace(made, warnings=tuple(dict.fromkeys(warnings)))
 
 
 def load_stages(family: Family, *, plan: Plan) -> "LocalStages":

@@ -1,5 +1,6 @@
-"""The published models that have a short name."""
+"""The published models that have a short name, and the pretrained parts that are defaults."""
 
+import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
@@ -51,6 +52,18 @@ CATALOGUE = {
     "flux.2-klein-4b": Published("black-forest-labs/FLUX.2-klein-4B", 16, APACHE),
     "flux.2-dev": Published("black-forest-labs/FLUX.2-dev", 113, "FLUX non-commercial; gated"),
 }
+
+# What the name `default` stands for, by the arg, recipe's key or option that takes it. All are Apache-2.0.
+DEFAULT_PARTS = {
+    "prompt_enhancer": "Qwen/Qwen3-1.7B",  # 4 GB; writes over a hundred languages, and has room beside a video model
+    "pretrained": "google/mt5-base",  # 2.3 GB; as large as the text encoder of AIPROD v2, and reads 101 languages
+    "dinov2": "facebook/dinov2-large",  # 1.2 GB; papers compute their Fréchet distances with ViT-L/14
+}
+
+
+def or_default(text: str, *, part: str) -> str:
+    """Return the name on the hub that `default` stands for; any other text, and a folder that is called so, as it is."""
+    return DEFAULT_PARTS.get(part, text) if text == "default" and not os.path.lexists(text) else text
 
 
 def short_name(weights: str) -> str | None:

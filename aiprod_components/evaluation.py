@@ -4,7 +4,7 @@
     paired distance   between the videos of a pair, in the order of their names: does each look like its counterpart
 
 Each is computed on the latents of the miniature's VAE, and on the features of its reward model, where the paired one is called perceptual.
-These know their procedural world and no photographs. FVD and LPIPS, which papers report, need networks whose weights are the user's files.
+These know their procedural world and no photographs; DINOv2 does. FVD and LPIPS need networks whose weights are the user's files.
 """
 
 from collections.abc import Callable
@@ -21,8 +21,11 @@ from torch import Tensor
 
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import CheckpointError, InvalidMediaError, InvalidRequestError
+from aiprod_components.local import best_device
 from aiprod_components.media.films import read_film
 from aiprod_components.media.frames import to_unit
+from aiprod_components.miniature.given_pictures import shows_world
+from aiprod_components.models.dinov2 import DINOv2
 from aiprod_components.models.lpips import load_lpips
 from aiprod_components.models.reward import RewardHead
 from aiprod_components.models.video_vae import VideoVAE
@@ -30,7 +33,8 @@ from aiprod_components.values import VideoShape
 
 ENDINGS = (".mp4", ".mov", ".webm")
 FRAMES, RATE = 17, 16.0  # that are compared of each video: its first second
-SIDE = 224  # which I3D and AlexNet know
+SIDE = 224  # which I3D, AlexNet and DINOv2 know
+DINO_STEP = 4  # between the frames that DINOv2 sees; neighbours tell nearly the same
 FVD_FRAMES = 16  # as in papers
 I3D_FILE = "FVD needs the file i3d_torchscript.pt of StyleGAN-V"
 
@@ -40,7 +44,10 @@ Extract = Callable[[Clip], Float[Tensor, "1 D"]]
 
 @dataclass(frozen=True)
 class Distances:
-    """How far two folders are apart; 0 is equal. `fvd` and `lpips` are None without their weights."""
+    """How far two folders are apart; 0 is equal. Those of I3D, AlexNet and DINOv2 are None without their weights.
+
+    `shows_world`: all videos show what the miniature's networks know.
+    """
 
     pairs: int
     frechet: float
@@ -49,6 +56,9 @@ class Distances:
     lpips: float | None = None
     reward_frechet: float = 0.0
     reward_perceptual: float = 0.0
+    dinov2_frechet: float | None = None
+    dinov2_paired: float | None = None
+    shows_world: bool = True
 
 
 @torch.inference_mode()
@@ -57,6 +67,7 @@ def compare_videos(
     *,
     i3d: Path | None = None,
     alexnet: Path | None = None,
+    dinov2: Path | None = None,
     watch: Callable[[int], None] = lambda done: None,
 ) -> Distances:
     """Compare videos in pairs. `watch` gets how many pairs are done.
@@ -65,6 +76,8 @@ def compare_videos(
     """
     encode, move = miniature_latents(), None if i3d is None else motion_features(i3d)
     lpips = None if alexnet is None else load_lpips(alexnet)
+    dino = None if dinov2 is None else DINOv2(dinov2, device=best_device())
+    described, is_known = list[tuple[Tensor, ...]](), True
     head, judged = cast(RewardHead, make_family("miniature").load("reward")), list[tuple[Tensor, ...]]()
     seen, moved = list[tuple[Tensor, ...]](), list[tuple[Tensor, ...]]()
     apart, different = list[float](), list[float]()
@@ -78,9 +91,19 @@ def compare_videos(
             moved.append(tuple(move(clip)[0] for clip in clips))
         if lpips is not None:
             different.append(lpips(*(rearrange(to_unit(clip), "1 c t h w -> t c h w") for clip in clips)).mean().item())
+        if dino is not None:
+            described.append(tuple(dino.features(clip[0, ::DINO_STEP]) for clip in clips))
+        is_known = is_known and all(shows_world(clip[0, -1].numpy()) for clip in clips)
         watch(number)
     of_papers = _between(moved) if moved else None, mean(different) if different else None
-    return Distances(len(pairs), _between(seen), mean(apart), *of_papers, *reward_distances(judged))
+    of_frames = frame_distances(described) if described else (None, None)
+    return Distances(len(pairs), _between(seen), mean(apart), *of_papers, *reward_distances(judged), *of_frames, is_known)
+
+
+def frame_distances(pairs: list[tuple[Tensor, ...]]) -> tuple[float, float]:
+    """Return the Fréchet distance between the features of all frames of each side, and the mean cosine distance of frames in pairs."""
+    one, other = (torch.cat(side) for side in zip(*pairs, strict=True))
+    return frechet(one, other), (1 - F.cosine_similarity(one, other)).clamp(min=0).mean().item()
 
 
 def reward_distances(pairs: list[tuple[Tensor, ...]]) -> tuple[float, float]:

@@ -24,7 +24,7 @@ from aiprod_components.errors import CheckpointError
 NAME = re.compile(r"(?P<repository>\w[\w.-]*/\w[\w.-]*)(/(?P<path>[^@]*))?(@(?P<revision>[\w./-]+))?", re.ASCII)
 COMMIT = re.compile(r"[0-9a-f]{40}")
 ROOM = "free some with `hf cache rm`, or set HF_HOME to a folder on a larger disk"
-WEIGHTS = ".safetensors"
+WEIGHTS, PICKLES = ".safetensors", ".bin"  # older models, such as mT5, have only the second; their tensors alone are read
 # What `transformers` reads of a model: weights without the same in other formats, and the configs of its parts.
 MODEL_FILES = ("*.json", "*.safetensors", "*.model", "*.txt", "*.jinja")
 
@@ -121,15 +121,16 @@ def pinned(text: str) -> str:
     return str(find_name(text) or text)
 
 
-def fetch_folder(text: str) -> Path:
+def fetch_folder(text: str, *, with_weights: bool = True) -> Path:
     """Return a folder that is here, or fetch the files of a model on the hub, without those in its subfolders."""
-    return Path(text) if (name := find_name(text)) is None else fetch_model(name)
+    return Path(text) if (name := find_name(text)) is None else fetch_model(name, with_weights=with_weights)
 
 
 def fetch_model(name: HubName, *, with_weights: bool = True) -> Path:
     """Fetch a model of `transformers`, or only its configs and its tokenizer. Returns its folder."""
-    folder, files = _list_files(name, MODEL_FILES)
-    return folder.fetch([file for file in files if with_weights or not file.endswith(WEIGHTS)])
+    has_safetensors = any(file.endswith(WEIGHTS) and "/" not in file for file in name.sizes)
+    folder, files = _list_files(name, MODEL_FILES if has_safetensors else (*MODEL_FILES, f"pytorch_model*{PICKLES}"))
+    return folder.fetch([file for file in files if with_weights or not file.endswith((WEIGHTS, PICKLES))])
 
 
 def fetch_headers(name: HubName) -> tuple[Path, dict[Path, HubName]]:

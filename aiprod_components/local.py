@@ -11,6 +11,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.plan import Plan, Step, fill
 from aiprod_components.stages import make_stage
 from aiprod_components.stages.base import Progress, Stage
+from aiprod_components.values import KeptPrompt
 
 
 class NoProgress:
@@ -37,13 +38,21 @@ class LocalStages:
         return self._loaded[name]
 
 
-def run_plan(plan: Plan, *, stages: StageTable, watch: Callable[[Step], Progress] = lambda step: NoProgress()) -> Any:
+def run_plan(
+    plan: Plan,
+    *,
+    stages: StageTable,
+    watch: Callable[[Step], Progress] = lambda step: NoProgress(),
+    warn: Callable[[str], None] = lambda warning: None,
+) -> Any:
     """Run the steps in order and return the last one's result. `watch` returns the progress that a step reports to."""
     results: dict[str, Any] = {}
     for step in plan.steps:
         call = fill(step.call, results)
         known = call.answer() if isinstance(call, DenoiseAgain) else None
         results[step.name] = stages[step.place].run(call, watch(step)) if known is None else known
+        if isinstance(result := results[step.name], KeptPrompt):
+            warn(result.warning)
     return results[plan.output]
 
 

@@ -130,6 +130,12 @@ class Sound(Upload):
     seconds: float | None = field(default=None, compare=False)
 
 
+class KeptPrompt(str):
+    """A prompt that a language model could not enhance. `warning` tells its client why."""
+
+    warning: str = ""
+
+
 SOUND_TYPES = {"m4a": "audio/mp4", "wav": "audio/wav"}  # container of a sound file -> media type
 
 

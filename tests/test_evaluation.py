@@ -3,8 +3,11 @@
 import json
 from pathlib import Path
 
+import numpy as np
 import pytest
 import torch
+from matplotlib.cbook import get_sample_data
+from PIL import Image
 from torch import Tensor, nn
 from torchmetrics.functional.image import lpips
 
@@ -14,9 +17,11 @@ from aiprod_components.evaluation import compare_videos, frechet, motion_feature
 from aiprod_components.lab.dataset import clips_of, scenes_of
 from aiprod_components.lab.world.scenes import SceneMix
 from aiprod_components.media.encode import encode_mp4
+from aiprod_components.models.dinov2 import DINOv2
 from aiprod_components.models.lpips import LPIPS, load_lpips
 from aiprod_components.tensors import Frames
-from tests.client.test_cli import run
+from tests.client.test_cli import refused, run
+from tests.published import published
 
 
 @pytest.fixture(autouse=True)
@@ -102,3 +107,50 @@ def test_files_that_are_not_the_networks_are_refused(tmp_path: Path) -> None:
     for name in ("weights.pt", "part.pth"):
         with pytest.raises(CheckpointError, match=f"{name} is not torchvision's AlexNet"):
             load_lpips(tmp_path / name)
+
+
+def photograph() -> Image.Image:
+    with get_sample_data("grace_hopper.jpg") as file:
+        return Image.open(file).convert("RGB")
+
+
+@pytest.fixture(scope="module")
+def filmed(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
+    """Pans over a face, over the same a little lower, and over a uniform."""
+    root, photo = tmp_path_factory.mktemp("filmed"), torch.from_numpy(np.array(photograph()))
+    for name, top in {"face": 60, "lower": 76, "uniform": 370}.items():
+        (root / name).mkdir()
+        pan = torch.stack([photo[top : top + 224, left : left + 224] for left in range(140, 160, 4)])
+        (root / name / "0.mp4").write_bytes(encode_mp4(Frames(pan[None], 16.0)))
+    return {path.name: path for path in root.iterdir()}
+
+
+def test_the_miniatures_distances_of_real_footage_come_with_a_warning(filmed: dict[str, Path], folders: dict[str, Path]) -> None:
+    assert "add --dinov2 default" in run("evaluate", str(filmed["face"]), str(filmed["lower"])).stderr
+    assert "--dinov2" not in run("evaluate", str(folders["clips"]), str(folders["others"])).stderr
+
+
+def test_a_folder_that_is_no_dinov2_is_refused(folders: dict[str, Path], tmp_path: Path) -> None:
+    from transformers import ViTConfig, ViTModel
+
+    ViTModel(ViTConfig(hidden_size=8, num_hidden_layers=1, num_attention_heads=1, intermediate_size=8)).save_pretrained(tmp_path)
+    for folder, said in ((tmp_path, "is a vit; name a DINOv2"), (tmp_path / "absent", "there is no such folder")):
+        assert said in refused(run("evaluate", str(folders["clips"]), str(folders["others"]), "--dinov2", str(folder)), code=1)
+
+
+@pytest.mark.slow
+def test_the_published_dinov2_finds_a_moved_face_near_and_a_uniform_far(filmed: dict[str, Path], monkeypatch: pytest.MonkeyPatch) -> None:
+    from transformers import AutoImageProcessor, AutoModel
+
+    monkeypatch.setattr(evaluation, "SIDE", 224)
+    folder = published(name := "facebook/dinov2-small")
+    same, near, far = (
+        json.loads(run("evaluate", str(filmed["face"]), str(filmed[other]), "--dinov2", name, "--json").stdout)
+        for other in ("face", "lower", "uniform")
+    )
+    for distance in ("dinov2_frechet", "dinov2_paired"):
+        assert same[distance] < 1e-3 < near[distance] < far[distance] / 3
+    picture = photograph().resize((224, 224))
+    given = AutoImageProcessor.from_pretrained(folder)(picture, do_resize=False, return_tensors="pt")
+    ours = DINOv2(folder, device=torch.device("cpu")).features(torch.from_numpy(np.array(picture))[None])
+    torch.testing.assert_close(ours, AutoModel.from_pretrained(folder)(**given).pooler_output.detach(), atol=1e-3, rtol=1e-3)

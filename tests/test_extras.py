@@ -9,7 +9,7 @@ import pytest
 from aiprod_components.extras import EXTRAS
 from tests.graph import ROOT
 
-RECIPE = [str(ROOT / "aiprod_components/training/recipes/upsampler.yaml"), "--output", "weights", "schedule.steps=1"]
+RECIPE = [str(ROOT / "aiprod_components/training/recipes/reward.yaml"), "--output", "weights", "schedule.steps=1"]
 
 
 @pytest.mark.parametrize(

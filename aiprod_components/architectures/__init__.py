@@ -16,7 +16,7 @@ from typing import Any
 from aiprod_components.architectures.hf.family import check_packages as check_packages
 from aiprod_components.architectures.hf.folder import read_json
 from aiprod_components.architectures.hf.hub_folder import INDEX, open_folder, title_of
-from aiprod_components.catalogue import CATALOGUE, Published, short_name
+from aiprod_components.catalogue import CATALOGUE, Published, or_default, short_name
 from aiprod_components.errors import ConfigError, UnknownModelError
 from aiprod_components.families.architecture import EXTRAS, Architecture, Lazy
 from aiprod_components.families.base import HELPERS, REFINING, Family
@@ -73,7 +73,7 @@ def pin_names(name: str, args: Mapping[str, Any]) -> dict[str, Any]:
     given = {key: value for key, value in args.items() if value is not None}
     if name in CATALOGUE and "weights" not in given and not any(each.claims(given) for each in ARCHITECTURES.values()):
         given["weights"] = CATALOGUE[name].repository
-    given |= {key: pinned(given[key]) for key in ON_THE_HUB if key in given}
+    given |= {key: pinned(or_default(given[key], part=key)) for key in ON_THE_HUB if key in given}
     parts = published.args if (published := _published(given)) else {}
     return given | {key: pinned(part) for key, part in parts.items() if key not in given}
 

@@ -286,7 +286,7 @@ class Family:
         if self.prompt_enhancer is None:
             raise InvalidRequestError(
                 f"enhance_prompt needs a language model, and {self.name} is served without one; leave it out, or name the folder of one "
-                "as prompt_enhancer in the family's args",
+                "as prompt_enhancer in the family's args, or have one fetched: aiprod serve MODEL --arg prompt_enhancer=default",
                 field="enhance_prompt",
             )
         return self.prompt_enhancer

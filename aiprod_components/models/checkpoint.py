@@ -1,6 +1,7 @@
 """Save and load a network: NAME.safetensors for its weights, NAME.json for its config."""
 
 import json
+import shutil
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any, TypeVar
@@ -25,8 +26,10 @@ def save_model(model: nn.Module, path: Path, *, dtype: torch.dtype = torch.float
         name: t.to("cpu", dtype if t.is_floating_point() else t.dtype, copy=True).contiguous() for name, t in model.state_dict().items()
     }
     config: Any = model.config
-    save_file(tensors, path.with_suffix(".safetensors"))
-    path.with_suffix(".json").write_text(json.dumps({"model": type(model).__name__, "config": asdict(config)}, indent=2) + "\n")
+    weights, description = path.with_suffix(".safetensors"), path.with_suffix(".json")
+    save_file(tensors, weights)
+    description.write_text(json.dumps({"model": type(model).__name__, "config": asdict(config)}, indent=2) + "\n")
+    shutil.copymode(description, weights)  # safetensors lets only the owner read its files, and a server may be another user
 
 
 class _WithoutDraws(TorchFunctionMode):

@@ -16,13 +16,16 @@ from torch.overrides import TorchFunctionMode
 
 from aiprod_components.models.pretrained import load_pretrained
 
+LOOP, LAPS = 12, 3  # so many tokens, written so often, are a loop: small models do not leave one
+
 
 @dataclass(frozen=True)
 class Answer:
-    """The text that the model wrote; `ended` is False when it was cut off at the limit."""
+    """The text that the model wrote; `ended` is False when it was cut off at the limit, or because it `loops`."""
 
     text: str
     ended: bool
+    loops: bool = False
 
 
 class _Float32Products(TorchFunctionMode):
@@ -81,13 +84,14 @@ class LanguageModel:
         """Generate greedily. `watch` is called with the number of tokens so far; what it raises stops the work."""
         from transformers import StoppingCriteriaList
 
-        start, ended = tokens.shape[1], False
+        start, ended, loops = tokens.shape[1], False, False
 
         def has_ended(ids: Int[Tensor, "1 L"], scores: object, **_: object) -> Bool[Tensor, "1"]:
-            nonlocal ended
+            nonlocal ended, loops
             watch(ids.shape[1] - start)
             ended = int(ids[0, -1]) in self._ends or (not self.chats and "\n" in self._decode(ids[0, start:]).lstrip())
-            return torch.tensor([ended], device=ids.device)
+            loops = not ended and _is_looping(ids[0, start:])
+            return torch.tensor([ended or loops], device=ids.device)
 
         tokens = tokens.to(self._network.device)
         with _Float32Products() if emulates_bfloat16(tokens.device) else nullcontext():
@@ -98,7 +102,7 @@ class LanguageModel:
                 stopping_criteria=StoppingCriteriaList([has_ended]),  # type: ignore[list-item]
             )
         text = self._decode(ids[0, start:]).strip()
-        return Answer(text if self.chats else text.partition("\n")[0], ended)
+        return Answer(text if self.chats else text.partition("\n")[0], ended, loops)
 
     def _decode(self, ids: Int[Tensor, "L"]) -> str:
         return self._tokenizer.decode(ids, skip_special_tokens=True)
@@ -118,6 +122,10 @@ def load_language_model(folder: Path) -> LanguageModel:
     model = LanguageModel(network, tokenizer)
     model.encode("")  # a broken chat template fails here, at start
     return model
+
+
+def _is_looping(written: Int[Tensor, "L"]) -> bool:
+    return len(written) >= LOOP and int((written.unfold(0, LOOP, 1) == written[-LOOP:]).all(dim=1).sum()) >= LAPS
 
 
 def _ids(*ends: int | Iterable[int] | None) -> list[int]:

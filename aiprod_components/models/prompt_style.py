@@ -1,4 +1,4 @@
-"""Build the instruction that asks a language model to enhance a prompt, and check its answer.
+"""Build the instruction that asks a language model to enhance a prompt, and check or repair its answer.
 
 Style guide and wording are in `prompt_style.toml`.
 """
@@ -18,6 +18,11 @@ _MARKUP = "*_`\"'“”„«»「」『』 \t"  # what language models put aroun
 BEGINNING = 3  # letters that the forms of a word have in common
 WORD = re.compile(rf"[^\W\d_]{{{BEGINNING},}}")
 SPACED = ("LATIN", "CYRILLIC", "GREEK")
+SENTENCE = re.compile(r".+?(?:[.!?।؟][\"”]?(?:\s+|$)|[。！？]\s*|$)")
+LABEL = re.compile(r"^(?:\d+[.)]\s|[-•#]+\s|(?:\w+ ){0,2}prompt\W*:)[\s*_\"“]*", re.IGNORECASE)  # of a list's item, or of the answer
+# What a model says to its reader, or copies from the instruction, in the instruction's language.
+ASIDE = re.compile(r"\b(?:I|[Pp]rompts?|[Ss]orry|Sure|[Ll]et me)\b|<\w+>|^Style\b|[:：]$")
+LEAST_KEPT = 0.5  # share of a prompt's words without which an answer is about something else
 SAFETY = 0.9  # share of the allowed bytes that is asked for, since a language model does not count its letters
 
 
@@ -59,21 +64,45 @@ def read_answer(answer: str, *, prompt: str) -> str:
     return f"{label}: {style}, {rest}" if style and rest else ""
 
 
+def repair_answer(answer: str, *, prompt: str) -> str:
+    """Return the description in an answer without the guide's form, as small models give it; an empty string when there is none.
+
+    Where it leaves out a word of the prompt, the prompt stands before it.
+    """
+    lines = (LABEL.sub("", line.strip(_MARKUP)) for line in answer.rpartition("</think>")[2].splitlines())
+    sentences = (sentence.strip() for line in lines for sentence in SENTENCE.findall(line))
+    text = " ".join(dict.fromkeys(sentence for sentence in sentences if sentence and not ASIDE.search(sentence)))
+    is_spaced = find_script(prompt) in SPACED
+    wanted, written = (_beginnings(each) if is_spaced else set(filter(str.isalpha, each)) for each in (prompt, text))
+    if written <= wanted or len(wanted & written) < LEAST_KEPT * len(wanted):
+        return ""
+    return text if wanted <= written else f"{_one_line(prompt).rstrip('.。')}. {text}"
+
+
+def shorter_forms(enhanced: str) -> list[str]:
+    """Return an enhanced prompt, then the same with ever fewer of its sentences."""
+    return [enhanced[: sentence.end()].strip() for sentence in SENTENCE.finditer(enhanced)][::-1]
+
+
+def _beginnings(text: str) -> set[str]:
+    return {word[:BEGINNING] for word in WORD.findall(text.casefold())}
+
+
 def _is_about(prompt: str, line: str) -> bool:
     """Return whether a word of the line begins like one of the prompt. In other scripts than these it is taken for granted."""
     if find_script(prompt) not in SPACED:
         return True
-    wanted, written = ({word[:BEGINNING] for word in WORD.findall(text.casefold())} for text in (prompt, line))
+    wanted, written = _beginnings(prompt), _beginnings(line)
     return not wanted or not wanted.isdisjoint(written)
 
 
 def fault_in(enhanced: str, *, prompt: str, max_bytes: int) -> str | None:
     """Explain why an enhanced prompt cannot replace the original; None when it can."""
     if not enhanced:
-        return f"it has no line of the form {_style()['form']}"
+        return f"it has no line of the form {_style()['form']}, nor anything else that adds to the prompt"
     if (size := len(enhanced.encode())) > max_bytes:
         return f"it has {size} bytes, and a prompt at most {max_bytes}"
-    description = enhanced.partition(": ")[2]
+    description = enhanced.partition(": ")[2] if _form().fullmatch(enhanced) else enhanced
     wanted, written = (find_language(text) for text in (prompt, description))
     if wanted is not None and wanted != written:
         return f"it is not in {wanted.name}, the prompt's language"

@@ -15,10 +15,14 @@ from jaxtyping import Bool, Float, Int
 from torch import Tensor, nn
 
 from aiprod_components.errors import CheckpointError
+from aiprod_components.hub import fetch_folder, is_named
 from aiprod_components.models.configs import TextEncoderConfig
 from aiprod_components.models.known_words import KnownWords, words_in
-from aiprod_components.models.pretrained import load_pretrained
+from aiprod_components.models.pretrained import FAULTS, first_sentence, load_pretrained
+from aiprod_components.models.token_counts import can_count
 from aiprod_components.models.video_vocabulary import NUM_TERMS, match_terms
+
+ANOTHER_T5 = "name one such as google/flan-t5-small, or `default`"
 
 
 class Tokens(NamedTuple):
@@ -87,10 +91,37 @@ class FolderTokenizer:
 
 
 def make_tokenizer(config: TextEncoderConfig) -> Tokenizer:
-    """Return the tokenizer that a config names. `transformers` raises its own errors when the folder cannot be read."""
+    """Return the tokenizer that a config names. Raises CheckpointError when it cannot be fetched or read."""
     if config.tokenizer == "bytes":
         return ByteTokenizer(config.max_tokens)
-    return FolderTokenizer(config.tokenizer, config.max_tokens)
+    folder = fetch_folder(config.tokenizer, with_weights=False)
+    way_out = "name the folder of a T5 or its name on the hub, such as google/flan-t5-small"
+    if not can_count(folder):
+        raise CheckpointError(f"the text encoder's tokenizer {config.tokenizer} is not there; {way_out}")
+    try:
+        return FolderTokenizer(str(folder), config.max_tokens)
+    except FAULTS as error:
+        raise CheckpointError(f"the text encoder's tokenizer {config.tokenizer} is damaged ({first_sentence(error)}); {way_out}") from error
+
+
+def published_config(name: str, *, max_tokens: int = 512) -> TextEncoderConfig:
+    """Return the config of an encoder that begins with a T5: a folder, or a name on the hub. Raises CheckpointError for another model."""
+    from transformers import AutoConfig
+
+    try:
+        found = AutoConfig.from_pretrained(fetch_folder(name, with_weights=False), local_files_only=True, trust_remote_code=False)
+    except FAULTS as error:
+        raise CheckpointError(f"pretrained {name} is no folder of a model ({first_sentence(error)}); {ANOTHER_T5}") from error
+    _check_kind(found, name)
+    sizes = found.vocab_size, found.d_model, found.num_layers, found.num_heads, found.d_kv, found.d_ff
+    return TextEncoderConfig(name if is_named(name) else str(Path(name).absolute()), *sizes, max_tokens)
+
+
+def _check_kind(config: Any, name: str | Path) -> None:
+    if config.model_type not in ("t5", "mt5"):  # the weights of UMT5 would load, without the position biases of its later layers
+        raise CheckpointError(f"pretrained {name} is a {config.model_type}, not a T5 or mT5; {ANOTHER_T5}")
+    if not config.is_gated_act:
+        raise CheckpointError(f"{name} is a T5 of 2019, whose feed-forwards have no gate; fetch a later one, such as google/flan-t5-small")
 
 
 class TextEncoder(nn.Module):
@@ -126,17 +157,14 @@ class TextEncoder(nn.Module):
         from transformers import AutoConfig, AutoModelForTextEncoding
 
         reader, network = AutoConfig.from_pretrained, AutoModelForTextEncoding.from_pretrained
-        _, published = load_pretrained(folder, reader=reader, network=network, what="a T5 or mT5", option="pretrained")
+        config, published = load_pretrained(folder, reader=reader, network=network, what="a T5 or mT5", option="pretrained")
+        _check_kind(config, folder)
         weights: dict[str, Tensor] = published.state_dict()
-        if any(".DenseReluDense.wi." in name for name in weights):
-            raise CheckpointError(
-                f"{folder} is a T5 of 2019, whose feed-forwards have no gate; fetch a later one, such as google/flan-t5-small"
-            )
         try:
             self.transformer.load_state_dict({name: weights[name] for name in self.transformer.state_dict() if name in weights})
         except RuntimeError as error:
             reason = " ".join(str(error).split())[:400]
-            raise CheckpointError(f"{folder} does not fit the recipe's model ({reason}); give it the sizes in its config.json") from error
+            raise CheckpointError(f"{folder} does not fit the recipe's model ({reason}); leave model out") from error
 
 
 def _t5(config: TextEncoderConfig) -> Any:

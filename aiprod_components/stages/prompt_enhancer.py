@@ -1,4 +1,4 @@
-"""Let a language model rewrite prompts. When its answer cannot be used, the prompt stays as it is."""
+"""Let a language model rewrite prompts. When its answer cannot be used, the prompt stays as it is, with a warning."""
 
 import logging
 from typing import cast
@@ -10,8 +10,9 @@ from torch import Tensor
 from aiprod_components.calls import ENHANCED_TOKENS, EnhancePrompt
 from aiprod_components.families.base import Family
 from aiprod_components.models.language_model import load_language_model
-from aiprod_components.models.prompt_style import as_plain_text, fault_in, make_instruction, read_answer
+from aiprod_components.models.prompt_style import as_plain_text, fault_in, make_instruction, read_answer, repair_answer, shorter_forms
 from aiprod_components.stages.base import Progress
+from aiprod_components.values import KeptPrompt
 
 log = logging.getLogger(__name__)
 
@@ -30,10 +31,13 @@ class PromptEnhancer:
             enhanced, fault = self._enhance(prompt, before, progress)
         except torch.OutOfMemoryError:
             enhanced, fault = prompt, "the device is out of memory"
-        if fault is not None:
-            log.warning("prompt not enhanced: %s", fault)
         progress.advance(ENHANCED_TOKENS, ENHANCED_TOKENS)
-        return enhanced if fault is None else prompt
+        if fault is None:
+            return enhanced
+        log.warning("prompt not enhanced: %s", fault)
+        kept = KeptPrompt(prompt)
+        kept.warning = f"a prompt was used as it is, since the language model gave no answer that can be used: {fault}"
+        return kept
 
     def _enhance(self, prompt: str, before: tuple[str, ...], progress: Progress) -> tuple[str, str | None]:
         """Return the model's prompt, and why it cannot be used (None: it can)."""
@@ -42,8 +46,10 @@ class PromptEnhancer:
             return prompt, f"the instruction of {tokens.shape[1]} tokens leaves no room for an answer"
         answer = self._model.answer(tokens, max_tokens=room, watch=lambda written: progress.advance(written, ENHANCED_TOKENS))
         if not answer.ended:
-            return prompt, f"the answer did not end within {room} tokens"
-        enhanced = read_answer(answer.text, prompt=prompt)
+            return prompt, "the answer repeats itself" if answer.loops else f"the answer did not end within {room} tokens"
+        whole = read_answer(answer.text, prompt=prompt) or repair_answer(answer.text, prompt=prompt)
+        fitting = (text for text in shorter_forms(whole) if len(text.encode()) <= self._max_bytes and not self._family.truncation(text))
+        enhanced = next(fitting, whole)
         return enhanced, fault_in(enhanced, prompt=prompt, max_bytes=self._max_bytes) or self._family.truncation(enhanced)
 
     def _instruction(self, prompt: str, before: tuple[str, ...]) -> tuple[Int[Tensor, "1 S"], int]:

@@ -3,7 +3,7 @@
 import argparse
 from pathlib import Path
 
-from aiprod_components.errors import InvalidRequestError
+from aiprod_components.errors import AiprodError, InvalidRequestError
 from aiprod_components.extras import explain_import
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.training.devices import check_device
@@ -23,11 +23,13 @@ def main() -> None:
 
         recipe, objective_class = read_recipe(arguments.recipe, arguments.overrides)
         check_device(recipe.device)
+        objective_class(recipe, output=arguments.output).train(arguments.folder or Path("runs") / arguments.recipe.stem)
     except InvalidRequestError as error:
         parser.error(error.message)
+    except AiprodError as error:
+        parser.exit(1, f"{error.message}\n")
     except ImportError as error:
         parser.exit(1, f"{explain_import(error)}\n")
-    objective_class(recipe, output=arguments.output).train(arguments.folder or Path("runs") / arguments.recipe.stem)
 
 
 main()

@@ -44,6 +44,7 @@ def video_object(job: Job, *, position: int | None) -> dict[str, Any]:
     """Describe a job to its owner. `position`: its place in the queue."""
     status, progress, output = job.shown_status, job.progress, job.output or {}
     current = {name: progress[name] for name in ("step", "stage", "done", "total")} if progress and status == IN_PROGRESS else None
+    of_steps = dict.fromkeys(warning for receipt in job.receipts if (warning := receipt.get("warning")))
     return {
         "id": job.id,
         "object": "video",
@@ -57,7 +58,7 @@ def video_object(job: Job, *, position: int | None) -> dict[str, Any]:
         "draft": False,  # of jobs that were stored without
         FINISHED_FROM: None,
         **job.shown,
-        "warnings": [*job.shown.get("warnings", ()), *output.get("warnings", ())],
+        "warnings": [*job.shown.get("warnings", ()), *output.get("warnings", ()), *of_steps],
         "error": job.error,
         "remixed_from_video_id": job.remixed_from,
         "priority": job.priority,

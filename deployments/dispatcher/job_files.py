@@ -32,8 +32,8 @@ class JobFiles:
         for report in reports:
             job, published = report.job, report.published
             if report.kept_bytes:
-                text = (report.receipt or {}).get("text")
-                steps[job.scope, job.identity] = Kept(job.location, report.kept_bytes, {"text": text} if text else {})
+                written = {name: text for name in ("text", "warning") if (text := (report.receipt or {}).get(name))}
+                steps[job.scope, job.identity] = Kept(job.location, report.kept_bytes, written)
             # A video's bytes count as its own job's. A signed video answers no other request: its manifest names its job.
             if published is not None and self._args.provenance is None:
                 steps[job.scope, job.identity] = Kept(published.prefix, 0, asdict(published))
@@ -45,7 +45,7 @@ class JobFiles:
         if run.draft is not None and run.draft.warnings:
             output = {**output, "warnings": run.draft.warnings}
         with self.storage.database.write():
-            if job := self.storage.jobs.finish(claim, output, run.receipts, hours * 3600):
+            if job := self.storage.jobs.finish(claim, output, run.receipts, None if hours is None else hours * 3600):
                 self.record(run.unrecorded)
         return job
 

@@ -24,7 +24,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.kernels.freed_memory import keep_freed_memory
 from aiprod_components.plan import Call, call_cost, fill
 from aiprod_components.stages.base import NotedStage, SharedStage
-from aiprod_components.values import Video
+from aiprod_components.values import KeptPrompt, Video
 from deployments.config.defaults import DISPATCHER, MOST_TOGETHER, SHARED
 from deployments.config.settings import FamilyArgs, SharedArgs, SharedConfig, StageConfig
 from deployments.head.own_replica import deployment_options, replica_context, replica_id
@@ -229,7 +229,9 @@ class Replica:
             "attempt": 0 if order.job is None else order.job.claim.attempt,
         }
         if isinstance(value, str):
-            receipt["text"] = value
+            receipt["text"] = str(value)
+        if isinstance(value, KeptPrompt):
+            receipt["warning"] = value.warning
         return receipt
 
     async def _beside(self, function: Callable[..., T], *arguments: Any, **named: Any) -> T:

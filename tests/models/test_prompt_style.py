@@ -3,7 +3,7 @@
 import pytest
 
 from aiprod_components.architectures import make_family
-from aiprod_components.models.prompt_style import fault_in, make_instruction, read_answer
+from aiprod_components.models.prompt_style import fault_in, make_instruction, read_answer, repair_answer, shorter_forms
 
 MAX_BYTES = make_family("miniature").limits.max_prompt_bytes
 PROMPT = "a red ball bounces"
@@ -32,6 +32,29 @@ ANSWERS = {
 @pytest.mark.parametrize("answer", ANSWERS)
 def test_a_prompt_is_found_in_the_answer(answer: str) -> None:
     assert read_answer(answer, prompt="a fox runs") == ANSWERS[answer]
+
+
+@pytest.mark.parametrize(
+    ("prompt", "answer", "repaired"),
+    [
+        ("a cat walking", "The cat walks, its paws touching the sand.", "The cat walks, its paws touching the sand."),
+        ("a fox runs", 'Sure! Here it is:\n\nNew prompt: "A fox is running in snow."\nI hope it helps.', "A fox is running in snow."),
+        ("a fox runs", "1. A fox is running.\n2. Snow falls. Snow falls.", "A fox is running. Snow falls."),
+        ("a red fox runs", "A fox is running in snow.", "a red fox runs. A fox is running in snow."),
+        ("红球弹跳", "一个红色的球正在弹跳。", "一个红色的球正在弹跳。"),
+        ("红球弹跳", "我无法回答。", ""),
+        ("a fox runs", "I cannot describe a fox that runs.", ""),
+        ("a fox runs", "A fox runs.", ""),
+        ("a fox runs", "The sun is setting over a lake.", ""),
+        ("a fox runs", "Style: <style>, <rest>", ""),
+    ],
+)
+def test_an_answer_without_the_form_is_repaired_if_it_adds_to_the_prompt(prompt: str, answer: str, repaired: str) -> None:
+    assert repair_answer(answer, prompt=prompt) == repaired
+
+
+def test_an_answer_is_shortened_by_whole_sentences() -> None:
+    assert shorter_forms("A 2.5 m fox. It runs! 雪。") == ["A 2.5 m fox. It runs! 雪。", "A 2.5 m fox. It runs!", "A 2.5 m fox."]
 
 
 def test_a_description_may_begin_a_new_line_in_every_script() -> None:

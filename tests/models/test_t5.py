@@ -2,16 +2,24 @@
 
 import io
 import json
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 import torch
-from huggingface_hub import snapshot_download
-from transformers import AutoTokenizer, MT5Config, MT5ForConditionalGeneration, T5Config, T5EncoderModel
+from transformers import AutoTokenizer, MT5Config, MT5ForConditionalGeneration, T5Config, T5EncoderModel, UMT5Config
 
-from aiprod_components.errors import CheckpointError
+from aiprod_components.architectures import make_family
+from aiprod_components.calls import EncodePrompt
+from aiprod_components.errors import CheckpointError, InvalidRequestError
+from aiprod_components.lab.recipe_files import read_recipe
+from aiprod_components.local import LocalStages, NoProgress
+from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.models.configs import TextEncoderConfig
-from aiprod_components.models.text_encoder import TextEncoder, make_tokenizer
+from aiprod_components.models.text_encoder import TextEncoder, make_tokenizer, published_config
+from tests.docs.pages import blocks
+from tests.hub import running_hub
+from tests.published import published as from_the_hub
 
 SIZES = {"hidden": 16, "layers": 2, "heads": 4, "head_width": 4, "feed_forward": 24}
 PROMPTS = ["a slow dolly in, golden hour", "ein roter Ball rollt", "赤いボールが転がる"]
@@ -61,7 +69,7 @@ def test_the_published_mt5_reads_prompts_as_in_transformers(published: Path) -> 
 def test_weights_from_the_model_hub_give_the_hidden_states_that_they_give_in_transformers() -> None:
     """Fetch 300 MB: a model of mT5's design, and smaller."""
     name, texts = "google/flan-t5-small", ["a slow dolly in, golden hour", "ein roter Ball rollt"]
-    folder = Path(snapshot_download(name, allow_patterns=["*.json", "spiece.model", "model.safetensors"]))
+    folder = from_the_hub(name)
     sizes = {"vocabulary": 32128, "hidden": 512, "layers": 8, "heads": 6, "head_width": 64, "feed_forward": 1024}
     tokens = make_tokenizer(TextEncoderConfig(tokenizer=str(folder), max_tokens=64, **sizes))(texts)
     words = AutoTokenizer.from_pretrained(folder)(texts)["input_ids"]
@@ -95,3 +103,50 @@ def test_a_folder_without_readable_weights_is_refused(files: dict[str, bytes], t
         (tmp_path / name).write_bytes(content)
     with pytest.raises(CheckpointError, match=r"is not a T5 or mT5 .* name a folder that `hf download` fetched"):
         encoder().load_published(tmp_path)
+
+
+def train_as_documented(folder: Path, *overrides: str, output: Path | None = None) -> Path:
+    (block,) = (block for block in blocks("yaml") if "pretrained:" in block.code)
+    (folder / "recipe.yaml").write_text(block.code)
+    few = ("schedule.steps=2", "batch=2", "pass_size=2", "threads=1", "precision=float32")
+    recipe, objective = read_recipe(folder / "recipe.yaml", [*few, *overrides])
+    objective(recipe, output=output or folder / "weights").train(folder / "run")
+    return folder / "weights"
+
+
+def check_served(weights: Path, *, tokenizer: str) -> None:
+    assert json.loads((weights / "text_encoder.json").read_text())["config"]["tokenizer"].startswith(tokenizer)
+    assert (weights / "text_encoder.safetensors").stat().st_mode & 0o777 == 0o644
+    family = replace(make_family("aiprod", weights="random"), replaced={"text_encoder": weights})
+    embeds = LocalStages(family, device=torch.device("cpu"))["text_encoder"].run(EncodePrompt(PROMPTS[0], None), NoProgress()).embeds
+    assert embeds.shape[-1] == 256 and embeds.isfinite().all()
+    assert "reads 512 tokens" in family.truncation("a slow dolly " * 200) and family.fingerprint
+
+
+def test_the_default_t5_is_fetched_though_it_has_only_a_pickle_and_servers_fetch_its_tokenizer_alone(published, tmp_path, monkeypatch):
+    with running_hub(tmp_path / "trainer", monkeypatch) as hub:
+        commit = hub.publish("google/mt5-base", published)
+        weights = train_as_documented(tmp_path, "pretrained=default")
+        monkeypatch.setattr("huggingface_hub.constants.HF_HUB_CACHE", str(tmp_path / "server"))
+        check_served(weights, tokenizer=f"google/mt5-base@{commit}")
+        assert hub.sent.count("spiece.model") == 2 and hub.sent.count("pytorch_model.bin") == 1
+
+
+@pytest.mark.slow
+def test_the_documented_recipe_trains_the_published_flan_t5_by_name(tmp_path: Path) -> None:
+    from_the_hub("google/flan-t5-small")
+    check_served(train_as_documented(tmp_path), tokenizer="google/flan-t5-small@")
+
+
+def test_a_t5_does_not_replace_the_miniatures_encoder(tmp_path: Path) -> None:
+    with pytest.raises(InvalidRequestError, match="add --output FOLDER"):
+        train_as_documented(tmp_path, f"pretrained={tmp_path / 'never-read'}", output=SHIPPED_WEIGHTS)
+
+
+def test_another_kind_of_model_and_a_missing_tokenizer_are_refused(tmp_path: Path) -> None:
+    UMT5Config().save_pretrained(tmp_path)
+    for folder, said in ((tmp_path, "is a umt5, not a T5 or mT5"), (tmp_path / "absent", "is no folder of a model")):
+        with pytest.raises(CheckpointError, match=said):
+            published_config(str(folder))
+    with pytest.raises(CheckpointError, match=r"tokenizer .* is not there"):
+        make_tokenizer(TextEncoderConfig(tokenizer=str(tmp_path), vocabulary=64, max_tokens=64, **SIZES))

@@ -26,6 +26,9 @@ from aiprod_components.plan import PlanBuilder, Ref
 from aiprod_components.stages import stages_of
 from aiprod_components.stages.prompt_enhancer import PromptEnhancer
 from aiprod_components.tensors import PromptEmbeds
+from tests.client.test_cli import run
+from tests.hub import running_hub
+from tests.published import published
 from tests.stage_classes import REQUIRED
 from tests.stages.watching import Counter
 
@@ -182,8 +185,31 @@ def test_an_answer_that_cannot_be_used_leaves_the_prompt_as_it_is_and_says_why(
     prompt: str, stage: PromptEnhancer, caplog: pytest.LogCaptureFixture
 ) -> None:
     with caplog.at_level(logging.WARNING):
-        assert stage.run(EnhancePrompt(prompt), NoProgress()) == prompt
+        kept = stage.run(EnhancePrompt(prompt), NoProgress())
+    assert kept == prompt and FAULTS[prompt] in kept.warning
     assert FAULTS[prompt] in caplog.text and prompt not in caplog.text
+
+
+def test_the_command_line_says_why_a_prompt_stayed(folder: Path, tmp_path: Path) -> None:
+    options = ("--arg", f"prompt_enhancer={folder}", "--set", "enhance_prompt=true", "--steps", "1", "-o", str(tmp_path / "still.png"))
+    assert "a prompt was used as it is" in run("generate", "a white ring grows", *options).stderr
+
+
+def test_the_default_language_model_is_fetched_by_its_name(folder: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with running_hub(tmp_path, monkeypatch) as hub:
+        hub.publish("Qwen/Qwen3-1.7B", folder)
+        stages = LocalStages(make_family("miniature", prompt_enhancer="default"), device=CPU)
+        assert stages["prompt_enhancer"].run(EnhancePrompt(FIRST), NoProgress()) == GOOD
+
+
+@pytest.mark.slow
+def test_the_published_smollm2_by_name_is_repaired_or_refused_with_the_reason() -> None:
+    published(name := "HuggingFaceTB/SmolLM2-135M-Instruct")
+    stage = LocalStages(make_family("miniature", prompt_enhancer=name), device=CPU)["prompt_enhancer"]
+    prompt = "A baker dusts a loaf with flour in slow motion, warm light from a window"
+    enhanced, looping = (stage.run(EnhancePrompt(text), NoProgress()) for text in (prompt, FIRST))
+    assert "baker dusts a loaf" in enhanced and 2 * len(prompt) < len(enhanced) <= MAX_BYTES
+    assert looping.warning.endswith("the answer repeats itself") if looping == FIRST else "ball" in looping
 
 
 def test_an_answer_that_the_text_encoder_would_not_read_to_its_end_is_not_used(

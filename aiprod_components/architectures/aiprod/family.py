@@ -13,6 +13,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.families.components import Component, Description
 from aiprod_components.families.fingerprint import files_below, files_in, fingerprint_of
 from aiprod_components.families.loras import Shapes, layers_in
+from aiprod_components.hub import fetch_folder
 from aiprod_components.models.configs import shapes_in
 
 if TYPE_CHECKING:
@@ -61,7 +62,7 @@ class AiprodFamily(Family):
             config = self.describe("text_encoder", self.folder_of("text_encoder")).config
         except CheckpointError:  # raised again when the stage loads the text encoder
             return None
-        return config["tokenizer"], config["max_tokens"]
+        return str(fetch_folder(config["tokenizer"], with_weights=False)), config["max_tokens"]
 
     @cached_property
     def fingerprint(self) -> str:
@@ -83,9 +84,11 @@ class AiprodFamily(Family):
         )
 
     def _tokenizer_folder(self) -> Path | None:
-        """Return the folder that the text encoder's config names as tokenizer (None: it reads bytes)."""
-        tokenizer = None if self.text_window is None else self.text_window[0]
-        return Path(tokenizer) if tokenizer and Path(tokenizer).is_dir() else None
+        """Return the folder that the text encoder's config names as tokenizer. None: it reads bytes, or names a commit on the hub."""
+        if self.text_window is None:
+            return None
+        tokenizer = self.describe("text_encoder", self.folder_of("text_encoder")).config["tokenizer"]
+        return Path(tokenizer) if Path(tokenizer).is_dir() else None
 
 
 class OutlinedFamily(AiprodFamily):

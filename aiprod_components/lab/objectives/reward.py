@@ -5,7 +5,7 @@ it has few weights, and is fitted at the end.
 """
 
 from pathlib import Path
-from typing import Literal
+from typing import TYPE_CHECKING, Literal
 
 import torch
 import torch.nn.functional as F
@@ -13,10 +13,12 @@ from jaxtyping import Float, UInt8
 from pydantic import PositiveFloat, PositiveInt
 from torch import Tensor
 
-from aiprod_components.lab.labelled_drafts import DraftSet, LabelledDrafts, open_drafts
 from aiprod_components.lab.objective import BaseRecipe, Objective
 from aiprod_components.models.configs import RewardConfig
 from aiprod_components.models.reward import CELL, STATISTICS, RewardHead, summarize
+
+if TYPE_CHECKING:
+    from aiprod_components.lab.labelled_drafts import LabelledDrafts
 
 FIRST_SEED, FIRST_VALIDATION_SEED = 1_000_000, 2_000_000  # of scenes; beyond those of the denoiser's clips, and below the report's
 CHOICES = 4  # drafts of each validation prompt
@@ -38,6 +40,8 @@ class RewardRecipe(BaseRecipe):
 
 class RewardObjective(Objective[RewardRecipe, RewardHead]):
     def __init__(self, recipe: RewardRecipe, *, output: Path) -> None:
+        from aiprod_components.lab.labelled_drafts import DraftSet, open_drafts  # the judge needs the extra `train`; other recipes do not
+
         super().__init__(recipe, output=output)
         self.model = RewardHead(recipe.model)
         self.drafts, self.validation = (
@@ -87,7 +91,7 @@ def _boxes_of(cover: UInt8[Tensor, "N H W"]) -> Tensor:
     return torch.stack([torch.stack([each.argmax(dim=1), each.shape[1] - each.flip(1).argmax(dim=1)], dim=1) for each in profiles], dim=1)
 
 
-def _statistics(model: RewardHead, drafts: LabelledDrafts) -> Float[Tensor, "N S"]:
+def _statistics(model: RewardHead, drafts: "LabelledDrafts") -> Float[Tensor, "N S"]:
     return torch.stack([summarize(model.read(frames)) for frames in drafts.frames]).double().cpu()
 
 

@@ -5,17 +5,20 @@ English one that says the same, encoded as before.
 """
 
 import random
+from dataclasses import replace
 from pathlib import Path
-from typing import Literal
+from typing import Literal, Self
 
 import torch
 import torch.nn.functional as F
 from einops import einsum
 from jaxtyping import Bool, Float
-from pydantic import Field, PositiveInt
+from pydantic import Field, PositiveInt, model_validator
 from torch import Tensor, nn
 
-from aiprod_components.hub import fetch_folder
+from aiprod_components.catalogue import or_default
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.hub import fetch_folder, pinned
 from aiprod_components.lab.dataset import draw_seeds, scenes_of
 from aiprod_components.lab.objective import BaseRecipe, Objective
 from aiprod_components.lab.objectives.reading import BackboneReader
@@ -23,22 +26,23 @@ from aiprod_components.lab.word_meanings import find_meanings
 from aiprod_components.lab.world.captions import Caption, write_caption
 from aiprod_components.lab.world.grammar import LANGUAGES, SLOTS
 from aiprod_components.lab.world.scenes import Scene, SceneMix
+from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.models.checkpoint import load_model, save_model
-from aiprod_components.models.text_encoder import TextEncoder, TextEncoderConfig, make_tokenizer
+from aiprod_components.models.text_encoder import TextEncoder, TextEncoderConfig, make_tokenizer, published_config
 
 MEANING = 3.0  # size of the embeddings that words begin with
 SILENT = 0  # class of a slot that the caption does not state; value k has class k + 1
 
 
 class TextRecipe(BaseRecipe):
-    """`pretrained` is a `transformers` folder of a T5 or mT5 whose weights the transformer begins with.
+    """`pretrained` is a T5 or mT5 that the transformer begins with: a name on the hub, `default`, or a folder. It replaces `model`.
 
     `readers` are trained backbones that shall understand the new embeds; the encoder then begins with the weights that they know.
     """
 
     component: Literal["text_encoder"]
-    model: TextEncoderConfig
-    pretrained: Path | None = None
+    model: TextEncoderConfig | None = None
+    pretrained: str | None = None
     readers: tuple[str, ...] = ()
     reading_weight: float = Field(default=1.0, gt=0)
     scenes_for_words: PositiveInt = 800  # that are described in every language to find what its words mean
@@ -47,6 +51,12 @@ class TextRecipe(BaseRecipe):
     mix: SceneMix
     english_share: float = Field(ge=0, le=1)
     drop: float = Field(ge=0, le=1)
+
+    @model_validator(mode="after")
+    def _check_model(self) -> Self:
+        if self.model is None and self.pretrained is None:
+            raise ValueError("model is missing; add it, or name a T5 as pretrained, such as google/flan-t5-small")
+        return self
 
 
 class SlotReader(nn.Module):
@@ -75,10 +85,14 @@ def answers(captions: list[Caption]) -> Tensor:
 class TextObjective(Objective[TextRecipe, SlotReader]):
     def __init__(self, recipe: TextRecipe, *, output: Path) -> None:
         super().__init__(recipe, output=output)
-        self.model = SlotReader(TextEncoder(recipe.model))
-        if recipe.pretrained is not None:
-            self.model.encoder.load_published(fetch_folder(str(recipe.pretrained)))
-        self.tokenize = make_tokenizer(recipe.model)
+        if recipe.pretrained is not None and output.resolve() == SHIPPED_WEIGHTS.resolve():
+            raise InvalidRequestError("pretrained would replace the miniature's text encoder; add --output FOLDER", field="output")
+        published = recipe.pretrained and pinned(or_default(recipe.pretrained, part="pretrained"))
+        config = recipe.model or published_config(published or "")
+        self.model = SlotReader(TextEncoder(replace(config, tokenizer=pinned(config.tokenizer))))
+        if published:
+            self.model.encoder.load_published(fetch_folder(published))
+        self.tokenize = make_tokenizer(self.model.encoder.config)
         self.readers = [BackboneReader(name, weights=output, device=self.device) for name in recipe.readers]
         self.teacher = load_model(TextEncoder, TextEncoderConfig, output / "text_encoder").to(self.device) if recipe.readers else None
         encoder = self.model.encoder
@@ -87,7 +101,7 @@ class TextObjective(Objective[TextRecipe, SlotReader]):
             encoder.load_state_dict(known, strict=False)
         if encoder.words is not None:
             scenes = scenes_of(draw_seeds(random.Random(recipe.seed), recipe.scenes_for_words), mix=recipe.mix)
-            found = find_meanings(scenes, count=recipe.model.known_words, drop=recipe.drop, rng=random.Random(recipe.seed))
+            found = find_meanings(scenes, count=config.known_words, drop=recipe.drop, rng=random.Random(recipe.seed))
             encoder.words.learn(found.hashes, MEANING * found.values, before=self.teacher and self.teacher.words)
 
     def loss(self, step: int) -> dict[str, Tensor]:

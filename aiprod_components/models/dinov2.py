@@ -1,0 +1,34 @@
+"""Describe frames by the features of DINOv2, from a `transformers` folder."""
+
+from pathlib import Path
+
+import torch
+from einops import rearrange
+from jaxtyping import Float, UInt8
+from torch import Tensor
+
+from aiprod_components.errors import CheckpointError
+from aiprod_components.models.pretrained import load_pretrained
+
+KINDS = ("dinov2", "dinov2_with_registers")
+MEAN, DEVIATION = (0.485, 0.456, 0.406), (0.229, 0.224, 0.225)  # ImageNet's, with which all of them were trained
+
+
+class DINOv2:
+    """Making it raises CheckpointError for a folder with anything else."""
+
+    def __init__(self, folder: Path, *, device: torch.device) -> None:
+        from transformers import AutoConfig, AutoModel
+
+        config, network = load_pretrained(
+            folder, reader=AutoConfig.from_pretrained, network=AutoModel.from_pretrained, what="a DINOv2", option="--dinov2"
+        )
+        if config.model_type not in KINDS:
+            raise CheckpointError(f"--dinov2 {folder} is a {config.model_type}; name a DINOv2, such as facebook/dinov2-small")
+        self._network, self._device = network.to(device, torch.float32), device
+
+    @torch.inference_mode()
+    def features(self, frames: UInt8[Tensor, "T H W 3"]) -> Float[Tensor, "T D"]:
+        """Return the class token of each frame."""
+        pixels = (frames / 255 - torch.tensor(MEAN)) / torch.tensor(DEVIATION)
+        return self._network(rearrange(pixels, "t h w c -> t c h w").to(self._device)).pooler_output.cpu()

@@ -1,0 +1,14 @@
+"""Small published models, fetched from the Hugging Face Hub by their names."""
+
+import pytest
+
+from aiprod_components.errors import CheckpointError
+from aiprod_components.hub import fetch_folder
+
+
+def published(name):
+    """Return a model's folder in the cache, or skip the test where the hub cannot be reached."""
+    try:
+        return fetch_folder(name)
+    except CheckpointError as error:
+        pytest.skip(error.message)
