@@ -19,7 +19,7 @@ def doctor(
     only: Annotated[str | None, typer.Option(help="Only the checks of --gpu with this text in their names, such as attention.")] = None,
     as_json: AsJson = False,
 ) -> None:
-    """Show versions, device, codecs and weights on this machine."""
+    """Show what this machine has: device, memory, disk, a running server, extras and versions."""
     if gpu:
         _check_gpus(out or REPORT, only=only or "", as_json=as_json)
         return

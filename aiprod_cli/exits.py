@@ -14,6 +14,7 @@ from aiprod_components.errors import AiprodError, ConfigError, InvalidRequestErr
 from aiprod_components.extras import explain_import
 
 BAD_INPUT, FAILED = 2, 1
+FIRST = ("serve", "generate", "demo", "models", "doctor", "jobs", "train", "data", "pull", "fit", "plan", "evaluate")
 RETURN_SECONDS = 600.0  # that a server which stops while it makes a video has to return
 
 # How the API's way out begins -> that of the command line.
@@ -31,6 +32,11 @@ ServerUrl = Annotated[str | None, typer.Option("--server", help=f"The server's U
 
 class Commands(TyperGroup):
     """Print an expected error as one line on stderr and end with exit code 2 for bad input, 1 for anything else."""
+
+    def list_commands(self, ctx: Any) -> list[str]:
+        """Help begins with what a new user needs."""
+        names = super().list_commands(ctx)
+        return names if ctx.parent else list(dict.fromkeys([*(name for name in FIRST if name in names), *names]))
 
     def invoke(self, ctx: Any) -> Any:
         try:

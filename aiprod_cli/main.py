@@ -5,6 +5,7 @@ What needs torch or Ray is imported inside the command that needs it, so that he
 
 import os
 import shlex
+import time
 from collections.abc import Sequence
 from contextlib import ExitStack
 from dataclasses import asdict, replace
@@ -41,7 +42,13 @@ from aiprod_client.settings import VideoSettings
 from aiprod_client.video import GeneratedVideo
 from aiprod_components.errors import InvalidRequestError
 
-app = group("aiprod", help="Make videos from prompts, on this machine or on a server.", add_completion=True)
+HELP = f"""Make videos from prompts, on this machine or on a server.
+
+`aiprod serve` runs the included demo model, with a playground at {DEFAULT_SERVER}. On a GPU, `aiprod serve wan2.2-5b` runs a real one.
+"""
+READY_SECONDS = 5.0  # for a server to say whether it is ready
+
+app = group("aiprod", help=HELP, add_completion=True)
 app.add_typer(jobs.app)
 app.add_typer(keys.keys)
 app.add_typer(keys.tenants)
@@ -270,11 +277,15 @@ def _remove_if_empty(path: Path) -> None:
 
 
 def _choose(named: str | None) -> str | None:
-    """Return the URL of a server that is ready, or None. Raises AiprodClientError if the one on the command line is not."""
+    """Return the URL of a server that is ready or busy, or None. Raises AiprodClientError if the one on the command line is neither."""
     server = named or os.environ.get("AIPROD_SERVER") or DEFAULT_SERVER
     with Client(server) as client:
-        if client.ready():
+        asked_at = time.monotonic()
+        if client.ready(timeout=READY_SECONDS):
             return server
+    if time.monotonic() - asked_at >= READY_SECONDS:  # where nothing listens, the connection is refused at once
+        err.say(f"the server at {server} has not answered in {READY_SECONDS:g} s; waiting for it")
+        return server
     if named:
         raise AiprodClientError(f"no AIPROD server is ready at {server}; start one with `aiprod serve`, or use --local", code="unreachable")
     if server != DEFAULT_SERVER:
@@ -304,7 +315,7 @@ def _run_here(prompt: str, settings: VideoSettings, *, weights: str | None, more
         stages = inprocess.load_stages(family, plan=asked.plan)
     with step_progress([(step.name, step.call.stage) for step in asked.plan.steps], console=err) as start:
         video = inprocess.generate(asked.request, plan=asked.plan, stages=stages, watch=lambda step: start(step.name))
-    return replace(video, warnings=asked.warnings)
+    return replace(video, warnings=(*asked.warnings, *video.warnings))
 
 
 if __name__ == "__main__":

@@ -4,6 +4,7 @@ import json
 import re
 import subprocess
 import sys
+import threading
 from importlib.metadata import version
 from pathlib import Path
 from typing import Any
@@ -136,6 +137,26 @@ def test_doctor_is_a_table() -> None:
     lines = [line.split() for line in run("doctor").stdout.splitlines()]
     assert ["libx264", "available"] in lines
     assert {"python", "torch", "ray", "device", "attention", "threads"} <= {line[0] for line in lines}
+    assert [line[0] for line in lines[:7]] == ["device", "memory", "disk", "disk", "server", "extras", "real"]
+    assert lines[4][1:4] == ["none", "at", f"{NOBODY};"]
+
+
+def test_doctor_finds_a_running_server(server: Server) -> None:
+    assert f"ready at {server.url}" in run("doctor", server=server.url).stdout
+
+
+def test_help_begins_with_what_a_new_user_needs() -> None:
+    commands = [line.split()[0] for line in run("--help").stdout.partition("Commands:\n")[2].splitlines()]
+    assert commands[:2] == ["serve", "generate"] and "convert" in commands[-8:]
+
+
+def test_a_server_that_is_slow_to_say_that_it_is_ready_makes_the_video(server: Server, tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("aiprod_cli.main.READY_SECONDS", 0.1)
+    done = threading.Event()
+    server.answers["GET /readyz"] = lambda received: done.wait(60) and json_answer({})
+    result = run("generate", "a red ball", "-o", str(tmp_path / "out.mp4"), server=server.url)
+    done.set()
+    assert result.exit_code == 0 and "waiting for it" in result.stderr and len(server.bodies(CREATE)) == 1
 
 
 def test_without_a_server_the_video_is_made_here_and_the_same_seed_gives_the_same_frames(tmp_path: Path) -> None:
