@@ -1,7 +1,7 @@
 """The gRPC client
 
     with GrpcClient("127.0.0.1:9000") as client:
-        video = client.create(ask_for("a big red ball bounces", VideoSettings(seed=7)))
+        video = client.create(ask_for("a big red ball bounces on a navy background", VideoSettings(seed=7)))
         for event in client.watch(video.id):
             print(event)
         Path("ball.mp4").write_bytes(client.download(video.id))
