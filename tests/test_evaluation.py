@@ -70,7 +70,8 @@ def test_what_looks_alike_is_near_and_what_does_not_is_far(folders: dict[str, Pa
 def test_a_folder_is_equal_to_itself_and_without_weights_there_is_no_fvd(folders: dict[str, Path]) -> None:
     found = run("evaluate", str(folders["clips"]), str(folders["clips"]), "--json")
     equal = dict.fromkeys(("frechet", "reward_frechet"), pytest.approx(0, abs=1e-6)) | {"paired": 0, "reward_perceptual": 0}
-    assert json.loads(found.stdout) == {"pairs": 2, **equal, "fvd": None, "lpips": None}
+    absent = dict.fromkeys(("fvd", "lpips", "dinov2_frechet", "dinov2_paired"))
+    assert json.loads(found.stdout) == {"pairs": 2, **equal, **absent, "shows_world": True}
 
 
 def test_the_frechet_distance_of_normal_distributions_is_known() -> None:
