@@ -49,6 +49,7 @@ nav:
           - training.md
       - Run a server:
           - operations.md
+          - moderation.md
           - performance.md
           - upgrades.md
           - telemetry.md

@@ -244,6 +244,9 @@ def job_facts(job: VideoJob) -> list[tuple[str, str]]:
         facts["warnings"] = "\n".join(job.warnings)
     if job.findings is not None:
         facts["findings"] = "\n".join(finding.text for finding in job.findings) or "none"
+    if verdicts := [receipt.verdict for receipt in job.stages if receipt.verdict is not None]:
+        refused = next((f"refused {verdict.subject}" for verdict in verdicts if verdict.flagged), "nothing refused")
+        facts["moderation"] = f"{refused}; {sum(verdict.checked for verdict in verdicts)} texts and frames checked"
     if job.error is not None:
         facts["error"] = f"{job.error.code}: {job.error.message}"
     return list(facts.items())

@@ -4,7 +4,7 @@ from aiprod_client.video import CANCELLED, FAILED, JobError, VideoJob
 
 _NOT_THE_REQUEST = {401, 403, 408, 409, 429}  # statuses that another request would get too
 # Codes that mean bad input, whatever the status.
-_THE_REQUEST = {"invalid_request", "invalid_media", "model_not_found", "not_finite", "out_of_memory"}
+_THE_REQUEST = {"invalid_request", "invalid_media", "model_not_found", "not_finite", "out_of_memory", "moderation_blocked"}
 
 
 class AiprodClientError(Exception):

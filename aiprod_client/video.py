@@ -31,10 +31,24 @@ class JobProgress:
 
 
 @dataclass(frozen=True)
+class Verdict:
+    """What the server's moderator found in the texts and frames that it `checked`.
+
+    `scores` has the highest of each label. If it has `flagged` something, `subject` says what, and `categories` why.
+    """
+
+    flagged: bool
+    subject: str | None = None
+    categories: tuple[str, ...] = ()
+    scores: Mapping[str, float] = field(default_factory=dict[str, float], hash=False)
+    checked: int = 0
+
+
+@dataclass(frozen=True)
 class StageReceipt:
     """A finished step of a job: where it ran, and for how many seconds it waited and ran.
 
-    With `cache_hit`, nothing ran: an earlier result was used.
+    With `cache_hit`, nothing ran: an earlier result was used. A check by the moderator has a `verdict`.
     """
 
     step: str
@@ -44,6 +58,7 @@ class StageReceipt:
     run_seconds: float = 0.0
     cache_hit: bool = False
     attempt: int = 1
+    verdict: Verdict | None = None
 
 
 @dataclass(frozen=True)

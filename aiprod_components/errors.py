@@ -66,6 +66,12 @@ class DeviceMemoryError(InvalidRequestError):
     code = "out_of_memory"
 
 
+class ModerationError(InvalidRequestError):
+    """The moderator has refused the prompt, an upload or a frame."""
+
+    code = "moderation_blocked"
+
+
 class CancelledError(AiprodError):
     """The work was cancelled between two steps."""
 
@@ -92,6 +98,12 @@ class StoreRefusedError(StoreUnavailableError):
     """The artifact store refuses access, and will do so until an operator corrects its settings."""
 
     code = "store_refused"
+
+
+class ModeratorError(UnavailableError):
+    """The moderator has given no verdict: it is away, too slow, or its answer cannot be used."""
+
+    code = "moderation_unavailable"
 
 
 class RankRefusalError(UnavailableError):

@@ -60,6 +60,8 @@ class Step:
     name: str
     call: Call[Any]
     other: OtherFamily | None = None  # None: the plan's family takes the step
+    is_aside: bool = False  # it must run although the video does not need its result, as a check must
+    after: tuple[str, ...] = ()  # steps aside that must end first; they are no part of its identity
 
     @property
     def place(self) -> str:
@@ -74,7 +76,7 @@ class Step:
 
 @dataclass(frozen=True)
 class Plan:
-    """Steps, each after those that it needs. The last one makes the video."""
+    """Steps, each after those that it needs. The last one that is not aside makes the video."""
 
     family: str
     pipeline: str
@@ -83,7 +85,7 @@ class Plan:
 
     @property
     def output(self) -> str:
-        return self.steps[-1].name
+        return next(step.name for step in reversed(self.steps) if not step.is_aside)
 
     def work_of(self, step: Step) -> Work:
         """Estimate the cost of a step."""
@@ -239,6 +241,7 @@ def _describe_step(step: Step, *, work: Work) -> dict[str, Any]:
         **({} if step.other is None else {"family": step.other.name}),
         "call": type(step.call).__name__,
         "inputs": list(step.inputs),
+        **({"after": list(step.after)} if step.after else {}),
         "arguments": {field.name: _describe_value(getattr(step.call, field.name)) for field in fields(step.call)},  # type: ignore[arg-type]
         "cost": round(call_cost(step.call, work), 6),
         "work": {"network_calls": work.network_calls, "tokens": work.tokens, "output_bytes": work.output_bytes},

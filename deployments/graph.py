@@ -5,6 +5,7 @@
                          (prompt_enhancer where the family names a language model, two stages for sound with LTX-2)
     (or one shared process for the stages of one or more families: `shared`)
     api:       ingress ── dispatcher ── calls the stages by (application, deployment); they report to it
+                                  └─ moderator, with `args.moderation`
 
 `serve_config.yaml` names these builders and scales each deployment alone. A request's plan, not the graph, says which stage feeds which.
 
@@ -17,7 +18,7 @@ from typing import Any
 from ray import serve
 
 from aiprod_components.stages import stages_of
-from deployments.config.defaults import DEFAULTS, DISPATCHER, FAMILY, INGRESS, SHARED
+from deployments.config.defaults import DEFAULTS, DISPATCHER, FAMILY, INGRESS, MODERATOR, SHARED
 from deployments.config.serve_config import check_config
 from deployments.config.settings import ApiArgs, FamilyArgs, SharedArgs
 
@@ -46,9 +47,11 @@ def api(args: ApiArgs) -> serve.Application:
     """Build the application that answers HTTP and gRPC, and runs the jobs."""
     from deployments.api.ingress import Ingress
     from deployments.dispatcher.dispatcher import Dispatcher
+    from deployments.moderation.moderator import Moderator
 
     args = args.model_copy(update={"families": [each.pinned() for each in args.families]})
-    dispatcher = serve.deployment(name=DISPATCHER, **DEFAULTS[DISPATCHER])(Dispatcher).bind(args)
+    moderator = None if args.moderation is None else serve.deployment(name=MODERATOR, **DEFAULTS[MODERATOR])(Moderator).bind(args)
+    dispatcher = serve.deployment(name=DISPATCHER, **DEFAULTS[DISPATCHER])(Dispatcher).bind(args, moderator)
     return serve.deployment(name=INGRESS, **DEFAULTS[INGRESS])(Ingress).bind(args, dispatcher)
 
 

@@ -15,6 +15,7 @@ from aiprod_cli.main import app
 from aiprod_components.architectures import ARCHITECTURES
 from deployments.config import settings
 from deployments.config.defaults import DEFAULTS
+from deployments.config.moderation import ModerationArgs, ScorerArgs
 from deployments.outgoing import OutgoingPolicy
 from deployments.telemetry.metric_table import METRICS
 
@@ -75,6 +76,8 @@ MODELS: dict[str, type[BaseModel]] = {
     "The API: cache": settings.CacheArgs,
     "The API: outgoing": OutgoingPolicy,
     "The API: provenance": settings.ProvenanceArgs,
+    "The API: moderation": ModerationArgs,
+    "The API: moderation's text and pictures": ScorerArgs,
     "The API: analytics": settings.AnalyticsArgs,
     "A stage": settings.StageConfig,
     "A shared process": settings.SharedArgs,

@@ -6,6 +6,8 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass
 
 from aiprod_components.errors import ConflictError, InvalidRequestError, MissingArtifactError, NotFoundError, UnsatisfiableRangeError
+from aiprod_components.pipelines.moderation import VIDEO_CHECK
+from aiprod_components.values import SOUND_TYPES
 from deployments.jobs.records import COMPLETED, LIVE, Job
 from deployments.storage.artifacts import ArtifactStore, file_key, preview_key
 from deployments.storage.file_names import name_file
@@ -40,11 +42,11 @@ class Content:
             yield chunk
 
 
-def find_content(job: Job, variant: str, storage: Storage) -> Content:
-    """Find a file. Raises InvalidRequestError, ConflictError while it does not exist yet, NotFoundError when it was removed."""
+def find_content(job: Job, variant: str, storage: Storage, must_be_checked: bool) -> Content:
+    """Find a file. Raises InvalidRequestError, ConflictError while it does not exist or may not be shown, NotFoundError when it is gone."""
     if variant not in VARIANTS:
         raise InvalidRequestError(f"variant must be one of {', '.join(VARIANTS)}, got {variant[:60]!r}", field="variant")
-    key, media_type = _locate(job, variant)
+    key, media_type = _locate(job, variant, must_be_checked=must_be_checked)
     name = name_file(job.shown["prompt"], video_id=job.id, variant=variant, media_type=media_type)
     if variant == "preview":
         return _read_preview(name, key, media_type, storage.artifacts)
@@ -69,7 +71,7 @@ def _read_preview(name: str, key: str, media_type: str, store: ArtifactStore) ->
     return Content(name, key, media_type, len(data), hashlib.sha256(data).hexdigest()[:32], store, data=data)
 
 
-def _locate(job: Job, variant: str) -> tuple[str, str]:
+def _locate(job: Job, variant: str, *, must_be_checked: bool) -> tuple[str, str]:
     if variant == "preview":
         if not job.progress.get("preview"):
             raise ConflictError(
@@ -77,12 +79,20 @@ def _locate(job: Job, variant: str) -> tuple[str, str]:
                 "asked for one or watches the video",
                 field="variant",
             )
-        return preview_key(job.id, job.attempt), "image/webp"
+        return preview_key(job.id, job.attempt, is_checked=must_be_checked), "image/webp"
     if job.status != COMPLETED or job.output is None:
         raise not_completed(job, field="video_id")
     if variant not in (files := job.output["files"]):
         raise NotFoundError(f"video {job.id} is a sound file and has no {variant}; leave variant out to get the sound", field="variant")
+    if must_be_checked and files["video"][0] not in SOUND_TYPES.values() and not _has_passed(job):
+        way_out = "ask for it again with the same seed, or remix it with the same prompt"
+        raise ConflictError(f"video {job.id} was made before moderation was turned on, and is not shown; {way_out}", field="video_id")
     return file_key(job.output["prefix"], variant), files[variant][0]
+
+
+def _has_passed(job: Job) -> bool:
+    """Return whether the attempt that completed a job had its video checked. Had that been refused, the job would have failed."""
+    return any(receipt["step"] == VIDEO_CHECK and receipt["attempt"] == job.attempt for receipt in job.receipts)
 
 
 def parse_range(header: str | None, *, size: int) -> tuple[int, int] | None:

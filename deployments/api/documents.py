@@ -39,6 +39,16 @@ class CurrentStep(BaseModel):
 Status = Literal["queued", "in_progress", "completed", "failed", "cancelled"]
 
 
+class VerdictLine(BaseModel):
+    """What the moderator found in one check."""
+
+    flagged: bool
+    subject: str | None = Field(description="What was refused, in words.")
+    categories: list[str] = Field(description="The labels for which it was refused.")
+    scores: dict[str, float] = Field(description="The highest score of each label, from 0 to 1.")
+    checked: int = Field(description="Number of texts and frames that were scored.")
+
+
 class StageLine(BaseModel):
     """The receipt of a finished step: where it ran, how long it waited and ran, or that its result came from the step cache."""
 
@@ -51,6 +61,7 @@ class StageLine(BaseModel):
     cache_hit: bool
     attempt: int
     text: str | None = Field(default=None, description="What a language model wrote: the enhanced prompt.")
+    verdict: VerdictLine | None = Field(default=None, description="Of a check by the moderator.")
 
 
 class FindingLine(BaseModel):

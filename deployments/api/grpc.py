@@ -22,7 +22,6 @@ from ray.serve.grpc_util import RayServegRPCContext
 
 from aiprod_components import errors
 from deployments.api.auth import READ, WRITE, Caller
-from deployments.api.catalogue import describe_plan
 from deployments.api.content import Content
 from deployments.api.errors import RETRY_AFTER_SECONDS, UNEXPECTED, nearest, problem, status_of
 from deployments.api.grpc_streams import create_each, follow_each
@@ -109,8 +108,8 @@ class GrpcService:
 
     async def plan_video(self, request: pb.CreateVideoRequest, context: RayServegRPCContext) -> pb.PlanVideoResponse:
         caller = await self._caller(context, scope=READ)
-        asked = await self._service.plan(read_body(request), caller=caller)
-        return pb.PlanVideoResponse(plan=struct_message(describe_plan(asked)), seed=asked.request.seed)
+        plan = await self._service.describe_plan(read_body(request), caller=caller)
+        return pb.PlanVideoResponse(plan=struct_message(plan), seed=plan["seed"])
 
     async def get_video(self, request: pb.GetVideoRequest, context: RayServegRPCContext) -> pb.Video:
         caller = await self._caller(context, scope=READ)

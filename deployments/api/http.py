@@ -21,7 +21,6 @@ from deployments.api.answers import FILE_HEADERS, video_headers, video_object
 from deployments.api.auth import METRICS, READ, WRITE, Caller
 from deployments.api.batch_routes import BatchRoutes
 from deployments.api.body import read_body
-from deployments.api.catalogue import describe_plan
 from deployments.api.content import Content, parse_range
 from deployments.api.documents import ANALYTICS, Status, answers, describe_api, ref, tag_of, takes
 from deployments.api.etags import is_known
@@ -43,6 +42,7 @@ MOST_WAIT = 300.0  # seconds that a GET may wait
 HEARTBEAT_SECONDS = 15.0
 # A failed job's error code -> the status of `POST /v1/videos/sync`. Other codes: 500.
 FAILURES = {"worker_lost": 503, "store_refused": 503, "not_finite": 400, "out_of_memory": 400, "invalid_media": 400, "invalid_request": 400}
+FAILURES |= {"moderation_blocked": 400, "moderation_unavailable": 503}
 
 SECURED = ("/v1/", "/metrics")
 
@@ -302,7 +302,7 @@ class Routes:
     async def plan_video(self, request: Request) -> Response:
         """Plan a request without running it: its steps, their work, the seed, and the size and exact length of the video."""
         caller = await self._caller(request, READ)
-        return JSONResponse(describe_plan(await self._service.plan(await read_body(request), caller=caller)))
+        return JSONResponse(await self._service.describe_plan(await read_body(request), caller=caller))
 
     async def list_models(self, request: Request) -> Response:
         """List the served models with their pipelines, fields, defaults and limits."""

@@ -28,7 +28,7 @@ from deployments.api.auth import ADMIN, Authenticator, Caller
 from deployments.api.batch_service import BatchService
 from deployments.api.body import Body
 from deployments.api.body_threads import BodyThreads, has_media
-from deployments.api.catalogue import list_models
+from deployments.api.catalogue import describe_plan, list_models
 from deployments.api.content import Content, find_content, not_completed
 from deployments.api.derived_requests import DerivedRequests, split_source
 from deployments.api.following import Followed
@@ -40,6 +40,7 @@ from deployments.api.watching import Watcher
 from deployments.config.settings import ApiArgs
 from deployments.dispatcher.draft_files import FINISHED_FROM, copy_draft, is_draft
 from deployments.dispatcher.job_files import JobFiles
+from deployments.dispatcher.planning import moderated
 from deployments.jobs.analytics import Analytics
 from deployments.jobs.records import COMPLETED, FINAL, LIVE, Job, NewJob
 from deployments.jobs.threads import database_limit, in_database_thread
@@ -92,6 +93,7 @@ class VideoService:
         self, args: ApiArgs, reader: RequestReader, storage: Storage, dispatchers: Dispatchers, *, most_streams: float = math.inf
     ) -> None:
         self._reader, self._storage, self._dispatchers, self._most_streams = reader, storage, dispatchers, most_streams
+        self._args = args
         self._files, self._outgoing = JobFiles(args, reader.families, storage), Outgoing(args.outgoing)
         self._authenticator = Authenticator(storage.keys, are_needed=args.keys, rate=args.rate)
         self._derived = DerivedRequests(reader, storage)
@@ -115,6 +117,11 @@ class VideoService:
         """Download the media that a body names by URL, then validate and plan the request."""
         async with self._threads.reserve(caller.tenant, media=has_media(body)) as run:
             return await run(self._reader.plan, await download_media(await run(self._reader.as_json, body), self._outgoing))
+
+    async def describe_plan(self, body: Body, *, caller: Caller) -> dict[str, Any]:
+        """Describe the plan that a dispatcher would run for a body."""
+        asked = await self.plan(body, caller=caller)
+        return describe_plan(replace(asked, plan=moderated(asked.plan, asked.request, args=self._args)))
 
     async def create(self, body: Body, *, caller: Caller, idempotency_key: str | None = None, with_place: bool = True) -> Created:
         async def plan() -> Planned:
@@ -276,7 +283,7 @@ class VideoService:
         return await self.content_of(job, variant)
 
     async def content_of(self, job: Job, variant: str = "video") -> Content:
-        return await in_store_thread(find_content, job, variant, self._storage, seconds=CONTENT_SECONDS)
+        return await in_store_thread(find_content, job, variant, self._storage, self._args.checks_frames, seconds=CONTENT_SECONDS)
 
     async def _want_previews(self, job: Job) -> None:
         if job.status in LIVE and not job.watched:
@@ -377,8 +384,9 @@ class VideoService:
         return video_object(job, position=positions.get(job.id))
 
     async def _preview(self, job: Job) -> str | None:
+        key = preview_key(job.id, job.attempt, is_checked=self._args.checks_frames)
         try:
-            data = await in_store_thread(self._storage.artifacts.get, preview_key(job.id, job.attempt), seconds=PREVIEW_SECONDS)
+            data = await in_store_thread(self._storage.artifacts.get, key, seconds=PREVIEW_SECONDS)
         except (MissingArtifactError, StoreUnavailableError):  # a missing preview must not end the stream
             return None
         return f"data:image/webp;base64,{base64.b64encode(data).decode()}"

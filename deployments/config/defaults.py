@@ -9,7 +9,7 @@ from typing import Any
 
 from aiprod_components.stage_table import STAGES, StageKind
 
-FAMILY, INGRESS, DISPATCHER = "family", "ingress", "dispatcher"  # the deployments beside the stages
+FAMILY, INGRESS, DISPATCHER, MODERATOR = "family", "ingress", "dispatcher", "moderator"  # the deployments beside the stages
 FAMILY_BUILDER, API_BUILDER = "deployments.graph:family", "deployments.graph:api"  # import paths of the applications
 SHARED_BUILDER, SHARED = "deployments.graph:shared", "stages"  # the application of a shared process, and its one deployment
 API = "api"  # the application in which stages find the dispatcher
@@ -50,6 +50,8 @@ DEFAULTS: Mapping[str, Mapping[str, Any]] = {
     # Reports of stages, each handled in a moment. It begins to work when it is configured, which Serve does only with a `user_config`.
     DISPATCHER: _options(ongoing=1000, queued=1000, health_period=5, health_timeout=10)
     | {"user_config": {}, "request_router_config": {"request_router_class": "deployments.head.owner_router:OwnerRouter"}},
+    # Only with `args.moderation`. It asks for no CPU, so that it starts beside whatever a config has planned.
+    MODERATOR: _options(ongoing=64, queued=1000) | {"ray_actor_options": {"num_cpus": 0}},
 }
 
 

@@ -31,7 +31,7 @@ from aiprod_components.stages import stages_of
 from aiprod_components.text_files import YamlFile, read_yaml
 from aiprod_components.written_values import correct, describe, meant_or_all, named
 from deployments.config.autoscaling import policy_faults, slot_faults
-from deployments.config.defaults import API, API_BUILDER, DISPATCHER, FAMILY, FAMILY_BUILDER, INGRESS, SHARED, SHARED_BUILDER
+from deployments.config.defaults import API, API_BUILDER, DISPATCHER, FAMILY, FAMILY_BUILDER, INGRESS, MODERATOR, SHARED, SHARED_BUILDER
 from deployments.config.placement import placement_faults
 from deployments.config.settings import ApiArgs, DispatcherConfig, FamilyArgs, NoConfig, SharedArgs, SharedConfig, StageConfig
 from deployments.config.shared import coverage_faults, shared_faults
@@ -43,7 +43,7 @@ PRETRAINED_FILES = ("config.json",)  # every model of `transformers` has it; its
 BUILDERS: dict[str, tuple[type[BaseModel], dict[str, type[BaseModel]]]] = {
     FAMILY_BUILDER: (FamilyArgs, {FAMILY: NoConfig, **dict.fromkeys(STAGES, StageConfig)}),
     SHARED_BUILDER: (SharedArgs, {SHARED: SharedConfig}),
-    API_BUILDER: (ApiArgs, {INGRESS: NoConfig, DISPATCHER: DispatcherConfig}),
+    API_BUILDER: (ApiArgs, {INGRESS: NoConfig, DISPATCHER: DispatcherConfig, MODERATOR: NoConfig}),
 }
 # Blocks of a deployment in which Serve ignores unknown keys.
 BLOCKS: dict[str, type[BaseModel]] = {"ray_actor_options": RayActorOptionsSchema, "autoscaling_config": AutoscalingConfig}
@@ -153,6 +153,8 @@ def _application_faults(application: dict[str, Any]) -> Iterator[str]:
         if deployment["name"] not in deployments:
             yield f"{at} is not a deployment; {meant_or_all(deployment['name'], deployments, others='the deployments are')}"
             continue
+        if deployment["name"] == MODERATOR and not (application.get("args") or {}).get("moderation"):
+            yield f"{at} has nothing to check; set moderation in the application's args, or remove the deployment"
         yield from _unknown_keys(deployment, DeploymentSchema, at=at)
         yield from placement_faults(deployment, at=at)
         for block, schema in BLOCKS.items():

@@ -15,6 +15,7 @@ from aiprod_components.errors import CheckpointError
 from aiprod_components.families.base import Family
 from aiprod_components.stage_table import STAGES
 from aiprod_components.stages import stages_of
+from deployments.config.moderation import ModerationArgs
 from deployments.outgoing import OutgoingPolicy
 
 MOST_DAYS = 400  # of analytics
@@ -169,6 +170,7 @@ class ApiArgs(_Strict):
     cache: CacheArgs = CacheArgs()
     outgoing: OutgoingPolicy = OutgoingPolicy()
     provenance: ProvenanceArgs | None = None
+    moderation: ModerationArgs | None = None
     analytics: AnalyticsArgs = AnalyticsArgs()
 
     @field_validator("allowed_origins")
@@ -196,6 +198,11 @@ class ApiArgs(_Strict):
                 "allowed_origins: '*' needs keys: true, or any page that is open in a browser on this machine could use the server"
             )
         return self
+
+    @property
+    def checks_frames(self) -> bool:
+        """Whether only frames that the moderator has passed may be shown."""
+        return self.moderation is not None and self.moderation.pictures is not None
 
     @property
     def folder(self) -> Path:

@@ -20,13 +20,13 @@ from ray.exceptions import RayError
 from ray.serve.exceptions import RayServeException
 from ray.serve.handle import DeploymentHandle
 
-from aiprod_components.errors import InvalidRequestError, StoreRefusedError, UnavailableError, WeightsChangedError
+from aiprod_components.errors import InvalidRequestError, ModeratorError, StoreRefusedError, UnavailableError, WeightsChangedError
 from aiprod_components.pipelines.first_frame import FIELD as FIRST_FRAME_MODEL
 from aiprod_components.plan import split_place
 from aiprod_components.stages import stages_of
 from deployments.batches.feeder import Feeder
 from deployments.batches.places import BatchPlaces
-from deployments.config.defaults import INGRESS
+from deployments.config.defaults import INGRESS, MODERATOR
 from deployments.config.families import load_families
 from deployments.config.settings import ApiArgs, DispatcherConfig
 from deployments.dispatcher.attempt import Attempt, State
@@ -39,7 +39,7 @@ from deployments.dispatcher.retry_rules import RETRIED, NotReadyError, retry_aft
 from deployments.head.drain import DrainState
 from deployments.head.notices import Notices
 from deployments.head.own_replica import replica_id
-from deployments.head.peer import Peer
+from deployments.head.peer import Peer, connected
 from deployments.jobs.notifications import QUEUED, SURE_SECONDS, Listener
 from deployments.jobs.records import Claim, Job
 from deployments.jobs.step_index import Kept
@@ -67,12 +67,13 @@ LAST_SECONDS = 2.0  # for the ends of jobs that are being written while the disp
 class Dispatcher:
     """Works on jobs. Any number of dispatchers share the queue."""
 
-    def __init__(self, args: ApiArgs) -> None:
+    def __init__(self, args: ApiArgs, moderator: DeploymentHandle | None = None) -> None:
         start()
         check_shared_storage(args)
         if args.provenance is not None:
             check_provenance(args.provenance)
         self._args = args
+        self._moderator = {} if moderator is None else {MODERATOR: connected(moderator)}
         self.storage: Storage = open_storage(args)
         loaded = load_families(args)
         self._families = loaded.families
@@ -403,7 +404,7 @@ class Dispatcher:
         else:
             log.info("job %s requeued for %.1f s: %s", job.id, retry.seconds, error)
         if retry.counts:
-            code = error.code if isinstance(error, StoreRefusedError) else "worker_lost"
+            code = error.code if isinstance(error, StoreRefusedError | ModeratorError) else "worker_lost"
             last_error = {"code": code, "message": str(error)}
             await self._settle(attempt, jobs.retry, last_error, self._config.max_attempts, retry.seconds)
         else:
@@ -438,7 +439,7 @@ class Dispatcher:
             theirs = self._stages.handles(other)
             weights = weights.beside(other, await self._fetch_weights(attempt, other, theirs), stages=theirs)
             handles = {**handles, **{f"{other}.{stage}": handle for stage, handle in theirs.items()}}
-        return handles, weights
+        return {**handles, **self._moderator}, weights
 
     async def _fetch_weights(self, attempt: Attempt, family: str, handles: Mapping[str, DeploymentHandle]) -> Weights:
         attempt.asked = f"{family}.{asked_stage(handles)}"

@@ -7,16 +7,18 @@ from typing import Any
 
 from ray.serve.handle import DeploymentHandle
 
-from aiprod_components.errors import MissingArtifactError
+from aiprod_components.errors import MissingArtifactError, ModerationError
 from aiprod_components.plan import Plan, Step, identify, uses_uploads
 from deployments.batches.places import BatchPlaces
+from deployments.config.defaults import MODERATOR
 from deployments.config.settings import ApiArgs
+from deployments.dispatcher.checked_previews import CheckedPreviews
 from deployments.dispatcher.draft_files import DraftFiles
 from deployments.dispatcher.plan_runner import run_plan, steps_to_run
 from deployments.jobs.records import Claim, Job, StepReceipt
 from deployments.jobs.step_index import Kept
 from deployments.messages.envelope import Sealed
-from deployments.messages.orders import ForDraft, ForJob, KeptStep, Order, Publish, Report
+from deployments.messages.orders import ForDraft, ForJob, KeptStep, Order, Publish, Published, Report
 from deployments.messages.weights import Weights
 from deployments.storage.artifacts import file_key, step_key, video_prefix
 from deployments.storage.stores import Storage
@@ -57,6 +59,8 @@ class JobRun:
         self.is_watched, self.dispatcher = job.watched, ""
         self.places: BatchPlaces | None = None  # for the job of a batch
         self._tries = 0
+        self._output: dict[str, Any] | None = None  # once the video is published; a later try only checks it
+        self._checked_previews: CheckedPreviews | None = None
 
     def _scope(self, *, has_upload: bool) -> str:
         if self._args.cache.share_prompts and not has_upload:
@@ -88,6 +92,8 @@ class JobRun:
 
     def note(self, report: Report) -> None:
         """Update the progress. Percent never falls, and reaches 100 only when the job is finished."""
+        if self._checked_previews is not None and report.previews > self._previews.get(report.step, 0):
+            self._checked_previews.look()
         self._previews[report.step] = max(report.previews, self._previews.get(report.step, 0))
         if report.receipt is not None:
             self.receipts, self.is_dirty = merge_receipts(self.receipts, [report.receipt]), True
@@ -109,16 +115,19 @@ class JobRun:
             "stage": stage,
             "done": done,
             "total": total,
-            "preview": sum(self._previews.values()),
+            "preview": self.progress.get("preview", 0) if self._args.checks_frames else sum(self._previews.values()),
         }
         self.is_dirty = True
+
+    def _count_checked_preview(self) -> None:
+        self.progress, self.is_dirty = {**self.progress, "preview": self.progress.get("preview", 0) + 1}, True
 
     def active_stages(self) -> tuple[list[str], list[str]]:
         """The stages that compute for the job, and those in whose queue it waits, by `place`. A step says late that it has begun."""
         there = self._ended | self._kept
         running = [step.place for step in self.plan.steps if step.name in self._begun - self._ended]
         waiting = [step for step in steps_to_run(self.plan, kept=self._kept) if step.name not in self._begun]
-        return running, [step.place for step in waiting if there.issuperset(step.inputs)]
+        return running, [step.place for step in waiting if there.issuperset((*step.inputs, *step.after))]
 
     def awaited_stages(self) -> list[str]:
         """The stages that were called and have not said that they began, by `place`."""
@@ -149,35 +158,57 @@ class JobRun:
         return found if self.draft is None else self.draft.find(found)
 
     async def walk(self, kept: dict[str, Kept]) -> dict[str, Any]:
-        """Run all steps but those that are kept, and return the job's output. Raises what `run_plan` raises."""
+        """Run all steps but those that are kept, and return the job's output. Raises ModerationError, and what `run_plan` raises."""
         self._tries += 1
         finished = kept.pop(self.plan.output, None)
-        self._kept, self._begun, self._ended = set(kept), set(), set()
-        if finished is not None and self._args.provenance is None:  # a signed video names its own job
+        if finished is not None and self._output is None and self._args.provenance is None:  # a signed video names its own job
             try:
-                return await in_store_thread(self._copy_video, finished)
+                self._output = await in_store_thread(self._copy_video, finished)
             except MissingArtifactError:  # it was removed a moment ago
                 await in_store_thread(self._forget, {self.plan.output: finished})
-        steps = {name: KeptStep(found.location, self.identities[name]) for name, found in kept.items()}
+        there: dict[str, KeptStep | Sealed] = {name: KeptStep(found.location, self.identities[name]) for name, found in kept.items()}
+        if (output := self._output) is not None:
+            there[self.plan.output] = Sealed.of(Published(output["prefix"], output["files"], output["frames_digest"]), receipts=())
+        self._kept, self._begun, self._ended = set(there), set(), set()
         try:
-            sealed = await self._call(steps)
+            await self._call(there)
         except MissingArtifactError:
+            self._output = None
             await in_store_thread(self._forget, kept)
             raise
-        self.receipts, self.unrecorded = merge_receipts(self.receipts, sealed.receipts), list(sealed.unsent)
-        self._add_cache_hits(kept)
-        return asdict(sealed.open())
+        self._add_cache_hits(kept if output is None else {})
+        assert self._output is not None, "the plan's output was taken"
+        return self._output
 
-    async def _call(self, kept: Mapping[str, KeptStep]) -> Sealed:
+    async def _call(self, kept: Mapping[str, KeptStep | Sealed]) -> None:
         def send(step: Step) -> Order:
             self._sent.add(step.name)
             return self.order(step)
 
         self._carriers = {source: step.name for step in reversed(steps_to_run(self.plan, kept=kept)) for source in step.inputs}
+        for name in (self.plan.output, *(step.name for step in self.plan.steps if step.is_aside)):
+            self._carriers.pop(name, None)  # `_take` gets their reports
+        if self._args.checks_frames:
+            self._checked_previews = CheckedPreviews(
+                self.job, self._storage.artifacts, self._handles[MODERATOR], self._count_checked_preview
+            )
         try:
-            return await run_plan(self.plan, handles=self._handles, order=send, kept=kept, ended=self._end, places=self.places)
+            await run_plan(self.plan, handles=self._handles, order=send, kept=kept, ended=self._end, take=self._take, places=self.places)
         finally:
             self._sent.clear()
+            if self._checked_previews is not None:
+                self._checked_previews.stop()
+                self._checked_previews = None
+
+    async def _take(self, step: Step, sealed: Sealed) -> None:
+        """Note the result of the output, or of a step aside. Raises ModerationError for a check that has refused something."""
+        self.receipts = merge_receipts(self.receipts, sealed.receipts)
+        self.unrecorded += sealed.unsent
+        if step.name == self.plan.output:
+            self._output = asdict(sealed.open())
+        elif step.place == MODERATOR and (verdict := sealed.receipts[-1]["verdict"])["flagged"]:  # type: ignore[typeddict-item]
+            reason = f" ({', '.join(verdict['categories'])})" if verdict["categories"] else ""
+            raise ModerationError(f"moderation has refused {verdict['subject']}{reason}; ask for something else")
 
     def _forget(self, kept: Mapping[str, Kept]) -> None:
         """Drop kept results, one of which is gone or damaged: all of them are made again."""

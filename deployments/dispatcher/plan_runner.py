@@ -1,7 +1,7 @@
 """plan -> a call to a stage for each step -> the last result, sealed; the results between go from replica to replica"""
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
 from typing import Any
@@ -52,15 +52,17 @@ async def run_plan(
     *,
     handles: Mapping[str, DeploymentHandle],
     order: Callable[[Step], Order] = plain_order,
-    kept: Mapping[str, KeptStep] | None = None,
+    kept: Mapping[str, KeptStep | Sealed] | None = None,
     ended: Callable[[Step], None] = lambda step: None,
+    take: Callable[[Step, Sealed], Awaitable[None]] | None = None,
     places: BatchPlaces | None = None,
 ) -> Sealed:
     """Run a plan on Ray Serve, which chooses a replica for each call.
 
     `handles` are the stages by the `place` of their steps, `kept` the steps that were finished before. `order` is called when a step
     is sent, which is when its inputs are there, and `ended` when its call has ended, perhaps with an error of its stage. The steps of a
-    batch's job wait for `places` first.
+    batch's job wait for `places` first. `take` gets the results of the output and of the steps aside, before any step begins that waits
+    for them; what it raises ends the plan.
 
     Raises what a stage raised, UnavailableError when any call has lost its replica, RayServeException when a stage is full or not deployed.
     When it ends early, its caller's cancellation included, it first waits until all stages have stopped.
@@ -69,9 +71,9 @@ async def run_plan(
     unsent, refused = steps_to_run(plan, kept=results.keys()), list[Step]()
     calls: dict[asyncio.Task[BaseException | None], tuple[Step, Any]] = {}
     try:
-        while plan.output not in results:
+        while unsent or refused or calls:
             # No input whose replica was lost: Serve's router would take that for an outage of the next one, and resend for ever.
-            for step in [step for step in unsent if results.keys() >= set(step.inputs)]:
+            for step in [step for step in unsent if results.keys() >= {*step.inputs, *step.after}]:
                 unsent.remove(step)
                 place = ".".join(split_place(step.place, family=plan.family))
                 if places is not None:
@@ -85,12 +87,16 @@ async def run_plan(
             if (failure := end.result()) is None:
                 results[step.name] = response
                 ended(step)
+                if step.is_aside or step.name == plan.output:
+                    results[step.name] = await response
+                    if take is not None:
+                        await take(step, results[step.name])
                 unsent, refused = [*refused, *unsent], []
             elif isinstance(failure, BackPressureError) and any(other.place == step.place for other, _ in calls.values()):
                 refused.append(step)  # until a call of this plan makes room: a plan may be wider than a stage's queue
             else:
                 raise failure
-        return await results[plan.output]
+        return results[plan.output]
     except BaseException as error:
         await _stop({end: response for end, (_, response) in calls.items()})
         if (cause := _unwrap(error)) is error:
@@ -99,8 +105,8 @@ async def run_plan(
 
 
 def steps_to_run(plan: Plan, *, kept: Iterable[str]) -> list[Step]:
-    """Return the steps that the plan's output needs, given the results that are kept."""
-    there, needed = set(kept), {plan.output}
+    """Return the steps that the plan's output and its steps aside need, given the results that are kept."""
+    there, needed = set(kept), {plan.output, *(step.name for step in plan.steps if step.is_aside)}
     for step in reversed(plan.steps):
         if step.name in needed and step.name not in there:
             needed.update(step.inputs)

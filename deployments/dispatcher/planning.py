@@ -6,8 +6,10 @@ from ray.serve.handle import DeploymentHandle
 
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines.first_frame import plan_video
+from aiprod_components.pipelines.moderation import with_checks
 from aiprod_components.pipelines.storage import load_request
 from aiprod_components.pipelines.video_request import VideoRequest
+from aiprod_components.plan import Plan
 from deployments.config.settings import ApiArgs
 from deployments.dispatcher.job_run import JobRun
 from deployments.jobs.records import Job
@@ -25,8 +27,16 @@ class Planner:
     def plan(self, job: Job, fingerprint: str, *, handles: Mapping[str, DeploymentHandle] | None = None) -> JobRun:
         """Plan a job for the weights that are pinned in its row. Raises InvalidRequestError when its family cannot make it any more."""
         family = self._families[job.family]
-        plan = plan_video(load_job_request(job, family=family, storage=self._storage), family=family, families=self._families)
+        request = load_job_request(job, family=family, storage=self._storage)
+        plan = moderated(plan_video(request, family=family, families=self._families), request, args=self._args)
         return JobRun(job, plan, Weights.from_text(fingerprint), args=self._args, storage=self._storage, handles=handles or {})
+
+
+def moderated(plan: Plan, request: VideoRequest, *, args: ApiArgs) -> Plan:
+    """Return the plan with the checks that the operator has asked for."""
+    if args.moderation is None:
+        return plan
+    return with_checks(plan, request, of_text=args.moderation.text is not None, of_pictures=args.checks_frames)
 
 
 def load_job_request(job: Job, *, family: Family, storage: Storage) -> VideoRequest:

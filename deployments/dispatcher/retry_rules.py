@@ -1,6 +1,7 @@
 """the error that ended a try at a job -> who tries again, when, and whether the try counts; docs/reliability.md has the same table
 
     a stage lost its replica; a kept result is gone or damaged      this attempt, after 1, 3, 9 ... s   counts
+    the moderator gives no verdict                                  this attempt, after 1, 3, 9 ... s   counts
     the artifact store refuses what is asked of it                  the queue, after `refused_seconds`  counts
     a stage has other weights than the job was planned for          the queue, after 0.2, 0.4 ... 3 s   does not count
     a stage, the artifact store or the database is away or full     the queue, after 3 s                does not count

@@ -9,11 +9,21 @@ FINAL = (COMPLETED, FAILED, CANCELLED)
 KEPT_SECONDS = 7 * 86_400.0  # how long failed and cancelled jobs are kept
 
 
+class Verdict(TypedDict):
+    """What the moderator found in the texts and frames that it `checked`: the highest score of each label, and the `subject` it refused."""
+
+    flagged: bool
+    subject: str | None
+    categories: list[str]
+    scores: dict[str, float]
+    checked: int
+
+
 class StepReceipt(TypedDict):
     """What a step took, as it is stored in a job's row: on which replica, how long it waited and ran, and on how many GPUs (0: a CPU).
 
     `queued_seconds` begin when all of its inputs are there. `cache_hit`: its result was kept from before, and nothing ran.
-    `text`: what a language model wrote.
+    `text`: what a language model wrote. `verdict`: what the moderator found.
     """
 
     step: str
@@ -25,6 +35,7 @@ class StepReceipt(TypedDict):
     cache_hit: bool
     attempt: int
     text: NotRequired[str]
+    verdict: NotRequired[Verdict]
 
 
 @dataclass(frozen=True)

@@ -58,9 +58,9 @@ def file_key(prefix: str, name: str) -> str:
     return f"{prefix}/{name}"
 
 
-def preview_key(job: str, attempt: int) -> str:
-    """Return the key of an attempt's preview, which changes while the video is made."""
-    return file_key(video_prefix(job, attempt), "preview")
+def preview_key(job: str, attempt: int, *, is_checked: bool = False) -> str:
+    """Return the key of an attempt's preview, which changes while the video is made. One that the moderator has passed has its own."""
+    return file_key(video_prefix(job, attempt), "checked-preview" if is_checked else "preview")
 
 
 def upload_key(job: str, digest: str) -> str:

@@ -375,7 +375,7 @@ class CurrentStep(_message.Message):
     def __init__(self, step: _Optional[str] = ..., stage: _Optional[str] = ..., done: _Optional[int] = ..., total: _Optional[int] = ...) -> None: ...
 
 class StepReceipt(_message.Message):
-    __slots__ = ("step", "stage", "replica", "queued_seconds", "run_seconds", "cache_hit", "attempt")
+    __slots__ = ("step", "stage", "replica", "queued_seconds", "run_seconds", "cache_hit", "attempt", "verdict")
     STEP_FIELD_NUMBER: _ClassVar[int]
     STAGE_FIELD_NUMBER: _ClassVar[int]
     REPLICA_FIELD_NUMBER: _ClassVar[int]
@@ -383,6 +383,7 @@ class StepReceipt(_message.Message):
     RUN_SECONDS_FIELD_NUMBER: _ClassVar[int]
     CACHE_HIT_FIELD_NUMBER: _ClassVar[int]
     ATTEMPT_FIELD_NUMBER: _ClassVar[int]
+    VERDICT_FIELD_NUMBER: _ClassVar[int]
     step: str
     stage: str
     replica: str
@@ -390,7 +391,29 @@ class StepReceipt(_message.Message):
     run_seconds: float
     cache_hit: bool
     attempt: int
-    def __init__(self, step: _Optional[str] = ..., stage: _Optional[str] = ..., replica: _Optional[str] = ..., queued_seconds: _Optional[float] = ..., run_seconds: _Optional[float] = ..., cache_hit: _Optional[bool] = ..., attempt: _Optional[int] = ...) -> None: ...
+    verdict: Verdict
+    def __init__(self, step: _Optional[str] = ..., stage: _Optional[str] = ..., replica: _Optional[str] = ..., queued_seconds: _Optional[float] = ..., run_seconds: _Optional[float] = ..., cache_hit: _Optional[bool] = ..., attempt: _Optional[int] = ..., verdict: _Optional[_Union[Verdict, _Mapping]] = ...) -> None: ...
+
+class Verdict(_message.Message):
+    __slots__ = ("flagged", "subject", "categories", "scores", "checked")
+    class ScoresEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: float
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[float] = ...) -> None: ...
+    FLAGGED_FIELD_NUMBER: _ClassVar[int]
+    SUBJECT_FIELD_NUMBER: _ClassVar[int]
+    CATEGORIES_FIELD_NUMBER: _ClassVar[int]
+    SCORES_FIELD_NUMBER: _ClassVar[int]
+    CHECKED_FIELD_NUMBER: _ClassVar[int]
+    flagged: bool
+    subject: str
+    categories: _containers.RepeatedScalarFieldContainer[str]
+    scores: _containers.ScalarMap[str, float]
+    checked: int
+    def __init__(self, flagged: _Optional[bool] = ..., subject: _Optional[str] = ..., categories: _Optional[_Iterable[str]] = ..., scores: _Optional[_Mapping[str, float]] = ..., checked: _Optional[int] = ...) -> None: ...
 
 class CreateFileRequest(_message.Message):
     __slots__ = ("content", "filename")

@@ -1,0 +1,68 @@
+"""Pick the frames that moderation looks at: the first, so many of each second, and the last. Each is at most SIDE pixels wide and high."""
+
+import io
+from collections.abc import Iterable, Iterator
+from math import ceil
+from typing import TypeVar
+
+import av
+from PIL import Image, ImageSequence
+
+from aiprod_components.media.colours import as_rgb
+from aiprod_components.media.footage import probe_footage, read_footage
+from aiprod_components.media.pictures import read_whole_picture
+from aiprod_components.values import Footage, Picture
+
+SIDE = 512
+
+T = TypeVar("T")
+Sampled = Iterator[tuple[float, Image.Image]]  # each with its time in seconds
+
+
+def sample_upload(upload: Picture | Footage, *, per_second: float, seconds: float) -> Sampled:
+    """Sample a picture, or the first `seconds` of footage. The sandbox decodes them. Raises InvalidMediaError."""
+    if isinstance(upload, Picture):
+        yield 0.0, _shrink(Image.fromarray(read_whole_picture(upload)))
+        return
+    shape = probe_footage(upload)
+    span = max(min(seconds, shape.seconds - 1 / shape.frame_rate), 0.0)
+    gaps = ceil(span * min(per_second, shape.frame_rate))
+    rate, scale = gaps / span if gaps else 1.0, min(SIDE / max(shape.height, shape.width), 1.0)
+    height, width = (max(round(side * scale), 1) for side in (shape.height, shape.width))
+    for number, frame in enumerate(read_footage(upload, num_frames=gaps + 1, height=height, width=width, frame_rate=rate)[0]):
+        yield number / rate, Image.fromarray(frame)
+
+
+def sample_made(data: bytes, media_type: str, *, per_second: float) -> Sampled:
+    """Sample a video, a still or an animated preview. Never use it for uploads."""
+    if media_type != "video/mp4":
+        yield from ((at, _shrink(picture)) for at, picture in _spaced(_pictures(data), per_second))
+        return
+    with av.open(io.BytesIO(data), "r") as container:
+        for at, frame in _spaced(((frame.time, frame) for frame in container.decode(video=0)), per_second):
+            yield at, _shrink(as_rgb(frame, threads=1).to_image())
+
+
+def _pictures(data: bytes) -> Sampled:
+    at = 0.0
+    for frame in ImageSequence.Iterator(Image.open(io.BytesIO(data))):
+        yield at, frame.convert("RGB")
+        at += frame.info.get("duration", 0) / 1000
+
+
+def _spaced(frames: Iterable[tuple[float, T]], per_second: float) -> Iterator[tuple[float, T]]:
+    """Yield the first frame of each period, and the last frame of all."""
+    period, left_out = None, None
+    for at, frame in frames:
+        if (own := int(at * per_second + 1e-6)) == period:
+            left_out = at, frame
+        else:
+            period, left_out = own, None
+            yield at, frame
+    if left_out is not None:
+        yield left_out
+
+
+def _shrink(picture: Image.Image) -> Image.Image:
+    picture.thumbnail((SIDE, SIDE))
+    return picture

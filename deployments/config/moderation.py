@@ -1,0 +1,51 @@
+"""What the API's `args.moderation` can say."""
+
+from typing import Annotated, Self
+
+from pydantic import BaseModel, ConfigDict, Field, model_validator
+
+
+class ScorerArgs(BaseModel):
+    """What scores texts or pictures: a `transformers` classifier, or with `url` a server that answers as OpenAI's moderations do.
+
+    model         the classifier's folder, or ORG/NAME on the hub; with `url`, the model's name there
+    refuse        labels, each with the score from which it is refused; with `url`, in addition to what the server flags
+    url           the server's address up to /v1
+    key_variable  the environment variable with its API key
+    timeout_s     for its whole answer on one text or picture
+    """
+
+    model_config = ConfigDict(extra="forbid", frozen=True)
+
+    model: str | None = Field(default=None, min_length=1)
+    refuse: dict[str, Annotated[float, Field(gt=0, le=1)]] = {}
+    url: str | None = Field(default=None, pattern=r"^https?://[^/\s]\S*$")
+    key_variable: str | None = None
+    timeout_s: float = Field(default=30.0, gt=0)
+
+    @model_validator(mode="after")
+    def _check_kind(self) -> Self:
+        if self.url is None and (self.model is None or not self.refuse):
+            raise ValueError("needs a url, or a model and the labels to refuse, as in {model: ORG/NAME, refuse: {nsfw: 0.5}}")
+        return self
+
+
+class ModerationArgs(BaseModel):
+    """[Moderation](moderation.md) of all jobs. What is left out is not checked.
+
+    text               scores prompts
+    pictures           scores uploaded pictures and videos, and all frames before they are shown
+    frames_per_second  how many frames of each second are scored, beside the last one
+    """
+
+    model_config = ConfigDict(extra="forbid", frozen=True)
+
+    text: ScorerArgs | None = None
+    pictures: ScorerArgs | None = None
+    frames_per_second: float = Field(default=1.0, ge=0.1, le=240)
+
+    @model_validator(mode="after")
+    def _check_any(self) -> Self:
+        if self.text is None and self.pictures is None:
+            raise ValueError("checks nothing; give text or pictures, or leave moderation out")
+        return self

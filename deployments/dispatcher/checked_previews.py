@@ -1,0 +1,46 @@
+"""the preview that a replica wrote last -> the moderator -> the file that the ingress reads where pictures are moderated"""
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from contextvars import Context
+
+from ray.exceptions import RayError
+from ray.serve.exceptions import RayServeException
+from ray.serve.handle import DeploymentHandle
+
+from aiprod_components.calls.checks import CheckFrames
+from aiprod_components.errors import AiprodError
+from aiprod_components.values import Picture
+from deployments.jobs.records import Job
+from deployments.messages.envelope import Sealed
+from deployments.messages.orders import Order
+from deployments.storage.artifacts import ArtifactStore, preview_key
+from deployments.storage.threads import in_store_thread
+
+
+class CheckedPreviews:
+    """Checks one preview of a job at a time, and skips those that come meanwhile. `on_shown` is called for each that has passed."""
+
+    def __init__(self, job: Job, artifacts: ArtifactStore, moderator: DeploymentHandle, on_shown: Callable[[], None]) -> None:
+        self._job, self._artifacts, self._moderator, self._on_shown = job, artifacts, moderator, on_shown
+        self._checking: asyncio.Task[None] | None = None
+
+    def look(self) -> None:
+        if self._checking is None or self._checking.done():
+            self._checking = asyncio.create_task(self._check(), context=Context())  # it outlives the report that starts it
+
+    def stop(self) -> None:
+        if self._checking is not None:
+            self._checking.cancel()
+
+    async def _check(self) -> None:
+        """A preview that is refused or gets no verdict is left out. The job goes on: early previews are mostly noise."""
+        job = self._job
+        with suppress(AiprodError, RayError, RayServeException):
+            data = await in_store_thread(self._artifacts.get, preview_key(job.id, job.attempt))
+            sealed: Sealed = await self._moderator.run.remote(Order("check_preview", CheckFrames(Picture(data))))  # type: ignore[misc]
+            if (verdict := sealed.receipts[-1].get("verdict")) is not None and not verdict["flagged"]:
+                # These bytes, and not a copy of the file: the replica may have written the next one.
+                await in_store_thread(self._artifacts.put, preview_key(job.id, job.attempt, is_checked=True), data)
+                self._on_shown()

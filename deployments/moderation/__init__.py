@@ -1,0 +1,1 @@
+"""The deployment `moderator`, which answers the checks of all families' plans."""

@@ -1,0 +1,90 @@
+"""a check of a plan -> its texts and sampled frames -> their scores -> a receipt with the verdict"""
+
+import asyncio
+import time
+from collections.abc import Iterator
+from typing import Any, cast
+
+from aiprod_components.calls.checks import MODERATOR, CheckFrames, CheckRequest
+from aiprod_components.errors import ModeratorError
+from aiprod_components.media.samples import sample_made, sample_upload
+from aiprod_components.plan import fill
+from aiprod_components.values import Picture
+from deployments.config.settings import ApiArgs
+from deployments.head.own_replica import replica_id
+from deployments.jobs.records import StepReceipt, Verdict
+from deployments.messages.envelope import Sealed
+from deployments.messages.orders import Order, Published
+from deployments.moderation.scorers import Item, make_scorer
+from deployments.storage.artifacts import ArtifactStore, file_key
+from deployments.telemetry.starting import start
+
+Items = Iterator[tuple[str, Item]]  # each with what a message calls it
+
+
+class Moderator:
+    """Answers checks as a stage answers calls. It only says what it has found: the dispatcher ends the job."""
+
+    def __init__(self, args: ApiArgs) -> None:
+        start()
+        assert args.moderation is not None, "without moderation the graph has no moderator"
+        self._per_second, self._artifacts, self._replica = (
+            args.moderation.frames_per_second,
+            ArtifactStore(args.artifacts_url),
+            replica_id(),
+        )
+        given = {"text": args.moderation.text, "pictures": args.moderation.pictures}
+        self._scorers = {kind: (make_scorer(each, kind), each.refuse) for kind, each in given.items() if each is not None}
+
+    async def run(self, order: Order, /, **inputs: Sealed) -> Sealed:
+        """Return the file that was checked, with the verdict in its receipt. Raises ModeratorError where there is no verdict."""
+        began = time.time()
+        call = cast(CheckRequest | CheckFrames, fill(order.call, {name: sealed.open() for name, sealed in inputs.items()}))
+        file = call.file if isinstance(call, CheckFrames) else ""
+        verdict = await self._check(self._request_items(call) if isinstance(call, CheckRequest) else self._frames(file))
+        receipt: StepReceipt = {
+            "step": order.step,
+            "stage": MODERATOR,
+            "replica": self._replica,
+            "queued_seconds": round(max(began - order.sent_at, 0.0), 4),
+            "run_seconds": round(time.time() - began, 4),
+            "gpus": 0,
+            "cache_hit": False,
+            "attempt": 0 if order.job is None else order.job.claim.attempt,
+            "verdict": verdict,
+        }
+        return Sealed.of(file, receipts=(receipt,))
+
+    async def _check(self, items: Items) -> Verdict:
+        """Score items until one is refused. They are decoded one at a time."""
+        checked, highest = 0, dict[str, float]()
+        while (named := await asyncio.to_thread(next, items, None)) is not None:
+            name, item = named
+            scorer, limits = self._scorers["text" if isinstance(item, str) else "pictures"]
+            result = await scorer.score(item)
+            scores = {label: score for label, score in result.category_scores.items() if score is not None}
+            highest |= {label: max(round(score, 4), highest.get(label, 0.0)) for label, score in scores.items()}
+            checked += 1
+            found = {label for label, holds in result.categories.items() if holds}
+            found |= {label for label, limit in limits.items() if scores[label] >= limit}
+            if found or result.flagged:
+                return {"flagged": True, "subject": name, "categories": sorted(found), "scores": highest, "checked": checked}
+        if not checked:
+            raise ModeratorError("the moderator found no frame to check, and nothing is shown unchecked; try again")
+        return {"flagged": False, "subject": None, "categories": [], "scores": highest, "checked": checked}
+
+    def _request_items(self, call: CheckRequest) -> Items:
+        for number, prompt in enumerate(call.prompts):
+            yield "a later prompt" if number else "the prompt", prompt
+        for upload in call.uploads:
+            for at, picture in sample_upload(upload, per_second=self._per_second, seconds=call.seconds):
+                yield "an uploaded picture" if isinstance(upload, Picture) else f"an uploaded video at {at:.1f} s", picture
+
+    def _frames(self, file: Any) -> Items:
+        """Yield frames of the very bytes that clients would get."""
+        if isinstance(file, Published):
+            data, media_type = self._artifacts.get(file_key(file.prefix, "video")), file.files["video"][0]
+        else:
+            data, media_type = file.data, "image/webp" if isinstance(file, Picture) else "video/mp4"
+        for at, picture in sample_made(data, media_type, per_second=self._per_second):
+            yield f"the frame at {at:.1f} s", picture
