@@ -38,6 +38,7 @@ nav:
       - Make videos:
           - videos.md
           - Controls: controls.md
+          - Streams: streams.md
           - judging.md
           - playground.md
           - client.md

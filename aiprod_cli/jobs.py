@@ -1,7 +1,10 @@
 """`aiprod jobs …`: the videos of a server"""
 
+import sys
 from collections.abc import Callable
+from contextlib import nullcontext
 from enum import StrEnum
+from itertools import chain
 from pathlib import Path
 from typing import Annotated
 
@@ -16,6 +19,7 @@ from aiprod_client.client import Client
 from aiprod_client.retries import Retries
 from aiprod_client.settings import VideoSettings
 from aiprod_client.video import StageTime, VideoJob
+from aiprod_components.errors import InvalidRequestError
 
 
 class Order(StrEnum):
@@ -124,6 +128,26 @@ def download(
         check_output(output)
     with Client(server) as client:
         _download(client, whole_video_id(client, video), output, variant=variant.value)
+
+
+@app.command()
+def play(
+    video: VideoId,
+    output: Annotated[Path | None, typer.Option("--output", "-o", help="The file to write. [default: standard output]")] = None,
+    server: ServerUrl = None,
+) -> None:
+    """Pass a video on while it is made, as in `aiprod jobs play last | ffplay -`. Create it with --stream."""
+    if output is not None:
+        check_output(output)
+    elif sys.stdout.isatty():
+        raise InvalidRequestError("a terminal cannot show a video; add `| ffplay -`, or name a file with -o", field="output")
+    with Client(server) as client:
+        pieces = client.play(whole_video_id(client, video))
+        first = next(pieces, b"")  # before a file is emptied for a video that has failed
+        with nullcontext(sys.stdout.buffer) if output is None else output.open("wb") as file:
+            for data in chain([first], pieces):
+                file.write(data)
+                file.flush()
 
 
 @app.command()

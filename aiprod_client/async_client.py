@@ -8,7 +8,7 @@ from dataclasses import replace
 from types import TracebackType
 from typing import Any, Self, TypeVar
 
-from aiprod_client import downloads, http_exchanges, many, routes
+from aiprod_client import downloads, http_exchanges, many, playing, routes
 from aiprod_client.backends import AsyncBackend
 from aiprod_client.batches import BatchCalls
 from aiprod_client.connection import Connection, Request
@@ -248,6 +248,13 @@ class Calls(BatchCalls):
           Size and media type, and the bytes in `data` if there is no target.
         """
         return await downloads.download(self._connection, routes.content(video, variant=variant), target)
+
+    def play(self, video: str | VideoJob, *, offset: int = 0) -> AsyncGenerator[bytes, None]:
+        """Iterate over the bytes of a video while it is made: a fragmented mp4 if it was created with `stream`, else the finished file.
+
+        A connection that breaks is continued. `offset` is the first byte. Raises the errors of `wait`.
+        """
+        return playing.play(self._connection, video, offset=offset)
 
     async def generate(
         self,

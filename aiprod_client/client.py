@@ -93,6 +93,9 @@ class Client:
     def stream(self, video: str | VideoJob) -> Iterator[Event]:
         return run_each(self.calls.stream(video))
 
+    def play(self, video: str | VideoJob, *, offset: int = 0) -> Iterator[bytes]:
+        return run_each(self.calls.play(video, offset=offset))
+
     def create_many(
         self, requests: Iterable[Wanted], *, idempotency_key: str | None = None, patience: float = PATIENCE
     ) -> Iterator[Result[VideoJob]]:
@@ -107,5 +110,5 @@ class Client:
         return run_each(self.calls.follow_batch(batch, on_change=on_change))
 
     follow_batch.__doc__ = Calls.follow_batch.__doc__
-    iterate.__doc__, stream.__doc__ = Calls.iterate.__doc__, Calls.stream.__doc__
+    iterate.__doc__, stream.__doc__, play.__doc__ = Calls.iterate.__doc__, Calls.stream.__doc__, Calls.play.__doc__
     create_many.__doc__, follow.__doc__ = Calls.create_many.__doc__, Calls.follow.__doc__

@@ -24,7 +24,9 @@ import anyio.to_thread
 from aiprod_client import many
 from aiprod_client.backends import run_each
 from aiprod_client.errors import AiprodClientError, NoAnswerError
+from aiprod_client.events import is_away
 from aiprod_client.many import IN_FLIGHT, PATIENCE, Items, Result, Sleep, Wanted
+from aiprod_client.retries import DEFAULT_RETRIES
 from aiprod_client.settings import FILES, VideoSettings, read_media
 from aiprod_client.transports import is_this_machine
 
@@ -203,6 +205,23 @@ class GrpcClient:
     def cancel_batch(self, batch_id: str) -> pb.Batch:
         """Cancel a batch. Its finished videos stay."""
         return self._call("CancelBatch", pb.CancelBatchRequest(id=batch_id))
+
+    def play(self, video_id: str, *, offset: int = 0) -> Iterator[bytes]:
+        """`Client.play`: iterate over the bytes of a video while it is made. A call that breaks is continued."""
+        failures = 0
+        while True:
+            before = offset
+            try:
+                for chunk in self._stream("StreamVideo", pb.StreamVideoRequest(id=video_id, offset=offset)):
+                    offset, failures = offset + len(chunk.data), 0
+                    yield chunk.data
+                if offset == before:
+                    return
+            except AiprodClientError as error:
+                failures += 1
+                if not is_away(error) or (delay := DEFAULT_RETRIES.delay(failures)) is None:
+                    raise
+                time.sleep(delay)
 
     def models(self) -> Sequence[pb.Model]:
         """List the model families of the server."""

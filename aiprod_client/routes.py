@@ -15,6 +15,7 @@ from aiprod_client.video import VideoJob
 VIDEOS = "/v1/videos"
 MODELS = Request("GET", "/v1/models")
 SILENCE_SECONDS = 45.0  # after which an event stream counts as broken; the server sends something every 15 s
+STREAM_BYTES = 4 * 2**20  # of a stream in one answer: the server holds no more for a slow reader
 WAIT_SECONDS = 30  # for which the server holds a request that waits; proxies end silent requests after a minute
 
 
@@ -82,6 +83,11 @@ def events(video: str | VideoJob, *, previews: bool) -> Request:
 def content(video: str | VideoJob, *, variant: str) -> Request:
     # A range counts the bytes that are sent: they must be the file's own, uncompressed.
     return Request("GET", f"{_path_of(video)}/content", params={"variant": variant}, headers={"accept-encoding": "identity"})
+
+
+def stream(video: str | VideoJob, *, offset: int) -> Request:
+    params = {"offset": offset, "length": STREAM_BYTES}
+    return Request("GET", f"{_path_of(video)}/stream", params=params, headers={"accept-encoding": "identity"})
 
 
 def _path_of(video: str | VideoJob) -> str:

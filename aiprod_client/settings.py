@@ -81,6 +81,7 @@ class VideoSettings:
       camera: A move of the camera, such as `dolly_in` or `jib_up`. By default the prompt decides.
       loras: The scale of each LoRA, by its name.
       output_format: `mp4`; `png`, `webp` or `jpeg` for a single frame; `m4a` or `wav` for sound alone.
+      stream: Let a long video be played while it is made.
       more: Any other field of the API, by its name, such as `{"sampler": "heun"}`.
     """
 
@@ -117,6 +118,7 @@ class VideoSettings:
     camera: str | None = None
     loras: Mapping[str, float] = field(default_factory=dict[str, float])
     output_format: str | None = None
+    stream: bool | None = None
     more: Mapping[str, Any] = field(default_factory=dict[str, Any])
 
     def body(self, prompt: str) -> dict[str, Any]:

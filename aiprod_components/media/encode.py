@@ -51,14 +51,14 @@ def encode_chunks(chunks: Iterable[UInt8[Tensor, "B t H W 3"]], *, frame_rate: f
         path = Path(folder) / "video.mp4"
         with av.open(str(path), "w", options={"movflags": "+faststart"}) as container:
             stream = container.add_stream("libx264", rate=exact_rate(frame_rate), options=dict(X264_OPTIONS))
-            _set_colours(stream)
+            set_colours(stream)
             track = None if sound is None else _Track(container, sound)
             seconds = 0.0
             for chunk in chunks:
                 if not stream.codec_context.is_open:
                     _, _, stream.height, stream.width, _ = chunk.shape
                 for pixels in chunk[0].numpy():
-                    container.mux(stream.encode(_as_yuv(pixels)))
+                    container.mux(stream.encode(as_yuv(pixels)))
                 seconds += chunk.shape[1] / frame_rate
                 if track is not None:
                     track.write(until=seconds)
@@ -68,7 +68,7 @@ def encode_chunks(chunks: Iterable[UInt8[Tensor, "B t H W 3"]], *, frame_rate: f
         return path.read_bytes()
 
 
-def _set_colours(stream: VideoStream) -> None:
+def set_colours(stream: VideoStream) -> None:
     """Write BT.709 into every colour tag: of a file without tags each player guesses by the picture's size."""
     stream.pix_fmt = "yuv420p"
     coded = stream.codec_context
@@ -76,7 +76,7 @@ def _set_colours(stream: VideoStream) -> None:
     coded.color_primaries, coded.color_trc = ColorPrimaries.BT709, ColorTrc.BT709
 
 
-def _as_yuv(pixels: UInt8[np.ndarray, "H W 3"]) -> av.VideoFrame:
+def as_yuv(pixels: UInt8[np.ndarray, "H W 3"]) -> av.VideoFrame:
     frame = av.VideoFrame.from_ndarray(pixels, format="rgb24")
     return frame.reformat(format="yuv420p", dst_colorspace=Colorspace.ITU709, dst_color_range=ColorRange.MPEG)
 

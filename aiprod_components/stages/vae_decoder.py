@@ -1,13 +1,15 @@
 """Decode the latents of a video's clips, join them, and encode the video piece by piece, so that raw frames never fill the memory."""
 
 from collections.abc import Iterator
+from typing import overload
 
 import torch
 
 from aiprod_components.calls import DecodeVideo
+from aiprod_components.calls.stream import EncodePart, StreamPart
 from aiprod_components.families.base import Family
 from aiprod_components.stages.base import Progress
-from aiprod_components.stages.video_file import Pixels, make_video
+from aiprod_components.stages.video_file import Pixels, make_part, make_video
 from aiprod_components.values import Video
 from aiprod_components.watermarks import make_watermark
 
@@ -19,10 +21,18 @@ class VideoDecoder:
         self._device = device
         self._watermark = None if family.watermark is None else make_watermark(family.watermark)
 
-    @torch.inference_mode()
-    def run(self, call: DecodeVideo, progress: Progress) -> Video:
+    @overload
+    def run(self, call: DecodeVideo, progress: Progress) -> Video: ...
+
+    @overload
+    def run(self, call: EncodePart, progress: Progress) -> StreamPart: ...
+
+    def run(self, call: DecodeVideo | EncodePart, progress: Progress) -> Video | StreamPart:
         """Decode and encode. A long video can be cancelled after every chunk."""
-        return make_video(self.frames(call, progress), call, watermark=self._watermark)
+        with torch.inference_mode():
+            if isinstance(call, EncodePart):
+                return make_part(self.frames(call.chunk, progress), call, watermark=self._watermark)
+            return make_video(self.frames(call, progress), call, watermark=self._watermark)
 
     def frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
         """Yield decoded frames. The consumer asks for the next chunk when it has encoded the last, which then counts as done."""

@@ -8,7 +8,9 @@ from jaxtyping import Float, UInt8
 from torch import Tensor
 
 from aiprod_components.calls import DecodeVideo
+from aiprod_components.calls.stream import EncodePart, StreamPart
 from aiprod_components.media.encode import STILL_TYPES, encode_chunks, encode_still
+from aiprod_components.media.fragments import encode_fragment, header_bytes
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.media.technical_check import TechnicalCheck
 from aiprod_components.tensors import Latents, Waveform
@@ -39,6 +41,28 @@ def make_video(chunks: Iterator[Pixels], call: DecodeVideo, *, watermark: Waterm
     if quality is not None and quality < call.enough:
         findings += (Finding("low_quality", 0.0, f"no draft scored {call.enough:g}; the best has {quality:.2f}"),)
     return Video(data, call.video, digest.hexdigest(), STILL_TYPES.get(call.container, "video/mp4"), findings, quality)
+
+
+def make_part(chunks: Iterator[Pixels], call: EncodePart, *, watermark: Watermark | None) -> StreamPart:
+    """Encode the frames that one clip adds to the video, watermarked as they are there."""
+
+    def added() -> Iterator[Pixels]:
+        at = call.start - call.repeated
+        for chunk in chunks:
+            if (new := chunk[:, max(call.start - at, 0) :]).shape[1]:
+                yield new if watermark is None else watermark.apply(new, start=max(at, call.start))
+            at += chunk.shape[1]
+
+    data = encode_fragment(
+        added(),
+        frame_rate=call.chunk.video.frame_rate,
+        number=call.number,
+        start=call.start,
+        is_last=call.is_last,
+        sound=cast(Waveform | None, call.chunk.sound),
+        sound_start=call.sound_start,
+    )
+    return StreamPart(call.number, data, header_bytes(data))
 
 
 def in_bytes(frames: Float[Tensor, "1 3 T H W"]) -> Iterator[Pixels]:

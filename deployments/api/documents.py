@@ -91,6 +91,7 @@ class Video(BaseModel):
     fps: float
     seed: int
     warnings: list[str] = Field(description="What differs from the request, or was not understood, in sentences.")
+    stream: bool = Field(default=False, description="Whether it was asked for with `stream`; absent if not.")
     error: JobError | None
     remixed_from_video_id: str | None = Field(description="The video that this one was made from, by a remix, edit or extension.")
     draft: bool = Field(description="Whether it is a draft, which can be finished. Size and length are those of the draft's own file.")

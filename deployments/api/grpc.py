@@ -43,6 +43,7 @@ log = logger(__name__)
 SERVICE = pb.DESCRIPTOR.services_by_name["VideoService"]
 RPCS = SERVICE.methods
 CHUNK_BYTES = 256 * 1024
+STREAM_BYTES = 4 * 2**20  # of one call of StreamVideo: Serve's proxy would hold all that a slow client has not read
 MOST_DETAILS = 4096  # characters; Serve cuts longer details, which would not be JSON any more
 PAGE = 20
 
@@ -157,6 +158,13 @@ class GrpcService:
         async with aclosing(_chunks(content, start=start, end=end)) as chunks:
             async for chunk in chunks:
                 yield chunk
+
+    async def stream_video(self, request: pb.StreamVideoRequest, context: RayServegRPCContext) -> AsyncGenerator[pb.VideoChunk, None]:
+        caller = await self._caller(context, scope=READ)
+        async with aclosing(self._service.stream(request.id, caller=caller, offset=request.offset, length=STREAM_BYTES)) as pieces:
+            async for piece in pieces:
+                for at in range(0, len(piece.data), CHUNK_BYTES):
+                    yield pb.VideoChunk(data=piece.data[at : at + CHUNK_BYTES], offset=piece.offset + at, media_type=piece.media_type)
 
     async def generate_video(
         self, request: pb.CreateVideoRequest, context: RayServegRPCContext

@@ -31,6 +31,7 @@ from deployments.api.other_sites import allow_origins, refuse_origin
 from deployments.api.poll_hint import poll_after
 from deployments.api.request_reader import RequestReader
 from deployments.api.service import LONGEST_KEY, MOST_LISTED, Created, Event, VideoService
+from deployments.api.streaming import StreamResponse
 from deployments.api.tracing import TracedRequests
 from deployments.api.waiting import created_for_waiting
 from deployments.config.settings import MOST_DAYS
@@ -134,6 +135,7 @@ class Routes:
         add("GET", "/v1/videos/{video_id}", self.get_video, answers({JSON: ref("Video")}, 400, 404))
         add("DELETE", "/v1/videos/{video_id}", self.delete_video, answers({JSON: ref("DeletedVideo")}, 404))
         add("GET", "/v1/videos/{video_id}/content", self.download_video, content)
+        add("GET", "/v1/videos/{video_id}/stream", self.stream_video, whole)
         add("GET", "/v1/videos/{video_id}/events", self.watch_video, answers({EVENTS: EVENT}, 400, 404))
         add("POST", "/v1/videos/{video_id}/cancel", self.cancel_video, answers({JSON: ref("Video")}, 404, 409))
         add("POST", "/v1/videos/{video_id}/remix", self.remix_video, CREATED, **takes("RemixFields", "RemixFields"))
@@ -271,6 +273,21 @@ class Routes:
         if content.link:
             return RedirectResponse(content.link, 302)
         return _file_response(content, wanted if if_range in (None, tag) else None, tag=tag)
+
+    async def stream_video(
+        self,
+        request: Request,
+        video_id: VideoId,
+        offset: Annotated[int, Query(ge=0, description="The first byte to send. At the stream's end the answer is empty.")] = 0,
+        length: Annotated[int | None, Query(ge=1, description="Bytes to send at most.")] = None,
+    ) -> Response:
+        """Play a video while it is made: a fragmented mp4, from its first finished chunk on. The answer begins with the first byte.
+
+        Of a video without `stream`, or in one chunk, this is the finished file. If the job fails, the connection is broken off.
+        """
+        caller = await self._caller(request, READ)
+        pieces = self._service.stream(video_id, caller=caller, offset=offset, length=1 if request.method == "HEAD" else length)
+        return StreamResponse(await anext(pieces), pieces)
 
     async def watch_video(
         self,

@@ -32,6 +32,7 @@ from aiprod_components.families.base import Family, listing_loras_once
 from aiprod_components.pipelines import PIPELINES, choose_pipeline, defaults_of, fields_of, parse_request, pipelines_of
 from aiprod_components.pipelines.field_errors import explain
 from aiprod_components.pipelines.first_frame import makes_stills, plan_video
+from aiprod_components.pipelines.streaming import with_parts
 from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.plan import Plan
 from deployments.api.body import Body, check_count, check_marks, drop_blanks, drop_unknown_empty, whole_numbers
@@ -75,6 +76,7 @@ class JobFields(BaseModel):
     webhook_url: Annotated[str, StringConstraints(strip_whitespace=True)] = Field(
         default="", max_length=2000, description="URL to notify when the video is completed, failed or cancelled."
     )
+    stream: bool = Field(default=False, description="Let a long video be played while it is made, at GET /v1/videos/{id}/stream.")
 
 
 class VideoFields(JobFields):
@@ -98,6 +100,7 @@ class PlannedRequest:
     priority: int = 0
     webhook_url: str | None = None
     warnings: tuple[str, ...] = ()
+    stream: bool = False
     finishes: tuple[str, Plan] | None = None
 
 
@@ -113,7 +116,8 @@ def plan_request(
     said = [*warnings, *request.warnings_for(family)]
     if (warn := family.architecture.warnings) is not None:
         said += warn.load()(family, request, plan)
-    return PlannedRequest(family, request, plan, options.priority, options.webhook_url or None, tuple(said))
+    plan = with_parts(plan) if options.stream else plan
+    return PlannedRequest(family, request, plan, options.priority, options.webhook_url or None, tuple(said), options.stream)
 
 
 Change = tuple[str, str, str]  # a field, what was asked for, and the nearest that the family can make

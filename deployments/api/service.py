@@ -36,6 +36,7 @@ from deployments.api.media_downloads import download_media
 from deployments.api.new_job import new_job
 from deployments.api.queue_places import QueuePlaces
 from deployments.api.request_reader import PlannedRequest, RequestReader
+from deployments.api.streaming import Piece, Streams
 from deployments.api.watching import Watcher
 from deployments.config.settings import ApiArgs
 from deployments.dispatcher.draft_files import FINISHED_FROM, copy_draft, is_draft
@@ -284,6 +285,18 @@ class VideoService:
 
     async def content_of(self, job: Job, variant: str = "video") -> Content:
         return await in_store_thread(find_content, job, variant, self._storage, self._args.checks_frames, seconds=CONTENT_SECONDS)
+
+    async def stream(self, video_id: str, *, caller: Caller, offset: int = 0, length: int | None = None) -> AsyncGenerator[Piece, None]:
+        """Yield a video's bytes as they are made. See `Streams.read`."""
+        streams = Streams(self._storage.artifacts, self.content_of, must_be_checked=self._args.checks_frames)
+        with self.reserve_stream(caller):
+            job = await self._find_job(video_id, caller)
+            async with (
+                aclosing(self._watcher.changes(job)) as changes,
+                aclosing(streams.read(job, changes, offset=offset, length=length)) as pieces,
+            ):
+                async for piece in pieces:
+                    yield piece
 
     async def _want_previews(self, job: Job) -> None:
         if job.status in LIVE and not job.watched:

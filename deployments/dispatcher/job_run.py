@@ -7,6 +7,7 @@ from typing import Any
 
 from ray.serve.handle import DeploymentHandle
 
+from aiprod_components.calls.stream import StreamPart
 from aiprod_components.errors import MissingArtifactError, ModerationError
 from aiprod_components.plan import Plan, Step, identify, uses_uploads
 from deployments.batches.places import BatchPlaces
@@ -15,6 +16,7 @@ from deployments.config.settings import ApiArgs
 from deployments.dispatcher.checked_previews import CheckedPreviews
 from deployments.dispatcher.draft_files import DraftFiles
 from deployments.dispatcher.plan_runner import run_plan, steps_to_run
+from deployments.dispatcher.stream_parts import StreamParts
 from deployments.jobs.records import Claim, Job, StepReceipt
 from deployments.jobs.step_index import Kept
 from deployments.messages.envelope import Sealed
@@ -61,6 +63,7 @@ class JobRun:
         self._tries = 0
         self._output: dict[str, Any] | None = None  # once the video is published; a later try only checks it
         self._checked_previews: CheckedPreviews | None = None
+        self._parts = StreamParts(job, plan, storage, are_checked=args.checks_frames)
 
     def _scope(self, *, has_upload: bool) -> str:
         if self._args.cache.share_prompts and not has_upload:
@@ -169,6 +172,9 @@ class JobRun:
         there: dict[str, KeptStep | Sealed] = {name: KeptStep(found.location, self.identities[name]) for name, found in kept.items()}
         if (output := self._output) is not None:
             there[self.plan.output] = Sealed.of(Published(output["prefix"], output["files"], output["frames_digest"]), receipts=())
+        if self._parts.numbers:
+            needless = await in_store_thread(lambda: self._parts.needless_steps(has_video=output is not None))
+            there |= dict.fromkeys(needless, Sealed.of("", receipts=()))
         self._kept, self._begun, self._ended = set(there), set(), set()
         try:
             await self._call(there)
@@ -209,6 +215,8 @@ class JobRun:
         elif step.place == MODERATOR and (verdict := sealed.receipts[-1]["verdict"])["flagged"]:  # type: ignore[typeddict-item]
             reason = f" ({', '.join(verdict['categories'])})" if verdict["categories"] else ""
             raise ModerationError(f"moderation has refused {verdict['subject']}{reason}; ask for something else")
+        elif sealed.kind is StreamPart and (step.place == MODERATOR or not self._args.checks_frames):
+            await in_store_thread(self._parts.release, sealed.open())
 
     def _forget(self, kept: Mapping[str, Kept]) -> None:
         """Drop kept results, one of which is gone or damaged: all of them are made again."""

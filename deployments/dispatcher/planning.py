@@ -8,6 +8,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.pipelines.first_frame import plan_video
 from aiprod_components.pipelines.moderation import with_checks
 from aiprod_components.pipelines.storage import load_request
+from aiprod_components.pipelines.streaming import with_parts
 from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.plan import Plan
 from deployments.config.settings import ApiArgs
@@ -28,7 +29,8 @@ class Planner:
         """Plan a job for the weights that are pinned in its row. Raises InvalidRequestError when its family cannot make it any more."""
         family = self._families[job.family]
         request = load_job_request(job, family=family, storage=self._storage)
-        plan = moderated(plan_video(request, family=family, families=self._families), request, args=self._args)
+        plan = plan_video(request, family=family, families=self._families)
+        plan = moderated(with_parts(plan) if job.shown.get("stream") else plan, request, args=self._args)
         return JobRun(job, plan, Weights.from_text(fingerprint), args=self._args, storage=self._storage, handles=handles or {})
 
 

@@ -2,6 +2,7 @@
 
     videos/{job}/{attempt}/…        finished files; the job's row names the attempt that completed it
     videos/{job}/uploads/{digest}   files that were sent with the request
+    videos/{job}/stream/{number}    the parts of its stream; in `checked-stream` where the moderator has passed them
     videos/{job}/notes/{step}       what the next attempt at a step must know of the last one
     videos/{job}/draft/{identity}   the results of a draft's steps, and with `.state` how far its last one is
     steps/{scope}/{identity}        the step cache: results of finished steps
@@ -61,6 +62,10 @@ def file_key(prefix: str, name: str) -> str:
 def preview_key(job: str, attempt: int, *, is_checked: bool = False) -> str:
     """Return the key of an attempt's preview, which changes while the video is made. One that the moderator has passed has its own."""
     return file_key(video_prefix(job, attempt), "checked-preview" if is_checked else "preview")
+
+
+def part_key(job: str, number: int, *, is_checked: bool) -> str:
+    return f"videos/{job}/{'checked-stream' if is_checked else 'stream'}/{number}"
 
 
 def upload_key(job: str, digest: str) -> str:

@@ -26,6 +26,7 @@ ELSEWHERE = {
     "model",
     "pipeline",
     "priority",
+    "stream",
     "webhook_url",
     "strict",
     "output_format",

@@ -30,7 +30,7 @@ from tests.served import READER, make_api, serving
 from tests.training.awkward import moving, write
 
 SERVER = "http://127.0.0.1:8000"  # of the pages
-WITH_MINIATURE = ("README", "videos", "client", "operations", "telemetry")
+WITH_MINIATURE = ("README", "videos", "client", "operations", "streams", "telemetry")
 RUN = (*WITH_MINIATURE, "ltx2", "models", "training", "capacity", "judging")
 # A page, or the words of a command -> what it would need.
 ONLY_PARSED = {

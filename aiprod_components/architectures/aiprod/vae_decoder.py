@@ -8,6 +8,7 @@ from jaxtyping import Float
 from torch import Tensor
 
 from aiprod_components.calls import DecodeClip, DecodeVideo
+from aiprod_components.calls.stream import EncodePart, StreamPart
 from aiprod_components.families.base import Family
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.models.tiling import count_chunks, decode_stream, fit_tiling
@@ -29,7 +30,10 @@ class VAEDecoder(VideoDecoder):
     @overload
     def run(self, call: DecodeClip, progress: Progress) -> DecodedClip: ...
 
-    def run(self, call: DecodeVideo | DecodeClip, progress: Progress) -> Video | DecodedClip:
+    @overload
+    def run(self, call: EncodePart, progress: Progress) -> StreamPart: ...
+
+    def run(self, call: DecodeVideo | DecodeClip | EncodePart, progress: Progress) -> Video | DecodedClip | StreamPart:
         return self._clip(call, progress) if isinstance(call, DecodeClip) else super().run(call, progress)
 
     @torch.inference_mode()

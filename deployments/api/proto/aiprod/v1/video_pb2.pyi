@@ -230,6 +230,14 @@ class DownloadVideoRequest(_message.Message):
     length: int
     def __init__(self, id: _Optional[str] = ..., variant: _Optional[str] = ..., offset: _Optional[int] = ..., length: _Optional[int] = ...) -> None: ...
 
+class StreamVideoRequest(_message.Message):
+    __slots__ = ("id", "offset")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    offset: int
+    def __init__(self, id: _Optional[str] = ..., offset: _Optional[int] = ...) -> None: ...
+
 class VideoChunk(_message.Message):
     __slots__ = ("data", "offset", "size", "media_type", "etag")
     DATA_FIELD_NUMBER: _ClassVar[int]

@@ -109,6 +109,11 @@ class VideoServiceStub:
                 request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.DownloadVideoRequest.SerializeToString,
                 response_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.VideoChunk.FromString,
                 _registered_method=True)
+        self.StreamVideo = channel.unary_stream(
+                '/aiprod.v1.VideoService/StreamVideo',
+                request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.StreamVideoRequest.SerializeToString,
+                response_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.VideoChunk.FromString,
+                _registered_method=True)
         self.CreateFile = channel.unary_unary(
                 '/aiprod.v1.VideoService/CreateFile',
                 request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CreateFileRequest.SerializeToString,
@@ -267,6 +272,14 @@ class VideoServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def StreamVideo(self, request, context):
+        """Streams a video while it is made, as a fragmented mp4; of one without the setting `stream`, the finished file. A call brings at
+        most 4 MiB: call again with the next offset, until a call brings no chunk. The chunks have no `size` and no `etag`.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def CreateFile(self, request, context):
         """Uploads the requests of a batch: at most 50,000 JSON lines.
         """
@@ -406,6 +419,11 @@ def add_VideoServiceServicer_to_server(servicer, server):
             'DownloadVideo': grpc.unary_stream_rpc_method_handler(
                     servicer.DownloadVideo,
                     request_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.DownloadVideoRequest.FromString,
+                    response_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.VideoChunk.SerializeToString,
+            ),
+            'StreamVideo': grpc.unary_stream_rpc_method_handler(
+                    servicer.StreamVideo,
+                    request_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.StreamVideoRequest.FromString,
                     response_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.VideoChunk.SerializeToString,
             ),
             'CreateFile': grpc.unary_unary_rpc_method_handler(
@@ -858,6 +876,33 @@ class VideoService:
             target,
             '/aiprod.v1.VideoService/DownloadVideo',
             deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.DownloadVideoRequest.SerializeToString,
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.VideoChunk.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def StreamVideo(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_stream(
+            request,
+            target,
+            '/aiprod.v1.VideoService/StreamVideo',
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.StreamVideoRequest.SerializeToString,
             deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.VideoChunk.FromString,
             options,
             channel_credentials,

@@ -1,0 +1,43 @@
+"""The call that makes one chunk of a long video playable, before the video is finished."""
+
+from dataclasses import dataclass, replace
+from typing import ClassVar
+
+from aiprod_components.calls import PIXELS_PER_BYTE, VAE_WEIGHT, DecodeVideo
+from aiprod_components.plan import Call, Work
+from aiprod_components.values import LatentGrid
+
+
+@dataclass(frozen=True)
+class StreamPart:
+    """A fragmented mp4 that plays alone. All parts of a video have the same header, after which their fragments follow each other."""
+
+    number: int
+    data: bytes
+    header_bytes: int
+
+    @property
+    def added(self) -> bytes:
+        """What the part adds to the stream."""
+        return self.data[self.header_bytes if self.number else 0 :]
+
+
+@dataclass(frozen=True)
+class EncodePart(Call[StreamPart]):
+    """Encode the frames of one `chunk` without its `repeated` first. They are those of the video from frame `start` on.
+
+    The chunk's sound begins at second `sound_start` of the video.
+    """
+
+    stage: ClassVar[str] = "vae_decoder"
+    weight: ClassVar[float] = VAE_WEIGHT
+    number: int
+    chunk: DecodeVideo
+    start: int
+    repeated: int
+    sound_start: float
+    is_last: bool
+
+    def work(self, grid: LatentGrid) -> Work:
+        encoding = Work(0, 0, self.chunk.video.pixels // PIXELS_PER_BYTE)
+        return encoding if self.chunk.decoded else replace(encoding, network_calls=1, tokens=grid.tokens_of(self.chunk.video))

@@ -1,0 +1,39 @@
+"""the plan of a video in several chunks -> the same with a step aside for each chunk, which makes it a part of a stream
+
+The video's own steps stay as they are, so its file is the same with and without a stream.
+"""
+
+from dataclasses import replace
+from typing import Any, cast
+
+from aiprod_components.calls import DecodeAudio, DecodeVideo, Refine
+from aiprod_components.calls.stream import EncodePart
+from aiprod_components.plan import Plan, Ref, Step
+
+
+def with_parts(plan: Plan) -> Plan:
+    """Add the parts. A video that is made in one piece gets none: it has nothing to show before its end."""
+    calls = {step.name: step.call for step in plan.steps}
+    video = calls[plan.output]
+    if not isinstance(video, DecodeVideo) or len(video.clips) == 1:
+        return plan
+    whole_sound = calls[video.sound.step] if isinstance(video.sound, Ref) else None
+    steps, begins = list(plan.steps), [0]  # of each chunk its first frame in the video
+    for number, clip in enumerate(video.clips):
+        shape = cast(Refine, calls[cast(Ref[Any], clip).step]).video  # every call that yields a chunk says its shape
+        name, sound, sound_start = f"part_{number + 1}", video.sound, 0.0
+        if isinstance(whole_sound, DecodeAudio):
+            # With the chunk before: decoded alone, its sound would begin with a click.
+            first = max(number - 1, 0)
+            heard = replace(shape, num_frames=begins[number] + shape.num_frames - begins[first])
+            decode = DecodeAudio(whole_sound.clips[first : number + 1], heard, (0, *whole_sound.heard[first + 1 : number + 1]))
+            steps.append(Step(f"{name}_sound", decode))
+            sound = Ref[Any](f"{name}_sound")
+            sound_start = plan.grid.audio_latent(begins[first], frame_rate=shape.frame_rate) / plan.grid.audio_rate
+        chunk = DecodeVideo((clip,), shape, sound=sound, decoded=video.decoded[number : number + 1])
+        repeated = video.overlap if number else 0
+        part = EncodePart(number, chunk, begins[number] + repeated, 0 if chunk.decoded else repeated, sound_start, clip == video.clips[-1])
+        steps.append(Step(name, part, is_aside=True))
+        begins.append(begins[number] + shape.num_frames - video.overlap)
+    # The video stays the last step that is not aside.
+    return replace(plan, steps=tuple(sorted(steps, key=lambda step: step.name == plan.output)))

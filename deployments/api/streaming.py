@@ -1,0 +1,101 @@
+"""the parts of a job's stream in the artifact store -> its bytes from any offset on, as far as they are made, and then as they come
+
+Only the store connects a client with the job. So no replica waits for a client, and nothing is read before the client asks for it.
+"""
+
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+from contextlib import aclosing
+from dataclasses import dataclass
+
+from fastapi.responses import StreamingResponse
+from starlette.types import Send
+
+from aiprod_components.errors import AiprodError, ConflictError, InvalidRequestError, NotFoundError, UnsatisfiableRangeError
+from deployments.api.content import Content
+from deployments.jobs.records import COMPLETED, LIVE, Job
+from deployments.storage.artifacts import ArtifactStore, part_key
+from deployments.storage.threads import in_store_thread
+
+HEADER_BYTES = 2048  # of a fragmented mp4, at most
+
+
+@dataclass(frozen=True)
+class Piece:
+    """Bytes of a stream, and their place in it."""
+
+    data: bytes
+    offset: int
+    media_type: str
+
+
+class Streams:
+    """Reads streams. That of a job without parts is its finished file, which `content_of` finds."""
+
+    def __init__(self, store: ArtifactStore, content_of: Callable[[Job], Awaitable[Content]], *, must_be_checked: bool) -> None:
+        self._store, self._content_of, self._must_be_checked = store, content_of, must_be_checked
+
+    async def read(self, job: Job, changes: AsyncIterator[Job | None], *, offset: int, length: int | None) -> AsyncGenerator[Piece, None]:
+        """Yield `length` bytes at most; at the stream's end one empty piece. Raises ConflictError when the job fails or is cancelled."""
+        if offset < 0:
+            raise InvalidRequestError(f"offset must be at least 0, got {offset}", field="offset")
+        begin, media_type = 0, ""
+        async with aclosing(self._files(job, changes)) as files:
+            async for key, size, media_type in files:
+                at, end = max(offset, begin), begin + size if length is None else min(begin + size, offset + length)
+                async for data in self._store.read(key, start=at - begin, end=end - begin):
+                    yield Piece(data, at, media_type)
+                    at += len(data)
+                begin += size
+                if length is not None and begin >= offset + length:
+                    return
+        if offset > begin:
+            raise UnsatisfiableRangeError(f"offset must be from 0 to {begin}, the stream's size, got {offset}", field="offset", size=begin)
+        if offset == begin:
+            yield Piece(b"", offset, media_type)
+
+    async def _files(self, job: Job, changes: AsyncIterator[Job | None]) -> AsyncGenerator[tuple[str, int, str], None]:
+        """Yield key, size and media type of each file of the stream. A job is completed only when all of its parts are there."""
+        number, media_type = 0, ""
+        while job.status in (*LIVE, COMPLETED):
+            key = part_key(job.id, number, is_checked=self._must_be_checked)
+            if job.shown.get("stream") and (stat := await in_store_thread(self._store.stat, key)):
+                media_type = media_type or _media_type(await anext(self._store.read(key, start=0, end=min(stat.size, HEADER_BYTES))))
+                yield key, stat.size, media_type
+                number += 1
+            elif job.status == COMPLETED:
+                if not number:
+                    content = await self._content_of(job)
+                    yield content.key, content.size, content.media_type
+                return
+            elif (changed := await anext(changes)) is None:
+                raise NotFoundError(f"video {job.id} was deleted")
+            else:
+                job = changed
+        reason = "was cancelled" if job.error is None else f"has failed ({job.error['code']}): {job.error['message']}"
+        raise ConflictError(f"video {job.id} {reason}", field="video_id")
+
+
+def _media_type(header: bytes) -> str:
+    """Name the codecs too, as a browser's MediaSource needs them. H.264's profile and level follow the version in the box `avcC`."""
+    at = header.index(b"avcC") + 5
+    return f'video/mp4; codecs="avc1.{header[at : at + 3].hex()}{", mp4a.40.2" if b"mp4a" in header else ""}"'
+
+
+class StreamResponse(StreamingResponse):
+    """Sends pieces. If their source fails, the answer is left without its end: any client then sees that the video is cut off."""
+
+    def __init__(self, first: Piece, rest: AsyncGenerator[Piece, None]) -> None:
+        super().__init__((), media_type=first.media_type, headers={"cache-control": "no-store", "x-accel-buffering": "no"})
+        self._first, self._rest = first, rest
+
+    async def stream_response(self, send: Send) -> None:
+        async with aclosing(self._rest) as rest:
+            await send({"type": "http.response.start", "status": self.status_code, "headers": self.raw_headers})
+            piece: Piece | None = self._first
+            while piece is not None:
+                await send({"type": "http.response.body", "body": piece.data, "more_body": True})
+                try:
+                    piece = await anext(rest, None)
+                except AiprodError:  # whoever asks again is told why
+                    return
+        await send({"type": "http.response.body", "body": b"", "more_body": False})
