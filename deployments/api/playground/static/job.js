@@ -1,6 +1,7 @@
 // The panel of one video: its picture, progress, actions and facts
 import { hasKey, media } from "./api.js";
 import { Button, Icon, Warnings, reducesMotion, copied, duration, faultAttributes, html, useEffect, useRef, useResult, useState, words } from "./view.js";
+import { usePlaying } from "./playing.js";
 import { isLive, isSound } from "./stream.js";
 
 /** A video's status in a few words. */
@@ -39,7 +40,7 @@ export const isOffered = (name, video) =>
 
 export function Job({ video, preview, act, make }) {
   const [panel, setPanel] = useState(null); // the form that is open below the video: remix, extend or none
-  const content = useMedia(video, "video");
+  const content = useMedia(video, "video"), playing = usePlaying(video);
   const [width, height] = isSound(video) ? [2, 1] : video.size.split("x").map(Number), [notice, setNotice] = useState("");
   const share = async () => {
     location.hash = video.id;
@@ -48,7 +49,7 @@ export function Job({ video, preview, act, make }) {
   };
   return html`
     <article class="job ${video.status}" style=${{ "--ratio": `${width} / ${height}`, "--wide": width / height }}>
-      <div class="screen"><${Screen} video=${video} preview=${preview} content=${content} /></div>
+      <div class="screen"><${Screen} video=${video} preview=${preview} content=${playing ?? content} /></div>
       <div class="panel">
         <p class="prompt">${video.prompt}</p>
         <${Warnings} of=${video.warnings} />
@@ -172,6 +173,12 @@ function Next({ kind, video, make }) {
 const DAYS = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "short" }); // slow to make, and needed at every event
 export const day = seconds => seconds && DAYS.format(new Date(seconds * 1000));
 
+function checksOf({ stages = [] }) {
+  const verdicts = stages.flatMap(({ verdict }) => verdict ?? []), refused = verdicts.find(({ flagged }) => flagged);
+  if (refused) return `Refused ${refused.subject}`;
+  return verdicts.length ? `${verdicts.reduce((sum, { checked }) => sum + checked, 0)} texts and frames passed` : null;
+}
+
 function Facts({ video }) {
   const facts = {
     Length: video.num_frames === 1 ? "Still picture" : video.seconds && duration(Number(video.seconds)),
@@ -179,6 +186,7 @@ function Facts({ video }) {
     Seed: video.seed,
     "Kept until": day(video.expires_at) ?? (video.status === "completed" ? "you delete it" : undefined),
     Noticed: video.findings?.map(({ text }) => text).join("; "),
+    Moderation: checksOf(video),
     From: video.remixed_from_video_id && html`<a href="#${video.remixed_from_video_id}">an earlier video</a>`,
     Finishes: video.finished_from_video_id && html`<a href="#${video.finished_from_video_id}">a draft</a>`,
   };

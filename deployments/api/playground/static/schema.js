@@ -7,7 +7,7 @@ const LABELS = {
   num_frames: "Length", num_inference_steps: "Steps", guidance_scale: "Guidance", fps: "Frames per second", loras: "LoRAs",
   input_reference: "First frame", first_frame_model: "First frame made by", image_strength: "Hold on to the first frame", scale: "Scale", image_url: "Picture",
   tracks: "Paths of things", reference_shows: "The video shows", control: "What to follow",
-  double_frame_rate: "Double the frame rate", next_prompts: "Prompts of later chunks", guidance_rescale: "Rescale",
+  stream: "Play while it is made", double_frame_rate: "Double the frame rate", next_prompts: "Prompts of later chunks", guidance_rescale: "Rescale",
   best_of: "Drafts to choose from", quality_threshold: "One more below a score of",
   guidance_interval: "Between noise levels", skip_guidance: "Skip guidance (STG)", projected_guidance: "Projected guidance (APG)",
 };
@@ -19,7 +19,7 @@ const GROUPS = {
   "": ["size", "num_frames", "num_inference_steps", "guidance_scale", "seed", "camera"],
   Guidance: ["negative_prompt", "guidance_scale_2", "guidance_rescale", "guidance_interval", "skip_guidance", "projected_guidance"],
   Sampling: ["best_of", "quality_threshold", "sampler", "scheduler", "flow_shift", "boundary_ratio", "sigmas"],
-  Output: ["fps", "upscale", "double_frame_rate", "output_format"],
+  Output: ["fps", "upscale", "double_frame_rate", "output_format", "stream"],
   More: [],
 };
 const ORDER = Object.entries(GROUPS).flatMap(([group, names]) => names.map(name => [name, group]));
