@@ -64,11 +64,11 @@ def aiprod(model: Path, scratch: Path, *, is_shared: bool) -> Iterator[Running]:
 
 
 @contextmanager
-def sglang(model: Path, scratch: Path, *, program: Path) -> Iterator[Running]:
+def sglang(model: Path, scratch: Path, *, program: Path, variables: Mapping[str, str] | None = None) -> Iterator[Running]:
     port = free_port()
     address = ["--host", LOOPBACK, "--port", port, "--master-port", free_port(), "--scheduler-port", free_port()]
     command = [program, "serve", "--model-path", model, *address, *SGLANG_OPTIONS]
-    with _process(command, port=port, ready="/health", cwd=scratch, log=scratch / "log") as (url, pid):
+    with running_program(command, port=port, ready="/health", cwd=scratch, log=scratch / "log", variables=variables) as (url, pid):
         yield Running(url, pid, SGLANG_FIELDS)
 
 
@@ -76,15 +76,17 @@ def sglang(model: Path, scratch: Path, *, program: Path) -> Iterator[Running]:
 def plain_diffusers(model: Path, scratch: Path) -> Iterator[Running]:
     port = free_port()
     command = [sys.executable, "-m", "benchmarks.rivals.plain", model, port]
-    with _process(command, port=port, ready="/docs", cwd=ROOT, log=scratch / "log") as (url, pid):
+    with running_program(command, port=port, ready="/docs", cwd=ROOT, log=scratch / "log") as (url, pid):
         yield Running(url, pid)
 
 
 @contextmanager
-def _process(command: Sequence[object], *, port: int, ready: str, cwd: Path, log: Path) -> Iterator[tuple[str, int]]:
+def running_program(
+    command: Sequence[object], *, port: int, ready: str, cwd: Path, log: Path, variables: Mapping[str, str] | None = None
+) -> Iterator[tuple[str, int]]:
     """Give a server's URL and process id once the route `ready` answers. Raises RuntimeError when it does not."""
     environment = {name: value for name, value in os.environ.items() if name not in NOT_INHERITED}
-    environment |= {"OMP_NUM_THREADS": str(CORES), "HF_HUB_OFFLINE": "1"}
+    environment |= {"OMP_NUM_THREADS": str(CORES), "HF_HUB_OFFLINE": "1", **(variables or {})}
     url, deadline, words = f"http://{LOOPBACK}:{port}", time.monotonic() + START_SECONDS, list(map(str, command))
     with (
         log.open("wb") as file,

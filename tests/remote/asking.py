@@ -1,5 +1,7 @@
 """Ask the stage `engine` for a video, as a replica does."""
 
+import time
+from collections.abc import Callable
 from typing import Any
 
 import torch
@@ -15,8 +17,8 @@ ASKED = {"prompt": "a red ball", "num_frames": 9, "height": 64, "width": 64, "fr
 class Notes:
     """A step's notes, which outlive the process that wrote them."""
 
-    def __init__(self) -> None:
-        self.text, self.over = "", False
+    def __init__(self, *, over: bool = False) -> None:
+        self.text, self.over = "", over
 
     def read(self) -> str:
         return self.text
@@ -39,6 +41,23 @@ class Until:
         self.seen.append(done)
         if done >= self._percent:
             raise self._error("now")
+
+
+class Then:
+    """Progress that does something each time the stage has to wait."""
+
+    def __init__(self, act: Callable[[], Any]) -> None:
+        self._act = act
+
+    def advance(self, done: int, total: int) -> None:
+        self._act()
+
+
+def until(is_true: Callable[[], Any]) -> Any:
+    """Wait for what another thread or process does; pytest's timeout ends a test in which it never happens."""
+    while not (found := is_true()):
+        time.sleep(0.02)
+    return found
 
 
 def family_at(*urls: str, engine: str = "vllm-omni", **options: Any) -> Any:

@@ -1,5 +1,7 @@
 """Stand-ins for other servers of video models. Each speaks its server's dialect as it stands in that one's source; the video is ours.
 
+`test_originals.py` runs the same tests against SGLang, FastVideo and their stand-ins.
+
 A prompt that begins with "fail" fails, and one that begins with "wait" is made when `release` is set.
 """
 
@@ -31,7 +33,8 @@ class VllmOmni:
     picture = "input_reference"
     whole = WHOLE
     created_status, failed_status = 200, 500
-    working: tuple[str, int | None] = "in_progress", 0  # status, and progress: SGLang's main branch is the first to tell it
+    working: tuple[str, int | None] = "in_progress", 0  # status and progress
+    reason = "CUDA out of memory"  # of a failure
 
     def __init__(self, *, key: str | None = None) -> None:
         self.key, self.release = key, threading.Event()
@@ -73,7 +76,7 @@ class VllmOmni:
         """Nothing: jobs do not touch each other, and `record` tells each one's state by its prompt."""
 
     def error(self) -> Any:
-        return {"code": 500, "message": "CUDA out of memory"}
+        return {"code": 500, "message": self.reason}
 
     def record(self, job: dict[str, Any]) -> dict[str, Any]:
         """The job as `GET /v1/videos/ID` has it."""
@@ -114,56 +117,61 @@ class VllmOmni:
         return Response(VIDEO, media_type="video/mp4")
 
     async def _end(self, request: Request) -> Response:
+        if self.jobs.pop(request.path_params["id"], None) is None:
+            return self.refuse(404, "Video not found")
         self.ended.append(request.path_params["id"])
-        self.jobs.pop(request.path_params["id"], None)
         return JSONResponse({"deleted": True})
 
 
 class SglangDiffusion(VllmOmni):
-    """SGLang-Diffusion 0.5.10.post1: whole frames per second. A deleted job is forgotten, and goes on."""
+    """SGLang-Diffusion 1.0.1: whole frames per second, and one worker that takes the jobs in order. A deleted job stops.
+
+    With a `bucket`, it names that as the place of its files, and does not serve them.
+    """
 
     whole = (*WHOLE, "fps")
     failed_status = 200
-    working = "queued", 0
-
-    def error(self) -> Any:
-        return {"message": "CUDA out of memory"}
-
-
-class FastVideo(SglangDiffusion):
-    """FastVideo 0.2.1, whose routes are SGLang's, and which lists its jobs.
-
-    Each job's thread sends its request to the one worker, and then reads from the pipe that all threads read. The worker answers in
-    order, and any waiting thread may get an answer: here the newest does. Deleting a job forgets its record; thread and work go on.
-    """
+    working = "in_progress", 1
+    reason = "Video generation failed"  # whatever it was
 
     def __init__(self, *, key: str | None = None) -> None:
         super().__init__(key=key)
         self.app.router.routes.append(Route("/v1/videos", self._list))
-        self.most_at_once = 0
-        self._requests = deque[dict[str, Any]]()
-        self._readers: list[dict[str, Any]] = []
-        self._frames: dict[str, int] = {}  # of the video that a job's thread has read
+        self.bucket: str | None = None
+        self._requests = deque[tuple[dict[str, Any], dict[str, Any]]]()  # that the worker has not finished, with their jobs
+        self._videos: dict[str, dict[str, Any]] = {}  # the request whose video a job has got
 
     def begin(self, job: dict[str, Any], fields: dict[str, Any]) -> None:
         self._work()
-        job |= {"created_at": int(time.monotonic() / SECOND), "completed_at": None}
-        self._requests.append(fields)
-        self._readers.append(job)
-        self.most_at_once = max(self.most_at_once, len(self._readers))
+        job |= {"created_at": int(time.monotonic() / SECOND), "completed_at": None, "url": None}
+        self._requests.append((fields, job))
+
+    def error(self) -> Any:
+        return {"message": self.reason}
 
     def record(self, job: dict[str, Any]) -> dict[str, Any]:
         self._work()
         return job
 
     def _work(self) -> None:
-        while self._requests and (self.release.is_set() or not self._requests[0]["prompt"].startswith("wait")):
-            request, job = self._requests.popleft(), self._readers.pop()
-            if request["prompt"].startswith("fail"):
-                job |= {"status": "failed", "error": self.error()}
-            else:
-                job |= {"status": "completed", "progress": 100, "completed_at": int(time.monotonic() / SECOND)}
-                self._frames[job["id"]] = request["num_frames"]
+        while self._requests:
+            request, job = self._requests[0]
+            if job["id"] in self.jobs and self._is_held(request):
+                job["status"], job["progress"] = self.working
+                return
+            self._requests.popleft()
+            self._finish(job, request)
+
+    def _is_held(self, request: dict[str, Any]) -> bool:
+        return request["prompt"].startswith("wait") and not self.release.is_set()
+
+    def _finish(self, job: dict[str, Any], request: dict[str, Any]) -> None:
+        if request["prompt"].startswith("fail"):
+            job |= {"status": "failed", "error": self.error()}
+            return
+        job |= {"status": "completed", "progress": 100, "completed_at": int(time.monotonic() / SECOND)}
+        job["url"] = self.bucket and f"{self.bucket}/{job['id']}.mp4"
+        self._videos[job["id"]] = request
 
     async def _list(self, request: Request) -> Response:
         self._work()
@@ -171,7 +179,48 @@ class FastVideo(SglangDiffusion):
         return JSONResponse({"object": "list", "data": jobs[: int(request.query_params.get("limit", len(jobs)))]})
 
     async def _content(self, request: Request) -> Response:
-        return Response(footage(num_frames=self._frames[request.path_params["id"]]), media_type="video/mp4")
+        job = self.jobs.get(request.path_params["id"])
+        if job is None or job["status"] != "completed":
+            return self.refuse(404, "Video not found")
+        if job["url"]:
+            return self.refuse(400, f"Video has been uploaded to cloud storage. Please use the cloud URL: {job['url']}")
+        asked = self._videos[job["id"]]
+        width, height = (int(side) // 16 * 16 for side in asked["size"].split("x"))  # rounded down in silence, as for Wan
+        return Response(footage(width, height, num_frames=(asked["num_frames"] - 1) // 4 * 4 + 1), media_type="video/mp4")
+
+
+class FastVideo(SglangDiffusion):
+    """FastVideo 0.2.1, whose routes are SGLang's. A job is `queued` until it has ended.
+
+    Each job's thread sends its request to the one worker, and then reads from the pipe that all threads read. The worker answers in
+    order, and any waiting thread may get an answer: here the newest does. Deleting a job forgets its record; thread and work go on.
+    An error of the model, as for a prompt that begins with "crash" or a side that 16 does not divide, ends the server: it is away for
+    one look, and then back without jobs.
+    """
+
+    reason = "No space left on device"
+
+    def __init__(self, *, key: str | None = None) -> None:
+        super().__init__(key=key)
+        self.most_at_once, self._is_away = 0, False
+        self._readers: list[dict[str, Any]] = []
+
+    def begin(self, job: dict[str, Any], fields: dict[str, Any]) -> None:
+        if fields["prompt"].startswith("crash") or any(int(side) % 16 for side in fields["size"].split("x")):
+            self.jobs.clear()
+            self._is_away = True
+            return
+        super().begin(job, fields)
+        self._readers.append(job)
+        self.most_at_once = max(self.most_at_once, len(self._readers))
+
+    def _work(self) -> None:
+        while self._requests and not self._is_held(self._requests[0][0]):
+            self._finish(self._readers.pop(), self._requests.popleft()[0])
+
+    async def _look(self, request: Request) -> Response:
+        was_away, self._is_away = self._is_away, False
+        return Response(status_code=502) if was_away else await super()._look(request)
 
 
 class TensorRtLlm(VllmOmni):
@@ -190,7 +239,7 @@ class TensorRtLlm(VllmOmni):
         return fields
 
     def error(self) -> Any:
-        return "CUDA out of memory"
+        return self.reason
 
 
 STAND_INS = {"vllm-omni": VllmOmni, "sglang": SglangDiffusion, "fastvideo": FastVideo, "tensorrt-llm": TensorRtLlm}

@@ -63,7 +63,9 @@ async def until(is_true: Callable[[], Any]) -> None:
         await asyncio.sleep(0.01)
 
 
-def test_a_job_survives_its_dispatcher_and_is_asked_for_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_job_survives_its_dispatcher_is_asked_for_once_and_then_deleted_on_the_server(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     engine = VllmOmni()
 
     async def run(world: World) -> Any:
@@ -74,13 +76,14 @@ def test_a_job_survives_its_dispatcher_and_is_asked_for_once(tmp_path: Path, mon
         dispatcher = await world.start()
         engine.release.set()
         made = await ended(dispatcher, job)
+        await until(lambda: engine.ended)
         await dispatcher.__del__()
         return made, dispatcher.storage.artifacts.get(file_key(made.output["prefix"], "video"))
 
     with running(engine) as server:
         job, file = asyncio.run(run(World(server.url, tmp_path, monkeypatch)))
     assert (job.status, job.error, file) == (COMPLETED, None, VIDEO)
-    assert len(engine.asked) == 1 and engine.ended == []
+    assert len(engine.asked) == 1 and engine.jobs == {}
 
 
 def test_a_cancelled_job_ends_on_the_server_too(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

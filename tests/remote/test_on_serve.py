@@ -1,9 +1,7 @@
 """A model on another server beside the miniature, on one cluster: its stage is killed while the server makes a video."""
 
-import copy
 import os
 import signal
-import time
 from collections.abc import Iterator
 
 import httpx2
@@ -12,6 +10,8 @@ import pytest
 from tests.faults.chaos import await_all, pids_of
 from tests.faults.counting import wait_for
 from tests.graph import PATIENCE, Graph
+from tests.remote.asking import until
+from tests.remote.deployed import beside_miniature
 from tests.remote.engines import VIDEO, VllmOmni, running
 
 
@@ -26,17 +26,8 @@ def engine() -> Iterator[VllmOmni]:
 
 @pytest.fixture
 def http(graph: Graph, engine: VllmOmni) -> Iterator[httpx2.Client]:
-    """Of the shared graph with the model `h3`; afterwards it is as it was."""
-    config = copy.deepcopy(dict(graph.config))
-    miniature, api = config["applications"]
-    args = {"name": "h3", "engine": "vllm-omni", "url": engine.url}
-    deployments = [{"name": "engine", "num_replicas": 1, "ray_actor_options": {"num_cpus": 0.05}}]
-    config["applications"].insert(1, {**miniature, "name": "h3", "args": args, "deployments": deployments})
-    api["args"]["families"].append(args)
-    graph.deploy(config, wait=True)
-    with graph.client() as client:
+    with beside_miniature(graph, {"name": "h3", "engine": "vllm-omni", "url": engine.url}) as client:
         yield client
-    graph.deploy(graph.config, wait=True)
 
 
 @pytest.mark.slow
@@ -50,9 +41,7 @@ def test_a_killed_stage_and_a_cancellation_leave_one_job_each_on_the_server(http
 
     cancelled = begin("wait, then cancel")
     assert http.post(f"/v1/videos/{cancelled}/cancel").status_code == 200
-    deadline = time.monotonic() + 20
-    while not engine.ended and time.monotonic() < deadline:  # Serve does not wait for a cancelled call to end
-        time.sleep(0.05)
+    until(lambda: engine.ended)  # Serve does not wait for a cancelled call to end
     assert engine.ended == ["video_1"]
 
     killed = begin("wait for it")
@@ -62,4 +51,5 @@ def test_a_killed_stage_and_a_cancellation_leave_one_job_each_on_the_server(http
     job = await_all(graph, [killed], patience=PATIENCE)[killed]
     assert job["status"] == "completed" and pids_of("engine", application="h3") != [stage], job
     assert http.get(f"/v1/videos/{killed}/content").content == VIDEO
-    assert len(engine.asked) == 2 and engine.ended == ["video_1"]
+    until(lambda: not engine.jobs)
+    assert len(engine.asked) == 2

@@ -15,7 +15,7 @@ from aiprod_components.architectures.remote.made_video import read_made_video
 from aiprod_components.errors import CancelledError, ConfigError, EngineError
 from deployments.graph import check_config
 from tests.graph import ROOT
-from tests.remote.asking import Notes, Until, family_at, make, start
+from tests.remote.asking import Notes, Then, Until, family_at, make, start, until
 from tests.remote.engines import FastVideo, running
 from tests.scripted import Answer
 from tests.served import Server
@@ -38,16 +38,6 @@ def server(engine: FastVideo) -> Iterator[Server]:
 @pytest.fixture
 def family(server: Server) -> Any:
     return family_at(server.url, engine="fastvideo")
-
-
-class Then:
-    """Progress that does something each time the stage has to wait."""
-
-    def __init__(self, act: Callable[[], Any]) -> None:
-        self._act = act
-
-    def advance(self, done: int, total: int) -> None:
-        self._act()
 
 
 class Overtaken(Notes):
@@ -147,6 +137,31 @@ def test_two_replicas_that_ask_at_the_same_moment_both_ask_again(engine: FastVid
     assert (engine.most_at_once, len(engine.asked)) == (2, 4)
 
 
+def test_a_job_that_overlapped_is_not_deleted_so_that_its_neighbour_learns_of_it(engine: FastVideo, server: Server, family: Any) -> None:
+    first, second = Notes(), Notes()
+    server.answers = {"GET /v1/videos": Answer(b'{"data": []}')}
+    begin_and_die(family, first, **OTHER)
+    begin_and_die(family, second, **OWN)
+    server.answers, first.over = {}, True
+    engine.release.set()
+    assert make(family, first, **OTHER).shape.num_frames == 5
+    assert engine.ended == ["video_3"]
+    assert make(family, second, **OWN).shape.num_frames == 9
+
+
+def test_a_job_ran_alone_although_the_one_before_it_is_deleted_meanwhile(engine: FastVideo, family: Any) -> None:
+    stage, first = start(family), Notes()
+    make(family, first, stage=stage)
+
+    def store_the_first() -> None:
+        first.over = True
+        until(lambda: engine.ended)
+        engine.release.set()
+
+    assert make(family, progress=Then(store_the_first), stage=stage, **OWN).shape.num_frames == 9
+    assert len(engine.asked) == 2
+
+
 def test_another_clients_failure_is_not_taken_for_ours(engine: FastVideo, server: Server, family: Any) -> None:
     def intrude() -> None:
         if not engine.release.is_set():
@@ -162,7 +177,7 @@ def test_a_video_that_overlaps_every_time_is_given_up(engine: FastVideo, family:
     def begin_beside_another(job: dict[str, Any], fields: dict[str, Any]) -> None:
         other = engine.jobs[f"beside {job['id']}"] = {**job, "id": f"beside {job['id']}"}
         begin(job, fields)
-        begin(other, OTHER)
+        begin(other, fields | OTHER)
 
     engine.begin = begin_beside_another
     engine.release.set()

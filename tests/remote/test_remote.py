@@ -25,8 +25,8 @@ from deployments.api.request_reader import RequestReader
 from deployments.graph import check_config
 from tests.bodies import picture
 from tests.graph import ROOT
-from tests.remote.asking import ASKED, Notes, Until, family_at, make, start
-from tests.remote.engines import STAND_INS, VIDEO, VllmOmni, running
+from tests.remote.asking import ASKED, Notes, Until, family_at, make, start, until
+from tests.remote.engines import STAND_INS, VIDEO, FastVideo, SglangDiffusion, VllmOmni, running
 from tests.scripted import Answer
 from tests.served import Server
 
@@ -48,7 +48,7 @@ def test_a_request_reaches_each_server_in_its_own_words_and_its_file_comes_back(
     with running(engine) as server:
         family = family_at(server.url, engine=name, model="MiniMax-H3")
         video = make(family, num_inference_steps=8, guidance_scale=4, image={"picture": Picture(picture())})
-        with pytest.raises(EngineError, match=r"^h3's server: CUDA out of memory$"):
+        with pytest.raises(EngineError, match=f"^h3's server: {engine.reason}$"):
             make(family, prompt="fail please")
     assert video.data == VIDEO and (video.shape.num_frames, video.shape.width, video.shape.frame_rate) == (9, 64, 16)
     asked, _ = engine.asked
@@ -125,6 +125,20 @@ def test_a_video_that_a_restarted_server_has_lost_is_made_again(engine: VllmOmni
     assert make(family, notes, prompt="wait for it").data == VIDEO and len(engine.asked) == 2
 
 
+def test_a_video_that_ends_fastvideo_twice_is_not_asked_for_again() -> None:
+    with running(engine := FastVideo()) as server, pytest.raises(EngineError, match="ended 2 times while it made this video"):
+        make(family_at(server.url, engine="fastvideo"), prompt="crash please")
+    assert len(engine.asked) == 2
+
+
+@pytest.mark.parametrize(("options", "multiple"), [({}, 8), ({"engine": "fastvideo"}, 16), ({"size_multiple": 32}, 32)])
+def test_a_size_is_rounded_to_what_the_server_can_make(options: dict[str, Any], multiple: int) -> None:
+    body = Body({"prompt": "a red ball", "size": "1920x1080"}, is_json=True)
+    planned = RequestReader({"h3": family_at("http://h3", **options)}).read(body)
+    height = planned.request.video.height
+    assert height % multiple == 0 and abs(height - 1080) <= 8 and len(planned.warnings) == (multiple != 8)
+
+
 def test_a_note_that_cannot_be_taken_back_does_not_end_the_request(engine: VllmOmni, server: Server) -> None:
     """The server is full at first, and so nobody has begun the video."""
 
@@ -162,6 +176,41 @@ def test_a_cancellation_ends_the_video_on_the_server_only_if_nobody_wants_it(is_
     with pytest.raises(CancelledError):
         make(family_at(server.url), notes, Until(0, CancelledError), prompt="wait for it")
     assert engine.ended == (["video_1"] if is_over else [])
+
+
+@pytest.mark.parametrize("name", ENGINES)
+def test_a_failed_job_is_deleted_too(name: str) -> None:
+    engine = STAND_INS[name]()
+    with running(engine) as server, pytest.raises(EngineError):
+        make(family_at(server.url, engine=name), Notes(over=True), prompt="fail please")
+    assert engine.ended == ["video_1"]
+
+
+@pytest.mark.parametrize("status", [409, 503])
+def test_a_deletion_that_the_server_puts_off_is_sent_again(status: int, engine: VllmOmni, server: Server) -> None:
+    server.answers = {"DELETE /v1/videos/video_1": Answer(b"{}", status)}
+    assert make(family_at(server.url), Notes(over=True)).data == VIDEO
+    server.answers = {}
+    until(lambda: engine.ended)
+    assert engine.jobs == {}
+
+
+def test_a_deletion_that_is_refused_costs_no_video(server: Server, caplog: pytest.LogCaptureFixture) -> None:
+    server.answers = {"DELETE /v1/videos/video_1": Answer(b'{"detail": "Method Not Allowed"}', 405)}
+    assert make(family_at(server.url), Notes(over=True)).data == VIDEO
+    assert "job video_1 stays on" in caplog.text
+
+
+def test_a_bucket_gets_no_key_and_one_that_is_closed_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("H3_KEY", "secret")
+    engine = SglangDiffusion(key="secret")
+    with running(engine) as server, running(VllmOmni()) as bucket:
+        family, engine.bucket = family_at(server.url, engine="sglang", key_variable="H3_KEY"), bucket.url
+        bucket.answers = {"GET /video_1.mp4": [Answer(b"", 503), Answer(VIDEO)], "GET /video_2.mp4": Answer(b"", 403)}
+        assert make(family).data == VIDEO
+        with pytest.raises(EngineError, match="into a bucket that answers 403; its operator can"):
+            make(family)
+    assert not any("authorization" in received.headers for received in bucket.received)
 
 
 @pytest.mark.parametrize(

@@ -17,7 +17,9 @@ from aiprod_components.media.pictures import as_picture, read_picture
 from aiprod_components.values import Picture, VideoShape
 
 CONNECT_SECONDS, ANSWER_SECONDS = 5.0, 60.0
+TIMEOUT = httpx2.Timeout(ANSWER_SECONDS, connect=CONNECT_SECONDS)
 NOT_TAKEN = (429, 503)  # the server is full or still loading, and has begun nothing
+NOT_DELETED_YET = (409, 429)
 KEY_REFUSED = (401, 403)
 ENDED_BADLY = ("failed", "cancelled", "canceled", "deleted", "expired")
 MOST_QUOTED = 500  # characters of another server's message
@@ -25,12 +27,28 @@ MOST_LISTED = 100  # jobs; FastVideo refuses a higher limit
 
 
 @dataclass(frozen=True)
+class Job:
+    """A job on a server; without an id, one that it was asked for. `after` has the jobs before it, where jobs must not overlap."""
+
+    server: str
+    id: str = ""
+    after: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.server} {self.id} {self.after}".strip()
+
+
+@dataclass(frozen=True)
 class Status:
-    """What a server says of a job: how far it is, in percent. 100: it has ended, with its file or with a `failure`."""
+    """What a server says of a job: how far it is, in percent. 100: it has ended, with its file or with a `failure`.
+
+    `url` is that of the file, if the server has moved it into a bucket.
+    """
 
     percent: int
     is_known: bool = True
     failure: str | None = None
+    url: str | None = None
 
 
 @dataclass(frozen=True)
@@ -53,7 +71,7 @@ class EngineClient:
             if not (key := os.environ.get(variable)):
                 raise ConfigError(f"${variable} is empty, which should hold {family.name}'s API key; set it where stage engine runs")
             headers["authorization"] = f"Bearer {key}"
-        options: dict[str, Any] = {"headers": headers, "timeout": httpx2.Timeout(ANSWER_SECONDS, connect=CONNECT_SECONDS)}
+        options: dict[str, Any] = {"headers": headers, "timeout": TIMEOUT}
         self._http = httpx2.Client(**options)
         # Each on a connection of its own: one that was kept may be closed at this moment, and nobody would know whether a request arrived.
         self._requests = httpx2.Client(**options, limits=httpx2.Limits(max_keepalive_connections=0))
@@ -96,7 +114,9 @@ class EngineClient:
         if answer.status_code == 404:
             return Status(0, is_known=False)
         self._check(answer)
-        return Status(100 if status == "completed" else min(int(record.get("progress") or 0), 99))
+        if status == "completed":
+            return Status(100, url=record.get("url") if self._family.engine.uploads else None)
+        return Status(min(int(record.get("progress") or 0), 99))
 
     def list_newest(self, server: str) -> list[ListedJob] | None:
         """Return the server's newest jobs in the order of their creation; None: there is no answer now. Raises EngineError."""
@@ -121,10 +141,32 @@ class EngineClient:
         self._check(answer)
         return answer.content
 
-    def end(self, server: str, id: str) -> None:
-        """End a job that nobody wants any more, if its server can be reached."""
-        with suppress(httpx2.RequestError):
-            self._http.delete(f"{server}/videos/{id}")
+    def fetch_uploaded(self, url: str) -> bytes | None:
+        """Return a file from the server's bucket, which gets no key; None: there is no answer now. Raises EngineError."""
+        try:
+            answer = httpx2.get(url, timeout=TIMEOUT)
+        except httpx2.RequestError:
+            return None
+        if answer.status_code >= 500:
+            return None
+        if not answer.is_success:
+            raise EngineError(
+                f"{self._family.name}'s server moved the video into a bucket that answers {answer.status_code}; "
+                "its operator can let stage engine read that bucket without a key, or run the server without one"
+            )
+        return answer.content
+
+    def delete(self, server: str, id: str) -> bool:
+        """Delete a job, running or not, and return whether it is gone; False: try again later. Raises EngineError."""
+        try:
+            answer = self._http.delete(f"{server}/videos/{id}")
+        except httpx2.RequestError:
+            return False
+        if answer.status_code >= 500 or answer.status_code in NOT_DELETED_YET:
+            return False
+        if answer.status_code != 404:
+            self._check(answer)
+        return True
 
     def _get(self, url: str) -> httpx2.Response | None:
         with suppress(httpx2.RequestError):

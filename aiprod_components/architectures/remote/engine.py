@@ -1,4 +1,4 @@
-"""a request -> a job on one of the model's servers, whose id is noted -> its progress -> its file
+"""a request -> a job on one of the model's servers, whose id is noted -> its progress -> its file -> its deletion there
 
 A video is asked for once. A note is written before the request, and the job's id after it. Who finds the id waits for that job. Who finds
 only the first note cannot know whether there is a job, and says so. It is asked for again only where its job is known to be lost
@@ -8,18 +8,19 @@ or to have overlapped with another (`overlaps.py`).
 import logging
 import time
 from contextlib import suppress
-from dataclasses import dataclass
+from enum import Enum, auto
 from functools import partial
 
 import torch
 
-from aiprod_components.architectures.remote.client import ANSWER_SECONDS, EngineClient, Status, answer_lost
+from aiprod_components.architectures.remote.client import ANSWER_SECONDS, EngineClient, Job, Status, answer_lost
+from aiprod_components.architectures.remote.deleting import Deleter
 from aiprod_components.architectures.remote.family import RemoteFamily
 from aiprod_components.architectures.remote.made_video import read_made_video
 from aiprod_components.architectures.remote.overlaps import Overlaps
 from aiprod_components.architectures.remote.places import Places
 from aiprod_components.calls import RequestVideo
-from aiprod_components.errors import CancelledError, EngineError, UnavailableError
+from aiprod_components.errors import EngineError, UnavailableError
 from aiprod_components.stages.base import Notes, Progress
 from aiprod_components.values import Video
 
@@ -29,18 +30,14 @@ POLL_SECONDS = 1.0
 SILENT_SECONDS = 900.0  # that a server may be away while it has a job, or keep back a finished file
 ASKING_SECONDS = ANSWER_SECONDS + 10.0  # after which another process that asked has noted the id, or has ended
 MOST_BEGUN = 5  # times that one call begins its video
+MOST_ENDINGS = 2  # of a server that ends on errors, during one video: then that video is taken for the cause
 
 
-@dataclass(frozen=True)
-class Job:
-    """A job on a server; without an id, one that it was asked for. `after` is the job before it, where jobs must not overlap."""
+class Spoilt(Enum):
+    """Why a video must be begun again."""
 
-    server: str
-    id: str = ""
-    after: str = ""
-
-    def __str__(self) -> str:
-        return f"{self.server} {self.id} {self.after}".strip()
+    LOST = auto()
+    OVERLAPPED = auto()
 
 
 class NoNotes:
@@ -60,8 +57,9 @@ class RemoteEngine:
     """Waits for as many videos at once as its family's servers make."""
 
     def __init__(self, family: RemoteFamily, *, device: torch.device) -> None:
-        self._name, self._client = family.name, EngineClient(family)
+        self._name, self._engine, self._client = family.name, family.engine, EngineClient(family)
         self._overlaps = Overlaps(self._client) if family.engine.swaps_results else None
+        self._deleter = Deleter(self._client, self._overlaps)
         self._places = Places(family.servers, each=family.options.in_flight if self._overlaps is None else 1)
         if self._overlaps is not None and family.options.in_flight > 1:
             log.warning(
@@ -73,6 +71,7 @@ class RemoteEngine:
 
     def run_noted(self, call: RequestVideo, progress: Progress, *, notes: Notes) -> Video:
         """Return the video. Raises EngineError with the server's reason when there is none."""
+        losses = 0
         for _ in range(MOST_BEGUN):
             noted = self._resume(progress, notes)
             job = noted or self._begin(call, progress, notes)
@@ -80,8 +79,15 @@ class RemoteEngine:
                 data = self._await(job, progress, notes, is_resumed=noted is not None)
             finally:
                 self._places.give_back(job.server)
-            if data is not None:
+                self._deleter.delete(job, when=notes.is_over)
+            if isinstance(data, bytes):
                 return read_made_video(data, name=self._name)
+            losses += data is Spoilt.LOST
+            if self._engine.ends_on_error and losses == MOST_ENDINGS:
+                raise EngineError(
+                    f"{self._name}'s server ended {MOST_ENDINGS} times while it made this video, as {self._engine.title} does when its "
+                    "model fails; ask for a smaller video, or its operator can read its log and check size_multiple"
+                )
             notes.write("")
         raise EngineError(
             f"{self._name}'s server lost this video, or made it beside another, {MOST_BEGUN} times; "
@@ -130,11 +136,11 @@ class RemoteEngine:
         try:
             notes.write(str(job))
         except UnavailableError:  # the first note is there, so nobody asks again
-            log.warning("the id of job %s could not be noted: it is lost if this process ends before the job", job)
+            log.warning("the id of job %s could not be noted: it is lost if this process ends before the job", job.id)
         return job
 
-    def _await(self, job: Job, progress: Progress, notes: Notes, *, is_resumed: bool) -> bytes | None:
-        """Return the job's file; None: it must be begun again."""
+    def _await(self, job: Job, progress: Progress, notes: Notes, *, is_resumed: bool) -> bytes | Spoilt:
+        """Return the job's file, or why it must be begun again."""
         seen_at, percent, was_away = time.monotonic(), 0, is_resumed
         while True:
             if (status := self._client.look(job.server, job.id)) is None:
@@ -142,7 +148,7 @@ class RemoteEngine:
             elif not status.is_known:
                 if was_away:
                     log.warning("%s was restarted and has lost job %s", job.server, job.id)
-                    return None
+                    return Spoilt.LOST
                 raise EngineError(
                     f"{self._name}'s server does not know the video that it had begun: somebody deleted it there, or one address leads to "
                     "several servers, and each needs its own in url"
@@ -153,26 +159,21 @@ class RemoteEngine:
                     seen_at = time.monotonic()
                 elif (ran_alone := self._overlaps is None or self._overlaps.ran_alone(job.server, job.id, after=job.after)) is False:
                     log.warning("%s ran job %s beside another: its result is discarded; restart that server", job.server, job.id)
-                    return None
+                    return Spoilt.OVERLAPPED
                 elif ran_alone and (data := self._collect(job, status)) is not None:
                     return data
             if time.monotonic() - seen_at > SILENT_SECONDS:
                 raise EngineError(
                     f"{self._name}'s server has not sent this video, nor said how far it is, for {SILENT_SECONDS / 60:g} minutes"
                 )
-            try:
-                self._pause(progress, min(percent, 99))
-            except CancelledError:
-                # Deleting would hide the job from `Overlaps`, while its work goes on.
-                if self._overlaps is None and notes.is_over():
-                    self._client.end(job.server, job.id)
-                raise
+            self._pause(progress, min(percent, 99))
 
     def _collect(self, job: Job, status: Status) -> bytes | None:
         """Return an ended job's file; None: there is no answer now. Raises EngineError with the reason when it has failed."""
         if status.failure is not None:
+            log.warning("job %s failed on %s, whose log may say more", job.id, job.server)
             raise EngineError(f"{self._name}'s server: {status.failure}")
-        return self._client.fetch(job.server, job.id)
+        return self._client.fetch(job.server, job.id) if status.url is None else self._client.fetch_uploaded(status.url)
 
     def _pause(self, progress: Progress, percent: int) -> None:
         """Report, and wait a moment. Raises CancelledError when the work has been cancelled."""

@@ -1,4 +1,4 @@
-"""How other servers take requests for videos at `POST /v1/videos`, each as read in the source of one version.
+"""How other servers take requests for videos at `POST /v1/videos`, each as one version has it.
 
 All of them answer with a job: `GET /v1/videos/ID` has its status, `GET /v1/videos/ID/content` its file, and `DELETE /v1/videos/ID` ends it.
 """
@@ -12,6 +12,8 @@ class Engine:
     """A server's dialect: the field of the first frame's file, and the fields that every request has.
 
     One that `swaps_results` can hand a job the video of another that runs at the same time (`overlaps.py`).
+    One that `uploads` may move a finished file into a bucket, and then names it as the job's `url`.
+    One that `ends_on_error` ends its process when its model raises, also for sides that are no multiple of what the model needs.
     """
 
     title: str
@@ -19,11 +21,15 @@ class Engine:
     picture: str = "input_reference"
     always: Mapping[str, str] = field(default_factory=dict[str, str])
     swaps_results: bool = False
+    uploads: bool = False
+    ends_on_error: bool = False
+    size_multiple: int = 8  # which every VAE can divide
 
 
 ENGINES: dict[str, Engine] = {
     "vllm-omni": Engine("vLLM-Omni", "0.30.0"),
-    "sglang": Engine("SGLang-Diffusion", "0.5.10.post1"),
-    "fastvideo": Engine("FastVideo", "0.2.1", swaps_results=True),  # each job has a thread, and all read one pipe without a lock
+    "sglang": Engine("SGLang-Diffusion", "1.0.1", uploads=True, size_multiple=16),
+    # Each job has a thread, and all read one pipe without a lock.
+    "fastvideo": Engine("FastVideo", "0.2.1", swaps_results=True, ends_on_error=True, size_multiple=16),
     "tensorrt-llm": Engine("TensorRT-LLM", "0de3561", picture="image_reference", always={"format": "mp4"}),  # a commit of its main branch
 }

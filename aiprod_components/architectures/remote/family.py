@@ -63,7 +63,7 @@ def make(name: str, weights: None, options: RemoteOptions) -> Family:
         name=name,
         title=f"{options.model or name} on {ENGINES[engine].title}",
         licence="that of its weights, which are on another server",
-        grid=LatentGrid(time=1, space=8, channels=1),  # any length, and sides that every VAE can divide
+        grid=LatentGrid(time=1, space=options.size_multiple or ENGINES[engine].size_multiple, channels=1),  # any length
         limits=LIMITS,
         sampling=SamplingDefaults(num_inference_steps=USUAL_STEPS, guidance=Guidance()),
         video=USUAL if options.defaults is None else _video_of(VideoDefaults.model_validate(options.defaults)),

@@ -25,4 +25,8 @@ class RemoteOptions(Options):
     model: Annotated[str | None, Field(description="The model's name there; by default the server's own.")] = None
     key_variable: Annotated[str | None, Field(description="The environment variable with the API key, wherever `engine` runs.")] = None
     in_flight: Annotated[int, Field(ge=1, le=64, description="Videos that each server gets at once from each replica of `engine`.")] = 1
+    size_multiple: Annotated[
+        int | None,
+        Field(ge=8, le=128, description="Widths and heights are rounded to a multiple of it; 16 for sglang and fastvideo, else 8."),
+    ] = None
     defaults: Annotated[VideoDefaults | None, Field(description="size, num_frames and fps of requests that name none.")] = None

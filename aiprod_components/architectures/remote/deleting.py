@@ -1,0 +1,46 @@
+"""Delete a job on its server once nobody wants it: AIPROD has stored its video, or its own job has failed or was cancelled.
+
+Until then the server's copy is the only safe one: an attempt that follows a lost process downloads it again.
+"""
+
+import logging
+import time
+from collections.abc import Callable
+from threading import Thread
+
+from aiprod_components.architectures.remote.client import EngineClient, Job
+from aiprod_components.architectures.remote.overlaps import Overlaps
+from aiprod_components.errors import EngineError
+
+log = logging.getLogger(__name__)
+
+FIRST_PAUSE, LONGEST_PAUSE, MOST_TRIES = 0.25, 30.0, 240  # two hours in all
+
+
+class Deleter:
+    """Tries at once, and then in a thread for each job, which ends with this process at the latest."""
+
+    def __init__(self, client: EngineClient, overlaps: Overlaps | None) -> None:
+        self._client, self._overlaps = client, overlaps
+
+    def delete(self, job: Job, *, when: Callable[[], bool]) -> None:
+        if not (when() and self._try(job)):
+            Thread(target=self._go_on, args=(job, when), name="deleting", daemon=True).start()
+
+    def _go_on(self, job: Job, when: Callable[[], bool]) -> None:
+        is_due = False
+        for tries in range(MOST_TRIES):
+            time.sleep(min(FIRST_PAUSE * 2**tries, LONGEST_PAUSE))
+            if (is_due := is_due or when()) and self._try(job):
+                return
+        if is_due:
+            log.warning("job %s stays on %s, which has not let it be deleted", job.id, job.server)
+
+    def _try(self, job: Job) -> bool:
+        """Return whether that is settled: the job is deleted, or must stay."""
+        try:
+            ran_alone = self._overlaps is None or self._overlaps.ran_alone(job.server, job.id, after=job.after)
+            return self._client.delete(job.server, job.id) if ran_alone else ran_alone is not None
+        except EngineError as error:
+            log.warning("job %s stays on %s: %s", job.id, job.server, error.message)
+            return True
