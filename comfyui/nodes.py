@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from comfy.model_management import InterruptProcessingException, processing_interrupted
-from comfy_api.latest import ComfyAPI, ComfyExtension, InputImpl, io
+from comfy_api.latest import ComfyAPI, ComfyExtension, InputImpl, Types, io
 from PIL import Image
 
 from .server import InterruptedByUser, Models, make_video
@@ -51,13 +51,13 @@ class AiprodVideo(io.ComfyNode):
 
     @classmethod
     async def execute(cls, prompt: str, model: str, width: int, height: int, frames: int, seed: int, **given: Any) -> io.NodeOutput:
-        body: dict[str, Any] = {"prompt": prompt, "seed": seed}
+        # A single frame would come as a PNG, which ComfyUI saves as an mp4 that no browser plays.
+        body: dict[str, Any] = {"prompt": prompt, "seed": seed, "output_format": "mp4"}
         if (negative_prompt := given.get("negative_prompt")) is not None:
             body["negative_prompt"] = negative_prompt
         if model != ANY:
             body["model"] = model
-        if width or height:
-            body |= {"width": width, "height": height}
+        body |= {side: pixels for side, pixels in {"width": width, "height": height}.items() if pixels}
         if frames:
             body["num_frames"] = frames
         if (picture := given.get("picture")) is not None:
@@ -68,11 +68,10 @@ class AiprodVideo(io.ComfyNode):
             body["control"] = given["control"]
         if loras := given.get("loras"):
             body["loras"] = [{"name": name, "scale": scale} for name, scale in loras]
-        api = ComfyAPI()
 
         async def show(percent: int, preview: bytes | None) -> None:
             image = None if preview is None else Image.open(files.BytesIO(preview)).convert("RGB")
-            await api.execution.set_progress(value=percent, max_value=100, preview_image=image)
+            await ComfyAPI.Execution().set_progress(value=percent, max_value=100, preview_image=image)
 
         try:
             made = await make_video(body, show=show, is_interrupted=processing_interrupted)
@@ -93,7 +92,7 @@ class AiprodLora(io.ComfyNode):
             description="A LoRA that the AIPROD server has; chain several.",
             inputs=[
                 io.Combo.Input("name", options=MODELS.loras or [ANY]),
-                io.Float.Input("scale", default=1.0, min=-2.0, max=2.0, step=0.05),
+                io.Float.Input("scale", default=1.0, min=-10.0, max=10.0, step=0.05),
                 Loras.Input("before", optional=True),
             ],
             outputs=[Loras.Output()],
@@ -105,7 +104,8 @@ class AiprodLora(io.ComfyNode):
 
     @classmethod
     def execute(cls, name: str, scale: float, before: tuple[tuple[str, float], ...] = ()) -> io.NodeOutput:
-        return io.NodeOutput((*before, (name, scale)))
+        is_none = name == ANY and name not in MODELS.loras
+        return io.NodeOutput(before if is_none else (*before, (name, scale)))
 
 
 class Nodes(ComfyExtension):
@@ -128,7 +128,10 @@ def _png(pictures: Any) -> bytes:
 def _mp4(video: Any) -> bytes:
     with tempfile.TemporaryDirectory() as folder:
         file = Path(folder) / "reference.mp4"
-        video.save_to(str(file))
+        try:
+            video.save_to(str(file))  # which copies a loaded file's streams
+        except ValueError:  # an mp4 cannot hold them, such as VP8 or ProRes
+            video.save_to(str(file), format=Types.VideoContainer.MP4, codec=Types.VideoCodec.H264)
         return file.read_bytes()
 
 

@@ -27,6 +27,7 @@ POLL_SECONDS = 1.0
 SILENT_SECONDS = 300.0  # that the server may be away while it has a job
 LIST_SECONDS, LISTED_SECONDS = 2.0, 30.0  # to wait for the list of models, and for which it is kept
 LIVE, LOST = ("queued", "in_progress"), ("failed", "cancelled")
+GIVEN = {"prompt", "input_reference", "reference_video"}  # what a pipeline may require: the node has inputs for these
 
 Show = Callable[[int, bytes | None], Awaitable[None]]
 
@@ -101,8 +102,12 @@ class Models:
 
     @property
     def names(self) -> list[str]:
-        """Each model, which chooses its pipeline by what it is given, and each MODEL/PIPELINE."""
-        return [name for model in self.known() for name in (model["id"], *(f"{model['id']}/{pipeline}" for pipeline in model["pipelines"]))]
+        """Each model, which chooses its pipeline by what it is given, and each MODEL/PIPELINE that the node can run."""
+        names: list[str] = []
+        for model in self.known():
+            usable = [name for name, pipeline in model["pipelines"].items() if _is_usable(pipeline["fields"])]
+            names += [model["id"], *(f"{model['id']}/{name}" for name in usable)]
+        return names
 
     @property
     def loras(self) -> list[str]:
@@ -116,33 +121,65 @@ class Models:
         return sorted({name for model in self.known() for name in model["abilities"]["control"]} - drawn - {"tracks"})
 
 
+def _is_usable(schema: Mapping[str, Any]) -> bool:
+    """Return whether a pipeline makes pictures, and needs nothing that the node lacks."""
+    return "size" in schema["properties"] and GIVEN.issuperset(schema["required"])
+
+
 async def make_video(body: dict[str, Any], *, show: Show, is_interrupted: Callable[[], bool]) -> bytes:
     """Return the file of the video for a request's body. `show` gets percent and the newest preview.
 
     The same body finds the same job again, also after ComfyUI was restarted. Raises ServerError and InterruptedByUser.
     """
     address = Address.read()
-    async with aiohttp.ClientSession(headers=address.headers, timeout=PATIENCE) as http:
-        video = await _create(http, f"{address.url}/v1/videos", body)
-        job, seen_at = f"{address.url}/v1/videos/{video['id']}", time.monotonic()
-        while video["status"] in LIVE:
-            if is_interrupted():
-                with suppress(ServerError, *AWAY):  # it has just ended, or nobody can tell the server
-                    await _ask(http, "POST", f"{job}/cancel")
-                raise InterruptedByUser
+    try:
+        async with aiohttp.ClientSession(headers=address.headers, timeout=PATIENCE) as http:
+            videos, body = f"{address.url}/v1/videos", await _with_both_sides(http, f"{address.url}/v1/plans", body)
+            video: dict[str, Any] | None = None
             try:
-                await show(video["progress"], await _preview(http, job))
-                await asyncio.sleep(POLL_SECONDS)
-                video, seen_at = await _ask(http, "GET", job), time.monotonic()
-            except AWAY:  # the job goes on without us
-                if time.monotonic() - seen_at > SILENT_SECONDS:
-                    raise
-                await asyncio.sleep(POLL_SECONDS)
-        if video["status"] != "completed":
-            raise ServerError((video.get("error") or {}).get("message") or f"the video was {video['status']}")
-        async with http.get(f"{job}/content") as answer:
-            await _check(answer)
-            return await answer.read()
+                video = await _create(http, videos, body)
+                return await _await_file(http, f"{videos}/{video['id']}", video, show=show, is_interrupted=is_interrupted)
+            # The first node that sees the cancel button clears it. ComfyUI then cancels the tasks of the others, as it does after an error.
+            except (InterruptedByUser, asyncio.CancelledError):
+                with suppress(ServerError, *AWAY):  # it has just ended, or nobody can tell the server
+                    video = video or await _create(http, videos, body)  # whose answer was on its way
+                    await _ask(http, "POST", f"{videos}/{video['id']}/cancel")
+                raise
+    except aiohttp.ClientConnectorError as error:
+        raise ServerAwayError(f"AIPROD: {address.url} does not answer ({error}); start it, or set AIPROD_SERVER to another") from error
+
+
+async def _with_both_sides(http: aiohttp.ClientSession, plans: str, body: dict[str, Any]) -> dict[str, Any]:
+    """Add the model's own height to a body with only a width, and the reverse."""
+    if ("width" in body) == ("height" in body):
+        return body
+    plan = await _ask(http, "POST", plans, json={name: value for name, value in body.items() if name not in ("width", "height")})
+    width, height = map(int, plan["size"].split("x"))
+    return {"width": width, "height": height} | body
+
+
+async def _await_file(
+    http: aiohttp.ClientSession, job: str, video: dict[str, Any], *, show: Show, is_interrupted: Callable[[], bool]
+) -> bytes:
+    for warning in video["warnings"]:
+        log.warning("AIPROD: %s", warning)
+    seen_at = time.monotonic()
+    while video["status"] in LIVE:
+        if is_interrupted():
+            raise InterruptedByUser
+        try:
+            await show(video["progress"], await _preview(http, job))
+            await asyncio.sleep(POLL_SECONDS)
+            video, seen_at = await _ask(http, "GET", job), time.monotonic()
+        except AWAY:  # the job goes on without us
+            if time.monotonic() - seen_at > SILENT_SECONDS:
+                raise
+            await asyncio.sleep(POLL_SECONDS)
+    if video["status"] != "completed":
+        raise ServerError((video.get("error") or {}).get("message") or f"the video was {video['status']}")
+    async with http.get(f"{job}/content") as answer:
+        await _check(answer)
+        return await answer.read()
 
 
 async def _create(http: aiohttp.ClientSession, videos: str, body: dict[str, Any]) -> dict[str, Any]:

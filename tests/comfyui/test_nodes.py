@@ -1,5 +1,7 @@
 """ComfyUI's nodes, loaded as ComfyUI loads them, against the real API."""
 
+import asyncio
+import socket
 import sys
 import tomllib
 from collections.abc import Iterator
@@ -45,6 +47,48 @@ def test_the_nodes_offer_what_the_server_has(comfy: Any) -> None:
     name, *_ = comfy.lora.define_schema().inputs
     assert name.options and "canny" not in name.options
     assert not [name for name in inputs if "key" in name or "url" in name or "server" in name]  # they would be saved in every file
+
+
+def test_pipelines_that_the_node_cannot_run_are_not_offered(comfy: Any) -> None:
+    offered = {name.removeprefix("miniature/") for name in comfy.video.define_schema().inputs[1].options}
+    assert {"ic_lora", "optical_flow"} <= offered
+    assert offered.isdisjoint({"text_to_audio", "audio_to_video", "keyframe_interpolation", "retake"})
+
+
+def test_one_side_alone_gets_the_models_other_side(comfy: Any, api: Server) -> None:
+    run(comfy, width=64)
+    run(comfy, height=64)
+    assert [(body["width"], body["height"]) for body in created(api)] == [(64, 128), (128, 64)]
+
+
+def test_a_lora_node_without_a_choice_adds_none(comfy: Any) -> None:
+    assert comfy.lora.execute("default", 1.0, (("film", 0.5),)).args == ((("film", 0.5),),)
+
+
+def test_the_servers_warnings_are_logged(comfy: Any, caplog: pytest.LogCaptureFixture) -> None:
+    run(comfy, frames=10)
+    assert "AIPROD: num_frames: 10 became 9" in caplog.text
+
+
+@pytest.mark.parametrize("call", ["POST /v1/videos", "GET /v1/videos/"], ids=["while it asks", "while it waits"])
+def test_a_node_whose_task_comfyui_cancels_cancels_its_job(call: str, comfy: Any, api: Server) -> None:
+    async def end_workflow() -> None:
+        """As ComfyUI's `asyncio.run` does with the nodes that still run."""
+        _ = asyncio.create_task(comfy.video.execute(f"wait for {call}", "default", 0, 0, 0, 1))  # noqa: RUF006
+        while not any(each.startswith(call) for each in api.calls):
+            await asyncio.sleep(0)
+
+    asyncio.run(end_workflow())
+    jobs = api.api.client().get("/v1/videos?limit=100").json()["data"]
+    assert [job["status"] for job in jobs if job["prompt"] == f"wait for {call}"] == ["cancelled"]
+
+
+def test_a_server_that_is_not_there_is_named(comfy: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    with socket.socket() as silent:
+        silent.bind(("127.0.0.1", 0))  # and does not listen
+        monkeypatch.setenv("AIPROD_SERVER", url := f"http://127.0.0.1:{silent.getsockname()[1]}")
+        with pytest.raises(comfy.server.ServerError, match=f"{url} does not answer .*; start it, or set AIPROD_SERVER"):
+            run(comfy)
 
 
 def test_paths_are_drawn_and_so_not_offered_to_follow_in_a_video(comfy: Any, api: Server, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,4 +1,7 @@
-"""Stand-in for ComfyUI's `comfy_api.latest`, as far as the nodes use it: schemas are kept as they are given, progress is written down."""
+"""Stand-in for ComfyUI's `comfy_api.latest`, as far as the nodes use it: schemas are kept as they are given, progress is written down.
+
+It has only what every supported version has; `test_real_comfyui.py` runs the original.
+"""
 
 from dataclasses import dataclass, field
 from types import SimpleNamespace
@@ -34,7 +37,7 @@ class VideoFromFile:
     def __init__(self, file: Any) -> None:
         self.data: bytes = file.read()
 
-    def save_to(self, path: str) -> None:
+    def save_to(self, path: str, format: str = "auto", codec: str = "auto") -> None:
         with open(path, "wb") as file:  # noqa: PTH123 - as ComfyUI takes it
             file.write(self.data)
 
@@ -42,11 +45,11 @@ class VideoFromFile:
 class ComfyAPI:
     shown: list[tuple[float, Any]] = []  # noqa: RUF012 - one for all, as ComfyUI's page is
 
-    def __init__(self) -> None:
-        self.execution = SimpleNamespace(set_progress=self._set_progress)
+    class Execution:
+        async def set_progress(self, value: float, max_value: float, preview_image: Any = None) -> None:
+            ComfyAPI.shown.append((value / max_value, preview_image))
 
-    async def _set_progress(self, *, value: float, max_value: float, preview_image: Any = None) -> None:
-        self.shown.append((value / max_value, preview_image))
+    execution: Execution  # 0.3.64 never sets it
 
 
 class ComfyExtension:
@@ -58,3 +61,4 @@ io = SimpleNamespace(
     ComfyNode=object, Schema=SimpleNamespace, NodeOutput=NodeOutput, Custom=_type, **{name: _type(kind) for name, kind in KINDS.items()}
 )
 InputImpl = SimpleNamespace(VideoFromFile=VideoFromFile)
+Types = SimpleNamespace(VideoContainer=SimpleNamespace(MP4="mp4"), VideoCodec=SimpleNamespace(H264="h264"))
