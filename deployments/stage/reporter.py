@@ -102,6 +102,8 @@ class JobReporter:
 
     def is_over(self) -> bool:
         """Ask a dispatcher whether the job has ended, as when its client cancelled it. False if none answers. Not for the event loop."""
+        if self._loop.is_closed():  # a stage may ask after its call, and so while the replica ends
+            return False
         # In a context of its own: Serve cancels what a cancelled call has asked.
         return Context().run(asyncio.run_coroutine_threadsafe, self._ask(), self._loop).result()
 
