@@ -158,7 +158,7 @@ class Feeder:
     def _create_jobs(self, batch: Batch, planned: Sequence[Planned], last: Line) -> set[str]:
         """Take lines in one transaction, and return the ids of their jobs: none if another process was first."""
         store, created = self._storage.batches, set[str]()
-        with self._storage.database.write():
+        with self._storage.database.write(lasts=False):  # what a power cut undoes is taken again
             if not store.advance(batch, read_bytes=last.end, read_lines=last.number, taken=len(planned)):
                 return created
             for each in planned:

@@ -209,7 +209,7 @@ class BatchStore:
     def end_lines(self, id: str, results: Sequence[Result]) -> None:
         """Give lines their results, and count them. A line that has one keeps it."""
         counted = select(batches.c.completed, batches.c.failed).where(batches.c.id == id).with_for_update()
-        with self._database.write() as connection:
+        with self._database.write(lasts=False) as connection:  # what a power cut undoes is read from the jobs again
             counts: dict[str, int] = dict(connection.execute(counted).mappings().one())
             for result in results:
                 ended = {"of_batch": id, "line": result["line"], "place": sum(counts.values()) + 1, "result": result}
