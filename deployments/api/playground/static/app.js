@@ -1,6 +1,7 @@
 // The page and its state: models, draft, videos, and the selected video. All other parts get their share of it as properties
 import { Problem, pause, read, send, waitForServer } from "./api.js";
 import { ANALYTICS, Analytics } from "./analytics.js";
+import { Batches } from "./batches.js";
 import { Composer, emptyDraft, useDraft } from "./compose.js";
 import { Banners, DeleteDialog, Header, Welcome } from "./frame.js";
 import { Gallery } from "./gallery.js";
@@ -69,6 +70,7 @@ function Page({ families }) {
             : chosen ? html`<${Job} key=${chosen.id} video=${chosen} preview=${preview} act=${acts.act} make=${acts.make} />`
             : html`<${Welcome} family=${made.family} use=${use} />`}
         </section>
+        <${Batches} newest=${videos.list[0]?.id} warn=${warn} />
         <section class="gallery" aria-labelledby="gallery-title">
           <${Gallery} videos=${videos.list} isLoaded=${videos.loaded} hasMore=${videos.hasMore} chosen=${shown.map(({ id }) => id)}
             onMore=${acts.more} seek=${acts.seek} onOpen=${acts.open} act=${acts.act} />
