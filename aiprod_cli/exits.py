@@ -21,6 +21,7 @@ RETURN_SECONDS = 600.0  # that a server which stops while it makes a video has t
 WAYS_OUT = {
     "; send it as: Authorization": "set AIPROD_API_KEY to one, which `aiprod keys create TENANT` makes",
     "; GET /v1/videos lists": "`aiprod jobs list` shows those there are",
+    "; GET /v1/batches lists": "`aiprod batches list` shows those there are",
     "; the fields are listed by GET /v1/models": "`aiprod models --json` lists the fields",
 }
 

@@ -17,7 +17,7 @@ from typing import Annotated, Any
 
 import typer
 
-from aiprod_cli import capacity, convert, data, drain, evaluate, fit, jobs, k8s, keys, named_models, publish, train
+from aiprod_cli import batch, capacity, convert, data, drain, evaluate, fit, jobs, k8s, keys, named_models, publish, train
 from aiprod_cli.doctor_command import doctor
 from aiprod_cli.exits import RETURN_SECONDS, AsJson, err, group, print_json
 from aiprod_cli.local_server import CONFIG, START_SECONDS, ServerError, interruptible, place_of, running_server
@@ -50,6 +50,8 @@ READY_SECONDS = 5.0  # for a server to say whether it is ready
 
 app = group("aiprod", help=HELP, add_completion=True)
 app.add_typer(jobs.app)
+app.command()(batch.batch)
+app.add_typer(batch.batches)
 app.add_typer(keys.keys)
 app.add_typer(keys.tenants)
 app.command()(named_models.pull)
