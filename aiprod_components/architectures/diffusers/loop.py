@@ -6,7 +6,7 @@ is computed, and the call ends there; after the last step it goes on to `vae.dec
 """
 
 import itertools
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from inspect import signature
@@ -171,7 +171,7 @@ class _Step:
         return stepped if taken == steps else stop()
 
 
-def _heading(scheduler: Any, given: Mapping[str, Any], stepped: tuple[Tensor, ...], *, step: int) -> Tensor:
+def _heading(scheduler: Any, given: Mapping[str, Any], stepped: Sequence[Tensor], *, step: int) -> Tensor:
     """Return the clean latents that a step predicted. CogVideoX's schedulers return them; with all others the network gives a velocity."""
     if len(stepped) > 1 or not hasattr(scheduler, "sigmas"):
         return stepped[-1]

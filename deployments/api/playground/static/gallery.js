@@ -42,10 +42,10 @@ export function Gallery({ videos, isLoaded, chosen, hasMore, onOpen, onMore, see
           isFavourite=${favourites.includes(video.id)} favour=${favour} />`)}
       ${hasMore && html`<li class="more"><${Button} class="quiet" onClick=${onMore}>Show older videos<//></li>`}
     </ul>
-    <${Expiry} video=${videos.find(({ status }) => status === "completed")} />`;
+    <${Expiry} video=${videos.find(({ status, draft }) => status === "completed" && !draft)} />`;
 }
 
-/** How long the server keeps videos, told by the newest one. Nothing where it keeps them until they are deleted. */
+/** How long the server keeps videos, told by the newest one that is no draft. Nothing where it keeps them until they are deleted. */
 function Expiry({ video }) {
   if (!video?.expires_at) return null;
   const hours = +((video.expires_at - video.completed_at) / 3600).toPrecision(3);
