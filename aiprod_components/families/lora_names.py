@@ -1,6 +1,7 @@
 """Read what the name of a LoRA's file says, by whole words: downloaded files seldom say it anywhere else."""
 
 import re
+from collections.abc import Container
 from pathlib import Path
 
 WORD = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])|\d+")
@@ -27,6 +28,12 @@ def noise_in_name(file: Path) -> str:
 def _has_partner(file: Path, word: str) -> bool:
     other = OTHER[word.lower()]
     return file.with_name(file.name.replace(word, other.title() if word.istitle() else other)).is_file()
+
+
+def names_meant(name: str, *, known: Container[str]) -> list[str]:
+    """Return the halves of the pair NAME_high_noise and NAME_low_noise that are there, unless a LoRA has the name itself."""
+    halves = [half for noise in OTHER if (half := f"{name}_{noise}_noise") in known]
+    return halves if halves and name not in known else [name]
 
 
 def steps_in_name(file: Path) -> int | None:

@@ -10,7 +10,7 @@ from pydantic.fields import FieldInfo
 
 from aiprod_components.errors import InvalidRequestError, UnknownModelError, shown
 from aiprod_components.families.base import Family
-from aiprod_components.families.lora_names import MOST_STEPS
+from aiprod_components.families.lora_names import MOST_STEPS, names_meant
 from aiprod_components.pipelines.audio_to_video import AudioToVideo
 from aiprod_components.pipelines.distilled import Distilled
 from aiprod_components.pipelines.field_errors import missing_fields, no_field, validated
@@ -149,7 +149,17 @@ def parse_request(record: dict[str, Any], *, family: Family) -> VideoRequest:
         raise missing_fields(sorted(missing))
     if record.get("sigmas") is not None and (schedule := record.keys() & SCHEDULE):
         raise InvalidRequestError(f"sigmas are the steps, so {min(schedule)} says nothing; leave one of them out", field="sigmas")
+    if family.has_two_transformers and isinstance(loras := record.get("loras"), list | tuple):
+        record = record | {"loras": [half for lora in loras for half in _halves_of(lora, family)]}
     return with_defaults(pipeline, record, family=family).drop_unused_defaults(record.keys())
+
+
+def _halves_of(lora: Any, family: Family) -> list[Any]:
+    """Return a choice for each half of the pair that a choice names. Any other stays as it is, also an invalid one."""
+    fields = dict[str, Any](lora) if isinstance(lora, Mapping | LoraChoice) else {}
+    if not isinstance(name := fields.get("name"), str):
+        return [lora]
+    return [fields | {"name": half} for half in names_meant(name, known=family.loras)]
 
 
 def with_defaults(pipeline: str, given: Mapping[str, Any], *, family: Family) -> VideoRequest:
