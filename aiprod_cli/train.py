@@ -105,9 +105,14 @@ def train(
     for setting in settings or []:
         _add(wishes, setting)
     with err.status("loading"):
+        import torch
+
+        from aiprod_components.devices import expand_segments
         from aiprod_components.training.tuning.phases import plan_phases
         from aiprod_components.training.tuning.planning import plan_run
         from aiprod_components.training.tuning.run import carry_out, claim_run
+    if torch.cuda.is_available():
+        expand_segments()
     if workers > 1:
         if "RAY_ADDRESS" not in os.environ:
             os.environ.update(own_cluster())  # before Ray is imported

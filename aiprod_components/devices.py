@@ -10,6 +10,7 @@ import torch
 
 from aiprod_components.errors import ConfigError
 
+ALLOCATOR = ("PYTORCH_ALLOC_CONF", "PYTORCH_CUDA_ALLOC_CONF", "PYTORCH_HIP_ALLOC_CONF")  # torch reads only one of them
 CPU = torch.device("cpu")
 CHOICE = "AIPROD_DEVICE"  # the variable that names the type of device in the place of a GPU
 DRIVERS = {"11": 450, "12": 525, "13": 580}  # major version of CUDA -> the oldest driver of NVIDIA that runs it
@@ -68,3 +69,9 @@ def _way_out(device: torch.device) -> str:
         card = f"{torch.cuda.get_device_name()} is sm_{major}{minor}"
         return f"it has kernels for {', '.join(built)}, and {card}; install a build of torch for this card ({BUILDS})"
     return "see with nvidia-smi whether another process has filled or locked the card"
+
+
+def expand_segments() -> None:
+    """Configure the allocator before the first use of a GPU, unless the user has."""
+    if not any(name in os.environ for name in ALLOCATOR):
+        os.environ[ALLOCATOR[0]] = "expandable_segments:True"  # videos of changing sizes would leave unusable gaps

@@ -27,7 +27,7 @@ from aiprod_cli.gpu_check.results import FAILED, PASSED, SKIPPED, Card, Machine,
 from aiprod_cli.gpu_check.small_models import small_model
 from aiprod_components.architectures import ARCHITECTURES, make_family
 from aiprod_components.calls import DecodeVideo
-from aiprod_components.devices import CHOICE, CPU, nvidia_driver, usable_gpu
+from aiprod_components.devices import ALLOCATOR, CHOICE, CPU, nvidia_driver, usable_gpu
 from aiprod_components.errors import ConfigError, UnsupportedOptionError
 from aiprod_components.extras import install_command
 from aiprod_components.families.base import Family
@@ -42,7 +42,7 @@ from aiprod_components.stages import make_stage
 from aiprod_components.stages.base import SharedStage
 from aiprod_components.stages.rank_group import Factory, Ranks, RankSetup, RankWorker
 from aiprod_components.tensors import Latents, PromptEmbeds, TensorTree, Waveform
-from deployments.stage.device import ALLOCATOR, set_up_torch
+from deployments.stage.device import set_up_torch
 
 KERNELS = ("diffusers", "triton", "flash-attn", "flash-attn-3", "sageattention")  # packages, beside those of `aiprod doctor`
 VISIBLE = "CUDA_VISIBLE_DEVICES"

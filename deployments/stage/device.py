@@ -7,7 +7,7 @@ from pathlib import Path
 import ray
 import torch
 
-from aiprod_components.devices import CHOICE, CPU, usable_gpu
+from aiprod_components.devices import CHOICE, CPU, expand_segments, usable_gpu
 from aiprod_components.errors import ConfigError
 from aiprod_components.local import best_device
 from deployments.machine import has_gpu
@@ -15,7 +15,6 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-ALLOCATOR = ("PYTORCH_ALLOC_CONF", "PYTORCH_CUDA_ALLOC_CONF", "PYTORCH_HIP_ALLOC_CONF")  # torch reads only one of them
 INDUCTOR, TRITON = "TORCHINDUCTOR_CACHE_DIR", "TRITON_CACHE_DIR"
 
 
@@ -43,8 +42,7 @@ def granted_device() -> torch.device:
 
 def set_up_torch() -> None:
     """Set the variables of a replica that the operator has not set."""
-    if not any(name in os.environ for name in ALLOCATOR):
-        os.environ[ALLOCATOR[0]] = "expandable_segments:True"  # videos of changing sizes would leave unusable gaps
+    expand_segments()
     keep_compiled_code()
 
 

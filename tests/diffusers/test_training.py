@@ -16,20 +16,24 @@ from PIL import Image
 from safetensors.torch import load_file, save_file
 from typer.testing import CliRunner
 
+from aiprod_capacity.rehearsal import Rehearsal
 from aiprod_cli.main import app
 from aiprod_components.architectures import ARCHITECTURES, make_family
 from aiprod_components.architectures.diffusers.family import DiffusersFamily
 from aiprod_components.catalogue import CATALOGUE
 from aiprod_components.errors import AiprodError
 from aiprod_components.media.films import read_film
+from aiprod_components.pipelines import parse_request
+from aiprod_components.pipelines.field_types import LoraChoice
 from aiprod_components.training.data.cache import Cache, default_cache
 from aiprod_components.training.hooks import pattern_of
 from aiprod_components.training.tuning.adapters import Adapters
 from aiprod_components.training.tuning.card import files_to_publish
 from aiprod_components.training.tuning.flow import Flow
 from aiprod_components.training.tuning.loop import saved_step
-from aiprod_components.training.tuning.planning import plan_run
+from aiprod_components.training.tuning.planning import make_recipe, plan_run
 from aiprod_components.training.tuning.run import carry_out
+from aiprod_components.training.tuning.samples import for_samples
 from aiprod_components.values import VideoShape
 from tests.diffusers.asking import Served, pattern, sent
 from tests.diffusers.true_sizes import NAMED, write_true_model
@@ -129,7 +133,7 @@ def test_a_pair_that_is_stopped_in_each_of_its_halves_ends_with_the_same_bytes(p
     with pytest.raises(AiprodError, match="has not ended"):
         files_to_publish(tmp_path, repository="me/pair")
     said = aiprod("train", tmp_path).stderr
-    assert "training low noise resumes from step 1 of 4" in said and "--lora pair_high_noise --lora pair_low_noise --model it" in said
+    assert "training low noise resumes from step 1 of 4" in said and "--lora pair --model it" in said
     assert [file.read_bytes() for file in run.results] == [file.read_bytes() for file in pair.results]
     assert json.loads((tmp_path / "low_noise/log.jsonl").read_text())["resumed_from"] == 1
 
@@ -162,12 +166,26 @@ def test_two_ranks_train_the_pair_that_one_process_does(sharded, clips, folder_o
 def test_a_pair_is_published_with_both_files(pair):
     files = files_to_publish(pair.folder, repository="me/pair")
     assert files.keys() == {"README.md", "pair_high_noise.safetensors", "pair_low_noise.safetensors"}
-    assert "--lora pair_high_noise --lora pair_low_noise" in files["README.md"].decode()
+    assert "--lora pair --model it" in files["README.md"].decode()
 
 
-def test_a_pair_begins_with_a_pair_and_one_half_can_be_trained_alone(pair, clips, folder_of, tmp_path):
+def test_a_request_names_a_pair_by_one_name(pair):
+    def chosen(*loras):
+        return [(each.name, each.scale) for each in parse_request({"prompt": "a street", "loras": list(loras)}, family=pair.family).loras]
+
+    both = [("pair_high_noise", 0.5), ("pair_low_noise", 0.5)]
+    assert chosen({"name": "pair", "scale": 0.5}) == chosen(LoraChoice(name="pair", scale=0.5)) == both
+    assert chosen({"name": "pair_low_noise"}) == [("pair_low_noise", 1.0)]
+    for invalid in ("pair", {"name": ["pair"]}, {"name": "pair", "scale": 11}):
+        with pytest.raises(AiprodError, match="loras"):
+            chosen(invalid)
+
+
+@pytest.mark.parametrize("by_one_name", [False, True])
+def test_a_pair_begins_with_a_pair_and_one_half_can_be_trained_alone(by_one_name, pair, clips, folder_of, tmp_path):
     wishes = {name: value for name, value in QUICK.items() if name != "rank"} | {"weights": str(folder_of("wan-2.2-a14b"))}
-    wishes |= {"from_lora": [str(pair.results[0]), "pair_low_noise"], "transformer": "low", "steps": 1, "learning_rate": 1e-9}
+    begins = "pair" if by_one_name else [str(pair.results[0]), "pair_low_noise"]
+    wishes |= {"from_lora": begins, "transformer": "low", "steps": 1, "learning_rate": 1e-9}
     file = carry_out(plan_run(clips, wishes, folder=tmp_path, watcher=Quiet()), watcher=Quiet())
     assert list(tmp_path.glob("*.safetensors")) == [file] and file.stem == "zorb_low_noise"
     torch.testing.assert_close(load_file(file), load_file(pair.results[1]))
@@ -284,6 +302,36 @@ def test_what_cannot_be_trained_is_refused_with_the_way_out(kind, words, said, c
 
 def test_the_models_that_are_named_as_trained_are_the_published_wans_but_vace():
     assert set(ARCHITECTURES["diffusers"].trained) == {name for name in NAMED if name.startswith("wan") and "vace" not in name}
+
+
+@pytest.mark.parametrize(("network", "said"), [("text_encoder", "the encoders; add stored_as=float8"), ("transformer", "the samples; add")])
+def test_a_network_that_does_not_fit_is_named_with_the_way_out(network, said, clips, folder_of, tmp_path, monkeypatch):
+    def load(family, name, load=DiffusersFamily.load):
+        if name == network:
+            raise torch.OutOfMemoryError("no room")
+        return load(family, name)
+
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+    monkeypatch.setattr(DiffusersFamily, "load", load)
+    with pytest.raises(AiprodError, match=f"too little memory for {said}"):
+        carry_out(planned(clips, folder_of("wan-2.1"), tmp_path / "run", stored_as=None, samples=SAMPLED), watcher=Quiet())
+
+
+@pytest.mark.slow
+def test_clips_may_be_longer_than_the_longest_sample(folder_of, tmp_path):
+    clips, size = write_clips(tmp_path / "clips", [0], frames=85), {"num_frames": 85, "height": 32, "width": 32}
+    run = planned(clips, folder_of("wan-2.1"), tmp_path / "run", size=size, steps=1, samples=SAMPLED)
+    carry_out(run, watcher=Quiet())
+    assert run.used[0].bucket.num_frames > run.family.limits.max_frames and (tmp_path / "run/samples/000001/1.mp4").is_file()
+
+
+@pytest.mark.slow
+def test_a_short_sample_of_the_published_size_is_decoded_in_16_gb(folder_of, tmp_path):
+    weights = write_true_model("wan2.2-5b", tmp_path / "model", tiny=folder_of, num_layers=1)
+    family = make_family("it", weights=str(weights))
+    family = for_samples(family, make_recipe({"data": "clips", "device": "cuda"}, family))
+    plan = parse_request({"prompt": "a street", "num_frames": 9}, family=family).plan(family)
+    assert Rehearsal(family, plan).needs_of("vae_decoder").peak < 16e9
 
 
 # Short name -> GB of the GPU -> how the weights are stored, whether they are offloaded, and the frames of a clip.

@@ -10,6 +10,7 @@ from PIL import Image
 
 from aiprod_components.media.films import read_film
 from aiprod_components.training.hooks import hooks_of, pattern_of
+from aiprod_components.training.precision import autocast
 from aiprod_components.training.tuning.adapters import Adapters
 from aiprod_components.training.tuning.flow import Flow
 from tests.diffusers.models import wan_transformer
@@ -68,6 +69,23 @@ def test_inputs_and_target_are_those_of_the_pipeline(kind, first_frame, clips, f
         pipeline(prompt=examples[0].caption, latents=noisy, num_inference_steps=1, guidance_scale=1.0, **shape, **given)
         torch.testing.assert_close(ours, theirs, rtol=1e-5, atol=1e-5)
         torch.testing.assert_close(decoded, [clip], rtol=1e-4, atol=1e-4)
+
+
+def test_weights_in_bfloat16_compute_as_when_they_are_served_without_autocast(clips, folder_of, tmp_path):
+    run = planned(clips, folder_of("wan-2.2-5b"), tmp_path, stored_as="bfloat16")
+    examples, prompts = encoded(run)
+    flow = Flow(run.recipe, run.family, network_of(run.experts[0]), examples, prompts)
+    with autocast("cpu", torch.bfloat16):
+        trained = flow.velocity_of(examples)
+    assert torch.equal(trained, flow.velocity_of(examples))
+
+
+def test_training_attends_with_pytorchs_kernel_where_another_is_faster(clips, folder_of, tmp_path, monkeypatch):
+    monkeypatch.setattr("aiprod_components.architectures.hf.attention._fastest", lambda *_: "flash")  # which a CPU does not have
+    run = planned(clips, folder_of("wan-2.2-5b"), tmp_path)
+    examples, prompts = encoded(run)
+    with torch.no_grad():
+        assert Flow(run.recipe, run.family, network_of(run.experts[0]), examples, prompts).velocity_of(examples).isfinite().all()
 
 
 def test_each_of_two_transformers_gets_its_part_of_the_shifted_noise_levels(clips, folder_of, tmp_path):

@@ -11,6 +11,7 @@ from safetensors.torch import load_file
 
 from aiprod_components.errors import AiprodError
 from aiprod_components.training.tuning.planning import plan_run
+from aiprod_components.training.tuning.recipe import write_recipe
 from aiprod_components.training.tuning.run import carry_out
 from tests.diffusers.wan_runs import write_clips
 from tests.training.test_tuning import Killed, Quiet, planned, run_train
@@ -29,6 +30,13 @@ def test_a_finished_run_goes_on_with_more_steps_and_keeps_its_first_lora(clips, 
     assert (tmp_path / "zorb.safetensors").read_bytes() != first
     logged = [json.loads(line) for line in (tmp_path / "log.jsonl").read_text().splitlines()]
     assert [(each["step"], each.get("resumed_from")) for each in logged] == [(2, None), (5, 2)]
+
+
+@pytest.mark.parametrize(("samples", "every"), [({}, 750), ({"every": 7}, 7)])
+def test_a_trial_that_gets_many_more_steps_spreads_its_samples_over_them(samples, every, clips, tmp_path):
+    write_recipe(planned(clips, tmp_path, steps=20, samples=samples).recipe, tmp_path)
+    assert plan_run(tmp_path, {"steps": 3000}, folder=None, watcher=Quiet()).recipe.samples.every == every
+    assert planned(clips, tmp_path, steps=3000, samples=samples).recipe.samples.every == every
 
 
 @pytest.mark.slow

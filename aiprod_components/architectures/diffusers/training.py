@@ -6,6 +6,7 @@ frame; the models for pictures alone get it in further channels (`wan_codec.py`)
 
 import math
 from collections.abc import Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -72,11 +73,14 @@ class WanNetwork:
             "encoder_hidden_states": torch.cat([F.pad(each.embeds, (0, 0, 0, length - each.embeds.shape[1])) for each in prompts]),
             **({"encoder_hidden_states_image": given[SEEN]} if SEEN in given else {}),
         }
-        (velocity,) = self.module(
-            **{name: tensor.to(self._device, dtype) for name, tensor in inputs.items()},
-            timestep=(timestep if _has_token_levels(self._family) else timestep[:, -1]).to(self._device),
-            return_dict=False,
-        )
+        # Weights in bfloat16 compute as when they are served. Autocast would round the embedding of the timestep, and on a card keep
+        # queries and keys in float32, for which `KEPT` has no room.
+        with nullcontext() if dtype == torch.float32 else torch.autocast(self._device.type, enabled=False):
+            (velocity,) = self.module(
+                **{name: tensor.to(self._device, dtype) for name, tensor in inputs.items()},
+                timestep=(timestep if _has_token_levels(self._family) else timestep[:, -1]).to(self._device),
+                return_dict=False,
+            )
         return rearrange(as_tokens(velocity), "b c t h w -> b (t h w) c")
 
 

@@ -10,7 +10,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
-from aiprod_components.architectures.hf.options import ComputeOptions
+from aiprod_components.architectures.hf.options import NATIVE, ComputeOptions
 from aiprod_components.architectures.hf.placement import blocks_of
 from aiprod_components.errors import CheckpointError
 from aiprod_components.families.options import FLOAT8
@@ -22,6 +22,8 @@ Options = TypeVar("Options", bound=ComputeOptions)
 
 def place_for_training(transformer: Any, options: Options, placement: Placement) -> Options:
     """Offload and checkpoint the blocks as `placement` says. Return the options that are left for `prepare_transformer`."""
+    # Also for passes without gradients: on a card autocast makes queries and keys float32, which FlashAttention refuses.
+    options = replace(options, attention=NATIVE)
     if placement.checkpointing:
         transformer.enable_gradient_checkpointing()
     if not placement.offloaded:

@@ -92,7 +92,8 @@ def write_card(recipe: TuningRecipe, family: Family, *, clips: int, samples: lis
 def options_for(recipe: TuningRecipe, family: Family) -> str:
     """Return the options with which `aiprod generate` uses what a run has trained."""
     if recipe.reference is None:
-        chosen = [f"--lora {expert.lora_name(recipe.name)}" for expert in experts_of(recipe, family)]
+        first, *others = experts_of(recipe, family)
+        chosen = [f"--lora {recipe.name if others else first.lora_name(recipe.name)}"]
     else:
         chosen = [f"--pipeline ic_lora --control {recipe.name} --reference-video clip.mp4"]
     pictures = [option for field, option in PICTURES.items() if field in family.required_fields]

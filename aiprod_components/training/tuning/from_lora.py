@@ -6,6 +6,7 @@ from pathlib import Path
 
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
+from aiprod_components.families.lora_names import names_meant
 from aiprod_components.families.loras import LoraFile, describe_lora
 from aiprod_components.families.training import Expert
 from aiprod_components.models.lora import Lora
@@ -18,7 +19,8 @@ FIELD = "from_lora"
 
 def first_lora(recipe: TuningRecipe, family: Family, expert: Expert[Family]) -> Lora | None:
     """Read the LoRA that a denoiser begins with, if it has one. Raises InvalidRequestError for one that cannot be trained on."""
-    files = [_describe(given, family) for given in recipe.from_lora]
+    known = family.loras if family.has_two_transformers else ()
+    files = [_describe(name, family) for given in recipe.from_lora for name in names_meant(given, known=known)]
     own = [file for file in files if expert.noise is None or file.noise in ("both", expert.noise)]
     if not own:
         return None

@@ -107,10 +107,12 @@ def plan_run(
     if is_run(folder):  # what was not wished stays as it was when the run began
         more = {"steps": recipe.steps} if extends and "steps" in wishes else {}
         check_same(recipe, read_tuning(folder), {name: wish for name, wish in wishes.items() if name not in more}, folder=folder)
-        return _go_on(folder, {"data": recipe.data, **more}, watcher=watcher, workers=workers)
+        is_spaced = "every" in wishes.get("samples", {})
+        return _go_on(folder, {"data": recipe.data, **more}, watcher=watcher, workers=workers, is_spaced=is_spaced)
     _check_machine(recipe, workers=workers)
     family = open_family(recipe)
-    taken = [file.stem for file in lora_files(recipe, family, folder=folder) if file.stem in family.lora_files]
+    names = (recipe.name, *(file.stem for file in lora_files(recipe, family, folder=folder)))
+    taken = [name for name in names if name in family.lora_files]
     if taken and recipe.kind != "full":
         raise InvalidRequestError(
             f"{family.name} has a LoRA named {taken[0]} beside its weights, which would be served instead; add name=ANOTHER", field="name"
@@ -126,11 +128,14 @@ def plan_run(
     return _check(recipe, family, clips, folder=folder, workers=workers)
 
 
-def _go_on(folder: Path, wishes: Mapping[str, Any], *, watcher: Watcher, workers: int) -> Run:
+def _go_on(folder: Path, wishes: Mapping[str, Any], *, watcher: Watcher, workers: int, is_spaced: bool = False) -> Run:
+    """Plan the rest of a run. `is_spaced`: the command says how often samples are made."""
     if others := [name for name in wishes if name not in ("data", "steps")]:
         raise InvalidRequestError(f"{folder} is a run with a recipe of its own; leave out {', '.join(others)}", field=others[0])
-    recipe = read_tuning(folder)
-    recipe = with_data(with_more_steps(recipe, wishes.get("steps", recipe.steps), folder=folder), str(wishes.get("data", recipe.data)))
+    begun = read_tuning(folder)
+    recipe = with_data(with_more_steps(begun, wishes.get("steps", begun.steps), folder=folder), str(wishes.get("data", begun.data)))
+    if not is_spaced and begun.samples == _with_usual_samples(begun).samples:  # else a trial of 20 steps would go on sampling every 5
+        recipe = _with_usual_samples(recipe)
     _check_machine(recipe, workers=workers, begun_in=folder)
     family = open_family(recipe)
     return _check(recipe, family, check_dataset(recipe, family, watcher, folder=folder), folder=folder, workers=workers)
@@ -262,8 +267,12 @@ def _with_steps(recipe: TuningRecipe, wishes: Mapping[str, Any], family: Family,
     """Set the steps by the number of clips, and the samples by that of the steps, unless they were wished."""
     suited = hooks_of(family).defaults(family, recipe.teaches_word)
     steps = recipe.steps if "steps" in wishes else suited.steps(clips, batch=recipe.batch * (1 - recipe.preservation.share))
-    every = recipe.samples.every if "every" in wishes.get("samples", {}) else max(steps // SAMPLINGS, 1)
-    return recipe.model_copy(update={"steps": steps, "samples": recipe.samples.model_copy(update={"every": every})})
+    recipe = recipe.model_copy(update={"steps": steps})
+    return recipe if "every" in wishes.get("samples", {}) else _with_usual_samples(recipe)
+
+
+def _with_usual_samples(recipe: TuningRecipe) -> TuningRecipe:
+    return recipe.model_copy(update={"samples": recipe.samples.model_copy(update={"every": max(recipe.steps // SAMPLINGS, 1)})})
 
 
 def _check(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, folder: Path, workers: int) -> Run:
@@ -308,8 +317,9 @@ def fit_memory(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, w
         if not limits or need.memory <= min(limits):
             return way, need
     least = min(need.memory for need in needs)
+    of_weights = "share the weights among more --workers, leave --full out, or " if recipe.kind == "full" else ""
     raise InvalidRequestError(
-        f"the run needs about {least / 1e9:.2g} GB on {recipe.device}, and may use {min(limits) / 1e9:.2g} GB; lower size.num_frames, "
-        "size.width and size.height, or batch",
+        f"the run needs about {least / 1e9:.3g} GB on {recipe.device}, and may use {min(limits) / 1e9:.3g} GB; {of_weights}lower "
+        "size.num_frames, size.width and size.height, or batch",
         field="size",
     )

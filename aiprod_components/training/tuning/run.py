@@ -40,6 +40,7 @@ from aiprod_components.training.tuning.samples import Sampler, Trained, name_of_
 from aiprod_components.training.tuning.trackers import Tracker, open_trackers
 
 LOCK, CHECKPOINTS = ".lock", "checkpoints"
+SMALLER = "lower size.width and size.height"
 
 
 @contextmanager
@@ -70,12 +71,15 @@ def carry_out(run: Run, *, watcher: Watcher) -> Path:
     if is_first():
         write_recipe(recipe, folder)
         note_clips(run.clips, folder)
-    examples, prompts = _encode(run, watcher)
+    narrower = "add stored_as=float8, or " if hooks_of(family).offloads and recipe.kind != "full" and not recipe.stored_as else ""
+    with _memory_errors(recipe, "the encoders", way_out=f"{narrower}{SMALLER}"):
+        examples, prompts = _encode(run, watcher)
     gc.collect()  # hooks hold their networks in cycles
     sampler, trackers = Sampler(recipe, family, examples, folder=folder), open_trackers(recipe, folder) if is_first() else []
     if sampler.prompts and is_first():
         watcher.say("making samples without the LoRA")
-        sampler.make(0, None)
+        with _memory_errors(recipe, "the samples", way_out=f"add samples.count=0, or {SMALLER}"):
+            sampler.make(0, None)
     for expert in left:
         _train(run, expert, examples, prompts, sampler=sampler, trackers=trackers, watcher=watcher)
         gc.collect()
@@ -84,6 +88,15 @@ def carry_out(run: Run, *, watcher: Watcher) -> Path:
         for file in run.results if recipe.kind != "full" else ():
             publish(file, family=family.name)
     return folder if recipe.kind == "full" else run.results[-1]
+
+
+@contextmanager
+def _memory_errors(recipe: TuningRecipe, what: str, *, way_out: str) -> Iterator[None]:
+    try:
+        yield
+    except torch.OutOfMemoryError as error:
+        message = f"{recipe.device} has too little memory for {what}; {way_out}, in a run with another --folder"
+        raise InvalidRequestError(message, field="size") from error
 
 
 def _has_ended(run: Run, expert: Expert[Family], file: Path) -> bool:
@@ -261,15 +274,10 @@ class _Result:
 def _try_largest(recipe: TuningRecipe, flow: Flow, trained: nn.Module, watcher: Watcher) -> None:
     """Compute the step that needs most memory, so that a run fails now or not at all, and say how long all steps take."""
     began = time.monotonic()
-    try:
+    with _memory_errors(recipe, "the largest clips", way_out="lower size.num_frames, size.width and size.height, or batch"):
         with autocast(recipe.device, getattr(torch, recipe.precision)):
             errors = flow.errors_of(flow.batches.largest, step_rng(recipe.seed, 0))
         errors.each.mean().backward()
-    except torch.OutOfMemoryError as error:
-        raise InvalidRequestError(
-            f"{recipe.device} has too little memory for the largest clips; lower size.num_frames, size.width and size.height, or batch",
-            field="size",
-        ) from error
     trained.zero_grad()
     seconds = time.monotonic() - began
     watcher.say(f"a step takes up to {seconds:.2g} s, all {recipe.steps} up to {duration(recipe.steps * seconds)}")

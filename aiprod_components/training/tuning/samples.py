@@ -38,12 +38,22 @@ def name_of_step(step: int, expert: str = "") -> str:
     return f"{expert}-{step:06}" if expert else f"{step:06}"
 
 
+def for_samples(family: Family, recipe: TuningRecipe) -> Family:
+    """Return the family with options by which its stages fit where training does."""
+    options: dict[str, Any] = {"split": True} if family.can_split else {}  # there is room for the one transformer that is trained
+    if recipe.device.startswith("cuda"):
+        options |= {"offload": GROUP} if recipe.offloaded else {}
+        # `auto` decodes short videos whole, and Wan 2.2 5B takes 22 GB for nine of its frames.
+        options |= {"tiling": "always"} if "tiling" in family.options.names() else {}
+    return replace(family, options=family.options.changed(**options)) if options else family
+
+
 class Sampler:
     """Makes the sample videos of a run. `prompts` are what they show."""
 
     def __init__(self, recipe: TuningRecipe, family: Family, examples: Sequence[Example], *, folder: Path) -> None:
         self._family, self._folder, self._device = family, folder / FOLDER, torch.device(recipe.device)
-        self._follows, self._offloaded = recipe.reference is not None, recipe.offloaded and recipe.device.startswith("cuda")
+        self._recipe, self._follows = recipe, recipe.reference is not None
         count, pipeline = recipe.samples.count, FOLLOWING if self._follows else recipe.samples.pipeline
         if self._follows:
             examples = [
@@ -69,8 +79,7 @@ class Sampler:
         if all(file.is_file() for file in files):
             return
         family, loras = (self._family, ()) if trained is None else (trained.family, trained.loras)
-        if family.can_split:  # the GPU has room for the one transformer that is trained
-            family = replace(family, options=family.options.changed(split=True))
+        family = for_samples(family, self._recipe)
         plans = [
             parse_request(self._record(example, seed, loras), family=family).plan(family) for seed, example in enumerate(self._examples)
         ]
@@ -83,7 +92,7 @@ class Sampler:
 
     def _record(self, example: Example, seed: int, loras: Sequence[str]) -> dict[str, Any]:
         """Return the request for a sample, as a client would send it."""
-        video = example.video
+        video = replace(example.video, num_frames=min(example.video.num_frames, self._family.limits.max_frames))
         record: dict[str, Any] = {"prompt": example.caption, "seed": seed, "num_frames": video.num_frames, "frame_rate": video.frame_rate}
         if loras and self._follows:
             assert example.follows is not None
@@ -107,9 +116,6 @@ class Sampler:
 
     def _run(self, plans: Sequence[Plan], family: Family) -> list[Any]:
         """Run all plans side by side, one stage after the other, so that only one is in memory at a time and each is loaded once."""
-        if self._offloaded:
-            # Where training has no room for the weights, the stages have none either.
-            family = replace(family, options=family.options.changed(offload=GROUP))
         results = [dict[str, Any]() for _ in plans]
         for position, first in enumerate(plans[0].steps):
             stage = make_stage(first.call.stage, family, device=self._device)
