@@ -40,6 +40,7 @@ nav:
           - Controls: controls.md
           - Streams: streams.md
           - judging.md
+          - batches.md
           - playground.md
           - client.md
           - ComfyUI: comfyui.md

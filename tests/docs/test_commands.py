@@ -37,6 +37,7 @@ ONLY_PARSED = {
     "installing": "Docker",
     "kubernetes": "a cluster with KubeRay; tests/cluster runs these commands on an API server",
     "hosts": "several hosts; tests/cluster runs these commands in network namespaces",
+    "batches": "a dispatcher; tests/batches runs this page with one",
     "controls": "RAFT's published weights",
     "aiprod serve": "a cluster of its own, which tests/client/test_server.py starts",
     "aiprod keys create monitoring --scope metrics --config": "a pod",
@@ -68,7 +69,7 @@ def is_only_parsed(page, words):
 def test_no_block_is_left_out():
     assert {block.language for block in BLOCKS} == {"sh", "python", "yaml", "json", "text"}  # text: diagrams and output
     assert [block.page for block in blocks("text") if re.search(r"^(aiprod|make|python) ", block.code, re.MULTILINE)] == []
-    assert {block.page for block in blocks("python")} <= {*WITH_MINIATURE, "grpc"}  # tests/api/grpc/test_docs.py runs that page
+    assert {block.page for block in blocks("python")} <= {*WITH_MINIATURE, "grpc", "batches"}  # tests/api/grpc and tests/batches run these
     assert {words[0].removeprefix(".venv/bin/") for _, words in COMMANDS} <= {"aiprod", "make", "python", "pip", *FOREIGN}
     assert [words for page, words in COMMANDS if words[0] == "aiprod" and page not in RUN and not is_only_parsed(page, words)] == []
 
