@@ -66,7 +66,8 @@ def _estimate_unread(new: Iterable[NewJobs], started: Iterable[StartedJob], unre
     for alike in live:
         counts[alike.deadline] += alike.count
     for alike in live:
-        if alike.deadline in unread and (count := round(unread[alike.deadline].lines * alike.count / counts[alike.deadline])):
+        rest = None if alike.deadline is None else unread.get(alike.deadline)
+        if rest is not None and (count := round(rest.lines * alike.count / counts[alike.deadline])):
             yield replace(alike, count=count)
 
 

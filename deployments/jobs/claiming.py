@@ -36,6 +36,7 @@ from sqlalchemy import (
     or_,
     select,
     true,
+    type_coerce,
     union_all,
     update,
 )
@@ -171,7 +172,7 @@ def _turns(
     )
     running = _running(heads.c.tenant, of_batches=of_batches)
     tag = _later(bindparam("virtual_time", type_=Double), func.coalesce(tenants.c.finish_tag, 0.0))
-    start = (running / WEIGHT if of_batches else tag).label("start")
+    start = (type_coerce(running / WEIGHT, Double[float]()) if of_batches else tag).label("start")
     return (
         select(heads.c.tenant, heads.c.family, start, WEIGHT.label("weight"))
         .select_from(heads.outerjoin(tenants, tenants.c.tenant == heads.c.tenant))
