@@ -3,7 +3,7 @@
     from aiprod_client import Client, VideoSettings
 
     with Client("http://127.0.0.1:8000") as client:
-        video = client.generate("a big red ball bounces", VideoSettings(size="128x128", seed=7))
+        video = client.generate("a big red ball bounces on a navy background", VideoSettings(size="128x128", seed=7))
         Path("ball.mp4").write_bytes(video.data)
 
 `generate` creates a video, waits for it and downloads it; `create`, `wait` and `download` are the same in three steps. `AsyncClient` has

@@ -61,6 +61,7 @@ class StageLine(BaseModel):
     cache_hit: bool
     attempt: int
     text: str | None = Field(default=None, description="What a language model wrote: the enhanced prompt.")
+    warning: str | None = Field(default=None, description="Why the prompt was not enhanced; also in the video's `warnings`.")
     verdict: VerdictLine | None = Field(default=None, description="Of a check by the moderator.")
 
 

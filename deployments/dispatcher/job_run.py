@@ -249,6 +249,8 @@ class JobRun:
             }
             if text := kept[name].meta.get("text"):
                 hit["text"] = text
+            if warning := kept[name].meta.get("warning"):
+                hit["warning"] = warning
             self.hits.append(hit)
         places = {name: place for place, name in enumerate(stages)}
         self.receipts = sorted(merge_receipts(self.receipts, self.hits), key=lambda receipt: places.get(receipt["step"], -1))

@@ -23,7 +23,7 @@ class StepReceipt(TypedDict):
     """What a step took, as it is stored in a job's row: on which replica, how long it waited and ran, and on how many GPUs (0: a CPU).
 
     `queued_seconds` begin when all of its inputs are there. `cache_hit`: its result was kept from before, and nothing ran.
-    `text`: what a language model wrote. `verdict`: what the moderator found.
+    `text`: what a language model wrote. `warning`: why the prompt stayed as it is. `verdict`: what the moderator found.
     """
 
     step: str
@@ -35,6 +35,7 @@ class StepReceipt(TypedDict):
     cache_hit: bool
     attempt: int
     text: NotRequired[str]
+    warning: NotRequired[str]
     verdict: NotRequired[Verdict]
 
 

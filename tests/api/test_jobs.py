@@ -16,6 +16,7 @@ from deployments.jobs.records import Claim
 from deployments.storage.artifacts import preview_key
 from tests.api.asking import NOBODY, SMALL, made
 from tests.bodies import image_url, picture
+from tests.receipts import receipt
 from tests.served import Api, Server, working
 
 
@@ -172,6 +173,12 @@ def test_warnings_stay_with_the_job_and_older_jobs_have_none(api: Api) -> None:
     api.finish(job)
     remix = client.post(f"/v1/videos/{job.id}/remix", json={"prompt": "a blue dog"}).json()
     assert remix["warnings"] == [said.replace("cat, surfs", "dog")]
+
+
+def test_a_prompt_that_was_not_enhanced_is_in_the_warnings_once(api: Api) -> None:
+    video = made(api, size="96x96")
+    api.finish(api.claim(), receipts=[receipt(step, "prompt_enhancer", warning="it loops") for step in ("enhanced", "enhanced_2")])
+    assert api.client().get(f"/v1/videos/{video['id']}").json()["warnings"] == ["it loops"]
 
 
 def test_a_file_comes_with_how_it_was_made_and_its_warnings_in_ascii(api: Api) -> None:
