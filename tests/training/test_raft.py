@@ -1,15 +1,20 @@
 """Optical flow is learned from what can be seen of the world's exact flow."""
 
+import json
 import random
+import shutil
 from pathlib import Path
 from typing import Any
 
 import pytest
 import torch
+import torch.nn.functional as F
 import yaml
 
 from aiprod_components.architectures import make_family
 from aiprod_components.lab.objectives.raft import RAFTObjective, RAFTRecipe, crop_clip, visible_motion
+from aiprod_components.lab.recipe_files import read_recipe
+from aiprod_components.lab.world.layers import LayeredWorld
 from aiprod_components.lab.world.render import Clip, render
 from aiprod_components.lab.world.scenes import Scene, Thing
 from aiprod_components.miniature import SHIPPED_WEIGHTS
@@ -29,6 +34,30 @@ def test_the_recipe_trains_and_writes_weights_that_load(tmp_path: Path):
     RAFTObjective(recipe, output=tmp_path).train(tmp_path / "run")
     trained = make_family("miniature", weights=str(tmp_path)).load("raft")
     assert sum(weight.numel() for weight in trained.state_dict().values()) * 2 < 3_000_000, "bytes in float16"
+
+
+def test_the_round_with_layers_goes_on_from_the_shipped_weights_and_logs_held_out_layers(tmp_path: Path):
+    for file in SHIPPED_WEIGHTS.glob("raft.*"):
+        shutil.copy(file, tmp_path)
+    small = ["size=32", "crops=[32]", "layers.textures=2", "schedule.steps=2", "schedule.learning_rate=1.0e-6"]
+    recipe, objective = read_recipe(RECIPES / "raft_layers.yaml", small)
+    objective(recipe, output=tmp_path).train(tmp_path / "run")
+    figures = json.loads((tmp_path / "run" / "log.jsonl").read_text().splitlines()[-1])
+    assert figures["held_out_layers_error"] > 0
+    assert (tmp_path / "raft.json").read_text() == (SHIPPED_WEIGHTS / "raft.json").read_text()
+
+
+def test_the_flow_of_layers_leads_to_the_same_colours_in_the_next_frame():
+    rng, left, still = random.Random(0), [], []
+    world = LayeredWorld(rng, textures=4, top_speed=8)
+    for _ in range(12):
+        clip = world.render(rng, num_frames=3, size=64)
+        frames, along = clip.frames.transpose(0, 1), torch.arange(64)
+        there = clip.flow.permute(0, 2, 3, 1) + torch.stack(torch.meshgrid(along, along, indexing="xy"), dim=-1)
+        warped = F.grid_sample(frames[1:], there / 31.5 - 1, mode="bicubic", align_corners=True)
+        left.append((warped - frames[:-1]).abs().median())
+        still.append((frames[1:] - frames[:-1]).abs().median())
+    assert sum(left) < sum(still) / 3, "what is left comes from interpolation and flicker"
 
 
 def test_the_second_round_begins_with_the_weights_that_are_there():

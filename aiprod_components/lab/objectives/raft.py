@@ -1,7 +1,8 @@
-"""Train optical flow on the world's exact flow."""
+"""Train optical flow on the exact flow of the world's scenes, and of textured layers."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from functools import cached_property
 from pathlib import Path
 from random import Random
 from typing import Literal
@@ -15,14 +16,25 @@ from torch import Tensor
 
 from aiprod_components.lab.dataset import FIRST_HELD_OUT_SEED, FRAME_RATE, draw_seeds, scenes_of
 from aiprod_components.lab.objective import BaseRecipe, Objective
+from aiprod_components.lab.world.layers import LayeredClip, LayeredWorld
 from aiprod_components.lab.world.render import Clip, render
 from aiprod_components.lab.world.scenes import CLIP_SECONDS, Scene, SceneMix
 from aiprod_components.media.frames import to_unit
 from aiprod_components.models.configs import RAFTConfig
-from aiprod_components.models.raft import RAFT
+from aiprod_components.models.raft import RAFT, STRIDE
+from aiprod_components.written_values import Strict
 
 HELD_OUT = 24
 SHOWS_MOTION = ("dots", "checkerboard")  # stripes hide the part of their motion that is along them, plain ground all of it
+
+
+class Layers(Strict):
+    """Clips of textured layers that a step has beside the world's scenes."""
+
+    batch: PositiveInt
+    textures: PositiveInt
+    top_speed: PositiveFloat  # in pixels a frame
+    weight: PositiveFloat  # of their mean error, where those of things and of the ground have 1 each
 
 
 class RAFTRecipe(BaseRecipe):
@@ -36,8 +48,10 @@ class RAFTRecipe(BaseRecipe):
     frame_rates: tuple[PositiveFloat, ...]  # low ones have fast motion, from which matching is learned soonest
     batch: PositiveInt
     updates: PositiveInt
+    coarse_updates: int = Field(default=0, ge=0)  # the first ones, enlarged without the learned mask, which is slow
     decay: float = Field(gt=0, le=1)  # how much less the result of an update counts than that of the next
     noise: float = Field(ge=0)  # standard deviation of what is added to the frames, since videos are encoded with losses
+    layers: Layers | None = None
 
 
 class RAFTObjective(Objective[RAFTRecipe, RAFT]):
@@ -52,28 +66,61 @@ class RAFTObjective(Objective[RAFTRecipe, RAFT]):
         scenes = scenes_of(draw_seeds(rng, recipe.batch), mix=recipe.mix)
         rate = rng.choice(recipe.frame_rates)
         clip = self._render(scenes, start=rng.uniform(0, CLIP_SECONDS - recipe.num_frames / rate), frame_rate=rate)
-        clip = crop_clip(clip, scenes, rng, size=rng.choice(recipe.crops))
-        frames = to_unit(clip.frames)
-        frames = frames + recipe.noise * torch.randn(frames.shape, generator=torch.Generator().manual_seed(rng.getrandbits(62)))
-        features = self.model.encode(rearrange(frames, "b c t h w -> (b t) c h w").to(self.device))
-        features = rearrange(features, "(b t) c h w -> b t c h w", b=recipe.batch)
-        firsts = rearrange(frames[:, :, :-1], "b c t h w -> (b t) c h w").to(self.device)
+        size = rng.choice(recipe.crops)
+        clip = crop_clip(clip, scenes, rng, size=size)
+        layered = self._render_layers(rng, size=size)
+        frames = torch.stack([*to_unit(clip.frames), *(each.frames for each in layered)])
+        noise = recipe.noise * torch.tensor([1.0] * len(scenes) + [2 * rng.random() ** 2 for _ in layered]).view(-1, 1, 1, 1, 1)
+        frames = frames + noise * torch.randn(frames.shape, generator=torch.Generator().manual_seed(rng.getrandbits(62)))
+        true = torch.cat([*clip.flow, *(each.flow for each in layered)]).to(self.device)
         things, ground = (part.to(self.device) for part in visible_motion(scenes, clip))
-        true = rearrange(clip.flow, "b t xy h w -> (b t) xy h w").to(self.device)
-        total = error = torch.zeros((), device=self.device)
-        for state in self.model.states(features[:, :-1].flatten(0, 1), features[:, 1:].flatten(0, 1), firsts, updates=recipe.updates):
-            distance = F.l1_loss(self.model.enlarge(state).float(), true, reduction="none").sum(dim=1)
-            error = _mean(distance, things)
-            total = recipe.decay * total + error + _mean(distance, ground)
-        return {"loss": total, "error": error}
+        total, figures = torch.zeros((), device=self.device), dict[str, Tensor]()
+        for flow in self._estimates(frames.to(self.device)):
+            distance = F.l1_loss(flow.float(), true, reduction="none").sum(dim=1)
+            of_scenes, of_layers = distance[: len(things)], distance[len(things) :]
+            figures["error"] = _mean(of_scenes, things)
+            total = recipe.decay * total + figures["error"] + _mean(of_scenes, ground)
+            if recipe.layers is not None:
+                figures["layers_error"] = of_layers.mean()
+                total = total + recipe.layers.weight * figures["layers_error"]
+        return {"loss": total, **figures}
+
+    def _estimates(self, frames: Float[Tensor, "B 3 T H W"]) -> Iterator[Float[Tensor, "N 2 H W"]]:
+        """Yield the flow between neighbouring frames after each update."""
+        features = self.model.encode(rearrange(frames, "b c t h w -> (b t) c h w").contiguous(memory_format=torch.channels_last))
+        features = rearrange(features, "(b t) c h w -> b t c h w", b=len(frames))
+        firsts = rearrange(frames[:, :, :-1], "b c t h w -> (b t) c h w").contiguous(memory_format=torch.channels_last)
+        states = self.model.states(features[:, :-1].flatten(0, 1), features[:, 1:].flatten(0, 1), firsts, updates=self.recipe.updates)
+        for number, state in enumerate(states):
+            is_coarse = number < self.recipe.coarse_updates
+            yield F.interpolate(STRIDE * state.flow, scale_factor=STRIDE, mode="bilinear") if is_coarse else self.model.enlarge(state)
 
     def held_out(self) -> dict[str, Tensor]:
-        """Return the end-point error on things of clips that training never sees."""
+        """Return the end-point error on things of clips that training never sees, and on layers with textures that it never sees."""
         scenes = scenes_of(range(FIRST_HELD_OUT_SEED, FIRST_HELD_OUT_SEED + HELD_OUT), mix=self.recipe.mix)
         clip = self._render(scenes, start=CLIP_SECONDS / 2, frame_rate=FRAME_RATE)
-        frames = to_unit(clip.frames).to(self.device)
-        flow = self.model.eval()(frames[:, :, 0], frames[:, :, 1]).float().cpu()
-        return {"held_out_error": (flow - clip.flow[:, 0]).norm(dim=1)[clip.masks[:, 0].any(dim=1)].mean()}
+        figures = {"held_out_error": self._errors(to_unit(clip.frames), clip.flow[:, 0])[clip.masks[:, 0].any(dim=1)].mean()}
+        if (layers := self.recipe.layers) is not None:
+            rng = Random(FIRST_HELD_OUT_SEED)
+            world = LayeredWorld(rng, textures=HELD_OUT, top_speed=layers.top_speed)
+            clips = [world.render(rng, num_frames=2, size=self.recipe.size) for _ in range(HELD_OUT)]
+            frames, flow = torch.stack([each.frames for each in clips]), torch.cat([each.flow for each in clips])
+            figures["held_out_layers_error"] = self._errors(frames, flow).mean()
+        return figures
+
+    def _errors(self, frames: Float[Tensor, "B 3 T H W"], true: Float[Tensor, "B 2 H W"]) -> Float[Tensor, "B H W"]:
+        frames = frames.to(self.device)
+        return (self.model.eval()(frames[:, :, 0], frames[:, :, 1]).float().cpu() - true).norm(dim=1)
+
+    def _render_layers(self, rng: Random, *, size: int) -> list[LayeredClip]:
+        count = 0 if self.recipe.layers is None else self.recipe.layers.batch
+        return [self._layered_world.render(rng, num_frames=self.recipe.num_frames, size=size) for _ in range(count)]
+
+    @cached_property
+    def _layered_world(self) -> LayeredWorld:
+        layers = self.recipe.layers
+        assert layers is not None, "only a recipe with layers renders them"
+        return LayeredWorld(Random(self.recipe.seed), textures=layers.textures, top_speed=layers.top_speed)
 
     def _render(self, scenes: Sequence[Scene], *, start: float, frame_rate: float) -> Clip:
         size, frames = self.recipe.size, self.recipe.num_frames
