@@ -143,6 +143,6 @@ def weight_bytes(family: Family, stage: str) -> int:
     """Add up a stage's weights in bfloat16, unless they are quantized, by the headers of its files."""
     networks = [name for name in family.networks_of(stage) if family.has(name)]
     return sum(
-        family.quantized_bytes(name) or BYTES * sum(map(math.prod, family.describe(name, family.weights).shapes.values()))
+        family.quantized_bytes(name) or BYTES * sum(map(math.prod, family.describe(name, family.folder_of(name)).shapes.values()))
         for name in networks
     )

@@ -79,8 +79,7 @@ class Rehearsal:
     def stages(self) -> dict[str, StageNeeds]:
         """What each stage needs. One without a step in the plan needs its weights."""
         family = self._family
-        lacking = {*family.missing_weights, *family.missing_flow}
-        return {stage: self.needs_of(stage) for stage in stages_of(family) if stage not in lacking}
+        return {stage: self.needs_of(stage) for stage in stages_of(family) if stage not in family.missing_weights}
 
     def for_config(self) -> dict[str, dict[str, float]]:
         """Return `sizes` and `working` as configs are made by them: the weights of each stage without float8, and its bytes beside them."""

@@ -25,7 +25,7 @@ OfVersion = Annotated[str | None, typer.Option("--version", help="The version th
 def convert(source: Source, folder: Folder, base: Base = None, variant: Variant = None, version: OfVersion = None) -> None:
     """Turn a single-file LTX-2 checkpoint into a diffusers folder; it must be of version 2.0.
 
-    Or add torchvision's RAFT (raft_large or raft_small) to the folder of a family's weights, which can then estimate optical flow.
+    Or add torchvision's RAFT (raft_large or raft_small) to the folder of a family's weights, which then estimates optical flow with it.
     """
     if source.is_dir():
         raise InvalidRequestError(f"{source} is a folder, not a file; a diffusers folder can be served without conversion", field="source")
@@ -56,4 +56,4 @@ def _convert_raft(source: Path, folder: Path, options: Mapping[str, object]) -> 
     from aiprod_components.models.raft_convert import convert_raft
 
     size = convert_raft(source, folder)
-    err.say(f"{folder / 'raft.safetensors'}: {size}; a family with this folder as its weights now estimates optical flow")
+    err.say(f"{folder / 'raft.safetensors'}: {size}; a family with this folder as its weights now estimates optical flow with it")

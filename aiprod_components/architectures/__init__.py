@@ -19,8 +19,10 @@ from aiprod_components.architectures.hf.hub_folder import INDEX, open_folder, ti
 from aiprod_components.catalogue import CATALOGUE, Published, or_default, short_name
 from aiprod_components.errors import ConfigError, UnknownModelError
 from aiprod_components.families.architecture import EXTRAS, Architecture, Lazy
-from aiprod_components.families.base import HELPERS, REFINING, Family
+from aiprod_components.families.base import FLOW, HELPERS, REFINING, Family
 from aiprod_components.hub import fetch_headers, fetch_model, find_name, is_named, pinned
+from aiprod_components.miniature import SHIPPED_WEIGHTS
+from aiprod_components.models.raft_published import find_raft
 
 FOLDERS = ("remote", "aiprod", "ltx2", "diffusers")  # the first that claims a family serves it
 ARCHITECTURES: dict[str, Architecture[Family]] = {name: import_module(f"{__name__}.{name}").ARCHITECTURE for name in FOLDERS}
@@ -28,7 +30,10 @@ FAMILIES = {name: architecture for architecture in ARCHITECTURES.values() for na
 ADDED = "AIPROD_ARCHITECTURE"  # names the record of one more, which has no options of its own
 
 NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,62}")
-ON_THE_HUB = (*(key for key in EXTRAS if key != "watermark"), *(key for each in ARCHITECTURES.values() for key in each.options.on_the_hub))
+ON_THE_HUB = (
+    *(key for key in EXTRAS if key not in ("watermark", "flow_estimator")),
+    *(key for each in ARCHITECTURES.values() for key in each.options.on_the_hub),
+)
 RESERVED = ("api",)  # the application of the API
 LARGE_CACHE = 0.5  # the miniature loses quality from 0.2 on; other weights get some room
 
@@ -47,6 +52,7 @@ def make_family(name: str, **args: Any) -> Family:
     if "reward" in given and "reward" not in architecture.stages:
         raise ConfigError(f"reward chooses between drafts, and {name} makes none; leave it out")
     family = _with_helpers(replace(family, watermark=given.get("watermark")), given)
+    family = _with_flow(family, given.get("flow_estimator"))
     missing = family.missing_for(REFINING)
     warnings = [family.warning, f"pipelines that refine are off: they need {missing}" if missing else None]
     warnings += [_replaced_loras(family), _large_cache(given.get("cache", 0.0))]
@@ -63,6 +69,17 @@ def _with_helpers(family: Family, given: Mapping[str, Any]) -> Family:
         folders[arg], files = fetch_headers(name) if arg == "loras" else (fetch_model(name, with_weights=False), {})
         named |= {folders[arg]: name, **files}
     return replace(family, named=named, lora_folder=folders.pop("loras", None), **folders)
+
+
+def _with_flow(family: Family, estimator: str | None = None) -> Family:
+    """Choose the weights for optical flow: those that are named, else the family's own, else the shipped ones."""
+    if estimator is not None:
+        if FLOW not in family.architecture.stages:
+            raise ConfigError(f"flow_estimator is for optical flow, which {family.name} does not offer; leave it out")
+        return replace(family, flow_estimator=find_raft(estimator))
+    if FLOW in family.architecture.stages and not family.has("raft"):
+        return replace(family, replaced={**family.replaced, "raft": SHIPPED_WEIGHTS})
+    return family
 
 
 def pin_names(name: str, args: Mapping[str, Any]) -> dict[str, Any]:
@@ -100,7 +117,7 @@ def family_without_weights(name: str, *, hint: str = "", options: Mapping[str, A
     `hint` may tell its version, as the name of a folder or a pipeline does.
     """
     describe = FAMILIES[name].without_weights if name in FAMILIES else None
-    return None if describe is None else describe.load()(hint, options or {})
+    return None if describe is None else _with_flow(describe.load()(hint, options or {}))
 
 
 def _architecture_for(name: str, given: Mapping[str, Any]) -> Architecture[Family]:

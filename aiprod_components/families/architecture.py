@@ -18,7 +18,7 @@ F = TypeVar("F")
 T = TypeVar("T")
 
 # What an operator can add to any family, beside the options of its architecture.
-EXTRAS = ("weights", "loras", "prompt_enhancer", "depth_estimator", "pose_estimator", "reward", "watermark")
+EXTRAS = ("weights", "loras", "prompt_enhancer", "depth_estimator", "pose_estimator", "flow_estimator", "reward", "watermark")
 # The pipelines for stages that take AIPROD's own samplers, conditioning and guidance.
 SAMPLED = (
     *("ti2vid_two_stages", "ti2vid_one_stage", "distilled", "ic_lora", "keyframe_interpolation"),

@@ -23,6 +23,7 @@ from aiprod_components.families.options import IN_FLOAT8, Options
 from aiprod_components.families.trained_loras import published, version_named
 from aiprod_components.hub import HubName, fetch_model
 from aiprod_components.models.lora_headers import Layout, read_layout
+from aiprod_components.models.raft_published import PublishedRAFT
 from aiprod_components.models.token_counts import count_tokens
 from aiprod_components.values import LatentGrid, VideoShape
 
@@ -147,8 +148,7 @@ class SamplingDefaults:
     negative_prompt: str = ""
 
 
-# The stages that only some pipelines use. A family can be served without their weights.
-REFINING = ("upsampler", "refiner")
+REFINING = ("upsampler", "refiner")  # the stages that only some pipelines use; a family can be served without their weights
 FLOW = "optical_flow"
 # The args that name a helper model -> the stage that computes with it.
 HELPERS = {"prompt_enhancer": "prompt_enhancer", "depth_estimator": "vae_encoder", "pose_estimator": "vae_encoder", "reward": "reward"}
@@ -178,6 +178,7 @@ class Family:
     prompt_enhancer: Path | None = None  # a `transformers` folder with a causal language model; None: prompts are not enhanced
     depth_estimator: Path | None = None  # a `transformers` folder with a depth estimation model; None: control `depth` takes pictures of it
     pose_estimator: Path | None = None  # the same with ViTPose, for control `pose`
+    flow_estimator: PublishedRAFT | None = None  # None: the network `raft` estimates optical flow
     has_flat_world: bool = False  # whether its videos show flat things on a ground, whose depth and poses are found without a model
     reward: Path | None = None  # a folder of VideoReward; None: the network `reward` of the weights scores drafts, if they have it
     lora_folder: Path | None = None  # NAME.safetensors in PEFT's or diffusers' format
@@ -224,6 +225,8 @@ class Family:
         for arg, user in HELPERS.items():
             if user == stage and (name := self.named.get(getattr(self, arg))):
                 fetch_model(name)
+        if stage == FLOW and self.flow_estimator is not None:
+            self.flow_estimator.fetch()
         for file in self.lora_files.values() if self.named and stage.startswith(COMPONENTS) else ():
             if name := self.named.get(file):
                 name.fetch([""])
@@ -296,6 +299,7 @@ class Family:
         folders: dict[str, Path] = {arg: folder for arg in HELPERS if (folder := getattr(self, arg)) is not None}
         files = [file for arg, folder in folders.items() if folder not in self.named for file in files_below(arg, folder, "")]
         named = {arg: str(self.named[folder]) for arg, folder in folders.items() if folder in self.named}
+        named |= {} if self.flow_estimator is None else {"flow_estimator": self.flow_estimator.name}
         return named | {name: sample_of_file(file) for name, file in files}
 
     def depth_model(self) -> Path:
@@ -408,6 +412,8 @@ class Family:
 
     def networks_of(self, stage: str) -> tuple[str, ...]:
         """Return the networks that a stage loads from the family's folder, the required one first."""
+        if stage == FLOW and self.flow_estimator is not None:
+            return ()
         return self.architecture.stages[stage].networks if stage in self.architecture.stages else ()
 
     def has(self, name: str) -> bool:
@@ -441,21 +447,13 @@ class Family:
 
     @cached_property
     def missing_weights(self) -> Mapping[str, str]:
-        """What `REFINING` stages and `FLOW` lack, and the way to get it. Stages that lack nothing are left out."""
+        """What `REFINING` stages lack, and the way to get it. Stages that lack nothing are left out."""
         required = {stage: self.networks_of(stage)[0] for stage in REFINING if stage in self.architecture.stages}
-        missing = {
+        return {
             stage: f"weights of {network}, which {self.name} lacks; train them, or name a folder that has them"
             for stage, network in required.items()
             if not self.has(network)
         }
-        return missing | self.missing_flow
-
-    @property
-    def missing_flow(self) -> dict[str, str]:
-        """What `FLOW` lacks, if anything."""
-        way_out = "convert torchvision's into the folder of its weights: aiprod convert raft_large.pth FOLDER"
-        is_missing = FLOW in self.architecture.stages and not self.has("raft")
-        return {FLOW: f"weights of raft, which {self.name} lacks; {way_out}"} if is_missing else {}
 
     def missing_for(self, stages: Iterable[str]) -> str:
         """Say what these stages lack together, and the way to get it; an empty text if nothing."""

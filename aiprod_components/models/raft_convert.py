@@ -1,4 +1,4 @@
-"""Convert torchvision's weights of RAFT into the files that a family loads."""
+"""Read torchvision's weights of RAFT, and convert them into the files that a family loads."""
 
 import pickle
 from pathlib import Path
@@ -10,10 +10,8 @@ from torch import Tensor
 
 from aiprod_components.errors import CheckpointError, InvalidRequestError
 from aiprod_components.models.checkpoint import save_model
-from aiprod_components.models.configs import RAFT_LARGE, RAFT_SMALL
 from aiprod_components.models.raft import RAFT
-
-SIZES = {"raft_large": RAFT_LARGE, "raft_small": RAFT_SMALL}
+from aiprod_components.models.raft_published import SIZES
 
 
 def convert_raft(source: Path, folder: Path) -> str:
@@ -25,15 +23,21 @@ def convert_raft(source: Path, folder: Path) -> str:
         raise InvalidRequestError(f"{taken} is there already and stays as it is; name another folder, or remove it", field="folder")
     if not folder.absolute().parent.is_dir():
         raise InvalidRequestError(f"folder {folder.parent} does not exist; make it first", field="folder")
-    weights = _read(source)
-    size, network = _network_of(weights, source)
-    network.load_state_dict(weights)
+    size, network = read_raft(source)
     folder.mkdir(exist_ok=True)
     with TemporaryDirectory(dir=folder, prefix=".raft.") as room:
         save_model(network, Path(room) / "raft")
         for file in sorted(Path(room).iterdir()):  # the config first: a family has the network as soon as its weights are there
             file.rename(folder / file.name)
     return size
+
+
+def read_raft(source: Path) -> tuple[str, RAFT]:
+    """Load a file of torchvision for inference, and return its size too. Raises CheckpointError."""
+    weights = _read(source)
+    size, network = _network_of(weights, source)
+    network.load_state_dict(weights)
+    return size, network.eval().requires_grad_(False)
 
 
 def _read(source: Path) -> dict[str, Tensor]:

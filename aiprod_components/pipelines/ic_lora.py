@@ -9,7 +9,7 @@ from pydantic import Field
 
 from aiprod_components.calls import DrawFlow, EncodeFootage, Guide
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.families.base import FLOW, Family
+from aiprod_components.families.base import Family
 from aiprod_components.families.loras import SEVERAL, LoraFile
 from aiprod_components.media.footage import check_length, probe_footage
 from aiprod_components.pipelines.chunks import Chunk, ChunkRecorder, Conditioning, StageChunk, distilled_stage1, first_frame
@@ -141,11 +141,6 @@ class ICLora(Upscaled, frozen=True):
         follows = (lora.control or "").partition(SEVERAL)[0]
         if self.reference_shows == "control":
             self._check_shown(shape, family)
-        elif follows == "flow" and (missing := family.missing_for([FLOW])):
-            raise InvalidRequestError(
-                f"control {self.control} needs {missing}; or send pictures of the control as reference_video, with reference_shows=control",
-                field="control",
-            )
         elif follows == "depth" and not family.has_flat_world:
             family.depth_model()
 

@@ -8,7 +8,7 @@ from pydantic import Field
 
 from aiprod_components.calls import DrawFlow, EstimateFlow
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.families.base import FLOW, Family
+from aiprod_components.families.base import Family
 from aiprod_components.media.footage import check_length, probe_footage
 from aiprod_components.pipelines.field_types import Prompt, Reference
 from aiprod_components.pipelines.mixins import AsMp4
@@ -39,12 +39,6 @@ class OpticalFlow(AsMp4, frozen=True):
         """The size, frame rate and length of the given video, or the nearest that the family supports."""
         own = shape_of_reference(given, family)
         return {} if own is None else asdict(own)
-
-    @classmethod
-    def family_fault(cls, family: Family) -> str | None:
-        if fault := super().family_fault(family):
-            return fault
-        return f"needs {missing}" if (missing := family.missing_for([FLOW])) else None
 
     def lengths(self, family: Family) -> range:
         return range(2, super().lengths(family).stop)

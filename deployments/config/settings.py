@@ -40,6 +40,9 @@ class CommonArgs(_Strict):
         default=None, description="A `transformers` folder of a depth estimation model, for control `depth`."
     )
     pose_estimator: str | None = Field(default=None, description="A `transformers` folder of a ViTPose model, for control `pose`.")
+    flow_estimator: str | None = Field(
+        default=None, description="torchvision's RAFT by its name, such as `raft_large`; by default the weights' own, or the shipped one."
+    )
     reward: str | None = Field(
         default=None, description="A folder of VideoReward, which chooses between drafts; by default the weights' own, or the denoiser."
     )

@@ -374,7 +374,7 @@ def test_the_guided_transformer_is_refused_where_only_the_distilled_one_is(copy_
     assert make_family("ltx2", weights=str(folder)).is_distilled
 
 
-ONE_STAGE = {"ti2vid_one_stage", "retake", "text_to_audio"}
+ONE_STAGE = {"ti2vid_one_stage", "retake", "text_to_audio", "optical_flow"}
 
 
 def test_a_checkpoint_without_upsampler_serves_what_does_not_refine(copy_of: FolderOf):
@@ -398,7 +398,7 @@ def test_a_guided_checkpoint_without_its_distilled_lora_serves_what_does_not_ref
     assert set(pipelines_of(family)) == ONE_STAGE
     assert family.warning is not None and "set the family's arg distilled_lora to Lightricks/LTX-2.3/ltx-2.3-22b" in family.warning
     whole = make_family("ltx2", weights=str(folder_of("2.3")), loras=str(folder_of("2.3").parent / "loras"))
-    assert set(pipelines_of(whole)) == set(PIPELINES) - {"native", "remote", "optical_flow"}
+    assert set(pipelines_of(whole)) == set(PIPELINES) - {"native", "remote"}
 
 
 def test_a_stage_starts_without_its_weights_where_others_work_alone(folder_of: FolderOf):

@@ -1,7 +1,5 @@
 """Plans of optical_flow, and what it refuses."""
 
-from dataclasses import replace
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -9,8 +7,8 @@ import pytest
 from aiprod_components.architectures import make_family
 from aiprod_components.calls import DrawFlow, EstimateFlow
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.pipelines import default_pipeline, parse_request, pipelines_of
 from aiprod_components.pipelines import optical_flow as pipeline
+from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.derived import extend_request, remix_request
 from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.plan import identify
@@ -68,14 +66,6 @@ def test_another_title_gives_the_same_video_and_it_cannot_be_extended():
     assert identify(request.plan(FAMILY), fingerprint="") == identify(other.plan(FAMILY), fingerprint="")
     with pytest.raises(InvalidRequestError, match="a video of optical_flow cannot be extended; ask for a longer one"):
         extend_request(request, prompt="a run", num_frames=24, family=FAMILY)
-
-
-def test_a_family_without_weights_for_it_has_everything_else():
-    family = replace(make_family("miniature"), replaced={"raft": Path("nowhere")})
-    assert pipelines_of(FAMILY).keys() - pipelines_of(family).keys() == {"optical_flow"}
-    assert (family.warning, default_pipeline(family)) == (None, default_pipeline(FAMILY))
-    with pytest.raises(InvalidRequestError, match="weights of raft, which miniature lacks; convert torchvision's"):
-        parse_request({"pipeline": "optical_flow", "reference_video": {"footage": CLIP}}, family=family).plan(family)
 
 
 def test_a_request_may_say_mp4_as_the_command_line_does_for_its_output() -> None:

@@ -28,7 +28,6 @@ from aiprod_components.stages.base import SteppedStage, run_steps
 from aiprod_components.tensors import TensorTree, Waveform
 from aiprod_components.values import Footage, Picture, Video
 from tests.diffusers.models import write_model
-from tests.flow_weights import with_flow
 from tests.ltx2.folders import make_folder, make_lora
 from tests.pretend_device import CPU, PRETEND, PretendTensor
 from tests.stages.test_prompt_enhancer import GOOD, learn, make_tokenizer, question, save
@@ -83,7 +82,7 @@ GIVEN: Mapping[str, Any] = {
 def family_for(model: str, folder: Path) -> Family:
     """Make a tiny model in this folder. `ltx2-2.3` is a version of LTX-2, what is not ours is diffusers'."""
     if model == "miniature":
-        return with_flow(make_family(model))
+        return make_family(model)
     if model == "miniature-cached":
         return make_family("miniature", cache=1e9)  # skips whenever it remembers
     if model == "miniature-enhanced":

@@ -82,8 +82,10 @@ def test_a_clip_of_any_size_has_a_flow_of_its_size(height: int, width: int, stag
     assert error_on_things(flow, clip) < 2 * LIMIT
 
 
-def test_tiles_and_batches_give_the_flow_of_the_whole(stage: FlowEstimator, monkeypatch: pytest.MonkeyPatch):
+def test_tiles_and_batches_give_the_flow_of_the_whole(monkeypatch: pytest.MonkeyPatch):
     clip = clip_of(height=128, width=256)
+    monkeypatch.setitem(optical_flow.SIZES, "stand-in", FAMILY.load("raft").config)  # for torchvision's, which alone are tiled
+    stage = FlowEstimator(FAMILY, device=torch.device("cpu"))
     whole = stage.flow_of(clip.frames, both_ways=False, progress=NoProgress()).forward
     monkeypatch.setattr(optical_flow, "LARGEST_TILE", 20)
     monkeypatch.setattr(optical_flow, "OVERLAP", 8)

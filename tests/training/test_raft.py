@@ -55,9 +55,10 @@ def test_the_flow_of_layers_leads_to_the_same_colours_in_the_next_frame():
         frames, along = clip.frames.transpose(0, 1), torch.arange(64)
         there = clip.flow.permute(0, 2, 3, 1) + torch.stack(torch.meshgrid(along, along, indexing="xy"), dim=-1)
         warped = F.grid_sample(frames[1:], there / 31.5 - 1, mode="bicubic", align_corners=True)
-        left.append((warped - frames[:-1]).abs().median())
-        still.append((frames[1:] - frames[:-1]).abs().median())
-    assert sum(left) < sum(still) / 3, "what is left comes from interpolation and flicker"
+        for found, later in ((left, warped), (still, frames[1:])):
+            ratio = (later / frames[:-1]).flatten(1)
+            found.append((ratio - ratio.median(dim=1, keepdim=True).values).abs().median())  # the median is the frames' flicker
+    assert sum(left) < sum(still) / 3, "what is left comes from interpolation"
 
 
 def test_the_second_round_begins_with_the_weights_that_are_there():

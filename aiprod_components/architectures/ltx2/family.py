@@ -116,7 +116,7 @@ class LTX2Family(FolderFamily):
         if self.refines_by_lora and DISTILLED not in self.lora_files:
             way_out = f"set the family's arg distilled_lora to {self.version.distilled_lora}"
             missing["refiner"] = f"the distilled LoRA, which this checkpoint lacks; {way_out}"
-        return missing | self.missing_flow
+        return missing
 
     def sharing_fault(self, stage: str) -> str | None:
         if fault := super().sharing_fault(stage):

@@ -15,7 +15,6 @@ from jaxtyping import UInt8
 from torch import Tensor
 from torch.nn.functional import interpolate
 
-from aiprod_components.families.base import FLOW
 from aiprod_components.lab.control_clips import VIEWS, track_of
 from aiprod_components.lab.dataset import FRAME_RATE
 from aiprod_components.lab.judge.background import read_background
@@ -93,7 +92,7 @@ def _contradicted(count: int, mix: SceneMix) -> Iterator[tuple[int, Scene, Clip]
 
 def _given(examiner: Examiner, control: str, truth: Clip) -> dict[str, Any]:
     """What a client sends: the video, or where nothing here finds the control in a video, its pictures."""
-    if control in ("detail", "pose") or (control == "flow" and not examiner.family.missing_for([FLOW])):
+    if control in ("detail", "pose", "flow"):
         return {"reference_video": {"footage": Footage(encode_mp4(Frames(truth.frames, FRAME_RATE)))}}
     shown = VIEWS[control](truth, FRAME_RATE)
     return {"reference_video": {"footage": Footage(encode_mp4(Frames(shown, FRAME_RATE)))}, "reference_shows": "control"}

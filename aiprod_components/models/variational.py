@@ -1,0 +1,115 @@
+"""Refine an optical flow to a fraction of a pixel, without weights: variational refinement (Brox et al. 2004, Zimmer et al. 2011).
+
+The flow is moved to where colours and gradients of the two frames agree, as long as it stays smooth. Every term is robust, so edges of
+motion stay sharp. This mends errors of a few pixels; finding the motion is the network's job.
+"""
+
+import torch
+import torch.nn.functional as F
+from einops import rearrange
+from jaxtyping import Bool, Float
+from torch import Tensor
+
+WARPS = 2  # at each size; each linearizes the frames around the flow so far
+SWEEPS = 16  # of Jacobi's iteration in each warp
+MOMENTUM = 1.85  # of the sweeps; below 2
+# The weights of the terms. Gradients count more than colours, since they stay when the light changes.
+COLOUR, GRADIENT, SMOOTHNESS = 0.15, 0.5, 0.4
+# What is given as slower than `AT_REST` pixels is held at rest with the weight `REST`, or a plain ground would follow the things on it.
+REST, AT_REST = 0.3, 0.06
+DAMPING = 0.001  # keeps the equations of plain areas solvable
+FAINT = 0.005  # a change from pixel to pixel, of 1 from black to white, below which a frame shows mostly noise
+# In pixels: the mismatch of the frames, and the step in the flow, from which their penalties grow more slowly than squares.
+MISMATCH, STEP = 0.4, 0.08
+EDGE = 0.1  # a change from pixel to pixel at which the flow is held together half as strongly
+
+Frames = Float[Tensor, "B 3 H W"]
+Flow = Float[Tensor, "B 2 H W"]
+
+
+def refine_flow(first: Frames, second: Frames, flow: Flow, *, halvings: int = 0) -> Flow:
+    """Return a better flow from the first frames to the second ones, which are in [0, 1].
+
+    With `halvings` it is corrected at smaller sizes first, where larger errors are seen and a sweep reaches further.
+    """
+    rest = REST * torch.exp(-flow.square().sum(dim=1, keepdim=True) / AT_REST**2)
+    return _refine(first, second, flow, rest, halvings=halvings)
+
+
+def _refine(first: Frames, second: Frames, flow: Flow, rest: Float[Tensor, "B 1 H W"], *, halvings: int) -> Flow:
+    if halvings:
+        small = F.avg_pool2d(flow, 2) / 2
+        better = _refine(F.avg_pool2d(first, 2), F.avg_pool2d(second, 2), small, F.avg_pool2d(rest, 2), halvings=halvings - 1)
+        flow = flow + 2 * F.interpolate(better - small, scale_factor=2, mode="bilinear")
+    own = _channels(first)
+    ties = [SMOOTHNESS / (1 + first.diff(dim=dim).square().mean(dim=1, keepdim=True) / EDGE**2) for dim in (3, 2)]
+    for _ in range(WARPS):
+        warped, is_inside = _warp(second, flow)
+        matrix, pull = _data_term(own, _channels(warped), is_inside)
+        across, down = (tie * _inverse_length(flow.diff(dim=dim), STEP) for tie, dim in zip(ties, (3, 2), strict=True))
+        flow = _solve(matrix, _times(matrix, flow) + pull + DAMPING * flow, across, down, held=rest + DAMPING, start=flow)
+    return flow
+
+
+def _warp(frames: Float[Tensor, "B C H W"], flow: Flow) -> tuple[Float[Tensor, "B C H W"], Bool[Tensor, "B 1 H W"]]:
+    """Return what the frames show where the flow leads, and whether that is inside them."""
+    height, width = flow.shape[2:]
+    right = (torch.arange(width, device=flow.device) + flow[:, 0]) * (2 / (width - 1)) - 1
+    down = (torch.arange(height, device=flow.device)[:, None] + flow[:, 1]) * (2 / (height - 1)) - 1
+    warped = F.grid_sample(frames, torch.stack([right, down], dim=-1), mode="bicubic", padding_mode="border", align_corners=True)
+    return warped, rearrange((right.abs() <= 1) & (down.abs() <= 1), "b h w -> b 1 h w")
+
+
+def _channels(frames: Frames) -> Float[Tensor, "B 5 H W"]:
+    """Return what must agree: the colours, and the gradient of the brightness."""
+    return torch.cat([frames, *_gradient(frames.mean(dim=1, keepdim=True))], dim=1)
+
+
+def _gradient(pictures: Tensor) -> tuple[Tensor, Tensor]:
+    padded = F.pad(pictures, (1, 1, 1, 1), mode="replicate")
+    return (padded[..., 1:-1, 2:] - padded[..., 1:-1, :-2]) / 2, (padded[..., 2:, 1:-1] - padded[..., :-2, 1:-1]) / 2
+
+
+def _inverse_length(vectors: Flow, least: float) -> Float[Tensor, "B 1 H W"]:
+    return (vectors.square().sum(dim=1, keepdim=True) + least**2).rsqrt()
+
+
+def _data_term(own: Tensor, warped: Tensor, is_inside: Tensor) -> tuple[Float[Tensor, "B 3 H W"], Flow]:
+    """Return each pixel's normal equations for the change of its flow: the symmetric matrix as xx, xy, yy, and the right side."""
+    right, down = _gradient((own + warped) / 2)
+    difference = own - warped
+    contrast = right.square() + down.square() + FAINT**2  # dividing by it measures a difference in pixels
+    shares = torch.tensor([COLOUR] * 3 + [GRADIENT] * 2, device=own.device).view(5, 1, 1)
+    weight = shares * is_inside * MISMATCH / (difference.square() + MISMATCH**2 * contrast)
+    by_right, by_down = weight * right, weight * down
+    matrix = [by_right * right, by_right * down, by_down * down]
+    pull = [by_right * difference, by_down * difference]
+    return torch.stack([each.sum(dim=1) for each in matrix], dim=1), torch.stack([each.sum(dim=1) for each in pull], dim=1)
+
+
+def _times(matrix: Float[Tensor, "B 3 H W"], flow: Flow) -> Flow:
+    return torch.addcmul(matrix[:, :2] * flow[:, :1], matrix[:, 1:], flow[:, 1:])
+
+
+def _solve(matrix: Tensor, pull: Flow, across: Tensor, down: Tensor, *, held: Tensor, start: Flow) -> Flow:
+    """Approach the flow at which each pixel's equations balance its ties to the pixels beside (`across`) and above and below it.
+
+    `held` is added to the diagonal of the matrix.
+    """
+
+    def add_neighbours(total: Tensor, values: Tensor) -> Tensor:
+        total[..., 1:].addcmul_(across, values[..., :-1])
+        total[..., :-1].addcmul_(across, values[..., 1:])
+        total[..., 1:, :].addcmul_(down, values[..., :-1, :])
+        total[..., :-1, :].addcmul_(down, values[..., 1:, :])
+        return total
+
+    xx, xy, yy = matrix.split(1, dim=1)
+    held = add_neighbours(held.clone(), torch.ones_like(xx))
+    xx, yy = xx + held, yy + held
+    inverse = torch.cat([yy, -xy, xx], dim=1) / (xx * yy - xy * xy)
+    before = flow = start
+    for sweep in range(SWEEPS):
+        swept = _times(inverse, add_neighbours(pull.clone(), flow))
+        before, flow = flow, torch.lerp(before, swept, MOMENTUM) if sweep else swept
+    return flow
