@@ -13,6 +13,7 @@ import urllib.request
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
+from http.client import HTTPException
 from itertools import count
 from pathlib import Path
 from typing import Any
@@ -59,17 +60,19 @@ class Address:
     def read(cls) -> "Address":
         """Read $AIPROD_SERVER and $AIPROD_API_KEY, and what they leave out from `server` and `api_key` in ~/.aiprod.json.
 
-        Raises ServerError for a file that is not JSON.
+        Raises ServerError for a file that is not JSON, and for an address that is no URL.
         """
         kept = _read_settings()
         url = os.environ.get("AIPROD_SERVER") or kept.get("server") or THIS_MACHINE
         key = os.environ.get("AIPROD_API_KEY") or kept.get("api_key")
-        return cls(url.rstrip("/"), {"Authorization": f"Bearer {key}"} if key else {})
+        if not str(url).lower().startswith(("http://", "https://")):
+            raise ServerError(f"AIPROD: the server's address is {url!r}; write it as http://gpu-box:8000")
+        return cls(url.rstrip("/").removesuffix("/v1"), {"Authorization": f"Bearer {key}"} if key else {})
 
 
 def _read_settings() -> dict[str, Any]:
     try:
-        kept = json.loads(SETTINGS.read_text(encoding="utf-8")) if SETTINGS.is_file() else {}
+        kept = json.loads(SETTINGS.read_bytes()) if SETTINGS.is_file() else {}  # as bytes: Windows writes a BOM, or UTF-16
     except ValueError:
         kept = None
     if not isinstance(kept, dict):
@@ -95,8 +98,8 @@ class Models:
             try:
                 request = urllib.request.Request(f"{address.url}/v1/models", headers=dict(address.headers))
                 with urllib.request.urlopen(request, timeout=LIST_SECONDS) as answer:
-                    self._last = json.load(answer)["data"]
-            except (OSError, ValueError) as error:
+                    self._last = _models_in(json.load(answer))
+            except (OSError, ValueError, HTTPException) as error:
                 log.warning("AIPROD: %s does not list its models (%s); start it, or set AIPROD_SERVER to another", address.url, error)
         return self._last
 
@@ -119,6 +122,14 @@ class Models:
         """What can be followed in a video, so no tracks, which are drawn."""
         drawn = {lora["name"] for model in self.known() for lora in model["loras"] if lora["control"] == "tracks"}
         return sorted({name for model in self.known() for name in model["abilities"]["control"]} - drawn - {"tracks"})
+
+
+def _models_in(listed: Any) -> list[dict[str, Any]]:
+    """Raises ValueError for the answer of another program: vLLM has the same port and route."""
+    with suppress(KeyError, TypeError):
+        if all("pipelines" in model for model in listed["data"]):
+            return listed["data"]
+    raise ValueError("another program answers there")
 
 
 def _is_usable(schema: Mapping[str, Any]) -> bool:
@@ -161,13 +172,19 @@ async def _with_both_sides(http: aiohttp.ClientSession, plans: str, body: dict[s
 async def _await_file(
     http: aiohttp.ClientSession, job: str, video: dict[str, Any], *, show: Show, is_interrupted: Callable[[], bool]
 ) -> bytes:
-    for warning in video["warnings"]:
-        log.warning("AIPROD: %s", warning)
-    seen_at = time.monotonic()
-    while video["status"] in LIVE:
+    seen_at, said = time.monotonic(), set[str]()
+    while True:
+        for text in (*video["warnings"], *(finding["text"] for finding in video.get("findings") or ())):
+            if text not in said:  # some come only with the video
+                said.add(text)
+                log.warning("AIPROD: %s", text)
+        if video["status"] not in (*LIVE, "completed"):
+            raise ServerError((video.get("error") or {}).get("message") or f"the video was {video['status']}")
         if is_interrupted():
             raise InterruptedByUser
         try:
+            if video["status"] == "completed":
+                return await _download(http, job)
             await show(video["progress"], await _preview(http, job))
             await asyncio.sleep(POLL_SECONDS)
             video, seen_at = await _ask(http, "GET", job), time.monotonic()
@@ -175,8 +192,9 @@ async def _await_file(
             if time.monotonic() - seen_at > SILENT_SECONDS:
                 raise
             await asyncio.sleep(POLL_SECONDS)
-    if video["status"] != "completed":
-        raise ServerError((video.get("error") or {}).get("message") or f"the video was {video['status']}")
+
+
+async def _download(http: aiohttp.ClientSession, job: str) -> bytes:
     async with http.get(f"{job}/content") as answer:
         await _check(answer)
         return await answer.read()
@@ -208,4 +226,4 @@ async def _check(answer: aiohttp.ClientResponse) -> None:
             said = (await answer.json(content_type=None))["detail"]
         except (ValueError, KeyError, TypeError):
             said = f"it answers {answer.status}; see that AIPROD_SERVER leads to it"
-        raise (ServerAwayError if answer.status in (502, 503, 504) else ServerError)(f"AIPROD: {said}")
+        raise (ServerAwayError if answer.status in (429, 502, 503, 504) else ServerError)(f"AIPROD: {said}")

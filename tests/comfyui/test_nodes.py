@@ -15,7 +15,7 @@ import torch
 
 from tests.bodies import footage, picture
 from tests.comfyui.loaded import PACK, load, run
-from tests.scripted import json_answer
+from tests.scripted import Answer, json_answer
 from tests.served import FILES, VIDEO, Server, make_api, serving
 
 
@@ -171,6 +171,44 @@ def test_a_damaged_file_of_settings_is_named_and_workflows_still_load(comfy: Any
     assert comfy.video.define_schema().inputs[1].options == ["default"]
     with pytest.raises(comfy.server.ServerError, match=r"settings\.json is no JSON object; write"):
         run(comfy)
+
+
+@pytest.mark.parametrize("listed", [{"data": [{"id": "Qwen/Qwen3-8B", "object": "model"}]}, {"models": []}, []], ids=str)
+def test_the_nodes_load_when_another_program_has_the_address(listed: Any, comfy: Any, api: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(api.answers, "GET /v1/models", json_answer(listed))
+    assert comfy.video.define_schema().inputs[1].options == comfy.lora.define_schema().inputs[0].options == ["default"]
+
+
+def test_an_address_may_end_in_v1_and_must_be_a_url(comfy: Any, api: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("AIPROD_SERVER", f"{api.url}/v1/")
+    assert run(comfy).data == VIDEO
+    monkeypatch.setenv("AIPROD_SERVER", api.url.removeprefix("http://"))
+    with pytest.raises(comfy.server.ServerError, match="write it as http://"):
+        run(comfy)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_settings_are_read_as_windows_writes_them(encoding: str, comfy: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "settings.json").write_text('{"api_key": "mine"}', encoding=encoding)
+    monkeypatch.setattr(comfy.server, "SETTINGS", tmp_path / "settings.json")
+    monkeypatch.delenv("AIPROD_API_KEY", raising=False)
+    assert comfy.server.Address.read().headers == {"Authorization": "Bearer mine"}
+
+
+def test_a_node_outlasts_the_rate_limit_and_logs_what_comes_with_the_video(
+    comfy: Any, api: Server, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    queued = {"id": "it", "status": "queued", "progress": 0, "warnings": ["early"]}
+    made = {**queued, "status": "completed", "warnings": ["early", "late"], "findings": [{"text": "noticed"}]}
+    limited = Answer(b'{"detail": "rate limit reached"}', 429)
+    answers = {
+        "POST /v1/videos": json_answer(queued),
+        "GET /v1/videos/it": [limited, json_answer(made)],
+        "GET /v1/videos/it/content": [limited, limited, limited, Answer(VIDEO)],  # the first two are asked for previews
+    }
+    monkeypatch.setattr(api, "answers", answers)
+    assert run(comfy).data == VIDEO
+    assert [text for text in caplog.messages if text.startswith("AIPROD")] == ["AIPROD: early", "AIPROD: late", "AIPROD: noticed"]
 
 
 def test_the_registry_finds_what_it_demands() -> None:
