@@ -7,7 +7,7 @@ a later step reports. The dispatcher sees by itself that a call has ended.
 import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Iterable
-from concurrent.futures import Future
+from concurrent.futures import CancelledError, Future
 from contextlib import asynccontextmanager
 from contextvars import Context
 from dataclasses import replace
@@ -102,10 +102,18 @@ class JobReporter:
 
     def is_over(self) -> bool:
         """Ask a dispatcher whether the job has ended, as when its client cancelled it. False if none answers. Not for the event loop."""
-        if self._loop.is_closed():  # a stage may ask after its call, and so while the replica ends
+        asking = self._ask()
+        # A stage may ask after its call, and so while the replica ends: its loop is closed, cancels its tasks, or has stopped.
+        try:
+            # In a context of its own: Serve cancels what a cancelled call has asked.
+            answer = Context().run(asyncio.run_coroutine_threadsafe, asking, self._loop)
+        except RuntimeError:
+            asking.close()
             return False
-        # In a context of its own: Serve cancels what a cancelled call has asked.
-        return Context().run(asyncio.run_coroutine_threadsafe, self._ask(), self._loop).result()
+        try:
+            return answer.result(2 * ANSWER_SECONDS)
+        except (CancelledError, TimeoutError):
+            return False
 
     async def _ask(self) -> bool:
         try:
