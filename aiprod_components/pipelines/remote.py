@@ -36,6 +36,10 @@ class Remote(AsMp4, FromPicture, Prompted, frozen=True):
         is_emptied = "negative_prompt" in given and self.negative_prompt == ""
         return self.model_copy(update={"negative_prompt": BLANK if is_emptied else self.negative_prompt or ""})
 
+    def check_shape(self, family: Family) -> None:
+        """A job that was stored under a smaller `size_multiple` gets the nearest size."""
+        super(Remote, self.fitted(family)).check_shape(family)
+
     def check(self, family: Family) -> None:
         super().check(family)
         check_text(self.negative_prompt or "", family=family, field="negative_prompt")
@@ -45,4 +49,4 @@ class Remote(AsMp4, FromPicture, Prompted, frozen=True):
         (text,) = self.texts(steps, family)
         picture = None if self.image is None else self.image.picture
         settings = (self.negative_prompt or None, self.num_inference_steps, self.guidance_scale)
-        steps.add("video", RequestVideo(text, self.video, self.seed, *settings, picture))
+        steps.add("video", RequestVideo(text, self.fitted(family).video, self.seed, *settings, picture))

@@ -1,13 +1,16 @@
 """Make the JSON objects that clients get of jobs: OpenAI's Video object, extended."""
 
 import json
+import math
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 from aiprod_components.pipelines.drafts import draft_shape
 from aiprod_components.pipelines.mixins import Chunked, WithDraft
 from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.plan import Plan
+from aiprod_components.values import VideoShape
 from deployments.dispatcher.draft_files import FINISHED_FROM
 from deployments.jobs.records import COMPLETED, IN_PROGRESS, QUEUED, Job, StepReceipt
 
@@ -20,6 +23,7 @@ FILE_HEADERS = {
     "x-aiprod-warnings": "The video's `warnings` as a JSON list in ASCII, long ones shortened. Absent without any.",
     "server-timing": "Milliseconds of each step, of waiting for replicas (`queue`), and in total.",
 }
+RATE_SLACK = 0.0005  # a file has 23.976 as 24000/1001
 MOST_WARNINGS = 2000  # characters: proxies refuse an answer whose headers exceed some kilobytes
 
 
@@ -27,10 +31,9 @@ def describe_request(request: VideoRequest, plan: Plan, *, warnings: Sequence[st
     """The fields of the Video object that come from the request."""
     is_draft = isinstance(request, WithDraft) and request.draft
     video = draft_shape(plan) if is_draft else request.finished_video
-    seconds = video.num_frames / video.frame_rate
     return {
         "prompt": request.prompts[-1] if isinstance(request, Chunked) and request.extends else request.prompt,
-        "seconds": f"{seconds:.4f}".rstrip("0").rstrip("."),
+        "seconds": _length(video),
         "size": f"{video.width}x{video.height}" if request.has_pictures else None,
         "num_frames": video.num_frames,
         "fps": video.frame_rate,
@@ -40,9 +43,26 @@ def describe_request(request: VideoRequest, plan: Plan, *, warnings: Sequence[st
     }
 
 
+def _length(video: VideoShape) -> str:
+    return f"{video.seconds:.4f}".rstrip("0").rstrip(".")
+
+
+def _as_made(job: Job) -> dict[str, Any]:
+    """The fields that come from the request, corrected by the file where another server has made it. Each correction is a warning."""
+    asked = job.shown
+    if (shape := (job.output or {}).get("shape")) is None:
+        return asked
+    video = VideoShape(**shape)
+    if math.isclose(video.frame_rate, asked["fps"], rel_tol=RATE_SLACK):
+        video = replace(video, frame_rate=asked["fps"])
+    made = {"size": f"{video.width}x{video.height}", "num_frames": video.num_frames, "fps": video.frame_rate}
+    changes = [f"{name}: {asked[name]} became {value} on {job.family}'s server" for name, value in made.items() if value != asked[name]]
+    return {**asked, **made, "seconds": _length(video), "warnings": [*asked.get("warnings", ()), *changes]}
+
+
 def video_object(job: Job, *, position: int | None) -> dict[str, Any]:
     """Describe a job to its owner. `position`: its place in the queue."""
-    status, progress, output = job.shown_status, job.progress, job.output or {}
+    status, progress, output, shown = job.shown_status, job.progress, job.output or {}, _as_made(job)
     current = {name: progress[name] for name in ("step", "stage", "done", "total")} if progress and status == IN_PROGRESS else None
     of_steps = dict.fromkeys(warning for receipt in job.receipts if (warning := receipt.get("warning")))
     return {
@@ -57,8 +77,8 @@ def video_object(job: Job, *, position: int | None) -> dict[str, Any]:
         "expires_at": _seconds(job.expires_at),
         "draft": False,  # of jobs that were stored without
         FINISHED_FROM: None,
-        **job.shown,
-        "warnings": [*job.shown.get("warnings", ()), *output.get("warnings", ()), *of_steps],
+        **shown,
+        "warnings": [*shown.get("warnings", ()), *output.get("warnings", ()), *of_steps],
         "error": job.error,
         "remixed_from_video_id": job.remixed_from,
         "priority": job.priority,

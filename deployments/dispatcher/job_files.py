@@ -12,7 +12,7 @@ from deployments.config.settings import ApiArgs
 from deployments.dispatcher.draft_files import is_draft
 from deployments.dispatcher.job_run import SHARED, JobRun
 from deployments.dispatcher.planning import Planner
-from deployments.jobs.records import COMPLETED, Claim, Job
+from deployments.jobs.records import COMPLETED, Claim, Job, StepReceipt
 from deployments.jobs.step_index import Kept
 from deployments.messages.orders import Report
 from deployments.storage.artifacts import state_key, step_key, video_prefix
@@ -36,7 +36,7 @@ class JobFiles:
                 steps[job.scope, job.identity] = Kept(job.location, report.kept_bytes, written)
             # A video's bytes count as its own job's. A signed video answers no other request: its manifest names its job.
             if published is not None and self._args.provenance is None:
-                steps[job.scope, job.identity] = Kept(published.prefix, 0, asdict(published))
+                steps[job.scope, job.identity] = Kept(published.prefix, 0, asdict(published) | _shape_in([report.receipt]))
         self.storage.kept.record_all(steps)
 
     def finish(self, claim: Claim, run: JobRun, output: dict[str, Any]) -> Job | None:
@@ -44,6 +44,7 @@ class JobFiles:
         hours = self._args.draft_hours if is_draft(run.job) else self._args.retention_hours
         if run.draft is not None and run.draft.warnings:
             output = {**output, "warnings": run.draft.warnings}
+        output = output | _shape_in(run.receipts)
         with self.storage.database.write():
             if job := self.storage.jobs.finish(claim, output, run.receipts, None if hours is None else hours * 3600):
                 self.record(run.unrecorded)
@@ -82,3 +83,8 @@ class JobFiles:
                 self.storage.artifacts.delete(step_key(scope, identity))
                 if job.status != COMPLETED:  # then a step may have ended half-way
                     self.storage.artifacts.delete(state_key(scope, identity))
+
+
+def _shape_in(receipts: Sequence[StepReceipt | None]) -> dict[str, Any]:
+    """Return the part of a job's output that says what another server has made."""
+    return next(({"shape": receipt["shape"]} for receipt in reversed(receipts) if receipt and "shape" in receipt), {})

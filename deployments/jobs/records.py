@@ -24,6 +24,7 @@ class StepReceipt(TypedDict):
 
     `queued_seconds` begin when all of its inputs are there. `cache_hit`: its result was kept from before, and nothing ran.
     `text`: what a language model wrote. `warning`: why the prompt stayed as it is. `verdict`: what the moderator found.
+    `shape`: the VideoShape of a file that another server made.
     """
 
     step: str
@@ -37,6 +38,7 @@ class StepReceipt(TypedDict):
     text: NotRequired[str]
     warning: NotRequired[str]
     verdict: NotRequired[Verdict]
+    shape: NotRequired[dict[str, Any]]
 
 
 @dataclass(frozen=True)

@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import nullcontext
-from dataclasses import replace
+from dataclasses import asdict, replace
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
@@ -18,7 +18,7 @@ import ray
 import torch
 from ray.exceptions import RayError
 
-from aiprod_components.calls import EncodePrompt
+from aiprod_components.calls import EncodePrompt, RequestVideo
 from aiprod_components.errors import CancelledError, InvalidRequestError, UnavailableError, WeightsChangedError
 from aiprod_components.families.base import Family
 from aiprod_components.kernels.freed_memory import keep_freed_memory
@@ -189,12 +189,15 @@ class Replica:
         preset = self._presets[stage].find(call, fingerprint=None if job is None else job.fingerprint)
         with spans.phase(RUN):
             value = await await_thread(self._take(stage, turn), on_cancel=progress.stop) if preset is None else preset
+        shape = value.shape if isinstance(call, RequestVideo) and isinstance(value, Video) else None
         if job is not None and job.publish is not None and isinstance(value, Video):
             with spans.phase(PUBLISH):
                 value = await self._beside(self._publish, value, job.artifacts, job.publish)
         seconds = spans.seconds(FETCH) + turn.seconds + spans.seconds(PUBLISH)
         receipt = self._receipt(stage, order, value, ready_at=ready_at, run_seconds=seconds)
         receipt["cache_hit"] = preset is not None
+        if shape is not None and isinstance(value, Published):  # not in `value`, whose new fields an older dispatcher would refuse
+            receipt["shape"] = asdict(shape)
         seal = partial(Sealed.of, value, receipts=(*merge_receipts(opened.values()), receipt))
         sealed = seal() if is_small(value) else await self._beside(seal)
         if job is None or reporter is None or state is None:

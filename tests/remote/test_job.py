@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -11,15 +12,18 @@ import pytest
 from aiprod_components.architectures.remote import engine as module
 from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.storage import dump_request
+from deployments.api.answers import describe_request, video_object
+from deployments.api.proto.messages import video_message
 from deployments.config.settings import ApiArgs, FamilyArgs
 from deployments.dispatcher import dispatcher as dispatching
 from deployments.dispatcher.dispatcher import Dispatcher
 from deployments.jobs.records import CANCELLED, COMPLETED, NewJob
 from deployments.stage import replica as staging
+from deployments.stage import reporter
 from deployments.stage.replica import StageReplica
 from deployments.storage.artifacts import file_key
 from tests.deployments.stages_here import Response, ended, stand_in_for_serve
-from tests.remote.engines import VIDEO, VllmOmni, running
+from tests.remote.engines import VIDEO, SglangDiffusion, VllmOmni, running
 
 
 def handle(**methods: Callable[..., Awaitable[Any]]) -> Any:
@@ -52,9 +56,11 @@ class World:
     async def handle(self) -> "World":
         return self
 
-    def ask(self, number: int, prompt: str) -> str:
-        request = parse_request({"prompt": prompt, "num_frames": 9, "height": 64, "width": 64, "seed": 3}, family=self.family.make())
-        job = NewJob(f"video_{number:032x}", "a", "h3", "remote", dump_request(request)[0], {}, 1.0, 0)
+    def ask(self, number: int, prompt: str, **fields: Any) -> str:
+        family = self.family.make()
+        request = parse_request({"prompt": prompt, "num_frames": 9, "height": 64, "width": 64, "seed": 3, **fields}, family=family)
+        shown = describe_request(request, request.plan(family))
+        job = NewJob(f"video_{number:032x}", "a", "h3", "remote", dump_request(request)[0], shown, 1.0, 0)
         return self.dispatcher.storage.jobs.create(job)[0].id
 
 
@@ -101,3 +107,45 @@ def test_a_cancelled_job_ends_on_the_server_too(tmp_path: Path, monkeypatch: pyt
     with running(engine) as server:
         assert asyncio.run(run(World(server.url, tmp_path, monkeypatch))).status == CANCELLED
     assert engine.ended == ["video_1"]
+
+
+def test_a_job_says_what_the_server_has_made_also_from_the_step_cache(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def run(world: World) -> Any:
+        dispatcher = await world.start()
+        asked = [{"num_frames": 7, "height": 72}] * 2 + [{}]
+        jobs = [await ended(dispatcher, world.ask(number, "a ball", **fields)) for number, fields in enumerate(asked)]
+        await dispatcher.__del__()
+        return [video_object(job, position=None) for job in jobs]
+
+    with running(engine := SglangDiffusion()) as server:
+        made, again, exact = asyncio.run(run(World(server.url, tmp_path, monkeypatch)))
+    for video in (made, again):
+        assert (video["num_frames"], video["seconds"], video["size"], video["fps"]) == (5, "0.3125", "64x64", 16)
+        assert video["warnings"] == ["size: 64x72 became 64x64 on h3's server", "num_frames: 7 became 5 on h3's server"]
+    assert (exact["num_frames"], exact["warnings"], len(engine.asked)) == (9, [], 2)
+    assert video_message(made).num_frames == 5
+
+
+@pytest.mark.parametrize("end", ["has closed", "closes meanwhile", "has stopped"])
+def test_a_stage_may_ask_about_its_job_while_the_replica_ends(end: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    is_asked = asyncio.Event()
+
+    async def never() -> None:
+        is_asked.set()
+        await asyncio.Event().wait()
+
+    async def make_reporter() -> reporter.JobReporter:
+        given: Any = SimpleNamespace(is_watched=False, handle=never)
+        return reporter.JobReporter(given, step="video", stage="engine", write=print, count=print, dispatcher=given)
+
+    with ThreadPoolExecutor() as pool, asyncio.Runner() as replica:
+        is_over = replica.run(make_reporter()).is_over
+        if end == "has closed":
+            replica.close()
+        if end == "has stopped":
+            monkeypatch.setattr(reporter, "ANSWER_SECONDS", 0.01)
+        answer = pool.submit(is_over)
+        if end == "closes meanwhile":
+            replica.run(is_asked.wait())
+            replica.close()
+        assert answer.result(10) is False

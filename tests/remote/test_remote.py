@@ -139,6 +139,24 @@ def test_a_size_is_rounded_to_what_the_server_can_make(options: dict[str, Any], 
     assert height % multiple == 0 and abs(height - 1080) <= 8 and len(planned.warnings) == (multiple != 8)
 
 
+def test_a_job_that_was_stored_with_a_size_that_the_server_cannot_make_gets_the_nearest() -> None:
+    """Release 1476a61 took every multiple of 8."""
+    family = family_at("http://h3", engine="sglang")
+    (step,) = load_request({**ASKED, "pipeline": "remote", "height": 1080}, media=bytes, family=family).plan(family).steps
+    assert step.call.video.height in (1072, 1088)
+
+
+@pytest.mark.parametrize(("colour", "is_ignored"), [("black", False), ("red", True)])
+def test_a_video_that_does_not_begin_with_its_picture_says_so(colour: str, is_ignored: bool) -> None:
+    file = BytesIO()
+    first = Image.new("RGB", (64, 64), colour)
+    first.paste((200, 200, 200), (8, 16, 24, 32))  # the square of every stand-in's video, which is on black
+    first.save(file, "PNG")
+    with running(FastVideo()) as server:
+        video = make(family_at(server.url, engine="fastvideo"), image={"picture": Picture(file.getvalue())})
+    assert ("first_frame" in [finding.kind for finding in video.findings or ()]) is is_ignored
+
+
 def test_a_note_that_cannot_be_taken_back_does_not_end_the_request(engine: VllmOmni, server: Server) -> None:
     """The server is full at first, and so nobody has begun the video."""
 

@@ -21,6 +21,7 @@ from aiprod_components.architectures.remote.overlaps import Overlaps
 from aiprod_components.architectures.remote.places import Places
 from aiprod_components.calls import RequestVideo
 from aiprod_components.errors import EngineError, UnavailableError
+from aiprod_components.media.pictures import as_picture
 from aiprod_components.stages.base import Notes, Progress
 from aiprod_components.values import Video
 
@@ -81,7 +82,7 @@ class RemoteEngine:
                 self._places.give_back(job.server)
                 self._deleter.delete(job, when=notes.is_over)
             if isinstance(data, bytes):
-                return read_made_video(data, name=self._name)
+                return read_made_video(data, name=self._name, picture=None if call.picture is None else as_picture(call.picture))
             losses += data is Spoilt.LOST
             if self._engine.ends_on_error and losses == MOST_ENDINGS:
                 raise EngineError(

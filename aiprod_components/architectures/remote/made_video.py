@@ -9,12 +9,16 @@ from av.error import FFmpegError
 
 from aiprod_components.errors import EngineError
 from aiprod_components.media.colours import as_rgb
-from aiprod_components.media.technical_check import TechnicalCheck
-from aiprod_components.values import Video, VideoShape
+from aiprod_components.media.pictures import read_picture
+from aiprod_components.media.technical_check import TechnicalCheck, cells_of
+from aiprod_components.values import Picture, Video, VideoShape
 
 
-def read_made_video(data: bytes, *, name: str) -> Video:
-    """Return the file with its shape, the digest of its frames and what the technical check finds. Raises EngineError if it is no video."""
+def read_made_video(data: bytes, *, name: str, picture: Picture | None = None) -> Video:
+    """Return the file with its shape, the digest of its frames and what the technical check finds. Raises EngineError if it is no video.
+
+    `picture` should be its first frame.
+    """
     digest, count = hashlib.sha256(), 0
     try:
         with av.open(io.BytesIO(data), "r") as container:
@@ -29,4 +33,5 @@ def read_made_video(data: bytes, *, name: str) -> Video:
             shape = VideoShape(count, stream.height, stream.width, rate)
     except (FFmpegError, IndexError) as error:
         raise EngineError(f"{name}'s server sent {len(data)} bytes that are no video; see that its url leads to its API") from error
-    return Video(data, shape, digest.hexdigest(), findings=check.findings())
+    first = None if picture is None else cells_of(torch.from_numpy(read_picture(picture, height=shape.height, width=shape.width))[0])[0]
+    return Video(data, shape, digest.hexdigest(), findings=check.findings(picture=first))
