@@ -123,8 +123,8 @@ class RankWorker:
             return
         except (RankMemoryError, RankRefusalError):
             pass  # rank 0 raises one too
-        except AiprodError as error:  # rank 0 may know only that this rank refused
-            log.warning("rank %d refused %s: %s", self._setup.rank, order.method, error)
+        except AiprodError as error:  # rank 0 may know only that this rank refused; the message may quote the request
+            log.warning("rank %d refused %s with %s (field: %s)", self._setup.rank, order.method, type(error).__name__, error.field)
         gc.collect()  # an error and its frames may refer to each other, and these hold what the call had on the device
 
     def leave(self) -> None:

@@ -99,7 +99,7 @@ def test_what_is_unavailable_to_one_rank_fails_that_call_alone_and_the_reason_is
             with pytest.raises(UnavailableError, match=reason):
                 add(group, f"unavailable on {rank}")
             assert add(group)[0].tolist() == [6.0, 6.0, 6.0]
-    assert (tmp_path / "log").read_text() == "rank 1 refused add: the store is away\n"
+    assert (tmp_path / "log").read_text() == "rank 1 refused add with UnavailableError (field: None)\n"
 
 
 def test_running_out_of_memory_on_any_rank_fails_that_call_alone() -> None:
