@@ -240,3 +240,9 @@ def test_the_table_of_configs_is_current(name: str, true_folder: FolderOf):
     row, page = fitting_configs.row_of(true_folder(name)), fitting_configs.PAGE.read_text(encoding="utf-8")
     named = re.findall(rf"^\| (.*) \| {re.escape(row)} \|$", page, re.MULTILINE)
     assert f"`{name}`" in "".join(named), f"{name} has {row}; run python -m benchmarks.fitting_configs"
+
+
+@pytest.mark.slow
+def test_a_short_wan_video_takes_no_more_to_decode_than_the_default_one(true_folder: FolderOf):
+    short, default = (fit(true_folder("wan2.2-5b"), *more)["vae_decoder"]["peak_gb"] for more in (("--frames", "9"), ()))
+    assert short <= default

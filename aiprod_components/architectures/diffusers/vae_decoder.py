@@ -27,7 +27,9 @@ from aiprod_components.stages.rank_group import Ranks
 from aiprod_components.stages.video_file import Pixels, in_bytes
 from aiprod_components.tensors import TensorTree
 
-WHOLE = 81 * 480 * 832  # pixels of a video that is decoded in one piece with `tiling: auto`
+WHOLE_FRAME = 480 * 832  # pixels, of the largest video that is decoded in one piece with `tiling: auto`
+WHOLE = 81 * WHOLE_FRAME
+BY_FRAMES = "AutoencoderKLWan"  # it decodes four frames at a time, so a short video takes as much memory as a long one
 # The VAEs whose tiles are known to be independent of each other, and whose decoders are called as `_OwnTiles` expects.
 SHARED = tuple(
     f"AutoencoderKL{name}" for name in ("", "Flux2", "Wan", "QwenImage", "HunyuanVideo", "HunyuanVideo15", "LTXVideo", "CogVideoX", "Mochi")
@@ -40,12 +42,14 @@ class DiffusersVAEDecoder(SharedDecoder):
         if ranks is not None and (kind := family.parts["vae"][1]) not in SHARED:
             raise ConfigError(f"ranks cannot share the tiles of {kind}, the VAE of {family.name}; leave placement_group_bundles out")
         super().__init__(family, partial(TiledVAE, family), device=device, ranks=ranks)
-        self._tiling = family.options.tiling
+        self._tiling, self._is_by_frames = family.options.tiling, family.parts["vae"][1] == BY_FRAMES
 
     def frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
         """Yield decoded frames, a few at a time."""
         (clip,) = call.clips
-        tiled = self._tiling == "always" or (self._tiling == "auto" and call.video.pixels > WHOLE)
+        video = call.video
+        is_large = video.pixels > WHOLE or (self._is_by_frames and video.num_frames > 1 and video.height * video.width > WHOLE_FRAME)
+        tiled = self._tiling == "always" or (self._tiling == "auto" and is_large)
         if tiled and self._ranks is not None:
             decoded = self._ranks.call("decode_share", clip)
         else:
