@@ -85,7 +85,8 @@ def test_samples_are_the_first_frame_of_each_period_and_the_last():
 
     assert numbers(sample_made(video, "video/mp4", per_second=1.0)) == [0, 16, 32, 39]
     assert numbers(sample_made(video, "video/mp4", per_second=240.0)) == list(range(40))
-    assert numbers(sample_made(encode_preview(pixels[0, :12]), "image/webp", per_second=1.0)) == [0, 9, 11]  # of 120 ms each
+    preview = encode_preview(pixels[0, ::4])  # lossy, and 120 ms a frame
+    assert numbers(sample_made(preview, "image/webp", per_second=2.0)) == pytest.approx([0, 20, 36], abs=1)
     assert numbers(sample_upload(Footage(video), per_second=1.0, seconds=60.0)) == [0, 13, 26, 39]
     assert numbers(sample_upload(Footage(video), per_second=1.0, seconds=0.5)) == [0, 8]
 

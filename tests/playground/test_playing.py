@@ -3,6 +3,7 @@
 import pytest
 
 from tests.moderation.stand_in import moderations
+from tests.streams.test_streams import first_part
 from tests.whole_server import LONG, whole_server
 
 PLAYER = "document.querySelector('.screen video')"
@@ -12,8 +13,9 @@ PLAYER = "document.querySelector('.screen video')"
 def test_a_video_plays_before_its_second_chunk_is_made_and_goes_on_over_a_broken_connection(open_page, tmp_path):
     with moderations() as moderator, whole_server(tmp_path, moderation=moderator.settings()) as server:
         server.held.add("draft_2")
-        server.server.cuts["stream"] = [1000]
-        page = open_page(f"{server.server.url}/#{server.ask(LONG)}", reduced_motion="no-preference")
+        first = first_part(server, server.ask(LONG))
+        server.server.cuts["stream"] = [len(first) + 100]
+        page = open_page(server.server.url, reduced_motion="no-preference")  # which shows the newest video
         page.wait_for_function(f"() => {PLAYER}?.currentTime > 0.5")
         source = page.evaluate(f"() => {PLAYER}.src")
         server.held.clear()
