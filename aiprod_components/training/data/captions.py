@@ -36,17 +36,17 @@ INSTRUCTION = (
 VIDEO = f"These are frames of one video, in their order. {INSTRUCTION.format(happens='happens', medium='video')}"
 PICTURE = INSTRUCTION.format(happens="is seen", medium="picture")
 MEDIUM = r"(short |brief )?(video|clip|footage|film|scene|image|picture|frame|sequence)s?( clip| sequence| in (this|the) (image|video))?"
-SHOWS = r"(shows?|depicts?|captures?|features?|presents?|displays?|portrays?|illustrates?|(begins?|opens?|starts?) with|is of|is about)"
+SHOWS = r"((showcase|show|depict|capture|feature|present|display|portray|illustrate)s?|(begin|open|start)s? with|is of|is about)\b"
 # What models begin with; trained on, these phrases would have to stand in every prompt.
 PREAMBLES = re.compile(
     "|".join(
         (
             r"(sure|certainly|of course)[,!.]",
-            rf"(in|throughout) (this|the|these) {MEDIUM},?",
+            rf"(in|throughout) (this|the|these) {MEDIUM}\b(?!['’-]),?",
             rf"(this|the|these) {MEDIUM} {SHOWS}",
-            rf"an? {MEDIUM}( of| showing| depicting|\.)",
+            rf"an? {MEDIUM}( of\b| showing| depicting|\.)",
             rf"it {SHOWS}",
-            r"(we|i|you|one) can see( that)?",
+            r"(we|i|you|one) can see( that)?\b",
             r"there (is|are)\b",
         )
     ),

@@ -6,14 +6,16 @@ from dataclasses import dataclass
 from aiprod_components.training.data.triggers import has_word
 from aiprod_components.words import words_in
 
-NAME = r"""(?P<name>["“'][^"”']+["”']|[^\s,;!?]+(?: (?-i:[A-Z])[^\s,;!?]*)*)"""
+NAME = r"""(?:(?:an?|the) )?(?P<name>["“'][^"”']+["”']|[^\s,;!?]+(?: (?-i:[A-Z])[^\s,;!?]*)*)"""
 # Ways to say what something is called. The last word of `thing` is the noun that a caption is searched for.
 NAMINGS = (
-    re.compile(rf"(?:(?P<thing>[^,;]*?)(?: is| are|,)? )?(?:called|named) {NAME}", re.IGNORECASE),
+    re.compile(rf"(?:(?P<thing>[^,;]*?),? )?(?<![\w-])(?:called|named) {NAME}", re.IGNORECASE),
     re.compile(rf"(?P<thing>[^,;]*?)(?:['’]s)? name is {NAME}", re.IGNORECASE),
     re.compile(rf"\bcall (?P<thing>[^,;]*?) {NAME}$", re.IGNORECASE),
 )
-PLACE = re.compile(r" (?:in|on|at|with|who|that|which|behind|beside) .*")  # "the man in the suit" is a man
+# What follows the noun: "the man in the suit", "the man wearing a hat" and "the man is also" are all a man.
+PLACES, VERBS = "in|on|at|with|who|that|which|behind|beside|under|near|next to|from", "is|are|was|were|should|must|will"
+AFTER_NOUN = re.compile(rf"['’]s$| (?:{PLACES}|{VERBS}|\w+ing (?:an?|the))(?: .*|$)")
 PRONOUNS = {"it", "he", "she", "they", "him", "her", "his", "its", "them", "this", "that", "is"}
 SHORTEST = 4  # letters of a word by which a hint without a name is recognised
 EMPTY_WORDS = {"this", "that", "these", "with", "from", "have", "were", "they", "there", "video", "clip", "clips", "about", "mention"}
@@ -32,7 +34,7 @@ def namings_in(hint: str) -> list[Naming]:
     found = list[Naming]()
     for clause in re.split(r"[.;!](?:\s+|$)|,? and (?=the |an? )", hint):
         if said := next(filter(None, (naming.search(clause) for naming in NAMINGS)), None):
-            noun = (words_in(PLACE.sub("", said["thing"] or "")) or [""])[-1]
+            noun = (words_in(AFTER_NOUN.sub("", said["thing"] or "")) or [""])[-1]
             found.append(Naming(said["name"].strip("\"“”'"), "" if noun.lower() in PRONOUNS else noun))
     return found
 
