@@ -27,16 +27,20 @@ def frames_of(name):
     return np.array(frames)
 
 
-def cuts_in(frames):
+def cuts_in(frames, rate=25):
     finder = CutFinder()
     for number, frame in enumerate(frames):
-        finder.see(float(number), frame)
-    return [int(at) for at in finder.cuts]
+        finder.see(number / rate, frame)
+    return [round(at * rate) for at in finder.cuts]
 
 
 @pytest.mark.parametrize("name", CLIPS)
 def test_all_cuts_of_real_clips_are_found_and_no_other(name):
     assert cuts_in(frames_of(name)) == (BIKES if name == "bikes" else [])
+
+
+def test_twelve_pictures_a_second_in_a_film_of_sixty_frames_are_no_cuts():
+    assert cuts_in(np.repeat(frames_of("bikes")[110:170:2], 5, axis=0), rate=60) == [70]
 
 
 def test_the_check_notes_the_same_cuts():

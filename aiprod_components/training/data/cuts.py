@@ -14,6 +14,7 @@ BLOCK, REACH = 8, 4  # pixels of the squares that move, and how far they may
 LEAST = 4.0  # mean difference in levels; noise and compression stay below
 RATIO = 1.75  # to the differences nearby, which are high too where a light flashes
 NEARBY = 4  # frames on each side: animation and slow cameras show each picture up to four times
+NEARBY_SECONDS = 1 / 6  # where that is more: the same pictures at 60 frames a second
 
 
 class CutFinder:
@@ -36,8 +37,10 @@ class CutFinder:
     @property
     def cuts(self) -> list[float]:
         """The times of the first frames after a cut."""
-        changes = np.pad(np.array(self._changes), NEARBY)
-        nearby = [offset for offset in range(2 * NEARBY + 1) if offset != NEARBY]
+        period = float(np.median(np.diff(self._times))) if len(self._times) > 1 else 0.0
+        reach = max(NEARBY, round(NEARBY_SECONDS / max(period, 1 / 240)))  # whatever times a file claims
+        changes = np.pad(np.array(self._changes), reach)
+        nearby = [offset for offset in range(2 * reach + 1) if offset != reach]
         highest = np.max([changes[offset : offset + len(self._changes)] for offset in nearby], axis=0)
         return [at for at, change, near in zip(self._times, self._changes, highest, strict=True) if change > max(LEAST, RATIO * near)]
 
