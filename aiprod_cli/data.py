@@ -152,7 +152,7 @@ def caption(
     """Let a vision-language model describe the clips that have no caption. It is written beside the clip, as NAME.txt."""
     with err.status("reading the clips"):
         from aiprod_components.training.data.captions import Remarks, write_captions
-        from aiprod_components.training.data.rows import read_rows
+        from aiprod_components.training.data.rows import GENERATED, read_rows
 
         rows = read_rows(clips)
     wordless, remarks = [row for row in rows if not row.caption and not row.fault], Remarks()
@@ -164,7 +164,7 @@ def caption(
     _say_together(faults | remarks.unheeded)
     had, written = sum(bool(row.caption) for row in rows), len(wordless) - len(remarks.faults)
     err.say(f"{had} had captions, {written} were written, {len(rows) - had - written} are missing")
-    if faults:
+    if set(faults.values()) - {GENERATED}:
         raise typer.Exit(FAILED)
 
 

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from aiprod_client.settings import VideoSettings
 from aiprod_components.errors import InvalidRequestError
+from aiprod_components.generated import mark_as_generated
 from aiprod_components.words import words_in
 
 ENDINGS = {
@@ -43,6 +44,7 @@ def new_file(prompt: str, media_type: str) -> Path:
 def write_output(data: bytes, path: Path) -> None:
     """Write a file as it is, or an mp4 as a GIF if the path ends so."""
     path.write_bytes(_as_gif(data) if path.suffix.lower() == GIF and not data.startswith(b"GIF") else data)
+    mark_as_generated(path)
 
 
 def _as_gif(video: bytes) -> bytes:

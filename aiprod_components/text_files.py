@@ -1,6 +1,6 @@
 """Read the text files that people write: configs, traffic, recipes, lexicons, tables.
 
-    bytes in UTF-8 or UTF-16 (tables also in Windows-1252) -> text whose lines end with \\n -> YAML, JSON, or the records of a table
+    bytes in UTF-8 or UTF-16 (tables also in old code pages) -> text whose lines end with \\n -> YAML, JSON, or the records of a table
 
 Errors are one line: the file, the line, what is wrong, the way out. They are of the type that the caller names as `refuse`.
 """
@@ -17,6 +17,7 @@ from typing import Any
 
 import yaml
 
+from aiprod_components.code_pages import NOT_UTF8, UNDECODED, from_code_page, guess_code_page, was_read_as
 from aiprod_components.errors import AiprodError, InvalidRequestError, shown
 
 Refusal = type[AiprodError]
@@ -26,17 +27,13 @@ MARKS = {codecs.BOM_UTF8: "utf-8-sig", codecs.BOM_UTF16_LE: "utf-16", codecs.BOM
 WIDE_SPACES = re.compile(r"(?m)^[ -]*[\u00a0\u202f][\u00a0\u202f -]*|(?<=:)[\u00a0\u202f]+")
 # Ten times as fast as yaml.SafeLoader and yaml.SafeDumper; a PyYAML that was built without libyaml lacks them.
 FAST_LOADER: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
-UNDECODED = re.compile("[\ud800-\udfff]")  # Python's place holders for bytes that are not UTF-8
-# What other code pages look like in Windows-1252: rows of accents, rare signs, and signs or capitals inside of words.
-NOT_WESTERN = re.compile(r"[¡-ÿ]{3}|[‚ƒ†‡ˆ‰˜¤¦¨¬¯¸þÞ]|[a-zß-ÿ][À-ÖØ-ÞŠŒŽŸ¡¿„]|[^\W\d][¡-¬®-³µ-¿][^\W\d]|(?<![A-Za-z])[À-ÿ]{2}(?![A-Za-z])")
-READ_AS_WESTERN = "is not in UTF-8, and was read as Windows-1252"
-NOT_UTF8 = "is not in UTF-8; save it as UTF-8"
 NO_TABLES = {b"PK\3\4": "a spreadsheet or an archive", b"\xd0\xcf\x11\xe0": "a spreadsheet", b"PAR1": "a Parquet file"}
 # Lines of a table that have no record: comments, a Markdown fence or rule, and Excel's note of the separator.
 REMARK = re.compile(r"""\s*((#+|//)(\s|$)|```|"?sep=."?\W*$|\|[-:| ]+$)""", re.IGNORECASE)
 BETWEEN_VALUES = re.compile(r"([\s,]+|(#|//|```).*)*+")
 NEXT_OBJECT = re.compile(r"\n[ \t]*(?={)")
 JSON_START = re.compile(r"""{|\[\s*([][{"\d]|//|#)""")
+ROW_NAME = re.compile(r'"\d+"')  # R numbers its rows, and has no cell for that among the names
 SEPARATORS = ",;\t|"
 HEAD = 100  # lines among which the names of the columns are looked for
 # A part of the parser's words -> what to do.
@@ -61,20 +58,6 @@ def read_text(path: str | Path, *, refuse: Refusal = InvalidRequestError) -> str
 def read_old_text(path: str | Path) -> str:
     """Do what `read_text` does, but keep the bytes that are not UTF-8, for `from_code_page`."""
     return _decode(_read_bytes(path, InvalidRequestError), path, InvalidRequestError, errors="surrogateescape")
-
-
-def from_code_page(text: str) -> str | None:
-    """Return a text or a file's name whose bytes are UTF-8 or Western, as Windows and zip files save them. None: they are neither.
-
-    A few words do not tell the code pages of other scripts apart, and a wrong guess would pass unseen.
-    """
-    if not UNDECODED.search(text):
-        return text
-    try:
-        western = text.encode(errors="surrogateescape").decode("cp1252")
-    except UnicodeError:
-        return None
-    return None if NOT_WESTERN.search(western) else western
 
 
 def _read_bytes(path: str | Path, refuse: Refusal) -> bytes:
@@ -111,7 +94,7 @@ def read_json(path: str | Path, *, refuse: Refusal = InvalidRequestError) -> Any
 
 @dataclass(frozen=True)
 class Record:
-    """A row of a table, and the line where it begins. `fault` says why it cannot be read, and `note` what was assumed."""
+    """A row of a table, and the line where it begins. `fault` says why it cannot be read, and `note` what was assumed of the table."""
 
     line: int
     fields: dict[str, Any]
@@ -129,11 +112,14 @@ def read_table(path: str | Path, *, columns: Columns = ()) -> list[Record]:
     data = _read_bytes(path, InvalidRequestError)
     if kind := next((kind for begin, kind in NO_TABLES.items() if data.startswith(begin)), None):
         raise InvalidRequestError(f"{path} is {kind}; save the table as CSV", field=str(path))
-    text = _decode(data, path, InvalidRequestError, errors="surrogateescape")
+    written = _decode(data, path, InvalidRequestError, errors="surrogateescape").split("\n")
+    # Before parsing: in GBK and Shift-JIS the second byte of a character may be a backslash, a bar or a bracket.
+    code_page = guess_code_page(written)
+    text = "\n".join(lines := [from_code_page(line, code_page) or line for line in written])
     if (begin := _next_value(text, 0)) == len(text):
         raise InvalidRequestError(f"{path} is empty; write a line with the names of its columns, and one for each row", field=str(path))
-    records = _json_records(text, begin, columns) if JSON_START.match(text, begin) else _csv_records(text.split("\n"), path, columns)
-    return [_decoded(record) for record in records]
+    records = _json_records(text, begin, columns) if JSON_START.match(text, begin) else _csv_records(lines, path, columns)
+    return [_judged(record, note="" if lines == written else was_read_as(code_page)) for record in records]
 
 
 def read_records(path: str | Path, *, columns: Columns = ()) -> list[tuple[int, dict[str, Any]]]:
@@ -144,11 +130,12 @@ def read_records(path: str | Path, *, columns: Columns = ()) -> list[tuple[int, 
     return [(record.line, record.fields) for record in records]
 
 
-def _decoded(record: Record) -> Record:
-    written = json.dumps(record.fields, ensure_ascii=False)
-    if (meant := from_code_page(written)) is None:
-        return Record(record.line, {name: value for name, value in record.fields.items() if not UNDECODED.search(str(value))}, NOT_UTF8)
-    return record if meant == written else replace(record, fields=json.loads(meant), note=READ_AS_WESTERN)
+def _judged(record: Record, *, note: str) -> Record:
+    """Return a record with a fault where it could not be decoded, and else with the note, unless it is all ASCII."""
+    written = {name: json.dumps([name, value], ensure_ascii=False) for name, value in record.fields.items()}
+    if len(whole := {name: record.fields[name] for name, text in written.items() if not UNDECODED.search(text)}) < len(written):
+        return Record(record.line, whole, NOT_UTF8)
+    return record if all(map(str.isascii, written.values())) else replace(record, note=note)
 
 
 def _json_records(text: str, begin: int, columns: Columns) -> Iterator[Record]:
@@ -211,6 +198,8 @@ def _csv_records(lines: Sequence[str], path: str | Path, columns: Columns) -> It
         if REMARK.match(lines[at]):
             continue
         line, (cells, taken) = at + 1, _cells(lines, at, separator)
+        if cells and cells[-1] and len(cells) == len(names) + 1 and ROW_NAME.match(lines[at]):
+            del cells[0]
         at += taken - 1
         if cells is None:
             yield Record(line, {}, "has a quotation mark that is not closed; close it, and write one inside of a text twice")

@@ -8,8 +8,9 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from aiprod_components.code_pages import from_code_page
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.text_files import from_code_page, read_records, read_table
+from aiprod_components.text_files import read_records, read_table
 
 COLUMNS = (("video", "file"), ("caption", "text"))
 ROWS = [{"video": "a.mp4", "caption": "a café, at night"}, {"video": "#2.mp4", "caption": "it’s red"}]
@@ -18,6 +19,7 @@ LINES = "".join(json.dumps(row, ensure_ascii=False) + "\n" for row in ROWS)
 DRESSES = {
     "pandas' index": ',video,caption\n0,a.mp4,"a café, at night"\n1,#2.mp4,it’s red\n',
     "R's index": '"","video","caption"\n"1","a.mp4","a café, at night"\n"2","#2.mp4","it’s red"\n',
+    "R's index without a name": '"video"\t"caption"\n"1"\t"a.mp4"\t"a café, at night"\n"2"\t"#2.mp4"\t"it’s red"\n',
     "a title": f"My clips,\n,\n{CSV}",
     "a title that is a column's name": f"Video\n{CSV}",
     "details of an export": f"File,clips.csv\nExported;today\n\n{CSV}",

@@ -159,6 +159,17 @@ def test_no_bad_row_ends_the_check(folder):
     ]
 
 
+def test_zeros_and_halves_of_emoji_in_a_folders_own_table_cost_nothing(folder):
+    lines = '{"video": "a.mp4", "caption": "a ball\\ud83d"}\n{"video": "\\ud83d\\u0000.mp4", "mask": "\\u0000"}'
+    write(folder, {"metadata.jsonl": lines, "captions.csv": "video,caption\nb.mp4,a ring\n\0\0\0"})
+    assert [row.caption for row in read_rows(folder)] == ["a ball", "a ring", "", ""]
+
+
+def test_an_empty_text_hides_no_caption(folder):
+    write(folder, {"a.mp4.txt": "\n", "a.txt": "a ball", "b.txt": "", "b.caption": "a ring"})
+    assert [row.caption for row in read_rows(folder)] == ["a ball", "a ring"]
+
+
 def test_a_caption_in_an_old_code_page_is_read_or_named(folder):
     write(folder, {"a.txt": "it’s red".encode("cp1252"), "b.txt": "一个红色的球".encode("gbk")})
     western, chinese = checked(folder).values()

@@ -5,11 +5,12 @@ import unicodedata
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import chain
 from pathlib import Path
 
+from aiprod_components.code_pages import from_code_page, old_spellings
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.media.films import PICTURE_ENDINGS
-from aiprod_components.text_files import from_code_page
 
 MEDIA_ENDINGS = (".mp4", ".mov", ".m4v", ".webm", ".mkv", ".avi", ".gif", *PICTURE_ENDINGS)
 SYSTEM_FILES = {"thumbs.db", "desktop.ini", "__macosx", "@eadir", "$recycle.bin", "system volume information", "lost+found"}
@@ -89,14 +90,22 @@ class Folders:
 
     def find(self, folder: Path, name: str) -> Path | None:
         """Return the entry of a folder that a name means."""
-        alike = self._list(folder).by_name.get(_folded(name), [])
+        alike = _look_up(self._list(folder).by_name, name)
         if len(alike) != 1:
             return next((file for file in alike if file.name == name), None)
         return alike[0]
 
+    def follow(self, folder: Path, path: Path) -> Path:
+        """Return the subfolder that a path means, whose parts are found like names."""
+        for part in () if os.path.isdir(folder / path) else path.parts:  # noqa: PTH112 - Path.is_dir raises for a name that is too long
+            if (found := folder / part if part in ("/", "..") else self.find(folder, part)) is None:
+                break
+            folder, path = found, path.relative_to(part)
+        return folder / path
+
     def namesakes(self, folder: Path, stem: str) -> list[Path]:
         """Return the entries of a folder that have this name before their ending."""
-        alike = self._list(folder).by_stem.get(_folded(stem), [])
+        alike = _look_up(self._list(folder).by_stem, stem)
         return [file for file in alike if file.stem == stem] or alike
 
     def _list(self, folder: Path) -> _Listing:
@@ -107,6 +116,12 @@ class Folders:
                     listing.by_name.setdefault(_folded(file.name), []).append(file)
                     listing.by_stem.setdefault(_folded(file.stem), []).append(file)
         return self._listed[folder]
+
+
+def _look_up(entries: dict[str, list[Path]], name: str) -> list[Path]:
+    """Return the entries under a name, or else under its bytes in an old code page."""
+    spellings = chain([name], () if name.isascii() else old_spellings(name))
+    return next(filter(None, (entries.get(_folded(spelling)) for spelling in spellings)), [])
 
 
 def _folded(name: str) -> str:

@@ -14,8 +14,10 @@ from dataclasses import dataclass, replace
 from math import isnan
 from pathlib import Path
 
+from aiprod_components.code_pages import NOT_UTF8, from_code_page, guess_code_page, was_read_as
 from aiprod_components.errors import InvalidRequestError, shown
-from aiprod_components.text_files import NOT_UTF8, READ_AS_WESTERN, Record, find_column, from_code_page, read_old_text, read_table
+from aiprod_components.generated import is_generated
+from aiprod_components.text_files import Record, find_column, read_old_text, read_table
 from aiprod_components.training.data.files import MEDIA_ENDINGS, Folders, is_sheet, list_files, readable
 
 # What people call the columns of such tables; other columns are theirs.
@@ -33,6 +35,7 @@ OTHER_ENDINGS = (*CAPTION_ENDINGS, *TABLE_ENDINGS, ".yaml", ".yml", ".toml", ".m
 TABLES = ("metadata", "captions", "dataset")  # names of the tables that describe the folder which they are in
 VIDEO_LISTS, PROMPT_LISTS = ("videos.txt", "images.txt"), ("prompts.txt", "prompt.txt")  # with a line for each clip
 BESIDE = ("reference", "mask")  # subfolders whose files belong to the clip of the same name
+GENERATED = "was made by `aiprod generate`; to train on it, give it a .txt, or name this file to `aiprod data caption`"
 # Colours of a terminal, control characters, and halves of emoji.
 UNPRINTED = re.compile(r"\x1b\[[\d;]*m|[\x00-\x08\x0e-\x1b\x7f-\x84\x86-\x9f\ud800-\udfff]")
 
@@ -67,9 +70,9 @@ def read_rows(source: Path) -> list[Row]:
     if source.is_dir():
         rows, way_out = list(_in_folder(source, folders)), "put mp4, mov or webm files there, each with its caption in a .txt"
     elif source.suffix.lower() in MEDIA_ENDINGS:
-        return [_with_caption_beside(Row(readable(source.name), source), folders)]
+        return _with_captions_beside([Row(readable(source.name), source)], folders)
     else:
-        rows = [row if row.caption or row.fault else _with_caption_beside(row, folders) for row in _in_table(source, folders)]
+        rows = _with_captions_beside(list(_in_table(source, folders)), folders)
         way_out = "it only names its columns, so add a row for each clip"
     if not rows:
         raise InvalidRequestError(f"{source} has no clips; {way_out}", field="data")
@@ -90,20 +93,30 @@ def _in_folder(folder: Path, folders: Folders) -> Iterator[Row]:
         listed.setdefault(os.path.realpath(row.video), []).append(row)
     no_clips = {os.path.realpath(file) for rows in listed.values() for row in rows for file in (row.reference, row.mask) if file}
     others = [file for file in files if file.suffix.lower() in TABLE_ENDINGS and file.parent == folder and file not in tables]
-    for file in files:
-        place = file.relative_to(folder)
-        if file.suffix.lower() in OTHER_ENDINGS or (place.parts[0] in BESIDE and len(place.parts) > 1):
-            continue
-        reference, mask = (_namesake(folder / kind / place.parent, place.stem, folders) for kind in BESIDE)
-        own = _with_caption_beside(Row(readable(place.as_posix()), file, reference=reference, mask=mask), folders)
-        real = os.path.realpath(file) if listed or no_clips else ""
+    clips = [row for file in files if (row := _as_clip(file, folder, folders)) is not None]
+    # A folder of nothing but generated videos is meant to be trained on.
+    has_footage = any(
+        row.video.suffix.lower() in MEDIA_ENDINGS and not is_generated(row.video) and not is_sheet(row.video) for row in clips
+    )
+    for own in _with_captions_beside(clips, folders):
+        real = os.path.realpath(own.video) if listed or no_clips else ""
         if real in listed:
             yield from _joined(own, listed.pop(real))
         elif own.caption or own.fault:
             yield own
-        elif real not in no_clips and not is_sheet(file):
-            yield replace(own, notes=tuple(_where_else(tables, others)))
+        elif real not in no_clips and not is_sheet(own.video):
+            is_stray = has_footage and is_generated(own.video)
+            yield replace(own, fault=GENERATED) if is_stray else replace(own, notes=tuple(_where_else(tables, others)))
     yield from (row for rows in listed.values() for row in rows)
+
+
+def _as_clip(file: Path, folder: Path, folders: Folders) -> Row | None:
+    """Return a file of a folder with its reference and mask. None: it is no clip."""
+    place = file.relative_to(folder)
+    if file.suffix.lower() in OTHER_ENDINGS or (place.parts[0] in BESIDE and len(place.parts) > 1):
+        return None
+    reference, mask = (_namesake(folder / kind / place.parent, place.stem, folders) for kind in BESIDE)
+    return Row(readable(place.as_posix()), file, reference=reference, mask=mask)
 
 
 def _describes_its_folder(file: Path) -> bool:
@@ -141,19 +154,30 @@ def _where_else(tables: Sequence[Path], others: Sequence[Path]) -> Iterator[str]
         yield f"if {readable(others[0].name)} has the captions, name that file in place of the folder"
 
 
-def _with_caption_beside(row: Row, folders: Folders) -> Row:
-    """Return the row with the text beside its video: in NAME.mp4.txt or NAME.txt, or with the ending .caption."""
+def _with_captions_beside(rows: Sequence[Row], folders: Folders) -> list[Row]:
+    """Give the rows without a caption the text beside their video. One code page is guessed for all these texts."""
+    found = [_text_beside(row, folders) for row in rows]
+    code_page = guess_code_page(written for _, _, written in found)
+
+    def with_caption(row: Row, name: str, written: str) -> Row:
+        if (meant := from_code_page(written, code_page)) is None:
+            return replace(row, fault=f"its caption {name} {NOT_UTF8}")
+        notes = () if meant == written else (f"its caption {name} {was_read_as(code_page)}",)
+        return replace(row, caption=plain_caption(meant), notes=notes) if written else row
+
+    return [with_caption(*each) for each in found]
+
+
+def _text_beside(row: Row, folders: Folders) -> tuple[Row, str, str]:
+    """Return the row, and the name and text of the first filled one of NAME.mp4.txt, NAME.txt, and these with the ending .caption."""
     names = (name + ending for ending in CAPTION_ENDINGS for name in (row.video.name, row.video.stem))
-    if (file := next(filter(None, (folders.find(row.video.parent, name) for name in names)), None)) is None:
-        return row
-    name = readable(file.name)
-    try:
-        written = read_old_text(file)
-    except InvalidRequestError as error:
-        return replace(row, fault=f"its caption {name} {_without_path(error, file)}")
-    if (meant := from_code_page(written)) is None:
-        return replace(row, fault=f"its caption {name} {NOT_UTF8}")
-    return replace(row, caption=plain_caption(meant), notes=() if meant == written else (f"its caption {name} {READ_AS_WESTERN}",))
+    for file in () if row.caption or row.fault else filter(None, (folders.find(row.video.parent, name) for name in names)):
+        try:
+            if (written := read_old_text(file)).strip():
+                return row, readable(file.name), written
+        except InvalidRequestError as error:
+            return replace(row, fault=f"its caption {readable(file.name)} {_without_path(error, file)}"), "", ""
+    return row, "", ""
 
 
 def _without_path(error: InvalidRequestError, file: Path) -> str:
@@ -195,17 +219,18 @@ def _in_lists(videos: Path, folders: Folders) -> Iterator[Record]:
     if prompts is not None and len(lines) != len(names):
         message = f"{videos} names {len(names)} clips, and {prompts.name} has {len(filled)} captions; give each clip one line in both"
         raise InvalidRequestError(message, field="data")
+    code_page = guess_code_page([*lines, *(name for _, name in names)])
     for (number, name), written in zip(names, lines, strict=True):
-        meant = from_code_page(written)
+        meant = from_code_page(written, code_page)
         about = f"has a caption in {prompts.name if prompts else ''} that"
-        fault, note = f"{about} {NOT_UTF8}" if meant is None else "", "" if meant == written else f"{about} {READ_AS_WESTERN}"
-        yield Record(number, {"video": name, "caption": meant}, fault, note)
+        fault, note = f"{about} {NOT_UTF8}" if meant is None else "", "" if meant == written else f"{about} {was_read_as(code_page)}"
+        yield Record(number, {"video": from_code_page(name, code_page) or name, "caption": meant}, fault, note)
 
 
 def _row_of(record: Record, table: Path, folders: Folders) -> Row:
     found = {kind: record.fields[name] for kind, known in COLUMNS.items() if (name := find_column(record.fields, known)) is not None}
     place, video = f"{readable(table.name)}: line {record.line}", found.get("video")
-    if isinstance(video, bool) or not isinstance(video, str | int) or not (video := str(video).strip()):
+    if isinstance(video, bool) or not isinstance(video, str | int) or not (video := _as_name(video)):
         fault = record.fault or f"names no video; add it as `video`, beside {', '.join(record.fields) or 'its caption'}"
         return Row(place, table, fault=fault)
     row = Row(plain_caption(readable(video)), _path(table.parent, video, folders))
@@ -216,9 +241,15 @@ def _row_of(record: Record, table: Path, folders: Folders) -> Row:
     if wrong := [text for text in texts if not isinstance(text, str)]:
         return replace(row, fault=f"{place} has the caption {shown(wrong[0])}; write a text, or a list of texts")
     first, *others = dict.fromkeys(filter(None, (plain_caption(str(text)) for text in texts))) or [""]
-    reference, mask = (_path(table.parent, str(found[kind]).strip(), folders) if found.get(kind) else None for kind in BESIDE)
-    notes = (f"{place} {record.note}",) if record.note else ()
+    names = (_as_name(found.get(kind) or "") for kind in BESIDE)
+    reference, mask = (_path(table.parent, name, folders) if name else None for name in names)
+    notes = (f"{readable(table.name)} {record.note}",) if record.note else ()
     return Row(row.name, row.video, first, reference, mask, tuple(others), notes=notes)
+
+
+def _as_name(cell: object) -> str:
+    """Return a cell without what no file's name can have, such as the zeros that a crash leaves at the end of a table."""
+    return re.sub(r"[\0\ud800-\udc7f\udd00-\udfff]", "", str(cell)).strip()
 
 
 def _texts_in(value: object) -> list[object]:
@@ -238,5 +269,6 @@ def _path(folder: Path, written: str, folders: Folders) -> Path:
     """Return the file that a table names, by its own folder; its ending may be missing. Windows separates folders by backslashes."""
     place = folder / os.path.expanduser(written)  # noqa: PTH111 - Path.expanduser raises for a name such as ~a.mp4
     if folders.find(place.parent, place.name) is None:
-        place = folder / written.replace("\\", "/")
+        path = Path(written.replace("\\", "/"))
+        place = folders.follow(folder, path.parent) / path.name
     return folders.find(place.parent, place.name) or _namesake(place.parent, place.name, folders) or place

@@ -13,8 +13,13 @@ LETTER = rf"(?![{UNSPACED}])[\w{MARKS}]"  # which joins its neighbours to one wo
 
 def with_trigger(caption: str, trigger: str) -> str:
     """Return the caption with the trigger in place of [trigger], or in front where it has neither."""
-    caption = PLACEHOLDER.sub(lambda _: trigger, caption)
+    caption = fill_in(caption, trigger)
     return caption if has_word(caption, trigger) else f"{trigger}, {caption}"
+
+
+def fill_in(text: str, trigger: str | None) -> str:
+    """Return the text with the trigger in place of [trigger]."""
+    return PLACEHOLDER.sub(lambda found: trigger or found[0], text)
 
 
 def has_word(text: str, word: str) -> bool:

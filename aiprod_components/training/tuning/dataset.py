@@ -5,8 +5,8 @@ neither do files that are left out.
 """
 
 import json
-from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import asdict, replace
 from pathlib import Path
@@ -18,7 +18,7 @@ from aiprod_components.training.data.buckets import make_buckets
 from aiprod_components.training.data.cache import default_cache
 from aiprod_components.training.data.check import Clip, check_clips
 from aiprod_components.training.data.prompts import as_prompt, with_prompts
-from aiprod_components.training.data.rows import read_rows
+from aiprod_components.training.data.rows import Row, plain_caption, read_rows
 from aiprod_components.training.data.triggers import PLACEHOLDER
 from aiprod_components.training.tuning.recipe import TuningRecipe
 from aiprod_components.values import VideoShape
@@ -47,6 +47,8 @@ def check_dataset(recipe: TuningRecipe, family: Family, watcher: Watcher, *, fol
             f"{recipe.data} does not exist; name the place that the clips have now: aiprod train {folder} data=CLIPS", field="data"
         )
     rows = [with_prompts(row, family, trigger=recipe.trigger, common=recipe.caption) for row in read_rows(Path(recipe.data))]
+    if is_begun and recipe.directory is None:
+        rows = list(_as_noted(rows, Path(recipe.data), folder=folder))
     with watcher.counted("checking clips", len(rows)) as watch:
         clips = check_clips(
             rows,
@@ -71,6 +73,25 @@ def check_dataset(recipe: TuningRecipe, family: Family, watcher: Watcher, *, fol
     return clips
 
 
+def _as_noted(rows: Sequence[Row], data: Path, *, folder: Path) -> Iterator[Row]:
+    """Yield the rows of an early run, whose recipe has no directory, with the captions that it noted, and no mask or reference more.
+
+    It read its clips by other rules: without a folder's table, with a list as one caption, and with AIPROD's own output.
+    """
+    lines = _noted_in(folder)
+    times = Counter(plain_caption(line["video"]) for line in lines)
+    noted = {name: line for line in lines if line["bucket"] is not None and times[name := plain_caption(line["video"])] == 1}
+    named = {plain_caption(row.name): row for row in reversed(rows)}
+    for name, line in noted.items():
+        if name not in named and not (data / line["video"]).is_file():
+            continue
+        row = named.get(name) or Row(name, data / line["video"], line["caption"])
+        reference, mask = (file if line.get(kind, True) else None for kind, file in (("reference", row.reference), ("mask", row.mask)))
+        notes = row.notes if row.captions == (line["caption"],) else ("keeps the caption that the run began with",)
+        yield Row(row.name, row.video, line["caption"], reference, mask, notes=notes)
+    yield from (row for row in rows if plain_caption(row.name) not in noted)
+
+
 def _check_captions(clips: Sequence[Clip]) -> None:
     """Raise InvalidRequestError for clips without a caption, which would vanish, and for a placeholder that would be trained."""
     if wordless := [clip.row for clip in clips if clip.film is not None and not clip.row.caption]:
@@ -90,8 +111,12 @@ def note_clips(clips: Sequence[Clip], folder: Path) -> None:
 
 def used_in(folder: Path) -> list[Noted]:
     """Return what a run has noted of the clips that it uses."""
+    return [row for row in _noted_in(folder) if row["bucket"] is not None]
+
+
+def _noted_in(folder: Path) -> list[Noted]:
     lines = (folder / ROWS).read_bytes().splitlines()  # of bytes: a text's lines also end at U+2028, which JSON leaves as it is
-    return [row for row in map(json.loads, lines) if row["bucket"] is not None]
+    return [json.loads(line) for line in lines]
 
 
 def as_begun(clips: Sequence[Clip], recipe: TuningRecipe, family: Family, *, folder: Path) -> list[Clip]:

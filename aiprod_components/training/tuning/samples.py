@@ -18,6 +18,7 @@ from aiprod_components.pipelines import parse_request, pipelines_of
 from aiprod_components.plan import Plan, fill
 from aiprod_components.stages import make_stage
 from aiprod_components.training.data.cache import Example
+from aiprod_components.training.data.triggers import fill_in
 from aiprod_components.training.tuning.recipe import TuningRecipe
 from aiprod_components.values import Footage, Picture
 
@@ -67,7 +68,8 @@ class Sampler:
             if all(example.video.pixels < largest.video.pixels for example in chosen):
                 chosen[0] = largest
         if recipe.samples.prompts and count:
-            chosen = [replace(chosen[index % count], caption=prompt) for index, prompt in enumerate(recipe.samples.prompts)]
+            prompts = (fill_in(prompt, recipe.trigger) for prompt in recipe.samples.prompts)
+            chosen = [replace(chosen[index % count], caption=prompt) for index, prompt in enumerate(prompts)]
         self._examples = chosen
         self._pipeline, self._steps = recipe.samples.pipeline, recipe.samples.steps
         self.prompts = tuple(example.caption for example in chosen)

@@ -1,0 +1,27 @@
+"""Mark the files that commands generate, so that one which is written among clips is not trained on by mistake.
+
+The mark is the extended attribute in which curl and desktops note a file's creator. It leaves the file's bytes and its folder as they
+are, and a copy lacks it.
+"""
+
+import os
+from contextlib import suppress
+from pathlib import Path
+
+CREATOR = "user.creator"
+
+
+def mark_as_generated(file: Path) -> None:
+    with suppress(OSError, AttributeError):  # not all file systems have such attributes, and Python has them only on Linux
+        os.setxattr(file, CREATOR, _mark_of(file))
+
+
+def is_generated(file: Path) -> bool:
+    with suppress(OSError, AttributeError):
+        return os.getxattr(file, CREATOR) == _mark_of(file)
+    return False
+
+
+def _mark_of(file: Path) -> bytes:
+    """Return a mark with the file's size, since attributes stay when other content is written over it."""
+    return f"AIPROD, {file.stat().st_size} bytes".encode()
