@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 START_SECONDS = 600
 LOOPBACK = "127.0.0.1"
 DEFAULT_PORT, DEFAULT_GRPC_PORT = 8000, 9000
+SHARING = ("keys", "database", "artifacts")  # args of a server for others; one without them keeps videos until they are deleted
 NICENESS = "RAY_worker_niceness"
 ENVIRONMENT = {
     # Serve's replicas take pickled calls from each other on a port of every interface: without the token, nobody else's.
@@ -154,10 +155,13 @@ def _config_for(
     if find_spec("ray") is None:
         raise ServerError("ray is not installed; install it with: pip install 'ray[serve]'")
     # Ray takes seconds to import, and may not be there.
-    from deployments.config.serve_config import check_exposure, read_config, with_api_args
+    from deployments.config.serve_config import API_BUILDER, applications_of, check_exposure, read_config, with_api_args
 
     settings, families = read_config(config)
     settings = with_api_args(settings, api_args)
+    (api,) = applications_of(API_BUILDER, settings)
+    if "retention_hours" not in api["args"] and not any(api["args"].get(name) for name in SHARING):
+        settings = with_api_args(settings, {"retention_hours": None})
     check_exposure(settings, host=host)
     http, grpc = settings.get("http_options") or {}, settings.get("grpc_options")
     settings = {**settings, "http_options": {**http, "host": host, "port": port or http.get("port", DEFAULT_PORT)}}

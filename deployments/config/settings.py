@@ -35,7 +35,7 @@ class CommonArgs(_Strict):
         default=None, description="A folder, ORG/NAME[@REVISION] on the Hugging Face Hub, or `random`; by default those of the name."
     )
     loras: str | None = Field(default=None, description="A folder with LoRAs beside those in the weights' folder.")
-    prompt_enhancer: str | None = Field(default=None, description="A `transformers` folder of a causal language model.")
+    prompt_enhancer: str | None = Field(default=None, description="A causal language model: a name on the hub, a folder, or `default`.")
     depth_estimator: str | None = Field(
         default=None, description="A `transformers` folder of a depth estimation model, for control `depth`."
     )
@@ -154,7 +154,7 @@ class ApiArgs(_Strict):
     keys             true: every request needs an API key
     allowed_origins  other sites whose pages may call the API from a browser, such as https://app.example; "*": any, which needs keys
     rate             requests that one key may send to each ingress replica (without keys: all clients together)
-    retention_hours  how long finished videos are kept
+    retention_hours  how long finished videos are kept; null: until they are deleted, as `aiprod serve` does for one person
     draft_hours      how long drafts are kept, with what it takes to finish them
     outgoing         whether requests may name URLs, of media and webhooks
     """
@@ -167,7 +167,7 @@ class ApiArgs(_Strict):
     keys: bool = False
     allowed_origins: list[str] = []
     rate: str = "1200/minute"
-    retention_hours: float = Field(default=24.0, gt=0)
+    retention_hours: float | None = Field(default=24.0, gt=0)
     draft_hours: float = Field(default=168.0, gt=0)
     queue: QueueArgs = QueueArgs()
     cache: CacheArgs = CacheArgs()

@@ -1,0 +1,27 @@
+"""`aiprod serve` keeps the videos of one person until they are deleted; a server for others expires them."""
+
+import pytest
+import yaml
+
+from aiprod_cli.local_server import CONFIG, _config_for
+from deployments.config.settings import ApiArgs
+
+
+@pytest.mark.parametrize(
+    ("written", "options", "hours"),
+    [
+        ({}, {}, None),
+        ({"retention_hours": 2}, {}, 2),
+        ({"retention_hours": 24}, {}, 24),
+        ({"keys": True}, {}, 24),
+        ({}, {"keys": True}, 24),
+        ({"database": "postgresql+psycopg://127.0.0.1/aiprod"}, {}, 24),
+    ],
+)
+def test_only_a_config_for_one_person_that_names_no_time_keeps_videos(written, options, hours, tmp_path):
+    config = yaml.safe_load(CONFIG.read_text())
+    assert ApiArgs.model_validate(config["applications"][-1]["args"]).retention_hours == 24, "as `serve deploy` reads it"
+    config["applications"][-1]["args"] |= written
+    (file := tmp_path / "config.yaml").write_text(yaml.safe_dump(config))
+    served, _ = _config_for(file, host="127.0.0.1", port=None, grpc_port=None, api_args=options)
+    assert ApiArgs.model_validate(served["applications"][-1]["args"]).retention_hours == hours
