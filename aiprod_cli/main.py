@@ -123,6 +123,9 @@ def generate(
     write_output(video.data, output)
     for line in (summary(video, path=str(output)), *map(with_option_names, video.warnings)):
         err.say(line)
+    if settings.draft:
+        again = f"only a server can go on from it, so ask again without --draft and with --seed {video.seed}"
+        err.say(f"this is a draft; {again if video.id is None else f'finish it with: aiprod jobs finish {video.id}'}")
     if as_json:
         facts = {name: value for name, value in asdict(video).items() if name != "data"}
         print_json({"output": str(output), "server": chosen, **facts})

@@ -181,6 +181,11 @@ def test_a_server_that_is_not_there_is_a_failure() -> None:
     assert message.endswith("; start a server with `aiprod serve`, or name another one with --server")
 
 
+def test_generate_says_how_its_draft_is_finished(server: Server, tmp_path: Path) -> None:
+    result = run("generate", "a red ball", "--draft", "-o", str(tmp_path / "draft.mp4"), "--json", server=server.url)
+    assert f"aiprod jobs finish {json.loads(result.stdout)['id']}" in result.stderr
+
+
 def test_a_draft_is_listed_as_one_and_finished(server: Server, tmp_path: Path) -> None:
     drafted = run("jobs", "create", "a red ball", "--draft", "-o", str(tmp_path / "draft.mp4"), server=server.url)
     draft = drafted.stdout.strip()
