@@ -8,25 +8,28 @@ from dataclasses import replace
 from typing import Any, cast
 
 from aiprod_components.calls import DecodeVideo, Denoise, Pause, ReadSound, Sample
-from aiprod_components.plan import Input, Plan, Ref, Step, cost_of
+from aiprod_components.plan import Input, Plan, Ref, Step, cost_of, uses_uploads
 from aiprod_components.values import VideoShape
 
 MOST_COST = 1 / 3  # of the video's, by the plans
+MOST_COST_WITH_UPLOADS = 0.3  # plans do not price the process that decodes an upload, which the draft has to start
 FEWEST_STEPS = 1 / 5  # of the sampler's, whatever they cost
+STILL = "still"  # the step that makes a first frame; the names of those before it begin so too
 
 
 def as_draft(plan: Plan) -> Plan:
     """Return the draft with the most sampler steps that MOST_COST allows. Of a long video it has the first chunk."""
     step = sampled_step(plan)
     call = cast(Denoise | Sample, step.call)
-    fewest, most_cost = math.ceil(FEWEST_STEPS * call.steps), MOST_COST * cost_of(plan)
+    share = MOST_COST_WITH_UPLOADS if uses_uploads(plan)[step.name] else MOST_COST
+    fewest, most_cost = math.ceil(FEWEST_STEPS * call.steps), share * cost_of(plan)
     shorter = (_cut(plan, step, steps=steps) for steps in range(call.steps, fewest, -1))
     return next((draft for draft in shorter if cost_of(draft) <= most_cost), None) or _cut(plan, step, steps=fewest)
 
 
 def sampled_step(plan: Plan) -> Step:
     """Return the step that turns noise into the video's first latents. A draft ends in it, or after it."""
-    return next(step for step in plan.steps if step.other is None and isinstance(step.call, Denoise | Sample | Pause))
+    return next(step for step in plan.steps if not step.name.startswith(STILL) and isinstance(step.call, Denoise | Sample | Pause))
 
 
 def lasting_steps(draft: Plan) -> tuple[Step, ...]:

@@ -6,6 +6,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family, listing_loras_once
 from aiprod_components.pipelines import PIPELINES, default_pipeline, parse_request
 from aiprod_components.pipelines.camera import cameras_of
+from aiprod_components.pipelines.drafts import STILL
 from aiprod_components.pipelines.field_types import FirstFrame
 from aiprod_components.pipelines.fitting import nearest_size
 from aiprod_components.pipelines.mixins import FromPicture, WithCamera, WithFormat
@@ -13,7 +14,7 @@ from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.plan import Plan, begin_with
 from aiprod_components.values import Picture
 
-FIELD, STEP = "first_frame_model", "still"
+FIELD = "first_frame_model"
 LATER = Picture(b"made by " + FIELD.encode())  # in the place of the picture while the video is planned
 
 
@@ -33,7 +34,7 @@ def plan_video(request: VideoRequest, *, family: Family, families: Mapping[str, 
         still = _still(request, families[name]).plan(families[name])
     except InvalidRequestError as error:
         raise InvalidRequestError(f"{FIELD} {name} cannot make the first frame: {error.message}", field=FIELD) from error
-    return begin_with(rest, still, name=STEP, instead_of=LATER)
+    return begin_with(rest, still, name=STILL, instead_of=LATER)
 
 
 def makes_stills(family: Family) -> bool:

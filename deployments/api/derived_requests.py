@@ -84,9 +84,10 @@ class DerivedRequests:
 
     def finish(self, draft: Job, body: Body) -> PlannedRequest:
         """Plan the draft's request as if it had asked for the video at once."""
-        planned = self._plan(
-            draft, _validate(FinishFields, body), lambda request, family: (request.model_copy(update={"draft": False}), [])
-        )
+        fields = _validate(FinishFields, body)
+        if "stream" not in fields.model_fields_set:
+            fields = fields.model_copy(update={"stream": bool(draft.shown.get("stream"))})
+        planned = self._plan(draft, fields, lambda request, family: (request.model_copy(update={"draft": False}), []))
         begun = plan_video(planned.request.model_copy(update={"draft": True}), family=planned.family, families=self._reader.families)
         return replace(planned, finishes=(draft.id, begun))
 

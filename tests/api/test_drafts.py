@@ -30,6 +30,7 @@ STEPS = {"ti2vid_two_stages": 6, "ti2vid_one_stage": 6, "keyframe_interpolation"
 MORE = {
     "long": {"num_frames": 41},
     "picture": {"input_reference": image_url(picture())},
+    "made picture": {"first_frame_model": "miniature", "pipeline": "ti2vid_one_stage"},
     "still": {"num_frames": 1},
     "remembering sampler": {"sampler": "dpmpp_2m", "num_inference_steps": 12, "projected_guidance": {}},
     "noisy sampler": {"sampler": "euler_ancestral"},
@@ -192,6 +193,18 @@ def test_the_draft_of_a_long_video_is_its_first_chunk(api):
         33,
         ["the draft shows the first 33 of 97 frames; the others are made when it is finished"],
     )
+
+
+def test_a_draft_shows_the_video_and_not_the_first_frame_that_its_own_model_makes(api):
+    plain, begun = made(api, draft=True), made(api, draft=True, first_frame_model="miniature")
+    assert (begun["size"], begun["num_frames"]) == (plain["size"], plain["num_frames"])
+
+
+def test_a_finish_is_streamed_if_its_draft_asked_for_that(api):
+    draft = made(api, draft=True, stream=True, num_frames=97)["id"]
+    api.finish(api.claim())
+    finished = [api.client().post(f"/v1/videos/{draft}/finish", json=body).json() for body in ({}, {"stream": False})]
+    assert [bool(video.get("stream")) for video in finished] == [True, False]
 
 
 def test_a_draft_has_the_sound_that_was_sent_and_decodes_none():
