@@ -40,7 +40,7 @@ from aiprod_client.connection import DEFAULT_SERVER
 from aiprod_client.errors import AiprodClientError
 from aiprod_client.settings import VideoSettings
 from aiprod_client.video import GeneratedVideo
-from aiprod_components.errors import InvalidRequestError
+from aiprod_components.errors import ConfigError, InvalidRequestError
 
 HELP = f"""Make videos from prompts, on this machine or on a server.
 
@@ -185,6 +185,7 @@ def serve(
     allow_origin: Annotated[
         list[str] | None, typer.Option(metavar="URL", help="Let pages of this site call the API. Can be repeated.")
     ] = None,
+    moderation: Annotated[Path | None, typer.Option(help="A YAML file that says what checks prompts and frames.")] = None,
     port: Annotated[int | None, typer.Option(min=1, max=65535, help="The HTTP port. [default: the config's]")] = None,
     host: Annotated[str, typer.Option(help="The address to listen on; 0.0.0.0 needs --keys.")] = "127.0.0.1",
     grpc_port: Annotated[
@@ -198,11 +199,7 @@ def serve(
 ) -> None:
     """Run the server on this machine until Ctrl-C. Prints a line for each video that is made."""
     family = _family_to_serve(name, model=model, weights=weights, more=arg or (), config=config, save=save)
-    args: dict[str, Any] = {"keys": True} if keys else {}
-    if allow_origin:
-        args["allowed_origins"] = allow_origin
-    if data is not None:
-        args["data"] = str(data.absolute())
+    args = _api_args(keys=keys, origins=allow_origin, data=data, moderation=moderation)
     create_key = _key_command(config, data)
     with ExitStack() as stack:
         if family is not None:
@@ -228,6 +225,20 @@ def serve(
             err.say("stopping")
             return
         raise ServerError(f"the server ended by itself with code {code}{place_of(log)}")
+
+
+def _api_args(*, keys: bool, origins: list[str] | None, data: Path | None, moderation: Path | None) -> dict[str, Any]:
+    """Return the args of the API that options set in the place of the config's."""
+    args: dict[str, Any] = {"keys": True} if keys else {}
+    if origins:
+        args["allowed_origins"] = origins
+    if data is not None:
+        args["data"] = str(data.absolute())
+    if moderation is not None:
+        from aiprod_components.text_files import read_yaml
+
+        args["moderation"] = read_yaml(moderation, refuse=ConfigError).content or {}  # `null` is refused, not taken for off
+    return args
 
 
 def _key_command(config: Path | None, data: Path | None) -> str:
