@@ -59,6 +59,7 @@ VARIABLES = {
         "AIPROD_CAPTION_KEY": "The key for the server of `aiprod data caption --url`.",
         "HF_TOKEN, HF_ENDPOINT": "The token for the Hugging Face Hub, and a mirror of it.",
         "HF_HOME, HF_HUB_OFFLINE": "Where fetched models are kept; with 1, only those are used.",
+        "TORCH_HOME": "Where torchvision's weights of RAFT are kept.",
         "KUBECONFIG": "The kubeconfig of `aiprod k8s`.",
     },
     "Tests": {
