@@ -27,7 +27,7 @@ from loadtests.traffic import traffic_named
 
 ROOT = Path(__file__).parents[1]
 LOCUSTFILE = ROOT / "loadtests" / "locustfile.py"
-# For two cores that make a lone draft in 1.5 s; they miss these with one stage at a quarter of its speed.
+# For two idle cores that make a lone draft in about 2 s; they miss these with one stage at a quarter of its speed.
 DEFAULT_SLOS = ("p95=15s,errors=1%", "drafts:p95=8s")
 SHOWN_SLOS = " ".join(DEFAULT_SLOS).replace("%", "%%")  # escaped for argparse
 DEFAULT_TRAFFIC = "miniature-two-minutes"
