@@ -24,4 +24,3 @@ def test_a_video_plays_before_its_second_chunk_is_made_and_goes_on_over_a_broken
         assert page.evaluate(f"() => [{PLAYER}.src, {PLAYER}.buffered.length, {PLAYER}.error]") == [source, 1, None]
         page.get_by_text("texts and frames passed").wait_for()
         assert page.get_by_label("Play while it is made").count() == 1
-        page.goto("about:blank")
