@@ -4,11 +4,11 @@ import io
 from collections.abc import Iterable, Iterator
 from fractions import Fraction
 from math import ceil, floor
+from typing import Any
 
 import av
 import numpy as np
 from av.audio.stream import AudioStream
-from av.packet import Packet
 from jaxtyping import UInt8
 from torch import Tensor
 
@@ -40,7 +40,7 @@ def encode_fragment(
         stream = container.add_stream("libx264", rate=rate, options={**X264_OPTIONS, "bf": "0"})
         set_colours(stream)
         track = None if sound is None else container.add_stream("aac", rate=sound.sample_rate, options={"b": AUDIO_BITS_PER_SECOND})
-        packets: list[Packet] = []
+        packets: list[Any] = []
         for chunk in chunks:
             if not stream.codec_context.is_open:
                 _, _, stream.height, stream.width, _ = chunk.shape
@@ -60,7 +60,7 @@ def encode_fragment(
     return file.getvalue()
 
 
-def _sound_packets(track: AudioStream, sound: Waveform, blocks: range, *, begin: float) -> Iterator[Packet]:
+def _sound_packets(track: AudioStream, sound: Waveform, blocks: range, *, begin: float) -> Iterator[Any]:
     """Yield these packets of the whole video's sound. Their neighbours are encoded too, so that no packet is the encoder's first."""
     samples = sound.samples[0].clamp(-1, 1).numpy()
     origin, count = (blocks.start - OVERLAP) * BLOCK, (len(blocks) + 2 * OVERLAP) * BLOCK
