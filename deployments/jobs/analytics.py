@@ -54,7 +54,7 @@ class StageTimes:
 
 @dataclass(frozen=True)
 class FamilyTimes:
-    """Times of a model's jobs: from creation to the first claim, from creation to completion, and by stage."""
+    """Times of a model's jobs: from creation to the first claim, from creation to completion (both without batches), and by stage."""
 
     family: str
     waited: Spread
@@ -131,7 +131,7 @@ def _job_row(job: Job) -> dict[str, Any]:
         "pipeline": job.pipeline,
         "status": job.status,
         "error": (job.error or {}).get("code"),
-        "wait_seconds": None if job.started_at is None else job.started_at - job.created_at,
+        "wait_seconds": None if job.started_at is None or job.deadline is not None else job.started_at - job.created_at,
         "total_seconds": job.ended_at - job.created_at,
         # A failed job may have been tried several times, and counts whole.
         "cost": job.cost * job.progress.get("percent", 0) / 100 if job.status == CANCELLED else job.cost,
@@ -214,8 +214,9 @@ def _days(connection: Connection, jobs: ColumnElement[bool], days: range) -> tup
 
 def _families(connection: Connection, jobs: ColumnElement[bool], steps: ColumnElement[bool]) -> tuple[FamilyTimes, ...]:
     family, stage = (ended_jobs.c.family,), (ended_steps.c.family, ended_steps.c.stage)
-    waited = _spreads(connection, family, ended_jobs.c.wait_seconds, and_(jobs, ended_jobs.c.wait_seconds.is_not(None)))
-    completed = _spreads(connection, family, ended_jobs.c.total_seconds, and_(jobs, ended_jobs.c.status == COMPLETED))
+    timed = and_(jobs, ended_jobs.c.wait_seconds.is_not(None))
+    waited = _spreads(connection, family, ended_jobs.c.wait_seconds, timed)
+    completed = _spreads(connection, family, ended_jobs.c.total_seconds, and_(timed, ended_jobs.c.status == COMPLETED))
     ran = _spreads(connection, stage, ended_steps.c.run_seconds, and_(steps, not_(ended_steps.c.cache_hit)))
     hits = _counts(connection, stage, and_(steps, ended_steps.c.cache_hit))
     stages: dict[str, list[StageTimes]] = {}

@@ -154,7 +154,7 @@ ended_jobs = Table(
     Column("pipeline", Words, nullable=False),
     Column("status", Words, nullable=False),
     Column("error", Words),  # its code
-    Column("wait_seconds", Real),  # until it was claimed for the first time
+    Column("wait_seconds", Real),  # until it was claimed for the first time; null also for a batch's job, which is meant to wait
     Column("total_seconds", Real, nullable=False),
     Column("cost", Real, nullable=False),
 )

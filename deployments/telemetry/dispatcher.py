@@ -35,7 +35,8 @@ class DispatcherTelemetry:
             return
         whose = {"family": report.job.family, "stage": report.stage}
         self._registry.observe(metric_table.STAGE_SECONDS, receipt["run_seconds"], **whose)
-        self._registry.observe(metric_table.STAGE_WAIT, receipt["queued_seconds"], **whose)
+        if not report.job.yields:  # the call of a batch is meant to wait, and an alert reads this
+            self._registry.observe(metric_table.STAGE_WAIT, receipt["queued_seconds"], **whose)
         self._registry.add(metric_table.GPU_SECONDS, receipt["run_seconds"] * receipt["gpus"], **whose)
         for size in report.batches:
             self._registry.observe(metric_table.BATCH_SIZE, size, **whose)

@@ -231,11 +231,11 @@ def test_jobs_that_ended_before_are_counted_when_the_database_is_brought_up_to_d
     live = create(store)
     before = EndedJobs(database).analyse(1)
     with database.write() as connection:
-        for table in ("ended_jobs", "ended_steps", "ended_findings"):
+        for table in ("ended_jobs", "ended_steps", "ended_findings", "files", "batches", "batch_lines"):
             connection.execute(text(f"DROP TABLE {table}"))
         if postgres is not None:
             connection.execute(text("DROP FUNCTION announce_job CASCADE"))
-        for table, column in (("fairness", "live_bound"), ("tenants", "live_bound"), ("jobs", "watched")):
+        for table, column in (("fairness", "live_bound"), ("tenants", "live_bound"), ("jobs", "watched"), ("jobs", "deadline")):
             connection.execute(text(f"ALTER TABLE {table} DROP COLUMN {column}"))
         connection.execute(text("UPDATE alembic_version SET version_num = '0003'"))
     database.close()
