@@ -86,8 +86,10 @@ def _collect(client: Client, pending: Pending, folder: BatchFolder) -> bool:
         err.say(f"stopped waiting; the batch goes on, the same command collects it, and this ends it: aiprod batches cancel {sent.id}")
         raise
     folder.forget_pending()
-    with suppress(AiprodClientError):  # then it expires
-        client.delete_file(pending.file_id)
+    with suppress(AiprodClientError):  # then they expire; until then they count towards the tenant's limit
+        ended = client.retrieve_batch(sent).record
+        for file_id in filter(None, (ended["output_file_id"], ended["error_file_id"], pending.file_id)):
+            client.delete_file(file_id)
     return not sent.is_final
 
 

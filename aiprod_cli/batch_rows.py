@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, get_args
 
 from aiprod_cli.outputs import for_a_picture
-from aiprod_client.batches import MOST_LINES
+from aiprod_client.batches import MOST_BYTES, MOST_LINES
 from aiprod_client.settings import FILES, VideoSettings
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.text_files import Record, read_table, read_text
@@ -46,9 +46,12 @@ def read_rows(path: Path, settings: VideoSettings) -> list[Row]:
         way_out = "split it" if records else "write a prompt on each line"
         raise InvalidRequestError(f"{path} has {len(records)} rows, and a batch 1 to {MOST_LINES}; {way_out}", field="file")
     usual = {name: value for name, value in for_a_picture(settings).body("").items() if name != "prompt"}
-    rows, lines = list[Row](), dict[str, int]()
+    rows, lines, size = list[Row](), dict[str, int](), 0
     for position, record in enumerate(records, 1):
         row = _row(record, position=position, usual=usual, folder=path.parent)
+        if (size := size + len(json.dumps(row.body))) > MOST_BYTES:  # now: the media of all rows may not fit into memory
+            message = f"{path} has more than {MOST_BYTES} bytes with its media; split it before line {record.line}, or name smaller files"
+            raise InvalidRequestError(message, field="file")
         if (known := lines.get(row.id.casefold())) is not None:
             row = replace(row, error=f"has the id {shown(row.id)} of line {known}; give each row its own")
         elif len(row.id) > LONGEST_ID:

@@ -8,6 +8,7 @@ import shlex
 import pytest
 
 from aiprod_cli import batch as command
+from aiprod_cli import batch_rows
 from aiprod_cli.batch_folder import name_of
 from aiprod_cli.batch_rows import read_rows
 from aiprod_client import VideoSettings
@@ -60,6 +61,14 @@ def test_a_file_that_cannot_be_a_batch_is_refused_before_anything_is_sent(tmp_pa
             read_rows(tmp_path / name, VideoSettings())
 
 
+def test_rows_are_read_only_until_their_media_are_too_much(tmp_path, monkeypatch):
+    monkeypatch.setattr(batch_rows, "MOST_BYTES", 100_000)
+    (tmp_path / "first.png").write_bytes(bytes(30_000))
+    (tmp_path / "rows.csv").write_text("prompt,image\n" + "a ball,first.png\n" * 100)
+    with pytest.raises(InvalidRequestError, match="split it before line 4,"):
+        read_rows(tmp_path / "rows.csv", VideoSettings())
+
+
 def test_bad_rows_fail_alone_and_texts_stay_texts_in_the_table(world, tmp_path):
     (tmp_path / "first.png").write_bytes(picture())
     rows = [
@@ -104,7 +113,7 @@ def test_the_command_goes_on_where_it_was_and_makes_only_what_is_missing(world, 
     (folder / "00001-a-ball.mp4").unlink()
     prompts.write_text("a ball\nA star!\nwait for it\n")
     assert (batch().exit_code, [job.shown["prompt"] for job in world.videos()[3:]]) == (0, ["a ball", "A star!"])
-    assert (batch().exit_code, len(world.videos())) == (0, 5)
+    assert (batch().exit_code, len(world.videos()), list(world.openai.files.list())) == (0, 5, [])
 
 
 def test_batches_are_listed_and_cancelled(world):
