@@ -34,7 +34,7 @@ MOST_LISTED = 8  # fields in an error; the way to longer lists is `GET /v1/model
 WAYS_OUT: dict[str, str] = {
     "n": "a request makes one video; leave it out, and send a request for each",
     "draft": "only a video that this server denoises itself can stop early and go on later; leave it out",
-    "file_id": "the server stores no files; send image_url with a data: URL, or the file in a multipart body",
+    "file_id": 'a stored file stands in place of a medium, as in {"input_reference": {"file_id": ID}}',
     "flow_guidance": "guidance by optical flow is not built; leave it out, or send a reference_video to follow",
     "input": 'send what is in it without it, as in {"prompt": "a red ball"}',
 }

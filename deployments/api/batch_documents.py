@@ -20,10 +20,10 @@ class ExpiresAfter(BaseModel, extra="forbid", frozen=True):
 
 
 class FileForm(BaseModel, extra="forbid"):
-    """A file of requests for a batch."""
+    """A file of requests for a batch, or a medium for requests."""
 
-    file: Annotated[Any, WithJsonSchema({"type": "string", "format": "binary"})] = Field(description="JSON lines.")
-    purpose: Literal["batch"]
+    file: Annotated[Any, WithJsonSchema({"type": "string", "format": "binary"})] = Field(description="JSON lines, or a medium.")
+    purpose: Literal["batch", "vision", "user_data"] = Field(description='Requests name a medium as `{"file_id": ID}`.')
     expires_after: ExpiresAfter = ExpiresAfter()
 
 
@@ -49,7 +49,7 @@ class BatchFields(BaseModel, extra="forbid"):
 
 
 class File(BaseModel):
-    """The requests or the results of a batch."""
+    """The requests or the results of a batch, or a medium."""
 
     id: str
     object: Literal["file"]
@@ -57,7 +57,7 @@ class File(BaseModel):
     created_at: int
     expires_at: int
     filename: str
-    purpose: Literal["batch", "batch_output"]
+    purpose: Literal["batch", "batch_output", "vision", "user_data"]
     status: Literal["processed"]
 
 

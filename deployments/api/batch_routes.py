@@ -11,7 +11,7 @@ from starlette.formparsers import MultiPartException, MultiPartParser
 
 from aiprod_components.errors import InvalidRequestError
 from deployments.api.auth import READ, WRITE, Caller
-from deployments.api.batch_service import JSON_LINES, LONGEST_NAME, MOST_BATCHES, BatchService
+from deployments.api.batch_service import BYTES, JSON_LINES, LONGEST_NAME, MOST_BATCHES, BatchService
 from deployments.api.body import parse_form, read_body
 from deployments.api.documents import answers, ref, takes
 from deployments.batches.lines import MOST_BYTES, MOST_LINES
@@ -39,7 +39,8 @@ class BatchRoutes:
         add("GET", "/v1/files", self.list_files, answers({JSON: ref("FilePage")}, 400, 404))
         add("GET", "/v1/files/{file_id}", self.get_file, answers({JSON: ref("File")}, 404))
         add("DELETE", "/v1/files/{file_id}", self.delete_file, answers({JSON: ref("DeletedFile")}, 404, 409))
-        add("GET", "/v1/files/{file_id}/content", self.download_file, answers({JSON_LINES: {"type": "string", "format": "binary"}}, 404))
+        contents = {kind: {"type": "string", "format": "binary"} for kind in (JSON_LINES, BYTES)}
+        add("GET", "/v1/files/{file_id}/content", self.download_file, answers(contents, 404))
         add("POST", "/v1/batches", self.create_batch, answers({JSON: ref("Batch")}, 400, 404, 413, 415, 422), **takes("BatchFields"))
         add("GET", "/v1/batches", self.list_batches, answers({JSON: ref("BatchPage")}, 400, 404))
         add("GET", "/v1/batches/{batch_id}", self.get_batch, answers({JSON: ref("Batch")}, 404))
@@ -47,18 +48,18 @@ class BatchRoutes:
         add("GET", "/v1/batches/{batch_id}/results", self.list_batch_results, answers({JSON: ref("BatchResults")}, 400, 404))
 
     async def create_file(self, request: Request) -> Response:
-        """Upload the requests of a batch: at most 50,000 JSON lines and 200 MB. They are stored in UTF-8, with Unix line ends."""
+        """Upload a medium, or the requests of a batch: at most 50,000 JSON lines and 200 MB, stored in UTF-8 with Unix line ends."""
         caller = await self._caller(request, WRITE)
-        form = await _read_form(request)
-        try:
-            if not isinstance(file := form.get("file"), UploadFile):
-                raise InvalidRequestError(
-                    "file is required; send it as a file of the form, as in curl -F file=@requests.jsonl", field="file"
-                )
-            fields = parse_form([(name, value) for name, value in form.multi_items() if isinstance(value, str)]).fields
-            return JSONResponse(await self._service.create_file(file.file, fields, filename=file.filename or "", caller=caller))
-        finally:
-            await form.close()
+        with self._service.reserve_upload(caller):
+            form = await _read_form(request)
+            try:
+                if not isinstance(file := form.get("file"), UploadFile):
+                    message = "file is required; send it as a file of the form, as in curl -F file=@requests.jsonl"
+                    raise InvalidRequestError(message, field="file")
+                fields = parse_form([(name, value) for name, value in form.multi_items() if isinstance(value, str)]).fields
+                return JSONResponse(await self._service.create_file(file.file, fields, filename=file.filename or "", caller=caller))
+            finally:
+                await form.close()
 
     async def list_files(
         self,
@@ -66,7 +67,7 @@ class BatchRoutes:
         after: After = None,
         limit: Annotated[int, Query(ge=1, le=MOST_FILES, description="Files per page.")] = MOST_FILES,
         order: Annotated[Literal["asc", "desc"], Query(description="Sort order, by creation time.")] = "desc",
-        purpose: Annotated[str | None, Query(description="Return only `batch` or `batch_output`.")] = None,
+        purpose: Annotated[str | None, Query(description="Return only those of this purpose.")] = None,
     ) -> Response:
         """List your files, one page at a time."""
         caller = await self._caller(request, READ)

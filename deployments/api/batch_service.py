@@ -1,26 +1,31 @@
 """Every operation on files and batches, for HTTP and gRPC. It only writes rows: dispatchers do the work (`deployments/batches`)."""
 
-from collections.abc import Awaitable, Callable, Mapping
+import io
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import contextmanager
 from tempfile import TemporaryFile
 from typing import IO, Any, TypeVar
 
 from pydantic import BaseModel, ValidationError
 
-from aiprod_components.errors import InvalidRequestError, NotFoundError, QuotaError
+from aiprod_components.errors import InvalidRequestError, NotFoundError, QuotaError, RateLimitedError
 from aiprod_components.pipelines.field_errors import explain
 from deployments.api.answers import page_object
 from deployments.api.auth import Caller
 from deployments.api.batch_documents import BatchFields, FileForm, batch_object, file_object
+from deployments.api.body import MAX_BYTES
+from deployments.api.body_threads import WAITING_PER_TENANT, BodyThreads
 from deployments.api.content import Content
 from deployments.batches.lines import copy_lines
 from deployments.jobs.batches import NewBatch
-from deployments.jobs.files import INPUT, MOST_FILES, NewFile, new_file_id
+from deployments.jobs.files import INPUT, MOST_FILES, OUTPUT, File, NewFile, new_file_id
 from deployments.jobs.threads import in_database_thread
 from deployments.storage.artifacts import batch_file_key
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
 
-JSON_LINES = "application/jsonl"
+JSON_LINES, BYTES = "application/jsonl", "application/octet-stream"
 MOST_BATCHES = MOST_RESULTS = 100  # on a page
 LONGEST_NAME = 255  # of a file, and of an idempotency key
 
@@ -32,24 +37,40 @@ class BatchService:
 
     def __init__(self, storage: Storage, wake: Callable[[], Awaitable[None]]) -> None:
         self._storage, self._wake = storage, wake
+        self._threads = BodyThreads()  # not the store's: copying 200 MB takes seconds, and downloads would wait
+        self._uploads = Counter[str]()
+
+    @contextmanager
+    def reserve_upload(self, caller: Caller) -> Iterator[None]:
+        """Count an upload while it is on this machine's disk. Raises RateLimitedError when the tenant has too many."""
+        if self._uploads[caller.tenant] >= WAITING_PER_TENANT:
+            raise RateLimitedError(f"{WAITING_PER_TENANT} of your files are being uploaded; try again when one is stored")
+        self._uploads[caller.tenant] += 1
+        try:
+            yield
+        finally:
+            self._uploads[caller.tenant] -= 1
 
     async def create_file(self, content: IO[bytes], fields: Mapping[str, Any], *, filename: str, caller: Caller) -> dict[str, Any]:
-        """Store the content, then its row. Where it is not known how far this came, dispatchers remove a file that has none."""
-        kept = _validate(FileForm, {**fields, "file": None}).expires_after.seconds
-        file = await in_store_thread(self._store, content, filename[:LONGEST_NAME], caller.tenant)
-        try:
-            return file_object(await in_database_thread(self._storage.files.create, file, kept))
-        except QuotaError:
-            await in_store_thread(self._storage.artifacts.delete, batch_file_key(file.id))
-            raise
+        form = _validate(FileForm, {**fields, "file": None})
+        async with self._threads.reserve(caller.tenant, media=True) as run:
+            return file_object(await run(self._create_file, content, form, filename[:LONGEST_NAME], caller.tenant))
 
-    def _store(self, content: IO[bytes], filename: str, tenant: str) -> NewFile:
+    def _create_file(self, content: IO[bytes], form: FileForm, filename: str, tenant: str) -> File:
+        """Store the content, then its row. In one thread: else a client who leaves would store content outside its limits."""
         with TemporaryFile() as copy:
-            lines = copy_lines(content, copy)
-            file = NewFile(new_file_id(), tenant, filename, INPUT, copy.tell(), lines)
-            copy.seek(0)
-            self._storage.artifacts.put(batch_file_key(file.id), copy)
-        return file
+            lines, stored = (copy_lines(content, copy), copy) if form.purpose == INPUT else (0, content)
+            file = NewFile(new_file_id(), tenant, filename, form.purpose, stored.seek(0, io.SEEK_END), lines)
+            if form.purpose != INPUT and not 1 <= file.bytes <= MAX_BYTES:
+                raise InvalidRequestError(f"file must be a medium of 1 to {MAX_BYTES} bytes, got {file.bytes}; send another", field="file")
+            self._storage.files.check_room(tenant, file)
+            stored.seek(0)
+            self._storage.artifacts.put(batch_file_key(file.id), stored)
+        try:
+            return self._storage.files.create(file, form.expires_after.seconds)
+        except QuotaError:  # another upload has taken the room
+            self._storage.artifacts.delete(batch_file_key(file.id))
+            raise
 
     async def get_file(self, file_id: str, *, caller: Caller) -> dict[str, Any]:
         return file_object(await in_database_thread(self._storage.files.get, caller.tenant, file_id))
@@ -66,7 +87,8 @@ class BatchService:
         file, artifacts = await in_database_thread(self._storage.files.get, caller.tenant, file_id), self._storage.artifacts
         if (stat := await in_store_thread(artifacts.stat, key := batch_file_key(file.id))) is None:
             raise NotFoundError(f"the content of file {file.id} does not exist any more")
-        return Content(f"{file.id}.jsonl", key, JSON_LINES, stat.size, stat.etag, artifacts)
+        name, media_type = (f"{file.id}.jsonl", JSON_LINES) if file.purpose in (INPUT, OUTPUT) else (file.id, BYTES)
+        return Content(name, key, media_type, stat.size, stat.etag, artifacts)
 
     async def delete_file(self, file_id: str, *, caller: Caller) -> dict[str, Any]:
         await in_database_thread(self._storage.files.delete, caller.tenant, file_id)

@@ -36,6 +36,7 @@ from deployments.api.media_downloads import download_media
 from deployments.api.new_job import new_job
 from deployments.api.queue_places import QueuePlaces
 from deployments.api.request_reader import PlannedRequest, RequestReader
+from deployments.api.stored_media import read_stored_media
 from deployments.api.streaming import Piece, Streams
 from deployments.api.watching import Watcher
 from deployments.config.settings import ApiArgs
@@ -115,9 +116,10 @@ class VideoService:
         return await self._authenticator.caller(authorization, scope=scope, count=count)
 
     async def plan(self, body: Body, *, caller: Caller) -> PlannedRequest:
-        """Download the media that a body names by URL, then validate and plan the request."""
+        """Fetch the media that a body names by URL or by a file's id, then validate and plan the request."""
         async with self._threads.reserve(caller.tenant, media=has_media(body)) as run:
-            return await run(self._reader.plan, await download_media(await run(self._reader.as_json, body), self._outgoing))
+            body = await download_media(await run(self._reader.as_json, body), self._outgoing)
+            return await run(self._reader.plan, await read_stored_media(body, self._storage, tenant=caller.tenant))
 
     async def describe_plan(self, body: Body, *, caller: Caller) -> dict[str, Any]:
         """Describe the plan that a dispatcher would run for a body."""

@@ -5,7 +5,7 @@ between two rounds: what another has done already changes nothing. While no batc
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -18,8 +18,10 @@ from deployments.api.errors import status_of
 from deployments.api.media_downloads import download_media
 from deployments.api.new_job import new_job
 from deployments.api.request_reader import RequestReader
+from deployments.api.stored_media import read_stored_media
 from deployments.batches import results
 from deployments.batches.lines import Line, unread_lines
+from deployments.batches.turns import AT_ONCE, Act, Turns
 from deployments.config.families import LoadedFamilies
 from deployments.config.settings import ApiArgs
 from deployments.jobs.batches import EXPIRED, Batch, LiveBatch, OpenLine
@@ -36,8 +38,7 @@ log = logger(__name__)
 T = TypeVar("T")
 
 AHEAD = 8  # queued jobs of a batch; it gets more when half of them are claimed
-AT_ONCE = 4  # batches that are worked on at a time
-POLL_SECONDS = RETRY_SECONDS = 1.0
+POLL_SECONDS = 1.0
 
 
 @dataclass(frozen=True)
@@ -55,9 +56,10 @@ class Feeder:
     def __init__(self, args: ApiArgs, loaded: LoadedFamilies, storage: Storage, announce: Callable[[], None]) -> None:
         self._loaded, self._storage, self._announce = loaded, storage, announce
         self._outgoing = Outgoing(args.outgoing)
-        self._threads, self._turns = ThreadPoolExecutor(AT_ONCE, "batch-lines"), asyncio.Semaphore(AT_ONCE)
-        self._working: dict[str, asyncio.Task[None]] = {}
+        self._threads = ThreadPoolExecutor(AT_ONCE, "batch-lines")
         self._wake = asyncio.Event()
+        # Apart: taking lines may wait minutes for their media, and results and cancellations must not wait for that.
+        self._taking, self._ending = Turns(self._wake.set), Turns(self._wake.set)
         self._is_live = self.has_jobs = self.is_paused = False
 
     @cached_property
@@ -75,8 +77,8 @@ class Feeder:
         self._wake.set()
 
     def stop(self) -> None:
-        for task in self._working.values():
-            task.cancel()
+        self._taking.cancel_all()
+        self._ending.cancel_all()
 
     async def feed(self) -> None:
         """Wait for a reason, then start what is due for each batch that is not being worked on."""
@@ -86,37 +88,31 @@ class Feeder:
         self._wake.clear()
         if self.is_paused:
             return
-        self._working = {batch: task for batch, task in self._working.items() if not task.done()}
+        self._taking.forget_ended()
+        self._ending.forget_ended()
         found = await in_database_thread(self._storage.batches.live)
         self._is_live, self.has_jobs = bool(found), any(live.queued for live in found)
         if self.has_jobs:
             self._announce()
         for live in found:
-            if live.batch.id not in self._working and (due := self._due(live)):
-                self._working[live.batch.id] = asyncio.create_task(self._work(live.batch, due))
+            batch = live.batch
+            if batch.outcome is not None or live.is_late:
+                self._taking.cancel(batch)
+            elif batch.taken < batch.total and live.queued <= AHEAD // 2:
+                self._taking.start(batch, [partial(self._take, batch, AHEAD - live.queued)])
+            self._ending.start(batch, self._endings(live))
 
-    def _due(self, live: LiveBatch) -> list[Callable[[], Awaitable[None]]]:
+    def _endings(self, live: LiveBatch) -> list[Act]:
+        """Return what is due to end a batch, or some of its lines."""
         batch, storage = live.batch, self._storage
         if batch.is_settled:
             return [partial(in_store_thread, results.close, batch, storage, seconds=None)]
-        due: list[Callable[[], Awaitable[None]]] = []
+        due: list[Act] = []
         if batch.outcome is not None:
             due.append(partial(in_database_thread, self._cancel_jobs, batch))
         elif live.is_late:
             due.append(partial(in_database_thread, storage.batches.stop, batch.id, EXPIRED))
-        elif batch.taken < batch.total and live.queued <= AHEAD // 2:
-            due.append(partial(self._take, batch, AHEAD - live.queued))
         return [*due, partial(in_database_thread, self._collect, batch)] if live.over else due
-
-    async def _work(self, batch: Batch, due: Sequence[Callable[[], Awaitable[None]]]) -> None:
-        try:
-            async with self._turns:
-                for act in due:
-                    await act()
-        except Exception as error:  # one batch must not end the others
-            log.error("batch %s goes on in %g s: %s", batch.id, RETRY_SECONDS, error, exc_info=not isinstance(error, UnavailableError))
-            await asyncio.sleep(RETRY_SECONDS)
-        self._wake.set()
 
     async def _take(self, batch: Batch, count: int) -> None:
         """Plan the next lines, and store their jobs. Where it is not known how far this came, uploads stay until `Maintenance.clear`."""
@@ -127,20 +123,29 @@ class Feeder:
             log.error("batch %s failed: its file %s is not in the artifact store", batch.id, batch.input_file)
             await in_database_thread(self._storage.batches.stop, batch.id, FAILED)
             return
-        planned = [await self._plan(batch, line) for line in lines]
-        created = await in_database_thread(self._create_jobs, batch, planned, lines[-1])
+        planned: list[Planned] = []
+        for line in lines:
+            try:
+                planned.append(await self._plan(batch, line))
+            except UnavailableError:
+                if not planned:
+                    raise
+                break  # this line is the first of the next round
+        created = await in_database_thread(self._create_jobs, batch, planned, lines[len(planned) - 1])
         if unused := [key for each in planned if each.line.job not in created for key in each.uploads]:
             await in_store_thread(artifacts.delete, *unused)
 
     async def _plan(self, batch: Batch, line: Line) -> Planned:
-        """Do for a line what `POST /v1/videos` does, up to the job's row."""
+        """Do for a line what `POST /v1/videos` does, up to the job's row. Raises UnavailableError where that would say to try again."""
         taken = OpenLine(line.number, await self._in_thread(line.custom_id), None)
         try:
             body = await download_media(await self._in_thread(lambda: self._reader.as_json(line.body())), self._outgoing)
-            request = await self._in_thread(self._reader.plan, body)
+            request = await self._in_thread(self._reader.plan, await read_stored_media(body, self._storage, tenant=batch.tenant))
             if request.webhook_url is not None:
                 self._outgoing.check(request.webhook_url, field="webhook_url")
             job, media = await self._in_thread(partial(new_job, request, tenant=batch.tenant))
+        except UnavailableError:
+            raise  # else a model that one dispatcher cannot load would fail all lines within minutes
         except Exception as error:
             # Whatever the cause: the same line would stop its batch again and again.
             if isinstance(error, AiprodError) and status_of(error) != 500:

@@ -59,7 +59,7 @@ def close(batch: Batch, storage: Storage) -> None:
                 storage.files.create(file, batch.kept_seconds)
     if not is_first:
         storage.artifacts.delete(*(batch_file_key(file.id) for file in files.values()))
-    storage.batches.purge()
+    storage.batches.delete_lines(batch.id)
 
 
 def _write_files(batch: Batch, storage: Storage) -> dict[str, NewFile]:

@@ -297,6 +297,8 @@ class Dispatcher:
         for attempt in self._attempts.values():
             for place in attempt.awaited & stages.absent.keys():
                 attempt.give_back(f"stage {place} has no replica: {stages.absent[place]}")
+        if not self._free_slots():  # then no look at the queue tells of batches, which must still be cancelled and expire
+            self._feeder.notice()
         self._wake.set()
         await asyncio.sleep(MISSING_SECONDS if stages.missing or not stages.families else SURVEY_SECONDS)
 

@@ -16,7 +16,7 @@ from sqlalchemy import ColumnElement, Connection, and_, bindparam, delete, func,
 from aiprod_components.errors import ConflictError, IdempotencyError, InvalidRequestError, NotFoundError, QueueFullError, shown
 from deployments.jobs.clock import Clock
 from deployments.jobs.database import Database
-from deployments.jobs.files import INPUT, LOCK_TENANT, find_file, read_page
+from deployments.jobs.files import INPUT, LOCK_TENANT, FileStore, find_file, read_page
 from deployments.jobs.records import CANCELLED, COMPLETED, FINAL, IN_PROGRESS, QUEUED
 from deployments.jobs.tables import batch_lines, batches, is_unended, jobs
 
@@ -128,11 +128,14 @@ END_LINE = update(batch_lines).where(_of_batch, batch_lines.c.number == bindpara
 class BatchStore:
     """The batches of all tenants, for any number of threads and processes. Another tenant's is not found: methods raise NotFoundError."""
 
-    def __init__(self, database: Database, *, max_live: int) -> None:
-        self._database, self._max_live = database, max_live
+    def __init__(self, database: Database, files: FileStore, *, max_live: int) -> None:
+        self._database, self._files, self._max_live = database, files, max_live
 
     def create(self, new: NewBatch) -> Batch:
-        """Create a batch, or return the one with its idempotency key. Raises IdempotencyError, InvalidRequestError or QueueFullError."""
+        """Create a batch, or return the one with its idempotency key.
+
+        Raises IdempotencyError, InvalidRequestError, QueueFullError, or QuotaError while the tenant's files are beyond their limits.
+        """
         own = batches.c.tenant == new.tenant
         with self._database.write() as connection:
             LOCK_TENANT(connection, {"tenant": new.tenant})
@@ -143,7 +146,9 @@ class BatchStore:
                 return known
             file = find_file(connection, new.tenant, new.input_file, field="input_file_id")
             if file.purpose != INPUT:
-                raise InvalidRequestError(f"file {file.id} has the results of a batch; upload a file of requests", field="input_file_id")
+                message = f"file {file.id} has the purpose {file.purpose}; upload a file of requests with the purpose {INPUT}"
+                raise InvalidRequestError(message, field="input_file_id")
+            self._files.check_room(new.tenant)  # since its results will be stored in any case
             if connection.scalars(select(func.count()).where(own, is_unended)).one() >= self._max_live:
                 raise QueueFullError(f"batch limit reached: {self._max_live} of your batches have not ended; wait for one, or cancel one")
             zeros = dict.fromkeys(("read_bytes", "read_lines", "taken", "completed", "failed"), 0)
@@ -244,12 +249,16 @@ class BatchStore:
         with self._database.write() as connection:
             connection.execute(delete(batches).where(batches.c.ended_at < Clock() - MONTH, ~has_lines))
             ids = connection.scalars(select(batches.c.id).where(~is_unended, has_lines)).all()
-        some = delete(batch_lines).where(_of_batch, batch_lines.c.number.in_(select(batch_lines.c.number).where(_of_batch).limit(AT_ONCE)))
         for ended in ids:
-            while True:
-                with self._database.write(lasts=False) as connection:
-                    if not connection.execute(some, {"of_batch": ended}).rowcount:
-                        break
+            self.delete_lines(ended)
+
+    def delete_lines(self, id: str) -> None:
+        """Delete the lines of a batch that has ended."""
+        some = delete(batch_lines).where(_of_batch, batch_lines.c.number.in_(select(batch_lines.c.number).where(_of_batch).limit(AT_ONCE)))
+        while True:
+            with self._database.write(lasts=False) as connection:
+                if not connection.execute(some, {"of_batch": id}).rowcount:
+                    return
 
 
 def _find(connection: Connection, where: ColumnElement[bool]) -> Batch | None:

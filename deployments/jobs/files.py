@@ -1,4 +1,4 @@
-"""The rows of tenants' files: the requests and the results of batches. Their content is in the artifact store."""
+"""The rows of tenants' files: the requests and the results of batches, and media. Their content is in the artifact store."""
 
 import secrets
 from collections.abc import Collection
@@ -13,7 +13,7 @@ from deployments.jobs.clock import Clock
 from deployments.jobs.database import Database, Upsert
 from deployments.jobs.tables import batches, files, is_unended, tenants
 
-INPUT, OUTPUT = "batch", "batch_output"  # purposes
+INPUT, OUTPUT = "batch", "batch_output"  # purposes; any other is that of a medium
 MOST_FILES = 10_000  # of a tenant
 
 LOCK_TENANT = Upsert(tenants, lambda new: {"tenant": new.tenant}, finish_tag=0.0)  # so that its limits are exact
@@ -56,20 +56,22 @@ class FileStore:
     def create(self, file: NewFile, kept_seconds: int) -> File:
         """Add a file. Raises QuotaError for an upload beyond its tenant's limits; results count, but are never refused."""
         with self._database.write() as connection:
-            if file.purpose == INPUT:
-                self._check_room(connection, file)
+            if file.purpose != OUTPUT:
+                self.check_room(file.tenant, file)
             added = insert(files).values(**vars(file), created_at=Clock(), expires_at=Clock() + kept_seconds).returning(*FILE)
             return File(*connection.execute(added).one())
 
-    def _check_room(self, connection: Connection, file: NewFile) -> None:
-        LOCK_TENANT(connection, {"tenant": file.tenant})
-        used = select(func.count(), func.coalesce(func.sum(files.c.bytes), 0)).where(_kept(file.tenant))
-        count, size = connection.execute(used).one()
-        if count >= MOST_FILES or size + file.bytes > self._max_bytes:
+    def check_room(self, tenant: str, new: NewFile | None = None) -> None:
+        """Raises QuotaError if the tenant's files are beyond its limits, or would be with a `new` one."""
+        with self._database.write() as connection:
+            LOCK_TENANT(connection, {"tenant": tenant})
+            count, size = connection.execute(select(func.count(), func.coalesce(func.sum(files.c.bytes), 0)).where(_kept(tenant))).one()
+        more, more_bytes, said = (0, 0, "") if new is None else (1, new.bytes, f" and this one {new.bytes}")
+        if count + more > MOST_FILES or size + more_bytes > self._max_bytes:
             raise QuotaError(
-                f"your {count} files have {size} bytes and this one {file.bytes}, and the limits are {MOST_FILES} files and "
-                f"{self._max_bytes} bytes; delete some",
-                field="file",
+                f"your {count} files have {size} bytes{said}, and the limits are {MOST_FILES} files and {self._max_bytes} bytes; "
+                "delete some with DELETE /v1/files/ID",
+                field=None if new is None else "file",
                 retry_after=QUOTA_RETRY_SECONDS,
             )
 

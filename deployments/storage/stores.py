@@ -55,11 +55,12 @@ def open_storage(args: ApiArgs) -> Storage:
         args.folder.mkdir(parents=True, exist_ok=True)
     pepper = _pepper(args.folder)
     database = open_database(args.database_url)
+    files = FileStore(database, max_bytes=args.queue.max_file_bytes)
     return Storage(
         database=database,
         jobs=JobStore(database, args.queue),
-        batches=BatchStore(database, max_live=args.queue.max_batches),
-        files=FileStore(database, max_bytes=args.queue.max_file_bytes),
+        batches=BatchStore(database, files, max_live=args.queue.max_batches),
+        files=files,
         live=LiveJobs(database),
         ended=EndedJobs(database, gpu_hour_price=args.analytics.gpu_hour_price),
         kept=KeptSteps(database),

@@ -54,7 +54,7 @@ REFUSED: dict[str, tuple[dict[str, Any], str | None, str]] = {
     "a request's own name": ({"frame_rate": 8}, "frame_rate", "is not a field"),
     "an address": ({"input_reference": {"image_url": "https://example.org/a.png"}}, "input_reference.image_url", "must be a data: URL"),
     "an address alone": ({"input_reference": "https://example.org/a.png"}, "input_reference.image_url", "must be a data: URL"),
-    "a stored file": ({"input_reference": {"file_id": "f"}}, "input_reference.file_id", "stores no files; send image_url"),
+    "a stored file": ({"file_id": "f"}, "file_id", "stands in place of a medium"),
     "broken base64": ({"input_reference": {"image_url": "data:image/png;base64,#"}}, "input_reference.image_url", "not base64"),
     "base64 in another script": ({"input_reference": {"image_url": "data:image/png;base64,é"}}, "input_reference.image_url", "not base64"),
     "a video at an address": ({"reference_video": {"video_url": "http://a.b/c"}}, "reference_video.video_url", "must be a data: URL"),

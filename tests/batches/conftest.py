@@ -12,7 +12,7 @@ from openai import OpenAI
 
 from aiprod_client import batches as client_batches
 from aiprod_components.errors import NumericalError
-from deployments.batches import feeder
+from deployments.batches import feeder, turns
 from deployments.dispatcher import dispatcher, known_stages
 from tests.deployments.stages_here import Stages, working
 from tests.postgres import postgres
@@ -105,7 +105,7 @@ def make_world(tmp_path, monkeypatch, database):
     """Takes fields of ApiArgs."""
     for module in (dispatcher, feeder, client_batches):
         monkeypatch.setattr(module, "POLL_SECONDS", 0.05)
-    monkeypatch.setattr(feeder, "RETRY_SECONDS", 0.05)
+    monkeypatch.setattr(turns, "RETRY_SECONDS", 0.05)
     monkeypatch.setattr(known_stages, "_spare", lambda place, survey: 100)  # or a video that waits would hold up the others
     worlds = []
 

@@ -7,8 +7,9 @@ import pytest
 from sqlalchemy import event, func, select, update
 
 from aiprod_client import Client, VideoSettings
-from aiprod_components.errors import DatabaseUnavailableError
-from deployments.batches import feeder
+from aiprod_components.errors import DatabaseUnavailableError, UnavailableError
+from deployments.api.request_reader import RequestReader
+from deployments.batches import feeder, turns
 from deployments.dispatcher import known_stages
 from deployments.dispatcher.job_files import JobFiles
 from deployments.dispatcher.maintenance import Maintenance
@@ -102,6 +103,52 @@ def test_lines_expire_with_their_window_and_a_deleted_video_fails_alone(world):
     assert {each["custom_id"]: each["error"]["code"] for each in errors} == {str(n): "batch_expired" for n in range(20)} | {
         "5": "cancelled"
     }
+
+
+def test_slow_media_hold_up_neither_other_tenants_nor_a_cancellation(make_world, monkeypatch):
+    async def download(body, outgoing):
+        if body.fields["prompt"] == "slow":
+            asked.append(body)
+            await asyncio.Event().wait()
+        return body
+
+    world, asked = make_world(keys=True), []
+    monkeypatch.setattr(feeder, "download_media", download)
+    ada, eve = (world.client_of(world.api.key(name)) for name in ("ada", "eve"))
+    slow = [world.send([line("a", "slow")], eve) for _ in range(turns.AT_ONCE + 1)]
+    world.start_dispatcher()
+    until(lambda: asked)
+    assert world.ended(world.send([line("a")], ada), ada)[0].request_counts.completed == 1
+    assert {world.ended(eve.batches.cancel(batch.id), eve)[0].status for batch in reversed(slow)} == {"cancelled"}
+
+
+def test_a_line_waits_for_a_model_that_cannot_be_served_now(world, monkeypatch):
+    def plan(reader, body):
+        if body.fields["prompt"] == "later" and next(tries) < 3:
+            raise UnavailableError("model miniature cannot be served now")
+        return usual(reader, body)
+
+    usual, tries = RequestReader.plan, count()
+    monkeypatch.setattr(RequestReader, "plan", plan)
+    world.start_dispatcher()
+    _, made, errors = world.ended(world.send([line("a"), "", line("b", "later"), line("c")]))
+    assert ([(each["line"], each["custom_id"]) for each in made], errors, len(world.videos())) == ([(1, "a"), (3, "b"), (4, "c")], [], 3)
+
+
+def test_a_batch_is_cancelled_while_no_stage_is_there(world, monkeypatch):
+    monkeypatch.setattr(known_stages.KnownStages, "now", known_stages.Stages())
+    idle = world.start_dispatcher()._feeder
+    until(lambda: not idle._is_live)
+    assert world.ended(world.openai.batches.cancel(world.send([line("a")]).id))[0].status == "cancelled"
+
+
+def test_the_times_of_waiting_leave_out_batches(world):
+    dispatcher = world.start_dispatcher()
+    world.ended(world.send([line("a")]))
+    analytics = world.storage.ended.analyse(2)
+    assert ([(each.waited.count, each.completed.count) for each in analytics.families], analytics.usage[0].jobs) == ([(0, 0)], 1)
+    observed = {metric.name for metric in world.run(dispatcher.figures()) if metric.samples}
+    assert "aiprod_gpu_seconds" in observed and not observed & {"aiprod_stage_queued_seconds", "aiprod_job_seconds"}
 
 
 def test_lines_beyond_the_quota_fail_and_a_lost_file_fails_its_batch(make_world):

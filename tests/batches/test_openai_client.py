@@ -120,7 +120,7 @@ def test_what_is_beyond_a_limit_is_refused_with_the_way_out(make_world, monkeypa
         "has no requests": lambda: world.send(["", " "]),
         "completion_window.*24h": lambda: world.send([line("a")], completion_window="1d"),
         "endpoint.*/v1/videos": lambda: world.send([line("a")], endpoint="/v1/responses"),
-        "purpose.*batch": lambda: world.openai.files.create(file=b"{}", purpose="vision"),
+        "purpose.*batch": lambda: world.openai.files.create(file=b"{}", purpose="fine-tune"),
     }
     for message, ask in refusals.items():
         with pytest.raises(openai.BadRequestError, match=message):
@@ -134,6 +134,17 @@ def test_what_is_beyond_a_limit_is_refused_with_the_way_out(make_world, monkeypa
     with pytest.raises(openai.APIStatusError, match="at most 10 bytes"):
         world.send(["{}"] * 5000)
     assert len(world.storage.artifacts.keys_under("files")) == len(list(world.openai.files.list()))
+
+
+def test_results_beyond_the_limit_of_files_are_kept_but_allow_no_further_batch(make_world):
+    world = make_world(queue={"max_file_bytes": 1000})
+    world.start_dispatcher()
+    batch, _, errors = world.ended(world.send(["{}"] * 5))
+    again = {"input_file_id": batch.input_file_id, "endpoint": "/v1/videos", "completion_window": "24h"}
+    with pytest.raises(openai.RateLimitError, match="1000 bytes; delete some"):
+        world.openai.batches.create(**again)
+    world.openai.files.delete(batch.error_file_id)
+    assert len(errors) == world.openai.batches.create(**again).request_counts.total == 5
 
 
 def test_an_idempotency_key_gives_one_batch(world):

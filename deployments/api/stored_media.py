@@ -1,0 +1,63 @@
+"""Read the media that a request body names by `file_id`, and put them into the body as data URLs."""
+
+import base64
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Any
+
+from aiprod_components.errors import InvalidRequestError, MissingArtifactError, NotFoundError, shown
+from deployments.api.body import MAX_BYTES, Body
+from deployments.api.uploads import PICTURE_LISTS, URL_KEYS
+from deployments.storage.artifacts import batch_file_key
+from deployments.storage.stores import Storage
+from deployments.storage.threads import in_store_thread
+
+FILE_ID = "file_id"
+
+
+async def read_stored_media(body: Body, storage: Storage, *, tenant: str) -> Body:
+    """Return the body with data URLs in place of the ids of the tenant's files. Raises InvalidRequestError or NotFoundError."""
+    listed = [each for name in PICTURE_LISTS if isinstance(pictures := body.fields.get(name), list) for each in pictures]
+    if not any(map(_names_file, [*map(body.fields.get, URL_KEYS), *listed])):
+        return body
+    return await in_store_thread(_StoredMedia(storage, tenant).put_into, body)
+
+
+def _names_file(medium: Any) -> bool:
+    return isinstance(medium, Mapping) and FILE_ID in medium
+
+
+class _StoredMedia:
+    """The files of one body. Together they may be as large as a body."""
+
+    def __init__(self, storage: Storage, tenant: str) -> None:
+        self._storage, self._tenant, self._bytes = storage, tenant, 0
+
+    def put_into(self, body: Body) -> Body:
+        fields = body.fields
+        media = {name: self._with_url(fields[name], key, at=name) for name, key in URL_KEYS.items() if name in fields}
+        for name in PICTURE_LISTS:
+            if isinstance(pictures := fields.get(name), list):
+                media[name] = [self._with_url(picture, "image_url", at=f"{name}.{index}") for index, picture in enumerate(pictures)]
+        return replace(body, fields={**fields, **media})
+
+    def _with_url(self, medium: Any, key: str, *, at: str) -> Any:
+        if not _names_file(medium):
+            return medium
+        if key in medium:
+            raise InvalidRequestError(f"{at} has both {FILE_ID} and {key}; leave one out", field=at)
+        data = self._read(medium[FILE_ID], field=f"{at}.{FILE_ID}")
+        others = {name: value for name, value in medium.items() if name != FILE_ID}
+        return {**others, key: f"data:application/octet-stream;base64,{base64.b64encode(data).decode()}"}
+
+    def _read(self, file_id: Any, *, field: str) -> bytes:
+        if not isinstance(file_id, str):
+            raise InvalidRequestError(f"{field} must be the id that POST /v1/files has returned, got {shown(file_id)}", field=field)
+        file = self._storage.files.get(self._tenant, file_id, field)
+        self._bytes += file.bytes
+        if self._bytes > MAX_BYTES:
+            raise InvalidRequestError(f"{field}: the files of a request must have at most {MAX_BYTES} bytes; use smaller ones", field=field)
+        try:
+            return self._storage.artifacts.get(batch_file_key(file.id))
+        except MissingArtifactError as error:
+            raise NotFoundError(f"the content of file {file.id} does not exist any more; upload it again", field=field) from error

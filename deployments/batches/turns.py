@@ -1,0 +1,52 @@
+"""Share a kind of work on batches among tenants: one whose hundred batches wait for a slow host must not hold up the others."""
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Sequence
+
+from aiprod_components.errors import UnavailableError
+from deployments.jobs.batches import Batch
+from deployments.telemetry.logs import logger
+
+log = logger(__name__)
+
+AT_ONCE = 4  # batches, each of another tenant
+RETRY_SECONDS = 5.0
+
+Act = Callable[[], Awaitable[None]]
+
+
+class Turns:
+    """Runs at most one task for each batch, and calls `on_end` after each."""
+
+    def __init__(self, on_end: Callable[[], None]) -> None:
+        self._on_end = on_end
+        self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._tenants, self._all = defaultdict[str, asyncio.Lock](asyncio.Lock), asyncio.Semaphore(AT_ONCE)
+
+    def forget_ended(self) -> None:
+        """Let the batches whose tasks have ended start again. Call it before reading their rows, which these tasks change."""
+        self._tasks = {batch: task for batch, task in self._tasks.items() if not task.done()}
+
+    def start(self, batch: Batch, acts: Sequence[Act]) -> None:
+        """Run the acts in the batch's turn, unless it has a task already."""
+        if acts and batch.id not in self._tasks:
+            self._tasks[batch.id] = asyncio.create_task(self._run(batch, acts))
+
+    def cancel(self, batch: Batch) -> None:
+        if (task := self._tasks.get(batch.id)) is not None:
+            task.cancel()
+
+    def cancel_all(self) -> None:
+        for task in self._tasks.values():
+            task.cancel()
+
+    async def _run(self, batch: Batch, acts: Sequence[Act]) -> None:
+        try:
+            async with self._tenants[batch.tenant], self._all:
+                for act in acts:
+                    await act()
+        except Exception as error:  # one batch must not end the others
+            log.error("batch %s goes on in %g s: %s", batch.id, RETRY_SECONDS, error, exc_info=not isinstance(error, UnavailableError))
+            await asyncio.sleep(RETRY_SECONDS)
+        self._on_end()
