@@ -47,10 +47,13 @@ def api(args: ApiArgs) -> serve.Application:
     """Build the application that answers HTTP and gRPC, and runs the jobs."""
     from deployments.api.ingress import Ingress
     from deployments.dispatcher.dispatcher import Dispatcher
-    from deployments.moderation.moderator import Moderator
 
     args = args.model_copy(update={"families": [each.pinned() for each in args.families]})
-    moderator = None if args.moderation is None else serve.deployment(name=MODERATOR, **DEFAULTS[MODERATOR])(Moderator).bind(args)
+    moderator = None
+    if args.moderation is not None:
+        from deployments.moderation.moderator import Moderator
+
+        moderator = serve.deployment(name=MODERATOR, **DEFAULTS[MODERATOR])(Moderator).bind(args)
     dispatcher = serve.deployment(name=DISPATCHER, **DEFAULTS[DISPATCHER])(Dispatcher).bind(args, moderator)
     return serve.deployment(name=INGRESS, **DEFAULTS[INGRESS])(Ingress).bind(args, dispatcher)
 

@@ -31,15 +31,17 @@ class Classifier:
     @torch.inference_mode()
     def score(self, item: str | Image.Image) -> dict[str, float]:
         """Return each label's score from 0 to 1. A long text is read in windows, of which the highest score counts."""
-        logits = self._network(**{name: part.to(self._network.device) for name, part in self._inputs(item).items()}).logits
+        inputs = ({name: part.to(self._network.device) for name, part in window.items()} for window in self._windows(item))
+        logits = torch.cat([self._network(**window).logits for window in inputs])
         scores = logits.softmax(dim=-1) if self._is_one_of else logits.sigmoid()
         return dict(zip(self.labels, scores.amax(dim=0).tolist(), strict=True))
 
-    def _inputs(self, item: str | Image.Image) -> dict[str, Any]:
+    def _windows(self, item: str | Image.Image) -> list[dict[str, torch.Tensor]]:
+        """Return each window as a batch of its own: not every tokenizer can pad."""
         if not isinstance(item, str):
             side = max(item.size)  # most processors would cut off the sides of a wide frame
-            return dict(self._read(images=item.resize((side, side)), return_tensors="pt"))
-        window = min(self._read.model_max_length, WINDOW)
-        cut: dict[str, Any] = {"truncation": True, "max_length": window, "stride": min(SHARED_TOKENS, window // 4)}
-        windows = self._read(item, **cut, return_overflowing_tokens=True, padding=self._read.pad_token is not None, return_tensors="pt")
-        return {name: windows[name] for name in self._read.model_input_names if name in windows}
+            return [dict(self._read(images=item.resize((side, side)), return_tensors="pt"))]
+        length = min(self._read.model_max_length, WINDOW)
+        cut = self._read(item, truncation=True, max_length=length, stride=min(SHARED_TOKENS, length // 4), return_overflowing_tokens=True)
+        names = [name for name in self._read.model_input_names if name in cut]
+        return [{name: torch.tensor([cut[name][number]]) for name in names} for number in range(len(cut["input_ids"]))]

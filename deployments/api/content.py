@@ -5,7 +5,14 @@ import re
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 
-from aiprod_components.errors import ConflictError, InvalidRequestError, MissingArtifactError, NotFoundError, UnsatisfiableRangeError
+from aiprod_components.errors import (
+    ConflictError,
+    InvalidRequestError,
+    MissingArtifactError,
+    ModerationError,
+    NotFoundError,
+    UnsatisfiableRangeError,
+)
 from aiprod_components.pipelines.moderation import VIDEO_CHECK
 from aiprod_components.values import SOUND_TYPES
 from deployments.jobs.records import COMPLETED, LIVE, Job
@@ -73,6 +80,8 @@ def _read_preview(name: str, key: str, media_type: str, store: ArtifactStore) ->
 
 def _locate(job: Job, variant: str, *, must_be_checked: bool) -> tuple[str, str]:
     if variant == "preview":
+        if job.error is not None and job.error["code"] == ModerationError.code:  # it has passed, but shows what was refused
+            raise not_completed(job, field="video_id")
         if not job.progress.get("preview"):
             raise ConflictError(
                 f"video {job.id} is {job.shown_status} and has no preview; previews are made while it is denoised, once a client has "

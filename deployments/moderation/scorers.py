@@ -95,11 +95,14 @@ class ServerScorer:
             raise _no_verdict("cannot be reached") from error
         except ValidationError as error:
             raise _no_verdict("did not answer in the shape of OpenAI's moderations") from error
-        if missing := [label for label in self._args.refuse if scores.category_scores.get(label) is None]:
-            raise _no_verdict(f"gave no score for {missing[0]}")
-        applied = scores.category_applied_input_types
-        if not isinstance(item, str) and applied is not None and not any("image" in kinds for kinds in applied.values()):
-            raise _no_verdict("does not look at pictures")
+        kind, applied = "text" if isinstance(item, str) else "image", scores.category_applied_input_types
+        # OpenAI gives the score 0 in categories for which it has not looked at this kind of input.
+        scored = {label for label, score in scores.category_scores.items() if score is not None}
+        scored = scored if applied is None else {label for label in scored if kind in applied.get(label, ())}
+        if not scored:
+            raise _no_verdict(f"gave the {kind} no score")
+        if missing := [label for label in self._args.refuse if label not in scored]:
+            raise _no_verdict(f"gave the {kind} no score for {missing[0]}")
         return scores
 
 

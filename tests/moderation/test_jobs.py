@@ -138,7 +138,7 @@ def test_nothing_leaves_while_the_moderator_thinks(tmp_path, moderator):
 
 
 @pytest.mark.slow
-def test_a_preview_is_shown_once_it_has_passed(tmp_path, moderator):
+def test_a_preview_is_shown_once_it_has_passed_and_until_its_video_is_refused(tmp_path, moderator):
     with whole_server(tmp_path, moderation=moderator.settings()) as server:
         server.held |= {"prompt", "video"}
         events = server.client.stream(video_id := server.ask({**SHORT, "num_inference_steps": 8}))
@@ -147,6 +147,9 @@ def test_a_preview_is_shown_once_it_has_passed(tmp_path, moderator):
         preview = next(event for event in events if isinstance(event, PreviewEvent))
         events.close()
         assert preview.image.startswith(b"RIFF") and moderator.pictures and "content preview" in open_routes(server, video_id)
+        moderator.on_picture = lambda item: verdict(item, flagged=True)
+        server.held.clear()
+        assert (server.ended(video_id)["error"]["code"], open_routes(server, video_id)) == ("moderation_blocked", set())
 
 
 @pytest.mark.slow

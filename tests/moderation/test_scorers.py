@@ -33,6 +33,7 @@ NONSENSE = {
     "not a number": lambda item: verdict(item, category_scores={"violence": float("nan")}),
     "a negative score": lambda item: verdict(item, category_scores={"violence": -1}),
     "no score of a refused label": lambda item: verdict(item, category_scores={"hate": 0.0}),
+    "a refused label that was not applied": lambda item: verdict(item, category_applied_input_types={"violence": [], "sexual": ["image"]}),
     "a verdict on text": lambda item: verdict("text"),
     "no answer": lambda item: None,
 }
@@ -60,6 +61,29 @@ def test_nonsense_is_no_verdict_and_the_error_names_no_address(moderator, answer
     with pytest.raises(ModeratorError, match="nothing is shown unchecked") as raised:
         score(PICTURE, url=moderator.url, refuse={"violence": 0.5})
     assert "127.0.0.1" not in raised.value.message
+
+
+@pytest.mark.parametrize("scores", [{}, {"violence": None}])
+def test_a_result_without_any_score_passes_nothing(moderator, scores):
+    moderator.on_text = lambda item: verdict(item, category_scores=scores)
+    with pytest.raises(ModeratorError, match="gave the text no score"):
+        score("a ball", url=moderator.url)
+
+
+@pytest.mark.slow
+def test_a_classifier_that_cannot_pad_reads_the_end_of_a_long_text(tmp_path):
+    from tokenizers import Tokenizer, models, pre_tokenizers
+    from transformers import GPT2Config, GPT2ForSequenceClassification, PreTrainedTokenizerFast
+
+    words = Tokenizer(models.WordLevel({"ball": 0, "fight": 1}, unk_token="ball"))
+    words.pre_tokenizer = pre_tokenizers.Whitespace()
+    PreTrainedTokenizerFast(tokenizer_object=words, model_max_length=8).save_pretrained(tmp_path)
+    torch.manual_seed(0)
+    network = GPT2ForSequenceClassification(GPT2Config(vocab_size=2, n_embd=8, n_layer=1, n_head=1, n_positions=8)).eval()
+    network.save_pretrained(tmp_path)
+    windows = [network(torch.tensor([tokens])).logits.softmax(-1)[0].tolist() for tokens in ([0] * 8, [0, 0, 1])]
+    found = score("ball " * 8 + "fight", model=str(tmp_path), refuse={"LABEL_0": 1, "LABEL_1": 1}).category_scores
+    assert list(found.values()) == pytest.approx(list(map(max, *windows)))
 
 
 @pytest.mark.parametrize(
