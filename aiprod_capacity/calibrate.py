@@ -22,6 +22,7 @@ from aiprod_capacity.serve_config import Served
 from aiprod_capacity.simulate import simulate
 from aiprod_capacity.times import Contention, Hop, Overhead, Times
 from aiprod_capacity.traffic import Columns, Traffic
+from aiprod_components.calls.checks import MODERATOR
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.written_values import describe
 from deployments.api.body import Body
@@ -182,6 +183,7 @@ def _finished(
         if not row.stages and row.id is None:
             raise InvalidRequestError(f"result: {at} has neither stages nor the id of its video; name a load test's JSON", field=at)
         receipts = row.stages or [Receipt.model_validate(line) for line in stages_of(str(row.id))]
+        receipts = [receipt for receipt in receipts if receipt.stage != MODERATOR]  # their time counts as overhead
         steps = [task.step for task in graph.tasks]
         if strange := next((receipt.step for receipt in receipts if receipt.step not in steps), None):
             planned = f"the config's plan does not have; it has {', '.join(steps)}; name the config of the load test with --config"

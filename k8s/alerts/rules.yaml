@@ -53,7 +53,7 @@ groups:
       summary: '{{ $value }} jobs are queued; at the limit new ones are refused with 429.'
       runbook: docs/runbook.md#aiprodqueuenearlyfull
   - alert: AiprodJobsFail
-    expr: sum by (family) (increase(aiprod_jobs_ended_total{status="failed",reason!~"invalid_.*|not_finite"}[15m])) > 0.05 * sum by (family) (increase(aiprod_jobs_ended_total{status!="cancelled"}[15m]))
+    expr: sum by (family) (increase(aiprod_jobs_ended_total{status="failed",reason!~"invalid_.*|not_finite|moderation_blocked"}[15m])) > 0.05 * sum by (family) (increase(aiprod_jobs_ended_total{status!="cancelled"}[15m]))
     for: 5m
     labels:
       severity: page

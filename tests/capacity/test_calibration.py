@@ -94,6 +94,15 @@ def test_all_videos_are_used_when_no_cores_are_shared() -> None:
     assert "100 of 100 requests of trace" in found.times.source
 
 
+def test_the_checks_of_a_server_with_moderation_are_no_strange_steps() -> None:
+    traffic = trace()
+    result = measured(traffic, cpu_pools(), exponent=1.0)
+    expected = calibrate_from_result(result, traffic, SERVED, gpu_pools(), stages_of=fetch_nothing)
+    for row in result["rows"]:
+        row["stages"].append({"step": "check_video", "stage": "moderator", "queued_seconds": 0.0, "run_seconds": 0.1})
+    assert calibrate_from_result(result, traffic, SERVED, gpu_pools(), stages_of=fetch_nothing) == expected
+
+
 def test_receipts_missing_in_the_rows_are_fetched() -> None:
     traffic, asked = trace(), list[str]()
     result = measured(traffic, cpu_pools(), exponent=1.0)

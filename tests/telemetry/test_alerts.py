@@ -109,6 +109,7 @@ CASES = [
     ),
     ("AiprodJobsFail", {COMPLETED: "0+50x40", FAILED: "0+2x40"}, False),
     ("AiprodJobsFail", {COMPLETED: "0+5x40", INVALID: "0+5x40"}, False),
+    ("AiprodJobsFail", {COMPLETED: "0+5x40", INVALID.replace("invalid_media", "moderation_blocked"): "0+5x40"}, False),
     ("AiprodJobsFail", {COMPLETED: "0+10x40", FAILED: "0+1x40"}, True),
     ("AiprodAttemptsAreLost", {'aiprod_lease_losses_total{reason="expired",dispatcher="a"}': "0x25 1x15"}, False),
     ("AiprodAttemptsAreLost", {'aiprod_lease_losses_total{reason="expired",dispatcher="a"}': "5x25 7x15"}, False),
