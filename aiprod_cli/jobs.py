@@ -1,5 +1,6 @@
 """`aiprod jobs …`: the videos of a server"""
 
+import os
 import sys
 from collections.abc import Callable
 from contextlib import nullcontext
@@ -142,12 +143,15 @@ def play(
     elif sys.stdout.isatty():
         raise InvalidRequestError("a terminal cannot show a video; add `| ffplay -`, or name a file with -o", field="output")
     with Client(server) as client:
-        pieces = client.play(whole_video_id(client, video))
+        pieces = client.play(whole_video_id(client, video), patience=RETURN_SECONDS)
         first = next(pieces, b"")  # before a file is emptied for a video that has failed
         with nullcontext(sys.stdout.buffer) if output is None else output.open("wb") as file:
-            for data in chain([first], pieces):
-                file.write(data)
-                file.flush()
+            try:
+                for data in chain([first], pieces):
+                    file.write(data)
+                    file.flush()
+            except BrokenPipeError:  # the player was closed; what is still buffered must not fail again at the exit
+                os.dup2(os.open(os.devnull, os.O_WRONLY), file.fileno())
 
 
 @app.command()

@@ -249,12 +249,12 @@ class Calls(BatchCalls):
         """
         return await downloads.download(self._connection, routes.content(video, variant=variant), target)
 
-    def play(self, video: str | VideoJob, *, offset: int = 0) -> AsyncGenerator[bytes, None]:
+    def play(self, video: str | VideoJob, *, offset: int = 0, patience: float = 0.0) -> AsyncGenerator[bytes, None]:
         """Iterate over the bytes of a video while it is made: a fragmented mp4 if it was created with `stream`, else the finished file.
 
-        A connection that breaks is continued. `offset` is the first byte. Raises the errors of `wait`.
+        A connection that breaks is continued. `offset` is the first byte, `patience` as in `wait`. Raises the errors of `wait`.
         """
-        return playing.play(self._connection, video, offset=offset)
+        return playing.play(self._connection, video, offset=offset, patience=patience)
 
     async def generate(
         self,

@@ -93,8 +93,8 @@ class Client:
     def stream(self, video: str | VideoJob) -> Iterator[Event]:
         return run_each(self.calls.stream(video))
 
-    def play(self, video: str | VideoJob, *, offset: int = 0) -> Iterator[bytes]:
-        return run_each(self.calls.play(video, offset=offset))
+    def play(self, video: str | VideoJob, *, offset: int = 0, patience: float = 0.0) -> Iterator[bytes]:
+        return run_each(self.calls.play(video, offset=offset, patience=patience))
 
     def create_many(
         self, requests: Iterable[Wanted], *, idempotency_key: str | None = None, patience: float = PATIENCE

@@ -12,7 +12,7 @@ Its messages are those of `deployments/api/proto/aiprod/v1/video.proto`.
 import json
 import time
 from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Sequence
-from contextlib import aclosing, closing, contextmanager
+from contextlib import aclosing, closing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from types import TracebackType
@@ -24,8 +24,8 @@ import anyio.to_thread
 from aiprod_client import many
 from aiprod_client.backends import run_each
 from aiprod_client.errors import AiprodClientError, NoAnswerError
-from aiprod_client.events import is_away
 from aiprod_client.many import IN_FLIGHT, PATIENCE, Items, Result, Sleep, Wanted
+from aiprod_client.playing import Failures
 from aiprod_client.retries import DEFAULT_RETRIES
 from aiprod_client.settings import FILES, VideoSettings, read_media
 from aiprod_client.transports import is_this_machine
@@ -206,22 +206,28 @@ class GrpcClient:
         """Cancel a batch. Its finished videos stay."""
         return self._call("CancelBatch", pb.CancelBatchRequest(id=batch_id))
 
-    def play(self, video_id: str, *, offset: int = 0) -> Iterator[bytes]:
+    def play(self, video_id: str, *, offset: int = 0, patience: float = 0.0) -> Iterator[bytes]:
         """`Client.play`: iterate over the bytes of a video while it is made. A call that breaks is continued."""
-        failures = 0
+        if patience:  # only a server that has answered is waited for
+            self.get(video_id)
+        failures = Failures(DEFAULT_RETRIES, patience=patience)
         while True:
             before = offset
             try:
                 for chunk in self._stream("StreamVideo", pb.StreamVideoRequest(id=video_id, offset=offset)):
-                    offset, failures = offset + len(chunk.data), 0
+                    offset += len(chunk.data)
+                    failures.clear()
                     yield chunk.data
                 if offset == before:
                     return
             except AiprodClientError as error:
-                failures += 1
-                if not is_away(error) or (delay := DEFAULT_RETRIES.delay(failures)) is None:
+                # Without a status the error is gRPC's, a proxy's or Serve's, as when the ingress is lost.
+                if error.code == "unimplemented" or (error.status is not None and error.status != 429 and error.status < 500):
                     raise
-                time.sleep(delay)
+                with suppress(AiprodClientError):
+                    if error.status is None and self.get(video_id).status in (pb.Video.QUEUED, pb.Video.IN_PROGRESS):
+                        failures.clear()  # proxies end calls that are silent until the next chunk is made
+                time.sleep(failures.pause_after(error, is_away=True))
 
     def models(self) -> Sequence[pb.Model]:
         """List the model families of the server."""

@@ -1,17 +1,50 @@
 """a video's id -> the bytes of its stream as they are made; a connection that breaks is continued at the byte where it was"""
 
+import time
 from collections.abc import AsyncGenerator
+from contextlib import suppress
+
+import httpx2
 
 from aiprod_client import routes
 from aiprod_client.connection import Connection
-from aiprod_client.errors import NoAnswerError, error_of_job
+from aiprod_client.errors import AiprodClientError, NoAnswerError, error_of_job
+from aiprod_client.events import is_away, log
+from aiprod_client.many import AWAY_SECONDS
 from aiprod_client.responses import error_of, read_video
+from aiprod_client.retries import NO_RETRIES, Retries
 from aiprod_client.video import VideoJob
 
 
-async def play(connection: Connection, video: str | VideoJob, *, offset: int) -> AsyncGenerator[bytes, None]:
+class Failures:
+    """The failed requests for a stream since its server last answered. After the retries, one that is away gets `patience` seconds."""
+
+    def __init__(self, retries: Retries, *, patience: float) -> None:
+        self._retries, self._patience = retries, patience
+        self._count = 0
+        self._gone_at: float | None = None
+
+    def clear(self) -> None:
+        self._count, self._gone_at = 0, None
+
+    def pause_after(self, error: AiprodClientError, answer: httpx2.Response | None = None, *, is_away: bool) -> float:
+        """Return the seconds until the next request, or raise the error."""
+        self._count += 1
+        if (delay := self._retries.delay(self._count, answer)) is not None:
+            return delay
+        if is_away and self._patience and self._gone_at is None:
+            self._gone_at = time.monotonic()
+            log.warning("%s; waiting %g s for the server to return", error, self._patience)
+        if not is_away or self._gone_at is None or time.monotonic() - self._gone_at >= self._patience:
+            raise error
+        return AWAY_SECONDS
+
+
+async def play(connection: Connection, video: str | VideoJob, *, offset: int, patience: float) -> AsyncGenerator[bytes, None]:
     """Ask for the next bytes until an answer has none. Raises the job's error, or AiprodClientError when repeating does not help."""
-    failures = 0
+    if patience:  # only a server that has answered is waited for
+        await connection.send(routes.retrieve(video))
+    failures = Failures(connection.retries, patience=patience)
     while True:
         before, answer = offset, None
         try:
@@ -19,21 +52,23 @@ async def play(connection: Connection, video: str | VideoJob, *, offset: int) ->
                 if not answer.is_error:
                     async for chunk in connection.chunks(answer):
                         offset += len(chunk)
+                        failures.clear()
                         yield chunk
                     if offset == before:
                         return
-                    failures = 0
                     continue
                 error = error_of(answer)
         except NoAnswerError as lost:
             answer, error = None, lost
-        if error.code in ("timeout", "conflict"):
-            job = read_video(await connection.send(routes.retrieve(video)))
-            if (ended := error_of_job(job)) is not None:
-                raise ended
-            if not job.is_final:  # a stream is silent while its next chunk is made
-                continue
-        failures = 0 if offset > before else failures + 1
-        if (delay := connection.retries.delay(failures, answer)) is None:
-            raise error
-        await connection.backend.sleep(delay)
+        job = None
+        if error.code in ("timeout", "unreachable", "http_error", "conflict"):
+            with suppress(AiprodClientError):
+                job = read_video(await connection.send(routes.retrieve(video), retries=NO_RETRIES))
+        if job is not None and (ended := error_of_job(job)) is not None:
+            raise ended
+        if job is not None and not job.is_final and (answer is None or answer.is_server_error):
+            # A stream is silent until its next chunk is made, and proxies end silent requests.
+            failures.clear()
+            await connection.backend.sleep(connection.retries.first_delay)
+        else:
+            await connection.backend.sleep(failures.pause_after(error, answer, is_away=is_away(error)))

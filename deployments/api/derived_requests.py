@@ -85,8 +85,6 @@ class DerivedRequests:
     def finish(self, draft: Job, body: Body) -> PlannedRequest:
         """Plan the draft's request as if it had asked for the video at once."""
         fields = _validate(FinishFields, body)
-        if "stream" not in fields.model_fields_set:
-            fields = fields.model_copy(update={"stream": bool(draft.shown.get("stream"))})
         planned = self._plan(draft, fields, lambda request, family: (request.model_copy(update={"draft": False}), []))
         begun = plan_video(planned.request.model_copy(update={"draft": True}), family=planned.family, families=self._reader.families)
         return replace(planned, finishes=(draft.id, begun))
@@ -127,6 +125,8 @@ class DerivedRequests:
 
     def _plan(self, source: Job, fields: JobFields, change: Callable[[VideoRequest, Family], Changed]) -> PlannedRequest:
         self._reader.check_fault(source.family)
+        if "stream" not in fields.model_fields_set:
+            fields = fields.model_copy(update={"stream": bool(source.shown.get("stream"))})
         if source.family not in self._reader.families:
             raise NotFoundError(f"model {source.family} of video {source.id} is not served any more", field="video")
         family = self._reader.families[source.family]

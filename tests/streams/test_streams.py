@@ -2,6 +2,8 @@
 
 import asyncio
 import io
+import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from itertools import pairwise
@@ -14,7 +16,8 @@ import torch
 from typer.testing import CliRunner
 
 from aiprod_cli.main import app
-from aiprod_client import AiprodClientError, VideoCancelledError, VideoFailedError, routes
+from aiprod_cli.server_setup import child_environment
+from aiprod_client import AiprodClientError, Client, Retries, VideoCancelledError, VideoFailedError, grpc_client, playing, routes
 from aiprod_client import video_pb2 as pb
 from aiprod_components.calls.stream import EncodePart, StreamPart
 from aiprod_components.local import LocalStages, NoProgress
@@ -28,6 +31,7 @@ from deployments.api import grpc
 from deployments.storage import artifacts
 from tests.api.asking import asked, eventually
 from tests.moderation.stand_in import moderations, verdict
+from tests.scripted import Answer
 from tests.served import FAMILY
 from tests.whole_server import LONG, SHORT, whole_server
 
@@ -94,7 +98,7 @@ def test_a_stream_adds_steps_and_leaves_those_of_the_video_as_they_are():
     assert asked(seed=1, stream=True).plan == asked(seed=1).plan
 
 
-@pytest.mark.parametrize("fields", [{"double_frame_rate": True}, {"extends": (13,)}])
+@pytest.mark.parametrize("fields", [{"double_frame_rate": True}, {"extends": (13,)}, {"best_of": 2, "frame_rate": 120.0}])
 @pytest.mark.slow
 def test_chunks_that_are_decoded_for_the_stream_alone_are_the_videos_with_its_watermark(fields):
     family = replace(FAMILY, watermark="visible", chaining=replace(FAMILY.chaining, decoded_bytes=0))
@@ -158,6 +162,58 @@ def test_a_stream_goes_on_after_the_loss_of_its(server, loss):
     assert (job.workers_lost, job.attempt, server.runs.count("part_1")) == ((1, 1, 1) if loss == "replica" else (0, 2, 1))
     assert stream == b"".join(server.client.play(video_id))
     assert_same_video(stream, server.client.download(video_id).data)
+
+
+def test_a_client_outlasts_a_proxy_that_ends_silent_requests_and_a_restart(server, monkeypatch):
+    monkeypatch.setattr(playing, "AWAY_SECONDS", 0.01)
+    server.held.add("prompt")
+    path, cut = f"/v1/videos/{(video_id := server.ask(SHORT))}", Answer(b"<html>Gateway Time-out</html>", 504)
+    with Client(server.server.url, retries=Retries(most=1, first_delay=0.01)) as client, ThreadPoolExecutor() as pool:
+
+        def is_asked_again(**options):
+            server.server.received.clear()
+            played = pool.submit(b"".join, client.play(video_id, **options))
+            eventually(lambda: played.done() or server.server.calls.count(f"GET {path}/stream") > 4)
+            return played
+
+        server.server.answers[f"GET {path}/stream"] = cut
+        impatient = is_asked_again()
+        assert not impatient.done()
+        server.held.clear()
+        assert impatient.exception().status == 504  # the video is completed: this is no silence
+        patient = is_asked_again(patience=100)
+        server.server.answers.clear()
+        assert patient.result() == client.download(video_id).data
+
+
+def test_a_call_over_grpc_is_continued_when_serve_has_lost_the_ingress(server, monkeypatch):
+    video_id, stream, lost = server.make(SHORT)["id"], server.grpc._stream, [AiprodClientError("the actor died", code="internal")] * 6
+
+    def breaking(*arguments):
+        if lost:
+            raise lost.pop()
+        return stream(*arguments)
+
+    monkeypatch.setattr(server.grpc, "_stream", breaking)
+    monkeypatch.setattr(grpc_client, "DEFAULT_RETRIES", Retries(first_delay=0))
+    monkeypatch.setattr(playing, "AWAY_SECONDS", 0)
+    assert b"".join(server.grpc.play(video_id, patience=100)) == server.client.download(video_id).data
+
+
+@pytest.mark.slow
+def test_the_command_ends_quietly_when_its_player_is_closed(server):
+    command = [sys.executable, "-m", "aiprod_cli.main", "jobs", "play", server.make(SHORT)["id"], "--server", server.server.url]
+    with subprocess.Popen(command, env=child_environment(), stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
+        process.stdout.close()
+        assert (process.stderr.read(), process.wait()) == (b"", 0)
+
+
+def test_a_remix_and_an_extension_are_streamed_like_their_source(server):
+    source = server.make({**SHORT, "num_frames": 13, "stream": True})["id"]
+    server.held.add("prompt")
+    derived = [server.client.remix(source, "a star").id, server.client.extend(source, "a star", 1).id]
+    assert [server.http.get(f"/v1/videos/{each}").json()["stream"] for each in derived] == [True, True]
+    assert "stream" not in server.http.post(f"/v1/videos/{source}/remix", json={"prompt": "a star", "stream": False}).json()
 
 
 @pytest.mark.slow
