@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 START_SECONDS = 600
 LOOPBACK = "127.0.0.1"
 DEFAULT_PORT, DEFAULT_GRPC_PORT = 8000, 9000
-SHARING = ("keys", "database", "artifacts")  # args of a server for others; one without them keeps videos until they are deleted
+SHARING = ("keys", "database", "artifacts")  # args of a server for others
 NICENESS = "RAY_worker_niceness"
 ENVIRONMENT = {
     # Serve's replicas take pickled calls from each other on a port of every interface: without the token, nobody else's.
@@ -94,6 +94,7 @@ def running_server(
     data: Path | None = None,
     dashboard: bool = False,
     api_args: Mapping[str, Any] = MappingProxyType({}),
+    keeps_videos: bool = False,
     warn: Callable[[str], None] | None = None,
     starting: Callable[[], AbstractContextManager[None]] = nullcontext,
 ) -> Iterator[Server]:
@@ -103,12 +104,12 @@ def running_server(
     or on a free port, since Serve would share a port with another graph. `data` is the folder of jobs and videos if the config names none
     (None: $AIPROD_DATA, or the user's own). `api_args` replace those of the config's API. `warn` is called from a thread, during the
     start or after it, where a family's default video does not fit on the GPUs. `starting` surrounds the start of the graph,
-    which begins when all weights are here.
+    which begins when all weights are here. `keeps_videos`: until they are deleted, unless the config names a time or is for others.
 
     Raises ServerError when the graph does not get ready, ConfigError when the config is wrong. SIGTERM ends the block as Ctrl-C does.
     """
     with tempfile.TemporaryDirectory() as folder, interruptible(), _short_temp() as temp, ExitStack() as held:
-        settings, families = _config_for(config, host=host, port=port, grpc_port=grpc_port, api_args=api_args)
+        settings, families = _config_for(config, host=host, port=port, grpc_port=grpc_port, api_args=api_args, keeps_videos=keeps_videos)
         held.enter_context(_checking_memory(settings, families, warn))
         chosen: int = settings["http_options"]["port"]
         grpc: int | None = settings.get("grpc_options", {}).get("port")
@@ -149,7 +150,7 @@ def free_port() -> int:
 
 
 def _config_for(
-    config: Path, *, host: str, port: int | None, grpc_port: int | None, api_args: Mapping[str, Any]
+    config: Path, *, host: str, port: int | None, grpc_port: int | None, api_args: Mapping[str, Any], keeps_videos: bool = False
 ) -> "tuple[dict[str, Any], tuple[Family, ...]]":
     """Return the config with the chosen address and ports, and its families."""
     if find_spec("ray") is None:
@@ -160,7 +161,7 @@ def _config_for(
     settings, families = read_config(config)
     settings = with_api_args(settings, api_args)
     (api,) = applications_of(API_BUILDER, settings)
-    if "retention_hours" not in api["args"] and not any(api["args"].get(name) for name in SHARING):
+    if keeps_videos and "retention_hours" not in api["args"] and not any(api["args"].get(name) for name in SHARING):
         settings = with_api_args(settings, {"retention_hours": None})
     check_exposure(settings, host=host)
     http, grpc = settings.get("http_options") or {}, settings.get("grpc_options")

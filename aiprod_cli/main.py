@@ -201,6 +201,7 @@ def serve(
     family = _family_to_serve(name, model=model, weights=weights, more=arg or (), config=config, save=save)
     args = _api_args(keys=keys, origins=allow_origin, data=data, moderation=moderation)
     create_key = _key_command(config, data)
+    keeps_videos = config is None  # an operator's config means the same here as on a cluster
     with ExitStack() as stack:
         if family is not None:
             config = save or Path(stack.enter_context(TemporaryDirectory())) / "serve_config.yaml"
@@ -210,6 +211,7 @@ def serve(
             err.say(f"the server's log is {log.name}")
             stack.callback(_remove_if_empty, Path(log.name))  # nothing was started
         start = partial(running_server, config or CONFIG, port=port, grpc_port=grpc_port, host=host, patience=start_timeout)
+        start = partial(start, keeps_videos=keeps_videos)
         starting = partial(startup_progress, log, console=err)
         server = stack.enter_context(start(log=log, dashboard=dashboard, api_args=args, warn=err.say, starting=starting))
         faces = server.url if server.grpc is None else f"{server.url}, gRPC at {server.grpc}"
