@@ -2,12 +2,12 @@
 
 import json
 from collections.abc import Iterable, Sequence
-from functools import cache
+from functools import cache, reduce
 from pathlib import Path
 
-from aiprod_components.miniature.palette import BACKGROUNDS
+from aiprod_components.miniature.palette import BACKGROUNDS, COLOURS
 from aiprod_components.miniature.prompts import language_of, patterns_in, read_prompt
-from aiprod_components.miniature.vocabulary import lexicons, other_grounds, unknown_words
+from aiprod_components.miniature.vocabulary import lexicons, other_grounds, other_things, unknown_words
 from aiprod_components.words import words_in
 
 # By language, the first of the page's ideas and its sentence on the model. `deployments/api/playground/greetings.py` writes it.
@@ -32,8 +32,10 @@ def warn_of_prompts(prompts: Sequence[str], *, loras: Iterable[str] = ()) -> str
     found = {word.casefold(): word for prompt in prompts for word in (*unknown_words(prompt), *grounds[prompt])}
     unknown = [word for plain, word in found.items() if plain not in taught]
     faults = []
-    if any(read_prompt(prompt).has_several for prompt in prompts if not grounds[prompt]):
+    if any(read_prompt(reduce(lambda text, ground: text.replace(ground, ""), grounds[prompt], prompt)).has_several for prompt in prompts):
         faults.append("It cannot draw two things, nor a second colour")
+    if thing := next((thing for prompt in prompts for thing in other_things(prompt)), None):
+        faults.append(f"It has no {thing}: a thing is {one_of(COLOURS)}")
     if unknown:
         more = f" and {len(unknown) - MOST_NAMED} more" if len(unknown) > MOST_NAMED else ""
         faults.append(f"It did not understand: {', '.join(unknown[:MOST_NAMED])}{more}")

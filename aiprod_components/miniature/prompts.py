@@ -88,7 +88,9 @@ def _phrases(language: str) -> dict[tuple[str, ...], tuple[tuple[str, str], ...]
 def _colour_stems(language: str) -> dict[str, tuple[tuple[str, str], ...]]:
     """Return colours without their last letter, which is another before a ground than before a shape: "auf weißem Hintergrund"."""
     words = {tokens[0]: named for tokens, named in _phrases(language).items() if len(tokens) == 1 and named[0][0] == "colour"}
-    return {word[:-1]: named for word, named in words.items() if len(word) > 4 and language != "en"}
+    table = lexicons()[language]
+    sizes = {plain(text)[:-1] for text in texts_in(table["size"], table.get("paradigms", {}))}  # Danish "lille" is small, "lilla" purple
+    return {word[:-1]: named for word, named in words.items() if len(word) > 4 and word[:-1] not in sizes and language != "en"}
 
 
 def _tokens(text: str, language: str) -> tuple[str, ...]:

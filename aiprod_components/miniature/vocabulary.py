@@ -6,6 +6,7 @@ import unicodedata
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cache
 from importlib.resources import files
+from itertools import pairwise
 from typing import Any
 
 from aiprod_components.words import WORDS
@@ -20,7 +21,7 @@ UNSPACED = re.compile(
 TEMPLATE_MARKS = re.compile(r"(\{[^}]*\})|[][|]")
 SINDHI = "۽۾"  # "and" and "in": symbols to Unicode
 JOINT = "\0"  # where a template puts another text
-GROUND = re.compile(r"\b(\w+) (?:background|backdrop)\b", re.IGNORECASE)
+GROUND = re.compile(r"\b(?:(\w+) )?((\w+) (?:background|backdrop))\b", re.IGNORECASE)
 NOT_WORDS = ("name", "stop", "forms", "classes", "class", "rules", "paradigms", "capitals")
 # Small words that say nothing by themselves, beside those in the lexicons.
 SMALL_WORDS = {
@@ -106,8 +107,18 @@ def phrases_for(slot: str, value: str) -> set[str]:
 def other_grounds(prompt: str) -> Iterator[str]:
     """Yield the backgrounds that an English prompt wants in a colour that only things have."""
     english = lexicons()["en"]
-    others = {*texts_in(english["colour"], {})} - {*texts_in(english["background"], {})}
-    yield from (match[0] for match in GROUND.finditer(prompt) if match[1].casefold() in others)
+    colours, grounds = ({*texts_in(english[slot], {})} for slot in ("colour", "background"))
+    for before, phrase, colour in GROUND.findall(prompt):
+        if colour.casefold() in colours - grounds and f"{before} {colour}".casefold() not in grounds:  # as "dark blue" is
+            yield phrase
+
+
+def other_things(prompt: str) -> Iterator[str]:
+    """Yield the things that an English prompt wants in a colour that only backgrounds have."""
+    colours, grounds, shapes = ({*texts_in(lexicons()["en"][slot], {})} for slot in ("colour", "background", "shape"))
+    for colour, shape in pairwise(WORDS.findall(prompt)):
+        if colour.casefold() in grounds - colours and shape.casefold() in shapes:
+            yield f"{colour} {shape}"
 
 
 class Vocabulary:

@@ -20,6 +20,7 @@ from aiprod_components.miniature.advice import warn_of_prompts
 from aiprod_components.miniature.prompts import read_prompt
 from deployments.api.body import Body
 from deployments.api.playground.greetings import GREETINGS, write_ideas
+from tests.footage import CLIPS, footage
 from tests.served import READER
 
 BALL = Thing("ball", "red", "big", "moves right", "slowly", (0.0, 0.0))
@@ -51,6 +52,18 @@ def test_a_warning_says_what_the_model_draws_and_stays_short():
     assert warn_of_prompts(["a Zorb moves", "my ball"], loras=["zorb", "my-two"]) is None
     many = [f"wrd{number}" for number in range(100)]
     assert warn_of_prompts([" ".join(many)]) == f"{said}{', '.join(many[:12])} and 88 more"
+
+
+def test_colours_are_judged_by_what_has_them():
+    assert warn_of_prompts(["a red ball on a dark blue background"]) is None
+    assert warn_of_prompts(["a red ball on a blue background"]).endswith("It did not understand: blue background")
+    assert "It has no Black ball: a thing is red, " in warn_of_prompts(["a Black ball on a gray background"])
+
+
+@pytest.mark.parametrize("clip", CLIPS)
+def test_real_clips_are_warned_of(clip):
+    (said,) = warnings(reference_video={"video_url": url(footage(clip).read_bytes(), "video/mp4")}, control="canny", num_frames=9)
+    assert "real footage needs a real model" in said
 
 
 PROMPTS = {
@@ -90,6 +103,8 @@ def test_no_idea_of_any_language_is_warned_of():
         ("a red star spinning above a blue ring", True),
         ("a red ball and a blue square", True),
         ("a ball and a square", True),
+        ("a red ball and a blue square on a white background", True),
+        ("a red ball on a white background", False),
         ("a ball above a ball", True),
         ("red balls bouncing", True),
         ("ein roter Ball auf weißem Hintergrund", True),
