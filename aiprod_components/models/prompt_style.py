@@ -21,7 +21,7 @@ SPACED = ("LATIN", "CYRILLIC", "GREEK")
 SENTENCE = re.compile(r".+?(?:[.!?।؟][\"”]?(?:\s+|$)|[。！？]\s*|$)")
 LABEL = re.compile(r"^(?:\d+[.)]\s|[-•#]+\s|(?:\w+ ){0,2}prompt\W*:)[\s*_\"“]*", re.IGNORECASE)  # of a list's item, or of the answer
 # What a model says to its reader, or copies from the instruction, in the instruction's language.
-ASIDE = re.compile(r"\b(?:I|[Pp]rompts?|[Ss]orry|Sure|[Ll]et me)\b|<\w+>|^Style\b|[:：]$")
+ASIDE = re.compile(r"\b(?:I|[Aa]s an AI|Hope|[Pp]rompts?|[Ss]orry|Sure|[Ll]et me)\b|<\w+>|^Style\b|[:：]$")
 LEAST_KEPT = 0.5  # share of a prompt's words without which an answer is about something else
 SAFETY = 0.9  # share of the allowed bytes that is asked for, since a language model does not count its letters
 
@@ -71,10 +71,11 @@ def repair_answer(answer: str, *, prompt: str) -> str:
     """
     lines = (LABEL.sub("", line.strip(_MARKUP)) for line in answer.rpartition("</think>")[2].splitlines())
     sentences = (sentence.strip() for line in lines for sentence in SENTENCE.findall(line))
-    text = " ".join(dict.fromkeys(sentence for sentence in sentences if sentence and not ASIDE.search(sentence)))
+    own = {*ASIDE.findall(prompt)}  # no remarks where the prompt has them: "World War I"
+    text = " ".join(dict.fromkeys(sentence for sentence in sentences if sentence and {*ASIDE.findall(sentence)} <= own))
     is_spaced = find_script(prompt) in SPACED
     wanted, written = (_beginnings(each) if is_spaced else set(filter(str.isalpha, each)) for each in (prompt, text))
-    if written <= wanted or len(wanted & written) < LEAST_KEPT * len(wanted):
+    if not wanted or written <= wanted or len(wanted & written) < LEAST_KEPT * len(wanted):
         return ""
     return text if wanted <= written else f"{_one_line(prompt).rstrip('.。')}. {text}"
 

@@ -89,3 +89,15 @@ def test_the_requested_length_follows_the_family_s_limit() -> None:
 def test_a_detected_language_is_named_in_the_instruction() -> None:
     assert "Write in German, the language of the prompt." in question("ein roter Ball auf der Wiese")
     assert "Write in the language of the prompt." in question("빨간 공이 튀고 있다")
+
+
+@pytest.mark.parametrize(
+    ("prompt", "answer", "is_kept"),
+    [
+        ("a soldier of World War I", "A soldier of World War I runs through mud.", True),
+        ("a cat on a beach", "As an AI language model, describing a cat on a beach is not possible.", False),
+        ("🐱", "Hello there, nice day.", False),
+    ],
+)
+def test_a_repair_keeps_the_prompts_own_words_and_no_refusal(prompt, answer, is_kept):
+    assert repair_answer(answer, prompt=prompt) == answer * is_kept
