@@ -29,7 +29,8 @@ from aiprod_components.architectures import make_family
 from aiprod_components.local import NoProgress
 from aiprod_components.media.decode import decode_video
 from aiprod_components.media.encode import encode_mp4
-from aiprod_components.stages.optical_flow import OWN_UPDATES, FlowEstimator
+from aiprod_components.models.variational import AT_REST, refine_flow
+from aiprod_components.stages.optical_flow import HALVINGS, OWN_UPDATES, FlowEstimator
 from aiprod_components.tensors import Frames
 from benchmarks.measuring import read_options, save
 
@@ -65,6 +66,12 @@ def ours() -> Estimate:
 def unrefined() -> Estimate:
     raft = make_family("miniature").load("raft")
     return lambda pair: raft(*(rearrange(pair, "t h w c -> t 1 c h w") / 255), updates=OWN_UPDATES)[0]
+
+
+def refinement_alone(pair: Pair) -> Flow:
+    """Refine without a network, from a flow that is just too fast to be held at rest."""
+    start = torch.full((1, 2, *pair.shape[1:3]), 3 * AT_REST)
+    return refine_flow(*(rearrange(pair, "t h w c -> t 1 c h w") / 255), start, halvings=HALVINGS)[0]
 
 
 def dis(pair: Pair) -> Flow:
@@ -133,7 +140,7 @@ def main() -> None:
     for clip, width in ((clip, width) for clip, widths in CLIPS.items() for width in widths):
         pairs = pairs_of(clip, width=width, count=count)
         clips[f"{clip} {width}x{pairs[0].shape[1]}"] = {name: round(warping_error(each, pairs), 3) for name, each in estimates.items()}
-    compared = {"ours": estimates["ours"], "unrefined": unrefined(), "dis": dis}
+    compared = {"ours": estimates["ours"], "unrefined": unrefined(), "refinement_alone": refinement_alone, "dis": dis}
     result = {"photographs": {name: measure_photographs(each) for name, each in compared.items()}, "pairs": count, "clips": clips}
     save("optical_flow", result, packages=("torch", "opencv-python-headless", "scikit-image", "scikit-video"))
     sys.stdout.write(json.dumps(result, indent=2) + "\n")
