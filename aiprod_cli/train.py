@@ -92,10 +92,7 @@ def train(
     if full and control:
         raise InvalidRequestError("--full trains no LoRA, and --control needs one; leave one of them out", field="control")
     options = {"model": model, "weights": weights, "trigger": trigger, "caption": caption, "from_lora": from_lora}
-    if model is not None and weights is None and ("/" in model or (Path(model) / "model_index.json").is_file()):
-        named = family_args(model, None)  # so the family has the name under which `aiprod serve` offers it
-        options |= {"model": named["name"], "weights": named.get("weights")}
-    wishes: dict[str, Any] = {name: value for name, value in options.items() if value is not None}
+    wishes = _given(options)
     if control:
         wishes |= {"kind": "control", "reference": {"control": control}}
     if full:
@@ -104,6 +101,19 @@ def train(
         wishes["samples"] = {"prompts": prompt}
     for setting in settings or []:
         _add(wishes, setting)
+    _carry_out(source, wishes, has_phases=has_phases, folder=folder, workers=workers, only_plan=only_plan)
+
+
+def _given(options: dict[str, Any]) -> dict[str, Any]:
+    """Return the options that were given. A model's folder or name on the hub gets the name under which `aiprod serve` offers it."""
+    model = options["model"]
+    if model is not None and options["weights"] is None and ("/" in model or (Path(model) / "model_index.json").is_file()):
+        named = family_args(model, None)
+        options = options | {"model": named["name"], "weights": named.get("weights")}
+    return {name: value for name, value in options.items() if value is not None}
+
+
+def _carry_out(source: Path, wishes: dict[str, Any], *, has_phases: bool, folder: Path | None, workers: int, only_plan: bool) -> None:
     with err.status("loading"):
         import torch
 
