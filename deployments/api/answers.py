@@ -11,8 +11,7 @@ from aiprod_components.pipelines.mixins import Chunked, WithDraft
 from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.plan import Plan
 from aiprod_components.values import VideoShape
-from deployments.dispatcher.draft_files import FINISHED_FROM
-from deployments.jobs.records import COMPLETED, IN_PROGRESS, QUEUED, Job, StepReceipt
+from deployments.jobs.records import COMPLETED, FINISHED_FROM, IN_PROGRESS, QUEUED, Job, StepReceipt
 
 # The headers of a video file that `POST /v1/videos/sync` returns.
 FILE_HEADERS = {

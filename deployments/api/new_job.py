@@ -8,8 +8,7 @@ from aiprod_components.pipelines.storage import dump_request
 from aiprod_components.plan import Plan, cost_of
 from deployments.api.answers import describe_request
 from deployments.api.request_reader import PlannedRequest
-from deployments.dispatcher.draft_files import FINISHED_FROM
-from deployments.jobs.records import NewJob
+from deployments.jobs.records import FINISHED_FROM, NewJob
 from deployments.jobs.work import graph_of, to_text
 
 

@@ -40,11 +40,11 @@ from deployments.api.stored_media import read_stored_media
 from deployments.api.streaming import Piece, Streams
 from deployments.api.watching import Watcher
 from deployments.config.settings import ApiArgs
-from deployments.dispatcher.draft_files import FINISHED_FROM, copy_draft, is_draft
+from deployments.dispatcher.draft_files import copy_draft, is_draft
 from deployments.dispatcher.job_files import JobFiles
 from deployments.dispatcher.planning import moderated
 from deployments.jobs.analytics import Analytics
-from deployments.jobs.records import COMPLETED, FINAL, LIVE, Job, NewJob
+from deployments.jobs.records import COMPLETED, FINAL, FINISHED_FROM, LIVE, Job, NewJob
 from deployments.jobs.threads import database_limit, in_database_thread
 from deployments.outgoing import Outgoing
 from deployments.storage.artifacts import preview_key, upload_key

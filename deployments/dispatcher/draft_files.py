@@ -11,13 +11,12 @@ from aiprod_components.calls import Pause
 from aiprod_components.errors import MissingArtifactError
 from aiprod_components.pipelines.drafts import lasting_steps, sampled_step, without_pause
 from aiprod_components.plan import Plan, Step, identify
-from deployments.jobs.records import Job
+from deployments.jobs.records import FINISHED_FROM, Job
 from deployments.jobs.step_index import STEPS, Kept
 from deployments.messages.orders import ForDraft
 from deployments.messages.weights import Weights
 from deployments.storage.artifacts import ArtifactStore, draft_key
 
-FINISHED_FROM = "finished_from_video_id"  # in what a job shows
 OUTDATED = (
     "this video does not go on from draft {}, and may look different: the model, a LoRA or the server has changed since, or the draft's "
     "files are gone. It was made from the draft's request"

@@ -19,6 +19,9 @@ class Verdict(TypedDict):
     checked: int
 
 
+FINISHED_FROM = "finished_from_video_id"  # in what a job shows
+
+
 class StepReceipt(TypedDict):
     """What a step took, as it is stored in a job's row: on which replica, how long it waited and ran, and on how many GPUs (0: a CPU).
 
