@@ -71,7 +71,8 @@ def unrefined() -> Estimate:
 def refinement_alone(pair: Pair) -> Flow:
     """Refine without a network, from a flow that is just too fast to be held at rest."""
     start = torch.full((1, 2, *pair.shape[1:3]), 3 * AT_REST)
-    return refine_flow(*(rearrange(pair, "t h w c -> t 1 c h w") / 255), start, halvings=HALVINGS)[0]
+    first, second = rearrange(pair, "t h w c -> t 1 c h w") / 255
+    return refine_flow(first, second, start, halvings=HALVINGS)[0]
 
 
 def dis(pair: Pair) -> Flow:

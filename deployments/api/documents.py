@@ -63,6 +63,7 @@ class StageLine(BaseModel):
     text: str | None = Field(default=None, description="What a language model wrote: the enhanced prompt.")
     warning: str | None = Field(default=None, description="Why the prompt was not enhanced; also in the video's `warnings`.")
     verdict: VerdictLine | None = Field(default=None, description="Of a check by the moderator.")
+    shape: dict[str, Any] | None = Field(default=None, description="Size, length and frame rate of a file that another server made.")
 
 
 class FindingLine(BaseModel):

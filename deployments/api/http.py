@@ -42,8 +42,10 @@ from deployments.telemetry.metrics_page import CONTENT_TYPE_LATEST
 MOST_WAIT = 300.0  # seconds that a GET may wait
 HEARTBEAT_SECONDS = 15.0
 # A failed job's error code -> the status of `POST /v1/videos/sync`. Other codes: 500.
-FAILURES = {"worker_lost": 503, "store_refused": 503, "not_finite": 400, "out_of_memory": 400, "invalid_media": 400, "invalid_request": 400}
-FAILURES |= {"moderation_blocked": 400, "moderation_unavailable": 503}
+FAILURES = {
+    **dict.fromkeys(("worker_lost", "store_refused", "moderation_unavailable"), 503),
+    **dict.fromkeys(("not_finite", "out_of_memory", "invalid_media", "invalid_request", "moderation_blocked"), 400),
+}
 
 SECURED = ("/v1/", "/metrics")
 
