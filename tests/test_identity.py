@@ -77,6 +77,7 @@ SAMPLES: tuple[Call[Any], ...] = (
     DenoiseSound(Ref("prompt"), VIDEO, SAMPLING, GIVEN["loras"]),
     Sample(Ref("prompt"), VIDEO, 8, 3.0, 2, 7, Ref("tail"), GIVEN["loras"], SCHEDULE, high_steps=3),
     calls.SampleRest(Ref("prompt"), VIDEO, 8, 3.0, 2, 7, Ref("tail"), GIVEN["loras"], SCHEDULE, high_steps=3, begun=Ref("picture")),
+    calls.Pause(Denoise(Ref("prompt"), VIDEO, SAMPLING, **GIVEN), 2),
     Upsample(Ref("tail"), VIDEO, "upsampler"),
     Refine(Ref("prompt"), Ref("tail"), VIDEO, SAMPLING, **GIVEN),
     DecodeAudio((Ref("tail"), Ref("picture")), VIDEO, (0, 9)),

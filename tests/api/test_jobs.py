@@ -4,6 +4,7 @@ import asyncio
 import json
 import time
 from contextlib import aclosing
+from itertools import dropwhile
 from typing import Any
 
 import httpx2
@@ -94,7 +95,7 @@ def test_a_stream_without_news_stays_open_until_its_video_is_deleted(api: Api, m
     video, lines, server = made(api), list[str](), Server(api)
     server.start()
     with httpx2.stream("GET", f"{server.url}/v1/videos/{video['id']}/events", trust_env=False, timeout=30) as answer:
-        for line in answer.iter_lines():
+        for line in dropwhile(lambda line: line in ("", ": still here"), answer.iter_lines()):  # the first event may take a heartbeat
             lines.append(line)
             if lines.count(": still here") == 2:
                 api.storage.jobs.delete("local", video["id"])

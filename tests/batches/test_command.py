@@ -144,4 +144,4 @@ def test_the_python_of_the_manual_runs(world, tmp_path, monkeypatch):
     world.start_dispatcher()
     for block in re.findall(r"```python\n(.*?)```", (ROOT / "docs/batches.md").read_text(encoding="utf-8"), re.DOTALL):
         exec(block.replace("http://127.0.0.1:8000", world.server.url), {})
-    assert {path.stem for path in tmp_path.glob("*.mp4")} == {"red", "blue", "ball-0", "ball-1", "ball-2"}
+    assert {path.stem for path in tmp_path.glob("*.mp4")} == {"red", "white", "ball-0", "ball-1", "ball-2"}

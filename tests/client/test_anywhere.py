@@ -1,7 +1,6 @@
 """the blocking client works wherever it is called: in a running event loop, in threads, after a fork, and without being closed"""
 
 import asyncio
-import os
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -28,12 +27,17 @@ def test_threads_share_a_client(server: Server) -> None:
 
 
 def test_a_forked_process_goes_on_with_the_client(server: Server) -> None:
-    with Client(server.url) as client:
-        client.models()
-        child = os.fork()
-        if child == 0:
-            os._exit(0 if client.wait(client.create("a red ball")).status == "completed" else 1)
-        assert os.waitpid(child, 0)[1] == 0
+    """In an interpreter of its own: this one has the server's threads, and a fork copies the locks that they hold."""
+    code = f"""if True:
+        import os
+        from aiprod_client import Client
+        with Client({server.url!r}) as client:
+            client.models()
+            if os.fork() == 0:
+                print(client.wait(client.create("a red ball")).status, flush=True)
+                os._exit(0)
+            os.wait()"""
+    assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=60, check=True).stdout == "completed\n"
 
 
 def test_an_interpreter_ends_with_clients_and_streams_left_open(server: Server) -> None:

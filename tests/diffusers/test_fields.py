@@ -27,6 +27,7 @@ ELSEWHERE = {
     "pipeline",
     "priority",
     "stream",
+    "draft",
     "webhook_url",
     "strict",
     "output_format",

@@ -95,7 +95,7 @@ def test_the_command_line_parses(words):
     parse(words)
 
 
-@pytest.mark.parametrize("wrong", ["aiprod generate ball --colour red", "aiprod jobs finish last", "aiprod jobs extend last ball"])
+@pytest.mark.parametrize("wrong", ["aiprod generate ball --colour red", "aiprod jobs polish last", "aiprod jobs extend last ball"])
 def test_a_wrong_command_is_not_parsed(wrong):
     with pytest.raises(Exception, match=r"(?i)no such|seconds"):
         parse(wrong.split())
