@@ -10,7 +10,7 @@ from einops import rearrange
 from jaxtyping import Bool, Float
 from torch import Tensor
 
-WARPS = 2  # at each size; each linearizes the frames around the flow so far
+WARPS = 3  # at each size; each linearizes the frames around the flow so far
 SWEEPS = 16  # of Jacobi's iteration in each warp
 MOMENTUM = 1.85  # of the sweeps; below 2
 # The weights of the terms. Gradients count more than colours, since they stay when the light changes.
