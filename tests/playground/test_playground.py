@@ -215,6 +215,7 @@ def test_a_path_is_drawn_or_typed(page: Any) -> None:
     create(page)
     expect(page.locator(".panel > .prompt")).to_have_text(PROMPT)
     page.locator("summary", has_text="from code").click()
+    expect(page.locator(".code pre")).to_contain_text("input_reference")  # the panel may show an earlier video of this prompt
     drawn, typed = json.loads(re.search(r"tracks=(\[.*\])", page.locator(".code pre").inner_text())[1])
     assert (drawn[0], drawn[-1]) == ([0, 32, 64], [8, 96, 64]) and typed == [[0, 20, 30], [8, 20, 90]]
     choose(page, "Sound")  # which has no size
