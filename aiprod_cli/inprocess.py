@@ -52,15 +52,16 @@ def understand(prompt: str, settings: VideoSettings, *, family: Family) -> Plann
 def generate(request: VideoRequest, *, plan: Plan, stages: "LocalStages", watch: "Callable[[Step], Progress]") -> GeneratedVideo:
     from aiprod_components.local import run_plan
 
-    starts, warnings = list[float](), list[str]()
+    ran, starts, warnings = list[Step](), list[float](), list[str]()
 
     def timed(step: Step) -> "Progress":
+        ran.append(step)  # not every step of a plan runs: a draft may be good enough already
         starts.append(time.perf_counter())
         return watch(step)
 
     video = run_plan(plan, stages=stages, watch=timed, warn=warnings.append)
     ends = [*starts[1:], time.perf_counter()]
-    timings = tuple(StageTime(step.name, step.call.stage, end - start) for step, start, end in zip(plan.steps, starts, ends, strict=True))
+    timings = tuple(StageTime(step.name, step.call.stage, end - start) for step, start, end in zip(ran, starts, ends, strict=True))
     seconds = ends[-1] - starts[0]
     made = GeneratedVideo(video.data, request.seed, request.pipeline, video.frames_digest, seconds, timings, video.media_type)
     return replace(made, warnings=tuple(dict.fromkeys(warnings)))
