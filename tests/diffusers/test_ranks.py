@@ -2,6 +2,7 @@
 
 from contextlib import closing
 
+import jaxtyping
 import pytest
 import torch
 
@@ -64,7 +65,8 @@ def test_a_rank_that_runs_out_of_memory_between_two_exchanges_fails_that_request
 
 
 @pytest.mark.slow
-def test_compiled_blocks_go_with_ranks(folder_of):
+def test_compiled_blocks_go_with_ranks(folder_of, monkeypatch):
+    monkeypatch.setattr(jaxtyping.config, "jaxtyping_disable", True)  # the tests' checks of shapes cannot be captured
     served = Served(folder_of("wan-2.1"))
     call = draft_of(served, steps=2)
     with on_ranks(Served(folder_of("wan-2.1"), compile=True).family) as shared:
