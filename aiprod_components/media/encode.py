@@ -78,7 +78,7 @@ def set_colours(stream: VideoStream) -> None:
 
 def as_yuv(pixels: UInt8[np.ndarray, "H W 3"]) -> av.VideoFrame:
     frame = av.VideoFrame.from_ndarray(pixels, format="rgb24")
-    return frame.reformat(format="yuv420p", dst_colorspace=Colorspace.ITU709, dst_color_range=ColorRange.MPEG)
+    return frame.reformat(format="yuv420p", dst_colorspace=Colorspace.ITU709, dst_color_range=ColorRange.MPEG, threads=1)  # see as_rgb
 
 
 class _Track:
