@@ -83,8 +83,8 @@ def _fit(frame: VideoFrame, size: tuple[int, int], *, stretch: float) -> Image.I
 def as_picture(frame: VideoFrame, *, size: tuple[int | None, int | None] = (None, None)) -> Image.Image:
     """Convert a frame to RGB, with transparency on white. `size` is width and height."""
     if not any(component.is_alpha for component in frame.format.components):
-        return as_rgb(frame, threads=1, size=size).to_image(threads=1)
-    (plane,) = as_rgb(frame, threads=1, size=size, format="rgba").planes
+        return as_rgb(frame, size=size).to_image(threads=1)
+    (plane,) = as_rgb(frame, size=size, format="rgba").planes
     return on_white(Image.frombuffer("RGBA", (plane.width, plane.height), bytes(plane), "raw", "RGBA", plane.line_size, 1))
 
 

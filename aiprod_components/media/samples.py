@@ -40,7 +40,7 @@ def sample_made(data: bytes, media_type: str, *, per_second: float) -> Sampled:
         return
     with av.open(io.BytesIO(data), "r") as container:
         for at, frame in _spaced(((frame.time, frame) for frame in container.decode(video=0)), per_second):
-            yield at, _shrink(as_rgb(frame, threads=1).to_image())
+            yield at, _shrink(as_rgb(frame).to_image())
 
 
 def _pictures(data: bytes) -> Sampled:

@@ -58,7 +58,7 @@ def _frames(data: bytes, media_type: str, wanted: set[int]) -> Iterator[Image.Im
     with av.open(io.BytesIO(data), "r") as container:
         for number, frame in enumerate(container.decode(video=0)):
             if number in wanted:
-                yield as_rgb(frame, threads=1).to_image()
+                yield as_rgb(frame).to_image()
 
 
 def _shrink(image: Image.Image, *, width: int, height: int | None) -> Image.Image:
