@@ -67,7 +67,7 @@ def test_the_plan_warns_that_the_miniature_cannot_learn_real_footage(tmp_path):
         ("CLIPS steps=1 batch=1 learning_rate=0.1 samples.count=1", "is ready"),
         ("CLIPS --model wan2.2-5b", "install it with"),
         ("CLIPS --workers 2", "-m pip install 'aiprod[train]'"),
-        ("aiprod_components/training/recipes/text_encoder.yaml --output CLIPS", "-m pip install 'aiprod[train]'"),
+        ("aiprod_components/training/recipes/reward.yaml --output CLIPS", "-m pip install 'aiprod[train]'"),
     ],
 )
 def test_without_any_extra_training_works_or_names_the_extra(words, said, clips, tmp_path, monkeypatch):
