@@ -81,6 +81,8 @@ def _phrases(language: str) -> dict[tuple[str, ...], tuple[tuple[str, str], ...]
     if language == "en":  # which has a plural for all shapes, though "crosses" is rather a verb
         plural = {tokens: named for tokens, named in phrases.items() if named[0][0] == "shape" and not tokens[-1].endswith("s")}
         phrases |= {(*tokens[:-1], f"{tokens[-1]}s"): (*named, ("shape", "more")) for tokens, named in plural.items()}
+        of_things = {tokens: named for tokens, named in phrases.items() if named[0][0] in ("colour", "shape")}
+        phrases |= {("another", *tokens): (*named, ("relation", "another")) for tokens, named in of_things.items()}
     return phrases
 
 

@@ -106,8 +106,7 @@ def phrases_for(slot: str, value: str) -> set[str]:
 
 def other_grounds(prompt: str) -> Iterator[str]:
     """Yield the backgrounds that an English prompt wants in a colour that only things have."""
-    english = lexicons()["en"]
-    colours, grounds = ({*texts_in(english[slot], {})} for slot in ("colour", "background"))
+    colours, grounds = _english("colour"), _english("background")
     for before, phrase, colour in GROUND.findall(prompt):
         if colour.casefold() in colours - grounds and f"{before} {colour}".casefold() not in grounds:  # as "dark blue" is
             yield phrase
@@ -115,10 +114,15 @@ def other_grounds(prompt: str) -> Iterator[str]:
 
 def other_things(prompt: str) -> Iterator[str]:
     """Yield the things that an English prompt wants in a colour that only backgrounds have."""
-    colours, grounds, shapes = ({*texts_in(lexicons()["en"][slot], {})} for slot in ("colour", "background", "shape"))
+    colours, grounds, shapes = _english("colour"), _english("background"), _english("shape")
     for colour, shape in pairwise(WORDS.findall(prompt)):
         if colour.casefold() in grounds - colours and shape.casefold() in shapes:
             yield f"{colour} {shape}"
+
+
+@cache
+def _english(slot: str) -> frozenset[str]:
+    return frozenset(texts_in(lexicons()["en"][slot], {}))
 
 
 class Vocabulary:

@@ -106,6 +106,8 @@ def test_no_idea_of_any_language_is_warned_of():
         ("a red ball and a blue square on a white background", True),
         ("a red ball on a white background", False),
         ("a ball above a ball", True),
+        ("a red ball and another ball", True),
+        ("a red ball rolls from one side to another, then the ball grows", False),
         ("red balls bouncing", True),
         ("ein roter Ball auf weißem Hintergrund", True),
         ("赤いボールと青い四角", True),
