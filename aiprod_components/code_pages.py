@@ -5,37 +5,71 @@ page is guessed only where that is safe.
 """
 
 import re
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
-WESTERN = "cp1252"
+WESTERN, HEBREW = "cp1252", "cp1255"
 # The code pages that are read -> what people call them.
-NAMES = {WESTERN: "Windows-1252", "cp1251": "Windows-1251", "gb18030": "GBK", "cp950": "Big5", "cp932": "Shift-JIS", "cp949": "EUC-KR"}
-# These are confused with each other or with Western ones. They take part in a guess so that they are not taken for one of the above.
-UNSURE = ("cp874", "cp1250", "cp1253", "cp1254", "cp1255", "cp1256", "cp1257", "cp866", "koi8_r", "euc_jp")
+NAMES = {f"cp{number}": f"Windows-{number}" for number in range(1250, 1258)}
+NAMES |= {"cp866": "DOS-866", "gb18030": "GBK", "cp950": "Big5", "cp932": "Shift-JIS", "euc_jp": "EUC-JP", "cp949": "EUC-KR"}
+# Texts in other code pages are often taken for these. They take part in a guess so that they are not taken for one of the above.
+UNSURE = ("cp874", "koi8_r")
+# Latin code pages differ in a few letters only -> the letters beyond ASCII of each of their languages.
+ALPHABETS = {
+    WESTERN: "àâæçéèêëîïôœùûüÿ äöüßé áéíñóúü áàâãçéêíóôõú àèéìíòóù àçéèíïòóúü åæøé åäöéšž áæðéíóöúýþ äõöüšž",
+    "cp1250": "ąćęłńóśźż áčďéěíňóřšťúůýž áäčďéíĺľňóôŕšťúýž áéíóöőúüű čćđšž ăâîşţ",
+    "cp1254": "âçğıİîöşûü",
+    "cp1257": "ąčęėįšųūž āčēģīķļņšūž",
+}
+LEAST_LETTERS, LEAST_SHARE = 3, 0.02  # different letters beyond ASCII, and their share of a text: less may be foreign words in English
+MOST = 0.97  # of the letters are a language's own; the others are of foreign names
 OF_DOS = ("cp437", "cp850")  # in which zip files have Western names
 ENOUGH = 60  # bytes beyond ASCII, a few sentences: fewer do not tell scripts apart
 UNDECODED = re.compile("[\udc80-\udcff]")
 DECODED = re.compile("[^\0-\x7f\udc80-\udcff]")
 # What other code pages look like in Windows-1252: rows of accents, rare signs, and signs or capitals inside of words.
-NOT_WESTERN = re.compile(r"[¡-ÿ]{3}|[‚ƒ†‡ˆ‰˜¤¦¨¬¯¸þÞ]|[a-zß-ÿ][À-ÖØ-ÞŠŒŽŸ¡¿„]|[^\W\d][¡-¬®-³µ-¿][^\W\d]|(?<![A-Za-z])[À-ÿ]{2}(?![A-Za-z])")
+NOT_WESTERN = re.compile(
+    r"[¡-ÿ]{3}|[‚ƒ†‡ˆ‰˜¤¦¨¬¯¸þÞ]|[a-zß-ÿ][À-ÖØ-ÞŠŒŽŸ¡¿„]|(?<![A-Za-z])[À-ÿ]{2}(?![A-Za-z])"
+    r"|(?![lL]·[lL])[^\W\d][¡-¬®-³µ-¿][^\W\d]"  # but for Catalan's l·l
+)
 OTHER_LATIN = re.compile(r"[ýð¹]|[ìù³]\w")  # frequent letters of Czech, Polish and Turkish, which otherwise look Western
+LETTER = re.compile(r"[^\W\0-\x7fªº]|(?<=\w)[¡-´¶-¿](?=\w)")  # or a sign where only a letter can stand
+HEBREW_LETTER = re.compile(r"(?![ךםןףץ]\w)[א-ת]")  # five of them end words only
 NOT_UTF8 = "is not in UTF-8; save it as UTF-8"
 
 
 def guess_code_page(texts: Iterable[str]) -> str | None:
     """Return the code page of those texts that are not UTF-8, judged together. None: they do not tell."""
     old = list(dict.fromkeys(filter(_is_old, texts)))
+    data = _as_bytes("\n".join(old))
+    if latin := _other_latin(data):
+        return latin
     western = list(filter(None, map(from_code_page, old)))
     if 2 * len(western) >= len(old):
         return None if 10 * len(list(filter(OTHER_LATIN.search, western))) > len(western) else WESTERN
-    data = _as_bytes("\n".join(old))
-    if len(data) - len(data.decode("ascii", "ignore")) < ENOUGH:
+    if (beyond_ascii := len(data) - len(data.decode("ascii", "ignore"))) < ENOUGH:
         return None
+    if len(HEBREW_LETTER.findall(data.decode(HEBREW, "replace"))) >= MOST * beyond_ascii:
+        return HEBREW
     from charset_normalizer import from_bytes  # here, since every command reads text files
 
     best = from_bytes(data, cp_isolation=[*NAMES, *UNSURE], preemptive_behaviour=False, enable_fallback=False).best()
-    return best.encoding if best is not None and best.encoding in NAMES else None
+    return best.encoding if best is not None and best.encoding in NAMES.keys() - {*ALPHABETS, HEBREW} else None
+
+
+def _other_latin(data: bytes) -> str | None:
+    """Return the code page in which the letters are those of one language, if there is only one and it is not the Western."""
+    fitting = [code_page for code_page in ALPHABETS if _is_of_one_language(data.decode(code_page, "replace"), code_page)]
+    return fitting[0] if len(fitting) == 1 and fitting != [WESTERN] else None
+
+
+def _is_of_one_language(text: str, code_page: str) -> bool:
+    letters = Counter(LETTER.findall(text))
+    if "\ufffd" in text or len(letters) < LEAST_LETTERS or letters.total() < LEAST_SHARE * len(text):
+        return False
+    own = (sum(letters[letter] for letter in {*alphabet, *alphabet.upper()}) for alphabet in ALPHABETS[code_page].split())
+    return max(own) >= MOST * letters.total()
 
 
 def from_code_page(text: str, code_page: str | None = WESTERN) -> str | None:

@@ -19,12 +19,26 @@ CAPTIONS = {
     ],
     ("cp949", "EUC-KR"): ["빨간 공이 잔디 위를 천천히 굴러간다", "한 여자가 바닷가를 걷고 있다", "강아지가 눈 속에서 신나게 뛰어논다"],
     ("cp1251", "Windows-1251"): ["красный мяч медленно катится по траве", "женщина идёт по берегу моря", "собака бежит по снегу в лесу"],
+    ("cp1254", "Windows-1254"): ["kırmızı bir top yuvarlanıyor", "bir kadın sahilde yürüyor", "bir köpek karda oynuyor"],
+    ("cp1250", "Windows-1250"): ["żółta piłka toczy się po łące", "mężczyzna idzie ścieżką", "pies bawi się"],
+    ("cp1253", "Windows-1253"): [
+        "μια κόκκινη μπάλα κυλάει στο γρασίδι",
+        "μια γυναίκα περπατάει στην παραλία",
+        "ένας σκύλος τρέχει στο χιόνι",
+    ],
+    ("cp1255", "Windows-1255"): [
+        "כדור אדום מתגלגל לאט על הדשא בגינה",
+        "אישה הולכת על חוף הים בשעת השקיעה",
+        "כלב רץ בשלג בין העצים של היער",
+    ],
+    ("cp1256", "Windows-1256"): ["كرة حمراء تتدحرج ببطء على العشب", "امرأة تمشي على شاطئ البحر", "كلب يركض في الثلج بين الأشجار"],
+    ("cp1257", "Windows-1257"): ["raudonas kamuolys rieda žole", "moteris eina pajūriu", "šuo bėga per sniegą"],
+    ("windows-1250", "Windows-1250"): ["egy piros labda gurul a füvön", "egy nő sétál a tengerparton", "egy kutya fut a sűrű erdőben"],
+    ("cp1252", "Windows-1252"): ["a chef in a café folds a crêpe", "a man cuts a jalapeño", "a woman serves crème fraîche on smørrebrød"],
 }
 UNSURE = {
-    "cp1254": ["kırmızı bir top yuvarlanıyor", "bir kadın sahilde yürüyor", "bir köpek karda oynuyor"],
-    "cp1250": ["żółta piłka toczy się po łące", "mężczyzna idzie ścieżką", "pies bawi się"],
-    "cp1253": ["μια κόκκινη μπάλα κυλάει στο γρασίδι", "μια γυναίκα περπατάει στην παραλία", "ένας σκύλος τρέχει στο χιόνι"],
-    "cp1255": ["כדור אדום מתגלגל לאט על הדשא בגינה", "אישה הולכת על חוף הים בשעת השקיעה", "כלב רץ בשלג בין העצים של היער"],
+    "cp874": ["ลูกบอลสีแดงกลิ้งไปบนสนามหญ้า", "ผู้หญิงเดินอยู่บนชายหาด", "สุนัขวิ่งอยู่ในหิมะ"],
+    "koi8_r": CAPTIONS["cp1251", "Windows-1251"],
 }
 NAMES = ["0.mp4", "1.mp4", "2.mp4"]
 LAYOUTS = {
