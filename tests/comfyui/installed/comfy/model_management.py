@@ -6,5 +6,5 @@ pressed = Event()
 processing_interrupted = pressed.is_set
 
 
-class InterruptProcessingException(Exception):  # noqa: N818 - ComfyUI's name
-    """Ends a workflow that was cancelled."""
+class InterruptProcessingException(BaseException):
+    """Ends a workflow that was cancelled. As in 0.33.0, `except Exception` does not catch it."""
