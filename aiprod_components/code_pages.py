@@ -11,8 +11,14 @@ from contextlib import suppress
 
 WESTERN, HEBREW = "cp1252", "cp1255"
 # The code pages that are read -> what people call them.
-NAMES = {f"cp{number}": f"Windows-{number}" for number in range(1250, 1258)}
-NAMES |= {"cp866": "DOS-866", "gb18030": "GBK", "cp950": "Big5", "cp932": "Shift-JIS", "euc_jp": "EUC-JP", "cp949": "EUC-KR"}
+NAMES = {f"cp{number}": f"Windows-{number}" for number in range(1250, 1258)} | {
+    "cp866": "DOS-866",
+    "gb18030": "GBK",
+    "cp950": "Big5",
+    "cp932": "Shift-JIS",
+    "euc_jp": "EUC-JP",
+    "cp949": "EUC-KR",
+}
 # Texts in other code pages are often taken for these. They take part in a guess so that they are not taken for one of the above.
 UNSURE = ("cp874", "koi8_r")
 # Latin code pages differ in a few letters only -> the letters beyond ASCII of each of their languages.
