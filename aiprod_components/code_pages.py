@@ -49,7 +49,8 @@ def guess_code_page(texts: Iterable[str]) -> str | None:
     """Return the code page of those texts that are not UTF-8, judged together. None: they do not tell."""
     old = list(dict.fromkeys(filter(_is_old, texts)))
     data = _as_bytes("\n".join(old))
-    if latin := _other_latin(data):
+    captions = re.split(rb'["\n]', data)  # a line of JSON holds several
+    if not all(map(_looks_western, captions)) and (latin := _other_latin(data)):
         return latin
     western = list(filter(None, map(from_code_page, old)))
     if 2 * len(western) >= len(old):
@@ -62,6 +63,12 @@ def guess_code_page(texts: Iterable[str]) -> str | None:
 
     best = from_bytes(data, cp_isolation=[*NAMES, *UNSURE], preemptive_behaviour=False, enable_fallback=False).best()
     return best.encoding if best is not None and best.encoding in NAMES.keys() - {*ALPHABETS, HEBREW} else None
+
+
+def _looks_western(caption: bytes) -> bool:
+    """Whether a caption has the letters of one Western language. Several such together may pass for Czech: crème, smørrebrød."""
+    letters = {*LETTER.findall(caption.decode(WESTERN, "replace").lower())}
+    return any(letters <= {*alphabet} for alphabet in ALPHABETS[WESTERN].split())
 
 
 def _other_latin(data: bytes) -> str | None:
