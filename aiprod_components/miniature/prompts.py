@@ -82,6 +82,7 @@ def _phrases(language: str) -> dict[tuple[str, ...], tuple[tuple[str, str], ...]
         plural = {tokens: named for tokens, named in phrases.items() if named[0][0] == "shape" and not tokens[-1].endswith("s")}
         phrases |= {(*tokens[:-1], f"{tokens[-1]}s"): (*named, ("shape", "more")) for tokens, named in plural.items()}
         of_things = {tokens: named for tokens, named in phrases.items() if named[0][0] in ("colour", "shape")}
+        of_things |= {_tokens(size, language): () for size in texts_in(table["size"], {})}
         phrases |= {("another", *tokens): (*named, ("relation", "another")) for tokens, named in of_things.items()}
     return phrases
 

@@ -102,6 +102,7 @@ def test_no_idea_of_any_language_is_warned_of():
     [
         ("a red star spinning above a blue ring", True),
         ("a red ball and a blue square", True),
+        ("a red ball and another big ball", True),
         ("a ball and a square", True),
         ("a red ball and a blue square on a white background", True),
         ("a red ball on a white background", False),
