@@ -23,6 +23,7 @@ from aiprod_components.families.base import FLOW, HELPERS, REFINING, Family
 from aiprod_components.hub import fetch_headers, fetch_model, find_name, is_named, pinned
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.models.raft_published import find_raft
+from aiprod_components.stages import stages_of
 
 FOLDERS = ("remote", "aiprod", "ltx2", "diffusers")  # the first that claims a family serves it
 ARCHITECTURES: dict[str, Architecture[Family]] = {name: import_module(f"{__name__}.{name}").ARCHITECTURE for name in FOLDERS}
@@ -74,10 +75,10 @@ def _with_helpers(family: Family, given: Mapping[str, Any]) -> Family:
 def _with_flow(family: Family, estimator: str | None = None) -> Family:
     """Choose the weights for optical flow: those that are named, else the family's own, else the shipped ones."""
     if estimator is not None:
-        if FLOW not in family.architecture.stages:
+        if FLOW not in stages_of(family):
             raise ConfigError(f"flow_estimator is for optical flow, which {family.name} does not offer; leave it out")
         return replace(family, flow_estimator=find_raft(estimator))
-    if FLOW in family.architecture.stages and not family.has("raft"):
+    if FLOW in stages_of(family) and not family.has("raft"):
         return replace(family, replaced={**family.replaced, "raft": SHIPPED_WEIGHTS})
     return family
 

@@ -67,7 +67,7 @@ def default_pipeline(family: Family) -> str:
 
 def fields_of(pipeline: str, family: Family | None = None) -> dict[str, FieldInfo]:
     """The fields that a request of this pipeline may have, for one family or for any."""
-    absent = {} if family is None else family.absent_fields
+    absent = {} if family is None else PIPELINES[pipeline].absent_fields(family)
     return {name: info for name, info in PIPELINES[pipeline].model_fields.items() if name not in absent}
 
 
@@ -143,9 +143,9 @@ def parse_request(record: dict[str, Any], *, family: Family) -> VideoRequest:
     _, pipeline = choose_pipeline(family.name, named=record.get("pipeline"), fields=record.keys(), families={family.name: family})
     known = fields_of(pipeline, family)
     if unknown := [name for name in record if name not in known]:
-        raise no_field(unknown[0], known=list(known), absent=family.absent_fields)
+        raise no_field(unknown[0], known=list(known), absent=PIPELINES[pipeline].absent_fields(family))
     made = ["image"] if record.get("first_frame_model") else []
-    if missing := family.required_fields.difference(record, made):
+    if missing := PIPELINES[pipeline].required_fields(family).difference(record, made):
         raise missing_fields(sorted(missing))
     if record.get("sigmas") is not None and (schedule := record.keys() & SCHEDULE):
         raise InvalidRequestError(f"sigmas are the steps, so {min(schedule)} says nothing; leave one of them out", field="sigmas")

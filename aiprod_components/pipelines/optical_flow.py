@@ -40,6 +40,16 @@ class OpticalFlow(AsMp4, frozen=True):
         own = shape_of_reference(given, family)
         return {} if own is None else asdict(own)
 
+    @classmethod
+    def absent_fields(cls, family: Family) -> Mapping[str, str]:
+        return {}  # a model that follows no video can still show its motion
+
+    @classmethod
+    def family_fault(cls, family: Family) -> str | None:
+        if family.limits.max_frames == 1:
+            return f"is for families that make videos, and {family.name} makes pictures; name another model"
+        return super().family_fault(family)
+
     def lengths(self, family: Family) -> range:
         return range(2, super().lengths(family).stop)
 
@@ -49,8 +59,9 @@ class OpticalFlow(AsMp4, frozen=True):
     def check_shape(self, family: Family) -> None:
         if self.num_frames == 1:
             raise InvalidRequestError("num_frames must be 2 or more: motion leads from one frame to the next; got 1", field="num_frames")
-        # Any other number will do, since no latents are made.
-        super().check_shape(replace(family, grid=replace(family.grid, time=1)))
+        # No latents are made, so the lengths and sizes that only the denoiser needs do not count.
+        grid, limits = replace(family.grid, time=1), replace(family.limits, min_frames=2)
+        super().check_shape(replace(family, grid=grid, limits=limits, has_one_size=False, largest_size=None))
 
     def check(self, family: Family) -> None:
         super().check(family)

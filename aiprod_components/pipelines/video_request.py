@@ -69,6 +69,16 @@ class VideoRequest(BaseModel, frozen=True):
         """Defaults that follow from the given fields. They replace the family's."""
         return {}
 
+    @classmethod
+    def absent_fields(cls, family: Family) -> Mapping[str, str]:
+        """Return the fields that a family refuses in this pipeline, each with the way out."""
+        return family.absent_fields
+
+    @classmethod
+    def required_fields(cls, family: Family) -> frozenset[str]:
+        """Return the optional fields of this pipeline that a family cannot do without."""
+        return family.required_fields.intersection(cls.model_fields)
+
     def drop_unused_defaults(self, given: Collection[str]) -> Self:
         """Reset defaults of the family that have no effect beside the `given` fields, which would be refused otherwise."""
         return self

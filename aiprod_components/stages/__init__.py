@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 # The stages that are the same in every architecture that has them.
 PROMPT_ENHANCER = StageCode(f"{__name__}.prompt_enhancer:PromptEnhancer", exists=lambda family: family.prompt_enhancer is not None)
 REWARD = StageCode(f"{__name__}.reward:Reward", ("vae",), exists=lambda family: family.has_reward)
-OPTICAL_FLOW = StageCode(f"{__name__}.optical_flow:FlowEstimator", ("raft",))
+OPTICAL_FLOW = StageCode(f"{__name__}.optical_flow:FlowEstimator", ("raft",), exists=lambda family: family.limits.max_frames > 1)
 
 
 def stages_of(family: Family) -> tuple[str, ...]:

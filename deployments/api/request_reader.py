@@ -144,7 +144,7 @@ def body_model(family: Family, pipeline: str) -> type[VideoFields]:
     fields = {RENAMED.get(name, name): _with_default(info, defaults.get(name, info.default)) for name, info in own.items()}
     for name in MEDIA:
         if name in known:
-            fields |= {field: kind for field, kind in MEDIA[name].items() if field not in family.absent_fields}
+            fields |= {field: kind for field, kind in MEDIA[name].items() if field not in PIPELINES[pipeline].absent_fields(family)}
     if "width" in known:
         size = Field(f"{defaults['width']}x{defaults['height']}", description="WIDTHxHEIGHT in pixels.")
         fields = {"size": Annotated[Size, size], **fields}
@@ -224,12 +224,14 @@ class RequestReader:
         except ValidationError as error:
             sent = {*body.fields, *body.files, *(["input_reference"] if "first_frame_model" in body.fields else [])}
             missing = [name for name in self.schemas[key]["required"] if name not in sent]
-            raise explain(error, known=list(model.model_fields), absent=_absent_fields(self.families[key[0]]), missing=missing) from error
+            absent = _absent_fields(self.families[key[0]], key[1])
+            raise explain(error, known=list(model.model_fields), absent=absent, missing=missing) from error
 
 
-def _absent_fields(family: Family) -> dict[str, str]:
+def _absent_fields(family: Family, pipeline: str) -> dict[str, str]:
     """The fields that a model has no use for, by the client's names, with the way out."""
-    return {name: way_out for own, way_out in family.absent_fields.items() for name in MEDIA.get(own, [RENAMED.get(own, own)])}
+    absent = PIPELINES[pipeline].absent_fields(family)
+    return {name: way_out for own, way_out in absent.items() for name in MEDIA.get(own, [RENAMED.get(own, own)])}
 
 
 def _in_own_words(body: Body) -> Body:
@@ -252,7 +254,7 @@ def _in_own_words(body: Body) -> Body:
 def _schema(model: type[VideoFields], family: Family, *, pipeline: type[VideoRequest]) -> dict[str, Any]:
     """The model's JSON schema, with the pipeline's media marked as required. The model itself accepts them as files, too."""
     schema, own = model.model_json_schema(), pipeline.model_fields
-    required = family.required_fields | {name for name, info in own.items() if info.is_required()}
+    required = pipeline.required_fields(family) | {name for name, info in own.items() if info.is_required()}
     needed = [next(iter(fields)) for name, fields in MEDIA.items() if name in required]
     for name in needed:
         del schema["properties"][name]["default"]

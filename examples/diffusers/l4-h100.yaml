@@ -37,6 +37,10 @@ applications:
         num_replicas: 1
         user_config: {threads: 4}
         ray_actor_options: {num_cpus: 0.5, num_gpus: 0.2, label_selector: {aiprod-pool: small}}
+      - name: optical_flow  # on the CPU, from its first request on
+        autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 1}
+        user_config: {threads: 4}
+        ray_actor_options: {num_cpus: 0.1}
       - name: family
         autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 1, target_ongoing_requests: 64}
 

@@ -98,7 +98,7 @@ def test_serve_fetches_no_weights_for_a_server_that_cannot_start(hub, tmp_path, 
 
 def test_fit_and_plan_fetch_configs_alone(hub):
     fitted = aiprod("fit", WAN, "--size", "32x32", "--frames", "1", "--json")
-    assert [stage["stage"] for stage in json.loads(fitted.stdout)["stages"]] == ["text_encoder", "denoiser", "vae_decoder"]
+    assert [stage["stage"] for stage in json.loads(fitted.stdout)["stages"]] == ["text_encoder", "denoiser", "vae_decoder", "optical_flow"]
     assert json.loads(aiprod("plan", "a fox", "--model", SHORT, "--json").stdout)["size"] == "832x480" and weights_in(hub.sent) == []
 
 

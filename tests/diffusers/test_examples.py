@@ -42,5 +42,5 @@ def test_an_example_is_accepted_and_its_stages_fit_their_gpus(path: str, folder_
         *stages, _ = family["deployments"]
         assert [stage["name"] for stage in stages] == list(stages_of(make_family(**family["args"])))
         for options in (stage["ray_actor_options"] for stage in stages):
-            taken[options.get("label_selector", {}).get(POOL, "")] += options["num_gpus"]
+            taken[options.get("label_selector", {}).get(POOL, "")] += options.get("num_gpus", 0)
     assert dict(taken) == pytest.approx({pool: round(gpus) for pool, gpus in taken.items()}), "whole GPUs"

@@ -11,6 +11,7 @@ from openai import OpenAI
 
 from aiprod_components.architectures import make_family
 from aiprod_components.stages import stages_of
+from tests.diffusers.asking import pattern, sent_video
 from tests.diffusers.conftest import FolderOf
 from tests.faults.chaos import await_all, pids_of
 from tests.faults.counting import steps_of, wait_for
@@ -29,7 +30,8 @@ def client(graph: Graph, folder_of: FolderOf) -> Iterator[OpenAI]:
     by_name = {deployment["name"]: deployment for deployment in miniature["deployments"]}
     for name, folder in MODELS.items():
         args = {"name": name, "weights": str(folder_of(folder)), "precision": "float32"}
-        deployments = [copy.deepcopy(by_name["text_encoder"]) | {"name": stage} for stage in stages_of(make_family(**args))]
+        named = [stage for stage in stages_of(make_family(**args)) if stage != "optical_flow"]  # as in the released configs
+        deployments = [copy.deepcopy(by_name["text_encoder"]) | {"name": stage} for stage in named]
         for deployment in deployments:
             deployment["ray_actor_options"] = {"num_cpus": 0.05}
         config["applications"].insert(1, {**miniature, "name": name, "args": args, "deployments": deployments})
@@ -57,6 +59,9 @@ def test_models_of_diffusers_are_served_beside_the_miniature(client: OpenAI, gra
     )
     steps = [receipt["step"] for receipt in begun.model_dump()["stages"]]
     assert begun.status == "completed" and steps.index("still") < steps.index("first_frame"), begun
+
+    clip = {"reference_video": sent_video([pattern(64, shift=shift) for shift in (0, 9)])}
+    assert client.videos.create_and_poll(prompt="motion", model="wan/optical_flow", extra_body=clip).status == "completed"
 
     with graph.client() as http:
         cancelled = begin(client, seed=6)

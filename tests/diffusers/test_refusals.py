@@ -131,7 +131,7 @@ def reader(folder_of: FolderOf) -> RequestReader:
 
 def test_a_model_lists_the_fields_that_it_has_and_no_others(reader: RequestReader) -> None:
     (model,) = list_models(reader)["data"]
-    ((name, pipeline),) = model["pipelines"].items()
+    ((name, pipeline),) = (each for each in model["pipelines"].items() if each[0] != "optical_flow")
     assert name == "native" and {"negative_prompt", "guidance_scale"} <= pipeline["fields"]["properties"].keys()
     assert (
         not {"input_reference", "last_frame", "boundary_ratio", "skip_guidance", "double_frame_rate"}

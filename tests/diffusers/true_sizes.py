@@ -101,7 +101,8 @@ NAMED_LTX2 = ("ltx2.0", "ltx2.3", "ltx2.3-distilled")  # the sizes of 2.5 are no
 
 def true_networks(model: str, family: DiffusersFamily, stage: str) -> list[nn.Module]:
     """Build the networks of a stage of the tiny `model`, whose family this is."""
-    return [_build(family.parts[name], _parts_of(model).get(name, {})) for name in family.networks_of(stage)]
+    sizes, names = _parts_of(model), family.networks_of(stage)
+    return [_build(family.parts[name], sizes.get(name, {})) if name in family.parts else family.outline(name) for name in names]
 
 
 def bytes_in_bfloat16(networks: list[nn.Module]) -> int:

@@ -99,7 +99,8 @@ def test_a_sound_makes_a_video_as_long_as_it_is_in_chunks_and_extensions_have_so
 def test_a_family_without_sound_is_not_asked_for_any():
     assert set(PIPELINES) - set(pipelines_of(SILENT)) == {"audio_to_video", "text_to_audio", *WITH_ONE}
     assert set(pipelines_of(FAMILY)) == set(PIPELINES) - WITH_ONE.keys()
-    assert {name: set(pipelines_of(family)) for name, family in WITH_ONE.items()} == {name: {name} for name in WITH_ONE}
+    offered = {name: set(pipelines_of(family)) for name, family in WITH_ONE.items()}
+    assert offered == {"native": {"native", "optical_flow"}, "remote": {"remote"}}
     assert "sound" not in calls_of(plan_of(SILENT))
 
 

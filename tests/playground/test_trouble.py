@@ -202,6 +202,10 @@ def test_dropped_files_choose_their_task_among_those_that_the_model_can_do(page:
     for types, task in ((["image/png"], "Image"), (["image/png", "image/jpeg"], "Keyframes"), (["video/mp4"], "Follow a video")):
         page.evaluate(DROP, types)
         expect(page.get_by_role("radio", name=task, exact=True)).to_be_checked()
+    choose(page, "Optical flow")
+    page.evaluate(DROP, ["video/mp4"])
+    expect(page.get_by_role("radio", name="Optical flow", exact=True)).to_be_checked()
+    choose(page, "Text")
     page.route("**/v1/models", without_controls)
     page.reload()
     expect(page.get_by_role("radio", name="Draw a path")).to_have_count(1)

@@ -6,7 +6,7 @@ The stages call diffusers' own pipeline and take it over between its parts (`pip
 from aiprod_components.architectures.diffusers.options import DiffusersOptions
 from aiprod_components.families.architecture import Architecture, Lazy, StageCode
 from aiprod_components.families.base import RANDOM, Family
-from aiprod_components.stages import PROMPT_ENHANCER
+from aiprod_components.stages import OPTICAL_FLOW, PROMPT_ENHANCER
 
 # A stage loads every part whose name begins as one of its networks does.
 ARCHITECTURE = Architecture[Family](
@@ -27,8 +27,9 @@ ARCHITECTURE = Architecture[Family](
             f"{__name__}.denoiser:SecondDenoiser", ("transformer_2",), exists=lambda family: family.options.split, batches=True, shards=True
         ),
         "vae_decoder": StageCode(f"{__name__}.vae_decoder:DiffusersVAEDecoder", ("vae",), shards=True),
+        "optical_flow": OPTICAL_FLOW,
     },
-    pipelines=("native",),
+    pipelines=("native", "optical_flow"),
     preloads=("diffusers.pipelines.pipeline_utils",),
     outline=Lazy(f"{__name__}.outline:outline"),
     training=Lazy(f"{__name__}.training:TRAINING"),

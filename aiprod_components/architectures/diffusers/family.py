@@ -194,9 +194,9 @@ class DiffusersFamily(FolderFamily):
         """Return the parts that a stage loads, those of its first kind first."""
         if self.options.split and stage in POOLS:
             return (POOLS[stage],)
-        return tuple(name for kind in super().networks_of(stage) for name in self.parts if name.startswith(kind))
+        return tuple(name for kind in super().networks_of(stage) for name in (*self.parts, *self.components) if name.startswith(kind))
 
-    def has(self, name: str) -> bool:
+    def has_part(self, name: str) -> bool:
         return name in self.parts
 
     def class_of(self, name: str) -> Part:

@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Mapping
 from contextlib import suppress
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -21,9 +21,10 @@ from aiprod_components.architectures.hf.options import ComputeOptions
 from aiprod_components.errors import CheckpointError
 from aiprod_components.extras import install_command
 from aiprod_components.families.base import Family
-from aiprod_components.families.components import Description
+from aiprod_components.families.components import Component, Description
 from aiprod_components.families.fingerprint import fingerprint_of, sample_of_file
 from aiprod_components.hub import HubName, find_name
+from aiprod_components.models.configs import RAFTConfig
 
 if TYPE_CHECKING:
     import torch
@@ -34,10 +35,14 @@ PACKAGES = ("diffusers", "transformers", "accelerate")  # of the extra, without 
 
 @dataclass(frozen=True, kw_only=True)
 class FolderFamily(Family):
-    """`hub`: where the folder comes from; then it has a part's weights only once that is loaded or pulled."""
+    """`hub`: where the folder comes from; then it has a part's weights only once that is loaded or pulled.
+
+    `components` are networks of our own, in files beside the folders of the parts.
+    """
 
     options: ComputeOptions
     hub: HubName | None = None
+    components: Mapping[str, Component] = field(default_factory=lambda: {"raft": Component(RAFTConfig)})
 
     @property
     def folder(self) -> Path:
@@ -50,6 +55,9 @@ class FolderFamily(Family):
 
     def class_of(self, name: str) -> tuple[str, str]:
         """Return the library and the class of a part."""
+        raise NotImplementedError
+
+    def has_part(self, name: str) -> bool:
         raise NotImplementedError
 
     def dtype_of(self, name: str) -> "torch.dtype":
@@ -80,11 +88,16 @@ class FolderFamily(Family):
             return None
         return Path(file).stat().st_size if (named := find_name(file)) is None else named.sizes[""]
 
+    def has(self, name: str) -> bool:
+        return self.components[name].exists(name, self.folder_of(name)) if name in self.components else self.has_part(name)
+
     def file_of(self, name: str, folder: Path) -> Path:
-        return folder / name / "config.json"
+        return super().file_of(name, folder) if name in self.components else folder / name / "config.json"
 
     def describe(self, name: str, folder: Path | None) -> Description:
         assert folder is not None, "this family always has a folder"
+        if name in self.components:
+            return self.components[name].describe(name, folder)
         if folder == self.folder_of(name) and self.is_deferred(name):
             return Description(describe_config(folder / name), self.shapes(name))
         return Description(*describe_part(folder / name))
@@ -103,11 +116,15 @@ class FolderFamily(Family):
 
         from aiprod_components.architectures.hf.outline import build_network
 
+        if name in self.components:
+            return self.components[name].outline(name, self.folder_of(name))
         with torch.device("meta"):
             return build_network(*self.class_of(name), folder=self.part(name), dtype=self.dtype_of(name))
 
     def load(self, name: str, *, used: str | None = None) -> "nn.Module":
         """Load a part for inference; `used` as for `load_network`. Raises CheckpointError when its weights are missing or do not fit."""
+        if name in self.components:
+            return self.components[name].load(name, self.folder_of(name))
         from aiprod_components.architectures.hf.networks import load_network, seed_noise
         from aiprod_components.architectures.hf.single_file import load_single_file
 

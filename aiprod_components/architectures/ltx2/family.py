@@ -36,11 +36,9 @@ from aiprod_components.calls import Guidance
 from aiprod_components.diffusion.schedulers import TokenShift
 from aiprod_components.errors import CheckpointError, checkpoint_errors
 from aiprod_components.families.base import Chaining, Family, Limits, SamplingDefaults
-from aiprod_components.families.components import Component, Description
 from aiprod_components.families.fingerprint import sample_of_file
 from aiprod_components.families.loras import LoraFile, Shapes, layers_in
 from aiprod_components.hub import fetch_headers, find_name
-from aiprod_components.models.configs import RAFTConfig
 from aiprod_components.models.lora_headers import Layout, read_layout
 from aiprod_components.values import LatentGrid, VideoShape
 
@@ -67,7 +65,7 @@ COMPONENT_FOLDERS = {"denoiser": "transformer", "refiner": "transformer", "upsam
 
 @dataclass(frozen=True, kw_only=True)
 class LTX2Family(FolderFamily):
-    """LTX-2 from a diffusers folder, which is `weights`. `components` are networks of our own, in files beside its folders."""
+    """LTX-2 from a diffusers folder, which is `weights`."""
 
     architecture = ARCHITECTURE
     encodes_alone: ClassVar[bool] = True
@@ -75,7 +73,6 @@ class LTX2Family(FolderFamily):
 
     options: LTX2Options
     version: Version
-    components: Mapping[str, Component]
     distilled_lora: Path | None = None  # the file that the option names; one of that name among the other LoRAs replaces it
 
     @property
@@ -166,22 +163,12 @@ class LTX2Family(FolderFamily):
         """Return the folders that a stage loads. The tokenizer always comes from the checkpoint."""
         return (self.transformer,) if stage == "denoiser" else super().networks_of(stage)
 
-    def file_of(self, name: str, folder: Path) -> Path:
-        return folder / f"{name}.safetensors" if name in self.components else super().file_of(name, folder)
-
-    def describe(self, name: str, folder: Path | None) -> Description:
-        return self.components[name].describe(name, folder) if name in self.components else super().describe(name, folder)
-
-    def has(self, name: str) -> bool:
-        if name in self.components:
-            return self.components[name].exists(name, self.folder_of(name))
+    def has_part(self, name: str) -> bool:
         part = COMPONENT_FOLDERS.get(name, name)
         return (self.part(part) / "config.json").is_file()
 
     def load(self, name: str, *, used: str | None = None) -> "nn.Module":
         """Load the network in the folder `name` for inference. Raises CheckpointError naming the file and the way out."""
-        if name in self.components:
-            return self.components[name].load(name, self.folder_of(name))
         return super().load(name, used=USED_HALF if name == "text_encoder" else used)
 
     def class_of(self, name: str) -> tuple[str, str]:
@@ -290,7 +277,6 @@ def _describe(folder: Path, version: Version, variant: str, *, blocks: int, opti
         video=VideoShape(num_frames=121, height=512, width=768, frame_rate=24.0),
         frame_rates=(24.0, 25.0, 30.0, 60.0),
         refined=VideoShape(num_frames=121, height=1024, width=1536, frame_rate=24.0),
-        components={"raft": Component(RAFTConfig)},
         weights=folder,
         is_distilled=variant == DISTILLED,
         version=version,

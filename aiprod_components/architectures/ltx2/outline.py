@@ -87,7 +87,7 @@ class OutlinedLTX2(LTX2Family):
 
     def load(self, name: str, *, used: str | None = None) -> nn.Module:
         if name in self.components:
-            return self.components[name].outline(name, self.folder_of(name))
+            return self.outline(name)
         dtype = self.dtype_of(name)
         with torch.device(self.place):
             if self.folder.is_dir():

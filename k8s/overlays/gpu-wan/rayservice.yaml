@@ -43,6 +43,10 @@ spec:
             autoscaling_config: {min_replicas: 1, max_replicas: 4, target_ongoing_requests: 1, upscale_delay_s: 10, downscale_delay_s: 300}
             user_config: {threads: 8}
             ray_actor_options: {num_cpus: 4, num_gpus: 1, label_selector: {aiprod-pool: decode}}
+          - name: optical_flow  # few requests need it: its pod starts with the first of them
+            autoscaling_config: {min_replicas: 0, max_replicas: 1, target_ongoing_requests: 1, upscale_delay_s: 10, downscale_delay_s: 300}
+            user_config: {threads: 4}
+            ray_actor_options: {num_cpus: 1, num_gpus: 1, label_selector: {aiprod-pool: flow}}
           - name: family  # for programs with a Serve handle; its process starts with their first call
             autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 1, target_ongoing_requests: 64}
             ray_actor_options: {num_cpus: 0.1, label_selector: {aiprod-pool: cpu}}
@@ -584,4 +588,133 @@ spec:
           - key: aiprod-pool
             operator: Equal
             value: decode
+            effect: NoSchedule
+    - groupName: flow
+      replicas: 0
+      minReplicas: 0
+      maxReplicas: 2
+      idleTimeoutSeconds: 300
+      labels:
+        aiprod-pool: flow
+      rayStartParams:
+        metrics-export-port: '8080'
+        dashboard-agent-listen-port: '52365'
+      template:
+        metadata:
+          labels:
+            app.kubernetes.io/part-of: aiprod
+            app.kubernetes.io/component: ray
+            aiprod-pool: flow
+        spec:
+          automountServiceAccountToken: false
+          enableServiceLinks: false
+          restartPolicy: Never
+          terminationGracePeriodSeconds: 900
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 10001
+            runAsGroup: 10001
+            fsGroup: 10001
+            fsGroupChangePolicy: OnRootMismatch
+            seccompProfile:
+              type: RuntimeDefault
+          containers:
+          - name: ray-worker
+            image: aiprod
+            imagePullPolicy: IfNotPresent
+            ports:
+            - name: serve
+              containerPort: 8000
+            - name: serve-grpc
+              containerPort: 9000
+            - name: metrics
+              containerPort: 8080
+            envFrom:
+            - configMapRef:
+                name: aiprod
+            env:
+            - name: AWS_ACCESS_KEY_ID
+              valueFrom:
+                secretKeyRef:
+                  name: aiprod
+                  key: AWS_ACCESS_KEY_ID
+                  optional: true
+            - name: AWS_SECRET_ACCESS_KEY
+              valueFrom:
+                secretKeyRef:
+                  name: aiprod
+                  key: AWS_SECRET_ACCESS_KEY
+                  optional: true
+            - name: AIPROD_WATERMARK_KEY
+              valueFrom:
+                secretKeyRef:
+                  name: aiprod
+                  key: AIPROD_WATERMARK_KEY
+                  optional: true
+            lifecycle:
+              preStop:
+                exec:
+                  command:
+                  - bash
+                  - /app/k8s/drain.sh
+                  - '840'
+            startupProbe:
+              httpGet:
+                path: /api/local_raylet_healthz
+                port: 52365
+              periodSeconds: 5
+              timeoutSeconds: 5
+              failureThreshold: 60
+            livenessProbe:
+              httpGet:
+                path: /api/local_raylet_healthz
+                port: 52365
+              periodSeconds: 10
+              timeoutSeconds: 5
+              failureThreshold: 12
+            readinessProbe:
+              httpGet:
+                path: /-/healthz
+                port: 8000
+              periodSeconds: 5
+              timeoutSeconds: 5
+              failureThreshold: 2
+            securityContext:
+              allowPrivilegeEscalation: false
+              readOnlyRootFilesystem: true
+              capabilities:
+                drop:
+                - ALL
+            volumeMounts:
+            - name: tmp
+              mountPath: /tmp
+            - name: models
+              mountPath: /models
+              readOnly: true
+            resources:
+              requests:
+                cpu: '4'
+                memory: 16Gi
+                nvidia.com/gpu: '1'
+              limits:
+                cpu: '4'
+                memory: 16Gi
+                nvidia.com/gpu: '1'
+          volumes:
+          - name: tmp
+            emptyDir:
+              sizeLimit: 20Gi
+          - name: models
+            persistentVolumeClaim:
+              claimName: aiprod-models
+              readOnly: true
+          nodeSelector:
+            nvidia.com/gpu.product: NVIDIA-L4
+          tolerations:
+          - key: nvidia.com/gpu
+            operator: Exists
+            effect: NoSchedule
+          - key: aiprod-pool
+            operator: Equal
+            value: flow
             effect: NoSchedule

@@ -49,7 +49,7 @@ export function withFiles(draft, family, files) {
   const of = type => files.filter(file => file.type.startsWith(`${type}/`)), has = task => tasksOf(family).includes(task);
   const pictures = of("image"), [clip] = of("video"), [sound] = of("audio"), task = taskOf(draft, family);
   const give = (chosen, values) => ({ ...withTask(draft, family, chosen), values: { ...draft.values, ...values } });
-  const clipTask = [task === "retake" && "retake", "follow", "retake"].find(name => name && has(name));
+  const clipTask = [["retake", "motion"].includes(task) && task, "follow", "retake"].find(name => name && has(name));
   if (clip && clipTask) return give(clipTask, { reference_video: clip });
   if (sound && has("hear")) return give("hear", { sound });
   if (has("keyframes") && (pictures.length > 1 || (pictures.length && task === "keyframes"))) {
