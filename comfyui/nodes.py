@@ -2,14 +2,13 @@
 
 import base64
 import io as files
-import tempfile
-from pathlib import Path
 from typing import Any
 
 from comfy.model_management import InterruptProcessingException, processing_interrupted
-from comfy_api.latest import ComfyAPI, ComfyExtension, InputImpl, Types, io
+from comfy_api.latest import ComfyAPI, ComfyExtension, InputImpl, io
 from PIL import Image
 
+from .references import as_picture, as_upload
 from .server import InterruptedByUser, Models, make_video
 
 MODELS = Models()
@@ -63,7 +62,7 @@ class AiprodVideo(io.ComfyNode):
         if (picture := given.get("picture")) is not None:
             body["input_reference"] = {"image_url": _data_url("image/png", _png(picture))}
         if (reference := given.get("reference")) is not None:
-            body["reference_video"] = {"video_url": _data_url("video/mp4", _mp4(reference))}
+            body["reference_video"] = {"video_url": _data_url(*as_upload(reference))}
         if given.get("control", ANY) != ANY:
             body["control"] = given["control"]
         if loras := given.get("loras"):
@@ -119,20 +118,10 @@ async def comfy_entrypoint() -> Nodes:
 
 
 def _png(pictures: Any) -> bytes:
-    """Return the first picture of a batch, whose colours are from 0 to 1."""
+    """Return the first picture of a batch."""
     file = files.BytesIO()
-    Image.fromarray((pictures[0].cpu().numpy() * 255).round().clip(0, 255).astype("uint8")).save(file, "PNG")
+    as_picture(pictures[0]).save(file, "PNG")
     return file.getvalue()
-
-
-def _mp4(video: Any) -> bytes:
-    with tempfile.TemporaryDirectory() as folder:
-        file = Path(folder) / "reference.mp4"
-        try:
-            video.save_to(str(file))  # which copies a loaded file's streams
-        except ValueError:  # an mp4 cannot hold them, such as VP8 or ProRes
-            video.save_to(str(file), format=Types.VideoContainer.MP4, codec=Types.VideoCodec.H264)
-        return file.read_bytes()
 
 
 def _data_url(media_type: str, data: bytes) -> str:

@@ -150,11 +150,11 @@ async def make_video(body: dict[str, Any], *, show: Show, is_interrupted: Callab
             try:
                 video = await _create(http, videos, body)
                 return await _await_file(http, f"{videos}/{video['id']}", video, show=show, is_interrupted=is_interrupted)
-            # The first node that sees the cancel button clears it. ComfyUI then cancels the tasks of the others, as it does after an error.
+            # When one node has stopped for the cancel button, ComfyUI cancels the tasks of the others, as it does after an error.
             except (InterruptedByUser, asyncio.CancelledError):
                 with suppress(ServerError, *AWAY):  # it has just ended, or nobody can tell the server
                     video = video or await _create(http, videos, body)  # whose answer was on its way
-                    await _ask(http, "POST", f"{videos}/{video['id']}/cancel")
+                    await _cancel(http, f"{videos}/{video['id']}")
                 raise
     except aiohttp.ClientConnectorError as error:
         raise ServerAwayError(f"AIPROD: {address.url} does not answer ({error}); start it, or set AIPROD_SERVER to another") from error
@@ -192,6 +192,14 @@ async def _await_file(
             if time.monotonic() - seen_at > SILENT_SECONDS:
                 raise
             await asyncio.sleep(POLL_SECONDS)
+
+
+async def _cancel(http: aiohttp.ClientSession, job: str) -> None:
+    try:
+        await _ask(http, "POST", f"{job}/cancel")
+    except asyncio.CancelledError:  # another node saw the cancel button too, and ended the workflow first
+        await _ask(http, "POST", f"{job}/cancel")
+        raise
 
 
 async def _download(http: aiohttp.ClientSession, job: str) -> bytes:

@@ -31,8 +31,8 @@ def load(monkeypatch: pytest.MonkeyPatch) -> Any:
     return SimpleNamespace(video=video, lora=lora, shown=shown, cancel=cancel, module=nodes, server=server)
 
 
-def run(comfy: Any, prompt: str = "a red ball", **inputs: Any) -> Any:
-    """The video that the node puts out."""
+def run(comfy: Any, prompt: str = "a red ball", **inputs: Any) -> bytes:
+    """The file of the video that the node puts out."""
     known: dict[str, Any] = {"model": "default", "width": 0, "height": 0, "frames": 0, "seed": 1}
     (video,) = asyncio.run(comfy.video.execute(prompt, **{**known, **inputs})).args
-    return video
+    return video.get_stream_source().read()

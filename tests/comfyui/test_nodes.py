@@ -83,6 +83,23 @@ def test_a_node_whose_task_comfyui_cancels_cancels_its_job(call: str, comfy: Any
     assert [job["status"] for job in jobs if job["prompt"] == f"wait for {call}"] == ["cancelled"]
 
 
+def test_a_job_is_cancelled_though_comfyui_ends_the_node_that_cancels_it(comfy: Any, api: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    ask = comfy.server._ask
+
+    async def be_ended(http: Any, method: str, url: str, **options: Any) -> Any:
+        if url.endswith("/cancel"):
+            monkeypatch.setattr(comfy.server, "_ask", ask)
+            raise asyncio.CancelledError
+        return await ask(http, method, url, **options)
+
+    monkeypatch.setattr(comfy.server, "_ask", be_ended)
+    comfy.cancel.pressed.set()
+    with pytest.raises(asyncio.CancelledError):
+        run(comfy, "wait for both")
+    jobs = api.api.client().get("/v1/videos?limit=100").json()["data"]
+    assert [job["status"] for job in jobs if job["prompt"] == "wait for both"] == ["cancelled"]
+
+
 def test_a_server_that_is_not_there_is_named(comfy: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     with socket.socket() as silent:
         silent.bind(("127.0.0.1", 0))  # and does not listen
@@ -101,10 +118,10 @@ def test_paths_are_drawn_and_so_not_offered_to_follow_in_a_video(comfy: Any, api
 
 def test_everything_that_is_connected_reaches_the_server(comfy: Any, api: Server) -> None:
     follow = sys.modules["comfy_api.latest"].VideoFromFile(BytesIO(footage(128, 128, num_frames=33)))
-    given = {"width": 128, "height": 128, "frames": 33, "picture": torch.ones(1, 64, 64, 3)}
+    given: dict[str, Any] = {"width": 128, "height": 128, "frames": 33, "picture": torch.ones(1, 64, 64, 3)}
     (loras,) = comfy.lora.execute("distilled", 0.5).args
-    assert run(comfy, **given, reference=follow, control="canny").data == VIDEO
-    assert run(comfy, **given, model="miniature/ti2vid_one_stage", loras=loras).data == VIDEO
+    assert run(comfy, **given, reference=follow, control="canny") == VIDEO
+    assert run(comfy, **given, model="miniature/ti2vid_one_stage", loras=loras) == VIDEO
     following, styled = created(api)
     assert following["control"] == "canny" and following["reference_video"]["video_url"].startswith("data:video/mp4;base64,")
     assert following["input_reference"]["image_url"].startswith("data:image/png;base64,iVBOR") and following["num_frames"] == 33
@@ -147,7 +164,7 @@ def test_a_workflow_can_be_cancelled_while_the_server_is_away(comfy: Any, monkey
 
 def test_the_same_inputs_get_the_same_video_and_a_failed_one_is_made_anew(comfy: Any, api: Server) -> None:
     for _ in range(2):
-        assert run(comfy, seed=3).data == VIDEO
+        assert run(comfy, seed=3) == VIDEO
         with pytest.raises(comfy.server.ServerError, match="the worker was lost three times"):
             run(comfy, "fail please", seed=3)
     prompts = [job["prompt"] for job in api.api.client().get("/v1/videos?limit=100").json()["data"]]
@@ -181,7 +198,7 @@ def test_the_nodes_load_when_another_program_has_the_address(listed: Any, comfy:
 
 def test_an_address_may_end_in_v1_and_must_be_a_url(comfy: Any, api: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("AIPROD_SERVER", f"{api.url}/v1/")
-    assert run(comfy).data == VIDEO
+    assert run(comfy) == VIDEO
     monkeypatch.setenv("AIPROD_SERVER", api.url.removeprefix("http://"))
     with pytest.raises(comfy.server.ServerError, match="write it as http://"):
         run(comfy)
@@ -207,7 +224,7 @@ def test_a_node_outlasts_the_rate_limit_and_logs_what_comes_with_the_video(
         "GET /v1/videos/it/content": [limited, limited, limited, Answer(VIDEO)],  # the first two are asked for previews
     }
     monkeypatch.setattr(api, "answers", answers)
-    assert run(comfy).data == VIDEO
+    assert run(comfy) == VIDEO
     assert [text for text in caplog.messages if text.startswith("AIPROD")] == ["AIPROD: early", "AIPROD: late", "AIPROD: noticed"]
 
 

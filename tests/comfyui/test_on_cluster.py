@@ -11,5 +11,5 @@ def test_the_miniature_draws_for_comfyui(graph: Graph, monkeypatch: pytest.Monke
     monkeypatch.setenv("AIPROD_SERVER", graph.url)
     comfy = load(monkeypatch)
     video = run(comfy, "a big red ball bounces", model="miniature/distilled", width=64, height=64, frames=9)
-    assert decode_video(video.data).shape == (9, 64, 64, 3)
+    assert decode_video(video).shape == (9, 64, 64, 3)
     assert comfy.shown and all(0 <= part <= 1 for part, _ in comfy.shown)

@@ -18,6 +18,7 @@ from websockets.sync.client import connect
 from aiprod_cli.local_server import LOOPBACK, free_port
 from benchmarks.rivals.servers import running_program
 from tests.bodies import footage, picture
+from tests.comfyui.clips import CLIPS, RATE, TRIMMED, TRIMS, assert_shows, sent
 from tests.comfyui.loaded import PACK
 from tests.graph import Graph
 from tests.remote.asking import until
@@ -66,7 +67,7 @@ class ComfyUI:
         kind, said = self.end_of(queued := self.queue(nodes))
         assert kind == "execution_success", said.get("exception_message")
         (file,) = self.http.get(f"/history/{queued}").json()[queued]["outputs"]["save"]["images"]
-        with av.open(self.folder / "output" / file["filename"]) as container:
+        with av.open(str(self.folder / "output" / file["filename"]), "r") as container:
             frames = np.stack([frame.to_ndarray(format="rgb24") for frame in container.decode(video=0)])
             return {"codec": container.streams.video[0].codec.name, "frames": frames, "has_sound": bool(container.streams.audio)}
 
@@ -132,15 +133,40 @@ def test_what_is_connected_reaches_the_server(comfy: ComfyUI, api: Server) -> No
     assert (body["width"], body["height"]) == (64, 128) and "input_reference" in body
 
 
-@pytest.mark.parametrize(("name", "codec", "pixels"), [("a.webm", "libvpx", "yuv420p"), ("a.mov", "prores", "yuv422p10le")])
-def test_a_loaded_video_that_no_mp4_can_hold_is_followed(name: str, codec: str, pixels: str, comfy: ComfyUI, api: Server) -> None:
-    with av.open(comfy.folder / "input" / name, "w") as container:
-        stream = container.add_stream(codec, rate=16, width=64, height=64, pix_fmt=pixels)
-        for _ in range(9):
-            container.mux(stream.encode(av.VideoFrame.from_ndarray(np.full((64, 64, 3), 200, np.uint8), format="rgb24")))
-        container.mux(stream.encode())
-    comfy.make({"clip": node("LoadVideo", file=name), "out": video(name, model="default", reference=["clip", 0], control="canny")})
-    assert statuses(api, name) == ["completed"]
+def follow(comfy: ComfyUI, api: Server, **nodes: Any) -> bytes:
+    """The file that the server gets for the video of node `clip`."""
+    comfy.make({**nodes, "out": video("follow it", model="default", frames=1, reference=["clip", 0], control="canny")})
+    return sent(api.bodies("POST /v1/videos")[-1])
+
+
+def loaded(comfy: ComfyUI, name: str) -> dict[str, Any]:
+    CLIPS[name].write(comfy.folder / "input" / name)
+    return node("LoadVideo", file=name)
+
+
+@pytest.mark.parametrize("name", CLIPS)
+def test_a_loaded_file_arrives_as_players_show_it(name: str, comfy: ComfyUI, api: Server) -> None:
+    assert_shows(follow(comfy, api, clip=loaded(comfy, name)), CLIPS[name].shown())
+
+
+@pytest.mark.parametrize("name", TRIMMED)
+def test_a_trimmed_file_arrives_trimmed(name: str, comfy: ComfyUI, api: Server) -> None:
+    if not comfy.http.get("/object_info/Video Slice").json():
+        pytest.skip("this version of ComfyUI cannot trim")
+    for (start, duration), left in TRIMS.items():
+        clip = node("Video Slice", video=["file", 0], start_time=start, duration=duration, strict_duration=False)
+        assert_shows(follow(comfy, api, file=loaded(comfy, name), clip=clip), CLIPS[name].shown()[left])
+
+
+@pytest.mark.parametrize("name", ["odd.mkv", "mpeg4.mp4"], ids=["odd sides", "with sound"])
+def test_a_video_made_from_components_arrives(name: str, comfy: ComfyUI, api: Server) -> None:
+    parts = node("GetVideoComponents", video=["file", 0])
+    clip = node("CreateVideo", images=["parts", 0], audio=["parts", 1], fps=RATE)
+    assert_shows(follow(comfy, api, file=loaded(comfy, name), parts=parts, clip=clip), CLIPS[name].shown())
+
+
+def test_the_video_of_one_node_is_followed_by_the_next(comfy: ComfyUI, api: Server) -> None:
+    assert follow(comfy, api, clip=video("lead")) == footage()
 
 
 @pytest.mark.parametrize(("inputs", "said"), [({"model": "gone"}, "model 'gone' is not served"), ({}, "the worker was lost three times")])

@@ -1,11 +1,15 @@
 """Stand-in for ComfyUI's `comfy_api.latest`, as far as the nodes use it: schemas are kept as they are given, progress is written down.
 
-It has only what every supported version has; `test_real_comfyui.py` runs the original.
+It has only the methods that every supported version has; `test_real_comfyui.py` runs the original.
 """
 
 from dataclasses import dataclass, field
+from io import BytesIO
 from types import SimpleNamespace
 from typing import Any
+
+import av
+import torch
 
 
 @dataclass
@@ -32,14 +36,33 @@ class NodeOutput:
 
 
 class VideoFromFile:
-    """As an output, and as what a node gets."""
+    """A file and its edits, which later versions have. They are private, and the stream source is without them."""
 
-    def __init__(self, file: Any) -> None:
-        self.data: bytes = file.read()
+    def __init__(self, file: str | BytesIO, *, start_time: float = 0, duration: float = 0, crop: tuple[int, ...] | None = None) -> None:
+        self.__file, self.__start_time, self.__duration, self.__crop = file, start_time, duration, crop
 
-    def save_to(self, path: str, format: str = "auto", codec: str = "auto") -> None:
-        with open(path, "wb") as file:  # noqa: PTH123 - as ComfyUI takes it
-            file.write(self.data)
+    def get_stream_source(self) -> str | BytesIO:
+        if not isinstance(self.__file, str):
+            self.__file.seek(0)
+        return self.__file
+
+    def get_components(self) -> Any:
+        """As in 0.3.64, frames are neither rotated nor stretched, and lose their times."""
+        with av.open(self.get_stream_source(), "r") as container:
+            stream = container.streams.video[0]
+            start = self.__start_time if self.__start_time >= 0 else max((container.duration or 0) / av.time_base + self.__start_time, 0)
+            frames = [frame for frame in container.decode(stream) if 0 <= frame.time - start < (self.__duration or float("inf"))]
+            images = torch.stack([torch.from_numpy(frame.to_ndarray(format="rgb24", threads=1)) for frame in frames]) / 255
+            x, y, width, height = self.__crop or (0, 0, stream.width, stream.height)
+            return SimpleNamespace(images=images[:, y : y + height, x : x + width], frame_rate=stream.average_rate)
+
+
+class VideoFromComponents:
+    def __init__(self, components: Any) -> None:
+        self.__components = components
+
+    def get_components(self) -> Any:
+        return self.__components
 
 
 class ComfyAPI:
@@ -60,5 +83,4 @@ KINDS = {"String": "STRING", "Combo": "COMBO", "Int": "INT", "Float": "FLOAT", "
 io = SimpleNamespace(
     ComfyNode=object, Schema=SimpleNamespace, NodeOutput=NodeOutput, Custom=_type, **{name: _type(kind) for name, kind in KINDS.items()}
 )
-InputImpl = SimpleNamespace(VideoFromFile=VideoFromFile)
-Types = SimpleNamespace(VideoContainer=SimpleNamespace(MP4="mp4"), VideoCodec=SimpleNamespace(H264="h264"))
+InputImpl = SimpleNamespace(VideoFromFile=VideoFromFile, VideoFromComponents=VideoFromComponents)

@@ -1,0 +1,182 @@
+"""ComfyUI's VIDEO -> a file that the server takes: the loaded one, or its frames in H.264
+
+ComfyUI's `save_to` does not serve. It copies codecs that the server refuses, drops the first key frame of an mkv with B-frames, and cannot
+encode odd sides. Sound is not encoded, since no pipeline of the node reads it.
+"""
+
+import io
+import struct
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from fractions import Fraction
+from itertools import chain
+from math import inf
+from pathlib import Path
+from typing import Any
+
+import av
+import numpy as np
+from av.container import InputContainer
+from av.error import InvalidDataError
+from av.video.reformatter import ColorRange, Colorspace, VideoReformatter
+from comfy.model_management import InterruptProcessingException, processing_interrupted
+from comfy_api.latest import InputImpl
+from PIL import Image, ImageOps
+
+# What the server takes; containers by the names of FFmpeg's demuxers.
+MEDIA_TYPES = {"mov,mp4,m4a,3gp,3g2,mj2": "video/mp4", "matroska,webm": "video/webm"}
+CODECS = {"h264", "hevc", "vp8", "vp9", "av1"}
+MAX_BYTES = 25_000_000
+MAX_SECONDS = 60
+
+QUALITIES = (12, 20, 28, 36, 44)  # x264's crf: the first whose file is small enough is used
+X264_OPTIONS = {
+    "preset": "veryfast",
+    "tune": "zerolatency",  # each frame's packet comes at once, so it can be given that frame's length
+    "x264-params": "cpu-independent=1",  # equal frames give equal bytes, by which a workflow finds its job again
+}
+TICK = Fraction(1, 120_000)  # of a second; a frame of each usual rate lasts a whole number of them
+BT709, UNSPECIFIED = 1, 2  # colour tags (ITU-T H.273)
+HD_LINES = 720  # players take a video without tags for BT.709 from this height up
+
+
+@dataclass(frozen=True)
+class Frame:
+    """An upright RGB picture with square pixels, its time and its colour tags."""
+
+    picture: Image.Image
+    start: Fraction
+    seconds: Fraction
+    primaries: int = BT709
+    transfer: int = BT709
+
+
+def as_upload(video: Any) -> tuple[str, bytes]:
+    """Return the media type and the content of a file with the video's first minute."""
+    trim = _trim_of(video)
+    if trim == {} and (upload := _read_if_accepted(video.get_stream_source())):
+        return upload
+    for quality in QUALITIES:
+        frames = _component_frames(video.get_components()) if trim is None else _file_frames(video.get_stream_source(), **trim)
+        if data := _encode(frames, quality):
+            return "video/mp4", data
+    raise ValueError(f"AIPROD: the reference does not fit in {MAX_BYTES} bytes; make it smaller or shorter")
+
+
+def as_picture(image: Any) -> Image.Image:
+    """Convert one of ComfyUI's images, whose colours are from 0 to 1."""
+    return Image.fromarray((image.float().cpu().numpy() * 255).round().clip(0, 255).astype("uint8"))
+
+
+def _trim_of(video: Any) -> dict[str, float] | None:
+    """Return how a loaded file is trimmed. None: only ComfyUI knows the frames, as of a cropped file."""
+    if type(video) is not InputImpl.VideoFromFile:
+        return None
+    # The stream source is the file without its edits, and no method lists them.
+    unedited = vars(InputImpl.VideoFromFile(video.get_stream_source()))
+    edits = {name.removeprefix("_VideoFromFile__"): value for name, value in vars(video).items() if value != unedited.get(name)}
+    return edits if edits.keys() <= {"start_time", "duration"} else None
+
+
+def _read_if_accepted(source: str | io.BytesIO) -> tuple[str, bytes] | None:
+    with av.open(source, "r", metadata_errors="replace") as container:
+        media_type, codec = MEDIA_TYPES.get(container.format.name), _video_stream(container).codec.canonical_name
+        is_small = (container.size or 0) <= MAX_BYTES and (container.duration or inf) <= MAX_SECONDS * av.time_base
+        if not (media_type and codec in CODECS and is_small):
+            return None
+    return media_type, source.getvalue() if isinstance(source, io.BytesIO) else Path(source).read_bytes()
+
+
+def _video_stream(container: InputContainer) -> av.VideoStream:
+    if not container.streams.video:
+        raise ValueError("AIPROD: the reference has no video stream; load a file with pictures in it")
+    return container.streams.video[0]
+
+
+def _component_frames(components: Any) -> Iterator[Frame]:
+    period = 1 / Fraction(components.frame_rate)
+    for index, image in enumerate(components.images):
+        yield Frame(_on_white(as_picture(image)), index * period, period)
+
+
+def _file_frames(source: str | io.BytesIO, start_time: float = 0, duration: float = 0) -> Iterator[Frame]:
+    """Decode one frame at a time. As in ComfyUI, a negative start counts from the end, and no duration means the rest."""
+    with av.open(source, "r", metadata_errors="replace") as container:
+        stream = _video_stream(container)
+        unit, coded = stream.time_base or TICK, stream.codec_context
+        if start_time < 0:
+            start_time = max((container.duration or 0) / av.time_base + start_time, 0)
+        first, end = int(start_time / unit), int((start_time + duration) / unit) if duration else inf
+        if first and container.format.name in MEDIA_TYPES:  # others may have no index of their key frames
+            container.seek(first, stream=stream)
+        for frame, start, seconds in _timed_frames(container, stream):
+            if start >= end * unit:
+                return
+            if start >= first * unit:
+                yield Frame(_as_shown(frame, stream), start, seconds, coded.color_primaries, coded.color_trc)
+
+
+def _timed_frames(container: InputContainer, stream: av.VideoStream) -> Iterator[tuple[av.VideoFrame, Fraction, Fraction]]:
+    """Yield frames with their start and length in seconds. One without a usable time follows the one before it."""
+    unit, start, end = stream.time_base or TICK, -inf, Fraction(0)
+    is_shuffled = container.format.name == "avi" and stream.codec_context.has_b_frames  # an avi has only the times of decoding
+    period = 1 / Fraction(stream.guessed_rate or stream.average_rate or 1)
+    for packet in container.demux(stream):
+        with suppress(InvalidDataError):  # recordings of broadcasts start between key frames
+            for frame in stream.decode(packet):
+                start = end if is_shuffled or frame.pts is None or frame.pts * unit <= start else frame.pts * unit
+                end = start + max((packet.duration or 0) * unit, period)
+                yield frame, start, end - start
+
+
+def _as_shown(frame: av.VideoFrame, stream: av.VideoStream) -> Image.Image:
+    """Return the frame as players show it: with square pixels, rotated and mirrored."""
+    matrix = Colorspace.ITU709 if frame.colorspace == UNSPECIFIED and frame.height >= HD_LINES else None
+    # PyAV 14 ignores matrix and range where those of the result are the same.
+    colours: dict[str, Any] = {"src_colorspace": matrix, "src_color_range": frame.color_range, "dst_colorspace": Colorspace.DEFAULT}
+    rgba = VideoReformatter().reformat(frame, format="rgba", **colours)  # `frame.reformat` keeps threads, which hang a forked child
+    picture = _on_white(Image.fromarray(rgba.to_ndarray()))
+    picture = picture.resize((round(frame.width * (stream.sample_aspect_ratio or 1)), frame.height))
+    side_data: Any = frame.side_data
+    if (display := side_data.get("DISPLAYMATRIX")) is None:
+        return picture
+    across, b, _, c, down = struct.unpack_from("=5i", bytes(display))
+    if abs(b) > abs(across):
+        picture, across, down = picture.transpose(Image.Transpose.TRANSPOSE), c, b
+    picture = ImageOps.mirror(picture) if across < 0 else picture
+    return ImageOps.flip(picture) if down < 0 else picture
+
+
+def _on_white(picture: Image.Image) -> Image.Image:
+    if picture.mode == "RGBA" and picture.getchannel("A").getextrema() != (255, 255):
+        picture = Image.alpha_composite(Image.new("RGBA", picture.size, "white"), picture)
+    return picture.convert("RGB")
+
+
+def _encode(frames: Iterator[Frame], quality: int) -> bytes | None:
+    """Return an mp4 of the first minute, or None when it is too large."""
+    if (first := next(frames, None)) is None:
+        raise ValueError("AIPROD: the reference has no frames; check its file and how it is trimmed")
+    file, converter = io.BytesIO(), VideoReformatter()
+    with av.open(file, "w", format="mp4") as container:
+        options = {**X264_OPTIONS, "crf": str(quality)}
+        stream = container.add_stream("libx264", rate=(1 / first.seconds).limit_denominator(1001), options=options)
+        coded = stream.codec_context
+        coded.width, coded.height = first.picture.size
+        coded.pix_fmt, coded.time_base = "yuv444p", TICK  # 4:2:0 needs even sides
+        coded.colorspace, coded.color_range = BT709, ColorRange.MPEG
+        coded.color_primaries, coded.color_trc = first.primaries, first.transfer
+        for frame in chain([first], frames):
+            if processing_interrupted():
+                raise InterruptProcessingException
+            start, end = (round(min(time - first.start, MAX_SECONDS) / TICK) for time in (frame.start, frame.start + frame.seconds))
+            if start == end or file.tell() > MAX_BYTES:
+                break
+            rgb = av.VideoFrame.from_ndarray(np.asarray(frame.picture), format="rgb24")
+            yuv = converter.reformat(rgb, *first.picture.size, "yuv444p", dst_colorspace=Colorspace.ITU709, dst_color_range=ColorRange.MPEG)
+            yuv.pts, yuv.time_base = start, TICK
+            (packet,) = stream.encode(yuv)
+            packet.duration = end - start
+            container.mux(packet)
+    return data if len(data := file.getvalue()) <= MAX_BYTES else None
