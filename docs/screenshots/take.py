@@ -18,7 +18,7 @@ PICTURE = Path(__file__).with_name("playground.png")
 MOST_BYTES = 200_000
 WAIT = 300_000  # ms, for a video
 PROMPTS = (
-    "a big blue square moves left slowly on a black background",
+    "a big blue square moves down slowly on a black background",
     "a big white ball grows slowly on a teal background",
     "a big orange ball moves right slowly on a navy background",
     "a big pink ring moves up slowly on a black background",

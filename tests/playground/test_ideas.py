@@ -4,35 +4,35 @@ pytest -m slow tests/playground/test_ideas.py
 """
 
 import base64
-from functools import cache
 
 import pytest
-import torch
 
 from aiprod_components.architectures import make_family
-from aiprod_components.lab.objectives.reading import BackboneReader
 from aiprod_components.lab.quality.examiner import Examiner
+from aiprod_components.lab.quality.ideas import EXAMPLES, FEWEST, MOST_MISREAD, PHRASINGS, SPARES, IdeaFinder, describe, read_ideas
 from aiprod_components.lab.world.grammar import LANGUAGES
-from aiprod_components.lab.world.scenes import BACKGROUNDS, COLOURS, MOTIONS, SHAPES
 from aiprod_components.local import run_plan
 from aiprod_components.media.decode import decode_video
-from aiprod_components.miniature import SHIPPED_WEIGHTS
-from aiprod_components.models.text_encoder import make_tokenizer
 from deployments.api.body import Body
-from deployments.api.playground.greetings import EXAMPLES, ideas_by_place, write_idea, write_ideas
+from deployments.api.playground.greetings import write_ideas
 from deployments.api.playground.samples import FOLDER, SAMPLES
 from tests.judged import faults, stated
 from tests.served import READER
 
 SEEDS = range(6)
 IDEAS = write_ideas("en")
-MOST_MISREAD = 0.55  # of the way to another value: the judge passes a translation at 0.52, and refuses one at 0.71
+FIND_AGAIN = "run: python -m aiprod_components.lab.quality.ideas"
 # What the page adds to a sample's files.
 SETTINGS = {
     "follow": {"pipeline": "ic_lora"},
     "retake": {"pipeline": "retake", "size": "128x128", "from_seconds": 1.03, "to_seconds": 2.06},
     "hear": {"pipeline": "audio_to_video"},
 }
+
+
+def translations(example):
+    english = describe(example).text
+    return [ideas[english] for ideas in read_ideas().values() if english in ideas]
 
 
 @pytest.fixture(scope="module")
@@ -51,42 +51,30 @@ def test_each_idea_says_what_the_miniature_knows():
     assert [prompt for prompt in IDEAS if not {"shape", "colour", "motion"} <= stated(prompt).keys()] == []
 
 
-@cache
-def reading():
-    encoder = make_family("miniature").load("text_encoder")
-    reader, tokenize = BackboneReader("denoiser", weights=SHIPPED_WEIGHTS, device=torch.device("cpu")), make_tokenizer(encoder.config)
-    return lambda texts: reader.read(encoder(tokens := tokenize(texts)), tokens.mask, queries=16).flatten(1)
-
-
-@cache
-def ways_from(place):
-    """What the denoiser reads in an English idea, and how that changes with each other shape, colour, motion and ground."""
-    example = list(EXAMPLES)[place]
-    slots = enumerate((SHAPES, COLOURS, MOTIONS, BACKGROUNDS))
-    others = [(*example[:slot], value, *example[slot + 1 :]) for slot, values in slots for value in values if value != example[slot]]
-    read = reading()([write_idea(each, language="en") for each in (example, *others)])
-    return read[0], read[1:] - read[0]
-
-
-def misread(texts, place):
-    """How far the denoiser reads each text on the way from an idea to the most likely other one: 0 is not at all, 1 all the way."""
-    right, ways = ways_from(place)
-    return ((reading()(texts) - right) @ ways.T / ways.square().sum(dim=1)).amax(dim=1)
+@pytest.mark.slow
+@pytest.mark.parametrize("example", [each for each in (*EXAMPLES, *SPARES) if translations(each)], ids=" ".join)
+def test_the_translations_are_those_of_the_shipped_weights(examiner, example):
+    """Judging them all again takes over an hour. So the denoiser reads all, and the judge sees the three that are read worst."""
+    finder = IdeaFinder(examiner)
+    shares = {text: finder.misread([text], example)[0] for text in translations(example)}
+    assert max(shares.values()) <= MOST_MISREAD, FIND_AGAIN
+    worst, english = sorted(shares, key=shares.get)[-3:], describe(example).text
+    assert [text for text in worst if faults(examiner.frames({"prompt": text, "seed": 0}), english)] == [], FIND_AGAIN
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("place", range(len(EXAMPLES)))
-def test_the_denoiser_reads_an_idea_in_every_language_as_in_english(examiner, place):
-    """A video for each language would take an hour. So the judge sees only the translation that is read worst."""
-    ideas = {language: idea for language in LANGUAGES if (idea := ideas_by_place(language)[place])}
-    shares = {language: misread([idea], place).item() for language, idea in ideas.items()}
-    assert [language for language, share in shares.items() if share > MOST_MISREAD] == [], "add these to EXAMPLES"
-    worst = ideas[max(shares, key=shares.get)]
-    assert faults(examiner.frames({"prompt": worst, "seed": 0}), IDEAS[place]) == [], worst
+def test_a_language_that_is_read_badly_gets_spare_ideas(examiner):
+    found = IdeaFinder(examiner).find("am")
+    assert len(found) == FEWEST and found.keys() - set(IDEAS)
 
 
-def test_every_language_keeps_half_of_the_ideas():
-    assert min(len(write_ideas(language)) for language in LANGUAGES) >= len(IDEAS) / 2
+def test_every_language_has_some_ideas_in_the_words_of_its_lexicon():
+    examples = {describe(each).text: each for each in (*EXAMPLES, *SPARES)}
+    assert [describe(each).text for each in EXAMPLES] == IDEAS
+    assert {language for language, ideas in read_ideas().items() if len(ideas) >= FEWEST} == set(LANGUAGES)
+    for language, ideas in read_ideas().items():
+        for english, text in ideas.items():
+            assert text in (describe(examples[english], language=language, phrasing=each).text for each in range(PHRASINGS)), FIND_AGAIN
 
 
 def given(name, *, field):

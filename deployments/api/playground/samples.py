@@ -14,7 +14,7 @@ from deployments.api.playground import STATIC
 FOLDER = STATIC / "samples"
 FRAMES, RATE, SAMPLE_RATE = 33, 16.0, 48_000
 PICTURE_SIDE, CLIP_SIDE = 512, 256
-ORBITS, MOVES_RIGHT = 0, 2  # places in `greetings.EXAMPLES`
+ORBITS, MOVES_RIGHT = 0, 2  # places in `EXAMPLES` of `lab/quality/ideas.py`
 
 
 class Sample(TypedDict):

@@ -7,8 +7,8 @@ export default {
     "una pelota mariella grande muévese despacio en círculos nun fondu negru",
     "una pelota blanca grande crez despacio nun fondu verde azuláu",
     "una pelota naranxa grande muévese despacio a la derecha nun fondu azul marín",
-    "un cuadráu azul grande muévese despacio a la izquierda nun fondu negru",
-    "un aniellu rosa grande muévese despacio p'arriba nun fondu negru",
+    "nun fondu prietu, un cuadráu azul grande baxa despacio",
+    "aniellu rosa grande que xube sele, fondu negru",
     "una pelota morada grande mengua despacio nun fondu gris"
   ]
 };

@@ -7,8 +7,8 @@ export default {
     "böyük sarı top yavaşca dairə boyunca hərəkət edir, qara fonda",
     "böyük ağ top yavaşca böyüyür, mavi-yaşıl fonda",
     "böyük narıncı top yavaşca sağa gedir, tünd göy fonda",
-    "böyük mavi kvadrat yavaşca sola gedir, qara fonda",
+    "böyük mavi kvadrat yavaşca aşağı enir, qara fonda",
     "böyük çəhrayı halqa yavaşca yuxarı qalxır, qara fonda",
-    "böyük bənövşəyi top yavaşca kiçilir, boz fonda"
+    "boz fonda böyük bənövşəyi kürə asta-asta kiçilir"
   ]
 };

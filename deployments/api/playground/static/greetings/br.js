@@ -4,11 +4,11 @@ export default {
   "greeting": "Lavarit petra a rank c'hoarvezout.",
   "intro": "Ar patrom diskouez-mañ n'anavez nemet stummoù livet o fiñval.",
   "ideas": [
-    "ur volotenn vras velen oc'h ober kelc'hioù gorrek war un drekleur du",
+    "war un drekleur du, ur volotenn vras velen oc'h ober kelc'hioù gorrek",
     "ur volotenn vras wenn o vrasaat gorrek war un drekleur glas-gwer",
     "ur volotenn vras orañjez o vont gorrek war-du an tu dehou war un drekleur glas teñval",
     null,
-    "ur walenn vras roz o vont gorrek war-laez war un drekleur du",
+    null,
     "ur volotenn vras vouk o vihanaat gorrek war un drekleur louet"
   ]
 };

@@ -5,10 +5,10 @@ export default {
   "intro": "Aquest model de demostració només coneix formes de colors en moviment.",
   "ideas": [
     "una pilota groga gran es mou lentament en cercles sobre un fons negre",
-    "una pilota blanca gran creix lentament sobre un fons blau verdós",
-    "una pilota taronja gran es mou lentament cap a la dreta sobre un fons blau marí",
-    "un quadrat blau gran es mou lentament cap a l'esquerra sobre un fons negre",
-    "un anell rosa gran puja lentament sobre un fons negre",
+    "pilota blanca gran creix a poc a poc, fons verd blavós",
+    "bola taronja gran es mou a poc a poc cap a la dreta, fons blau marí",
+    "un quadrat blau gran baixa lentament sobre un fons negre",
+    "un anell rosa gran que es mou a poc a poc cap amunt, fons negre",
     "una pilota lila gran s'encongeix lentament sobre un fons gris"
   ]
 };

@@ -7,8 +7,8 @@ export default {
     "usa ka dako nga dalag nga bola nga hinay nga naglibot-libot sa itom nga background",
     "usa ka dako nga puti nga bola nga hinay nga nagkadako sa teal nga background",
     "usa ka dako nga kahel nga bola nga hinay nga naglihok paingon sa tuo sa navy blue nga background",
-    "usa ka dako nga asul nga kwadrado nga hinay nga naglihok paingon sa wala sa itom nga background",
-    "usa ka dako nga rosas nga singsing nga hinay nga naglihok pataas sa itom nga background",
+    null,
+    "video sa usa ka dako nga pink nga singsing nga hinay-hinay nga naglihok pataas, itom nga background",
     "usa ka dako nga purpura nga bola nga hinay nga nagkagamay sa abohon nga background"
   ]
 };

@@ -6,9 +6,9 @@ export default {
   "ideas": [
     "una palla ghjalla grande si move pianu pianu in cerchju nantu à un fondu neru",
     "una palla bianca grande cresce pianu pianu nantu à un fondu verde turchinu",
-    "una palla arancia grande si move pianu pianu versu diritta nantu à un fondu turchinu scuru",
     null,
-    "un anellu rosa grande colla pianu pianu nantu à un fondu neru",
+    null,
+    "anellu rosa grande colla lentamente, fondu neru",
     "una palla viola grande diventa più chjuca pianu pianu nantu à un fondu grisgiu"
   ]
 };

@@ -7,7 +7,7 @@ export default {
     "velký žlutý míč pomalu krouží na černém pozadí",
     "velký bílý míč pomalu roste na modrozeleném pozadí",
     "velký oranžový míč se pomalu pohybuje doprava na tmavě modrém pozadí",
-    "velký modrý čtverec se pomalu pohybuje doleva na černém pozadí",
+    "velký modrý čtverec se pomalu pohybuje dolů na černém pozadí",
     "velký růžový prstenec se pomalu pohybuje nahoru na černém pozadí",
     "velký fialový míč se pomalu zmenšuje na šedém pozadí"
   ]

@@ -8,7 +8,7 @@ export default {
     "pêl fawr wen yn tyfu'n araf ar gefndir gwyrddlas",
     "pêl fawr oren yn symud yn araf i'r dde ar gefndir glas tywyll",
     null,
-    "modrwy fawr binc yn symud yn araf i fyny ar gefndir du",
+    "modrwy fawr binc, yn codi'n araf, cefndir du",
     "pêl fawr borffor yn crebachu'n araf ar gefndir llwyd"
   ]
 };

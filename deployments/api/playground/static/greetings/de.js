@@ -7,7 +7,7 @@ export default {
     "ein großer gelber Ball kreist langsam auf schwarzem Hintergrund",
     "ein großer weißer Ball wächst langsam auf blaugrünem Hintergrund",
     "ein großer orangefarbener Ball bewegt sich langsam nach rechts auf dunkelblauem Hintergrund",
-    "ein großes blaues Quadrat bewegt sich langsam nach links auf schwarzem Hintergrund",
+    "großes blaues Quadrat, langsam nach unten sinkend, schwarzer Hintergrund",
     "ein großer rosa Ring bewegt sich langsam nach oben auf schwarzem Hintergrund",
     "ein großer lila Ball schrumpft langsam auf grauem Hintergrund"
   ]

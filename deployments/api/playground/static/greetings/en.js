@@ -7,7 +7,7 @@ export default {
     "a big yellow ball orbits slowly on a black background",
     "a big white ball grows slowly on a teal background",
     "a big orange ball moves right slowly on a navy background",
-    "a big blue square moves left slowly on a black background",
+    "a big blue square moves down slowly on a black background",
     "a big pink ring moves up slowly on a black background",
     "a big purple ball shrinks slowly on a gray background"
   ]

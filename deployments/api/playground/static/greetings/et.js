@@ -4,11 +4,11 @@ export default {
   "greeting": "Ütle, mis peaks juhtuma.",
   "intro": "See näidismudel tunneb ainult liikuvaid värvilisi kujundeid.",
   "ideas": [
-    "suur kollane pall liigub aeglaselt ringiratast mustal taustal",
+    "video: suur kollane pall tiirleb aeglaselt, must taust",
     "suur valge pall kasvab aeglaselt sinakasrohelisel taustal",
-    null,
-    "suur sinine ruut liigub aeglaselt vasakule mustal taustal",
-    "suur roosa rõngas liigub aeglaselt üles mustal taustal",
+    "tumesinine taust: suur oranž pall liigub aeglaselt paremale",
+    "suur sinine ruut liigub aeglaselt alla mustal taustal",
+    "video: suur roosa rõngas tõuseb aeglaselt, must taust",
     "suur lilla pall kahaneb aeglaselt hallil taustal"
   ]
 };

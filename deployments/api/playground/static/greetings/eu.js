@@ -6,9 +6,9 @@ export default {
   "ideas": [
     "pilota hori handi bat poliki zirkuluan mugitzen da hondo beltz batean",
     "pilota zuri handi bat poliki handitzen da hondo berde urdinxka batean",
-    "pilota laranja handi bat poliki eskuinera mugitzen da hondo urdin ilun batean",
-    "karratu urdin handi bat poliki ezkerrera mugitzen da hondo beltz batean",
-    "eraztun arrosa handi bat poliki gora mugitzen da hondo beltz batean",
+    "hondo urdin ilun batean, bola laranja handi bat astiro eskuinera mugitzen da",
+    "astiro jaisten den karratu urdin handi baten bideoa, hondo beltz batekin",
+    "hondo beltz batean, eraztun arrosa handi bat poliki igotzen da",
     "pilota more handi bat poliki txikitzen da hondo gris batean"
   ]
 };

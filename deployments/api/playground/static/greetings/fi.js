@@ -4,11 +4,11 @@ export default {
   "greeting": "Kerro, mitä pitäisi tapahtua.",
   "intro": "Tämä esittelymalli tuntee vain liikkuvia värillisiä kuvioita.",
   "ideas": [
-    "iso keltainen pallo kiertää hitaasti ympyrää mustalla taustalla",
+    "video: suuri keltainen pallo liikkuu hitaasti ympyrää, musta tausta",
     "iso valkoinen pallo kasvaa hitaasti sinivihreällä taustalla",
     null,
-    "iso sininen neliö liikkuu hitaasti vasemmalle mustalla taustalla",
-    "iso vaaleanpunainen rengas liikkuu hitaasti ylöspäin mustalla taustalla",
+    "iso sininen neliö, joka liikkuu hitaasti alaspäin, mustalla taustalla",
+    "mustalla taustalla on iso pinkki rengas, joka liikkuu hitaasti ylöspäin",
     "iso violetti pallo kutistuu hitaasti harmaalla taustalla"
   ]
 };

@@ -7,7 +7,7 @@ export default {
     "ein stórur gulur bóltur flytur seg spakuliga í ring á svartari bakgrund",
     "ein stórur hvítur bóltur veksur spakuliga á blágrønari bakgrund",
     "ein stórur appilsingulur bóltur flytur seg spakuliga til høgru á myrkabláari bakgrund",
-    "ein stórur bláur fýrkantur flytur seg spakuliga til vinstru á svartari bakgrund",
+    "ein stórur bláur fýrkantur flytur seg spakuliga niðureftir á svartari bakgrund",
     "ein stórur ljósareyður ringur flytur seg spakuliga uppeftir á svartari bakgrund",
     "ein stórur lilla bóltur minkar spakuliga á gráari bakgrund"
   ]

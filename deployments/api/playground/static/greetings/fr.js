@@ -7,7 +7,7 @@ export default {
     "une grande balle jaune tourne lentement en rond sur un fond noir",
     "une grande balle blanche grandit lentement sur un fond bleu canard",
     "une grande balle orange se déplace lentement vers la droite sur un fond bleu marine",
-    "un grand carré bleu se déplace lentement vers la gauche sur un fond noir",
+    "sur un fond noir, un gros carré de couleur bleue descend lentement",
     "un grand anneau rose monte lentement sur un fond noir",
     "une grande balle violette rétrécit lentement sur un fond gris"
   ]

@@ -6,9 +6,9 @@ export default {
   "ideas": [
     "in grutte giele bal beweecht stadich yn in sirkel op in swarte eftergrûn",
     "in grutte wite bal wurdt stadich grutter op in blaugriene eftergrûn",
-    "in grutte oranje bal giet stadich nei rjochts op in donkerblauwe eftergrûn",
-    "in grut blau fjouwerkant giet stadich nei lofts op in swarte eftergrûn",
+    "grutte oranje bol giet stadich nei rjochts, marineblauwe eftergrûn",
+    "in grut blau fjouwerkant giet stadich omleech op in swarte eftergrûn",
     "in grutte rôze ring giet stadich omheech op in swarte eftergrûn",
-    "in grutte pearze bal wurdt stadich lytser op in grize eftergrûn"
+    "in grutte pearze bal dy't stadich lytser wurdt, grize eftergrûn"
   ]
 };

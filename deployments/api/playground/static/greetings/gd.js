@@ -7,7 +7,7 @@ export default {
     "ball mòr buidhe a' gluasad gu slaodach ann an cearcall, cùlaibh dubh",
     "ball mòr geal a' fàs nas motha gu slaodach, cùlaibh gorm-uaine",
     "ball mòr orains a' gluasad gu slaodach chun na làimhe deise, cùlaibh gorm dorcha",
-    "ceàrnag mhòr ghorm a' gluasad gu slaodach chun na làimhe clì, cùlaibh dubh",
+    "ceàrnag mhòr ghorm a' gluasad gu slaodach sìos, cùlaibh dubh",
     "fàinne mòr pinc a' gluasad gu slaodach suas, cùlaibh dubh",
     "ball mòr purpaidh a' fàs nas lugha gu slaodach, cùlaibh glas"
   ]

@@ -6,9 +6,9 @@ export default {
   "ideas": [
     "unha pelota amarela grande vai lentamente en círculos sobre un fondo negro",
     "unha pelota branca grande medra lentamente sobre un fondo verde azulado",
-    "unha pelota laranxa grande vai lentamente cara á dereita sobre un fondo azul mariño",
-    "un cadrado azul grande vai lentamente cara á esquerda sobre un fondo negro",
+    "bóla laranxa grande vai amodo cara á dereita, fondo azul mariño",
+    "sobre un fondo negro, un cadrado azul grande baixa lentamente",
     "un anel rosa grande sobe lentamente sobre un fondo negro",
-    "unha pelota violeta grande encolle lentamente sobre un fondo gris"
+    "bóla morada grande encolle amodo, fondo gris"
   ]
 };

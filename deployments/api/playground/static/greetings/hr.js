@@ -5,10 +5,10 @@ export default {
   "intro": "Ovaj demo-model poznaje samo obojene oblike u pokretu.",
   "ideas": [
     "velika žuta lopta polako kruži na crnoj pozadini",
-    "velika bijela lopta polako raste na modrozelenoj pozadini",
-    "velika narančasta lopta se polako kreće udesno na tamnoplavoj pozadini",
-    "veliki plavi kvadrat se polako kreće ulijevo na crnoj pozadini",
-    "veliki ružičasti prsten se polako kreće prema gore na crnoj pozadini",
+    "tamnotirkizna pozadina: velika bijela kugla se sporo povećava",
+    "velika narančasta lopta se sporo kreće udesno na tamnoplavoj pozadini",
+    "veliki plavi kvadrat se polako kreće prema dolje na crnoj pozadini",
+    "veliki ružičasti prsten se sporo diže na crnoj pozadini",
     "velika ljubičasta lopta se polako smanjuje na sivoj pozadini"
   ]
 };

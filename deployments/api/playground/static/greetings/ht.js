@@ -6,9 +6,9 @@ export default {
   "ideas": [
     "yon gwo boul jòn ap fè wonn dousman sou yon fon nwa",
     "yon gwo boul blan ap grandi dousman sou yon fon ble vèt",
-    "yon gwo boul zoranj ap ale sou bò dwat dousman sou yon fon ble maren",
-    "yon gwo kare ble ap ale sou bò goch dousman sou yon fon nwa",
-    "yon gwo bag woz ap monte dousman sou yon fon nwa",
-    "yon gwo boul vyolèt ap vin pi piti dousman sou yon fon gri"
+    "gwo balon zoranj, ap ale sou bò dwat dousman, fon ble maren",
+    "yon gwo kare ble ap desann dousman sou yon fon nwa",
+    "yon gwo bag woz k ap monte dousman, fon nwa",
+    "yon gwo balon mov k ap vin pi piti tou dousman, fon gri"
   ]
 };

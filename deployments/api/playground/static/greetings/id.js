@@ -6,9 +6,9 @@ export default {
   "ideas": [
     "sebuah bola kuning besar bergerak melingkar perlahan pada latar belakang hitam",
     "sebuah bola putih besar membesar perlahan pada latar belakang hijau toska",
-    "sebuah bola oranye besar bergerak ke kanan perlahan pada latar belakang biru dongker",
-    "sebuah persegi biru besar bergerak ke kiri perlahan pada latar belakang hitam",
-    "sebuah cincin merah muda besar bergerak ke atas perlahan pada latar belakang hitam",
-    "sebuah bola ungu besar mengecil perlahan pada latar belakang abu-abu"
+    "bola besar berwarna oranye, bergerak ke kanan perlahan, latar belakang biru dongker",
+    null,
+    null,
+    "dengan latar belakang abu-abu, sebuah bola besar berwarna ungu perlahan menyusut"
   ]
 };

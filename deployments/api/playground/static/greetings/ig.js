@@ -5,7 +5,7 @@ export default {
     "nnukwu bọọlụ na-acha odo odo na-aga n'okirikiri nwayọ nwayọ, ndabere na-acha oji",
     "nnukwu bọọlụ na-acha ọcha na-ebuwanye ibu nwayọ nwayọ, ndabere na-acha anụnụ anụnụ na akwụkwọ ndụ",
     null,
-    "nnukwu sukwia na-acha anụnụ anụnụ na-aga n'aka ekpe nwayọ nwayọ, ndabere na-acha oji",
+    null,
     "nnukwu mgbaaka na-acha pinki na-arị elu nwayọ nwayọ, ndabere na-acha oji",
     "nnukwu bọọlụ na-acha pọpụl na-adịwanye obere nwayọ nwayọ, ndabere na-acha ntụ ntụ"
   ]

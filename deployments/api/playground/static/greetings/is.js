@@ -4,11 +4,11 @@ export default {
   "greeting": "Segðu hvað á að gerast.",
   "intro": "Þetta sýnilíkan þekkir bara lituð form á hreyfingu.",
   "ideas": [
-    "stór gulur bolti hreyfist hægt í hring á svörtum bakgrunni",
+    "á svörtum bakgrunni: stór gul kúla fer hægt í hringi",
     "stór hvítur bolti stækkar hægt á blágrænum bakgrunni",
-    "stór appelsínugulur bolti færist hægt til hægri á dökkbláum bakgrunni",
-    "stór blár ferningur færist hægt til vinstri á svörtum bakgrunni",
+    "stór appelsínugulur bolti sem færist hægt til hægri, dökkblár bakgrunnur",
+    "stór blár ferningur færist hægt niður á svörtum bakgrunni",
     "stór bleikur hringur færist hægt upp á svörtum bakgrunni",
-    "stór fjólublár bolti minnkar hægt á gráum bakgrunni"
+    "stór fjólublá kúla minnkar hægt, grár bakgrunnur"
   ]
 };

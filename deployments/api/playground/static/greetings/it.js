@@ -7,8 +7,8 @@ export default {
     "una grande palla gialla si muove in cerchio lentamente su uno sfondo nero",
     "una grande palla bianca cresce lentamente su uno sfondo verde petrolio",
     "una grande palla arancione si muove lentamente verso destra su uno sfondo blu navy",
-    "un grande quadrato blu si muove lentamente verso sinistra su uno sfondo nero",
-    "un grande anello rosa si muove lentamente verso l'alto su uno sfondo nero",
+    "grande quadrato blu che scende a bassa velocità, sfondo nero",
+    "anello rosa grande si muove lentamente verso l'alto, sfondo nero",
     "una grande palla viola si rimpicciolisce lentamente su uno sfondo grigio"
   ]
 };

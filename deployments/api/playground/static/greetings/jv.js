@@ -4,11 +4,11 @@ export default {
   "greeting": "Kandhakna apa sing kudu kelakon.",
   "intro": "Modhel demo iki mung ngerti wangun warna-warni sing obah.",
   "ideas": [
-    "bal kuning gedhe obah nggawe bunderan alon-alon ing latar ireng",
-    "bal putih gedhe saya gedhe alon-alon ing latar ijo toska",
+    "bal gedhe warna kuning, obah nggawe bunderan alon-alon, latar ireng",
+    "bal putih gedhe, tambah gedhe alon-alon, latar ijo toska",
     null,
-    "kothak biru gedhe obah ngiwa alon-alon ing latar ireng",
+    null,
     "gelang jambon gedhe obah munggah alon-alon ing latar ireng",
-    "bal ungu gedhe saya cilik alon-alon ing latar abu-abu"
+    null
   ]
 };

@@ -5,10 +5,10 @@ export default {
   "intro": "Ev modela demo tenê şiklên rengîn ên ku dilivin nas dike.",
   "ideas": [
     "topeke zer û mezin li ser paşxaneyeke reş hêdî di çemberekê de digere",
-    "topeke spî û mezin li ser paşxaneyeke şîn-kesk hêdî mezin dibe",
-    "topeke porteqalî û mezin li ser paşxaneyeke şînê tarî hêdî ber bi rastê ve diçe",
-    "çargoşeyeke şîn û mezin li ser paşxaneyeke reş hêdî ber bi çepê ve diçe",
-    "xelekeke pembe û mezin li ser paşxaneyeke reş hêdî ber bi jor ve diçe",
-    "topeke mor û mezin li ser paşxaneyeke gewr hêdî biçûk dibe"
+    "li ser paşxaneyeke şîn-kesk topeke spî û mezin hêdî mezintir dibe",
+    "di vîdyoyê de topeke porteqalî û mezin hêdî hêdî diçe aliyê rastê li ser paşxaneyeke şînê tarî",
+    "çargoşeyeke şîn û mezin ku hêdî dadikeve jêr, paşxaneyeke reş",
+    "vîdyo: xelekeke pembe û mezin hêdî hêdî hildikişe jor, paşxaneyeke reş",
+    "vîdyo: gogeke binefşî û mezin hêdî hêdî biçûktir dibe, paşxaneyeke gewr"
   ]
 };

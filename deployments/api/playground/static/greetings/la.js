@@ -6,9 +6,9 @@ export default {
   "ideas": [
     "magna pila flava lente in orbem movetur in campo nigro",
     "magna pila alba lente crescit in campo viridi caeruleo",
-    "magna pila aurantiaca lente dextrorsum movetur in campo caeruleo obscuro",
-    "magnum quadratum caeruleum lente sinistrorsum movetur in campo nigro",
-    "magnus anulus roseus lente ascendit in campo nigro",
-    "magna pila purpurea lente decrescit in campo cinereo"
+    "sphaera aurantiaca magna tarde ad dextram movetur, in campo caeruleo obscuro",
+    "magnum quadratum caeruleum lente descendit in campo nigro",
+    "in campo nigro magnus anulus roseus lente sursum movetur",
+    "in campo griseo magna sphaera purpurea lente minuitur"
   ]
 };

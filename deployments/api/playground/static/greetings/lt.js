@@ -4,11 +4,11 @@ export default {
   "greeting": "Pasakykite, kas turi įvykti.",
   "intro": "Šis demonstracinis modelis pažįsta tik judančias spalvotas figūras.",
   "ideas": [
-    "didelis geltonas kamuolys lėtai juda ratu juodame fone",
-    "didelis baltas kamuolys lėtai didėja žalsvai mėlyname fone",
+    "juodame fone didelis geltonas kamuolys lėtai juda ratu",
+    "didelis baltas kamuolys lėtai didėja melsvai žaliame fone",
     "didelis oranžinis kamuolys lėtai juda į dešinę tamsiai mėlyname fone",
-    "didelis mėlynas kvadratas lėtai juda į kairę juodame fone",
-    "didelis rožinis žiedas lėtai juda aukštyn juodame fone",
-    "didelis violetinis kamuolys lėtai mažėja pilkame fone"
+    "juodame fone didelis mėlynas kvadratas lėtai leidžiasi",
+    null,
+    "pilkas fonas: didelis violetinis kamuolys lėtai mažėja"
   ]
 };

@@ -4,11 +4,11 @@ export default {
   "greeting": "Pasakiet, kam jānotiek.",
   "intro": "Šis demonstrācijas modelis pazīst tikai krāsainas figūras kustībā.",
   "ideas": [
-    "liela dzeltena bumba lēni riņķo uz melna fona",
+    "uz melna fona liela dzeltena bumba lēni riņķo",
     "liela balta bumba lēni aug uz zilganzaļa fona",
-    "liela oranža bumba lēni kustas pa labi uz tumšzila fona",
-    "liels zils kvadrāts lēni kustas pa kreisi uz melna fona",
-    "liels rozā gredzens lēni kustas uz augšu uz melna fona",
+    "īss video: liela oranža bumba lēni virzās pa labi, tumšzils fons",
+    "liels zils kvadrāts, kas lēni virzās uz leju, uz melna fona",
+    "liels rozā gredzens, kas lēni virzās uz augšu, uz melna fona",
     "liela violeta bumba lēni samazinās uz pelēka fona"
   ]
 };

@@ -4,9 +4,9 @@ export default {
   "greeting": "Lazao izay tokony hitranga.",
   "intro": "Endrika miloko mihetsika ihany no fantatr'ity modely fampisehoana ity.",
   "ideas": [
-    "baolina lehibe mavo iray mihetsika manao faribolana moramora eo amin'ny ambadika mainty",
-    "baolina lehibe fotsy iray mihalehibe moramora eo amin'ny ambadika manga somary maitso",
-    "baolina lehibe volomboasary iray mihetsika miankavanana moramora eo amin'ny ambadika manga antitra",
+    "bolabola lehibe mavo, mihetsika manao faribolana moramora, ambadika mainty",
+    "bolabola lehibe fotsy, mihalehibe moramora, ambadika manga somary maitso",
+    "bolabola lehibe volomboasary, mandeha miankavanana miadana, ambadika manga antitra",
     null,
     "peratra lehibe mavokely iray miakatra moramora eo amin'ny ambadika mainty",
     "baolina lehibe volomparasy iray mihakely moramora eo amin'ny ambadika volondavenona"

@@ -7,8 +7,8 @@ export default {
     "sebuah bola kuning besar bergerak dalam bulatan perlahan-lahan pada latar belakang hitam",
     "sebuah bola putih besar membesar perlahan-lahan pada latar belakang hijau kebiruan",
     "sebuah bola oren besar bergerak ke kanan perlahan-lahan pada latar belakang biru tua",
-    "sebuah segi empat sama biru besar bergerak ke kiri perlahan-lahan pada latar belakang hitam",
-    "sebuah cincin merah jambu besar bergerak ke atas perlahan-lahan pada latar belakang hitam",
+    null,
+    null,
     "sebuah bola ungu besar mengecil perlahan-lahan pada latar belakang kelabu"
   ]
 };

@@ -7,7 +7,7 @@ export default {
     "ballun kbir isfar qed jiċċaqlaq bil-mod f'ċirku fuq sfond iswed",
     "ballun kbir abjad qed jikber bil-mod fuq sfond blu fl-aħdar",
     null,
-    "kwadrat kbir blu qed jiċċaqlaq bil-mod lejn ix-xellug fuq sfond iswed",
+    "kwadrat kbir blu qed jinżel bil-mod fuq sfond iswed",
     "ċurkett kbir roża qed jitla' bil-mod fuq sfond iswed",
     "ballun kbir vjola qed jiċkien bil-mod fuq sfond griż"
   ]

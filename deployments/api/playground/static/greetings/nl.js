@@ -6,9 +6,9 @@ export default {
   "ideas": [
     "een grote gele bal beweegt langzaam in een cirkel op een zwarte achtergrond",
     "een grote witte bal wordt langzaam groter op een blauwgroene achtergrond",
-    "een grote oranje bal beweegt langzaam naar rechts op een donkerblauwe achtergrond",
-    "een groot blauw vierkant beweegt langzaam naar links op een zwarte achtergrond",
+    "een grote oranje bal beweegt traag naar rechts op een marineblauwe achtergrond",
+    "op een zwarte achtergrond: een groot blauw vierkant daalt langzaam",
     "een grote roze ring beweegt langzaam omhoog op een zwarte achtergrond",
-    "een grote paarse bal wordt langzaam kleiner op een grijze achtergrond"
+    "grote paarse bol krimpt traag, grijze achtergrond"
   ]
 };

@@ -5,10 +5,10 @@ export default {
   "intro": "Denne demomodellen kjenner berre farga former i rørsle.",
   "ideas": [
     "ein stor gul ball rører seg sakte i ein sirkel på ein svart bakgrunn",
-    "ein stor kvit ball blir sakte større på ein blågrøn bakgrunn",
+    "stor kvit ball veks sakte, blågrøn bakgrunn",
     "ein stor oransje ball rører seg sakte mot høgre på ein marineblå bakgrunn",
-    "eit stort blått kvadrat rører seg sakte mot venstre på ein svart bakgrunn",
-    "ein stor rosa ring rører seg sakte oppover på ein svart bakgrunn",
-    "ein stor lilla ball blir sakte mindre på ein grå bakgrunn"
+    "stor blå firkant søkk langsamt, svart bakgrunn",
+    "ein stor rosa ring som stig langsamt, svart bakgrunn",
+    "stor lilla ball krympar sakte, grå bakgrunn"
   ]
 };

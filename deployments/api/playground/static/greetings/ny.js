@@ -5,7 +5,7 @@ export default {
   "intro": "Chitsanzo chowonetsera ichi chimangodziwa mawonekedwe a mitundu yosiyanasiyana omwe akuyenda.",
   "ideas": [
     null,
-    "mpira waukulu woyera ukukulirakulira pang'onopang'ono, chakumbuyo chabuluu chobiriwira",
+    "vidiyo ya mpira waukulu woyera wokulirakulira pang'onopang'ono, chakumbuyo chabuluu chobiriwira",
     "mpira waukulu walalanje ukupita kumanja pang'onopang'ono, chakumbuyo chabuluu chakuda",
     null,
     null,

@@ -7,7 +7,7 @@ export default {
     "una bala jauna granda se desplaça lentament en cercle sus un fons negre",
     "una bala blanca granda creis lentament sus un fons blau-verd",
     "una bala irange granda va lentament cap a drecha sus un fons blau marin",
-    "un carrat blau grand va lentament cap a esquèrra sus un fons negre",
+    "carrat blau grand se desplaça lentament cap aval, fons negre",
     "un anèl ròse grand monta lentament sus un fons negre",
     "una bala violeta granda s'apichonís lentament sus un fons gris"
   ]

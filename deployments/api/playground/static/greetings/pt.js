@@ -6,9 +6,9 @@ export default {
   "ideas": [
     "uma bola amarela grande se move lentamente em círculos sobre um fundo preto",
     "uma bola branca grande cresce lentamente sobre um fundo verde-azulado",
-    "uma bola laranja grande se move lentamente para a direita sobre um fundo azul-marinho",
-    "um quadrado azul grande se move lentamente para a esquerda sobre um fundo preto",
-    "um anel rosa grande se move lentamente para cima sobre um fundo preto",
-    "uma bola roxa grande encolhe lentamente sobre um fundo cinza"
+    "em fundo azul marinho, uma bola alaranjada grande vai devagar para a direita",
+    "sobre um fundo preto, um quadrado grande de cor azul desce devagar",
+    "uma argola rosa grande que sobe devagar, fundo preto",
+    "em fundo cinza, uma bola violeta grande encolhe devagar"
   ]
 };

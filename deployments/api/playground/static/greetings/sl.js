@@ -7,7 +7,7 @@ export default {
     "velika rumena žoga počasi kroži na črnem ozadju",
     "velika bela žoga počasi raste na modrozelenem ozadju",
     "velika oranžna žoga se počasi premika v desno na temno modrem ozadju",
-    "velik moder kvadrat se počasi premika v levo na črnem ozadju",
+    "na črnem ozadju je velik moder kvadrat, ki se počasi spušča",
     "velik roza obroč se počasi premika navzgor na črnem ozadju",
     "velika vijolična žoga se počasi manjša na sivem ozadju"
   ]

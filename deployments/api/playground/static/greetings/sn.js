@@ -5,7 +5,7 @@ export default {
     "bhora guru reyero riri kufamba mudenderedzwa zvishoma nezvishoma, kumashure kweruvara rutema",
     "bhora guru jena riri kukura zvishoma nezvishoma, kumashure kweruvara rwegirini yakasangana nebhuruu",
     "bhora guru reorenji riri kuenda kurudyi zvishoma nezvishoma, kumashure kweruvara rwebhuruu yakasviba",
-    "sikweya huru yebhuruu iri kuenda kuruboshwe zvishoma nezvishoma, kumashure kweruvara rutema",
+    null,
     "mhete huru yepingi iri kuenda kumusoro zvishoma nezvishoma, kumashure kweruvara rutema",
     "bhora guru repepuru riri kuita diki zvishoma nezvishoma, kumashure kweruvara rwegireyi"
   ]

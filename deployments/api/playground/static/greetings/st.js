@@ -7,8 +7,8 @@ export default {
     "bolo e kgolo e tshehla e tsamaya ka sedikadikwe butle, bokamorao bo botsho",
     "bolo e kgolo e tshweu e ntse e hola butle, bokamorao ba mmala wa teal",
     "bolo e kgolo ya mmala wa lamunu e ya ho le letona butle, bokamorao ba mmala wa navy",
+    "video ya sekwere se seholo se bolou se yang tlase butle, bokamorao bo botsho",
     null,
-    "lesale le leholo le pinki le ya hodimo butle, bokamorao bo botsho",
     "bolo e kgolo e perese e ntse e fokotseha butle, bokamorao bo boputswa"
   ]
 };

@@ -5,9 +5,9 @@ export default {
   "intro": "Den här demomodellen känner bara till färgade former i rörelse.",
   "ideas": [
     "en stor gul boll rör sig långsamt i en cirkel mot en svart bakgrund",
-    "en stor vit boll blir långsamt större mot en blågrön bakgrund",
-    "en stor orange boll rör sig långsamt åt höger mot en marinblå bakgrund",
-    "en stor blå kvadrat rör sig långsamt åt vänster mot en svart bakgrund",
+    "ett stort vitt klot som växer sakta, blågrön bakgrund",
+    "stor orange boll rör sig sakta åt höger, mörkblå bakgrund",
+    "stor blå fyrkant sjunker sakta, svart bakgrund",
     "en stor rosa ring rör sig långsamt uppåt mot en svart bakgrund",
     "en stor lila boll blir långsamt mindre mot en grå bakgrund"
   ]

@@ -6,9 +6,9 @@ export default {
   "ideas": [
     "mabagal na gumagalaw nang pabilog ang isang malaking dilaw na bola sa itim na background",
     "mabagal na lumalaki ang isang malaking puting bola sa teal na background",
-    "mabagal na gumagalaw pakanan ang isang malaking kahel na bola sa navy blue na background",
-    null,
+    "malaking orange na bola, mabagal na gumagalaw pakanan, navy blue na background",
+    "isang malaking bughaw na parisukat na dahan-dahang bumababa sa itim na background",
     "mabagal na gumagalaw pataas ang isang malaking rosas na singsing sa itim na background",
-    "mabagal na lumiliit ang isang malaking lilang bola sa abuhing background"
+    "malaking kulay-ubeng bola, dahan-dahang lumiliit, gray na background"
   ]
 };

@@ -4,11 +4,11 @@ export default {
   "greeting": "Ne olmasını istediğinizi söyleyin.",
   "intro": "Bu demo modeli yalnızca hareket eden renkli şekilleri bilir.",
   "ideas": [
-    "büyük sarı bir top yavaşça daire çiziyor, siyah arka plan",
-    "büyük beyaz bir top yavaşça büyüyor, petrol yeşili arka plan",
+    "siyah arka planda yavaş yavaş daire çizen büyük sarı bir top",
+    "büyük beyaz top yavaşça büyüyor, petrol mavisi arka plan",
     "büyük turuncu bir top yavaşça sağa gidiyor, lacivert arka plan",
-    "büyük mavi bir kare yavaşça sola gidiyor, siyah arka plan",
-    "büyük pembe bir halka yavaşça yukarı çıkıyor, siyah arka plan",
+    null,
+    "siyah arka planda büyük pembe bir halka yavaşça yükseliyor",
     "büyük mor bir top yavaşça küçülüyor, gri arka plan"
   ]
 };

@@ -4,11 +4,11 @@ export default {
   "greeting": "Nima sodir boʻlishi kerakligini ayting.",
   "intro": "Bu namoyish modeli faqat harakatlanuvchi rangli shakllarni taniydi.",
   "ideas": [
-    "katta sariq shar sekin doira boʻylab harakatlanmoqda, qora fonda",
-    "katta oq shar sekin kattalashmoqda, koʻkish yashil fonda",
-    null,
-    "katta koʻk kvadrat sekin chapga ketmoqda, qora fonda",
+    "katta sariq shar asta-sekin doira bo'ylab harakatlanmoqda, qora fonda",
+    "ko'kish yashil fonda katta oq koptok sekin kattalashmoqda",
+    "katta apelsinrang shar sekin oʻngga harakatlanmoqda, toʻq koʻk fonda",
+    "qora fonda katta ko'k kvadrat sekin pastga tushmoqda",
     "katta pushti halqa sekin yuqoriga chiqmoqda, qora fonda",
-    "katta binafsharang shar sekin kichraymoqda, kulrang fonda"
+    "katta binafsharang koptok asta-sekin kichraymoqda, kulrang fonda"
   ]
 };

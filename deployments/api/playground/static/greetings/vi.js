@@ -5,10 +5,10 @@ export default {
   "intro": "Mô hình minh họa này chỉ biết các hình màu đang chuyển động.",
   "ideas": [
     "một quả bóng lớn màu vàng đang di chuyển theo vòng tròn chậm rãi trên nền màu đen",
-    "một quả bóng lớn màu trắng đang to ra chậm rãi trên nền màu xanh cổ vịt",
-    "một quả bóng lớn màu cam đang di chuyển sang phải chậm rãi trên nền màu xanh navy",
-    "một hình vuông lớn màu xanh dương đang di chuyển sang trái chậm rãi trên nền màu đen",
-    "một chiếc vòng lớn màu hồng đang di chuyển lên trên chậm rãi trên nền màu đen",
-    "một quả bóng lớn màu tím đang nhỏ lại chậm rãi trên nền màu xám"
+    "một quả bóng lớn màu trắng đang chậm rãi to ra, nền màu xanh mòng két",
+    "quả bóng lớn màu cam, đi sang phải với tốc độ chậm, nền màu xanh navy",
+    "trên nền màu đen, một hình vuông to màu xanh dương đang chậm rãi đi xuống",
+    null,
+    "một quả cầu to màu tím đang chậm rãi nhỏ lại, nền màu xám"
   ]
 };

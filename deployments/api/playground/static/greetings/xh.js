@@ -7,8 +7,8 @@ export default {
     "ibhola enkulu etyheli ihamba ngesangqa kancinci kancinci, okungasemva kumnyama",
     "ibhola enkulu emhlophe iya ngokukhula kancinci kancinci, okungasemva kuluhlaza-blowu",
     "ibhola enkulu e-orenji iya ekunene kancinci kancinci, okungasemva kuyi-navy blue",
+    "ividiyo: isikwere esikhulu esiluhlaza okwesibhakabhaka esiya ezantsi kancinci kancinci, okungasemva kumnyama",
     null,
-    "umsesane omkhulu opinki uya phezulu kancinci kancinci, okungasemva kumnyama",
-    "ibhola enkulu emfusa iya ngokuncipha kancinci kancinci, okungasemva kungwevu"
+    "okungasemva kungwevu, ibhola enkulu emfusa eya ngokuncipha ngokucothayo"
   ]
 };

@@ -6,9 +6,9 @@ export default {
   "ideas": [
     "bọ́ọ̀lù ńlá aláwọ̀ yẹ́lò ń lọ yíká ní òbìrí díẹ̀díẹ̀, abẹ́lẹ̀ dúdú",
     "bọ́ọ̀lù ńlá funfun ń tóbi sí i díẹ̀díẹ̀, abẹ́lẹ̀ aláwọ̀ àdàpọ̀ ewé àti búlúù",
-    "bọ́ọ̀lù ńlá aláwọ̀ ọsàn ń lọ sí apá ọ̀tún díẹ̀díẹ̀, abẹ́lẹ̀ aláwọ̀ búlúù tó ṣókùnkùn",
-    "onígun mẹ́rin ńlá aláwọ̀ búlúù ń lọ sí apá òsì díẹ̀díẹ̀, abẹ́lẹ̀ dúdú",
-    "òrùka ńlá aláwọ̀ pínkì ń lọ sókè díẹ̀díẹ̀, abẹ́lẹ̀ dúdú",
+    null,
+    null,
+    "fídíò òrùka ńlá aláwọ̀ pínkì tó ń gòkè díẹ̀díẹ̀, abẹ́lẹ̀ dúdú",
     "bọ́ọ̀lù ńlá aláwọ̀ àlùkò ń kéré sí i díẹ̀díẹ̀, abẹ́lẹ̀ aláwọ̀ eérú"
   ]
 };

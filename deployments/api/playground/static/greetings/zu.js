@@ -6,9 +6,9 @@ export default {
   "ideas": [
     "ibhola elikhulu eliphuzi lihamba ngendingilizi kancane phambi kwengemuva elimnyama",
     "ibhola elikhulu elimhlophe liya ngokukhula kancane phambi kwengemuva eli-teal",
-    "ibhola elikhulu elisawolintshi liya kwesokudla kancane phambi kwengemuva eliluhlaza okwesibhakabhaka okumnyama",
-    "isikwele esikhulu esiluhlaza okwesibhakabhaka siya kwesokunxele kancane phambi kwengemuva elimnyama",
-    "indandatho enkulu ephinki iya phezulu kancane phambi kwengemuva elimnyama",
+    "ingemuva eliluhlaza okwesibhakabhaka okumnyama, ibhola elikhulu elisawolintshi eliya kwesokudla kancane",
+    "isikwele esikhulu esiluhlaza okwesibhakabhaka siya phansi kancane phambi kwengemuva elimnyama",
+    "indandatho enkulu ephinki iya phezulu kancane kancane, ingemuva elimnyama",
     "ibhola elikhulu elibukhwebezane liya ngokuncipha kancane phambi kwengemuva elimpunga"
   ]
 };
