@@ -31,7 +31,7 @@ Source = Annotated[
         metavar="CLIPS", help="A folder of clips, a table of them in JSON, JSON lines or CSV, or their videos.txt.", show_default=False
     ),
 ]
-Model = Annotated[str, typer.Option(help="The model family that the clips are for.")]
+Model = Annotated[str, typer.Option(help="The model that the clips are for: a name, ORG/NAME or a folder.")]
 
 
 @contextmanager
@@ -90,7 +90,7 @@ def cache(
 ) -> None:
     """Encode the clips as training does, which then starts at once."""
     with err.status("loading"):
-        from aiprod_components.architectures import make_family
+        from aiprod_cli.named_models import family_args, make_with
         from aiprod_components.local import best_device
         from aiprod_components.training.data.buckets import make_buckets
         from aiprod_components.training.data.cache import Cache, default_cache
@@ -98,7 +98,7 @@ def cache(
         from aiprod_components.training.data.files import mark_as_output
         from aiprod_components.training.data.rows import read_rows
 
-        family, rows, folder = make_family(model, weights=weights), read_rows(clips), default_cache()
+        family, rows, folder = make_with(family_args(model, weights)), read_rows(clips), default_cache()
         kept = Cache(folder, family, device=best_device())
     with counted("checking", len(rows)) as watch:
         checked = check_clips(rows, make_buckets(family), facts=folder / "facts", sound=trains_sound(family), watch=watch)

@@ -1,6 +1,5 @@
 """`aiprod fit`: say what a video needs of a GPU, without a GPU and without weights"""
 
-from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
@@ -10,7 +9,7 @@ import typer
 from aiprod_capacity.cards import CardKind, find_card, format_bytes
 from aiprod_capacity.main_memory import room_for_weights
 from aiprod_cli.exits import AsJson, err, print_json
-from aiprod_cli.named_models import FamilyArg, checked, family_args, make_with
+from aiprod_cli.named_models import FamilyArg, checked, family_args, make_with, split_model
 from aiprod_cli.outputs import check_output
 from aiprod_cli.terminal import Terminal, make_table
 from aiprod_client.settings import VideoSettings
@@ -42,14 +41,15 @@ def fit(
     as_json: AsJson = False,
 ) -> None:
     """Show what each stage of a video needs of a GPU. Exit code 1: one does not fit on the card."""
-    args, pipeline = _args_and_pipeline(model, weights, arg or ())
+    name, pipeline = split_model(model, weights)
+    args = family_args(name, weights, arg or ())
     if save is not None:
         check_output(save)
         if "weights" not in args and args["name"] != "miniature":
             raise InvalidRequestError("--save needs the folder of weights that will be served; name it with --weights", field="weights")
     kind = find_card(card)
     if pipeline in WITH_MEDIA:
-        way_out = "name one that begins with text, such as distilled"
+        way_out = f"leave /{pipeline} out"
         raise InvalidRequestError(f"pipeline {pipeline} needs {WITH_MEDIA[pipeline]}, and a rehearsal has none; {way_out}", field="model")
     with err.status("rehearsing without weights"):
         from aiprod_capacity.fit import describe
@@ -83,17 +83,6 @@ def fit(
             _print(report)
     if lacking:
         raise AiprodError(f"{kind.name} is too small for {', '.join(lacking)}")
-
-
-def _args_and_pipeline(model: str, weights: str | None, more: Sequence[str]) -> tuple[dict[str, Any], str]:
-    """Return the args of the family, and the pipeline if one is named. Of a model on the hub only the configs are fetched."""
-    from aiprod_components.architectures import FAMILIES
-    from aiprod_components.pipelines import PIPELINES
-
-    name, slash, pipeline = model.rpartition("/")
-    if not slash or not (weights or name in FAMILIES or pipeline in PIPELINES):
-        name, pipeline = model, ""
-    return family_args(name, weights, more), pipeline
 
 
 def _family(args: dict[str, Any], pipeline: str) -> "Family":

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
+from aiprod_cli.named_models import family_args, make_with, names_weights, split_model
 from aiprod_client.settings import VideoSettings
 from aiprod_client.video import GeneratedVideo, StageTime
 from aiprod_components.architectures import family_without_weights, make_family
@@ -29,12 +30,17 @@ if TYPE_CHECKING:
 DEFAULT_FAMILY = "miniature"
 
 
-def family_name(settings: VideoSettings) -> str:
-    return (settings.model or DEFAULT_FAMILY).partition("/")[0]
+def understand_for(prompt: str, settings: VideoSettings, *, make: Callable[[str], Family], weights: str | None = None) -> PlannedRequest:
+    """Plan a request for the family that `make` returns for its model, which may be a folder or a name on the hub."""
+    model, pipeline = split_model(settings.model or DEFAULT_FAMILY, weights)
+    family = make(model)
+    return understand(prompt, replace(settings, model=f"{family.name}/{pipeline}".rstrip("/")), family=family)
 
 
 def family_named(name: str, *, hint: str = "") -> Family:
-    """Describe a family without weights of the user's, which planning does not read."""
+    """Describe a family for planning, which reads no weights."""
+    if names_weights(name):
+        return make_with(family_args(name, None))
     return family_without_weights(name, hint=hint) or make_family(name, weights=None if name in (DEFAULT_FAMILY, *CATALOGUE) else RANDOM)
 
 

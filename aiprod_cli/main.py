@@ -114,14 +114,16 @@ def generate(
         settings = as_named(settings, output)
     settings = for_a_picture(settings)
     here = "--local" if local else "--weights" if weights else "--arg" if arg else None
+    if settings.model and "/" in settings.model and (Path(settings.model) / "model_index.json").is_file():
+        here = "a folder as --model"
     if server and here:
         raise InvalidRequestError(f"--server excludes {here}; leave one out", field="server")
     chosen = None if here else _choose(server)
     err.say(f"asking {chosen}" if chosen else "running in this process")
     video = _ask(chosen, prompt, settings) if chosen else _run_here(prompt, settings, weights=weights, more=arg or ())
     output = output or new_file(prompt, video.media_type)
-    write_output(video.data, output)
-    for line in (summary(video, path=str(output)), *map(with_option_names, video.warnings)):
+    size = write_output(video.data, output)
+    for line in (summary(video, path=str(output), size=size), *map(with_option_names, video.warnings)):
         err.say(line)
     if settings.draft:
         again = f"only a server can go on from it, so ask again without --draft and with --seed {video.seed}"
@@ -135,12 +137,12 @@ def generate(
 @with_settings
 def plan(prompt: Prompt, as_json: AsJson = False, *, settings: VideoSettings) -> None:
     """Show the steps that a video would take and the work of each. Needs no server and no weights."""
-    from aiprod_cli.inprocess import family_name, family_named, understand
+    from aiprod_cli.inprocess import family_named, understand_for
     from aiprod_components.plan import cost_of
     from deployments.api.catalogue import describe_plan
 
     settings = for_a_picture(settings)
-    asked = understand(prompt, settings, family=family_named(family_name(settings)))
+    asked = understand_for(prompt, settings, make=family_named)
     described = describe_plan(asked)
     if as_json:
         print_json(described)
@@ -326,11 +328,12 @@ def _ask(server: str, prompt: str, settings: VideoSettings) -> GeneratedVideo:
 def _run_here(prompt: str, settings: VideoSettings, *, weights: str | None, more: Sequence[str]) -> GeneratedVideo:
     from aiprod_cli import inprocess
 
-    family = named_models.make_with(named_models.family_args(inprocess.family_name(settings), weights, more))
-    asked = inprocess.understand(prompt, settings, family=family)
-    family.pull()
+    asked = inprocess.understand_for(
+        prompt, settings, make=lambda model: named_models.make_with(named_models.family_args(model, weights, more)), weights=weights
+    )
+    asked.family.pull()
     with err.status("loading"):
-        stages = inprocess.load_stages(family, plan=asked.plan)
+        stages = inprocess.load_stages(asked.family, plan=asked.plan)
     with step_progress([(step.name, step.call.stage) for step in asked.plan.steps], console=err) as start:
         video = inprocess.generate(asked.request, plan=asked.plan, stages=stages, watch=lambda step: start(step.name))
     return replace(video, warnings=(*asked.warnings, *video.warnings))

@@ -36,6 +36,20 @@ def pull(model: Annotated[str, typer.Argument(help=MODEL, show_default=False)], 
         )
 
 
+def split_model(model: str, weights: str | None = None) -> tuple[str, str]:
+    """Return the two parts of MODEL[/PIPELINE], where MODEL may have slashes of its own."""
+    from aiprod_components.architectures import FAMILIES
+    from aiprod_components.pipelines import PIPELINES
+
+    name, slash, pipeline = model.rpartition("/")
+    return (name, pipeline) if slash and (weights or name in (*FAMILIES, *CATALOGUE) or pipeline in PIPELINES) else (model, "")
+
+
+def names_weights(model: str) -> bool:
+    """Return whether a model is given as a folder or as a name on the hub."""
+    return "/" in model or (Path(model) / "model_index.json").is_file()
+
+
 def family_args(model: str, weights: str | None, more: Sequence[str] = ()) -> dict[str, Any]:
     """Return a family's args as a config has them: paths are absolute, and names on the hub are at one commit.
 

@@ -41,10 +41,11 @@ def new_file(prompt: str, media_type: str) -> Path:
     return next(path for path in names if not path.exists())
 
 
-def write_output(data: bytes, path: Path) -> None:
-    """Write a file as it is, or an mp4 as a GIF if the path ends so."""
-    path.write_bytes(_as_gif(data) if path.suffix.lower() == GIF and not data.startswith(b"GIF") else data)
+def write_output(data: bytes, path: Path) -> int:
+    """Write a file as it is, or an mp4 as a GIF if the path ends so. Return its size."""
+    size = path.write_bytes(_as_gif(data) if path.suffix.lower() == GIF and not data.startswith(b"GIF") else data)
     mark_as_generated(path)
+    return size
 
 
 def _as_gif(video: bytes) -> bytes:

@@ -298,5 +298,5 @@ def plan_table(described: dict[str, Any]) -> Table:
     return make_table(("step", "stage", "inputs", *work), rows, numbers=work, title=title)
 
 
-def summary(video: GeneratedVideo, *, path: str) -> str:
-    return f"{path}: {len(video.data):,} bytes in {video.seconds:.1f} s, pipeline {video.pipeline}, seed {video.seed}"
+def summary(video: GeneratedVideo, *, path: str, size: int) -> str:
+    return f"{path}: {size:,} bytes in {video.seconds:.1f} s, pipeline {video.pipeline}, seed {video.seed}"

@@ -16,7 +16,7 @@ import yaml
 from aiprod_cli.data import counted
 from aiprod_cli.exits import err
 from aiprod_cli.local_server import interruptible, own_cluster
-from aiprod_cli.named_models import family_args
+from aiprod_cli.named_models import family_args, names_weights
 from aiprod_cli.terminal import print_facts
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.text_files import read_yaml
@@ -107,7 +107,7 @@ def train(
 def _given(options: dict[str, Any]) -> dict[str, Any]:
     """Return the options that were given. A model's folder or name on the hub gets the name under which `aiprod serve` offers it."""
     model = options["model"]
-    if model is not None and options["weights"] is None and ("/" in model or (Path(model) / "model_index.json").is_file()):
+    if model is not None and options["weights"] is None and names_weights(model):
         named = family_args(model, None)
         options = options | {"model": named["name"], "weights": named.get("weights")}
     return {name: value for name, value in options.items() if value is not None}
@@ -146,6 +146,8 @@ def _tell_end(run: "Run", result: Path) -> None:
     err.say(f"{made} ready; {run.folder / 'report.html'} shows the samples")
     if recipe.kind == "lora":
         err.say(f"running servers know it already: aiprod generate {spoken} {options_for(recipe, run.family)}")
+        if recipe.weights is not None:
+            err.say(f"without a server, add: --weights {shlex.quote(str(recipe.weights))}")
 
 
 def _add(wishes: dict[str, Any], setting: str) -> None:

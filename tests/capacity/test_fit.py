@@ -91,7 +91,7 @@ def test_a_model_on_another_server_is_refused():
 def test_a_pipeline_that_begins_with_a_video_is_refused_with_a_way_out():
     assert run("miniature/retake") == (
         2,
-        "aiprod: pipeline retake needs a video, and a rehearsal has none; name one that begins with text, such as distilled\n",
+        "aiprod: pipeline retake needs a video, and a rehearsal has none; leave /retake out\n",
     )
 
 

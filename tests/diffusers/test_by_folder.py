@@ -1,0 +1,24 @@
+"""The commands take a model's folder wherever they take its name."""
+
+import json
+
+import pytest
+
+from tests.client.test_cli import run
+from tests.diffusers.asking import pattern
+
+
+@pytest.mark.parametrize("ending", ["", "/", "/native"])
+def test_a_folder_is_planned_with_or_without_a_pipeline(ending, folder_of):
+    planned = json.loads(run("plan", "a red ball", "--model", f"{folder_of('wan-2.1')}{ending}", "--json").stdout)
+    assert (planned["family"], planned["pipeline"]) == ("wan-2.1", "native")
+
+
+def test_a_folder_makes_a_video_and_has_clips_checked(folder_of, tmp_path):
+    (clips := tmp_path / "clips").mkdir()
+    pattern(64).save(clips / "small.png")
+    model, file = ("--model", str(folder_of("wan-2.1"))), tmp_path / "ball.gif"
+    made = run("generate", "a red ball", *model, "--size", "32x32", "--frames", "5", "--steps", "2", "-o", str(file))
+    assert f"{file.stat().st_size:,} bytes" in " ".join(made.stderr.split())
+    (clip,) = json.loads(run("data", "check", str(clips), *model, "--json").stdout)["clips"]
+    assert "384x256 is the least" in clip["reason"]
