@@ -153,6 +153,8 @@ def _supported_size(shape: FootageShape, family: Family) -> tuple[int, int]:
     limits, space = family.limits, family.grid.space
     scale = min(limits.max_side / max(shape.height, shape.width), math.sqrt(limits.max_pixels / (shape.height * shape.width)))
     sides = (shape.height, shape.width)
-    steps = [round(side / space) if scale >= 1 else math.floor(side * scale / space) for side in sides]
+    steps = [round(side / space) for side in sides]
+    if scale < 1 or math.prod(steps) * space**2 > limits.max_pixels:  # rounding up can exceed the limit too
+        steps = [math.floor(side * min(scale, 1) / space) for side in sides]
     height, width = (max(step, math.ceil(limits.min_side / space)) * space for step in steps)
     return height, width

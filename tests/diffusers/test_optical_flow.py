@@ -35,6 +35,11 @@ def test_a_model_for_videos_finds_a_pan_and_one_for_pictures_refuses(name, folde
     assert flow.mean(dim=(0, 1, 3, 4)).tolist() == pytest.approx([-2, 0], abs=0.3)
 
 
+def test_a_video_just_below_the_limit_is_not_rounded_beyond_it(folder_of):
+    asked = Served(folder_of("mochi")).read(**ASKED | {"reference_video": sent_video([Image.new("RGB", (640, 636))] * 2)})
+    assert (asked.request.width, asked.request.height) == (640, 624)
+
+
 def test_published_weights_can_be_named_for_videos_alone(folder_of):
     assert Served(folder_of("wan-2.1"), flow_estimator="raft_small").family.flow_estimator.config == RAFT_SMALL
     with pytest.raises(ConfigError, match="flow_estimator is for optical flow"):
