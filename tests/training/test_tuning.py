@@ -330,6 +330,7 @@ def test_two_commands_do_not_train_in_one_folder(clips: Path, tmp_path: Path) ->
         ("device=0", "device=0 is not a device that torch can train on here"),
         ("device=meta", "device=meta is not a device that torch can train on here"),
         ("device=cuda:99", "for device=cuda:99; add device=cpu, or "),
+        ("samples.pipeline=optical_flow", "samples.pipeline optical_flow makes no video from a caption; leave it out"),
         ("samples.pipeline=draft", "samples.pipeline 'draft' is none of miniature; there are ti2vid_two_stages, "),
     ],
 )

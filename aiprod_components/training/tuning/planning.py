@@ -18,7 +18,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.families.training import Expert
 from aiprod_components.media.films import read_film
-from aiprod_components.pipelines import default_pipeline, pipelines_of
+from aiprod_components.pipelines import PIPELINE_BY_FIELD, default_pipeline, pipelines_of
 from aiprod_components.training.data.buckets import frames_at, trained_shape
 from aiprod_components.training.data.check import Clip, trains_sound
 from aiprod_components.training.devices import check_device, device_fault
@@ -45,6 +45,7 @@ from aiprod_components.training.tuning.samples import FOLLOWING
 from aiprod_components.values import VideoShape
 from aiprod_components.written_values import correct, describe
 
+NOT_FROM_TEXT = {*PIPELINE_BY_FIELD.values(), "text_to_audio", "optical_flow"}
 SAMPLINGS = 4  # of a run, beside the one before it begins
 # Of the clips, in a run that teaches a trigger. Where the first frame is given, it shows what the word means, and the word is not learnt.
 PRESERVED, FIRST_FRAMES = 0.2, 0.1
@@ -225,6 +226,9 @@ def _check_options(recipe: TuningRecipe, family: Family) -> None:
         raise InvalidRequestError(
             f"samples.pipeline {recipe.samples.pipeline!r} is none of {family.name}; there are {', '.join(known)}", field="samples.pipeline"
         )
+    if recipe.samples.pipeline in NOT_FROM_TEXT:
+        message = f"samples.pipeline {recipe.samples.pipeline} makes no video from a caption; leave it out"
+        raise InvalidRequestError(message, field="samples.pipeline")
     if trains_sound(family) and not recipe.sound and SOUND_LAYERS & set(recipe.layers):
         raise InvalidRequestError("the layers of the sound learn nothing with sound=false; choose layers=video", field="layers")
 
