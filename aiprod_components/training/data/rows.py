@@ -3,36 +3,43 @@
 A row that cannot be read is returned with its fault, so that it costs no other.
 """
 
-import ast
 import os
 import re
 import unicodedata
-import warnings
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from math import isnan
 from pathlib import Path
 
 from aiprod_components.code_pages import NOT_UTF8, from_code_page, guess_code_page, was_read_as
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.generated import is_generated
-from aiprod_components.text_files import Record, find_column, read_old_text, read_table
+from aiprod_components.text_files import Record, find_column, read_old_text, read_table, read_text
+from aiprod_components.training.data.cells import is_missing, name_in, texts_in
 from aiprod_components.training.data.files import MEDIA_ENDINGS, Folders, is_sheet, list_files, readable
+from aiprod_components.training.data.layout import (
+    CAPTION_ENDINGS,
+    CAPTION_FOLDERS,
+    MASK_LABEL,
+    OTHER_ENDINGS,
+    TABLE_ENDINGS,
+    find_files,
+    find_masks,
+    find_namesake,
+    parallel_folders,
+)
 
 # What people call the columns of such tables; other columns are theirs.
 COLUMNS: dict[str, tuple[str, ...]] = {
     "video": ("video", "file", "file_name", "video_path", "media_path", "path", "media", "clip", "file_path", "image", "image_path"),
-    "caption": ("caption", "text", "prompt", "description", "captions", "prompts"),
+    "caption": ("caption", "text", "prompt", "description", "captions", "prompts", "cap"),
     "reference": ("reference", "reference_path", "reference_video", "control", "control_path"),
     "mask": ("mask", "mask_path", "mask_video"),
 }
+SHOWN_COLUMNS = 12
 NUMBERED_CAPTION = re.compile(r"(caption|prompt|text)[ _.-]?\d+", re.IGNORECASE)
-CAPTION_ENDINGS = (".txt", ".caption")
-TABLE_ENDINGS = (".csv", ".tsv", ".jsonl", ".json")
-# Files beside clips that are none, and are not counted as such: texts, and what trainers cache.
-OTHER_ENDINGS = (*CAPTION_ENDINGS, *TABLE_ENDINGS, ".yaml", ".yml", ".toml", ".md", ".html", ".log", ".safetensors", ".npz", ".pt")
 TABLES = ("metadata", "captions", "dataset")  # names of the tables that describe the folder which they are in
+TEXT_TABLES = tuple(f"{name}.txt" for name in TABLES)
 VIDEO_LISTS, PROMPT_LISTS = ("videos.txt", "images.txt"), ("prompts.txt", "prompt.txt")  # with a line for each clip
 BESIDE = ("reference", "mask")  # subfolders whose files belong to the clip of the same name
 GENERATED = "was made by `aiprod generate`; to train on it, give it a .txt, or name this file to `aiprod data caption`"
@@ -68,11 +75,11 @@ def read_rows(source: Path) -> list[Row]:
         raise InvalidRequestError(f"{source} does not exist; name a folder of clips, or a table in JSON, JSON lines or CSV", field="data")
     folders = Folders()
     if source.is_dir():
-        rows, way_out = list(_in_folder(source, folders)), "put mp4, mov or webm files there, each with its caption in a .txt"
-    elif source.suffix.lower() in MEDIA_ENDINGS:
-        return _with_captions_beside([Row(readable(source.name), source)], folders)
+        rows = _with_masks(_with_other_captions(list(_in_folder(source, folders)), source, folders), source, folders)
+        way_out = "put mp4, mov or webm files there, each with its caption in a .txt"
     else:
-        rows = _with_captions_beside(list(_in_table(source, folders)), folders)
+        rows = [Row(readable(source.name), source)] if source.suffix.lower() in MEDIA_ENDINGS else _in_table(source, folders)
+        rows = _with_other_captions(_with_captions_beside(rows, folders), source.parent, folders)
         way_out = "it only names its columns, so add a row for each clip"
     if not rows:
         raise InvalidRequestError(f"{source} has no clips; {way_out}", field="data")
@@ -88,11 +95,15 @@ def _in_folder(folder: Path, folders: Folders) -> Iterator[Row]:
     """Yield a row for each file, with what the folder's own tables say of it, and then the rows of these tables that have no file here."""
     files = sorted(list_files(folder), key=lambda file: file.parts)
     tables = [file for file in files if _describes_its_folder(file)]
+    first_frames = {table for table in tables if _lists_first_frames(table, folders)}
+    tables = [table for table in tables if table not in first_frames]
     listed = dict[str, list[Row]]()
     for row in (row for table in tables for row in _in_own_table(table, folders)):
         listed.setdefault(os.path.realpath(row.video), []).append(row)
     no_clips = {os.path.realpath(file) for rows in listed.values() for row in rows for file in (row.reference, row.mask) if file}
-    others = [file for file in files if file.suffix.lower() in TABLE_ENDINGS and file.parent == folder and file not in tables]
+    no_clips |= {os.path.realpath(row.video) for table in first_frames for row in _in_own_table(table, folders)}
+    lost = {rows[0].video.name: rows[0].name for real, rows in listed.items() if not os.path.lexists(real)}
+    others = [file for file in files if file.parent == folder and _may_be_table(file, folders)]
     clips = [row for file in files if (row := _as_clip(file, folder, folders)) is not None]
     # A folder of nothing but generated videos is meant to be trained on.
     has_footage = any(
@@ -106,7 +117,11 @@ def _in_folder(folder: Path, folders: Folders) -> Iterator[Row]:
             yield own
         elif real not in no_clips and not is_sheet(own.video):
             is_stray = has_footage and is_generated(own.video)
-            yield replace(own, fault=GENERATED) if is_stray else replace(own, notes=tuple(_where_else(tables, others)))
+            yield (
+                replace(own, fault=GENERATED)
+                if is_stray
+                else replace(own, notes=tuple(_where_else(lost.get(own.video.name), tables, others)))
+            )
     yield from (row for rows in listed.values() for row in rows)
 
 
@@ -115,20 +130,50 @@ def _as_clip(file: Path, folder: Path, folders: Folders) -> Row | None:
     place = file.relative_to(folder)
     if file.suffix.lower() in OTHER_ENDINGS or (place.parts[0] in BESIDE and len(place.parts) > 1):
         return None
-    reference, mask = (_namesake(folder / kind / place.parent, place.stem, folders) for kind in BESIDE)
+    reference, mask = (find_namesake(folder / kind / place.parent, place.stem, folders) for kind in BESIDE)
     return Row(readable(place.as_posix()), file, reference=reference, mask=mask)
+
+
+def _with_masks(rows: Sequence[Row], root: Path, folders: Folders) -> list[Row]:
+    """Give the clips the masks that other trainers' layouts have for them, and drop the rows of these masks."""
+    masks = find_masks([row.video for row in rows], {row.video for row in rows if row.caption}, root, folders)
+    taken = {mask for found in masks.values() for mask in found}
+    of_masks = {mask.parent for mask in taken if not mask.stem.lower().endswith(MASK_LABEL)}
+
+    def with_mask(row: Row) -> Row:
+        if not row.caption and (row.video.parent in of_masks or row.video.stem.lower().endswith(MASK_LABEL)):
+            return replace(row, fault=row.fault or "is a mask without a clip; name it after its clip, or give it a caption to train on it")
+        return replace(row, mask=masks[row.video][0]) if row.mask is None and row.video in masks else row
+
+    return [with_mask(row) for row in rows if row.video not in taken]
+
+
+def _lists_first_frames(table: Path, folders: Folders) -> bool:
+    """Return whether a table is CogVideoX's images.txt, which has a picture for each line of videos.txt."""
+    videos = folders.find(table.parent, "videos.txt") if table.name.lower() == "images.txt" else None
+    return videos is not None and _is_list(videos) and len(_names_in(videos)) == len(_names_in(table))
+
+
+def _may_be_table(file: Path, folders: Folders) -> bool:
+    """Return whether a file is named like a table, and not after a clip."""
+    if file.suffix.lower() not in TABLE_ENDINGS and file.name.lower() not in TEXT_TABLES:
+        return False
+    return not any(clip.suffix.lower() in MEDIA_ENDINGS for clip in folders.namesakes(file.parent, file.stem))
 
 
 def _describes_its_folder(file: Path) -> bool:
     if file.name.lower() in VIDEO_LISTS:
         return _is_list(file)  # and not the caption of videos.mp4
+    if file.name.lower() in TEXT_TABLES:
+        with suppress(InvalidRequestError):
+            return any(_caption_cells(record) for record in read_table(file, columns=tuple(COLUMNS.values())))
     return file.stem.lower() in TABLES and file.suffix.lower() in TABLE_ENDINGS
 
 
 def _in_own_table(table: Path, folders: Folders) -> list[Row]:
     """Return the rows of a table that nobody has named. Its faults are rows too, since the clips may not need it."""
     try:
-        return list(_in_table(table, folders))
+        return _in_table(table, folders)
     except InvalidRequestError as error:
         return [Row(readable(table.name), table, fault=_without_path(error, table))]
 
@@ -146,17 +191,41 @@ def _joined(own: Row, listed: Sequence[Row]) -> Iterator[Row]:
     yield replace(own, reference=rows[0].reference, mask=rows[0].mask, notes=notes)
 
 
-def _where_else(tables: Sequence[Path], others: Sequence[Path]) -> Iterator[str]:
-    """Say where the caption of a clip that has none may be missing, or may stand."""
-    if tables:
+def _where_else(lost: str | None, tables: Sequence[Path], others: Sequence[Path]) -> Iterator[str]:
+    """Say where the caption of a clip that has none may be missing, or may stand. `lost` is a missing namesake that a table names."""
+    if lost:
+        yield f"the table names {lost}, which does not exist; if it means this file, write its path from the table's folder"
+    elif tables:
         yield f"{readable(tables[0].name)} has no row for it that can be read"
     elif others:
         yield f"if {readable(others[0].name)} has the captions, name that file in place of the folder"
 
 
 def _with_captions_beside(rows: Sequence[Row], folders: Folders) -> list[Row]:
-    """Give the rows without a caption the text beside their video. One code page is guessed for all these texts."""
-    found = [_text_beside(row, folders) for row in rows]
+    """Give the rows without a caption the text beside their video."""
+    return _with_texts([_find_text(row, [row.video.parent], folders) for row in rows])
+
+
+def _with_other_captions(rows: Sequence[Row], root: Path, folders: Folders) -> list[Row]:
+    """Give the rows that still have no caption that of captions/NAME.txt, or else of NAME.json."""
+    places = {folder: list(parallel_folders(folder, root, CAPTION_FOLDERS, folders)) for folder in {row.video.parent for row in rows}}
+    rows = _with_texts([_find_text(row, places[row.video.parent], folders) for row in rows])
+    return [row if row.caption or row.fault else _with_json_beside(row, folders) for row in rows]
+
+
+def _with_json_beside(row: Row, folders: Folders) -> Row:
+    """Give a row the captions of NAME.json. What is wrong with that file is only a note, since it may have another purpose."""
+    file = next(filter(None, (folders.find(row.video.parent, f"{name}.json") for name in (row.video.name, row.video.stem))), None)
+    if file is None:
+        return row
+    with suppress(InvalidRequestError):
+        if len(records := read_table(file)) == 1 and (found := _with_captions_of(records[0], row, file, folders)).caption:
+            return found
+    return replace(row, notes=(*row.notes, f'{readable(file.name)} has no caption that can be read; write it as {{"caption": "a text"}}'))
+
+
+def _with_texts(found: Sequence[tuple[Row, str, str]]) -> list[Row]:
+    """Give each row the text that was found for it as its caption. One code page is guessed for all these texts."""
     code_page = guess_code_page(written for _, _, written in found)
 
     def with_caption(row: Row, name: str, written: str) -> Row:
@@ -168,10 +237,10 @@ def _with_captions_beside(rows: Sequence[Row], folders: Folders) -> list[Row]:
     return [with_caption(*each) for each in found]
 
 
-def _text_beside(row: Row, folders: Folders) -> tuple[Row, str, str]:
+def _find_text(row: Row, places: Sequence[Path], folders: Folders) -> tuple[Row, str, str]:
     """Return the row, and the name and text of the first filled one of NAME.mp4.txt, NAME.txt, and these with the ending .caption."""
     names = (name + ending for ending in CAPTION_ENDINGS for name in (row.video.name, row.video.stem))
-    for file in () if row.caption or row.fault else filter(None, (folders.find(row.video.parent, name) for name in names)):
+    for file in () if row.caption or row.fault else filter(None, (folders.find(place, name) for name in names for place in places)):
         try:
             if (written := read_old_text(file)).strip():
                 return row, readable(file.name), written
@@ -184,16 +253,24 @@ def _without_path(error: InvalidRequestError, file: Path) -> str:
     return readable(error.message.removeprefix(str(file)).lstrip(": "))
 
 
-def _namesake(folder: Path, stem: str, folders: Folders) -> Path | None:
-    """Return the video or picture of this name in a folder, whatever its ending is."""
-    return next((file for file in folders.namesakes(folder, stem) if file.suffix.lower() not in OTHER_ENDINGS), None)
-
-
-def _in_table(table: Path, folders: Folders) -> Iterator[Row]:
+def _in_table(table: Path, folders: Folders) -> list[Row]:
     if table.name.lower() in PROMPT_LISTS:
         table = next(filter(None, (folders.find(table.parent, name) for name in VIDEO_LISTS)), table)
-    records = _in_lists(table, folders) if _is_list(table) else read_table(table, columns=tuple(COLUMNS.values()))
-    return (_row_of(record, table, folders) for record in records)
+    records = list(_in_lists(table, folders)) if _is_list(table) else read_table(table, columns=tuple(COLUMNS.values()))
+    files = find_files(table.parent, (name for record in records for name in _file_cells(record).values()), folders)
+    rows = [_row_of(record, table, files, folders) for record in records]
+    if not any(map(_caption_cells, records)) and (unknown := _unknown_columns(records)):
+        note = (
+            f"{readable(table.name)} has nothing in a column `caption`; if one of these has the captions, rename it: {', '.join(unknown)}"
+        )
+        return [replace(row, notes=(*row.notes, note)) for row in rows]
+    return rows
+
+
+def _unknown_columns(records: Sequence[Record]) -> list[str]:
+    """Return the first few columns that are not read, and may hold text."""
+    names = dict.fromkeys(name for record in records for name, cell in record.fields.items() if isinstance(cell, str | list | dict))
+    return [plain_caption(name) for name in names if not any(find_column([name], known) for known in COLUMNS.values())][:SHOWN_COLUMNS]
 
 
 def _is_list(file: Path) -> bool:
@@ -227,48 +304,54 @@ def _in_lists(videos: Path, folders: Folders) -> Iterator[Record]:
         yield Record(number, {"video": from_code_page(name, code_page) or name, "caption": meant}, fault, note)
 
 
-def _row_of(record: Record, table: Path, folders: Folders) -> Row:
-    found = {kind: record.fields[name] for kind, known in COLUMNS.items() if (name := find_column(record.fields, known)) is not None}
-    place, video = f"{readable(table.name)}: line {record.line}", found.get("video")
-    if isinstance(video, bool) or not isinstance(video, str | int) or not (video := _as_name(video)):
+def _file_cells(record: Record) -> dict[str, str]:
+    """Return the names that a record has for its video, reference and mask, by these words."""
+    cells = {kind: record.fields[name] for kind in ("video", *BESIDE) if (name := find_column(record.fields, COLUMNS[kind])) is not None}
+    video = cells.pop("video", None)
+    names = {kind: name_in(cell) for kind, cell in cells.items() if cell and not is_missing(cell)}
+    names["video"] = name_in(video) if type(video) in (str, int) else ""
+    return {kind: name for kind, name in names.items() if name}
+
+
+def _caption_cells(record: Record) -> list[object]:
+    names = (find_column(record.fields, COLUMNS["caption"]), *filter(NUMBERED_CAPTION.fullmatch, record.fields))
+    return [record.fields[name] for name in names if name is not None]
+
+
+def _row_of(record: Record, table: Path, files: Mapping[str, Path], folders: Folders) -> Row:
+    place, names = f"{readable(table.name)}: line {record.line}", _file_cells(record)
+    if "video" not in names:
         fault = record.fault or f"names no video; add it as `video`, beside {', '.join(record.fields) or 'its caption'}"
         return Row(place, table, fault=fault)
-    row = Row(plain_caption(readable(video)), _path(table.parent, video, folders))
-    if record.fault:
+    reference, mask = (files[names[kind]] if kind in names else None for kind in BESIDE)
+    row = Row(plain_caption(readable(names["video"])), files[names["video"]])
+    if record.fault:  # its cells may be shifted
         return replace(row, fault=f"{place} {record.fault}")
-    written = [found.get("caption"), *(value for name, value in record.fields.items() if NUMBERED_CAPTION.fullmatch(name))]
-    texts = [text for value in written for text in _texts_in(value)]
+    return _with_captions_of(record, replace(row, reference=reference, mask=mask), table, folders)
+
+
+def _with_captions_of(record: Record, row: Row, table: Path, folders: Folders) -> Row:
+    place = f"{readable(table.name)}: line {record.line}"
+    texts = [text for cell in _caption_cells(record) for text in texts_in(cell)]
     if wrong := [text for text in texts if not isinstance(text, str)]:
         return replace(row, fault=f"{place} has the caption {shown(wrong[0])}; write a text, or a list of texts")
-    first, *others = dict.fromkeys(filter(None, (plain_caption(str(text)) for text in texts))) or [""]
-    names = (_as_name(found.get(kind) or "") for kind in BESIDE)
-    reference, mask = (_path(table.parent, name, folders) if name else None for name in names)
+    try:
+        captions = [plain_caption(_text_or_file(str(text), table.parent, folders)) for text in texts]
+    except InvalidRequestError as error:
+        return replace(row, fault=f"{place} {error.message}")
+    first, *others = dict.fromkeys(filter(None, captions)) or [""]
     notes = (f"{readable(table.name)} {record.note}",) if record.note else ()
-    return Row(row.name, row.video, first, reference, mask, tuple(others), notes=notes)
+    return replace(row, caption=first, other_captions=tuple(others), notes=notes)
 
 
-def _as_name(cell: object) -> str:
-    """Return a cell without what no file's name can have, such as the zeros that a crash leaves at the end of a table."""
-    return re.sub(r"[\0\ud800-\udc7f\udd00-\udfff]", "", str(cell)).strip()
-
-
-def _texts_in(value: object) -> list[object]:
-    """Return the captions in a cell. pandas writes a list into CSV as Python prints it, and an empty cell into JSON as NaN."""
-    if isinstance(value, str) and re.fullmatch(r"""\[\s*['"].*['"],?\s*\]""", value, re.DOTALL):
-        with suppress(ValueError, SyntaxError, TypeError), warnings.catch_warnings(action="ignore"):
-            value = ast.literal_eval(value)
-    cells: list[object] = value if isinstance(value, list) else [value]
-    return [
-        str(cell) if type(cell) in (int, float) else cell
-        for cell in cells
-        if cell is not None and not (isinstance(cell, float) and isnan(cell))
-    ]
-
-
-def _path(folder: Path, written: str, folders: Folders) -> Path:
-    """Return the file that a table names, by its own folder; its ending may be missing. Windows separates folders by backslashes."""
-    place = folder / os.path.expanduser(written)  # noqa: PTH111 - Path.expanduser raises for a name such as ~a.mp4
-    if folders.find(place.parent, place.name) is None:
-        path = Path(written.replace("\\", "/"))
-        place = folders.follow(folder, path.parent) / path.name
-    return folders.find(place.parent, place.name) or _namesake(place.parent, place.name, folders) or place
+def _text_or_file(text: str, folder: Path, folders: Folders) -> str:
+    """Return a caption, or the text of the file that it names. Raises InvalidRequestError where that cannot be read."""
+    if not (name := name_in(text)).lower().endswith(CAPTION_ENDINGS):
+        return text
+    file = find_files(folder, [name], folders)[name]
+    if " " in name and not os.path.lexists(file):  # a sentence may end in the name of a file
+        return text
+    try:
+        return read_text(file)
+    except InvalidRequestError as error:
+        raise InvalidRequestError(f"names a caption file: {readable(name)} {_without_path(error, file)}", field="data") from error

@@ -1,0 +1,117 @@
+"""Datasets that were made by or for other programs are read as meant, or a message names the cause."""
+
+import csv
+import os
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from aiprod_components.training.data.cells import MISSING
+from aiprod_components.training.data.rows import read_rows
+
+
+@pytest.fixture(autouse=True)
+def in_empty_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def read(media, texts):
+    for name, text in (dict.fromkeys(media.split(), "") | texts).items():
+        Path(name).parent.mkdir(parents=True, exist_ok=True)
+        Path(name).write_text(text)
+    return read_rows(Path())
+
+
+def table(*rows):
+    return {"metadata.csv": "\n".join(("video,caption", *rows))}
+
+
+@pytest.mark.parametrize(
+    ("cell", "captions"),
+    [
+        *((str(form(texts)), texts) for form in (list, np.array) for texts in ((), ("a ball", "it's red"), ("a" * 70, 'a "b", c'))),
+        *((text, (text,)) for text in ("[trigger]", "NA on a sign", "['a' and 'b']", "she opens notes.txt")),
+        ("['one' None nan]", ("one",)),
+    ],
+)
+def test_a_cell_gives_the_captions_that_it_means(cell, captions):
+    with Path("metadata.csv").open("w", newline="") as file:
+        csv.writer(file).writerows([("video", "caption"), ("a.mp4", cell)])
+    assert [(row.captions, row.fault) for row in read("a.mp4", {})] == [(captions, "")]
+
+
+@pytest.mark.parametrize("cell", sorted(MISSING | {"NA", "#N/A"}))
+def test_a_missing_value_is_no_caption_and_no_mask(cell):
+    (row,) = read("a.mp4", {"metadata.csv": f"video,caption,mask\na.mp4,{cell},{cell}"})
+    assert (row.caption, row.mask, row.fault) == ("", None, "")
+
+
+@pytest.mark.parametrize(
+    ("clip", "texts"),
+    [
+        ("a.mp4", table("a.mp4,my texts/b.txt") | {"my texts/b.txt": "one"}),
+        ("a.mp4", {"dataset.json": '[{"path": "a.mp4", "cap": ["one"]}]'}),
+        ("Images/a.jpg", {"captions.txt": "image,caption\na.jpg,one"}),
+        ("captions.mp4", {"captions.txt": "one"}),
+        ("videos/a.mp4", {"captions/a.txt": "one"}),
+        ("videos/x/a.mp4", {"captions/x/a.txt": "one", "captions/a.txt": "two"}),
+        ("videos/a.mp4", table("a.mp4,one")),
+        ("x/a.mp4", table("/elsewhere/set/x/a.mp4,one")),
+        ("a.mp4", table(r"C:\set\a.mp4,one")),
+        ("a.mp4", {"a.json": '{"caption": "one"}'}),
+        ("a.mp4", table("a.mp4,one") | {"a.json": '{"caption": "two"}', "captions/a.txt": "three"}),
+        ("v/a.mp4", {"videos.txt": "v/a.mp4", "prompts.txt": "one", "images.txt": "i/a.png", "i/a.png": ""}),
+        ("a.png", {"images.txt": "a.png", "prompts.txt": "one"}),
+    ],
+)
+def test_a_layout_gives_one_clip_with_its_caption(clip, texts):
+    assert [(row.video, row.captions, row.fault, row.notes) for row in read(clip, texts)] == [(Path(clip), ("one",), "", ())]
+
+
+@pytest.mark.parametrize(
+    ("clip", "texts", "cause"),
+    [
+        ("a.mp4", table("a.mp4,gone.txt"), "line 2 names a caption file: gone.txt cannot be read"),
+        ("a.mp4", {"metadata.csv": "video,summary\na.mp4,one"}, "rename it: summary"),
+        ("a.mp4", {"a.json": '{"summary": "one"}'}, "a.json has no caption"),
+        ("a.mp4", {"a.json": '{"caption": '}, "a.json has no caption"),
+        ("a.mp4", {"captions.txt": "a.mp4,one"}, "if captions.txt has the captions"),
+        ("dogs/a.mp4", table("cats/a.mp4,one"), "names cats/a.mp4, which does not exist"),
+        ("a.mp4", table("/cats/a.mp4,one", "/dogs/a.mp4,two"), "a.mp4, which does not exist"),
+        ("a-masklabel.png", {}, "is a mask without a clip"),
+    ],
+)
+def test_a_file_without_a_caption_names_the_cause(clip, texts, cause):
+    row = read(clip, texts)[0]
+    assert not row.caption and cause in " ".join((row.fault, *row.notes))
+
+
+@pytest.mark.parametrize(
+    "media", ["a.mp4 masks/a.png", "a.mp4 Mask/a.mp4", "videos/a.mp4 masks/a.png", "a.mp4 a-masklabel.png masks/a.png"]
+)
+def test_a_mask_belongs_to_its_clip(media):
+    assert [[row.name, str(row.mask)] for row in read(media, {})] == [media.split()[:2]]
+
+
+@pytest.mark.parametrize(
+    ("media", "texts"),
+    [
+        ("a.mp4 masks/b.mp4", {}),
+        ("hats/1.mp4 masks/1.mp4", {}),
+        ("1.mp4 masks/1.mp4 masks/2.mp4", {}),
+        ("a.mp4 masks/a.mp4", {"masks/a.txt": "a carnival"}),
+        ("a.mp4 masks/a.mp4", table("masks/a.mp4,a carnival")),
+    ],
+)
+def test_footage_in_a_folder_called_masks_stays_clips(media, texts):
+    assert [(row.name, row.mask, row.fault) for row in read(media, texts)] == [(name, None, "") for name in media.split()]
+
+
+def test_a_thousand_moved_clips_are_found_by_listing_each_folder_a_few_times(monkeypatch):
+    numbers, listed = range(1000), []
+    for real in (os.listdir, os.scandir):
+        monkeypatch.setattr(os, real.__name__, lambda path, real=real: listed.append(path) or real(path))
+    texts = table(*(f"/elsewhere/videos/{n}.mp4,NA" for n in numbers)) | {f"captions/{n}.txt": str(n) for n in numbers}
+    rows = read(" ".join(f"videos/{n}.mp4 masks/{n}.png" for n in numbers), texts)
+    assert len(rows) == 1000 and all(row.mask.stem == row.caption == row.video.stem for row in rows) and len(listed) < 30
