@@ -33,7 +33,7 @@ def make_demo() -> None:
         with Client(server.url) as client, job_progress(console=console) as show:
             video = client.generate(PROMPT, SETTINGS, timeout=PATIENCE_SECONDS, on_change=show)
         OUTPUT.write_bytes(video.data)
-        console.say(summary(video, path=str(OUTPUT)))
+        console.say(summary(video, path=str(OUTPUT), size=len(video.data)))
         console.say("stopping the server")
 
 

@@ -7,7 +7,6 @@ import argparse
 import json
 import random
 import sys
-from collections.abc import Sequence
 from functools import cache
 from pathlib import Path
 from typing import NamedTuple, cast
@@ -102,7 +101,7 @@ class IdeaFinder:
                 found[describe(example).text] = text
         return found
 
-    def misread(self, texts: Sequence[str], example: Example) -> list[float]:
+    def misread(self, texts: list[str], example: Example) -> list[float]:
         """Return how far the denoiser reads each text on the way from an example to the likeliest other one, from 0 to about 1."""
         known = self._neighbours(example)
         ways = known[1:] - known[0]
@@ -125,7 +124,7 @@ class IdeaFinder:
         others = (example._replace(**{slot: value}) for slot, values in slots for value in values)
         return self._read([describe(each).text for each in dict.fromkeys((example, *others))])
 
-    def _read(self, texts: Sequence[str]) -> Float[Tensor, "N A"]:
+    def _read(self, texts: list[str]) -> Float[Tensor, "N A"]:
         tokens = self._tokenize(texts)
         return self._reader.read(self._encoder(tokens), tokens.mask, queries=16).flatten(1)
 
