@@ -72,7 +72,7 @@ def test_a_job_is_cancelled_between_steps_and_another_survives_the_process(graph
 def test_the_stages_are_divided_anew_while_the_api_runs(graph: Graph, config: dict[str, Any]) -> None:
     card, *others = copy.deepcopy(config["applications"])
     large = {**card, "name": "large", "args": {**card["args"], "stages": ["denoiser"]}}
-    card["args"]["stages"] = ["text_encoder", "vae_encoder", "vae_decoder"]
+    card["args"]["stages"] = ["text_encoder", "vae_encoder", "vae_decoder", "optical_flow"]
     graph.deploy({**config, "applications": [card, large, *others]}, wait=True)
     (job,) = finished(graph, {**SMALL, "model": "flux", "prompt": "a dog"})
     text, draft, picture = (receipt["replica"] for receipt in job["stages"])

@@ -34,7 +34,7 @@ def tasks(page: Any) -> list[str]:
 
 
 def test_text_becomes_a_video_and_a_picture(page: Any) -> None:
-    assert tasks(page) == ["Text"]
+    assert tasks(page) == ["Text", "Optical flow"]
     ask_for(page, "a red ball", **SMALL)
     play(page)
     expect(page.get_by_role("button", name="Remix", exact=True)).to_be_visible()
@@ -49,7 +49,7 @@ def test_text_becomes_a_video_and_a_picture(page: Any) -> None:
 
 def test_a_given_picture_or_another_models_becomes_a_video(page: Any) -> None:
     page.get_by_label("Model").select_option("wan-i2v")
-    assert tasks(page) == ["Image"]
+    assert tasks(page) == ["Image", "Optical flow"]
     page.locator("#field-input_reference").set_input_files(picture("red"))
     ask_for(page, "a red ball", **SMALL)
     play(page)
