@@ -17,6 +17,7 @@ def test_a_folder_is_planned_with_or_without_a_pipeline(ending, folder_of):
 def test_a_folder_makes_a_video_and_has_clips_checked(folder_of, tmp_path):
     (clips := tmp_path / "clips").mkdir()
     pattern(64).save(clips / "small.png")
+    (clips / "small.txt").write_text("a pattern")
     model, file = ("--model", str(folder_of("wan-2.1"))), tmp_path / "ball.gif"
     made = run("generate", "a red ball", *model, "--size", "32x32", "--frames", "5", "--steps", "2", "-o", str(file))
     assert f"{file.stat().st_size:,} bytes" in " ".join(made.stderr.split())
