@@ -1,6 +1,7 @@
 """Files that people load in ComfyUI, and what the server must see in each."""
 
 import base64
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from fractions import Fraction
 from pathlib import Path
@@ -45,6 +46,12 @@ class Clip:
         return frames[:, :, ::-1] if self.is_mirrored else frames
 
     def write(self, path: Path) -> str:
+        # Under root, SVT-AV1 gives the calling thread real-time priority for good, and new threads inherit it. Two of those that spin on
+        # a lock, as MKL's do when they end, keep its owner off both cores. So the caller is a thread that ends here.
+        with ThreadPoolExecutor(1) as thread:
+            return thread.submit(self._encode, path).result()
+
+    def _encode(self, path: Path) -> str:
         with av.open(path, "w") as container:
             stream: Any = container.add_stream(self.codec, RATE, dict(self.options), pix_fmt=self.pixels, **self.tags)
             (stream.width, stream.height), stream.codec_context.sample_aspect_ratio = self.size, Fraction(self.stretch)

@@ -1,6 +1,7 @@
 """Each kind of ComfyUI's VIDEO becomes a file in which the server sees the right frames."""
 
 import io
+import os
 import sys
 from fractions import Fraction
 from pathlib import Path
@@ -45,6 +46,12 @@ def test_a_loaded_file_arrives_as_players_show_it(name: str, pack: Any, tmp_path
 def test_a_file_that_the_server_takes_is_sent_unchanged(name: str, pack: Any, tmp_path: Path) -> None:
     data = Path(path := CLIPS[name].write(tmp_path / name)).read_bytes()
     assert from_file(pack, path) == from_file(pack, io.BytesIO(data)) == data
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="asks Linux for the scheduling policy")
+def test_writing_av1_leaves_later_tests_their_priority(tmp_path: Path) -> None:
+    CLIPS["av1.mkv"].write(tmp_path / "a.mkv")
+    assert os.sched_getscheduler(0) != os.SCHED_FIFO
 
 
 @pytest.mark.parametrize("name", TRIMMED)
