@@ -114,7 +114,7 @@ def generate(
         settings = as_named(settings, output)
     settings = for_a_picture(settings)
     here = "--local" if local else "--weights" if weights else "--arg" if arg else None
-    if settings.model and "/" in settings.model and (Path(settings.model) / "model_index.json").is_file():
+    if settings.model and named_models.is_path(settings.model):
         here = "a folder as --model"
     if server and here:
         raise InvalidRequestError(f"--server excludes {here}; leave one out", field="server")

@@ -47,7 +47,16 @@ def split_model(model: str, weights: str | None = None) -> tuple[str, str]:
 
 def names_weights(model: str) -> bool:
     """Return whether a model is given as a folder or as a name on the hub."""
-    return "/" in model or (Path(model) / "model_index.json").is_file()
+    return "/" in model or _holds_model(model)
+
+
+def is_path(model: str) -> bool:
+    """Return whether MODEL[/PIPELINE] can only mean a folder here. A MODEL without a slash may be a server's name for it, too."""
+    return any("/" in name and _holds_model(name) for name in (model, model.rpartition("/")[0]))
+
+
+def _holds_model(folder: str) -> bool:
+    return (Path(folder) / "model_index.json").is_file()
 
 
 def family_args(model: str, weights: str | None, more: Sequence[str] = ()) -> dict[str, Any]:

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.client.test_cli import run
+from tests.client.test_cli import NOBODY, refused, run
 from tests.diffusers.asking import pattern
 
 
@@ -23,3 +23,15 @@ def test_a_folder_makes_a_video_and_has_clips_checked(folder_of, tmp_path):
     assert f"{file.stat().st_size:,} bytes" in " ".join(made.stderr.split())
     (clip,) = json.loads(run("data", "check", str(clips), *model, "--json").stdout)["clips"]
     assert "384x256 is the least" in clip["reason"]
+
+
+@pytest.mark.parametrize("ending", ["", "/", "/native"])
+def test_a_path_is_not_sent_to_a_server(ending, folder_of):
+    result = run("generate", "a red ball", "--model", f"{folder_of('wan-2.1')}{ending}", "--server", NOBODY)
+    assert "--server excludes a folder as --model" in refused(result, code=2)
+
+
+@pytest.mark.parametrize("model", ["wan-2.1", "wan-2.1/native"])
+def test_a_name_is_sent_to_the_server_though_a_folder_here_has_it(model, folder_of, monkeypatch):
+    monkeypatch.chdir(folder_of("wan-2.1").parent)
+    assert NOBODY in run("generate", "a red ball", "--model", model, "--server", NOBODY).stderr
