@@ -19,13 +19,6 @@ if TYPE_CHECKING:  # torch takes seconds to import
     from aiprod_capacity.rehearsal import Rehearsal
     from aiprod_components.families.base import Family
 
-# Pipelines that cannot be planned from a prompt alone -> what they need besides.
-WITH_MEDIA = {
-    "keyframe_interpolation": "pictures",
-    "audio_to_video": "a sound",
-    **dict.fromkeys(("ic_lora", "retake", "optical_flow"), "a video"),
-}
-
 
 def fit(
     model: Annotated[str, typer.Argument(help="A family, FAMILY/PIPELINE, a short name, or ORG/NAME on the hub.", show_default=False)],
@@ -41,6 +34,8 @@ def fit(
     as_json: AsJson = False,
 ) -> None:
     """Show what each stage of a video needs of a GPU. Exit code 1: one does not fit on the card."""
+    from aiprod_components.pipelines import WITH_MEDIA
+
     name, pipeline = split_model(model, weights)
     args = family_args(name, weights, arg or ())
     if save is not None:

@@ -50,6 +50,12 @@ PIPELINE_BY_FIELD: dict[str, str] = {
     "flow": "ic_lora",
     "keyframes": "keyframe_interpolation",
 }
+# Pipelines that cannot be planned from a prompt alone -> what they need besides.
+WITH_MEDIA = {
+    "keyframe_interpolation": "pictures",
+    "audio_to_video": "a sound",
+    **dict.fromkeys(("ic_lora", "retake", "optical_flow"), "a video"),
+}
 SCHEDULE = {"num_inference_steps", "scheduler", "flow_shift"}  # the fields that `sigmas` replaces
 # A default -> the fields beside which it does not count, when a LoRA or the request sets one of them.
 YIELDS_TO: dict[str, set[str]] = {"sigmas": SCHEDULE, "guidance_scale_2": {"guidance_scale"}}

@@ -18,7 +18,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.families.training import Expert
 from aiprod_components.media.films import read_film
-from aiprod_components.pipelines import PIPELINE_BY_FIELD, default_pipeline, pipelines_of
+from aiprod_components.pipelines import WITH_MEDIA, default_pipeline, pipelines_of
 from aiprod_components.training.data.buckets import frames_at, trained_shape
 from aiprod_components.training.data.check import Clip, trains_sound
 from aiprod_components.training.devices import check_device, device_fault
@@ -45,7 +45,7 @@ from aiprod_components.training.tuning.samples import FOLLOWING
 from aiprod_components.values import VideoShape
 from aiprod_components.written_values import correct, describe
 
-NOT_FROM_TEXT = {*PIPELINE_BY_FIELD.values(), "text_to_audio", "optical_flow"}
+NOT_FROM_TEXT = {*WITH_MEDIA, "text_to_audio"}
 SAMPLINGS = 4  # of a run, beside the one before it begins
 # Of the clips, in a run that teaches a trigger. Where the first frame is given, it shows what the word means, and the word is not learnt.
 PRESERVED, FIRST_FRAMES = 0.2, 0.1
