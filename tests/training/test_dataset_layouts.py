@@ -1,6 +1,7 @@
 """Datasets that were made by or for other programs are read as meant, or a message names the cause."""
 
 import csv
+import json
 import os
 from pathlib import Path
 
@@ -32,7 +33,10 @@ def table(*rows):
     [
         *((str(form(texts)), texts) for form in (list, np.array) for texts in ((), ("a ball", "it's red"), ("a" * 70, 'a "b", c'))),
         *((text, (text,)) for text in ("[trigger]", "NA on a sign", "['a' and 'b']", "she opens notes.txt")),
-        ("['one' None nan]", ("one",)),
+        ("['one' None nan <NA>]", ("one",)),
+        *((form(("é", "🐈")), ("é", "🐈")) for form in (str, json.dumps, lambda texts: str(list(np.array(texts))))),
+        (str("é".encode()), ("é",)),
+        *((text, (text,)) for text in ('("quoted")', "(masterpiece), a cat", "#WOW!", "[{'unclosed")),
     ],
 )
 def test_a_cell_gives_the_captions_that_it_means(cell, captions):
@@ -41,7 +45,7 @@ def test_a_cell_gives_the_captions_that_it_means(cell, captions):
     assert [(row.captions, row.fault) for row in read("a.mp4", {})] == [(captions, "")]
 
 
-@pytest.mark.parametrize("cell", sorted(MISSING | {"NA", "#N/A"}))
+@pytest.mark.parametrize("cell", sorted(MISSING | {"NA", "#N/A", "#NV", "#DIV/0!"}))
 def test_a_missing_value_is_no_caption_and_no_mask(cell):
     (row,) = read("a.mp4", {"metadata.csv": f"video,caption,mask\na.mp4,{cell},{cell}"})
     assert (row.caption, row.mask, row.fault) == ("", None, "")
@@ -53,6 +57,11 @@ def test_a_missing_value_is_no_caption_and_no_mask(cell):
         ("a.mp4", table("a.mp4,my texts/b.txt") | {"my texts/b.txt": "one"}),
         ("a.mp4", {"dataset.json": '[{"path": "a.mp4", "cap": ["one"]}]'}),
         ("Images/a.jpg", {"captions.txt": "image,caption\na.jpg,one"}),
+        ("a.mp4", table("a.mp4,b.txt") | {"captions/b.txt": "one"}),
+        ("a.mp4", {"metadata.csv": "video_file_name,text\na.mp4,one"}),
+        ("a.mp4", {"a.txt": "one", "_controls/a.depth.jpg": "", "cache/a.arrow": ""}),
+        ("data/a.mp4", {"captions/a.txt": "one", "masks/a.png": ""}),
+        ("cats/videos/a.mp4", {"cats/captions/a.txt": "one", "captions/a.txt": "two", "cats/masks/a.png": ""}),
         ("captions.mp4", {"captions.txt": "one"}),
         ("videos/a.mp4", {"captions/a.txt": "one"}),
         ("videos/x/a.mp4", {"captions/x/a.txt": "one", "captions/a.txt": "two"}),
@@ -79,6 +88,13 @@ def test_a_layout_gives_one_clip_with_its_caption(clip, texts):
         ("a.mp4", {"captions.txt": "a.mp4,one"}, "if captions.txt has the captions"),
         ("dogs/a.mp4", table("cats/a.mp4,one"), "names cats/a.mp4, which does not exist"),
         ("a.mp4", table("/cats/a.mp4,one", "/dogs/a.mp4,two"), "a.mp4, which does not exist"),
+        ("a.mp4", table(r"a.mp4,C:\My set\b.txt"), "names a caption file"),
+        ("", table("a (2).mp4,a (2).txt") | {"a (2).mp4": ""}, "names a caption file"),
+        ("a.mp4 b.mp4", table("a.mp4,/x/c.txt", "b.mp4,/y/c.txt") | {"c.txt": "one"}, "/x/c.txt cannot be read"),
+        ("a.mp4", table("a.mp4,[{'generated_text': 'one'}]"), "write a text"),
+        *(("a.mp4", {"a.json": json.dumps({key: "one"})}, "a.json has no caption") for key in ("text", "description", "prompt")),
+        ("a.mp4 captions.xlsx", {}, "save it as metadata.csv"),
+        ("a.png b.mp4", table("b.mp4,one"), "name it in place of the folder"),
         ("a-masklabel.png", {}, "is a mask without a clip"),
     ],
 )
@@ -88,10 +104,43 @@ def test_a_file_without_a_caption_names_the_cause(clip, texts, cause):
 
 
 @pytest.mark.parametrize(
-    "media", ["a.mp4 masks/a.png", "a.mp4 Mask/a.mp4", "videos/a.mp4 masks/a.png", "a.mp4 a-masklabel.png masks/a.png"]
+    "media",
+    [
+        "train/a.mp4 masks/a.png",
+        "img/10_cat/a.jpg mask/a.png",
+        "a.mp4 masks/a_mask.png",
+        "a.mp4 masks/a.png",
+        "a.mp4 Mask/a.mp4",
+        "videos/a.mp4 masks/a.png",
+        "a.mp4 a-masklabel.png masks/a.png",
+    ],
 )
 def test_a_mask_belongs_to_its_clip(media):
     assert [[row.name, str(row.mask)] for row in read(media, {})] == [media.split()[:2]]
+
+
+@pytest.mark.parametrize("reference", ["reference/a.mp4", "control/a.mp4", "videos/a-condlabel.png"])
+def test_a_table_gives_the_masks_and_references_that_its_folder_gives(reference):
+    (row,) = read(f"videos/a.mp4 masks/a.png {reference}", table("videos/a.mp4,one"))
+    assert (row.mask, row.reference) == (Path("masks/a.png"), Path(reference)) and read_rows(Path("metadata.csv")) == [row]
+
+
+def test_clips_of_one_name_do_not_share_a_caption_or_a_mask():
+    rows = read("cats/1.mp4 dogs/1.mp4 mask/1.png", {"captions/1.txt": "one"})
+    assert [(row.caption, row.mask) for row in rows] == [("", None)] * 2
+
+
+def test_a_mask_in_single_frames_is_named_and_gives_no_clips():
+    (row,) = read("a.mp4 masks/a/0.png masks/a/1.png", {"a.txt": "one"})
+    assert "masks/a is a folder; replace it by a video" in row.fault
+
+
+def test_a_name_without_an_ending_means_the_video_and_not_its_thumbnail():
+    assert [row.name for row in read("1.jpg 1.mp4", table("1,one")) if row.caption] == ["1.mp4"]
+
+
+def test_a_list_of_pictures_without_prompts_has_no_first_frames():
+    assert [row.name for row in read("a.mp4 b.png", {"videos.txt": "a.mp4", "images.txt": "b.png"})] == ["a.mp4", "b.png"]
 
 
 @pytest.mark.parametrize(

@@ -1,15 +1,19 @@
 """a cell of a table, as pandas, NumPy, R or Excel wrote it -> the name or the texts that it means"""
 
 import ast
+import json
 import re
 import warnings
 from contextlib import suppress
 from math import isnan
 
-# What programs write for a cell without a value, and for a formula that failed.
-MISSING = {"NA", "N/A", "n/a", "<NA>", "NaN", "nan", "NULL", "null", "None", "\\N", "#N/A", "#REF!", "#VALUE!", "#NAME?"}
-ELEMENT = re.compile(r"""'(?:[^'\\]|\\.)*+'|"(?:[^"\\]|\\.)*+"|None|null|nan""", re.DOTALL)
-PRINTED_LIST = re.compile(rf"\[\s*(?:(?:{ELEMENT.pattern})[\s,]*)*+\]", re.DOTALL)
+# What programs write for a cell without a value, and Excel in several languages for a formula that failed.
+MISSING = {"NA", "N/A", "n/a", "<NA>", "NaN", "nan", "NULL", "null", "None", "\\N"}
+MISSING |= {"#N/A", "#NV", "#N/D", "#N/B", "#REF!", "#BEZUG!", "#VALUE!", "#WERT!", "#VALEUR!", "#NAME?", "#DIV/0!", "#NUM!", "#SPILL!"}
+QUOTED = r"""(?:'(?:[^'\\]|\\.)*+'|"(?:[^"\\]|\\.)*+")"""
+ELEMENT = re.compile(rf"b?{QUOTED}|None|null|nan|<NA>", re.DOTALL)
+ELEMENTS = rf"\s*(?:(?:{ELEMENT.pattern}|np\.str_\({QUOTED}\))[\s,]*)*+"
+PRINTED = re.compile(rf"\[{ELEMENTS}\]|\({QUOTED},{ELEMENTS}\)|b{QUOTED}", re.DOTALL)  # a list or an array, a tuple, bytes
 
 
 def name_in(cell: object) -> str:
@@ -19,12 +23,23 @@ def name_in(cell: object) -> str:
 
 def texts_in(cell: object) -> list[object]:
     """Return the captions in a cell. pandas writes a list or an array into CSV as Python prints it."""
-    if isinstance(cell, str) and PRINTED_LIST.fullmatch(cell):
-        # One by one: NumPy prints no commas, and Python joins texts that have none between them.
-        with suppress(ValueError, SyntaxError), warnings.catch_warnings(action="ignore"):
-            cell = [ast.literal_eval(element) for element in ELEMENT.findall(cell) if element not in MISSING]
+    if isinstance(cell, str):
+        with suppress(ValueError, SyntaxError, TypeError, RecursionError), warnings.catch_warnings(action="ignore"):
+            cell = _parse_printed(cell)
     values: list[object] = cell if isinstance(cell, list) else [cell]
     return [str(value) if type(value) in (int, float) else value for value in values if not is_missing(value)]
+
+
+def _parse_printed(cell: str) -> object:
+    if cell.startswith("[{'"):  # a captioner's whole answer, which must not pass for a text
+        return ast.literal_eval(cell)
+    if not PRINTED.fullmatch(cell):
+        return cell
+    with suppress(ValueError):
+        return json.loads(cell)  # Python would leave an escaped emoji in halves
+    # One by one: NumPy prints no commas, and Python joins texts that have none between them.
+    values = [ast.literal_eval(element) for element in ELEMENT.findall(cell) if element not in MISSING]
+    return [value.decode() if isinstance(value, bytes) else value for value in values]
 
 
 def is_missing(cell: object) -> bool:

@@ -134,6 +134,8 @@ def _notes(looked: Looked, clip: Clip) -> Iterator[str]:
     """Say what people would not expect of the clip."""
     film, bucket = looked.film, clip.bucket
     assert bucket is not None
+    if mask := clip.row.mask:
+        yield f"masked by {readable(Path(*mask.parts[-2:]))}"
     if film.num_frames == 1:
         return
     if film.misstated_seconds is not None:

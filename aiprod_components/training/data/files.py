@@ -14,6 +14,7 @@ from aiprod_components.media.films import PICTURE_ENDINGS
 
 MEDIA_ENDINGS = (".mp4", ".mov", ".m4v", ".webm", ".mkv", ".avi", ".gif", *PICTURE_ENDINGS)
 SYSTEM_FILES = {"thumbs.db", "desktop.ini", "__macosx", "@eadir", "$recycle.bin", "system volume information", "lost+found"}
+CACHES = ("_controls",)  # the depth maps and masks that ai-toolkit computes
 RUN_FILES = ("recipe.yaml", "data.jsonl")  # by which the folder of a run is known
 RUN_FOLDERS = ("samples", "checkpoints")
 OWN_FILES = ".aiprod-output"  # lists the files beside it that a command wrote to be looked at
@@ -38,7 +39,7 @@ def list_files(folder: Path, above: frozenset[Path] = frozenset()) -> Iterator[P
     is_run = all(name in entries for name in RUN_FILES)
     if is_run and above:
         return
-    own = {*(RUN_FOLDERS if is_run else ()), *_own_files(folder)}
+    own = {*CACHES, *(RUN_FOLDERS if is_run else ()), *_own_files(folder)}
     for name, path in entries.items():
         if not name.startswith(".") and name.lower() not in SYSTEM_FILES and name not in own:
             yield from list_files(path, above | {real}) if path.is_dir() else [path]

@@ -1,25 +1,43 @@
-"""Find where a dataset keeps its files: those that a table names, and the captions and masks of a clip."""
+"""Find where a dataset keeps its files: those that a table names, and the captions, mask and reference of a clip."""
 
 import os
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence, Set
+from dataclasses import dataclass
 from pathlib import Path, PureWindowsPath
 
+from aiprod_components.media.films import PICTURE_ENDINGS
 from aiprod_components.training.data.files import MEDIA_ENDINGS, Folders
 
 CAPTION_ENDINGS = (".txt", ".caption")
 TABLE_ENDINGS = (".csv", ".tsv", ".jsonl", ".json")
+UNREAD_TABLES = (".xlsx", ".xls", ".ods", ".parquet")
+CACHED = (".safetensors", ".npz", ".pt", ".arrow")
 # Files beside clips that are none, and are not counted as such: texts, and what trainers cache.
-OTHER_ENDINGS = (*CAPTION_ENDINGS, *TABLE_ENDINGS, ".yaml", ".yml", ".toml", ".md", ".html", ".log", ".safetensors", ".npz", ".pt")
+OTHER_ENDINGS = (*CAPTION_ENDINGS, *TABLE_ENDINGS, *UNREAD_TABLES, ".yaml", ".yml", ".toml", ".md", ".html", ".log", *CACHED)
 CLIP_FOLDERS = ("videos", "video", "clips", "images")
 CAPTION_FOLDERS = ("captions", "caption", "prompts")
-MASK_FOLDERS = ("mask", "masks")
-MASK_LABEL = "-masklabel"  # OneTrainer puts it after the name of the clip
+
+
+@dataclass(frozen=True)
+class Companion:
+    """A kind of file that belongs to a clip: its field in a row, its folders, and what OneTrainer puts after the clip's name."""
+
+    name: str
+    folders: tuple[str, ...]
+    label: str
+
+
+COMPANIONS = (
+    Companion("reference", ("reference", "references", "control"), "-condlabel"),
+    Companion("mask", ("mask", "masks"), "-masklabel"),
+)
 
 
 def find_namesake(folder: Path, stem: str, folders: Folders) -> Path | None:
-    """Return the video or picture of this name in a folder, whatever its ending is."""
-    return next((file for file in folders.namesakes(folder, stem) if file.suffix.lower() not in OTHER_ENDINGS), None)
+    """Return the video of this name in a folder, whatever its ending is; else the picture, which may be a video's thumbnail."""
+    files = (file for file in folders.namesakes(folder, stem) if file.suffix.lower() not in OTHER_ENDINGS)
+    return min(files, key=lambda file: (file.suffix.lower() not in MEDIA_ENDINGS, file.suffix.lower() in PICTURE_ENDINGS), default=None)
 
 
 def find_files(folder: Path, names: Iterable[str], folders: Folders) -> dict[str, Path]:
@@ -40,41 +58,61 @@ def _as_written(folder: Path, written: str, folders: Folders) -> Path:
 
 
 def _find_moved(folder: Path, written: str, folders: Folders) -> Path | None:
-    """Look for a path of another machine by its longest end that exists here, and for a relative one in the usual folders of clips."""
+    """Look for a path of another machine by its longest end that exists here, and for a relative one in the usual folders."""
     if (path := PureWindowsPath(written)).root:
         names = ["/".join(path.parts[at:]) for at in range(1, len(path.parts))]
     else:
-        names = [f"{name}/{written}" for name in CLIP_FOLDERS if folders.find(folder, name)]
+        usual = CAPTION_FOLDERS if written.lower().endswith(CAPTION_ENDINGS) else CLIP_FOLDERS
+        names = [f"{name}/{written}" for name in usual if folders.find(folder, name)]
     return next(filter(os.path.isfile, (_as_written(folder, name, folders) for name in names)), None)
 
 
-def parallel_folders(folder: Path, root: Path, kinds: Sequence[str], folders: Folders) -> Iterator[Path]:
-    """Yield the folders of these kinds that belong to a folder of clips. videos/x has videos/x/KIND, KIND/videos/x and KIND/x."""
-    for kind in kinds:
-        if inner := folders.find(folder, kind):
-            yield inner
-        if (outer := folders.find(root, kind)) and root in folder.parents:
-            first, *rest = folder.relative_to(root).parts
-            yield outer.joinpath(first, *rest)
-            if first.lower() in CLIP_FOLDERS:
-                yield outer.joinpath(*rest)
+def find_places(files: Sequence[Path], root: Path, names: Sequence[str], folders: Folders) -> dict[Path, dict[Path, bool]]:
+    """Return for each file the folders of these names that may have its namesake, each with whether it mirrors the file's own.
+
+    videos/x/a.mp4 is mirrored by videos/x/NAME, videos/NAME/x, NAME/videos/x and NAME/x. If no other clip is called a, videos/NAME and
+    NAME count too.
+    """
+    of_companions = {name for kind in COMPANIONS for name in kind.folders}
+    clips = {file for file in files if of_companions.isdisjoint(map(str.lower, file.parts[len(root.parts) :]))}
+    stems = Counter(clip.stem.casefold() for clip in clips)
+    unique = {clip for clip in clips if stems[clip.stem.casefold()] == 1}
+    around = {folder: list(_places_around(folder, root, names, folders)) for folder in {file.parent for file in files}}
+    return {file: {place: mirrors for place, mirrors in around[file.parent] if mirrors or file in unique} for file in files}
 
 
-def find_masks(files: Sequence[Path], captioned: Set[Path], root: Path, folders: Folders) -> dict[Path, list[Path]]:
-    """Return for each file those among the others that are its masks.
+def _places_around(folder: Path, root: Path, names: Sequence[str], folders: Folders) -> Iterator[tuple[Path, bool]]:
+    root = root.absolute() if folder.is_absolute() else root
+    for above in (folder, *(parent for parent in folder.parents if parent.is_relative_to(root))):
+        parts = folder.relative_to(above).parts
+        for place in filter(None, (folders.find(above, name) for name in names)):
+            for at in () if folder.is_relative_to(place) or ".." in parts else range(len(parts) + 1):
+                yield place.joinpath(*parts[at:]), all(part.lower() in CLIP_FOLDERS for part in parts[:at])
+
+
+def find_companions(kind: Companion, files: Sequence[Path], captioned: Set[Path], root: Path, folders: Folders) -> dict[Path, list[Path]]:
+    """Return for each file its masks, or its references.
 
     A folder `masks` may hold footage of masks. It holds masks where none of its files has a caption, and most are named after a clip.
     """
     media = [file for file in files if file.suffix.lower() in MEDIA_ENDINGS]
     sizes, with_captions = Counter(file.parent for file in media), {file.parent for file in captioned}
-    places = {folder: list(parallel_folders(folder, root, MASK_FOLDERS, folders)) for folder in sizes}
-    namesakes = {file: [mask for place in places[file.parent] if (mask := find_namesake(place, file.stem, folders))] for file in media}
-    matches = Counter(mask.parent for mask in {mask for masks in namesakes.values() for mask in masks})
-    of_masks = {folder for folder, count in matches.items() if 2 * count > sizes[folder]} - with_captions
+    places = find_places(media, root, kind.folders, folders)
 
-    def masks_of(file: Path) -> Iterator[Path]:
-        if label := find_namesake(file.parent, file.stem + MASK_LABEL, folders):
-            yield label
-        yield from (mask for mask in namesakes[file] if mask.parent in of_masks)
+    def namesakes_of(file: Path) -> Iterator[Path]:
+        for place, mirrors in places[file].items():
+            for other in filter(None, (find_namesake(place, stem, folders) for stem in (file.stem, file.name, f"{file.stem}_{kind.name}"))):
+                is_peer = not mirrors and file not in captioned and other.suffix == file.suffix  # as hats/1.mp4 and masks/1.mp4 are
+                if not is_peer and not folders.find(place, f"{other.stem}.txt"):
+                    yield other
 
-    return {file: masks for file in media if (masks := list(masks_of(file)))}
+    namesakes = {file: list(namesakes_of(file)) for file in media}
+    matches = Counter(other.parent for other in {other for others in namesakes.values() for other in others})
+    of_kind = {folder for folder, count in matches.items() if 2 * count > sizes[folder]} - with_captions
+
+    def companions_of(file: Path) -> Iterator[Path]:
+        if labelled := find_namesake(file.parent, file.stem + kind.label, folders):
+            yield labelled
+        yield from (other for other in namesakes[file] if other.parent in of_kind)
+
+    return {file: found for file in media if (found := list(companions_of(file)))}

@@ -20,28 +20,33 @@ from aiprod_components.training.data.files import MEDIA_ENDINGS, Folders, is_she
 from aiprod_components.training.data.layout import (
     CAPTION_ENDINGS,
     CAPTION_FOLDERS,
-    MASK_LABEL,
+    COMPANIONS,
     OTHER_ENDINGS,
     TABLE_ENDINGS,
+    UNREAD_TABLES,
+    Companion,
+    find_companions,
     find_files,
-    find_masks,
     find_namesake,
-    parallel_folders,
+    find_places,
 )
 
 # What people call the columns of such tables; other columns are theirs.
 COLUMNS: dict[str, tuple[str, ...]] = {
-    "video": ("video", "file", "file_name", "video_path", "media_path", "path", "media", "clip", "file_path", "image", "image_path"),
+    "video": (
+        *("video", "file", "file_name", "video_path", "media_path", "path", "media", "clip", "file_path", "video_file_name"),
+        *("image", "image_path", "image_file_name"),
+    ),
     "caption": ("caption", "text", "prompt", "description", "captions", "prompts", "cap"),
-    "reference": ("reference", "reference_path", "reference_video", "control", "control_path"),
-    "mask": ("mask", "mask_path", "mask_video"),
+    "reference": ("reference", "reference_path", "reference_video", "control", "control_path", "control_file_name"),
+    "mask": ("mask", "mask_path", "mask_video", "mask_file_name"),
 }
 SHOWN_COLUMNS = 12
 NUMBERED_CAPTION = re.compile(r"(caption|prompt|text)[ _.-]?\d+", re.IGNORECASE)
 TABLES = ("metadata", "captions", "dataset")  # names of the tables that describe the folder which they are in
 TEXT_TABLES = tuple(f"{name}.txt" for name in TABLES)
 VIDEO_LISTS, PROMPT_LISTS = ("videos.txt", "images.txt"), ("prompts.txt", "prompt.txt")  # with a line for each clip
-BESIDE = ("reference", "mask")  # subfolders whose files belong to the clip of the same name
+BESIDE = tuple(kind.name for kind in COMPANIONS)  # subfolders whose files belong to the clip of the same name
 GENERATED = "was made by `aiprod generate`; to train on it, give it a .txt, or name this file to `aiprod data caption`"
 # Colours of a terminal, control characters, and halves of emoji.
 UNPRINTED = re.compile(r"\x1b\[[\d;]*m|[\x00-\x08\x0e-\x1b\x7f-\x84\x86-\x9f\ud800-\udfff]")
@@ -75,12 +80,15 @@ def read_rows(source: Path) -> list[Row]:
         raise InvalidRequestError(f"{source} does not exist; name a folder of clips, or a table in JSON, JSON lines or CSV", field="data")
     folders = Folders()
     if source.is_dir():
-        rows = _with_masks(_with_other_captions(list(_in_folder(source, folders)), source, folders), source, folders)
+        rows, root = list(_in_folder(source, folders)), source
         way_out = "put mp4, mov or webm files there, each with its caption in a .txt"
     else:
         rows = [Row(readable(source.name), source)] if source.suffix.lower() in MEDIA_ENDINGS else _in_table(source, folders)
-        rows = _with_other_captions(_with_captions_beside(rows, folders), source.parent, folders)
+        rows, root = _with_captions_beside(rows, folders), source.parent
         way_out = "it only names its columns, so add a row for each clip"
+    rows = _with_other_captions(rows, root, folders)
+    for kind in COMPANIONS:
+        rows = _with_companions(rows, kind, root, folders)
     if not rows:
         raise InvalidRequestError(f"{source} has no clips; {way_out}", field="data")
     return rows
@@ -134,29 +142,35 @@ def _as_clip(file: Path, folder: Path, folders: Folders) -> Row | None:
     return Row(readable(place.as_posix()), file, reference=reference, mask=mask)
 
 
-def _with_masks(rows: Sequence[Row], root: Path, folders: Folders) -> list[Row]:
-    """Give the clips the masks that other trainers' layouts have for them, and drop the rows of these masks."""
-    masks = find_masks([row.video for row in rows], {row.video for row in rows if row.caption}, root, folders)
-    taken = {mask for found in masks.values() for mask in found}
-    of_masks = {mask.parent for mask in taken if not mask.stem.lower().endswith(MASK_LABEL)}
+def _with_companions(rows: Sequence[Row], kind: Companion, root: Path, folders: Folders) -> list[Row]:
+    """Give the clips the masks or references that other trainers' layouts have for them, and drop the rows of these files."""
+    found = find_companions(kind, [row.video for row in rows], {row.video for row in rows if row.caption}, root, folders)
+    taken = {file for files in found.values() for file in files}
+    of_kind = {file.parent for file in taken if not file.stem.lower().endswith(kind.label)}
 
-    def with_mask(row: Row) -> Row:
-        if not row.caption and (row.video.parent in of_masks or row.video.stem.lower().endswith(MASK_LABEL)):
-            return replace(row, fault=row.fault or "is a mask without a clip; name it after its clip, or give it a caption to train on it")
-        return replace(row, mask=masks[row.video][0]) if row.mask is None and row.video in masks else row
+    def completed(row: Row) -> Row:
+        if not row.caption and (row.video.parent in of_kind or row.video.stem.lower().endswith(kind.label)):
+            way_out = "name it after its clip, or give it a caption to train on it"
+            return replace(row, fault=row.fault or f"is a {kind.name} without a clip; {way_out}")
+        if getattr(row, kind.name) is None and row.video in found:
+            row = replace(row, **{kind.name: found[row.video][0]})
+        if (file := getattr(row, kind.name)) in taken and file.is_dir():
+            return replace(row, fault=row.fault or f"its {kind.name} {readable(file)} is a folder; replace it by a video of its frames")
+        return row
 
-    return [with_mask(row) for row in rows if row.video not in taken]
+    return [completed(row) for row in rows if row.video not in taken and (row.caption or row.video.parent not in taken)]
 
 
 def _lists_first_frames(table: Path, folders: Folders) -> bool:
-    """Return whether a table is CogVideoX's images.txt, which has a picture for each line of videos.txt."""
-    videos = folders.find(table.parent, "videos.txt") if table.name.lower() == "images.txt" else None
+    """Return whether a table is CogVideoX's images.txt, which has a picture for each line of videos.txt and prompts.txt."""
+    has_prompts = any(folders.find(table.parent, name) for name in PROMPT_LISTS)
+    videos = folders.find(table.parent, "videos.txt") if has_prompts and table.name.lower() == "images.txt" else None
     return videos is not None and _is_list(videos) and len(_names_in(videos)) == len(_names_in(table))
 
 
 def _may_be_table(file: Path, folders: Folders) -> bool:
     """Return whether a file is named like a table, and not after a clip."""
-    if file.suffix.lower() not in TABLE_ENDINGS and file.name.lower() not in TEXT_TABLES:
+    if file.suffix.lower() not in (*TABLE_ENDINGS, *UNREAD_TABLES) and file.name.lower() not in TEXT_TABLES:
         return False
     return not any(clip.suffix.lower() in MEDIA_ENDINGS for clip in folders.namesakes(file.parent, file.stem))
 
@@ -196,9 +210,10 @@ def _where_else(lost: str | None, tables: Sequence[Path], others: Sequence[Path]
     if lost:
         yield f"the table names {lost}, which does not exist; if it means this file, write its path from the table's folder"
     elif tables:
-        yield f"{readable(tables[0].name)} has no row for it that can be read"
+        yield f"{readable(tables[0].name)} has no row for it that can be read; to use only its rows, name it in place of the folder"
     elif others:
-        yield f"if {readable(others[0].name)} has the captions, name that file in place of the folder"
+        way_out = "save it as metadata.csv" if others[0].suffix.lower() in UNREAD_TABLES else "name that file in place of the folder"
+        yield f"if {readable(others[0].name)} has the captions, {way_out}"
 
 
 def _with_captions_beside(rows: Sequence[Row], folders: Folders) -> list[Row]:
@@ -208,8 +223,8 @@ def _with_captions_beside(rows: Sequence[Row], folders: Folders) -> list[Row]:
 
 def _with_other_captions(rows: Sequence[Row], root: Path, folders: Folders) -> list[Row]:
     """Give the rows that still have no caption that of captions/NAME.txt, or else of NAME.json."""
-    places = {folder: list(parallel_folders(folder, root, CAPTION_FOLDERS, folders)) for folder in {row.video.parent for row in rows}}
-    rows = _with_texts([_find_text(row, places[row.video.parent], folders) for row in rows])
+    places = find_places([row.video for row in rows], root, CAPTION_FOLDERS, folders)
+    rows = _with_texts([_find_text(row, list(places[row.video]), folders) for row in rows])
     return [row if row.caption or row.fault else _with_json_beside(row, folders) for row in rows]
 
 
@@ -219,8 +234,11 @@ def _with_json_beside(row: Row, folders: Folders) -> Row:
     if file is None:
         return row
     with suppress(InvalidRequestError):
-        if len(records := read_table(file)) == 1 and (found := _with_captions_of(records[0], row, file, folders)).caption:
-            return found
+        # Not by the other names of that column: here `text` is a transcript, `description` a download's, and `prompt` ComfyUI's graph.
+        if len(records := read_table(file)) == 1 and (key := find_column(records[0].fields, ("caption", "captions"))):
+            found = _with_captions_of(replace(records[0], fields={key: records[0].fields[key]}), row, file, {})
+            if found.caption:
+                return found
     return replace(row, notes=(*row.notes, f'{readable(file.name)} has no caption that can be read; write it as {{"caption": "a text"}}'))
 
 
@@ -257,8 +275,10 @@ def _in_table(table: Path, folders: Folders) -> list[Row]:
     if table.name.lower() in PROMPT_LISTS:
         table = next(filter(None, (folders.find(table.parent, name) for name in VIDEO_LISTS)), table)
     records = list(_in_lists(table, folders)) if _is_list(table) else read_table(table, columns=tuple(COLUMNS.values()))
-    files = find_files(table.parent, (name for record in records for name in _file_cells(record).values()), folders)
-    rows = [_row_of(record, table, files, folders) for record in records]
+    files = find_files(
+        table.parent, (name for record in records for name in (*_file_cells(record).values(), *_caption_files(record))), folders
+    )
+    rows = [_row_of(record, table, files) for record in records]
     if not any(map(_caption_cells, records)) and (unknown := _unknown_columns(records)):
         note = (
             f"{readable(table.name)} has nothing in a column `caption`; if one of these has the captions, rename it: {', '.join(unknown)}"
@@ -318,7 +338,7 @@ def _caption_cells(record: Record) -> list[object]:
     return [record.fields[name] for name in names if name is not None]
 
 
-def _row_of(record: Record, table: Path, files: Mapping[str, Path], folders: Folders) -> Row:
+def _row_of(record: Record, table: Path, files: Mapping[str, Path]) -> Row:
     place, names = f"{readable(table.name)}: line {record.line}", _file_cells(record)
     if "video" not in names:
         fault = record.fault or f"names no video; add it as `video`, beside {', '.join(record.fields) or 'its caption'}"
@@ -327,16 +347,16 @@ def _row_of(record: Record, table: Path, files: Mapping[str, Path], folders: Fol
     row = Row(plain_caption(readable(names["video"])), files[names["video"]])
     if record.fault:  # its cells may be shifted
         return replace(row, fault=f"{place} {record.fault}")
-    return _with_captions_of(record, replace(row, reference=reference, mask=mask), table, folders)
+    return _with_captions_of(record, replace(row, reference=reference, mask=mask), table, files)
 
 
-def _with_captions_of(record: Record, row: Row, table: Path, folders: Folders) -> Row:
+def _with_captions_of(record: Record, row: Row, table: Path, files: Mapping[str, Path]) -> Row:
     place = f"{readable(table.name)}: line {record.line}"
     texts = [text for cell in _caption_cells(record) for text in texts_in(cell)]
     if wrong := [text for text in texts if not isinstance(text, str)]:
         return replace(row, fault=f"{place} has the caption {shown(wrong[0])}; write a text, or a list of texts")
     try:
-        captions = [plain_caption(_text_or_file(str(text), table.parent, folders)) for text in texts]
+        captions = [plain_caption(_text_or_file(str(text), row.video, files)) for text in texts]
     except InvalidRequestError as error:
         return replace(row, fault=f"{place} {error.message}")
     first, *others = dict.fromkeys(filter(None, captions)) or [""]
@@ -344,12 +364,18 @@ def _with_captions_of(record: Record, row: Row, table: Path, folders: Folders) -
     return replace(row, caption=first, other_captions=tuple(others), notes=notes)
 
 
-def _text_or_file(text: str, folder: Path, folders: Folders) -> str:
+def _caption_files(record: Record) -> list[str]:
+    """Return the captions of a record that end like the name of a text file."""
+    names = (name_in(text) for cell in _caption_cells(record) for text in texts_in(cell))
+    return [name for name in names if name.lower().endswith(CAPTION_ENDINGS)]
+
+
+def _text_or_file(text: str, video: Path, files: Mapping[str, Path]) -> str:
     """Return a caption, or the text of the file that it names. Raises InvalidRequestError where that cannot be read."""
-    if not (name := name_in(text)).lower().endswith(CAPTION_ENDINGS):
+    if not (name := name_in(text)).lower().endswith(CAPTION_ENDINGS) or (file := files.get(name)) is None:
         return text
-    file = find_files(folder, [name], folders)[name]
-    if " " in name and not os.path.lexists(file):  # a sentence may end in the name of a file
+    is_path = " " not in name or "/" in name or "\\" in name or file.stem == video.stem
+    if not is_path and not os.path.lexists(file):  # a sentence may end in the name of a file
         return text
     try:
         return read_text(file)
