@@ -332,6 +332,8 @@ def test_two_commands_do_not_train_in_one_folder(clips: Path, tmp_path: Path) ->
         ("device=cuda:99", "for device=cuda:99; add device=cpu, or "),
         ("samples.pipeline=optical_flow", "samples.pipeline optical_flow makes no video from a caption; leave it out"),
         ("samples.pipeline=draft", "samples.pipeline 'draft' is none of miniature; there are ti2vid_two_stages, "),
+        ("samples.pipeline=distilled samples.steps=2", "leave samples.steps out"),
+        ("samples.pipeline=ti2vid_two_stages size.height=48 size.width=48", "leave samples.pipeline out"),
     ],
 )
 def test_a_setting_that_cannot_work_is_refused_before_the_run(setting: str, said: str, clips: Path, tmp_path: Path) -> None:

@@ -41,7 +41,7 @@ from aiprod_components.training.tuning.recipe import (
     with_data,
     with_more_steps,
 )
-from aiprod_components.training.tuning.samples import FOLLOWING
+from aiprod_components.training.tuning.samples import FOLLOWING, check_samples
 from aiprod_components.values import VideoShape
 from aiprod_components.written_values import correct, describe
 
@@ -126,6 +126,7 @@ def plan_run(
         watcher.say(f"memory allows {shorter.size.num_frames} frames of each clip, not {recipe.size.num_frames}; smaller ones allow more")
         recipe, clips = shorter, check_dataset(shorter, family, watcher, folder=folder)
     recipe = _with_steps(recipe, wishes, family, clips=sum(clip.bucket is not None for clip in clips))
+    check_samples(recipe, family, clips)
     return _check(recipe, family, clips, folder=folder, workers=workers)
 
 
@@ -222,12 +223,12 @@ def _check_options(recipe: TuningRecipe, family: Family) -> None:
         raise InvalidRequestError("trained_as is for --full, since a LoRA is always trained in float32; leave it out", field="trained_as")
     if recipe.kind != "full" and not recipe.layers:
         raise InvalidRequestError(f"layers is empty; choose from {', '.join(hooks.layers)}", field="layers")
-    if "pipeline" in recipe.samples.model_fields_set and recipe.samples.pipeline not in (known := pipelines_of(family)):
-        raise InvalidRequestError(
-            f"samples.pipeline {recipe.samples.pipeline!r} is none of {family.name}; there are {', '.join(known)}", field="samples.pipeline"
-        )
     if recipe.samples.pipeline in NOT_FROM_TEXT:
         message = f"samples.pipeline {recipe.samples.pipeline} makes no video from a caption; leave it out"
+        raise InvalidRequestError(message, field="samples.pipeline")
+    if "pipeline" in recipe.samples.model_fields_set and recipe.samples.pipeline not in (known := pipelines_of(family)):
+        usable = ", ".join(name for name in known if name not in NOT_FROM_TEXT)
+        message = f"samples.pipeline {recipe.samples.pipeline!r} is none of {family.name}; there are {usable}"
         raise InvalidRequestError(message, field="samples.pipeline")
     if trains_sound(family) and not recipe.sound and SOUND_LAYERS & set(recipe.layers):
         raise InvalidRequestError("the layers of the sound learn nothing with sound=false; choose layers=video", field="layers")

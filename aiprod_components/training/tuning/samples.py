@@ -8,6 +8,7 @@ from typing import Any
 
 import torch
 
+from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.families.options import GROUP
 from aiprod_components.local import NoProgress
@@ -18,12 +19,14 @@ from aiprod_components.pipelines import parse_request, pipelines_of
 from aiprod_components.plan import Plan, fill
 from aiprod_components.stages import make_stage
 from aiprod_components.training.data.cache import Example
+from aiprod_components.training.data.check import Clip
 from aiprod_components.training.data.triggers import fill_in
 from aiprod_components.training.tuning.recipe import TuningRecipe
 from aiprod_components.values import Footage, Picture
 
 FOLDER, WITHOUT = "samples", "without"
 FOLLOWING = "ic_lora"  # the pipeline of LoRAs that take a reference
+SETTINGS = {"num_inference_steps": "samples.steps", "prompt": "samples.prompts"}  # a request's field -> the recipe's
 
 
 @dataclass(frozen=True)
@@ -47,6 +50,18 @@ def for_samples(family: Family, recipe: TuningRecipe) -> Family:
         # `auto` decodes short videos whole, and Wan 2.2 5B takes 22 GB for nine of its frames.
         options |= {"tiling": "always"} if "tiling" in family.options.names() else {}
     return replace(family, options=family.options.changed(**options)) if options else family
+
+
+def check_samples(recipe: TuningRecipe, family: Family, clips: Sequence[Clip]) -> None:
+    """Raise InvalidRequestError where the samples cannot be made. A run that was begun cannot change their settings."""
+    unused = Path()  # plans need no latents and write no file
+    examples = [Example(clip.row.name, clip.row.caption, clip.bucket, unused, source=clip.row.video) for clip in clips if clip.bucket]
+    try:
+        Sampler(recipe, family, examples, folder=unused).plan(family)
+    except InvalidRequestError as error:
+        setting = SETTINGS.get(error.field or "", "samples.pipeline")
+        message = f"{recipe.samples.pipeline} cannot make the samples ({error.message.partition('; ')[0]})"
+        raise InvalidRequestError(f"{message}; leave {setting} out, or add samples.count=0", field=setting) from error
 
 
 class Sampler:
@@ -82,15 +97,17 @@ class Sampler:
             return
         family, loras = (self._family, ()) if trained is None else (trained.family, trained.loras)
         family = for_samples(family, self._recipe)
-        plans = [
-            parse_request(self._record(example, seed, loras), family=family).plan(family) for seed, example in enumerate(self._examples)
-        ]
+        plans = self.plan(family, loras)
         with torch.random.fork_rng():  # the run's random numbers stay as they are
             videos = self._run(plans, family)
         folder.mkdir(parents=True, exist_ok=True)
         for file, video, prompt in zip(files, videos, self.prompts, strict=True):
             file.with_suffix(".txt").write_text(prompt, encoding="utf-8")
             file.write_bytes(video.data)
+
+    def plan(self, family: Family, loras: Sequence[str] = ()) -> list[Plan]:
+        """Plan each sample. Raises InvalidRequestError as for a client's request."""
+        return [parse_request(self._record(each, seed, loras), family=family).plan(family) for seed, each in enumerate(self._examples)]
 
     def _record(self, example: Example, seed: int, loras: Sequence[str]) -> dict[str, Any]:
         """Return the request for a sample, as a client would send it."""
