@@ -41,6 +41,8 @@ def split_model(model: str, weights: str | None = None) -> tuple[str, str]:
     from aiprod_components.architectures import FAMILIES
     from aiprod_components.pipelines import PIPELINES
 
+    if not weights and _holds_model(model):
+        return model, ""
     name, slash, pipeline = model.rpartition("/")
     return (name, pipeline) if slash and (weights or name in (*FAMILIES, *CATALOGUE) or pipeline in PIPELINES) else (model, "")
 

@@ -14,6 +14,13 @@ def test_a_folder_is_planned_with_or_without_a_pipeline(ending, folder_of):
     assert (planned["family"], planned["pipeline"]) == ("wan-2.1", "native")
 
 
+@pytest.mark.parametrize("model", ["./distilled", "wan2.2-5b/"])
+def test_a_folder_may_be_named_like_a_pipeline_or_a_published_model(model, folder_of, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / model).symlink_to(folder_of("wan-2.1"))
+    assert json.loads(run("plan", "a red ball", "--model", model, "--json").stdout)["pipeline"] == "native"
+
+
 def test_a_folder_makes_a_video_and_has_clips_checked(folder_of, tmp_path):
     (clips := tmp_path / "clips").mkdir()
     pattern(64).save(clips / "small.png")
