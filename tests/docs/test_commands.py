@@ -7,6 +7,7 @@ programs in FOREIGN                                       valid shell, and the r
 yaml, json                                                test_configs.py
 """
 
+import json
 import re
 import shutil
 import subprocess
@@ -20,11 +21,13 @@ from typer.testing import CliRunner
 
 from aiprod_cli.main import app
 from aiprod_components.architectures import make_family
+from aiprod_components.catalogue import CATALOGUE
 from aiprod_components.media.encode import encode_chunks, encode_sound, encode_still
 from aiprod_components.tensors import Waveform
 from deployments.api.request_reader import RequestReader
 from tests.docs.pages import BLOCKS, PAGES, ROOT, blocks, commands
 from tests.graph import Graph
+from tests.hub import running_hub
 from tests.nobody import NOBODY
 from tests.served import READER, make_api, serving
 from tests.training.awkward import moving, write
@@ -218,8 +221,14 @@ def test_the_page_on_training_runs_with_a_few_steps(run_page, tmp_path):
 
 
 @pytest.mark.slow
-def test_the_page_on_capacity_runs(run_page):
-    run_page("capacity")
+def test_the_page_on_capacity_runs_with_a_tiny_wan_on_a_stand_in_hub(run_page, tmp_path, monkeypatch):
+    from tests.diffusers.models import write_model
+
+    for config in write_model("wan-2.2-a14b-i2v", tmp_path / "wan").glob("transformer*/config.json"):
+        config.write_text(json.dumps(json.loads(config.read_text()) | {"rope_max_seq_len": 1024}))  # as published, for the default size
+    with running_hub(tmp_path / "hub", monkeypatch) as hub:
+        hub.publish(CATALOGUE["wan2.2-i2v"].repository, tmp_path / "wan")
+        run_page("capacity")
 
 
 @pytest.mark.slow

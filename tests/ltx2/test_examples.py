@@ -11,8 +11,7 @@ from ray.serve.schema import ServeDeploySchema
 from aiprod_capacity.cards import CardKind
 from aiprod_capacity.fit import Saving, with_saving
 from aiprod_capacity.rehearsal import Rehearsal
-from aiprod_components.architectures import make_family
-from aiprod_components.architectures.ltx2.family import ltx2_without_weights
+from aiprod_components.architectures import family_without_weights, make_family
 from aiprod_components.pipelines import default_pipeline, parse_request
 from aiprod_components.stage_table import STAGES
 from aiprod_components.stages import stages_of
@@ -102,7 +101,7 @@ def test_a_single_replica_with_room_on_its_card_can_fill_a_batch(example: str, s
 def test_one_card_holds_the_default_video_at_true_size_in_the_batches_of_its_example() -> None:
     config = yaml.safe_load(EXAMPLES["one-80gb"].read_text())
     args, card = config["applications"][0]["args"], CardKind("H100", 85)  # sold as 80 GB, which are GiB
-    family = with_saving(ltx2_without_weights("2.3", args["variant"]), Saving("precision", args["precision"], ()))
+    family = with_saving(family_without_weights("ltx2", hint="2.3", options=args), Saving("precision", args["precision"], ()))
     request = parse_request({"prompt": "waves", "pipeline": default_pipeline(family)}, family=family)
     needs = Rehearsal(family, request.plan(family)).stages
     batches = {each["name"]: each["user_config"].get("batch", MOST_TOGETHER) for each in stages_in(config)}
