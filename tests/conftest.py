@@ -33,7 +33,7 @@ SHAPED = [  # the modules of architectures that state shapes
     if "from jaxtyping import" in file.read_text(encoding="utf-8") and file.stem != "training"
 ]
 # How a file says that its tests need a cluster: by a fixture that starts one, or by the mark.
-NEEDS_CLUSTER = re.compile(r"\b(graph: Graph|cluster: [A-Z])|mark\.cluster\b")
+NEEDS_CLUSTER = re.compile(r"\b(graph: Graph|cluster: [A-Z])|def test_\w+\([^)]*\bgraph[,)]|mark\.cluster\b")
 
 CLUSTERS = "clusters"  # the scope of all these files
 # Folders whose other files are one scope each: they share what takes seconds to make, checkpoints and processes or a browser.
