@@ -30,7 +30,8 @@ from tests.small_videos import CPU
 pytestmark = pytest.mark.slow
 
 # These say nothing of the result, or need a second model or RAFT. tests/api, tests/pipelines and tests/stages have them.
-ELSEWHERE = {"model", "pipeline", "priority", "webhook_url", "stream", "strict", "enhance_prompt", "first_frame_model"}
+# Drafts are in test_drafts.py.
+ELSEWHERE = {"model", "pipeline", "priority", "webhook_url", "stream", "strict", "enhance_prompt", "first_frame_model", "draft"}
 PIPELINES = [name for name in SAMPLED if name != "optical_flow"]
 LORAS = {"distilled": {}, "style": {}, "jib": {"camera": "jib_up"}, **{name: {"control": name} for name in ("canny", "tracks", "flow")}}
 NEED_GUIDANCE = {"projected_guidance", "guidance_interval", "guidance_rescale"}
