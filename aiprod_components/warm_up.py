@@ -95,7 +95,7 @@ class _FirstStep:
 def trial_call(family: Family, name: str, *, is_small: bool = True) -> Call[Any]:
     """Return a stage's call for the smallest or the default video, with ones for the results of other stages."""
     if name in (FLOW, "audio_encoder"):
-        video = VideoShape(family.grid.frames_in(2), 2 * SIDE, 2 * SIDE, family.video.frame_rate)
+        video = VideoShape(2 if name == FLOW else family.grid.frames_in(2), 2 * SIDE, 2 * SIDE, family.video.frame_rate)
         return EstimateFlow(_footage(video), 0, video) if name == FLOW else EncodeSound(_footage(video), 0.0, video)
     plan = _plan(family, name, is_small=is_small)
     step = next(step for step in plan.steps if step.call.stage == name)
