@@ -101,9 +101,10 @@ def _pack(value: Any, parts: list[Tensor]) -> Any:
     if isinstance(value, Tensor):
         # Kernels choose their order of summation by the order in memory, so that is kept.
         order = sorted(range(value.ndim), key=value.stride, reverse=True)
-        dense = value.detach().permute(order).contiguous().cpu()
+        dense = value.detach().permute(order).cpu().contiguous()
         begin = sum(part.numel() for part in parts)
-        parts.append(dense.reshape(-1).view(torch.uint8))
+        # A single number counts as contiguous with any stride, and `reshape` would keep that.
+        parts.append(dense.as_strided([dense.numel()], [1]).view(torch.uint8))
         padding = -parts[-1].numel() % 8  # a view of another type must begin at a multiple of its size
         parts.append(torch.zeros(padding, dtype=torch.uint8))
         return {"tensor": [str(value.dtype).removeprefix("torch."), list(dense.shape), order, begin]}

@@ -46,6 +46,11 @@ def test_a_nest_of_tensors_is_read_back_in_their_memory_order():
     assert listed[0].tolist() == [0, 1, 2] and listed[1:] == [0.1, "latent"]
 
 
+@pytest.mark.parametrize("tensor", [torch.tensor(0.5).expand(1), torch.arange(4.0)[1::4], torch.zeros(0, 3), torch.tensor(2.0)])
+def test_a_tensor_of_one_number_or_none_is_read_back_whatever_its_stride(tensor):
+    assert torch.equal(TensorTree.of(tensor).open(torch.device("cpu")), tensor)
+
+
 def test_a_text_is_read_back():
     assert (
         from_bytes(to_bytes(Sealed.of("Style: anime, a red ball is bouncing", receipts=()))).open()
