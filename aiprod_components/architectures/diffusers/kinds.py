@@ -398,7 +398,11 @@ KINDS = (
     _from_pictures("SkyReels V2", SKYREELS_PICTURE, shifts=(5.0, 5.0, 1.0)),
     _from_pictures("CogVideoX 1.5", COGVIDEOX_PICTURE),
     _from_pictures(
-        "CogVideoX", COGVIDEOX_PICTURE, source=EXAMPLE, defaults={"height": 480, "width": 720, "num_frames": 49, "use_dynamic_cfg": True}
+        "CogVideoX",
+        COGVIDEOX_PICTURE,
+        source=EXAMPLE,
+        defaults={"height": 480, "width": 720, "num_frames": 49, "use_dynamic_cfg": True},
+        in_float8=(0.62, 0.58),
     ),
     _from_pictures("Kandinsky 5 Lite", KANDINSKY_PICTURE, least_frames=17),  # its first four latent frames get the contrast of the next
 )

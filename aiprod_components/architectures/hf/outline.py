@@ -31,6 +31,9 @@ def build_network(library: str, kind: str, *, folder: Path | None = None, sizes:
         for name, weight in made.named_parameters():
             if not set(name.split(".")).isdisjoint(made._keep_in_fp32_modules or ()):
                 weight.data = weight.data.float()  # as diffusers loads them
+        for stored in made.state_dict(keep_vars=True).values():
+            if stored.dtype == torch.float64:  # CogVideoX computes its positions so, and loads them like weights
+                stored.data = stored.data.to(dtype)
     return made.eval().requires_grad_(False)
 
 
