@@ -204,8 +204,9 @@ def test_only_what_is_white_in_the_mask_counts(tmp_path: Path) -> None:
     Image.fromarray(white).save(tmp_path / "clips/mask/a.png")
     family = make_family("miniature")
     cache = Cache(tmp_path / "cache", family, device=torch.device("cpu"))
-    (example,) = cache.encode_clips(check_clips(read_rows(tmp_path / "clips"), BUCKETS), watch=lambda done: None)
-    assert example.mask is not None
+    clips = check_clips(read_rows(tmp_path / "clips"), BUCKETS)
+    (example,) = cache.encode_clips(clips, watch=lambda done: None)
+    assert example.mask is not None and "masked by mask/a.png" in clips[0].notes
     weights = load_file(example.mask)["weights"]
     assert weights.shape == (1, 1, 3, 4, 4) and weights[..., :2].max() == 0 and weights[..., 2:].min() == 1
 

@@ -71,6 +71,10 @@ def test_a_missing_value_is_no_caption_and_no_mask(cell):
         ("a.mp4", {"a.json": '{"caption": "one"}'}),
         ("a.mp4", table("a.mp4,one") | {"a.json": '{"caption": "two"}', "captions/a.txt": "three"}),
         ("v/a.mp4", {"videos.txt": "v/a.mp4", "prompts.txt": "one", "images.txt": "i/a.png", "i/a.png": ""}),
+        ("a.mp4", {"metadata.csv": "video,prompt,input_image\na.mp4,one,i/a.png", "i/a.png": ""}),
+        ("a.mp4", {"metadata.csv": "image,video,caption\na.png,a.mp4,one", "a.png": ""}),
+        ("a.mp4", {"metadata.csv": f"video,caption,image\na.mp4,one,/9j/{('A' * 300 + '/') * 300}"}),
+        ("a.mp4", {"a.txt": "one", "a_mask.mp4": "", "a_reference.mp4": ""}),
         ("a.png", {"images.txt": "a.png", "prompts.txt": "one"}),
     ],
 )
@@ -110,6 +114,7 @@ def test_a_file_without_a_caption_names_the_cause(clip, texts, cause):
         "img/10_cat/a.jpg mask/a.png",
         "a.mp4 masks/a_mask.png",
         "a.mp4 masks/a.png",
+        "a.mp4 a_mask.png",
         "a.mp4 Mask/a.mp4",
         "videos/a.mp4 masks/a.png",
         "a.mp4 a-masklabel.png masks/a.png",
@@ -148,6 +153,8 @@ def test_a_list_of_pictures_without_prompts_has_no_first_frames():
     [
         ("a.mp4 masks/b.mp4", {}),
         ("hats/1.mp4 masks/1.mp4", {}),
+        ("face.mp4 face_mask.mp4", {}),
+        ("face.mp4 face_mask.png", table("face.mp4,one", "face_mask.png,two")),
         ("1.mp4 masks/1.mp4 masks/2.mp4", {}),
         ("a.mp4 masks/a.mp4", {"masks/a.txt": "a carnival"}),
         ("a.mp4 masks/a.mp4", table("masks/a.mp4,a carnival")),

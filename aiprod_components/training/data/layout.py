@@ -99,11 +99,14 @@ def find_companions(kind: Companion, files: Sequence[Path], captioned: Set[Path]
     sizes, with_captions = Counter(file.parent for file in media), {file.parent for file in captioned}
     places = find_places(media, root, kind.folders, folders)
 
+    def may_belong(other: Path, file: Path, *, mirrors: bool) -> bool:
+        is_peer = not mirrors and file not in captioned and other.suffix == file.suffix  # as hats/1.mp4 and masks/1.mp4 are
+        return not is_peer and other not in captioned and not folders.find(other.parent, f"{other.stem}.txt")
+
     def namesakes_of(file: Path) -> Iterator[Path]:
         for place, mirrors in places[file].items():
             for other in filter(None, (find_namesake(place, stem, folders) for stem in (file.stem, file.name, f"{file.stem}_{kind.name}"))):
-                is_peer = not mirrors and file not in captioned and other.suffix == file.suffix  # as hats/1.mp4 and masks/1.mp4 are
-                if not is_peer and not folders.find(place, f"{other.stem}.txt"):
+                if may_belong(other, file, mirrors=mirrors):
                     yield other
 
     namesakes = {file: list(namesakes_of(file)) for file in media}
@@ -114,5 +117,7 @@ def find_companions(kind: Companion, files: Sequence[Path], captioned: Set[Path]
         if labelled := find_namesake(file.parent, file.stem + kind.label, folders):
             yield labelled
         yield from (other for other in namesakes[file] if other.parent in of_kind)
+        if (beside := find_namesake(file.parent, f"{file.stem}_{kind.name}", folders)) and may_belong(beside, file, mirrors=False):
+            yield beside
 
     return {file: found for file in media if (found := list(companions_of(file)))}

@@ -41,6 +41,10 @@ COLUMNS: dict[str, tuple[str, ...]] = {
     "reference": ("reference", "reference_path", "reference_video", "control", "control_path", "control_file_name"),
     "mask": ("mask", "mask_path", "mask_video", "mask_file_name"),
 }
+FILE_COLUMNS = {
+    **{kind: COLUMNS[kind] for kind in ("video", "reference", "mask")},
+    "first_frame": ("first_frame", "input_image", "image", "image_path", "image_file_name"),
+}
 SHOWN_COLUMNS = 12
 NUMBERED_CAPTION = re.compile(r"(caption|prompt|text)[ _.-]?\d+", re.IGNORECASE)
 TABLES = ("metadata", "captions", "dataset")  # names of the tables that describe the folder which they are in
@@ -56,7 +60,8 @@ UNPRINTED = re.compile(r"\x1b\[[\d;]*m|[\x00-\x08\x0e-\x1b\x7f-\x84\x86-\x9f\ud8
 class Row:
     """A clip as it was given. `name` is how messages call it. Without a caption, `caption` is empty.
 
-    `fault` says why the row cannot be used, and `notes` what is unusual about its captions.
+    `fault` says why the row cannot be used, and `notes` what is unusual about its captions. `first_frame` is a picture that its table
+    has for other trainers, and so no clip of its own.
     """
 
     name: str
@@ -67,6 +72,7 @@ class Row:
     other_captions: tuple[str, ...] = ()
     fault: str = ""
     notes: tuple[str, ...] = ()
+    first_frame: Path | None = None
 
     @property
     def captions(self) -> tuple[str, ...]:
@@ -108,7 +114,8 @@ def _in_folder(folder: Path, folders: Folders) -> Iterator[Row]:
     listed = dict[str, list[Row]]()
     for row in (row for table in tables for row in _in_own_table(table, folders)):
         listed.setdefault(os.path.realpath(row.video), []).append(row)
-    no_clips = {os.path.realpath(file) for rows in listed.values() for row in rows for file in (row.reference, row.mask) if file}
+    named = (file for rows in listed.values() for row in rows for file in (row.reference, row.mask, row.first_frame))
+    no_clips = {os.path.realpath(file) for file in named if file}
     no_clips |= {os.path.realpath(row.video) for table in first_frames for row in _in_own_table(table, folders)}
     lost = {rows[0].video.name: rows[0].name for real, rows in listed.items() if not os.path.lexists(real)}
     others = [file for file in files if file.parent == folder and _may_be_table(file, folders)]
@@ -146,7 +153,7 @@ def _with_companions(rows: Sequence[Row], kind: Companion, root: Path, folders: 
     """Give the clips the masks or references that other trainers' layouts have for them, and drop the rows of these files."""
     found = find_companions(kind, [row.video for row in rows], {row.video for row in rows if row.caption}, root, folders)
     taken = {file for files in found.values() for file in files}
-    of_kind = {file.parent for file in taken if not file.stem.lower().endswith(kind.label)}
+    of_kind = {file.parent for clip, files in found.items() for file in files if file.parent != clip.parent}
 
     def completed(row: Row) -> Row:
         if not row.caption and (row.video.parent in of_kind or row.video.stem.lower().endswith(kind.label)):
@@ -325,8 +332,8 @@ def _in_lists(videos: Path, folders: Folders) -> Iterator[Record]:
 
 
 def _file_cells(record: Record) -> dict[str, str]:
-    """Return the names that a record has for its video, reference and mask, by these words."""
-    cells = {kind: record.fields[name] for kind in ("video", *BESIDE) if (name := find_column(record.fields, COLUMNS[kind])) is not None}
+    """Return the names that a record has in `FILE_COLUMNS`."""
+    cells = {kind: record.fields[name] for kind, known in FILE_COLUMNS.items() if (name := find_column(record.fields, known)) is not None}
     video = cells.pop("video", None)
     names = {kind: name_in(cell) for kind, cell in cells.items() if cell and not is_missing(cell)}
     names["video"] = name_in(video) if type(video) in (str, int) else ""
@@ -343,11 +350,11 @@ def _row_of(record: Record, table: Path, files: Mapping[str, Path]) -> Row:
     if "video" not in names:
         fault = record.fault or f"names no video; add it as `video`, beside {', '.join(record.fields) or 'its caption'}"
         return Row(place, table, fault=fault)
-    reference, mask = (files[names[kind]] if kind in names else None for kind in BESIDE)
+    reference, mask, first_frame = (files[names[kind]] if kind in names else None for kind in (*BESIDE, "first_frame"))
     row = Row(plain_caption(readable(names["video"])), files[names["video"]])
     if record.fault:  # its cells may be shifted
         return replace(row, fault=f"{place} {record.fault}")
-    return _with_captions_of(record, replace(row, reference=reference, mask=mask), table, files)
+    return _with_captions_of(record, replace(row, reference=reference, mask=mask, first_frame=first_frame), table, files)
 
 
 def _with_captions_of(record: Record, row: Row, table: Path, files: Mapping[str, Path]) -> Row:
