@@ -41,6 +41,12 @@ def cluster(tmp_path_factory):
         yield running
 
 
+@pytest.fixture
+def all_pools(cluster: PooledCluster):
+    if "refine" not in cluster.ask("labels").values():  # the first test, which adds it, was not chosen
+        cluster.ask("add", "refine", POOLS["refine"])
+
+
 def told(what, began):
     log.info("%s: %.1f s", what, time.monotonic() - began)
 
@@ -106,6 +112,7 @@ def test_a_job_waits_for_a_missing_pool_and_is_made_when_it_starts(cluster: Pool
     assert_in_pools(cluster, samples)
 
 
+@pytest.mark.usefixtures("all_pools")
 def test_a_burst_gets_replicas_by_its_work(cluster: PooledCluster):
     with cluster.client() as client, cluster.watched() as samples:
         began = time.monotonic()
@@ -128,6 +135,7 @@ def test_a_burst_gets_replicas_by_its_work(cluster: PooledCluster):
     assert 0 not in there[there.index(1) :]
 
 
+@pytest.mark.usefixtures("all_pools")
 def test_a_replica_that_is_scaled_away_in_a_draft_finishes_it(cluster: PooledCluster):
     def scale(count):
         config = copy.deepcopy(cluster.config)
