@@ -40,8 +40,8 @@ from tests.diffusers.true_sizes import NAMED, write_true_model
 from tests.diffusers.wan_runs import CPU, FRAMES, KINDS, QUICK, SIDE, encoded, network_of, planned, write_clips
 from tests.hub import running_hub
 from tests.training.awkward import moving, write
+from tests.training.runs import Killed, Quiet
 from tests.training.test_ranks import train_together
-from tests.training.test_tuning import Killed, Quiet
 
 pytestmark = pytest.mark.usefixtures("own_folders")
 # ComfyUI finds a factor by `diffusion_model.` and the name of the layer in Wan's own code.

@@ -13,7 +13,7 @@ from aiprod_components.training.tuning.flow import texts_of
 from aiprod_components.training.tuning.planning import plan_run
 from tests.footage import footage
 from tests.training.awkward import write
-from tests.training.test_tuning import Quiet
+from tests.training.runs import Quiet
 
 CPU = torch.device("cpu")
 SIDE, FRAMES = 64, 5

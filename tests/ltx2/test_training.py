@@ -30,7 +30,7 @@ from tests.ltx2.conftest import FolderOf
 from tests.ltx2.desk import family_of
 from tests.ltx2.folders import AUDIO_WIDTH, WIDTH
 from tests.training.awkward import moving, tone, write
-from tests.training.test_tuning import Quiet
+from tests.training.runs import Quiet
 
 CPU = torch.device("cpu")
 VIDEO = VideoShape(17, 64, 64, 24.0)

@@ -29,8 +29,8 @@ from aiprod_components.values import Footage
 from tests.ltx2.conftest import FolderOf
 from tests.ltx2.test_training import CPU, TINY, VIDEO
 from tests.training.awkward import moving, tone, write
+from tests.training.runs import Killed, Quiet
 from tests.training.test_ranks import losses, train_together
-from tests.training.test_tuning import Killed, Quiet
 
 Planner = Callable[..., Run]
 Cached = tuple[Run, list[Example], dict[str, Path]]

@@ -16,7 +16,7 @@ from aiprod_components.training.data.triggers import with_trigger, without_trigg
 from aiprod_components.training.tuning.flow import Flow
 from aiprod_components.training.tuning.planning import plan_run
 from aiprod_components.training.tuning.run import carry_out
-from tests.training.test_tuning import QUICK, Quiet
+from tests.training.runs import QUICK, Quiet
 
 
 @pytest.fixture

@@ -14,7 +14,7 @@ from aiprod_components.training.tuning.planning import plan_run
 from aiprod_components.training.tuning.recipe import write_recipe
 from aiprod_components.training.tuning.run import carry_out
 from tests.diffusers.wan_runs import write_clips
-from tests.training.test_tuning import Killed, Quiet, planned, run_train
+from tests.training.runs import Killed, Quiet, planned, run_train
 
 SHORT = {"steps": 2, "batch": 1, "learning_rate": 1e-2, "preservation": {"prompts": ["a ball"]}}
 

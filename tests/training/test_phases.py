@@ -17,7 +17,7 @@ from aiprod_components.training.tuning.phases import plan_phases
 from aiprod_components.training.tuning.recipe import Stress, TuningRecipe
 from aiprod_components.training.tuning.run import carry_out
 from benchmarks import curriculum
-from tests.training.test_tuning import QUICK, Quiet
+from tests.training.runs import QUICK, Quiet
 
 SHIPPED = Path(__file__).parents[2] / "examples/training/curriculum.yaml"
 # What each phase's clips show, as far as this world has it.

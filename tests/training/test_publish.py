@@ -15,7 +15,7 @@ from typer.testing import CliRunner
 from aiprod_cli.main import app
 from aiprod_components.training.tuning.planning import plan_run
 from aiprod_components.training.tuning.run import carry_out
-from tests.training.test_tuning import QUICK, Quiet
+from tests.training.runs import QUICK, Quiet
 
 
 class Hub(BaseHTTPRequestHandler):

@@ -16,7 +16,7 @@ from aiprod_components.training.hooks import hooks_of
 from aiprod_components.training.tuning.planning import Run, plan_run
 from aiprod_components.training.tuning.run import carry_out
 from tests.forked import forked_after
-from tests.training.test_tuning import QUICK, Killed, Quiet
+from tests.training.runs import QUICK, Killed, Quiet
 
 RANKS = 2
 FULL = {"kind": "full", "learning_rate": 1e-4, "steps": 3, "save_every_seconds": 1e-6}

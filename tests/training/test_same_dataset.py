@@ -22,7 +22,7 @@ from aiprod_components.training.tuning.card import Sample, files_to_publish, wri
 from aiprod_components.training.tuning.dataset import note_clips
 from aiprod_components.training.tuning.planning import make_recipe, plan_run
 from aiprod_components.training.tuning.recipe import write_recipe
-from tests.training.test_tuning import QUICK, SMALL, Quiet
+from tests.training.runs import QUICK, SMALL, Quiet
 
 RUN = Path("runs/zorb")
 

@@ -9,20 +9,16 @@ import sys
 import time
 import weakref
 from collections import Counter
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 from types import ModuleType
-from typing import Any, cast
+from typing import Any
 
 import pytest
 import torch
 from safetensors import safe_open
 from safetensors.torch import load_file, save_file
-from typer.testing import CliRunner, Result
 
-from aiprod_cli.main import app
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.aiprod import training as backbone_training
 from aiprod_components.calls import Denoise, Refine
@@ -31,49 +27,17 @@ from aiprod_components.media.decode import decode_video
 from aiprod_components.models.lora import read_lora
 from aiprod_components.pipelines import parse_request
 from aiprod_components.stages import make_stage
-from aiprod_components.tensors import PromptEmbeds
 from aiprod_components.training.data.cache import Example
 from aiprod_components.training.tuning import export
-from aiprod_components.training.tuning.adapters import Adapters
 from aiprod_components.training.tuning.batches import Batches
 from aiprod_components.training.tuning.flow import Errors, Flow
-from aiprod_components.training.tuning.planning import Run, make_recipe, plan_run
-from aiprod_components.training.tuning.recipe import Stress, TuningRecipe, write_recipe
-from aiprod_components.training.tuning.run import carry_out, claim_run
+from aiprod_components.training.tuning.planning import make_recipe, plan_run
+from aiprod_components.training.tuning.recipe import write_recipe
+from aiprod_components.training.tuning.run import carry_out
 from aiprod_components.training.tuning.samples import Sampler
 from aiprod_components.values import VideoShape
 from tests.training.awkward import moving, write
-
-SMALL = {"num_frames": 9, "height": 32, "width": 32, "frame_rate": 16.0}
-QUICK: dict[str, Any] = {"steps": 10, "batch": 2, "rank": 2, "threads": 1, "precision": "float32", "size": SMALL, "samples": {"count": 0}}
-
-
-class Killed(BaseException):
-    """Stands in for SIGKILL: nothing of the run may be written after it."""
-
-
-class Quiet:
-    """Watches a run, and kills it after `steps` more of them."""
-
-    def __init__(self, steps: int | None = None) -> None:
-        self.left = steps
-
-    def say(self, text: str) -> None:
-        pass
-
-    @contextmanager
-    def counted(self, what: str, total: int) -> Iterator[Callable[[int], None]]:
-        def watch(done: int) -> None:
-            if what == "training" and self.left is not None:
-                self.left -= 1
-                if not self.left:
-                    raise Killed
-
-        yield watch
-
-
-def planned(clips: Path, folder: Path, **wishes: Any) -> Run:
-    return plan_run(clips, QUICK | {"trigger": "zorb"} | wishes, folder=folder, watcher=Quiet())
+from tests.training.runs import QUICK, SMALL, Killed, Quiet, planned
 
 
 @pytest.fixture(scope="module")
@@ -273,136 +237,12 @@ def saved_step(folder: Path) -> int:
     return torch.load(folder / "checkpoint.pt")["step"] if (folder / "checkpoint.pt").is_file() else 0
 
 
-def run_train(*arguments: str) -> Result:
-    return CliRunner().invoke(app, ["train", *arguments])
-
-
-def test_what_learns_nothing_is_not_written(clips: Path, tmp_path: Path) -> None:
-    settings = [
-        "steps=2",
-        "batch=1",
-        "rank=2",
-        "samples.count=0",
-        "threads=1",
-        f"size={json.dumps(SMALL)}",
-        "--folder",
-        str(tmp_path / "run"),
-    ]
-    zero = run_train(str(clips), "learning_rate=0", *settings)
-    assert zero.exit_code == 2 and "learning_rate: Input should be greater than 0, got 0" in zero.stderr
-    tiny = run_train(str(clips), "learning_rate=1e-12", *settings)
-    assert tiny.exit_code == 2 and "the LoRA is zero: nothing was learnt; raise learning_rate or steps" in tiny.stderr
-    assert not list(tmp_path.rglob("*.safetensors"))
-
-
-def test_clips_without_caption_are_not_left_out_in_silence(tmp_path: Path) -> None:
-    write(tmp_path / "clips/a.mp4", moving(9), caption=None, heard=False)
-    result = run_train(str(tmp_path / "clips"), "--plan")
-    assert result.exit_code == 2
-    assert (
-        "1 of 1 clips have no caption, such as a.mp4; run `aiprod data caption`, give them one with --caption, or take them"
-        in result.stderr
-    )
-    shown = run_train(str(tmp_path / "clips"), "--plan", "--caption", "a square", "rank=4")
-    assert shown.exit_code == 0, shown.output
-    assert "1 of 1; 64x64, 9 frames: 1" in shown.stdout and "a LoRA of rank 4 in attention, text, feed_forward" in shown.stdout
-
-
-def test_two_commands_do_not_train_in_one_folder(clips: Path, tmp_path: Path) -> None:
-    with claim_run(tmp_path / "run"):
-        second = run_train(str(clips), "--folder", str(tmp_path / "run"), "steps=1", "samples.count=0")
-    assert second.exit_code == 2 and f"another command trains in {tmp_path}/run now; wait for it, or begin another" in second.stderr
-
-
-@pytest.mark.parametrize(
-    ("setting", "said"),
-    [
-        ("steps=[", "'steps=[' has no value that can be read; close its brackets and quotes"),
-        ("sound=true", "miniature cannot be trained with the option sound; leave it out"),
-        ("stored_as=bfloat16", "miniature cannot be trained with the option stored_as; leave it out"),
-        ("fetched=true", "miniature cannot be trained with the option offloaded; leave it out"),
-        ("size.num_frames=1", "fits none of the trained sizes; raise size.num_frames"),
-        ("divided=maybe", "divided: Input should be a valid boolean"),
-        ("layers=[]", "layers is empty; choose from attention, text, "),
-        ("size=64 size.width=64", "'size.width=64' sets a part of size, which is 64; leave one out"),
-        ("precision=float12", "precision: Input should be 'float32' or 'bfloat16', got 'float12'"),
-        ("device=gpu", "device=gpu is not a device that torch can train on here; add device=cpu, or "),
-        ("device=0", "device=0 is not a device that torch can train on here"),
-        ("device=meta", "device=meta is not a device that torch can train on here"),
-        ("device=cuda:99", "for device=cuda:99; add device=cpu, or "),
-        ("samples.pipeline=optical_flow", "samples.pipeline optical_flow makes no video from a caption; leave it out"),
-        ("samples.pipeline=draft", "samples.pipeline 'draft' is none of miniature; there are ti2vid_two_stages, "),
-        ("samples.pipeline=distilled samples.steps=2", "leave samples.steps out"),
-        ("samples.pipeline=ti2vid_two_stages size.height=48 size.width=48", "leave samples.pipeline out"),
-    ],
-)
-def test_a_setting_that_cannot_work_is_refused_before_the_run(setting: str, said: str, clips: Path, tmp_path: Path) -> None:
-    result = run_train(str(clips), "--plan", "--folder", str(tmp_path / "run"), *setting.split())
-    assert result.exit_code == 2 and said in result.stderr
-
-
-@pytest.fixture
-def no_gpu(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(torch.cuda, "is_available", lambda: False)
-    monkeypatch.setattr(torch.accelerator, "current_accelerator", lambda check_available=False: None)
-
-
-@pytest.mark.usefixtures("no_gpu")
-def test_a_gpu_that_is_not_there_is_refused_in_the_plan(clips: Path, tmp_path: Path) -> None:
-    with pytest.raises(AiprodError, match="torch finds no GPU here for device=cuda; add device=cpu") as caught:
-        planned(clips, tmp_path, device="cuda")
-    assert caught.value.field == "device"
-
-
-@pytest.mark.usefixtures("no_gpu")
-def test_a_run_is_planned_for_the_gpu_of_another_machine_and_not_begun_here(clips: Path, tmp_path: Path) -> None:
-    run = planned(clips, tmp_path, device="cuda", memory=24)
-    with pytest.raises(AiprodError, match="torch finds no GPU here for device=cuda; add device=cpu"):
-        carry_out(run, watcher=Quiet())
-
-
-@pytest.mark.usefixtures("no_gpu")
-def test_a_run_that_was_begun_on_a_gpu_does_not_go_on_without_one(clips: Path, tmp_path: Path) -> None:
-    write_recipe(planned(clips, tmp_path).recipe.model_copy(update={"device": "cuda"}), tmp_path)
-    with pytest.raises(AiprodError, match=r"no GPU here for device=cuda, with which .* was begun; go on where that device is"):
-        plan_run(tmp_path, {}, folder=None, watcher=Quiet())
-
-
-def test_the_optimizer_in_8_bits_is_refused_in_the_plan_without_bitsandbytes(
-    clips: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setitem(sys.modules, "bitsandbytes", None)
-    with pytest.raises(AiprodError, match=r"optimizer=adamw8bit needs bitsandbytes, .*pip install bitsandbytes`, or add optimizer=adamw"):
-        planned(clips, tmp_path, optimizer="adamw8bit")
-    write_recipe(planned(clips, tmp_path).recipe.model_copy(update={"optimizer": "adamw8bit"}), tmp_path)
-    with pytest.raises(AiprodError, match="pip install bitsandbytes`, or begin another run"):
-        plan_run(tmp_path, {}, folder=None, watcher=Quiet())
-
-
-def test_a_gpu_beyond_the_last_is_refused_with_their_number(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(torch.accelerator, "current_accelerator", lambda check_available=False: torch.device("cuda"))
-    monkeypatch.setattr(torch.accelerator, "device_count", lambda: 2)
-    assert make_recipe({"data": "clips", "device": "cuda:1"}, make_family("miniature")).device == "cuda:1"
-    with pytest.raises(AiprodError, match=r"finds 2 GPUs here, numbered from 0, and none for device=cuda:2; .* or device=cuda$"):
-        make_recipe({"data": "clips", "device": "cuda:2"}, make_family("miniature"))
-
-
 @pytest.mark.parametrize(
     ("wishes", "name"),
     [({"data": "My clips (1)/"}, "My-clips-1"), ({"data": "a", "trigger": "two words"}, "two-words")],
 )
 def test_folders_and_triggers_with_spaces_name_a_lora(wishes: dict[str, Any], name: str) -> None:
     assert make_recipe(wishes, make_family("miniature")).name == name
-
-
-def test_clips_without_the_reference_that_they_need_are_refused_by_that_reason(clips: Path, tmp_path: Path) -> None:
-    with pytest.raises(AiprodError, match=r"no clip can be used; 0\.mp4 has no reference; put one of the same name into"):
-        planned(clips, tmp_path, kind="control", reference={"control": "video"})
-
-
-def test_motion_is_refused_as_a_control_since_single_frames_do_not_show_it(clips: Path, tmp_path: Path) -> None:
-    with pytest.raises(AiprodError, match="control must be one of canny, detail, video"):
-        planned(clips, tmp_path, kind="control", reference={"control": "flow"})
 
 
 @pytest.mark.slow
@@ -450,101 +290,6 @@ def test_one_side_of_the_size_can_be_chosen_alone() -> None:
         make_recipe({"data": "clips"} | wishes, make_family("miniature")).size for wishes in ({}, {"size": {"num_frames": 9}})
     )
     assert shorter == usual.model_copy(update={"num_frames": 9}) != usual
-
-
-class Echo:
-    """Answers the true velocity of zero latents, and remembers what it was asked. Without its LoRA the answer is 0."""
-
-    module = torch.nn.Linear(1, 1)
-
-    def __init__(self) -> None:
-        self.levels, self.prompts, self.has_lora = list[torch.Tensor](), list[PromptEmbeds](), True
-
-    @contextmanager
-    def switched_off(self) -> Iterator[None]:
-        self.has_lora = False
-        yield
-        self.has_lora = True
-
-    def predict(self, noisy: torch.Tensor, *, levels: torch.Tensor, prompts: list[PromptEmbeds], **_: Any) -> torch.Tensor:
-        if not self.has_lora:
-            return torch.zeros_like(noisy).flatten(start_dim=2).transpose(1, 2)
-        self.levels.append(levels)
-        self.prompts += prompts
-        velocity = noisy / levels.clamp(min=1e-6) + 100 * (levels == 0)  # wrong where the frame was given
-        return velocity.flatten(start_dim=2).transpose(1, 2)
-
-
-PROMPTS = ("", "a zorb", "a", "a ball")  # what the first number of their embeds counts
-
-
-@pytest.fixture
-def flow(clips: Path, tmp_path: Path) -> tuple[Flow, Echo]:
-    """The objective on clips of zeros, 128 tokens each, without preserved prompts."""
-    return make_flow(planned(clips, tmp_path, trigger=None, name="mine").recipe, tmp_path)
-
-
-def make_flow(recipe: TuningRecipe, folder: Path) -> tuple[Flow, Echo]:
-    save_file({"latents": torch.zeros(1, 64, 8, 4, 4)}, folder / "zeros.safetensors")
-    prompts = {text: folder / f"{number}.safetensors" for number, text in enumerate(PROMPTS)}
-    for number, file in enumerate(prompts.values()):
-        save_file({"embeds": torch.full((1, 3, 256), float(number)), "mask": torch.ones(1, 3, dtype=torch.bool)}, file)
-    examples = [Example(f"{number}", "a zorb", VideoShape(29, 64, 64, 16.0), folder / "zeros.safetensors") for number in range(4)]
-    echo, recipe = Echo(), recipe.model_copy(update={"steps": 400, "batch": 4})
-    return Flow(recipe, make_family("miniature"), echo, examples, prompts, cast(Adapters, echo)), echo
-
-
-def test_given_frames_have_no_noise_and_are_not_in_the_loss(flow: tuple[Flow, Echo]) -> None:
-    objective, echo = flow
-    errors = torch.cat([objective.errors(step).each for step in range(100)])
-    assert errors.max() < 1e-3  # of the given frames the answer is 100 off
-    levels = torch.cat(echo.levels)[:, 0, :, 0, 0]
-    assert (levels[:, 0] == 0).float().mean() == pytest.approx(0.3, abs=0.07) and (levels[:, 1:] > 0).all()
-
-
-def test_noise_levels_are_shifted_by_the_number_of_tokens(flow: tuple[Flow, Echo]) -> None:
-    objective, echo = flow
-    for step in range(200):
-        objective.errors(step)
-    odds = torch.cat(echo.levels)[:, 0, -1, 0, 0].logit()
-    shift = make_family("miniature").sampling.shift.at(128)
-    assert odds.mean() == pytest.approx(shift, abs=0.1) and odds.std() == pytest.approx(1, abs=0.1)
-    large = make_family("aiprod", weights="random").sampling.shift
-    assert (large.at(1024), large.at(4096)) == (0.95, 2.05)
-
-
-def test_a_dropped_caption_is_the_encoded_empty_prompt(flow: tuple[Flow, Echo]) -> None:
-    objective, echo = flow
-    for step in range(100):
-        objective.errors(step)
-    dropped = [not prompt.embeds.any() for prompt in echo.prompts]
-    assert sum(dropped) / len(dropped) == pytest.approx(0.1, abs=0.05)
-
-
-def test_prompts_without_the_trigger_are_answered_as_without_the_lora(clips: Path, tmp_path: Path) -> None:
-    recipe = planned(clips, tmp_path, preservation={"share": 0.4, "prompts": ["a ball"]}, given={"first_frame": 0}).recipe
-    objective, echo = make_flow(recipe, tmp_path)
-    errors = [objective.errors(step) for step in range(100)]
-    asked = [PROMPTS[int(prompt.embeds[0, 0, 0])] for prompt in echo.prompts]
-    compared = torch.cat([each.each for each in errors]) > 0.5  # the distance from noise to 0, where the clip's own error is 0
-    assert [text != "a zorb" for text in asked] == compared.tolist()
-    assert {text: asked.count(text) / len(asked) for text in PROMPTS} == pytest.approx(
-        {"": 0.06, "a zorb": 0.54, "a": 0.26, "a ball": 0.14}, abs=0.06
-    )
-
-
-def test_what_is_preserved_counts_as_much_as_hard_clips() -> None:
-    errors = Errors(("new", "old"), (0, 1), torch.tensor([1.0, 0.01]), preserved=(1,))
-    assert errors.loss(errors.each, Stress(hard_clips=2)).item() == pytest.approx((1 + 0.005) / 1.5, rel=0.01)
-
-
-def test_only_a_lora_with_a_trigger_preserves_other_prompts() -> None:
-    family = make_family("miniature")
-    word, style = (make_recipe({"data": "clips"} | wishes, family) for wishes in ({"trigger": "zorb"}, {}))
-    assert word.preservation.share == 0.2 and len(word.preservation.prompts) > 20
-    assert style.preservation.share == 0
-    with pytest.raises(AiprodError, match="preservation is for a LoRA with a trigger"):
-        make_recipe({"data": "clips", "kind": "full", "preservation": {"share": 0.2}}, family)
 
 
 def test_all_clips_are_seen_equally_often_whatever_their_sizes() -> None:

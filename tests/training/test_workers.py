@@ -13,7 +13,7 @@ from aiprod_components.errors import AiprodError, CheckpointError, InvalidReques
 from aiprod_components.training.tuning.planning import plan_run
 from deployments.training import _Story, _Teller, carry_out_together
 from tests.graph import ENVIRONMENT, SHARED
-from tests.training.test_tuning import QUICK, Quiet
+from tests.training.runs import QUICK, Quiet
 
 
 class Killer:
