@@ -17,6 +17,7 @@ from aiprod_components.architectures.ltx2.options import LTX2Options
 from aiprod_components.families.architecture import SAMPLED
 from aiprod_components.local import LocalStages, run_plan
 from aiprod_components.media.encode import encode_chunks, encode_sound
+from aiprod_components.pipelines.drafts import draft_shape
 from aiprod_components.tensors import Waveform
 from deployments.api.body import parse_json
 from deployments.api.catalogue import list_models
@@ -30,8 +31,7 @@ from tests.small_videos import CPU
 pytestmark = pytest.mark.slow
 
 # These say nothing of the result, or need a second model or RAFT. tests/api, tests/pipelines and tests/stages have them.
-# Drafts are in test_drafts.py.
-ELSEWHERE = {"model", "pipeline", "priority", "webhook_url", "stream", "strict", "enhance_prompt", "first_frame_model", "draft"}
+ELSEWHERE = {"model", "pipeline", "priority", "webhook_url", "stream", "strict", "enhance_prompt", "first_frame_model"}
 PIPELINES = [name for name in SAMPLED if name != "optical_flow"]
 LORAS = {"distilled": {}, "style": {}, "jib": {"camera": "jib_up"}, **{name: {"control": name} for name in ("canny", "tracks", "flow")}}
 NEED_GUIDANCE = {"projected_guidance", "guidance_interval", "guidance_rescale"}
@@ -56,7 +56,8 @@ class Asked:
     def make(self, change):
         asked = self.read(change)
         made = run_plan(asked.plan, stages=self.stages)
-        assert not asked.request.has_pictures or made.shape == asked.request.finished_video
+        if asked.request.has_pictures:
+            assert made.shape == (draft_shape(asked.plan) if change.get("draft") else asked.request.finished_video)
         return hashlib.sha256(made.data).hexdigest()
 
 
@@ -187,6 +188,7 @@ def go_together(case, fields):
         or (is_still and ("double_frame_rate" in case or pipeline in ("keyframe_interpolation", "text_to_audio")))
         or (case.get("guidance_scale") == 1 and (case.get("negative_prompt") or case.keys() & NEED_GUIDANCE))
         or (case.get("modality_guidance_scale") == 1 and "modality_direction" in case)
+        or ("draft" in case and case.keys() & {"best_of", "quality_threshold"})
         or {"tracks", "flow"} <= case.keys()
         or {"from_seconds", "input_reference"} <= case.keys()
         or {"scheduler", "sigmas"} <= case.keys()
