@@ -29,7 +29,7 @@ def warn_of_prompts(prompts: Sequence[str], *, loras: Iterable[str] = ()) -> str
     """Return sentences on unknown words and on several things, or None. `loras` teach what their names say."""
     taught = {word.casefold() for name in loras for word in words_in(name)}
     grounds = {prompt: list(other_grounds(prompt)) for prompt in prompts}
-    found = {word.casefold(): word for prompt in prompts for word in (*unknown_words(prompt), *grounds[prompt])}
+    found = {word.casefold(): word for prompt in prompts for word in (*unknown_words(prompt, language_of(prompt)), *grounds[prompt])}
     unknown = [word for plain, word in found.items() if plain not in taught]
     faults = []
     if any(read_prompt(reduce(lambda text, ground: text.replace(ground, ""), grounds[prompt], prompt)).has_several for prompt in prompts):
@@ -52,7 +52,8 @@ def warn_of_camera(prompt: str, *, is_given_plain: bool | None) -> str | None:
     said = read_prompt(prompt)
     if is_given_plain is False or (is_given_plain is None and said.values("pattern")):
         return None
-    way_out = "Give a picture with a pattern" if is_given_plain else f"Make the background {one_of(patterns_in(said.language))}"
+    patterns = (word if said.language == "en" else f'"{word}"' for word in patterns_in(said.language))
+    way_out = "Give a picture with a pattern" if is_given_plain else f"Make the background {one_of(patterns)}"
     return (
         f"This demo model cannot show a moving camera on a plain ground, where only the shape drifts. {way_out}, "
         f"or serve {serve_real(FOR_SCENES)}"

@@ -48,15 +48,19 @@ def language_of(prompt: str) -> str:
     """Return the lexicon's language that fits a prompt best, also one that the miniature does not understand."""
     text = unicodedata.normalize("NFC", prompt)
     runs, words = list(UNSPACED.finditer(text)), [plain(word) for word in WORDS.findall(UNSPACED.sub(" ", text)) if len(word) > 1]
-    unknown: dict[str, int] = {}
+    found, letters = find_language(text), _letters(text)
+    head_start = {"en": ENGLISH} | ({} if found is None else {found.code: FOUND})
+    foreign, unknown = {word for word in words if not vocabularies()["en"].has(word)}, dict[str, int]()
     for language in dict.fromkeys((*SMALL_WORDS, *lexicons())):  # the most spoken ones first
         known = vocabularies()[language]
         parts = [*(word for word in words if not known.has(word)), *(part for run in runs for _, part in known.rest(run))]
+        # Among a hundred lexicons some have an English word by chance: "a bird", "a cat playing piano".
+        may_be_english = not letters and language not in head_start and (parts or text.casefold().startswith("a "))
+        if may_be_english and len(foreign.difference(parts)) < 2:
+            continue
         if not parts:
             return language
         unknown[language] = sum(map(len, parts))
-    found, letters = find_language(text), _letters(text)
-    head_start = {"en": ENGLISH} | ({} if found is None else {found.code: FOUND})
     return max(unknown, key=lambda each: head_start.get(each, 0) - unknown[each] + FOREIGN_LETTER * len(letters - _alphabet(each)))
 
 

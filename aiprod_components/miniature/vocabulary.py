@@ -61,10 +61,10 @@ SYNONYMS = {
 }
 
 
-def unknown_words(prompt: str) -> list[str]:
+def unknown_words(prompt: str, language: str | None = None) -> list[str]:
     """Return the words that the prompt's language has not in its lexicon, in their order.
 
-    The language is the one that knows most of them; scripts with and without spaces are judged by themselves.
+    Without a `language` it is the one that knows most of them; scripts with and without spaces are judged by themselves.
     """
     text = unicodedata.normalize("NFC", prompt)
     words = [match for match in WORDS.finditer(UNSPACED.sub(lambda run: " " * len(run[0]), text)) if len(match[0]) > 1]
@@ -72,8 +72,9 @@ def unknown_words(prompt: str) -> list[str]:
     unspaced = list(UNSPACED.finditer(text))
     symbols = [(at, character) for at, character in enumerate(text) if unicodedata.category(character) == "So" and character not in SINDHI]
     all_known = vocabularies().values()
+    of_spaced = all_known if language is None or unspaced else [vocabularies()[language]]
     found = [
-        *_least([(at, word) for at, word, bare in spaced if not known.has(bare)] for known in all_known),
+        *_least([(at, word) for at, word, bare in spaced if not known.has(bare)] for known in of_spaced),
         *_least(
             ([part for run in unspaced for part in known.rest(run)] for known in all_known),
             size=lambda parts: sum(len(text) for _, text in parts),
