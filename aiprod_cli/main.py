@@ -25,6 +25,7 @@ from aiprod_cli.options import with_option_names, with_settings
 from aiprod_cli.outputs import as_named, check_output, for_a_picture, new_file, write_output
 from aiprod_cli.terminal import (
     Terminal,
+    Warn,
     catalogue_table,
     job_lines,
     job_progress,
@@ -120,11 +121,12 @@ def generate(
         raise InvalidRequestError(f"--server excludes {here}; leave one out", field="server")
     chosen = None if here else _choose(server)
     err.say(f"asking {chosen}" if chosen else "running in this process")
-    video = _ask(chosen, prompt, settings) if chosen else _run_here(prompt, settings, weights=weights, more=arg or ())
+    warn = _warner()
+    video = _ask(chosen, prompt, settings, warn=warn) if chosen else _run_here(prompt, settings, weights=weights, more=arg or (), warn=warn)
     output = output or new_file(prompt, video.media_type)
     size = write_output(video.data, output)
-    for line in (summary(video, path=str(output), size=size), *map(with_option_names, video.warnings)):
-        err.say(line)
+    err.say(summary(video, path=str(output), size=size))
+    warn(video.warnings)
     if settings.draft:
         again = f"only a server can go on from it, so ask again without --draft and with --seed {video.seed}"
         err.say(f"this is a draft; {again if video.id is None else f'finish it with: aiprod jobs finish {video.id}'}")
@@ -313,10 +315,23 @@ def _choose(named: str | None) -> str | None:
     return None
 
 
-def _ask(server: str, prompt: str, settings: VideoSettings) -> GeneratedVideo:
+def _warner() -> Warn:
+    """Return a function that prints the warnings which it has not printed yet. Most are known before the work, when Ctrl-C saves it."""
+    said = set[str]()
+
+    def warn(warnings: Sequence[str]) -> None:
+        for warning in warnings:
+            if warning not in said:
+                said.add(warning)
+                err.say(with_option_names(warning))
+
+    return warn
+
+
+def _ask(server: str, prompt: str, settings: VideoSettings, *, warn: Warn) -> GeneratedVideo:
     # SIGTERM cancels the video too, not only Ctrl-C.
     try:
-        with interruptible(), Client(server) as client, job_progress(console=err) as show:
+        with interruptible(), Client(server) as client, job_progress(console=err, warn=warn) as show:
             video = client.generate(prompt, settings, on_change=show, patience=RETURN_SECONDS)
     except KeyboardInterrupt:
         err.say("stopped; the server was told to cancel the video")
@@ -325,12 +340,13 @@ def _ask(server: str, prompt: str, settings: VideoSettings) -> GeneratedVideo:
     return video
 
 
-def _run_here(prompt: str, settings: VideoSettings, *, weights: str | None, more: Sequence[str]) -> GeneratedVideo:
+def _run_here(prompt: str, settings: VideoSettings, *, weights: str | None, more: Sequence[str], warn: Warn) -> GeneratedVideo:
     from aiprod_cli import inprocess
 
     asked = inprocess.understand_for(
         prompt, settings, make=lambda model: named_models.make_with(named_models.family_args(model, weights, more)), weights=weights
     )
+    warn(asked.warnings)
     asked.family.pull()
     with err.status("loading"):
         stages = inprocess.load_stages(asked.family, plan=asked.plan)

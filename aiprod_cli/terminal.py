@@ -31,6 +31,8 @@ LINE_BREAK = re.compile(r"\r\n|[\t-\r\x85\u2028\u2029]")
 SHORTEST_CUT = 16  # characters of a value that is cut
 WIDEST = 10_000  # columns of a table in a pipe or a file
 
+Warn = Callable[[Sequence[str]], None]
+
 
 class Terminal(Console):
     """Prints texts as they are: markup, emoji codes and numbers get no meaning, and control characters are left out.
@@ -124,10 +126,15 @@ def _changes_on(console: Terminal) -> Show:
 
 
 @contextmanager
-def job_progress(*, console: Terminal) -> Iterator[Callable[[VideoJob], None]]:
-    """Give a function that shows every change of a server's job, for `on_change`."""
+def job_progress(*, console: Terminal, warn: Warn = lambda warnings: None) -> Iterator[Callable[[VideoJob], None]]:
+    """Give a function that shows every change of a server's job, for `on_change`. `warn` gets its warnings each time."""
     with progress_lines(console=console) as show:
-        yield lambda job: show(job.id, _state(job), job.progress, 100)
+
+        def on_change(job: VideoJob) -> None:
+            warn(job.warnings)
+            show(job.id, _state(job), job.progress, 100)
+
+        yield on_change
 
 
 def _state(job: VideoJob) -> str:

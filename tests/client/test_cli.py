@@ -205,6 +205,13 @@ def test_a_server_that_answers_is_asked(server: Server, tmp_path: Path) -> None:
     assert server.bodies(CREATE) == [asked]
 
 
+@pytest.mark.parametrize("where", [[], ["--local"]])
+def test_a_warning_is_said_once_and_before_the_work(where, server, tmp_path):
+    result = run("generate", "a cat", "-o", str(tmp_path / "out.mp4"), *where, *TINY, server=server.url)
+    assert result.exit_code == 0
+    assert [at for at, line in enumerate(result.stderr.splitlines()) if "did not understand: cat" in line] == [1]
+
+
 def failed(code: str, message: str) -> dict[str, Any]:
     job = {"id": "video_1", "status": "failed", "error": {"code": code, "message": message}}
     return {CREATE: json_answer(job), "GET /v1/videos/video_1/events": stream(event("video", job))}
