@@ -1,5 +1,6 @@
 """Show the motion of a video as colours."""
 
+import math
 from collections.abc import Mapping
 from dataclasses import asdict, replace
 from typing import TYPE_CHECKING, Any, ClassVar, Literal
@@ -72,6 +73,12 @@ class OpticalFlow(AsMp4, frozen=True):
                 f"reference_video: strength {self.reference_video.strength:g} changes nothing in {self.pipeline}; leave it out",
                 field="reference_video",
             )
+
+    def warnings_for(self, family: Family) -> list[str]:
+        given, size = probe_footage(self.reference_video.footage), f"{self.width}x{self.height}"
+        if math.isclose(given.width / given.height, self.width / self.height, rel_tol=0.01):
+            return []
+        return [f"the flow has {size} and shows the middle of the video's {given.width}x{given.height}; scale that to {size} to see all"]
 
     def record(self, steps: PlanBuilder, family: Family) -> None:
         flows = estimate_flow(steps, self.reference_video.footage, 0, self.video, both_ways=self.mark_hidden)

@@ -36,6 +36,12 @@ def test_a_video_alone_is_enough_and_its_flow_has_its_size_and_length():
     assert calls_of(mark_hidden=True)[0].both_ways
 
 
+def test_a_flow_that_crops_its_video_says_so():
+    assert request_of().warnings_for(FAMILY) == request_of(width=48, height=32).warnings_for(FAMILY) == []
+    (warning,) = request_of(reference_video={"footage": filmed(100, 64, num_frames=3)}).warnings_for(FAMILY)
+    assert "has 96x64 and shows the middle of the video's 100x64" in warning
+
+
 def test_a_long_video_is_estimated_in_parts_that_share_a_frame(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(pipeline, "PIXELS_AT_ONCE", 8 * 64 * 96)
     *parts, draw = calls_of()
