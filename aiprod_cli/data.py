@@ -69,6 +69,8 @@ def check(
     else:
         show_clips(checked)
     err.say(f"{len(rows)} given: {used} used, {len(checked) - used} left out")
+    if any(clip.film is not None and not clip.row.caption for clip in checked):
+        err.say(f"training needs a caption for each clip: run `aiprod data caption {shlex.quote(str(clips))}`, or train with --caption")
     if (picture := make_sheet(checked)) is not None:
         source = Path(os.path.normpath(clips.absolute()))
         save_sheet(picture, place := sheet or source.parent / f"{source.stem}{SHEET_ENDING}")
@@ -121,6 +123,8 @@ def split(
     side: Annotated[int, typer.Option(min=16, help="Pixels of the shorter side at most.")] = 720,
 ) -> None:
     """Divide a film at its cuts into clips, each with its sound."""
+    if film.is_dir():
+        raise InvalidRequestError(f"{film} is a folder; name one film at a time, and give all the same --output", field="film")
     with err.status("loading"):
         from aiprod_components.training.data.split import SHORTEST, divide, find_scenes, write_clips
     with err.status("looking for cuts") as status:
@@ -152,7 +156,7 @@ def caption(
     """Let a vision-language model describe the clips that have no caption. It is written beside the clip, as NAME.txt."""
     with err.status("reading the clips"):
         from aiprod_components.training.data.captions import Remarks, write_captions
-        from aiprod_components.training.data.rows import GENERATED, read_rows
+        from aiprod_components.training.data.rows import ON_PURPOSE, read_rows
 
         rows = read_rows(clips)
     wordless, remarks = [row for row in rows if not row.caption and not row.fault], Remarks()
@@ -161,10 +165,11 @@ def caption(
         with counted("describing", len(wordless)) as watch:
             remarks = write_captions(wordless, captioner, hint=hint, watch=watch)
     faults = {row.name: row.fault for row in rows if row.fault} | remarks.faults
-    _say_together(faults | remarks.unheeded)
+    for line in together(faults | remarks.unheeded):
+        err.say(line)
     had, written = sum(bool(row.caption) for row in rows), len(wordless) - len(remarks.faults)
     err.say(f"{had} had captions, {written} were written, {len(rows) - had - written} are missing")
-    if set(faults.values()) - {GENERATED}:
+    if set(faults.values()) - ON_PURPOSE:
         raise typer.Exit(FAILED)
 
 
@@ -191,11 +196,11 @@ def _open_captioner(model: str | None, *, url: str | None) -> "Captioner":
     return LocalCaptioner(fetch_folder(model), device=device)
 
 
-def _say_together(remarks: Mapping[str, str]) -> None:
-    """Print each remark once, with the first clip that it is about."""
+def together(remarks: Mapping[str, str]) -> Iterator[str]:
+    """Yield each remark once, with the first clip that it is about."""
     for remark, count in Counter(remarks.values()).items():
         name = next(name for name, said in remarks.items() if said == remark)
-        err.say(f"{name}{f' and {count - 1} more' if count > 1 else ''}: {remark}")
+        yield f"{name}{f' and {count - 1} more' if count > 1 else ''}: {remark}"
 
 
 def show_clips(clips: "list[Clip]") -> None:
@@ -213,7 +218,7 @@ def _trained_as(clip: "Clip") -> tuple[str, str, str, str]:
     size = f"{bucket.width}x{bucket.height}"
     if film.num_frames == 1:
         return size, "1", "", ""
-    return size, str(bucket.num_frames), f"{bucket.frame_rate:g}", f"0 to {clip.seconds:.2f} of {film.seconds:.2f}"
+    return size, str(bucket.num_frames), f"{bucket.frame_rate:g}", f"0 to {min(clip.seconds, film.seconds):.2f} of {film.seconds:.2f}"
 
 
 def describe_clip(clip: "Clip") -> dict[str, Any]:

@@ -75,6 +75,8 @@ def test_a_missing_value_is_no_caption_and_no_mask(cell):
         ("a.mp4", {"metadata.csv": "image,video,caption\na.png,a.mp4,one", "a.png": ""}),
         ("a.mp4", {"metadata.csv": f"video,caption,image\na.mp4,one,/9j/{('A' * 300 + '/') * 300}"}),
         ("a.mp4", {"a.txt": "one", "a_mask.mp4": "", "a_reference.mp4": ""}),
+        ("train/a.mp4", table("a.mp4,one")),
+        ("a.mp4", {"metadata.csv": "video,prompt,control_video,reference_image\na.mp4,one,b.mp4,c.png", "b.mp4": "", "c.png": ""}),
         ("a.png", {"images.txt": "a.png", "prompts.txt": "one"}),
     ],
 )
@@ -128,6 +130,23 @@ def test_a_mask_belongs_to_its_clip(media):
 def test_a_table_gives_the_masks_and_references_that_its_folder_gives(reference):
     (row,) = read(f"videos/a.mp4 masks/a.png {reference}", table("videos/a.mp4,one"))
     assert (row.mask, row.reference) == (Path("masks/a.png"), Path(reference)) and read_rows(Path("metadata.csv")) == [row]
+
+
+@pytest.mark.parametrize(
+    ("used", "left_out"),
+    [
+        ("img/10_zorb/a.png", "reg/1_woman/b.png"),
+        ("train/a.mp4", "test/a.mp4 validation/x/b.mp4"),
+        ("a.mp4 reg/b.mp4 test/c.mp4", ""),
+        ("reg/1_woman/b.png", ""),
+    ],
+)
+def test_other_splits_and_regularisation_pictures_are_left_out(used, left_out):
+    assert [row.name for row in read(f"{used} {left_out}", {}) if row.fault] == left_out.split()
+
+
+def test_a_table_does_not_choose_between_the_namesakes_of_two_splits():
+    assert [row.video for row in read("train/a.mp4 test/a.mp4", table("a.mp4,one")) if row.caption] == [Path("a.mp4")]
 
 
 def test_clips_of_one_name_do_not_share_a_caption_or_a_mask():

@@ -1,6 +1,7 @@
 """Find where a dataset keeps its files: those that a table names, and the captions, mask and reference of a clip."""
 
 import os
+import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence, Set
 from dataclasses import dataclass
@@ -12,11 +13,17 @@ from aiprod_components.training.data.files import MEDIA_ENDINGS, Folders
 CAPTION_ENDINGS = (".txt", ".caption")
 TABLE_ENDINGS = (".csv", ".tsv", ".jsonl", ".json")
 UNREAD_TABLES = (".xlsx", ".xls", ".ods", ".parquet")
+CONFIG_ENDINGS = (".yaml", ".yml", ".toml")
 CACHED = (".safetensors", ".npz", ".pt", ".arrow")
 # Files beside clips that are none, and are not counted as such: texts, and what trainers cache.
-OTHER_ENDINGS = (*CAPTION_ENDINGS, *TABLE_ENDINGS, *UNREAD_TABLES, ".yaml", ".yml", ".toml", ".md", ".html", ".log", *CACHED)
+OTHER_ENDINGS = (*CAPTION_ENDINGS, *TABLE_ENDINGS, *UNREAD_TABLES, *CONFIG_ENDINGS, ".md", ".html", ".log", *CACHED)
 CLIP_FOLDERS = ("videos", "video", "clips", "images")
 CAPTION_FOLDERS = ("captions", "caption", "prompts")
+REPEATED = re.compile(r"\d+_.+")  # kohya's folders, such as 10_zorb woman
+CLASS_FOLDERS = ("reg", "regularization", "regularisation")
+OTHER_SPLITS = ("test", "val", "valid", "validation", "eval")  # Hugging Face's, beside train
+OF_CLASS = "is for regularisation, and would be learnt as the subject; to train on it, rename its top folder"
+HELD_OUT = "is held out beside the folder train; to train on it, rename its top folder"
 
 
 @dataclass(frozen=True)
@@ -38,6 +45,19 @@ def find_namesake(folder: Path, stem: str, folders: Folders) -> Path | None:
     """Return the video of this name in a folder, whatever its ending is; else the picture, which may be a video's thumbnail."""
     files = (file for file in folders.namesakes(folder, stem) if file.suffix.lower() not in OTHER_ENDINGS)
     return min(files, key=lambda file: (file.suffix.lower() not in MEDIA_ENDINGS, file.suffix.lower() in PICTURE_ENDINGS), default=None)
+
+
+def find_set_aside(files: Iterable[Path], root: Path) -> dict[Path, str]:
+    """Return the files of a folder that its layout keeps out of training, each with the reason."""
+    places = {file: file.relative_to(root).parts for file in files if root in file.parents}
+    tops = {parts[0].lower() for parts in places.values()}
+    found = dict[Path, str]()
+    for file, (top, *below) in places.items():
+        if top.lower() in CLASS_FOLDERS and len(tops) > 1 and len(below) > 1 and REPEATED.fullmatch(below[0]):
+            found[file] = OF_CLASS
+        elif top.lower() in OTHER_SPLITS and "train" in tops:
+            found[file] = HELD_OUT
+    return found
 
 
 def find_files(folder: Path, names: Iterable[str], folders: Folders) -> dict[str, Path]:
@@ -62,7 +82,8 @@ def _find_moved(folder: Path, written: str, folders: Folders) -> Path | None:
     if (path := PureWindowsPath(written)).root:
         names = ["/".join(path.parts[at:]) for at in range(1, len(path.parts))]
     else:
-        usual = CAPTION_FOLDERS if written.lower().endswith(CAPTION_ENDINGS) else CLIP_FOLDERS
+        only_split = () if any(folders.find(folder, name) for name in OTHER_SPLITS) else ("train",)  # the table may be another split's
+        usual = CAPTION_FOLDERS if written.lower().endswith(CAPTION_ENDINGS) else (*CLIP_FOLDERS, *only_split)
         names = [f"{name}/{written}" for name in usual if folders.find(folder, name)]
     return next(filter(os.path.isfile, (_as_written(folder, name, folders) for name in names)), None)
 

@@ -21,6 +21,9 @@ from aiprod_components.training.data.layout import (
     CAPTION_ENDINGS,
     CAPTION_FOLDERS,
     COMPANIONS,
+    CONFIG_ENDINGS,
+    HELD_OUT,
+    OF_CLASS,
     OTHER_ENDINGS,
     TABLE_ENDINGS,
     UNREAD_TABLES,
@@ -29,6 +32,7 @@ from aiprod_components.training.data.layout import (
     find_files,
     find_namesake,
     find_places,
+    find_set_aside,
 )
 
 # What people call the columns of such tables; other columns are theirs.
@@ -38,12 +42,12 @@ COLUMNS: dict[str, tuple[str, ...]] = {
         *("image", "image_path", "image_file_name"),
     ),
     "caption": ("caption", "text", "prompt", "description", "captions", "prompts", "cap"),
-    "reference": ("reference", "reference_path", "reference_video", "control", "control_path", "control_file_name"),
+    "reference": ("reference", "reference_path", "reference_video", "control", "control_path", "control_video", "control_file_name"),
     "mask": ("mask", "mask_path", "mask_video", "mask_file_name"),
 }
 FILE_COLUMNS = {
     **{kind: COLUMNS[kind] for kind in ("video", "reference", "mask")},
-    "first_frame": ("first_frame", "input_image", "image", "image_path", "image_file_name"),
+    "first_frame": ("first_frame", "input_image", "reference_image", "image", "image_path", "image_file_name"),
 }
 SHOWN_COLUMNS = 12
 NUMBERED_CAPTION = re.compile(r"(caption|prompt|text)[ _.-]?\d+", re.IGNORECASE)
@@ -52,6 +56,7 @@ TEXT_TABLES = tuple(f"{name}.txt" for name in TABLES)
 VIDEO_LISTS, PROMPT_LISTS = ("videos.txt", "images.txt"), ("prompts.txt", "prompt.txt")  # with a line for each clip
 BESIDE = tuple(kind.name for kind in COMPANIONS)  # subfolders whose files belong to the clip of the same name
 GENERATED = "was made by `aiprod generate`; to train on it, give it a .txt, or name this file to `aiprod data caption`"
+ON_PURPOSE = {GENERATED, HELD_OUT, OF_CLASS}  # faults that need no repair
 # Colours of a terminal, control characters, and halves of emoji.
 UNPRINTED = re.compile(r"\x1b\[[\d;]*m|[\x00-\x08\x0e-\x1b\x7f-\x84\x86-\x9f\ud800-\udfff]")
 
@@ -84,6 +89,8 @@ def read_rows(source: Path) -> list[Row]:
     """List the clips of a folder, a table or a list. Raises InvalidRequestError when there are none, or the table cannot be read."""
     if not source.exists():
         raise InvalidRequestError(f"{source} does not exist; name a folder of clips, or a table in JSON, JSON lines or CSV", field="data")
+    if source.suffix.lower() in CONFIG_ENDINGS and source.is_file():
+        raise InvalidRequestError(f"{source} is a config, and lists no clips; name the folder or the table of your clips", field="data")
     folders = Folders()
     if source.is_dir():
         rows, root = list(_in_folder(source, folders)), source
@@ -97,7 +104,8 @@ def read_rows(source: Path) -> list[Row]:
         rows = _with_companions(rows, kind, root, folders)
     if not rows:
         raise InvalidRequestError(f"{source} has no clips; {way_out}", field="data")
-    return rows
+    aside = find_set_aside((row.video for row in rows), root) if source.is_dir() else {}
+    return [replace(row, fault=aside[row.video]) if row.video in aside else row for row in rows]
 
 
 def plain_caption(text: str) -> str:
