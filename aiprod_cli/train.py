@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 import yaml
 
-from aiprod_cli.data import counted
+from aiprod_cli.data import counted, together
 from aiprod_cli.exits import err
 from aiprod_cli.local_server import interruptible, own_cluster
 from aiprod_cli.named_models import family_args, names_weights
@@ -72,6 +72,7 @@ def train(
     from_lora: Annotated[
         list[str] | None, typer.Option(help="Begin with this LoRA: a file, or a name that the model serves. Twice for a pair.")
     ] = None,
+    steps: Annotated[int | None, typer.Option(help="The steps of the whole run, as steps=N. [default: by the number of clips]")] = None,
     caption: Annotated[str | None, typer.Option(help="The caption of all clips that have none.")] = None,
     prompt: Annotated[list[str] | None, typer.Option(help="What the samples show. Can be repeated. [default: captions of clips]")] = None,
     folder: Annotated[Path | None, typer.Option(help="The folder of the run. [default: runs/NAME]")] = None,
@@ -86,12 +87,14 @@ def train(
         raise InvalidRequestError("name a folder of clips, such as: aiprod train clips/ --trigger zorb", field="clips")
     has_phases = source.suffix in RECIPES and isinstance(content := read_yaml(source).content, dict) and "phases" in content
     if source.suffix in RECIPES and not has_phases:
+        if steps is not None:
+            raise InvalidRequestError(f"--steps is for clips, and {source} is a recipe; write schedule.steps={steps}", field="steps")
         places = [part for name, place in (("--folder", folder), ("--output", output)) if place for part in (name, str(place))]
         command = [sys.executable, "-m", "aiprod_components.training", str(source), *places, *(settings or [])]
         raise typer.Exit(subprocess.run(command, check=False).returncode)
     if full and control:
         raise InvalidRequestError("--full trains no LoRA, and --control needs one; leave one of them out", field="control")
-    options = {"model": model, "weights": weights, "trigger": trigger, "caption": caption, "from_lora": from_lora}
+    options = {"model": model, "weights": weights, "trigger": trigger, "caption": caption, "from_lora": from_lora, "steps": steps}
     wishes = _given(options)
     if control:
         wishes |= {"kind": "control", "reference": {"control": control}}
@@ -143,7 +146,7 @@ def _tell_end(run: "Run", result: Path) -> None:
 
     recipe, spoken = run.recipe, shlex.quote(run.used[0].row.caption)
     made = f"{result} is" if len(run.results) == 1 else f"{' and '.join(map(str, run.results))} are"
-    err.say(f"{made} ready; {run.folder / 'report.html'} shows the samples")
+    err.say(f"{made} ready; {run.folder / 'report.html'} shows the {'samples' if recipe.samples.count else 'loss'}")
     if recipe.kind == "lora":
         err.say(f"running servers know it already: aiprod generate {spoken} {options_for(recipe, run.family)}")
         if recipe.weights is not None:
@@ -181,7 +184,7 @@ def _show(run: "Run") -> None:
     memory = f"{run.needs.memory / 1e9:.1f} GB" if run.needs.memory >= 1e9 else f"{ceil(run.needs.memory / 1e6)} MB"
     facts = [
         ("clips", f"{len(run.used)} of {len(run.clips)}; {'; '.join(f'{size}: {count}' for size, count in sizes.most_common(4))}"),
-        *(("left out", f"{clip.row.name}: {clip.reason}") for clip in run.clips if clip.bucket is None),
+        *(("left out", line) for line in together({clip.row.name: clip.reason for clip in run.clips if clip.bucket is None})),
         *([("sound", f"of {sum(clip.with_sound for clip in run.used)} of {_count(len(run.used), 'clip')}")] if recipe.sound else []),
         ("trained", f"{trained}, for {recipe.model}"),
         *(("begins with", lora) for lora in recipe.from_lora),

@@ -392,7 +392,9 @@ class Family:
         if name not in loras and (version := version_named(name, family=self.name)) is not None:
             loras = {name: self._describe_lora(version)}
         if name not in loras:
-            raise InvalidRequestError(f"lora {name!r} is unknown to {self.name}; there is {', '.join(loras) or 'none'}", field="loras")
+            message = f"lora {name!r} is unknown to {self.name}; there is {', '.join(loras) or 'none'}"
+            of_file = "; for a file, give the model its folder by --arg loras=FOLDER, and name it without folder and ending"
+            raise InvalidRequestError(message + of_file if name.endswith(".safetensors") else message, field="loras")
         if fault := loras[name].fault:
             raise InvalidRequestError(f"lora {name!r} does not belong to {self.name}: {fault}", field="loras")
         return loras[name]

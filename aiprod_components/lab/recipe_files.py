@@ -25,8 +25,9 @@ def read_recipe(path: str | Path, overrides: Iterable[str] = ()) -> tuple[Any, A
     correct(file.content, _Head)
     component = file.content.get("component") if isinstance(file.content, dict) else None
     if component not in COMPONENTS:
+        other = "; if this is another trainer's config, name the folder of your clips instead" if component is None else ""
         raise InvalidRequestError(
-            f"{path}: line {file.line_of(['component'])}: component must be one of {', '.join(COMPONENTS)}, got {shown(component)}",
+            f"{path}: line {file.line_of(['component'])}: component must be one of {', '.join(COMPONENTS)}, got {shown(component)}{other}",
             field="component",
         )
     for override in overrides:

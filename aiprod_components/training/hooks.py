@@ -13,11 +13,16 @@ def hooks_of(family: Family) -> Training[Family]:
     hooks = None if family.architecture.training is None else family.architecture.training.load()
     fault = hooks and hooks.fault(family)
     if hooks is None or fault:
-        others = ", ".join(name for each in ARCHITECTURES.values() if each.training for name in (*each.names, *each.trained))
         raise InvalidRequestError(
-            f"{family.name} can be served but not trained here{f': {fault}' if fault else ''}; choose --model from {others}", field="model"
+            f"{family.name} can be served but not trained here{f': {fault}' if fault else ''}; {choose_trainable()}", field="model"
         )
     return hooks
+
+
+def choose_trainable() -> str:
+    """Return the way out that names the models which can be trained."""
+    names = (name for each in ARCHITECTURES.values() if each.training for name in (*each.names, *each.trained))
+    return f"choose --model from {', '.join(names)}"
 
 
 def pattern_of(groups: Sequence[str], family: Family) -> str:

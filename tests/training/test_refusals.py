@@ -47,6 +47,11 @@ def test_clips_without_caption_are_not_left_out_in_silence(tmp_path: Path) -> No
     assert "1 of 1; 64x64, 9 frames: 1" in shown.stdout and "a LoRA of rank 4 in attention, text, feed_forward" in shown.stdout
 
 
+def test_the_config_of_another_trainer_is_not_taken_for_a_table(tmp_path):
+    (config := tmp_path / "dataset.toml").write_text("[general]\nresolution = 512\n")
+    assert "is a config, and lists no clips; name the folder" in run_train(str(config)).stderr
+
+
 def test_two_commands_do_not_train_in_one_folder(clips: Path, tmp_path: Path) -> None:
     with claim_run(tmp_path / "run"):
         second = run_train(str(clips), "--folder", str(tmp_path / "run"), "steps=1", "samples.count=0")
@@ -57,6 +62,8 @@ def test_two_commands_do_not_train_in_one_folder(clips: Path, tmp_path: Path) ->
     ("setting", "said"),
     [
         ("steps=[", "'steps=[' has no value that can be read; close its brackets and quotes"),
+        ("--steps 0", "steps: Input should be greater"),
+        ("--model hunyuanvideo", "choose --model from miniature, aiprod, ltx2, wan2.2-5b"),
         ("sound=true", "miniature cannot be trained with the option sound; leave it out"),
         ("stored_as=bfloat16", "miniature cannot be trained with the option stored_as; leave it out"),
         ("fetched=true", "miniature cannot be trained with the option offloaded; leave it out"),

@@ -14,7 +14,7 @@ import torch
 
 from aiprod_components.architectures import check_packages, make_family, pin_names
 from aiprod_components.catalogue import CATALOGUE
-from aiprod_components.errors import InvalidRequestError
+from aiprod_components.errors import InvalidRequestError, UnknownModelError
 from aiprod_components.families.base import Family
 from aiprod_components.families.training import Expert
 from aiprod_components.media.films import read_film
@@ -22,7 +22,7 @@ from aiprod_components.pipelines import WITH_MEDIA, default_pipeline, pipelines_
 from aiprod_components.training.data.buckets import frames_at, trained_shape
 from aiprod_components.training.data.check import Clip, trains_sound
 from aiprod_components.training.devices import check_device, device_fault
-from aiprod_components.training.hooks import hooks_of
+from aiprod_components.training.hooks import choose_trainable, hooks_of
 from aiprod_components.training.precision import fastest_dtype
 from aiprod_components.training.tuning.dataset import Watcher, as_begun, check_dataset
 from aiprod_components.training.tuning.estimate import Estimate, estimate, free_memory
@@ -102,7 +102,10 @@ def plan_run(
     if model in CATALOGUE:
         check_packages(f"model {model}")  # before anything is fetched
     weights = wishes.get("weights") or pin_names(model, {}).get("weights")  # a short name's, at the commit of today
-    family = make_family(model, weights=weights)
+    try:
+        family = make_family(model, weights=weights)
+    except UnknownModelError as error:
+        raise UnknownModelError(f"model {model!r} is unknown; {choose_trainable()}", field="model") from error
     recipe = make_recipe({"data": str(source), "weights": weights, **wishes}, family, workers=workers)
     folder = folder or Path("runs") / recipe.name
     if is_run(folder):  # what was not wished stays as it was when the run began
@@ -133,7 +136,8 @@ def plan_run(
 def _go_on(folder: Path, wishes: Mapping[str, Any], *, watcher: Watcher, workers: int, is_spaced: bool = False) -> Run:
     """Plan the rest of a run. `is_spaced`: the command says how often samples are made."""
     if others := [name for name in wishes if name not in ("data", "steps")]:
-        raise InvalidRequestError(f"{folder} is a run with a recipe of its own; leave out {', '.join(others)}", field=others[0])
+        way_out = f"leave out {', '.join(others)}, or train the clips in another --folder, with --from-lora to keep what a LoRA has learnt"
+        raise InvalidRequestError(f"{folder} is a run with a recipe of its own; {way_out}", field=others[0])
     begun = read_tuning(folder)
     recipe = with_data(with_more_steps(begun, wishes.get("steps", begun.steps), folder=folder), str(wishes.get("data", begun.data)))
     if not is_spaced and begun.samples == _with_usual_samples(begun).samples:  # else a trial of 20 steps would go on sampling every 5

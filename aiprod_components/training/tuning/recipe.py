@@ -240,4 +240,4 @@ def with_more_steps(recipe: TuningRecipe, steps: object, *, folder: Path) -> Tun
 
 
 def _shown(value: Any) -> str:
-    return str(value)[:60]
+    return (", ".join(map(str, value)) or "none" if isinstance(value, tuple) else str(value))[:60]
