@@ -56,12 +56,16 @@ def language_of(prompt: str) -> str:
         parts = [*(word for word in words if not known.has(word)), *(part for run in runs for _, part in known.rest(run))]
         # Among a hundred lexicons some have an English word by chance: "a bird", "a cat playing piano".
         may_be_english = not letters and language not in head_start and (parts or text.casefold().startswith("a "))
-        if may_be_english and len(foreign.difference(parts)) < 2:
+        if may_be_english and len(own := foreign.difference(parts)) < 2 and not any(_names_thing(word, language) for word in own):
             continue
         if not parts:
             return language
         unknown[language] = sum(map(len, parts))
     return max(unknown, key=lambda each: head_start.get(each, 0) - unknown[each] + FOREIGN_LETTER * len(letters - _alphabet(each)))
+
+
+def _names_thing(word: str, language: str) -> bool:
+    return len(word) > 3 and any(slot in ("shape", "colour") for slot, _ in _phrases(language).get((word,), ()))
 
 
 def patterns_in(language: str) -> list[str]:

@@ -83,6 +83,8 @@ PROMPTS = {
     "一只猫在海滩上散步": "zh-Hans",
     "猫が浜辺を歩いている": "ja",
     "고양이가 해변을 걷는다": "ko",
+    "czerwony kot": "pl",
+    "punainen zorb": "fi",
     "czerwony kot idzie po plaży": "pl",
     "een kat loopt langzaam op het strand": "nl",
     "แมวเดินบนชายหาด": "th",
