@@ -134,7 +134,7 @@ class WithLoras(VideoRequest, frozen=True):
 
     def warnings_for(self, family: Family) -> list[str]:
         others = [(lora.name, other) for lora in self.loras if (other := family.other_lora(lora.name))]
-        said = [f"lora {name!r} is that of {family.name} itself{other}" for name, other in others]
+        said = [f"lora {name!r} is the one that {family.name} was started with{other}" for name, other in others]
         skipping = {lora.name: skipped for lora in self.loras if (skipped := family.lora(lora.name).skipped)}
         said += [f"lora {name!r} is applied without {len(layers)} of its layers, such as {layers[0]}" for name, layers in skipping.items()]
         return super().warnings_for(family) + said

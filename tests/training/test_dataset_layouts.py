@@ -76,6 +76,7 @@ def test_a_missing_value_is_no_caption_and_no_mask(cell):
         ("a.mp4", {"metadata.csv": f"video,caption,image\na.mp4,one,/9j/{('A' * 300 + '/') * 300}"}),
         ("a.mp4", {"a.txt": "one", "a_mask.mp4": "", "a_reference.mp4": ""}),
         ("train/a.mp4", table("a.mp4,one")),
+        *(("images/a.png", {"metadata.csv": f"file_name,image_path,text\na.png,{top}images/a.png,one"}) for top in ("", "/elsewhere/")),
         ("a.mp4", {"metadata.csv": "video,prompt,control_video,reference_image\na.mp4,one,b.mp4,c.png", "b.mp4": "", "c.png": ""}),
         ("a.png", {"images.txt": "a.png", "prompts.txt": "one"}),
     ],
@@ -137,12 +138,19 @@ def test_a_table_gives_the_masks_and_references_that_its_folder_gives(reference)
     [
         ("img/10_zorb/a.png", "reg/1_woman/b.png"),
         ("train/a.mp4", "test/a.mp4 validation/x/b.mp4"),
+        ("img/10_zorb/a.png", "reg_images/1_woman/b.png"),
+        ("data/Train/a.mp4 more/test/c.mp4", "data/test/b.mp4"),
         ("a.mp4 reg/b.mp4 test/c.mp4", ""),
         ("reg/1_woman/b.png", ""),
     ],
 )
 def test_other_splits_and_regularisation_pictures_are_left_out(used, left_out):
     assert [row.name for row in read(f"{used} {left_out}", {}) if row.fault] == left_out.split()
+
+
+def test_pictures_without_captions_keep_the_masks_beside_them():
+    rows = read("a.png a_mask.png b.png b_mask.png", {})
+    assert [(row.name, row.mask.name) for row in rows] == [("a.png", "a_mask.png"), ("b.png", "b_mask.png")]
 
 
 def test_a_table_does_not_choose_between_the_namesakes_of_two_splits():

@@ -20,10 +20,10 @@ OTHER_ENDINGS = (*CAPTION_ENDINGS, *TABLE_ENDINGS, *UNREAD_TABLES, *CONFIG_ENDIN
 CLIP_FOLDERS = ("videos", "video", "clips", "images")
 CAPTION_FOLDERS = ("captions", "caption", "prompts")
 REPEATED = re.compile(r"\d+_.+")  # kohya's folders, such as 10_zorb woman
-CLASS_FOLDERS = ("reg", "regularization", "regularisation")
+CLASS_FOLDER = re.compile(r"reg(ulari[sz]ation)?([ _-](images|img|data))?")
 OTHER_SPLITS = ("test", "val", "valid", "validation", "eval")  # Hugging Face's, beside train
-OF_CLASS = "is for regularisation, and would be learnt as the subject; to train on it, rename its top folder"
-HELD_OUT = "is held out beside the folder train; to train on it, rename its top folder"
+OF_CLASS = "is for regularisation, and would be learnt as the subject; to train on it, rename its top folder, also in tables"
+HELD_OUT = "is held out beside the folder train; to train on it, rename the folder of its split, also in tables"
 
 
 @dataclass(frozen=True)
@@ -49,13 +49,14 @@ def find_namesake(folder: Path, stem: str, folders: Folders) -> Path | None:
 
 def find_set_aside(files: Iterable[Path], root: Path) -> dict[Path, str]:
     """Return the files of a folder that its layout keeps out of training, each with the reason."""
-    places = {file: file.relative_to(root).parts for file in files if root in file.parents}
-    tops = {parts[0].lower() for parts in places.values()}
+    places = {file: tuple(map(str.lower, file.relative_to(root).parts)) for file in files if root in file.parents}
+    tops = {parts[0] for parts in places.values()}
+    with_train = {parts[: parts.index("train")] for parts in places.values() if "train" in parts}
     found = dict[Path, str]()
-    for file, (top, *below) in places.items():
-        if top.lower() in CLASS_FOLDERS and len(tops) > 1 and len(below) > 1 and REPEATED.fullmatch(below[0]):
+    for file, parts in places.items():
+        if CLASS_FOLDER.fullmatch(parts[0]) and len(tops) > 1 and len(parts) > 2 and REPEATED.fullmatch(parts[1]):
             found[file] = OF_CLASS
-        elif top.lower() in OTHER_SPLITS and "train" in tops:
+        elif any(part in OTHER_SPLITS and parts[:at] in with_train for at, part in enumerate(parts)):
             found[file] = HELD_OUT
     return found
 
@@ -133,12 +134,13 @@ def find_companions(kind: Companion, files: Sequence[Path], captioned: Set[Path]
     namesakes = {file: list(namesakes_of(file)) for file in media}
     matches = Counter(other.parent for other in {other for others in namesakes.values() for other in others})
     of_kind = {folder for folder, count in matches.items() if 2 * count > sizes[folder]} - with_captions
+    twins = {file: twin for file in media if (twin := find_namesake(file.parent, f"{file.stem}_{kind.name}", folders))}
 
     def companions_of(file: Path) -> Iterator[Path]:
         if labelled := find_namesake(file.parent, file.stem + kind.label, folders):
             yield labelled
         yield from (other for other in namesakes[file] if other.parent in of_kind)
-        if (beside := find_namesake(file.parent, f"{file.stem}_{kind.name}", folders)) and may_belong(beside, file, mirrors=False):
-            yield beside
+        if file in twins and may_belong(twins[file], file, mirrors=len(twins) > 1):  # a single face_mask.mp4 may be footage
+            yield twins[file]
 
     return {file: found for file in media if (found := list(companions_of(file)))}

@@ -290,9 +290,7 @@ def _in_table(table: Path, folders: Folders) -> list[Row]:
     if table.name.lower() in PROMPT_LISTS:
         table = next(filter(None, (folders.find(table.parent, name) for name in VIDEO_LISTS)), table)
     records = list(_in_lists(table, folders)) if _is_list(table) else read_table(table, columns=tuple(COLUMNS.values()))
-    files = find_files(
-        table.parent, (name for record in records for name in (*_file_cells(record).values(), *_caption_files(record))), folders
-    )
+    files = _files_of(records, table.parent, folders)
     rows = [_row_of(record, table, files) for record in records]
     if not any(map(_caption_cells, records)) and (unknown := _unknown_columns(records)):
         note = (
@@ -300,6 +298,13 @@ def _in_table(table: Path, folders: Folders) -> list[Row]:
         )
         return [replace(row, notes=(*row.notes, note)) for row in rows]
     return rows
+
+
+def _files_of(records: Sequence[Record], folder: Path, folders: Folders) -> dict[str, Path]:
+    """Return the file for each name in a table. First frames are looked for apart: their column may name a picture a second time."""
+    cells = [cell for record in records for cell in _file_cells(record).items()]
+    needed = [name for kind, name in cells if kind != "first_frame"] + [name for record in records for name in _caption_files(record)]
+    return find_files(folder, (name for kind, name in cells if kind == "first_frame"), folders) | find_files(folder, needed, folders)
 
 
 def _unknown_columns(records: Sequence[Record]) -> list[str]:
