@@ -35,7 +35,9 @@ def test_every_recommended_prompt_is_judged():
     found = {(path.stem, prompt) for path in SOURCES for prompt in RECOMMENDED.findall(path.read_text(encoding="utf-8"))}
     assert len(found) > 20
     elsewhere = {(page, prompt) for page, prompt in found if prompt not in (PROMPT, *write_ideas("en"))}
-    assert elsewhere - {("videos", words[1]) for words in GUIDE} == set(), "take one of the playground's ideas"
+    assert elsewhere - {(page, words[1]) for page in ("videos", "streams") for words in GUIDE} == set(), (
+        "take one of the playground's ideas"
+    )
 
 
 def test_warnings_recommend_an_idea_in_each_language():

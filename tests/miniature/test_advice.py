@@ -44,7 +44,7 @@ def test_a_warning_says_what_the_model_draws_and_stays_short():
     assert warn_of_prompts(["a red ball", "an orange star on a gray background"]) is None
     said = (
         "This demo model draws one ball, square, triangle, star, ring or cross on a ground of black, gray, navy, brown or teal, "
-        'such as "a big yellow ball orbits slowly on a black background"; anything else needs a real model, on a GPU and with the '
+        'such as "a big orange ball moves right slowly on a navy background"; anything else needs a real model, on a GPU and with the '
         "extra diffusers: `aiprod serve wan2.2-5b`. It did not understand: "
     )
     assert warn_of_prompts(["a cat", "a Cat at sunset"]) == said + "Cat, sunset"

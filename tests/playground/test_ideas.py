@@ -19,7 +19,7 @@ from deployments.api.playground.samples import FOLDER, SAMPLES
 from tests.judged import faults, stated
 from tests.served import READER
 
-SEEDS = range(6)
+SEEDS = range(12)
 IDEAS = write_ideas("en")
 FIND_AGAIN = "run: python -m aiprod_components.lab.quality.ideas"
 # What the page adds to a sample's files.
@@ -89,7 +89,7 @@ def plan_of(task):
         fields["keyframes"] = [{"frame": at, **given(name, field="")} for at, name in zip((0, 32), sample["keyframes"], strict=True)]
     if "tracks" in sample:
         fields["tracks"] = [[[at, 128 * x, 128 * y] for at, (x, y) in zip((0, 32), path, strict=True)] for path in sample["tracks"]]
-    return READER.read(Body({"prompt": IDEAS[sample["idea"]], "seed": 0, **fields}, is_json=True)).plan
+    return READER.read(Body({"prompt": IDEAS[0], "seed": 0, **fields}, is_json=True)).plan
 
 
 @pytest.mark.slow
@@ -97,4 +97,4 @@ def plan_of(task):
 def test_a_sample_comes_out(examiner, task):
     frames = decode_video(run_plan(plan_of(task), stages=examiner.stages).data)
     # A retake is made in one stage, whose outlines are seldom clean.
-    assert faults(frames, IDEAS[SAMPLES[task]["idea"]], must_be_clean=task != "retake") == []
+    assert faults(frames, IDEAS[0], must_be_clean=task != "retake") == []

@@ -37,14 +37,14 @@ def test_each_task_makes_a_video_of_its_sample_without_a_warning(page):
         with page.expect_response("**/v1/videos") as answer:
             create(page)
         video = answer.value.json()
-        assert (video.get("prompt"), video.get("warnings")) == (write_ideas("en")[SAMPLES[task]["idea"]], []), (task, video)
+        assert (video.get("prompt"), video.get("warnings")) == (write_ideas("en")[0], []), (task, video)
 
 
 def test_a_sample_leaves_a_written_prompt_and_the_page_names_a_model_for_footage(page):
     fill(page, PROMPT)
     choose(page, "Retake")
     page.get_by_role("button", name="Use a sample").click()
-    expect(page.locator(".drop").last).to_contain_text("yellow-orbit.mp4")
+    expect(page.locator(".drop").last).to_contain_text("orange-ball.mp4")
     expect(page.get_by_label("What should happen?")).to_have_value(PROMPT)
     expect(page.locator(".sample code")).to_have_text("aiprod serve ltx2.3")
     assert violations(page, within=".sample") == []

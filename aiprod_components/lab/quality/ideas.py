@@ -41,19 +41,19 @@ class Example(NamedTuple):
     background: str
 
 
+# Warnings and samples take the first. Orbits and bounces are left out, since many seeds smear them.
 EXAMPLES = (
-    Example("ball", "yellow", "orbits", "black"),
-    Example("ball", "white", "grows", "teal"),
     Example("ball", "orange", "moves right", "navy"),
+    Example("ball", "purple", "shrinks", "gray"),
+    Example("ball", "white", "grows", "teal"),
     Example("square", "blue", "moves down", "black"),
     Example("ring", "pink", "moves up", "black"),
-    Example("ball", "purple", "shrinks", "gray"),
 )
 # For languages that keep fewer than `FEWEST` of those.
 SPARES = tuple(
     Example("ball", colour, motion, background)
-    for colour, background in (("red", "navy"), ("green", "gray"), ("cyan", "brown"))
-    for motion in ("bounces", "orbits", "moves down", "moves left", "shrinks")
+    for colour, background in (("yellow", "black"), ("red", "navy"), ("green", "gray"), ("cyan", "brown"))
+    for motion in ("moves down", "moves left", "moves right", "moves up", "shrinks", "grows")
 )
 
 

@@ -14,13 +14,11 @@ from deployments.api.playground import STATIC
 FOLDER = STATIC / "samples"
 FRAMES, RATE, SAMPLE_RATE = 33, 16.0, 48_000
 PICTURE_SIDE, CLIP_SIDE = 512, 256
-ORBITS, MOVES_RIGHT = 0, 2  # places in `EXAMPLES` of `lab/quality/ideas.py`
 
 
 class Sample(TypedDict):
-    """An idea by its place, and what is given with it: files by their fields, and paths in shares of the frame."""
+    """What is given with the first idea: files by their fields, and paths in shares of the frame."""
 
-    idea: int
     files: NotRequired[dict[str, str]]
     keyframes: NotRequired[list[str]]
     tracks: NotRequired[list[list[tuple[float, float]]]]
@@ -28,28 +26,28 @@ class Sample(TypedDict):
 
 # By the tasks of tasks.js. tests/playground/test_ideas.py has them judged.
 SAMPLES: dict[str, Sample] = {
-    "image": {"idea": MOVES_RIGHT, "files": {"input_reference": "ball-left.png"}},
-    "keyframes": {"idea": MOVES_RIGHT, "keyframes": ["ball-left.png", "ball-right.png"]},
-    "follow": {"idea": ORBITS, "files": {"reference_video": "pink-orbit.mp4"}},
-    "draw": {"idea": MOVES_RIGHT, "files": {"input_reference": "ball-left.png"}, "tracks": [[(0.35, 0.5), (0.65, 0.5)]]},
-    "retake": {"idea": ORBITS, "files": {"reference_video": "yellow-orbit.mp4"}},
-    "motion": {"idea": ORBITS, "files": {"reference_video": "yellow-orbit.mp4"}},
-    "hear": {"idea": ORBITS, "files": {"sound": "yellow-orbit.mp4"}},
+    "image": {"files": {"input_reference": "ball-left.png"}},
+    "keyframes": {"keyframes": ["ball-left.png", "ball-right.png"]},
+    "follow": {"files": {"reference_video": "pink-ball.mp4"}},
+    "draw": {"files": {"input_reference": "ball-left.png"}, "tracks": [[(0.35, 0.5), (0.65, 0.5)]]},
+    "retake": {"files": {"reference_video": "orange-ball.mp4"}},
+    "motion": {"files": {"reference_video": "orange-ball.mp4"}},
+    "hear": {"files": {"sound": "orange-ball.mp4"}},
 }
 TABLE = f"export default {json.dumps(SAMPLES)};\n"
 
 
 def make_files() -> dict[str, bytes]:
     """Return the content of every file by its name."""
-    moving = Scene((Thing("ball", "orange", "big", "moves right", "slowly", start=(-0.15, 0.0)),), "navy")
+    ball = Thing("ball", "orange", "big", "moves right", "slowly", start=(-0.15, 0.0))
+    moving = Scene((ball,), "navy")
     left, right = render_stills([moving], seconds=[0, (FRAMES - 1) / RATE], height=PICTURE_SIDE, width=PICTURE_SIDE)[0]
-    orbiting = Thing("ball", "yellow", "big", "orbits", "slowly", start=(0.0, 0.0))
     return {
         "tasks.js": TABLE.encode(),
         "ball-left.png": encode_still(left, format="png"),
         "ball-right.png": encode_still(right, format="png"),
-        "yellow-orbit.mp4": _film(Scene((orbiting,), "black")),
-        "pink-orbit.mp4": _film(Scene((replace(orbiting, colour="pink"),), "teal")),
+        "orange-ball.mp4": _film(moving),
+        "pink-ball.mp4": _film(Scene((replace(ball, colour="pink"),), "teal")),
     }
 
 

@@ -34,6 +34,6 @@ export const GREETING = inLanguage(greeter, greeter.greeting);
 export const introOf = family => (isDemo(family) ? inLanguage(greeter, greeter.intro) : inLanguage(ENGLISH, family.title));
 // A language has null in the place of an idea that the model misreads in it.
 const ideasIn = language => language.ideas.map(idea => idea && inLanguage(language, idea));
-/** The prompts about shapes by their places, for the samples. */
-export const shapeIdeasOf = family => ideasIn(isDemo(family) ? own : ENGLISH).map((idea, place) => idea ?? ideasIn(ENGLISH)[place]);
+/** The prompt of what the samples show. */
+export const samplePromptOf = family => (isDemo(family) && own.ideas[0]) || ENGLISH.ideas[0];
 export const ideasOf = family => (isDemo(family) ? ideasIn(own).filter(Boolean) : SCENES.map(scene => inLanguage(ENGLISH, scene)));

@@ -1,5 +1,5 @@
 // A sample for each task that needs a file, and what the demo model cannot do with other files
-import { ideasOf, isDemo, shapeIdeasOf } from "./ideas.js";
+import { ideasOf, isDemo, samplePromptOf } from "./ideas.js";
 import SAMPLES from "./samples/tasks.js";
 import { Button, html } from "./view.js";
 
@@ -27,10 +27,10 @@ async function valuesOf({ files = {}, keyframes, tracks }) {
 /** A prompt that somebody has written stays. `refuse` gets a message when the files do not come. */
 export function Sample({ family, task, setDraft, refuse }) {
   if (!(task in SAMPLES)) return null;
-  const ideas = shapeIdeasOf(family), [beyond, model] = BEYOND[task] ?? [];
-  const isOwn = prompt => prompt.trim() && ![...ideas, ...ideasOf(family)].some(({ text }) => text === prompt);
+  const shown = samplePromptOf(family), [beyond, model] = BEYOND[task] ?? [];
+  const isOwn = prompt => prompt.trim() && !ideasOf(family).some(({ text }) => text === prompt);
   const use = values => setDraft(old => ({
-    ...old, prompt: isOwn(old.prompt) ? old.prompt : ideas[SAMPLES[task].idea].text, values: { ...old.values, input_reference: undefined, ...values },
+    ...old, prompt: isOwn(old.prompt) ? old.prompt : shown, values: { ...old.values, input_reference: undefined, ...values },
   }));
   const fetchSample = () => valuesOf(SAMPLES[task]).then(use, () => refuse("The sample could not be fetched. Try again."));
   return html`

@@ -4,11 +4,10 @@ export default {
   "greeting": "Sê wat moet gebeur.",
   "intro": "Hierdie demomodel ken net gekleurde vorms in beweging.",
   "ideas": [
-    "'n groot geel bal beweeg stadig in 'n sirkel op 'n swart agtergrond",
-    "groot wit bal groei stadig, blougroen agtergrond",
     "'n groot oranje bal wat stadig na regs beweeg, donkerblou agtergrond",
+    "groot pers bal krimp stadig, grys agtergrond",
+    "groot wit bal groei stadig, blougroen agtergrond",
     "'n groot blou vierkant beweeg stadig afwaarts op 'n swart agtergrond",
-    "groot pienk ring styg stadig, swart agtergrond",
-    "groot pers bal krimp stadig, grys agtergrond"
+    "groot pienk ring styg stadig, swart agtergrond"
   ]
 };

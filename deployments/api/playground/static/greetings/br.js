@@ -4,11 +4,10 @@ export default {
   "greeting": "Lavarit petra a rank c'hoarvezout.",
   "intro": "Ar patrom diskouez-mañ n'anavez nemet stummoù livet o fiñval.",
   "ideas": [
-    "war un drekleur du, ur volotenn vras velen oc'h ober kelc'hioù gorrek",
-    "ur volotenn vras wenn o vrasaat gorrek war un drekleur glas-gwer",
     "ur volotenn vras orañjez o vont gorrek war-du an tu dehou war un drekleur glas teñval",
+    "ur volotenn vras vouk o vihanaat gorrek war un drekleur louet",
+    "ur volotenn vras wenn o vrasaat gorrek war un drekleur glas-gwer",
     null,
-    null,
-    "ur volotenn vras vouk o vihanaat gorrek war un drekleur louet"
+    null
   ]
 };

@@ -4,11 +4,10 @@ export default {
   "greeting": "Dite ciò chì deve accade.",
   "intro": "Stu mudellu di dimustrazione cunnosce solu forme culurite in muvimentu.",
   "ideas": [
-    "una palla ghjalla grande si move pianu pianu in cerchju nantu à un fondu neru",
+    null,
+    "una palla viola grande diventa più chjuca pianu pianu nantu à un fondu grisgiu",
     "una palla bianca grande cresce pianu pianu nantu à un fondu verde turchinu",
     null,
-    null,
-    "anellu rosa grande colla lentamente, fondu neru",
-    "una palla viola grande diventa più chjuca pianu pianu nantu à un fondu grisgiu"
+    "anellu rosa grande colla lentamente, fondu neru"
   ]
 };

@@ -4,11 +4,10 @@ export default {
   "greeting": "Řekněte, co se má stát.",
   "intro": "Tento ukázkový model zná jen barevné tvary v pohybu.",
   "ideas": [
-    "velký žlutý míč pomalu krouží na černém pozadí",
-    "velký bílý míč pomalu roste na modrozeleném pozadí",
     "velký oranžový míč se pomalu pohybuje doprava na tmavě modrém pozadí",
+    "velký fialový míč se pomalu zmenšuje na šedém pozadí",
+    "velký bílý míč pomalu roste na modrozeleném pozadí",
     "velký modrý čtverec se pomalu pohybuje dolů na černém pozadí",
-    "velký růžový prstenec se pomalu pohybuje nahoru na černém pozadí",
-    "velký fialový míč se pomalu zmenšuje na šedém pozadí"
+    "velký růžový prstenec se pomalu pohybuje nahoru na černém pozadí"
   ]
 };

@@ -4,11 +4,10 @@ export default {
   "greeting": "Di qué tiene que pasar.",
   "intro": "Este modelo de demostración solo conoce formas de colores en movimiento.",
   "ideas": [
-    "una pelota amarilla grande que orbita lentamente, fondo negro",
-    "una pelota blanca grande crece lentamente sobre un fondo verde azulado",
     "una pelota naranja grande que se desplaza despacio a la derecha, fondo azul oscuro",
+    "una pelota morada grande se encoge lentamente sobre un fondo gris",
+    "una pelota blanca grande crece lentamente sobre un fondo verde azulado",
     "sobre fondo negro, un cuadrado grande de color azul baja despacio",
-    "un anillo rosado grande subiendo despacio con un fondo negro",
-    "una pelota morada grande se encoge lentamente sobre un fondo gris"
+    "un anillo rosado grande subiendo despacio con un fondo negro"
   ]
 };

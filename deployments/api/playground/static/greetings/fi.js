@@ -4,11 +4,10 @@ export default {
   "greeting": "Kerro, mitä pitäisi tapahtua.",
   "intro": "Tämä esittelymalli tuntee vain liikkuvia värillisiä kuvioita.",
   "ideas": [
-    "video: suuri keltainen pallo liikkuu hitaasti ympyrää, musta tausta",
-    "iso valkoinen pallo kasvaa hitaasti sinivihreällä taustalla",
     null,
+    "iso violetti pallo kutistuu hitaasti harmaalla taustalla",
+    "iso valkoinen pallo kasvaa hitaasti sinivihreällä taustalla",
     "iso sininen neliö, joka liikkuu hitaasti alaspäin, mustalla taustalla",
-    "mustalla taustalla on iso pinkki rengas, joka liikkuu hitaasti ylöspäin",
-    "iso violetti pallo kutistuu hitaasti harmaalla taustalla"
+    "mustalla taustalla on iso pinkki rengas, joka liikkuu hitaasti ylöspäin"
   ]
 };

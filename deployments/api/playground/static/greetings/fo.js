@@ -4,11 +4,10 @@ export default {
   "greeting": "Sig, hvat ið skal henda.",
   "intro": "Hetta demomodellið kennir bara litaðar formar í rørslu.",
   "ideas": [
-    "ein stórur gulur bóltur flytur seg spakuliga í ring á svartari bakgrund",
-    "ein stórur hvítur bóltur veksur spakuliga á blágrønari bakgrund",
     "ein stórur appilsingulur bóltur flytur seg spakuliga til høgru á myrkabláari bakgrund",
+    "ein stórur lilla bóltur minkar spakuliga á gráari bakgrund",
+    "ein stórur hvítur bóltur veksur spakuliga á blágrønari bakgrund",
     "ein stórur bláur fýrkantur flytur seg spakuliga niðureftir á svartari bakgrund",
-    "ein stórur ljósareyður ringur flytur seg spakuliga uppeftir á svartari bakgrund",
-    "ein stórur lilla bóltur minkar spakuliga á gráari bakgrund"
+    "ein stórur ljósareyður ringur flytur seg spakuliga uppeftir á svartari bakgrund"
   ]
 };

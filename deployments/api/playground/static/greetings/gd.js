@@ -4,11 +4,10 @@ export default {
   "greeting": "Innis dè tha ri tachairt.",
   "intro": "Chan aithnich am modail taisbeanaidh seo ach cumaidhean dathte a tha a' gluasad.",
   "ideas": [
-    "ball mòr buidhe a' gluasad gu slaodach ann an cearcall, cùlaibh dubh",
-    "ball mòr geal a' fàs nas motha gu slaodach, cùlaibh gorm-uaine",
     "ball mòr orains a' gluasad gu slaodach chun na làimhe deise, cùlaibh gorm dorcha",
+    "ball mòr purpaidh a' fàs nas lugha gu slaodach, cùlaibh glas",
+    "ball mòr geal a' fàs nas motha gu slaodach, cùlaibh gorm-uaine",
     "ceàrnag mhòr ghorm a' gluasad gu slaodach sìos, cùlaibh dubh",
-    "fàinne mòr pinc a' gluasad gu slaodach suas, cùlaibh dubh",
-    "ball mòr purpaidh a' fàs nas lugha gu slaodach, cùlaibh glas"
+    "fàinne mòr pinc a' gluasad gu slaodach suas, cùlaibh dubh"
   ]
 };

@@ -4,11 +4,10 @@ export default {
   "greeting": "Di que ten que pasar.",
   "intro": "Este modelo de demostración só coñece formas de cores en movemento.",
   "ideas": [
-    "unha pelota amarela grande vai lentamente en círculos sobre un fondo negro",
-    "unha pelota branca grande medra lentamente sobre un fondo verde azulado",
     "bóla laranxa grande vai amodo cara á dereita, fondo azul mariño",
+    "bóla morada grande encolle amodo, fondo gris",
+    "unha pelota branca grande medra lentamente sobre un fondo verde azulado",
     "sobre un fondo negro, un cadrado azul grande baixa lentamente",
-    "un anel rosa grande sobe lentamente sobre un fondo negro",
-    "bóla morada grande encolle amodo, fondo gris"
+    "un anel rosa grande sobe lentamente sobre un fondo negro"
   ]
 };

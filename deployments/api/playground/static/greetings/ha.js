@@ -4,11 +4,10 @@ export default {
   "greeting": "Faɗi abin da ya kamata ya faru.",
   "intro": "Wannan samfurin gwaji ya san siffofi masu launi da ke motsi kawai.",
   "ideas": [
-    "babban ƙwallo mai launin rawaya yana zagayawa a da'ira a hankali, bayan fage mai launin baƙi",
+    null,
+    "babban ƙwallo mai launin shunayya yana raguwa a hankali, bayan fage mai launin ruwan toka",
     "babban ƙwallo mai launin fari yana ƙara girma a hankali, bayan fage mai launin shuɗi-kore",
     null,
-    null,
-    "bayan fage mai launin baƙi, babban zobe mai launin ruwan hoda mai hawa sama a hankali",
-    "babban ƙwallo mai launin shunayya yana raguwa a hankali, bayan fage mai launin ruwan toka"
+    "bayan fage mai launin baƙi, babban zobe mai launin ruwan hoda mai hawa sama a hankali"
   ]
 };

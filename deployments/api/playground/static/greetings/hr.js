@@ -4,11 +4,10 @@ export default {
   "greeting": "Recite što se treba dogoditi.",
   "intro": "Ovaj demo-model poznaje samo obojene oblike u pokretu.",
   "ideas": [
-    "velika žuta lopta polako kruži na crnoj pozadini",
-    "tamnotirkizna pozadina: velika bijela kugla se sporo povećava",
     "velika narančasta lopta se sporo kreće udesno na tamnoplavoj pozadini",
+    "velika ljubičasta lopta se polako smanjuje na sivoj pozadini",
+    "tamnotirkizna pozadina: velika bijela kugla se sporo povećava",
     "veliki plavi kvadrat se polako kreće prema dolje na crnoj pozadini",
-    "veliki ružičasti prsten se sporo diže na crnoj pozadini",
-    "velika ljubičasta lopta se polako smanjuje na sivoj pozadini"
+    "veliki ružičasti prsten se sporo diže na crnoj pozadini"
   ]
 };

@@ -4,11 +4,10 @@ export default {
   "greeting": "Ceritakan apa yang harus terjadi.",
   "intro": "Model demo ini hanya mengenal bentuk berwarna yang bergerak.",
   "ideas": [
-    "sebuah bola kuning besar bergerak melingkar perlahan pada latar belakang hitam",
-    "sebuah bola putih besar membesar perlahan pada latar belakang hijau toska",
     "bola besar berwarna oranye, bergerak ke kanan perlahan, latar belakang biru dongker",
+    "dengan latar belakang abu-abu, sebuah bola besar berwarna ungu perlahan menyusut",
+    "sebuah bola putih besar membesar perlahan pada latar belakang hijau toska",
     null,
-    null,
-    "dengan latar belakang abu-abu, sebuah bola besar berwarna ungu perlahan menyusut"
+    null
   ]
 };

@@ -2,11 +2,10 @@ export default {
   "lang": "ig",
   "dir": "ltr",
   "ideas": [
-    "nnukwu bọọlụ na-acha odo odo na-aga n'okirikiri nwayọ nwayọ, ndabere na-acha oji",
+    null,
+    "nnukwu bọọlụ na-acha pọpụl na-adịwanye obere nwayọ nwayọ, ndabere na-acha ntụ ntụ",
     "nnukwu bọọlụ na-acha ọcha na-ebuwanye ibu nwayọ nwayọ, ndabere na-acha anụnụ anụnụ na akwụkwọ ndụ",
     null,
-    null,
-    "nnukwu mgbaaka na-acha pinki na-arị elu nwayọ nwayọ, ndabere na-acha oji",
-    "nnukwu bọọlụ na-acha pọpụl na-adịwanye obere nwayọ nwayọ, ndabere na-acha ntụ ntụ"
+    "nnukwu mgbaaka na-acha pinki na-arị elu nwayọ nwayọ, ndabere na-acha oji"
   ]
 };

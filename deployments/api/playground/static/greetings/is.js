@@ -4,11 +4,10 @@ export default {
   "greeting": "Segðu hvað á að gerast.",
   "intro": "Þetta sýnilíkan þekkir bara lituð form á hreyfingu.",
   "ideas": [
-    "á svörtum bakgrunni: stór gul kúla fer hægt í hringi",
-    "stór hvítur bolti stækkar hægt á blágrænum bakgrunni",
     "stór appelsínugulur bolti sem færist hægt til hægri, dökkblár bakgrunnur",
+    "stór fjólublá kúla minnkar hægt, grár bakgrunnur",
+    "stór hvítur bolti stækkar hægt á blágrænum bakgrunni",
     "stór blár ferningur færist hægt niður á svörtum bakgrunni",
-    "stór bleikur hringur færist hægt upp á svörtum bakgrunni",
-    "stór fjólublá kúla minnkar hægt, grár bakgrunnur"
+    "stór bleikur hringur færist hægt upp á svörtum bakgrunni"
   ]
 };

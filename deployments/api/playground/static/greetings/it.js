@@ -4,11 +4,10 @@ export default {
   "greeting": "Di' che cosa deve succedere.",
   "intro": "Questo modello dimostrativo conosce solo forme colorate in movimento.",
   "ideas": [
-    "una grande palla gialla si muove in cerchio lentamente su uno sfondo nero",
-    "una grande palla bianca cresce lentamente su uno sfondo verde petrolio",
     "una grande palla arancione si muove lentamente verso destra su uno sfondo blu navy",
+    "una grande palla viola si rimpicciolisce lentamente su uno sfondo grigio",
+    "una grande palla bianca cresce lentamente su uno sfondo verde petrolio",
     "grande quadrato blu che scende a bassa velocità, sfondo nero",
-    "anello rosa grande si muove lentamente verso l'alto, sfondo nero",
-    "una grande palla viola si rimpicciolisce lentamente su uno sfondo grigio"
+    "anello rosa grande si muove lentamente verso l'alto, sfondo nero"
   ]
 };

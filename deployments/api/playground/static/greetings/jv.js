@@ -4,11 +4,11 @@ export default {
   "greeting": "Kandhakna apa sing kudu kelakon.",
   "intro": "Modhel demo iki mung ngerti wangun warna-warni sing obah.",
   "ideas": [
-    "bal gedhe warna kuning, obah nggawe bunderan alon-alon, latar ireng",
+    null,
+    null,
     "bal putih gedhe, tambah gedhe alon-alon, latar ijo toska",
     null,
-    null,
     "gelang jambon gedhe obah munggah alon-alon ing latar ireng",
-    null
+    "bal gedhe warna kuning, obah mudhun alon-alon, latar ireng"
   ]
 };

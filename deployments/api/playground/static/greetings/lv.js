@@ -4,11 +4,10 @@ export default {
   "greeting": "Pasakiet, kam jānotiek.",
   "intro": "Šis demonstrācijas modelis pazīst tikai krāsainas figūras kustībā.",
   "ideas": [
-    "uz melna fona liela dzeltena bumba lēni riņķo",
-    "liela balta bumba lēni aug uz zilganzaļa fona",
     "īss video: liela oranža bumba lēni virzās pa labi, tumšzils fons",
+    "liela violeta bumba lēni samazinās uz pelēka fona",
+    "liela balta bumba lēni aug uz zilganzaļa fona",
     "liels zils kvadrāts, kas lēni virzās uz leju, uz melna fona",
-    "liels rozā gredzens, kas lēni virzās uz augšu, uz melna fona",
-    "liela violeta bumba lēni samazinās uz pelēka fona"
+    "liels rozā gredzens, kas lēni virzās uz augšu, uz melna fona"
   ]
 };

@@ -2,11 +2,11 @@ export default {
   "lang": "mi",
   "dir": "ltr",
   "ideas": [
-    "he pōro kōwhai nui e āta āmio ana i runga i te papamuri pango",
-    null,
     "he pōro karaka nui e āta neke ana ki te matau i runga i te papamuri kahurangi pōuri",
     null,
+    null,
+    null,
     "he mōwhiti māwhero rahi e āta piki ana i runga i te papamuri pango",
-    null
+    "paoro kōwhai nui, e āta heke ana, papamuri pango"
   ]
 };

@@ -4,11 +4,10 @@ export default {
   "greeting": "Si hva som skal skje.",
   "intro": "Denne demomodellen kjenner bare fargede former i bevegelse.",
   "ideas": [
-    "en stor gul ball beveger seg sakte i en sirkel på en svart bakgrunn",
-    "stor hvit ball vokser langsomt, petrolblå bakgrunn",
     "en stor oransje ball beveger seg sakte mot høyre på en marineblå bakgrunn",
+    "stor lilla ball krymper langsomt, grå bakgrunn",
+    "stor hvit ball vokser langsomt, petrolblå bakgrunn",
     "stor blå firkant synker langsomt, svart bakgrunn",
-    "en stor rosa ring beveger seg sakte oppover på en svart bakgrunn",
-    "stor lilla ball krymper langsomt, grå bakgrunn"
+    "en stor rosa ring beveger seg sakte oppover på en svart bakgrunn"
   ]
 };

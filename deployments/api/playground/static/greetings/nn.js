@@ -4,11 +4,10 @@ export default {
   "greeting": "Sei kva som skal skje.",
   "intro": "Denne demomodellen kjenner berre farga former i rørsle.",
   "ideas": [
-    "ein stor gul ball rører seg sakte i ein sirkel på ein svart bakgrunn",
-    "stor kvit ball veks sakte, blågrøn bakgrunn",
     "ein stor oransje ball rører seg sakte mot høgre på ein marineblå bakgrunn",
+    "stor lilla ball krympar sakte, grå bakgrunn",
+    "stor kvit ball veks sakte, blågrøn bakgrunn",
     "stor blå firkant søkk langsamt, svart bakgrunn",
-    "ein stor rosa ring som stig langsamt, svart bakgrunn",
-    "stor lilla ball krympar sakte, grå bakgrunn"
+    "ein stor rosa ring som stig langsamt, svart bakgrunn"
   ]
 };

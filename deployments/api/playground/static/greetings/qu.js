@@ -2,11 +2,10 @@ export default {
   "lang": "qu",
   "dir": "ltr",
   "ideas": [
-    "yana pampapi hatun q'illu p'uluqa allillamanta muyurispa purichkan",
+    null,
+    "uqi pampapi hatun kulli p'uluqa allillamanta huch'uyyachkan",
     "q'umir anqas pampapi hatun yuraq p'uluqa allillamanta hatunyachkan",
     null,
-    null,
-    "pisi pisimanta wichayman riq hatun panti siwi, yana pampa",
-    "uqi pampapi hatun kulli p'uluqa allillamanta huch'uyyachkan"
+    "pisi pisimanta wichayman riq hatun panti siwi, yana pampa"
   ]
 };

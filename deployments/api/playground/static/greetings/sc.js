@@ -4,11 +4,10 @@ export default {
   "greeting": "Nara ite depet capitare.",
   "intro": "Custu modellu de dimustratzione connoschet petzi formas coloradas in movimentu.",
   "ideas": [
-    "in unu isfundu nieddu, una botza manna groga si movet a bellu a bellu in tundu",
-    "in unu isfundu birde-biaitu, una botza manna bianca creschet a bellu a bellu",
     "una botza manna colore de aràngiu si movet a bellu a bellu a destra in unu isfundu biaitu iscuru",
+    null,
+    "in unu isfundu birde-biaitu, una botza manna bianca creschet a bellu a bellu",
     "unu cuadradu mannu blu chi falat a bellu a bellu, isfundu nieddu",
-    "in unu isfundu nieddu, unu aneddu mannu rosa artziat a bellu a bellu",
-    null
+    "in unu isfundu nieddu, unu aneddu mannu rosa artziat a bellu a bellu"
   ]
 };

@@ -4,11 +4,10 @@ export default {
   "greeting": "Povedzte, čo sa má stať.",
   "intro": "Tento ukážkový model pozná iba farebné tvary v pohybe.",
   "ideas": [
-    "čierne pozadie: veľká žltá guľa sa pomaly pohybuje v kruhu",
-    "petrolejové pozadie: veľká biela guľa sa pomaly zväčšuje",
     "veľká oranžová lopta sa pomaly pohybuje doprava na tmavomodrom pozadí",
+    "veľká fialová lopta sa pomaly zmenšuje na sivom pozadí",
+    "petrolejové pozadie: veľká biela guľa sa pomaly zväčšuje",
     "veľký modrý štvorec sa pomaly pohybuje nadol na čiernom pozadí",
-    "veľký ružový prstenec, ktorý pomaly stúpa, na čiernom pozadí",
-    "veľká fialová lopta sa pomaly zmenšuje na sivom pozadí"
+    "veľký ružový prstenec, ktorý pomaly stúpa, na čiernom pozadí"
   ]
 };

@@ -4,11 +4,10 @@ export default {
   "greeting": "Sema kinachopaswa kutokea.",
   "intro": "Modeli hii ya maonyesho inajua tu maumbo ya rangi yanayosogea.",
   "ideas": [
-    "kwenye mandharinyuma nyeusi, mpira mkubwa wa manjano unazunguka kwenye duara taratibu",
-    "mpira mkubwa mweupe unazidi kuwa mkubwa polepole kwenye mandharinyuma ya kijani-bluu",
     "video ya mpira mkubwa wa rangi ya chungwa unaosogea kulia polepole kwenye mandharinyuma ya bluu iliyokolea",
-    "mraba mkubwa wa bluu unaoshuka chini taratibu, mandharinyuma nyeusi",
     null,
+    "mpira mkubwa mweupe unazidi kuwa mkubwa polepole kwenye mandharinyuma ya kijani-bluu",
+    "mraba mkubwa wa bluu unaoshuka chini taratibu, mandharinyuma nyeusi",
     null
   ]
 };

@@ -4,11 +4,10 @@ export default {
   "greeting": "Näme bolmalydygyny aýdyň.",
   "intro": "Bu görkeziş modeli diňe hereket edýän reňkli şekilleri tanaýar.",
   "ideas": [
-    "uly sary top haýal tegelek boýunça hereket edýär, gara fonda",
-    null,
     "uly mämişi top ýuwaş-ýuwaşdan saga hereket edýär, goýy gök fonda",
+    "uly melewşe top haýal kiçelýär, çal fonda",
+    null,
     "uly gök kwadrat haýal aşak düşýär, gara fonda",
-    "uly gülgüne halka haýal ýokaryk galýar, gara fonda",
-    "uly melewşe top haýal kiçelýär, çal fonda"
+    "uly gülgüne halka haýal ýokaryk galýar, gara fonda"
   ]
 };

@@ -4,11 +4,10 @@ export default {
   "greeting": "Ne olmasını istediğinizi söyleyin.",
   "intro": "Bu demo modeli yalnızca hareket eden renkli şekilleri bilir.",
   "ideas": [
-    "siyah arka planda yavaş yavaş daire çizen büyük sarı bir top",
-    "büyük beyaz top yavaşça büyüyor, petrol mavisi arka plan",
     "büyük turuncu bir top yavaşça sağa gidiyor, lacivert arka plan",
+    "büyük mor bir top yavaşça küçülüyor, gri arka plan",
+    "büyük beyaz top yavaşça büyüyor, petrol mavisi arka plan",
     null,
-    "siyah arka planda büyük pembe bir halka yavaşça yükseliyor",
-    "büyük mor bir top yavaşça küçülüyor, gri arka plan"
+    "siyah arka planda büyük pembe bir halka yavaşça yükseliyor"
   ]
 };

@@ -4,11 +4,10 @@ export default {
   "greeting": "Nima sodir boʻlishi kerakligini ayting.",
   "intro": "Bu namoyish modeli faqat harakatlanuvchi rangli shakllarni taniydi.",
   "ideas": [
-    "katta sariq shar asta-sekin doira bo'ylab harakatlanmoqda, qora fonda",
-    "ko'kish yashil fonda katta oq koptok sekin kattalashmoqda",
     "katta apelsinrang shar sekin oʻngga harakatlanmoqda, toʻq koʻk fonda",
+    "katta binafsharang koptok asta-sekin kichraymoqda, kulrang fonda",
+    "ko'kish yashil fonda katta oq koptok sekin kattalashmoqda",
     "qora fonda katta ko'k kvadrat sekin pastga tushmoqda",
-    "katta pushti halqa sekin yuqoriga chiqmoqda, qora fonda",
-    "katta binafsharang koptok asta-sekin kichraymoqda, kulrang fonda"
+    "katta pushti halqa sekin yuqoriga chiqmoqda, qora fonda"
   ]
 };

@@ -4,11 +4,10 @@ export default {
   "greeting": "Yitsho ukuba kufuneka kwenzeke ntoni.",
   "intro": "Le modeli yomboniso yazi kuphela iimilo ezinemibala ezihambayo.",
   "ideas": [
-    "ibhola enkulu etyheli ihamba ngesangqa kancinci kancinci, okungasemva kumnyama",
-    "ibhola enkulu emhlophe iya ngokukhula kancinci kancinci, okungasemva kuluhlaza-blowu",
     "ibhola enkulu e-orenji iya ekunene kancinci kancinci, okungasemva kuyi-navy blue",
+    "okungasemva kungwevu, ibhola enkulu emfusa eya ngokuncipha ngokucothayo",
+    "ibhola enkulu emhlophe iya ngokukhula kancinci kancinci, okungasemva kuluhlaza-blowu",
     "ividiyo: isikwere esikhulu esiluhlaza okwesibhakabhaka esiya ezantsi kancinci kancinci, okungasemva kumnyama",
-    null,
-    "okungasemva kungwevu, ibhola enkulu emfusa eya ngokuncipha ngokucothayo"
+    null
   ]
 };

@@ -4,11 +4,10 @@ export default {
   "greeting": "Sọ ohun tó yẹ kó ṣẹlẹ̀.",
   "intro": "Àwọn ìrísí aláwọ̀ tó ń rìn nìkan ni àwòṣe àfihàn yìí mọ̀.",
   "ideas": [
-    "bọ́ọ̀lù ńlá aláwọ̀ yẹ́lò ń lọ yíká ní òbìrí díẹ̀díẹ̀, abẹ́lẹ̀ dúdú",
+    null,
+    "bọ́ọ̀lù ńlá aláwọ̀ àlùkò ń kéré sí i díẹ̀díẹ̀, abẹ́lẹ̀ aláwọ̀ eérú",
     "bọ́ọ̀lù ńlá funfun ń tóbi sí i díẹ̀díẹ̀, abẹ́lẹ̀ aláwọ̀ àdàpọ̀ ewé àti búlúù",
     null,
-    null,
-    "fídíò òrùka ńlá aláwọ̀ pínkì tó ń gòkè díẹ̀díẹ̀, abẹ́lẹ̀ dúdú",
-    "bọ́ọ̀lù ńlá aláwọ̀ àlùkò ń kéré sí i díẹ̀díẹ̀, abẹ́lẹ̀ aláwọ̀ eérú"
+    "fídíò òrùka ńlá aláwọ̀ pínkì tó ń gòkè díẹ̀díẹ̀, abẹ́lẹ̀ dúdú"
   ]
 };
