@@ -7,7 +7,7 @@ import pytest
 from PIL import Image
 
 from deployments.api.playground.greetings import write_ideas
-from deployments.api.playground.samples import FOLDER, SAMPLES, TABLE
+from deployments.api.playground.samples import FOLDER, TABLE
 from tests.playground.actions import PROMPT, choose, create, expect, fill, violations
 
 LABELS = {
