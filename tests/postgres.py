@@ -11,7 +11,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 import psycopg
 import pytest
@@ -65,14 +64,12 @@ def find_programs() -> Path | None:
 @contextmanager
 def running_postgres(programs: Path, **changed: str) -> Iterator[Postgres]:
     with tempfile.TemporaryDirectory(prefix="pg", dir="/tmp") as name:  # short: the path of a socket has 107 characters
-        folder, data, user = Path(name), Path(name) / "data", unprivileged()
-        if user:
-            shutil.chown(folder, user["user"], user["group"])
-        initdb = [programs / "initdb", "-D", data, "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-locale", "--no-sync"]
-        subprocess.run(initdb, check=True, capture_output=True, cwd=folder, **user)
+        folder, data, as_owner = Path(name), Path(name) / "data", hand_over(Path(name))
+        initdb = [*as_owner, programs / "initdb", "-D", data, "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-locale", "--no-sync"]
+        subprocess.run(initdb, check=True, capture_output=True, cwd=folder)
         settings = [word for name, value in (HASTY | changed).items() for word in ("-c", f"{name}={value}")]
-        server = [*dying_with_us(), programs / "postgres", "-D", data, "-k", folder, *settings]
-        with (folder / "log").open("w") as log, subprocess.Popen(server, text=True, stdout=log, stderr=log, cwd=folder, **user) as process:
+        server = [*as_owner, programs / "postgres", "-D", data, "-k", folder, *settings]
+        with (folder / "log").open("w") as log, subprocess.Popen(server, text=True, stdout=log, stderr=log, cwd=folder) as process:
             try:
                 _wait_for(folder, process)
                 yield Postgres(folder)
@@ -92,19 +89,19 @@ def _wait_for(folder: Path, process: "subprocess.Popen[str]") -> None:
     raise RuntimeError(f"PostgreSQL did not start: {(folder / 'log').read_text()}")
 
 
-def unprivileged() -> dict[str, Any]:
-    """For root, whom the server refuses to run as."""
+def hand_over(folder: Path) -> list[str]:
+    """Give root's folder to a user whom the servers accept. Return the words that run a program as its owner, and end it with this process.
+
+    Popen's `user` would take a full fork, whose child crashes in gRPC's fork handlers while other threads use gRPC.
+    """
+    words = ["setpriv", "--pdeathsig", "QUIT"]
     if os.geteuid() != 0:
-        return {}
+        return words if shutil.which("setpriv") else []
     names = {entry.pw_name: entry for entry in pwd.getpwall()}
-    entry = names.get("postgres") or names["nobody"]
-    return {"user": entry.pw_uid, "group": entry.pw_gid, "extra_groups": []}
-
-
-def dying_with_us() -> list[str]:
-    """However this process ends; where the system has no such program it must end in order."""
-    setpriv = shutil.which("setpriv")
-    return [setpriv, "--pdeathsig", "QUIT"] if setpriv else []
+    user = names.get("postgres") or names["nobody"]
+    for path in (folder, *folder.iterdir()):
+        os.chown(path, user.pw_uid, user.pw_gid)
+    return [*words, f"--reuid={user.pw_uid}", f"--regid={user.pw_gid}", "--clear-groups"]
 
 
 def _version(initdb: Path) -> tuple[int, ...]:

@@ -29,7 +29,7 @@ from deployments.jobs.tables import ended_jobs, fairness, metadata
 from tests.deployments.jobs.conftest import KINDS
 from tests.deployments.jobs.samples import LEASE, at_once, claim, create
 from tests.deployments.jobs.workers import open_only, working
-from tests.postgres import dying_with_us, unprivileged
+from tests.postgres import hand_over
 
 SECRET = "hunter2"
 
@@ -341,11 +341,7 @@ def pooled(postgres, *, ignored):
     }
     server = f"[databases]\n* = host={postgres.folder} user=postgres\n[pgbouncer]\n"
     (folder / "pooler.ini").write_text(server + "".join(f"{name} = {value}\n" for name, value in settings.items()))
-    user = unprivileged()
-    if user:
-        for path in (folder, *folder.iterdir()):
-            shutil.chown(path, user["user"], user["group"])
-    with subprocess.Popen([*dying_with_us(), program, "-q", folder / "pooler.ini"], stderr=subprocess.DEVNULL, **user) as process:
+    with subprocess.Popen([*hand_over(folder), program, "-q", folder / "pooler.ini"], stderr=subprocess.DEVNULL) as process:
         try:
             while not (folder / ".s.PGSQL.6432").exists():
                 assert process.poll() is None
