@@ -207,6 +207,8 @@ def test_only_what_is_white_in_the_mask_counts(tmp_path: Path) -> None:
     clips = check_clips(read_rows(tmp_path / "clips"), BUCKETS)
     (example,) = cache.encode_clips(clips, watch=lambda done: None)
     assert example.mask is not None and "masked by mask/a.png" in clips[0].notes
+    (tmp_path / "clips/a.txt").unlink()
+    assert check_clips(read_rows(tmp_path / "clips"), BUCKETS)[0].reason == "has no caption; masked by mask/a.png"
     weights = load_file(example.mask)["weights"]
     assert weights.shape == (1, 1, 3, 4, 4) and weights[..., :2].max() == 0 and weights[..., 2:].min() == 1
 

@@ -191,6 +191,11 @@ def test_footage_in_a_folder_called_masks_stays_clips(media, texts):
     assert [(row.name, row.mask, row.fault) for row in read(media, texts)] == [(name, None, "") for name in media.split()]
 
 
+def test_the_mask_picture_of_another_clip_does_not_make_footage_a_mask():
+    rows = read("a.mp4 a_mask.png face.mp4 face_mask.mp4", {})
+    assert {row.name: row.mask for row in rows} == {"a.mp4": Path("a_mask.png"), "face.mp4": None, "face_mask.mp4": None}
+
+
 def test_a_thousand_moved_clips_are_found_by_listing_each_folder_a_few_times(monkeypatch):
     numbers, listed = range(1000), []
     for real in (os.listdir, os.scandir):

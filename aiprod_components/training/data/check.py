@@ -82,7 +82,7 @@ def _check(row: Row, seen: Seen, buckets: Sequence[VideoShape], *, needs_referen
         return Clip(row, reason=_for_a_person(looked))
     clip = Clip(row, looked.digest, looked.film)
     if not row.caption:
-        return replace(clip, reason="; ".join(("has no caption", *row.notes)))
+        return replace(clip, reason="; ".join(("has no caption", *row.notes, *_name_mask(row))))
     bucket = choose_bucket(looked.film, buckets)
     if isinstance(bucket, Misfit):
         return replace(clip, reason=bucket.reason)
@@ -98,7 +98,7 @@ def _check(row: Row, seen: Seen, buckets: Sequence[VideoShape], *, needs_referen
             return replace(clip, reason=f"has a {kind} that is too short: {other.film.seconds:.2f} s")
         digests[kind] = other.digest
     clip = replace(clip, bucket=bucket, beside=digests, pictures=looked.pictures)
-    return replace(clip, notes=(*row.notes, *_notes(looked, clip)))
+    return replace(clip, notes=(*row.notes, *_name_mask(row), *_notes(looked, clip)))
 
 
 def _check_sound(clips: Sequence[Clip], *, facts: Path | None) -> list[Clip]:
@@ -130,12 +130,14 @@ def _check_sound(clips: Sequence[Clip], *, facts: Path | None) -> list[Clip]:
     return [check(clip) for clip in clips]
 
 
+def _name_mask(row: Row) -> list[str]:
+    return [f"masked by {readable(Path(*row.mask.parts[-2:]))}"] if row.mask else []
+
+
 def _notes(looked: Looked, clip: Clip) -> Iterator[str]:
     """Say what people would not expect of the clip."""
     film, bucket = looked.film, clip.bucket
     assert bucket is not None
-    if mask := clip.row.mask:
-        yield f"masked by {readable(Path(*mask.parts[-2:]))}"
     if film.num_frames == 1:
         return
     if film.misstated_seconds is not None:

@@ -135,12 +135,13 @@ def find_companions(kind: Companion, files: Sequence[Path], captioned: Set[Path]
     matches = Counter(other.parent for other in {other for others in namesakes.values() for other in others})
     of_kind = {folder for folder, count in matches.items() if 2 * count > sizes[folder]} - with_captions
     twins = {file: twin for file in media if (twin := find_namesake(file.parent, f"{file.stem}_{kind.name}", folders))}
+    are_usual = sum(twin.suffix == file.suffix for file, twin in twins.items()) > 1  # a single face_mask.mp4 may be footage
 
     def companions_of(file: Path) -> Iterator[Path]:
         if labelled := find_namesake(file.parent, file.stem + kind.label, folders):
             yield labelled
         yield from (other for other in namesakes[file] if other.parent in of_kind)
-        if file in twins and may_belong(twins[file], file, mirrors=len(twins) > 1):  # a single face_mask.mp4 may be footage
+        if file in twins and may_belong(twins[file], file, mirrors=are_usual):
             yield twins[file]
 
     return {file: found for file in media if (found := list(companions_of(file)))}
