@@ -25,7 +25,7 @@ FIND_AGAIN = "run: python -m aiprod_components.lab.quality.ideas"
 # What the page adds to a sample's files.
 SETTINGS = {
     "follow": {"pipeline": "ic_lora"},
-    "retake": {"pipeline": "retake", "size": "128x128", "from_seconds": 1.03, "to_seconds": 2.06},
+    "retake": {"pipeline": "retake", "from_seconds": 1.03, "to_seconds": 2.06},
     "hear": {"pipeline": "audio_to_video"},
 }
 

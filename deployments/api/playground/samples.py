@@ -13,7 +13,7 @@ from deployments.api.playground import STATIC
 
 FOLDER = STATIC / "samples"
 FRAMES, RATE, SAMPLE_RATE = 33, 16.0, 48_000
-PICTURE_SIDE, CLIP_SIDE = 512, 256
+PICTURE_SIDE, CLIP_SIDE = 512, 128  # a retake has its clip's size
 
 
 class Sample(TypedDict):

@@ -22,7 +22,7 @@ export function useDraft(families, draft) {
   const family = families.find(({ id }) => id === draft.model) ?? families[0];
   const pipeline = draft.pipeline in family.pipelines ? draft.pipeline : family.default_pipeline;
   const task = taskOf({ ...draft, pipeline }, family);
-  const fields = useMemo(() => fieldsOf(family, pipeline, TASKS[task]), [family, pipeline, task]);
+  const fields = useMemo(() => fieldsOf(family, pipeline, TASKS[task], draft.values), [family, pipeline, task, draft.values.reference_shows]);
   const body = useMemo(() => bodyOf(fields, draft.values, { model: `${family.id}/${pipeline}`, prompt: draft.prompt }), [fields, draft]);
   const wrong = useMemo(() => ({ ...promptFault(draft.prompt, family.limits), ...check(fields, draft.values) }), [fields, draft]);
   const still = useMemo(() => stillFor({ family, task, fields, body }, draft.values), [body]); // what has to be made first
@@ -155,16 +155,17 @@ function useFiles(take) {
 function useFit(fields, values, change) {
   const file = ["input_reference", "reference_video", "keyframes"].filter(name => fields.some(field => field.name === name))
     .map(name => (name === "keyframes" ? values.keyframes?.[0]?.image_url : values[name])).find(Boolean);
-  const last = useRef({}); // what an earlier file set, nobody chose either
+  const last = useRef({}); // what an earlier file or task set, nobody chose either
   useEffect(() => {
     let left = false;
     const fit = shape => {
       const chosen = Object.fromEntries(Object.entries(values).filter(([name, value]) => last.current[name] !== value));
-      if (!left) change(last.current = fitted(fields, chosen, shape));
+      const undone = Object.fromEntries(Object.keys(last.current).map(name => [name, chosen[name]]));
+      if (!left) change({ ...undone, ...(last.current = fitted(fields, chosen, shape)) });
     };
     if (file) shapeOf(file).then(fit, () => {}); // what cannot be read, the server refuses
     return () => { left = true; };
-  }, [file]);
+  }, [file, fields]);
 }
 
 async function shapeOf(file) {

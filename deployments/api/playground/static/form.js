@@ -95,12 +95,12 @@ function NumberControl({ field, value, set, common }) {
   const { minimum, exclusiveMinimum, maximum, exclusiveMaximum, every, type } = field.schema;
   const low = minimum ?? exclusiveMinimum, high = maximum ?? exclusiveMaximum;
   const step = every ?? (type === "integer" ? 1 : high - low > 10 ? 0.5 : 0.05);
-  const shown = value ?? field.initial;
+  const shown = field.asGiven ? value : value ?? field.initial;
   const random = field.name === "seed";
   return html`
     <${Label} field=${field} common=${common}>
       <input type="text" inputmode=${type === "integer" ? "numeric" : "decimal"} autocomplete="off" ...${common} value=${shown ?? ""}
-        placeholder=${random ? "random" : ""} onInput=${e => set(numberOf(e.target.value))}
+        placeholder=${random ? "random" : field.asGiven ? "as given" : ""} onInput=${e => set(numberOf(e.target.value))}
         onChange=${e => set(random && e.target.value < 0 ? undefined : snapped(field.schema, numberOf(e.target.value)))} />
     <//>
     ${high - low <= 1000 && html`
@@ -112,11 +112,12 @@ function NumberControl({ field, value, set, common }) {
 function Length({ field, value, set, common, rate }) {
   const [typed, type] = useState(null), frames = value ?? field.initial, { minimum, maximum, every } = field.schema;
   const take = text => { type(text); set(isNaN(text) ? text : text.trim() ? snapped(field.schema, text * rate) : undefined); };
-  const shown = frames === 1 ? "Still picture" : duration(frames / rate);
+  const isGiven = field.asGiven && value === undefined;
+  const shown = isGiven ? "As given" : frames === 1 ? "Still picture" : duration(frames / rate);
   return html`
     <${Label} field=${field} common=${common}>
-      <input type="text" inputmode="decimal" autocomplete="off" ...${common} value=${typed ?? +(frames / rate).toFixed(2)}
-        onInput=${e => take(e.target.value)} onBlur=${() => typeof frames === "number" && type(null)} />
+      <input type="text" inputmode="decimal" autocomplete="off" ...${common} value=${typed ?? (isGiven ? "" : +(frames / rate).toFixed(2))}
+        placeholder=${isGiven ? "as given" : ""} onInput=${e => take(e.target.value)} onBlur=${() => typeof frames === "number" && type(null)} />
       <span class="note">${frames === 1 ? "s, a still" : "seconds"}</span>
     <//>
     <input type="range" aria-label="Length" aria-valuetext=${shown} min=${minimum} max=${maximum} step=${every} value=${frames}
@@ -144,12 +145,15 @@ function Toggle({ field, value, set, common }) {
 }
 
 function Size({ field, value, set, common }) {
-  const chosen = value ?? field.initial, preset = field.sizes.some(size => size.value === chosen);
+  const isGiven = field.asGiven && value === undefined;
+  const chosen = isGiven ? "x" : value ?? field.initial, preset = isGiven || field.sizes.some(size => size.value === chosen);
   const [width, height] = chosen.split("x"), settle = () => set(snappedSize(field, chosen));
   return html`
     <fieldset class="plain" data-path=${common["data-path"]} aria-describedby=${common["aria-describedby"]}>
       <legend>Size</legend>
       <div class="chips">
+        ${field.asGiven && html`
+          <label class="chip"><input type="radio" name="size" checked=${isGiven} onChange=${() => set(undefined)} /><span>As given</span></label>`}
         ${field.sizes.map(size => html`
           <label key=${size.name} class="chip">
             <input type="radio" name="size" checked=${size.value === chosen} onChange=${() => set(size.value)} />

@@ -29,10 +29,13 @@ const MEDIA = { video_url: "footage", audio_url: "sound", image_url: "picture" }
 const FILES = Object.values(MEDIA);
 const NEEDS = { image_strength: "input_reference", reference_strength: "reference_video" };
 const INSTEAD = { first_frame_model: "input_reference" }; // one or the other is given
+const SHAPE = ["size", "num_frames", "fps"];
+// Pipeline -> what the server takes from the given clip or sound, in place of the defaults in its schema.
+const AS_GIVEN = { retake: SHAPE, optical_flow: SHAPE, audio_to_video: ["num_frames"] };
 export const makesStills = ({ limits }) => limits.max_frames === 1;
 
 /** A pipeline's fields in the form's order; of a task, if it is given: without those that it hides, with the one that it needs. */
-export function fieldsOf(family, pipeline, { hides = [], needs } = {}) {
+export function fieldsOf(family, pipeline, { hides = [], needs } = {}, { reference_shows } = {}) {
   const root = family.pipelines[pipeline].fields;
   const idle = new Set([...ELSEWHERE, ...(makesStills(family) ? ["num_frames", "fps"] : [])]);
   const abilities = { ...family.abilities, loras: usable(family).length > 0, camera: family.abilities.camera?.length > 0 };
@@ -41,6 +44,8 @@ export function fieldsOf(family, pipeline, { hides = [], needs } = {}) {
   const required = [...(root.required ?? []), needs], unit = grid.space * ("upscale" in root.properties ? 2 : 1); // a draft has half the size
   const shown = names.filter(name => ![name, NEEDS[name], INSTEAD[name]].some(one => hides.includes(one)));
   const fields = shown.map(name => bounded(describe(name, root.properties[name], root, required), { ...family, grid, unit }));
+  const taken = reference_shows === "control" && shown.includes("reference_shows") ? SHAPE : AS_GIVEN[pipeline] ?? [];
+  for (const field of fields) field.asGiven = taken.includes(field.name);
   return fields.sort((one, other) => (PLACE[one.name] ?? 99) - (PLACE[other.name] ?? 99));
 }
 
@@ -181,7 +186,8 @@ export function snappedSize({ unit, limits: { min_side: least, max_side: most } 
 
 /** Settings that suit a picture or clip of this shape, where none were chosen. */
 export function fitted(fields, values, { width, height, seconds }) {
-  const field = name => fields.find(one => one.name === name), isOpen = name => field(name) && values[name] === undefined;
+  const field = name => fields.find(one => one.name === name);
+  const isOpen = name => field(name) && !field(name).asGiven && values[name] === undefined;
   const off = size => { const [wide, high] = size.split("x"); return Math.abs(Math.log((wide * height) / (high * width))); };
   const change = {};
   if (isOpen("size")) change.size = field("size").sizes.map(({ value }) => value).reduce((best, size) => (off(size) < off(best) ? size : best));
@@ -246,13 +252,16 @@ const numbersIn = text => text.split(/[\s,;]+/).filter(Boolean).map(part => (isN
 
 // --- the request body
 const same = (one, other) => JSON.stringify(one) === JSON.stringify(other);
+const isDefault = ({ initial, asGiven }, value) => !asGiven && same(value, initial);
 
 /** The fields that differ from the defaults, and the files that they name. */
 export function bodyOf(fields, values, basics) {
   const files = {}, field = name => fields.find(one => one.name === name), valueOr = name => values[name] ?? field(name)?.initial;
   const keyframes = values.keyframes && placed(values.keyframes, valueOr("num_frames"));
   const tracks = field("tracks") && values.tracks && timed(values.tracks, valueOr("num_frames"), snappedSize(field("size"), valueOr("size")));
-  return { record: { ...basics, ...recordOf(fields, { ...values, keyframes, tracks }, files) }, files };
+  const record = { ...basics, ...recordOf(fields, { ...values, keyframes, tracks }, files) }, { num_frames, ...others } = record;
+  const lacksRate = num_frames > 1 && field("fps")?.asGiven && !record.fps; // browsers do not tell a clip's frame rate
+  return { record: lacksRate ? { ...others, seconds: num_frames / valueOr("fps") } : record, files };
 }
 
 /** A frame for each keyframe: those that nobody moved share the video evenly, from the first frame to the last. */
@@ -264,7 +273,7 @@ export function placed(keyframes, frames) {
 function recordOf(fields, values, files, at = "") {
   const given = fields.filter(field => values[field.name] !== undefined && applies(field, values));
   const entries = given.map(field => [field.name, valueOf(field, values[field.name], files, at + field.name)]);
-  const differing = entries.filter(([, value], place) => value !== undefined && !same(value, given[place].initial));
+  const differing = entries.filter(([, value], place) => value !== undefined && !isDefault(given[place], value));
   return Object.fromEntries(differing.map(([name, value]) => (name === "image_url" ? ["file", value] : [name, value])));
 }
 
@@ -290,7 +299,7 @@ export function requestOf({ record, files }) {
 
 /** A video's settings as values of the form, without defaults. */
 export function valuesFrom(video, fields) {
-  const isKnown = name => video[name] != null && !(video.draft && ["size", "num_frames", "fps"].includes(name)); // a draft shows its own
+  const isKnown = name => video[name] != null && !(video.draft && SHAPE.includes(name)); // a draft shows its own
   const plain = fields.filter(({ name, kind }) => isKnown(name) && ![...FILES, "rows", "keyframes", "tracks"].includes(kind));
-  return Object.fromEntries(plain.filter(({ name, initial }) => !same(video[name], initial)).map(({ name }) => [name, video[name]]));
+  return Object.fromEntries(plain.filter(field => !isDefault(field, video[field.name])).map(({ name }) => [name, video[name]]));
 }

@@ -74,8 +74,8 @@ client.videos.download_content(video.id).write_to_file("${fileOf(record)}")
 `;
 }
 
-const NATIVE = ["model", "size", "num_frames", "fps", "num_inference_steps", "guidance_scale", "negative_prompt", "seed", "image_strength",
-  "reference_strength", "output_format"];
+const NATIVE = ["model", "size", "num_frames", "seconds", "fps", "num_inference_steps", "guidance_scale", "negative_prompt", "seed",
+  "image_strength", "reference_strength", "output_format"];
 
 /** A keyframe as a value of AIPROD's client. */
 const keyframe = ({ file, frame, strength }, files) =>
