@@ -63,6 +63,13 @@ def test_a_draft_too_small_for_the_miniature_is_said_with_a_size_that_works(fiel
     assert asked(**fields | {"size": f"{enough}x{enough}"}).warnings == ()
 
 
+@pytest.mark.parametrize("size", ["256x256", "160x96", "32x256"])
+def test_one_stage_too_large_for_the_miniature_is_said_with_sizes_that_work(size: str) -> None:
+    (warning,) = asked(pipeline="ti2vid_one_stage", size=size).warnings
+    assert warning.endswith(f"draws {size} in one stage; ask for a width and a height from 48 to 128")
+    assert asked(pipeline="ti2vid_one_stage", size="48x128").warnings == asked(size="256x256").warnings == ()
+
+
 def test_a_small_draft_of_other_weights_is_not_remarked_on() -> None:
     assert SEVERAL.read(Body({"prompt": "a red ball", "model": "aiprod", "size": "64x64"}, is_json=True)).warnings == ()
 

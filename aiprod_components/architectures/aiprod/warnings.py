@@ -4,8 +4,8 @@ from aiprod_components.calls import EncodePicture, EncodePrompt
 from aiprod_components.families.base import Family
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.miniature.advice import warn_of_camera, warn_of_prompts
+from aiprod_components.miniature.draft_sizes import warn_of_draft
 from aiprod_components.miniature.given_pictures import is_plain, warn_of_footage, warn_of_pictures
-from aiprod_components.miniature.small_drafts import warn_of_draft
 from aiprod_components.pipelines.drafts import without_pause
 from aiprod_components.pipelines.ic_lora import ICLora
 from aiprod_components.pipelines.mixins import WithLoras
