@@ -1,7 +1,6 @@
 """an English prompt and its video -> what the judge finds wrong in it"""
 
 import re
-from dataclasses import replace
 
 from aiprod_components.lab.dataset import FRAME_RATE
 from aiprod_components.lab.judge.reading import read_clip, score
@@ -17,8 +16,7 @@ def stated(prompt):
     return {**named, "background": grounds[0]} if grounds else named
 
 
-def faults(frames, prompt, *, must_be_clean=True):
-    reading = read_clip(frames, frame_rate=FRAME_RATE)
-    seen = reading if must_be_clean else replace(reading, refused=None)
+def faults(frames, prompt):
+    seen = read_clip(frames, frame_rate=FRAME_RATE)
     wrong = [slot for slot, right in score(seen, stated(prompt)).items() if not right]
     return [f"{', '.join(wrong)} ({seen.refused or seen.things})"] if wrong else []

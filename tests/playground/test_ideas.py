@@ -96,5 +96,4 @@ def plan_of(task):
 @pytest.mark.parametrize("task", sorted(SAMPLES.keys() - {"motion"}))  # whose prompt is a title
 def test_a_sample_comes_out(examiner, task):
     frames = decode_video(run_plan(plan_of(task), stages=examiner.stages).data)
-    # A retake is made in one stage, whose outlines are seldom clean.
-    assert faults(frames, IDEAS[0], must_be_clean=task != "retake") == []
+    assert faults(frames, IDEAS[0]) == []

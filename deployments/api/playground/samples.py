@@ -13,7 +13,8 @@ from deployments.api.playground import STATIC
 
 FOLDER = STATIC / "samples"
 FRAMES, RATE, SAMPLE_RATE = 33, 16.0, 48_000
-PICTURE_SIDE, CLIP_SIDE = 512, 128  # a retake has its clip's size
+PICTURE_SIDE, CLIP_SIDE = 512, 256
+RETAKE_SIDE = 96  # a retake has its clip's size, and the miniature's outlines are cleanest at this one
 
 
 class Sample(TypedDict):
@@ -46,13 +47,13 @@ def make_files() -> dict[str, bytes]:
         "tasks.js": TABLE.encode(),
         "ball-left.png": encode_still(left, format="png"),
         "ball-right.png": encode_still(right, format="png"),
-        "orange-ball.mp4": _film(moving),
-        "pink-ball.mp4": _film(Scene((replace(ball, colour="pink"),), "teal")),
+        "orange-ball.mp4": _film(moving, side=RETAKE_SIDE),
+        "pink-ball.mp4": _film(Scene((replace(ball, colour="pink"),), "teal"), side=CLIP_SIDE),
     }
 
 
-def _film(scene: Scene) -> bytes:
-    frames = render_frames([scene], num_frames=FRAMES, height=CLIP_SIDE, width=CLIP_SIDE, frame_rate=RATE)
+def _film(scene: Scene, *, side: int) -> bytes:
+    frames = render_frames([scene], num_frames=FRAMES, height=side, width=side, frame_rate=RATE)
     sound = render_sound(scene, num_samples=round(FRAMES / RATE * SAMPLE_RATE), sample_rate=SAMPLE_RATE)
     return encode_chunks([frames], frame_rate=RATE, sound=Waveform(sound[None], SAMPLE_RATE))
 
