@@ -47,7 +47,9 @@ def test_a_repeated_request_with_its_key_makes_no_more(images):
 
 
 def test_a_form_is_read_like_json(server):
-    answer = server.api.client().post("/v1/images/generations", data={"prompt": "a red ball", "n": "2", "seed": "4", "guidance_scale": "2"})
+    form = {"prompt": "a red ball", "n": "2", "seed": "4", "guidance_scale": "2"}
+    # Not by a TestClient: the server's watcher cannot wake a second event loop.
+    answer = httpx2.post(f"{server.url}/v1/images/generations", data=form, trust_env=False, timeout=None)
     assert [image["seed"] for image in answer.json()["data"]] == [4, 5]
 
 
