@@ -181,6 +181,7 @@ def test_a_list_of_pictures_without_prompts_has_no_first_frames():
         ("a.mp4 masks/b.mp4", {}),
         ("hats/1.mp4 masks/1.mp4", {}),
         ("face.mp4 face_mask.mp4", {}),
+        ("face.mp4 face_mask.mp4 ski.mp4 ski_mask.mp4", {"ski.txt": "one", "ski_mask.txt": "two"}),
         ("face.mp4 face_mask.png", table("face.mp4,one", "face_mask.png,two")),
         ("1.mp4 masks/1.mp4 masks/2.mp4", {}),
         ("a.mp4 masks/a.mp4", {"masks/a.txt": "a carnival"}),
@@ -194,6 +195,11 @@ def test_footage_in_a_folder_called_masks_stays_clips(media, texts):
 def test_the_mask_picture_of_another_clip_does_not_make_footage_a_mask():
     rows = read("a.mp4 a_mask.png face.mp4 face_mask.mp4", {})
     assert {row.name: row.mask for row in rows} == {"a.mp4": Path("a_mask.png"), "face.mp4": None, "face_mask.mp4": None}
+
+
+def test_mask_videos_beside_clips_of_several_formats_are_masks():
+    rows = read("a.mp4 a_mask.mp4 b.mov b_mask.mp4", {})
+    assert {row.name: row.mask for row in rows} == {"a.mp4": Path("a_mask.mp4"), "b.mov": Path("b_mask.mp4")}
 
 
 def test_a_thousand_moved_clips_are_found_by_listing_each_folder_a_few_times(monkeypatch):

@@ -44,7 +44,11 @@ COMPANIONS = (
 def find_namesake(folder: Path, stem: str, folders: Folders) -> Path | None:
     """Return the video of this name in a folder, whatever its ending is; else the picture, which may be a video's thumbnail."""
     files = (file for file in folders.namesakes(folder, stem) if file.suffix.lower() not in OTHER_ENDINGS)
-    return min(files, key=lambda file: (file.suffix.lower() not in MEDIA_ENDINGS, file.suffix.lower() in PICTURE_ENDINGS), default=None)
+    return min(files, key=lambda file: (file.suffix.lower() not in MEDIA_ENDINGS, _is_picture(file)), default=None)
+
+
+def _is_picture(file: Path) -> bool:
+    return file.suffix.lower() in PICTURE_ENDINGS
 
 
 def find_set_aside(files: Iterable[Path], root: Path) -> dict[Path, str]:
@@ -135,13 +139,13 @@ def find_companions(kind: Companion, files: Sequence[Path], captioned: Set[Path]
     matches = Counter(other.parent for other in {other for others in namesakes.values() for other in others})
     of_kind = {folder for folder, count in matches.items() if 2 * count > sizes[folder]} - with_captions
     twins = {file: twin for file in media if (twin := find_namesake(file.parent, f"{file.stem}_{kind.name}", folders))}
-    are_usual = sum(twin.suffix == file.suffix for file, twin in twins.items()) > 1  # a single face_mask.mp4 may be footage
+    alike = [file for file, twin in twins.items() if _is_picture(twin) == _is_picture(file) and may_belong(twin, file, mirrors=True)]
 
     def companions_of(file: Path) -> Iterator[Path]:
         if labelled := find_namesake(file.parent, file.stem + kind.label, folders):
             yield labelled
         yield from (other for other in namesakes[file] if other.parent in of_kind)
-        if file in twins and may_belong(twins[file], file, mirrors=are_usual):
+        if file in twins and may_belong(twins[file], file, mirrors=len(alike) > 1):  # a single face_mask.mp4 may be footage
             yield twins[file]
 
     return {file: found for file in media if (found := list(companions_of(file)))}
