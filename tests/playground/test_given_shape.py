@@ -4,6 +4,7 @@ import pytest
 import torch
 
 from aiprod_components.media.encode import encode_chunks
+from deployments.api.playground.samples import FOLDER
 from tests.playground.actions import PROMPT, choose, create, expect, fill, violations
 
 
@@ -45,3 +46,33 @@ def test_what_was_fitted_for_another_task_does_not_shorten_a_retake(page):
     expect(page.get_by_role("radio", name="As given")).to_be_checked()
     assert violations(page, within=".settings") == []
     assert made(page) == ("96x96", 33, 32)
+
+
+def test_a_length_may_be_that_of_the_whole_clip(page):
+    choose(page, "Optical flow")
+    fill(page, PROMPT, seconds=3)
+    give_clip(page, frames=75, rate=25.0)
+    assert made(page) == ("96x96", 75, 25)
+
+
+def test_a_span_outlasts_other_tasks_and_its_open_end_follows_a_new_clip(page):
+    choose(page, "Retake")
+    give_clip(page, frames=75, rate=25.0)
+    fill(page, PROMPT, seconds=1.5, from_seconds=0.5)
+    for task in ("Optical flow", "Retake"):
+        with page.expect_response("**/v1/plans"):
+            choose(page, task)
+    expect(page.locator("#field-to_seconds")).to_have_value("2.06")
+    give_clip(page, frames=25, rate=25.0)
+    expect(page.locator("#field-to_seconds")).to_have_value("1")
+    expect(page.locator("#field-from_seconds")).to_have_value("0.5")
+
+
+def test_a_sound_has_its_own_length_after_a_short_clip_and_can_be_given_again(page):
+    choose(page, "Follow a video")
+    give_clip(page, frames=17, rate=16.0)
+    choose(page, "From sound")
+    for _ in range(2):
+        page.locator("#field-sound").set_input_files(FOLDER / "orange-ball.mp4")
+        expect(page.locator("#field-num_frames")).to_have_value("")
+        page.get_by_role("button", name="Reset the settings").click()

@@ -153,15 +153,20 @@ function useFiles(take) {
 
 /** Fit the settings that nobody chose to a given picture or clip: the size, the length, and the part of a retake. */
 function useFit(fields, values, change) {
-  const file = ["input_reference", "reference_video", "keyframes"].filter(name => fields.some(field => field.name === name))
+  const file = ["reference_video", "input_reference", "keyframes", "sound"].filter(name => fields.some(field => field.name === name))
     .map(name => (name === "keyframes" ? values.keyframes?.[0]?.image_url : values[name])).find(Boolean);
   const last = useRef({}); // what an earlier file or task set, nobody chose either
+  const spanned = useRef(); // the clip that has its span already
   useEffect(() => {
     let left = false;
     const fit = shape => {
-      const chosen = Object.fromEntries(Object.entries(values).filter(([name, value]) => last.current[name] !== value));
-      const undone = Object.fromEntries(Object.keys(last.current).map(name => [name, chosen[name]]));
-      if (!left) change({ ...undone, ...(last.current = fitted(fields, chosen, shape)) });
+      if (left) return;
+      const stays = name => file === spanned.current && name.endsWith("_seconds");
+      const stale = Object.keys(last.current).filter(name => last.current[name] === values[name] && !stays(name));
+      const undone = Object.fromEntries(stale.map(name => [name, undefined]));
+      const changes = { ...undone, ...fitted(fields, { ...values, ...undone }, file === values.sound ? {} : shape) };
+      [last.current, spanned.current] = [{ ...last.current, ...changes }, file];
+      change(changes);
     };
     if (file) shapeOf(file).then(fit, () => {}); // what cannot be read, the server refuses
     return () => { left = true; };

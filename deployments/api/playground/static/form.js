@@ -262,14 +262,15 @@ function Medium({ field, value, set, common }) {
     event.preventDefault();
     take([file]);
   };
-  const clear = () => { input.current.value = ""; set(undefined); input.current.focus(); };
+  const clear = () => { set(undefined); input.current.focus(); };
   const [accept, what, Shown] = MEDIA[field.kind];
   return html`
     <div class="drop" onDragOver=${e => e.preventDefault()} onDrop=${drop}>
       <label class="file">
         ${url ? html`<${Shown} url=${url} />` : html`<${Icon} name="picture" />`}
         <span>${field.label}<small>${value ? value.name : `Choose or drop a ${what}`}</small></span>
-        <input ref=${input} type="file" class="away" accept=${accept} ...${common} onChange=${e => take(e.target.files)} />
+        <input ref=${input} type="file" class="away" accept=${accept} ...${common}
+          onChange=${e => { take(e.target.files); e.target.value = ""; }} />
       </label>
       ${value && html`<${IconButton} icon="close" label="Remove ${value.name}" onClick=${clear} />`}
     </div>`;

@@ -40,11 +40,12 @@ export function fieldsOf(family, pipeline, { hides = [], needs } = {}, { referen
   const idle = new Set([...ELSEWHERE, ...(makesStills(family) ? ["num_frames", "fps"] : [])]);
   const abilities = { ...family.abilities, loras: usable(family).length > 0, camera: family.abilities.camera?.length > 0 };
   const names = Object.keys(root.properties).filter(name => !idle.has(name) && abilities[name] !== false);
-  const grid = "size" in root.properties ? family.grid : { ...family.grid, time: 1 }; // sound files may have any length
+  const taken = needs === "reference_video" && reference_shows === "control" ? SHAPE : AS_GIVEN[pipeline] ?? [];
+  // Sound files may have any length, and at a clip's own rate the server finds the nearest.
+  const grid = "size" in root.properties && !taken.includes("fps") ? family.grid : { ...family.grid, time: 1 };
   const required = [...(root.required ?? []), needs], unit = grid.space * ("upscale" in root.properties ? 2 : 1); // a draft has half the size
   const shown = names.filter(name => ![name, NEEDS[name], INSTEAD[name]].some(one => hides.includes(one)));
   const fields = shown.map(name => bounded(describe(name, root.properties[name], root, required), { ...family, grid, unit }));
-  const taken = reference_shows === "control" && shown.includes("reference_shows") ? SHAPE : AS_GIVEN[pipeline] ?? [];
   for (const field of fields) field.asGiven = taken.includes(field.name);
   return fields.sort((one, other) => (PLACE[one.name] ?? 99) - (PLACE[other.name] ?? 99));
 }
@@ -190,14 +191,15 @@ export function fitted(fields, values, { width, height, seconds }) {
   const isOpen = name => field(name) && !field(name).asGiven && values[name] === undefined;
   const off = size => { const [wide, high] = size.split("x"); return Math.abs(Math.log((wide * height) / (high * width))); };
   const change = {};
-  if (isOpen("size")) change.size = field("size").sizes.map(({ value }) => value).reduce((best, size) => (off(size) < off(best) ? size : best));
-  if (!(seconds > 0)) return change; // a picture
+  if (width && isOpen("size")) change.size = field("size").sizes.map(({ value }) => value).reduce((best, size) => (off(size) < off(best) ? size : best));
+  if (!(seconds > 0)) return change; // a picture or a sound
   const { schema, initial } = field("num_frames"), rate = values.fps ?? field("fps").initial;
   const most = 1 + Math.floor((seconds * rate + 0.01 - 1) / schema.every) * schema.every;
   if (isOpen("num_frames") && most < initial && most > 0) change.num_frames = most;
   const length = Math.min(seconds, (change.num_frames ?? values.num_frames ?? initial) / rate);
   const cut = time => Math.floor(time * 100) / 100;
-  if (isOpen("from_seconds") && isOpen("to_seconds")) Object.assign(change, { from_seconds: cut(length / 2), to_seconds: cut(length) });
+  if (isOpen("from_seconds")) change.from_seconds = cut((values.to_seconds || length) / 2);
+  if (isOpen("to_seconds")) change.to_seconds = cut(values.from_seconds >= length ? seconds : length);
   return change;
 }
 
