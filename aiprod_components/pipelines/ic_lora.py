@@ -147,7 +147,7 @@ class ICLora(Upscaled, frozen=True):
     def _check_shown(self, shape: FootageShape, family: Family) -> None:
         """Refuse pictures of a control that are not for this video: they would be cut."""
         frames = shape.frames_at(self.frame_rate) - 1  # without the one that may be missing
-        if frames >= self.num_frames + family.grid.time - 1:
+        if frames >= self.num_frames + family.grid.time:
             raise InvalidRequestError(
                 f"reference_video shows the control for {frames} frames, and the video has {self.num_frames}; make them equally long",
                 field="reference_video",
