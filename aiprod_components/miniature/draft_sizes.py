@@ -7,23 +7,29 @@ from aiprod_components.plan import Plan
 from aiprod_components.values import VideoShape
 
 LEAST_SIDE = 48  # pixels of a draft; at 32x32 most videos show the ground alone, also after a given first frame
-MOST_SIDE = 128  # the largest that stage 1 was trained at
+# The best side and the largest. Stage 1 was trained mostly at 64 and seldom at 128; a given picture or clip holds its shape together.
+SIDES_FROM_TEXT, SIDES_FROM_MEDIA = (64, 96), (96, 128)
 
 
-def warn_of_draft(plan: Plan, *, video: VideoShape, sides: Sequence[int]) -> str | None:
+def warn_of_draft(plan: Plan, *, video: VideoShape, sides: Sequence[int], has_media: bool) -> str | None:
     """Return a sentence if the draft's size spoils the video, else None. `sides` are the heights and widths that the pipeline can make."""
     draft = next((step.call.video for step in plan.steps if isinstance(step.call, Denoise) and step.other is None), None)
     if draft is None:
         return None
-    good = [side for side in sides if LEAST_SIDE * video.width <= side * draft.width <= MOST_SIDE * video.width]
-    if max(draft.width, draft.height) > MOST_SIDE:
+
+    def side_for(drawn: int) -> int:
+        return next(side for side in sides if side * draft.width >= drawn * video.width)
+
+    best, most = SIDES_FROM_MEDIA if has_media else SIDES_FROM_TEXT
+    if max(draft.width, draft.height) > most:
+        other = "" if has_media or draft.width != video.width else ", or for the pipeline ti2vid_two_stages at 128x128"
         return (
-            f"This demo model often bends or repeats its shape when it draws {draft.width}x{draft.height} in one stage; "
-            f"ask for a width and a height from {good[0]} to {good[-1]}"
+            f"This demo model often bends or repeats its shape in a video of {video.width}x{video.height}, since it draws at "
+            f"{draft.width}x{draft.height}; ask for {side_for(best)}x{side_for(best)}{other}"
         )
     if min(draft.width, draft.height) < LEAST_SIDE:
         return (
             f"This demo model often leaves a video of {video.width}x{video.height} empty, since it draws at {draft.width}x{draft.height}; "
-            f"ask for a width and a height of {good[0]} or more"
+            f"ask for a width and a height of {side_for(LEAST_SIDE)} or more"
         )
     return None

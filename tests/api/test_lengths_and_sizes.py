@@ -31,7 +31,7 @@ SEVERAL = RequestReader({family.name: family for family in (FAMILY, AIPROD, LONG
     [
         ({"num_frames": 120}, (121, 128, 128), "num_frames: 120 became 121, the nearest that miniature can make"),
         ({"num_frames": 240}, (241, 128, 128), "num_frames: 240 became 241, the nearest that miniature can make"),
-        ({"size": "250x100"}, (33, 256, 96), "size: 250x100 became 256x96, the nearest that miniature can make"),
+        ({"size": "186x100"}, (33, 192, 96), "size: 186x100 became 192x96, the nearest that miniature can make"),
         ({"seconds": 1.9, "fps": 10}, (21, 128, 128), "seconds: 1.9 became 2.1, the nearest that miniature can make"),
         (
             {"num_frames": 30, "keyframes": [{"frame": 29, "image_url": data_url(picture(colour="gray"))}]},
@@ -63,11 +63,25 @@ def test_a_draft_too_small_for_the_miniature_is_said_with_a_size_that_works(fiel
     assert asked(**fields | {"size": f"{enough}x{enough}"}).warnings == ()
 
 
-@pytest.mark.parametrize("size", ["256x256", "160x96", "32x256"])
-def test_one_stage_too_large_for_the_miniature_is_said_with_sizes_that_work(size: str) -> None:
-    (warning,) = asked(pipeline="ti2vid_one_stage", size=size).warnings
-    assert warning.endswith(f"draws {size} in one stage; ask for a width and a height from 48 to 128")
-    assert asked(pipeline="ti2vid_one_stage", size="48x128").warnings == asked(size="256x256").warnings == ()
+@pytest.mark.parametrize(
+    ("fields", "best"),
+    [
+        ({"pipeline": "ti2vid_one_stage"}, "64x64"),
+        ({"pipeline": "ti2vid_one_stage", "size": "32x256"}, "64x64"),
+        ({"size": "256x256"}, "128x128"),
+    ],
+    ids=str,
+)
+def test_a_draft_too_large_for_the_miniature_is_said_with_a_size_that_works(fields: dict[str, Any], best: str) -> None:
+    (warning,) = asked(**fields).warnings
+    assert "bends or repeats" in warning and f"ask for {best}" in warning
+    assert asked(**fields | {"size": best}).warnings == ()
+
+
+@pytest.mark.parametrize("frames", range(17, 21))
+def test_the_length_that_is_taken_from_a_control_clip_is_accepted(frames: int) -> None:
+    clip = {"video_url": data_url(footage(num_frames=frames))}
+    assert asked(reference_video=clip, control="canny", reference_shows="control").request.num_frames == 17
 
 
 def test_a_small_draft_of_other_weights_is_not_remarked_on() -> None:

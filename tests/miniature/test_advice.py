@@ -167,3 +167,10 @@ def test_real_footage_is_warned_of_wherever_the_model_would_draw_it():
         assert "cannot follow or retake a video of anything else" in said
         assert warnings(reference_video=drawn, **fields) == ()
     assert warnings(reference_video=real, control="depth", reference_shows="control") == ()
+
+
+def test_a_large_retake_is_warned_of():
+    clip = {"video_url": url(encode_chunks([world()], frame_rate=16.0), "video/mp4")}
+    fields = {"prompt": "a red ball", "reference_video": clip, "from_seconds": 1, "to_seconds": 2, "size": "256x256"}
+    (said,) = READER.read(Body(fields, is_json=True)).warnings
+    assert said.endswith("since it draws at 256x256; ask for 96x96")

@@ -22,12 +22,13 @@ def warn_of_request(family: Family, request: VideoRequest, plan: Plan) -> list[s
     pictures, scene = [picture for picture in encoded if isinstance(picture, Picture)], _scene_of(request)
     prompts = list(request.prompts) if any(isinstance(step.call, EncodePrompt) for step in plan.steps) else []
     is_filmed = request.has_pictures and scene is None and _moves_camera(request, family)
+    has_media = bool(pictures) or isinstance(request, Retake | ICLora)
     warnings = (
         warn_of_prompts(prompts, loras=[lora.name for lora in request.loras] if isinstance(request, WithLoras) else []),
         warn_of_pictures(pictures),
         None if scene is None else warn_of_footage(scene),
         warn_of_camera(request.prompt, is_given_plain=is_plain(pictures[0]) if pictures else None) if is_filmed else None,
-        warn_of_draft(without_pause(plan), video=request.video, sides=request.sides(family)),
+        warn_of_draft(without_pause(plan), video=request.video, sides=request.sides(family), has_media=has_media),
     )
     return list(filter(None, warnings))
 
