@@ -20,6 +20,7 @@ from aiprod_components.architectures import ARCHITECTURES
 from deployments import ray_internals
 from deployments.forked_workers import PRELOADED
 from deployments.local_cluster import start_ray
+from deployments.telemetry import span_export
 from tests.collector import Collector, collecting, sent_to
 
 ROOT = Path(__file__).parents[1]
@@ -80,6 +81,8 @@ def graph(request: pytest.FixtureRequest) -> Iterator[Graph]:
     tested = [each for name, each in ARCHITECTURES.items() if any(f"tests/{name}/" in item.nodeid for item in request.session.items)]
     modules = [module for architecture in tested for module in architecture.preloads]
     with SHARED as stack:
+        # This process must forget the collector too: each replica that is collected as garbage would wait for it, in any thread.
+        stack.callback(span_export._create.cache_clear)
         folder, collector = stack.enter_context(tempfile.TemporaryDirectory()), stack.enter_context(collecting())
         running = stack.enter_context(running_graph(_test_config(Path(folder)), environment=sent_to(collector), modules=modules))
         yield replace(running, collector=collector)
