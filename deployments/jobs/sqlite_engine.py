@@ -29,7 +29,9 @@ def make_sqlite_engine(url: URL, to_json: Callable[[Any], str]) -> Engine:
     file = Path(str(url.database))
     try:
         file.parent.mkdir(parents=True, exist_ok=True)
-        os.close(os.open(file, os.O_CREAT | os.O_RDWR, mode=0o600))  # it contains prompts, which other users must not read
+        # Closing a file ends all locks that this process has on it, also SQLite's: another process would then delete the log.
+        if not (file.is_file() and os.access(file, os.R_OK | os.W_OK)):
+            os.close(os.open(file, os.O_CREAT | os.O_RDWR, mode=0o600))  # it contains prompts, which other users must not read
     except OSError as error:
         raise ConfigError(f"the job database {file} cannot be written: {error.strerror}") from error
     if (kind := file_system(file)) is not None and NETWORK.match(kind):

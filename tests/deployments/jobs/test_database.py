@@ -7,7 +7,7 @@ import subprocess
 import sys
 import threading
 import time
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 import pytest
@@ -221,6 +221,16 @@ def test_a_file_that_is_no_database_is_refused(tmp_path):
     (tmp_path / "jobs.db").write_text("a letter to ada, " * 99)
     with pytest.raises(ConfigError, match=r"jobs\.db cannot be used: file is not a database"):
         open_database(f"sqlite:///{tmp_path / 'jobs.db'}")
+
+
+def test_a_process_that_opens_the_file_twice_loses_no_write(tmp_path):
+    file = tmp_path / "jobs.db"
+    code = "import sqlite3, sys; db = sqlite3.connect(sys.argv[1]); print(*db.execute('PRAGMA user_version').fetchone()); db.close()"
+    with closing(open_database(f"sqlite:///{file}")) as database, closing(open_database(f"sqlite:///{file}")):
+        for number in (1, 2):
+            with database.write() as connection:
+                connection.exec_driver_sql(f"PRAGMA user_version = {number}")
+            assert int(subprocess.check_output([sys.executable, "-c", code, file])) == number
 
 
 def test_other_users_cannot_read_the_database_file(tmp_path):
