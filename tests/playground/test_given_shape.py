@@ -48,11 +48,13 @@ def test_what_was_fitted_for_another_task_does_not_shorten_a_retake(page):
     assert made(page) == ("96x96", 33, 32)
 
 
-def test_a_length_may_be_that_of_the_whole_clip(page):
+def test_a_length_may_be_that_of_the_whole_clip_and_snaps_in_another_task(page):
     choose(page, "Optical flow")
     fill(page, PROMPT, seconds=3)
     give_clip(page, frames=75, rate=25.0)
     assert made(page) == ("96x96", 75, 25)
+    choose(page, "Text")
+    expect(page.locator("#field-num_frames")).to_have_value("3.06")
 
 
 def test_a_span_outlasts_other_tasks_and_its_open_end_follows_a_new_clip(page):

@@ -4,7 +4,7 @@ import { beginningAt, makeFrame, stillFor } from "./firstframe.js";
 import { Given, Settings, focusField, placeOf } from "./form.js";
 import { ideasOf, isDemo } from "./ideas.js";
 import { Sample } from "./samples.js";
-import { GIVEN, bodyOf, check, fieldsOf, fitted, groupOf, makesStills, requestOf } from "./schema.js";
+import { GIVEN, bodyOf, check, fieldsOf, fitted, groupOf, makesStills, requestOf, snapped } from "./schema.js";
 import { Snippets } from "./snippets.js";
 import { TASKS, hasSpeeds, speedOf, taskOf, tasksOf, withFiles, withTask } from "./tasks.js";
 import { Button, Ideas, NARROW, Select, Tabs, Warnings, faultAttributes, html, useEffect, useMemo, useRef, useState, words } from "./view.js";
@@ -64,6 +64,10 @@ export function Composer({ families, draft, setDraft, made, onMade }) {
   useFit(fields, draft.values, change => setDraft(old => ({ ...old, values: { ...old.values, ...change } })));
   const faults = shownFaults({ wrong, tried, planProblem, refusal, fields });
   const set = (name, value) => setDraft(old => ({ ...old, values: { ...old.values, [name]: value } }));
+  useEffect(() => { // another task or model makes other lengths
+    const length = fields.find(({ name }) => name === "num_frames"), frames = draft.values.num_frames;
+    if (length && snapped(length.schema, frames) !== frames) set("num_frames", snapped(length.schema, frames));
+  }, [fields]);
   // Only a flat thing can be moved to where a path begins. With other models one sees the frame first, and then draws.
   const isFrameFirst = Boolean(still) && !isDemo(family);
   const framed = async () => {
