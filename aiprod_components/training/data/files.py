@@ -10,7 +10,7 @@ from pathlib import Path
 
 from aiprod_components.code_pages import from_code_page, old_spellings
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.media.films import PICTURE_ENDINGS
+from aiprod_components.media.films import PICTURE_ENDINGS, is_picture
 
 MEDIA_ENDINGS = (".mp4", ".mov", ".m4v", ".webm", ".mkv", ".avi", ".gif", *PICTURE_ENDINGS)
 SYSTEM_FILES = {"thumbs.db", "desktop.ini", "__macosx", "@eadir", "$recycle.bin", "system volume information", "lost+found"}
@@ -60,7 +60,7 @@ def _own_files(folder: Path) -> list[str]:
 
 def is_sheet(file: Path) -> bool:
     """Return whether a file without a caption is a contact sheet: by its usual name, or by its header."""
-    if file.suffix.lower() not in PICTURE_ENDINGS:
+    if not is_picture(file):
         return False
     try:
         with file.open("rb") as content:
