@@ -55,7 +55,7 @@ export function useJobPlan(video, families) {
   useEffect(() => {
     if (!video || video.id in plans || isDerived(video) || video.finished_from_video_id) return; // that costs less than its plan
     const draft = draftOf(video, families), { model, pipeline, prompt, values } = draft;
-    const family = families.find(({ id }) => id === model), fields = fieldsOf(family, pipeline, TASKS[taskOf(draft, family)]);
+    const family = families.find(({ id }) => id === model), fields = fieldsOf(family, pipeline, TASKS[taskOf(draft, family)], values);
     const body = bodyOf(fields, values, { model: `${model}/${pipeline}`, prompt, ...(video.draft && { draft: true }) });
     const keep = plan => setPlans(old => ({ ...old, [video.id]: plan }));
     read("v1/plans", { method: "POST", quiet: true, ...requestOf(body) }).then(keep, () => keep(undefined));
