@@ -32,6 +32,11 @@ SEVERAL = RequestReader({family.name: family for family in (FAMILY, AIPROD, LONG
         ({"num_frames": 120}, (121, 128, 128), "num_frames: 120 became 121, the nearest that miniature can make"),
         ({"num_frames": 240}, (241, 128, 128), "num_frames: 240 became 241, the nearest that miniature can make"),
         ({"size": "186x100"}, (33, 192, 96), "size: 186x100 became 192x96, the nearest that miniature can make"),
+        (
+            {"size": "250x100", "input_reference": {"image_url": data_url(picture(colour="gray"))}},
+            (33, 256, 96),
+            "size: 250x100 became 256x96, the nearest that miniature can make",
+        ),
         ({"seconds": 1.9, "fps": 10}, (21, 128, 128), "seconds: 1.9 became 2.1, the nearest that miniature can make"),
         (
             {"num_frames": 30, "keyframes": [{"frame": 29, "image_url": data_url(picture(colour="gray"))}]},
