@@ -1,6 +1,6 @@
 """The options of models on diffusers and transformers."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Annotated, ClassVar
 
 from pydantic import Field
@@ -21,6 +21,7 @@ FILE = "A single file in the place of this part's weights, here or as ORG/NAME/F
 REPLACEABLE = ("transformer", "transformer_2", "text_encoder", "vae")
 OFFLOAD = "none; group keeps the transformer and the text encoder in main memory, and moves each block to the GPU when it is needed."
 ATTENTION = "native (PyTorch's), flash3, flash, xformers, sage (rounds to 8 bits), or auto, which times all but sage at start."
+REFERENCE = "Compute with diffusers' plain networks, to get its frames bit for bit: no fused kernels, no shared work, fixed VAE tiles."
 
 
 @dataclass(frozen=True)
@@ -67,6 +68,7 @@ class ComputeOptions(Options):
     transformer_2: Annotated[str | None, Field(description="The same for the low-noise transformer of Wan 2.2.")] = None
     text_encoder: Annotated[str | None, Field(description=FILE)] = None
     vae: Annotated[str | None, Field(description="The same for the VAE.")] = None
+    reference: Annotated[bool, Field(description=REFERENCE)] = field(default=False, kw_only=True)
 
     def __post_init__(self) -> None:
         for option, values in self.choices.items():

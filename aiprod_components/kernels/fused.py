@@ -1,0 +1,104 @@
+"""A small function with two forms: plain PyTorch, and one Triton kernel that reads and writes its tensors once.
+
+The plain form runs on a CPU, with gradients, under `torch.compile`, and where the kernel fails its check. A kernel is checked beside its
+plain form at its first call for each device and dtype, which a replica makes while it warms up.
+"""
+
+import logging
+from collections.abc import Callable
+from contextvars import ContextVar
+from functools import partial
+from pkgutil import resolve_name
+from typing import Any, Generic, ParamSpec, TypeVar
+
+import torch
+from torch import Tensor
+
+logger = logging.getLogger(__name__)
+
+P = ParamSpec("P")
+R = TypeVar("R")
+Noise = Callable[..., Tensor]  # sizes -> random numbers, on the device and in the dtype that are tried
+Trial = Callable[[Noise, int], tuple[Any, ...]]  # noise and a number of tokens -> arguments for a kernel
+
+WITH_TRITON = ("cuda",)  # types of devices
+TRIAL_TOKENS = 6
+ROUNDINGS = 4  # of its dtype, by which a kernel's result may differ: plain forms also round between their operations
+LEAST_TOLERANCE = 1e-5  # sums in float32 differ by their order
+
+# Whoever counts work on the meta device sets this. It gets the call of a plain form, which a card would run as one kernel, and makes it.
+count_as_one: ContextVar[Callable[[partial[Any]], Any] | None] = ContextVar("count_as_one", default=None)
+
+
+class Kernel(Generic[P, R]):
+    """Calls the fastest form that works. The first argument is a tensor, whose device and dtype decide."""
+
+    def __init__(self, plain: Callable[P, R], *, module: str, trial: Trial) -> None:
+        self.name = plain.__name__
+        self.plain = plain
+        self._module = module
+        self._trial = trial
+        self._works: dict[tuple[torch.device, torch.dtype], bool] = {}
+
+    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R:
+        if torch.compiler.is_compiling() or torch.is_grad_enabled():  # the compiler fuses the plain form itself
+            return self.plain(*args, **kwargs)
+        x: Any = args[0]
+        if x.is_meta and (count := count_as_one.get()) is not None:
+            return count(partial(self.plain, *args, **kwargs))
+        if x.device.type in WITH_TRITON and self.works(x.device, x.dtype):
+            return self.triton(*args, **kwargs)
+        return self.plain(*args, **kwargs)
+
+    @property
+    def triton(self) -> Callable[P, R]:
+        """The form in Triton. Raises ImportError where that is missing."""
+        return resolve_name(f"{__package__}.{self._module}:{self.name}")
+
+    def trial(self, device: torch.device, dtype: torch.dtype, *, tokens: int = TRIAL_TOKENS) -> tuple[Any, ...]:
+        """Return seeded arguments for checking or timing the kernel."""
+        generator = torch.Generator().manual_seed(0)
+        return self._trial(lambda *sizes: torch.randn(sizes, generator=generator).to(device, dtype), tokens)
+
+    def works(self, device: torch.device, dtype: torch.dtype) -> bool:
+        """Check the kernel once, and log one line if it fails."""
+        if (device, dtype) not in self._works:
+            fault = self.fault(device, dtype)
+            if fault is not None:
+                logger.warning("kernel %s falls back to plain PyTorch on %s in %s: %s", self.name, device, dtype, fault)
+            self._works[device, dtype] = fault is None
+        return self._works[device, dtype]
+
+    @torch.no_grad()
+    def fault(self, device: torch.device, dtype: torch.dtype) -> str | None:
+        """Try the kernel beside its plain form, and return what is wrong with it."""
+        plain: Any = self.plain
+        try:
+            triton: Any = self.triton
+            made = triton(*self.trial(device, dtype))
+        except torch.OutOfMemoryError:
+            raise
+        except Exception as error:  # noqa: BLE001  # a compiler that fails raises whatever it likes
+            return " ".join(f"{type(error).__name__}: {error}".split())[:300]
+        for own, expected in zip(_tensors(made), _tensors(plain(*self.trial(device, dtype))), strict=True):
+            error = float((own.float() - expected.float()).norm() / expected.float().norm())
+            if not error <= max(ROUNDINGS * torch.finfo(dtype).eps, torch.finfo(own.dtype).eps / 2, LEAST_TOLERANCE):
+                return f"its result differs by {error:.2g}"
+        return None
+
+
+KERNELS: dict[str, Kernel[..., Any]] = {}  # those of the modules that have been imported
+
+
+def fused(module: str, trial: Trial) -> Callable[[Callable[P, R]], Kernel[P, R]]:
+    """Declare a function as the plain form of the one with the same name in `module`, a file of this package."""
+
+    def declare(plain: Callable[P, R]) -> Kernel[P, R]:
+        KERNELS[plain.__name__] = kernel = Kernel(plain, module=module, trial=trial)
+        return kernel
+
+    return declare
+
+
+def _tensors(made: Any) -> tuple[Tensor, ...]:
+    return (made,) if isinstance(made, Tensor) else tuple(made)
