@@ -45,7 +45,7 @@ def test_with_guidance_each_rank_computes_one_pass(folder_of):
     with on_ranks(served.family) as shared:
         shared._transformers.modules["transformer"].register_forward_hook(lambda *_: passes.append(1))
         drawn(shared, draft_of(served, steps=5))
-    assert len(passes) == 2 + 4
+    assert len(passes) == 5
 
 
 @pytest.mark.parametrize("parallel", ["sequence", pytest.param("guidance", marks=pytest.mark.slow)])

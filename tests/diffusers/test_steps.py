@@ -8,6 +8,7 @@ import torch
 from torch.utils._pytree import tree_leaves
 
 from aiprod_components.architectures import make_family
+from aiprod_components.architectures.diffusers.network import Transformers
 from aiprod_components.errors import ConfigError
 from aiprod_components.stages import make_stage
 from deployments.messages.envelope import Sealed
@@ -71,6 +72,16 @@ def test_requests_of_one_shape_share_their_passes(name, folder_of):
         states = denoiser.step(states)
     assert passes[-1] == (2 * alone if served.family.build.has_rows else alone)
     assert all(distance(latents_in(denoiser.finish(state)), each) < ROUNDING for state, each in zip(states, expected, strict=True))
+
+
+def test_both_passes_of_a_wan_step_reach_the_transformers_at_once(folder_of, monkeypatch):
+    served = Served(folder_of("wan-2.2-5b"))
+    steps = []
+    predict = Transformers.predict
+    monkeypatch.setattr(Transformers, "predict", lambda self, passes: steps.append(passes) or predict(self, passes))
+    drawn(served.stages["denoiser"], draft_of(served, steps=2, input_reference=sent(pattern(served.side))))
+    differing = [[name for name, value in first.kwargs.items() if value is not second.kwargs[name]] for first, second in steps]
+    assert differing == [["encoder_hidden_states"]] * 2
 
 
 def test_a_batch_may_have_requests_on_both_sides_of_the_boundary(folder_of):

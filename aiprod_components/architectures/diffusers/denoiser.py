@@ -1,6 +1,6 @@
 """Sample latents step by step, with the loop, the schedule and the guidance of a model's own pipeline."""
 
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Any, cast
@@ -10,7 +10,7 @@ from jaxtyping import UInt8
 from torch import Tensor
 
 from aiprod_components.architectures.diffusers.family import DiffusersFamily
-from aiprod_components.architectures.diffusers.loop import LoopState, passes_of, skip_to_end, take_step
+from aiprod_components.architectures.diffusers.loop import LoopState, Predict, passes_of, skip_to_end, take_step
 from aiprod_components.architectures.diffusers.network import Asked, Predicted, Transformers
 from aiprod_components.architectures.diffusers.options import GUIDANCE
 from aiprod_components.architectures.diffusers.parts import load_part, outline_parts
@@ -55,13 +55,25 @@ class DiffusersDenoiser(RankHolder):
         """
         if len({self.kind(state) for state in states}) != 1:
             raise ValueError("states of one step must have one video shape, the same kind of pictures and guidance, and the same LoRAs")
-        collects = len(states) > 1 or (self._ranks is not None and self._family.parallel == GUIDANCE)
-        asked = [passes_of(self._pipeline, state) if collects and state.taken else [] for state in states]
-        predicted = iter(self._predict([each for passes in asked for each in passes]))
-        return [
-            take_step(self._pipeline, state, (lambda _: next(predicted)) if passes else lambda each: self._predict([each])[0])
-            for state, passes in zip(states, asked, strict=True)
-        ]
+        divides_guidance = self._ranks is not None and self._family.parallel == GUIDANCE
+        collects = len(states) > 1 or (divides_guidance and not self._pipeline.pairs_passes)
+        asked = {number: passes_of(self._pipeline, state) for number, state in enumerate(states) if collects and state.taken}
+        answers = self._predict_together(asked)
+        return [take_step(self._pipeline, state, answers.get(number, self._predict)) for number, state in enumerate(states)]
+
+    def _predict_together(self, asked: Mapping[int, list[Asked]]) -> dict[int, Predict]:
+        """Compute the passes of several requests, and return for each a function that hands out its predictions.
+
+        Only requests with the same passes go together: two passes that share work or ranks must have the same rows.
+        """
+        groups: dict[Hashable, list[int]] = {}
+        for number, passes in asked.items():
+            groups.setdefault(tuple(each.transformer for each in passes), []).append(number)
+        answers: dict[int, Predict] = {}
+        for numbers in groups.values():
+            predicted = iter(self._predict([each for number in numbers for each in asked[number]]))
+            answers |= dict.fromkeys(numbers, partial(_hand_out, predicted))
+        return answers
 
     def _predict(self, passes: list[Asked]) -> list[Predicted]:
         return self._call_ranks("predict", passes) if passes else []
@@ -104,6 +116,10 @@ class DiffusersDenoiser(RankHolder):
 
 class SecondDenoiser(DiffusersDenoiser):
     stage = SampleRest.stage
+
+
+def _hand_out(predicted: Iterator[Predicted], passes: list[Asked]) -> list[Predicted]:
+    return [next(predicted) for _ in passes]
 
 
 def _to_decode(state: LoopState) -> TensorTree:

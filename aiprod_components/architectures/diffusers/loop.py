@@ -7,6 +7,7 @@ is computed, and the call ends there; after the last step it goes on to `vae.dec
 
 import itertools
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field, replace
 from functools import partial
 from inspect import signature
@@ -21,9 +22,10 @@ from aiprod_components.architectures.diffusers.pipeline import PartialPipeline, 
 from aiprod_components.calls import Sample
 from aiprod_components.stages.block_cache import Computed
 
-Predict = Callable[[Asked], Predicted]
+Predict = Callable[[list[Asked]], list[Predicted]]
 Place = tuple[str, int]  # of a pass: its transformer, and its number in the step
 Arguments = tuple[tuple[Any, ...], dict[str, Any]]
+PROMPT = "encoder_hidden_states"  # among the arguments of Wan's transformers
 
 
 @dataclass(frozen=True)
@@ -70,8 +72,14 @@ def take_step(pipelines: PartialPipeline, state: LoopState, predict: Predict) ->
 def passes_of(pipelines: PartialPipeline, state: LoopState) -> list[Asked]:
     """Return the passes of a state's next step without computing them. The state must have taken a step."""
     assert state.carried is not None, "only a step tells what predictions look like"
-    passes, placeholder = list[Asked](), Predicted(state.carried["prediction"])
-    _run(pipelines, _Step(state, lambda asked: passes.append(asked) or placeholder, only_asks=True))
+    passes: list[Asked] = []
+    placeholder = Predicted(state.carried["prediction"])
+
+    def note(asked: list[Asked]) -> list[Predicted]:
+        passes.extend(asked)
+        return [placeholder] * len(asked)
+
+    _run(pipelines, _Step(state, note, only_asks=True))
     return passes
 
 
@@ -80,7 +88,7 @@ def skip_to_end(pipelines: PartialPipeline, state: LoopState) -> LoopState:
     assert state.carried is not None, "only a step tells where the latents head"
     carried = {**state.carried, "stepped": (state.heading, *state.carried["stepped"][1:])}
     ended = replace(state, taken=state.end if state.call.high_steps is None else state.call.num_inference_steps, carried=carried)
-    return _run(pipelines, _Step(ended, lambda asked: Predicted(carried["prediction"])))
+    return _run(pipelines, _Step(ended, lambda asked: [Predicted(carried["prediction"])] * len(asked)))
 
 
 def _run(pipelines: PartialPipeline, step: "_Step") -> LoopState:
@@ -91,6 +99,10 @@ def _run(pipelines: PartialPipeline, step: "_Step") -> LoopState:
     take_over(pipeline, "prepare_latents", partial(step.prepare, pipeline.prepare_latents))
     take_over(scheduler, "step", partial(step.advance, scheduler, scheduler.step))
     take_over(pipeline.vae, "decode", lambda *args, **kwargs: stop((args, kwargs)))
+    if pipelines.pairs_passes:
+        take_over(pipeline, "encode_prompt", partial(step.note_negative, pipeline, pipeline.encode_prompt))
+    if pipelines.is_wan and state.prepared is not None:  # only `prepare_latents` reads the placeholder picture
+        take_over(pipeline.video_processor, "preprocess", lambda *_, **__: torch.empty(0))
     try:
         result = run(pipeline, arguments)
         return replace(step.state, result=result)
@@ -109,6 +121,10 @@ class _StandIn:
     def __getattr__(self, name: str) -> Any:
         return getattr(self._transformer, name)
 
+    def cache_context(self, *_: Any, **__: Any) -> AbstractContextManager[None]:
+        """Skip the search of all modules for diffusers' own caches, which are never used."""
+        return nullcontext()
+
     def __call__(self, *args: Any, return_dict: bool = True, **kwargs: Any) -> Any:
         sample = self._answer(self._name, args, kwargs)
         return Transformer2DModelOutput(sample=sample) if return_dict else (sample,)
@@ -121,6 +137,8 @@ class _Step:
         self.state, self._predict, self._only_asks = state, predict, only_asks
         self.generator = torch.Generator().manual_seed(state.call.seed)  # of the CPU: its noise is the same everywhere
         self._replayed = state.carried  # until the last finished iteration has been repeated
+        self._numbers = itertools.count()  # of the passes that the pipeline asks for
+        self._negative: Callable[[], Tensor | None] = lambda: None
         self._predicted: dict[Place, Predicted] = {}
         self._asked: dict[Place, Arguments] = {}
         self._fresh: dict[str, Any] = {}  # the scheduler's attributes before its first step
@@ -132,15 +150,31 @@ class _Step:
         self.generator.set_state(noise)
         return latents.clone() if isinstance(latents, Tensor) else latents  # Kandinsky writes into them
 
+    def note_negative(self, pipeline: Any, encode: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+        """Remember Wan's negative prompt. Its second pass differs from the first in nothing else, so both can be computed at once."""
+        prompt, negative = encode(*args, **kwargs)
+        self._negative = lambda: negative if pipeline.do_classifier_free_guidance else None
+        return prompt, negative
+
     def answer(self, transformer: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         if self._replayed is not None:
             return self._replayed["prediction"]
-        place = transformer, len(self._predicted)
-        known = self.state.cached.get(place)
-        self._predicted[place] = predicted = self._predict(Asked(*place, args, kwargs, self.state.call.loras, known))
-        if predicted.computed is not None:
-            self._asked[place] = self.state.asked[place] if predicted.computed is known else _copied(args, kwargs)
-        return predicted.sample
+        place = transformer, next(self._numbers)
+        if place not in self._predicted:
+            passes = {place: (args, kwargs)}
+            if (negative := self._negative()) is not None:
+                passes[transformer, 1] = args, kwargs | {PROMPT: negative.to(kwargs[PROMPT].dtype)}
+            self._compute(passes)
+        return self._predicted[place].sample
+
+    def _compute(self, passes: Mapping[Place, Arguments]) -> None:
+        state = self.state
+        asked = [Asked(*place, *arguments, state.call.loras, state.cached.get(place)) for place, arguments in passes.items()]
+        for place, predicted in zip(passes, self._predict(asked), strict=True):
+            self._predicted[place] = predicted
+            if predicted.computed is not None:
+                is_known = predicted.computed is state.cached.get(place)
+                self._asked[place] = state.asked[place] if is_known else _copied(*passes[place])
 
     def advance(self, scheduler: Any, step: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
         if getattr(scheduler, "begin_index", 0) is None:

@@ -57,6 +57,16 @@ class PartialPipeline:
         self._family, self._parts, self._device = family, parts, device
         self._settings = {key: value for key, value in read_json(family.folder / INDEX).items() if not isinstance(value, list)}
 
+    @property
+    def is_wan(self) -> bool:
+        """Whether the pipeline has Wan's loop, as SkyReels' has too."""
+        return self._family.build.shares_tokens
+
+    @property
+    def pairs_passes(self) -> bool:
+        """Whether both passes of a guided step are asked for at once, so that they can share work."""
+        return self.is_wan and not self._family.options.reference
+
     def encode_prompt(self, prompt: str, *, negative_prompt: str | None) -> list[Any]:
         """Return all that the pipeline's `encode_prompt` returns, in the order of its calls: some pipelines call it twice."""
         kind, made = self._family.kind, list[Any]()
