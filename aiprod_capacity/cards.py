@@ -3,6 +3,7 @@
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
+from typing import Literal
 
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.stage_table import STAGES
@@ -15,36 +16,47 @@ MARGIN = 1.05  # memory that an allocator holds for each byte in use
 # Stage -> the share of its weights that is on the card at a time with `offload: group`, about.
 OFFLOADED: Mapping[str, float] = {name: 0.1 for name, stage in STAGES.items() if stage.offloads}
 
+Numbers = Literal["float8", "16 bits", "tf32", "float32"]  # in which a card multiplies
+
 
 @dataclass(frozen=True)
 class CardKind:
-    """A kind of GPU: gigabytes of memory and, where known, TFLOP/s in dense bfloat16 and gigabytes per second."""
+    """A kind of GPU: gigabytes of memory and, where known, gigabytes per second and dense TFLOP/s.
+
+    `tflops` holds for bfloat16 and float16, and for other numbers without a figure of their own.
+    """
 
     name: str
     memory_gb: float
     tflops: float | None = None
     bandwidth: float | None = None
+    tf32: float | None = None
+    float32: float | None = None
+    float8: float | None = None
 
     def fits(self, peak: float, *, processes: int = 1) -> bool:
         """Return whether so many processes have room that need `peak` bytes together."""
         return peak * MARGIN / 1e9 + processes * PROCESS_GB <= self.memory_gb
 
-    def seconds(self, *, flops: float, moved: float) -> float:
+    def seconds(self, *, flops: float, moved: float, numbers: Numbers = "16 bits") -> float:
         """Return how long a kernel takes; nan where the card's speed is not known."""
         if self.tflops is None or self.bandwidth is None:
             return float("nan")
-        return max(flops / (self.tflops * 1e12 * OF_ARITHMETIC), moved / (self.bandwidth * 1e9 * OF_BANDWIDTH), START)
+        speeds = {"tf32": self.tf32, "float32": self.float32, "float8": self.float8}
+        computing = flops / ((speeds.get(numbers) or self.tflops) * 1e12 * OF_ARITHMETIC)
+        moving = moved / (self.bandwidth * 1e9 * OF_BANDWIDTH)
+        return max(computing, moving, START)
 
 
 # By memory. Of several with the same, the first stands for them.
 CARDS = (
-    CardKind("L4", 24, 121, 300),
-    CardKind("RTX 4090", 24, 165.2, 1008),
-    CardKind("L40S", 48, 362, 864),
-    CardKind("H100", 80, 989, 3350),
-    CardKind("A100", 80, 312, 2039),
-    CardKind("H200", 141, 989, 4800),
-    CardKind("B200", 180, 2250, 8000),
+    CardKind("L4", 24, 121, 300, tf32=60, float32=30.3, float8=242),
+    CardKind("RTX 4090", 24, 165.2, 1008, tf32=82.6, float32=82.6, float8=330.3),
+    CardKind("L40S", 48, 362, 864, tf32=183, float32=91.6, float8=733),
+    CardKind("H100", 80, 989, 3350, tf32=495, float32=67, float8=1979),
+    CardKind("A100", 80, 312, 2039, tf32=156, float32=19.5, float8=19.5),  # float8 is widened to float32
+    CardKind("H200", 141, 989, 4800, tf32=495, float32=67, float8=1979),
+    CardKind("B200", 180, 2250, 8000, tf32=1100, float32=75, float8=4500),
 )
 SIZE = re.compile(r"(?<![a-z\d,.])(\d+(?:\.\d+)?)\s*g(?:(i?)b)?\b", re.IGNORECASE)  # an A10G is no card of 10 GB
 BARE_SIZE = re.compile(r"\s*\d{1,3}(\.\d+)?\s*")  # longer numbers are names, such as 4090

@@ -96,6 +96,8 @@ def describe(fits: list[StageFit], card: CardKind) -> list[dict[str, Any]]:
             "peak_gb": round(each.peak / 1e9, 3),
             "main_memory_gb": round(each.main_memory / 1e9, 3),
             "tflop": round(each.needs.flops / 1e12, 4),
+            "moved_gb": round(each.needs.moved / 1e9, 3),
+            "launches": round(each.needs.launches),
             "seconds": None if card.tflops is None else round(each.needs.seconds(card), 4),
             "fits": each.fits,
             "cards": list(each.cards),

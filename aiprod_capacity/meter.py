@@ -4,41 +4,33 @@ Finding the size of a result takes PyTorch up to a millisecond, and a tiled vide
 arguments of the same sizes is counted as it was the first time, and not run: single operations, and a VAE's passes over its tiles.
 """
 
-import math
 import weakref
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from contextvars import Token
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Self
 
 import torch
 import torch.fx.experimental._config as shapes  # there is no public name for the one setting that is needed
 from torch import Tensor, nn
 from torch.nn.modules.module import register_module_module_registration_hook
 from torch.utils._python_dispatch import TorchDispatchMode  # the only way to see every operation
-from torch.utils.flop_counter import flop_registry
 
 from aiprod_capacity import onednn
+from aiprod_capacity.operations import ATTENTION, Operation, count_bytes, count_flops, is_one_kernel, name_of, numbers_of
+from aiprod_components.kernels.fused import count_as_one
 
 shapes.meta_nonzero_assume_all_nonzero = True  # a mask keeps all that it may keep
 META, CPU = torch.device("meta"), torch.device("cpu")
 # Reading a number from the device, which has none here. Stages only ask whether numbers are finite, or any is above zero.
 READING = {"_local_scalar_dense", "item"}
 COMPARING = {"is_nonzero", "equal", "allclose"}
-ATTENTION = "scaled_dot_product_attention"
 aten = torch.ops.aten
 VIEWS = {aten.select.int, aten.slice.Tensor, aten.view.default, aten.unsqueeze.default}  # the most frequent; they take nothing
 LARGE = 2**24  # numbers; larger tensors come back as a single zero that looks like them
-
-
-@dataclass(frozen=True)
-class Operation:
-    """What one kernel computes and moves: floating-point operations of matrix products, and bytes read and written."""
-
-    flops: int
-    moved: int
 
 
 class Form(NamedTuple):
@@ -68,6 +60,21 @@ class Meter(TorchDispatchMode):
         self.peak = self._now = 0
         self._counted: dict[Hashable, Counted] = {}
         self._known = weakref.WeakSet[torch.UntypedStorage]()
+        self._entered: list[Token[Any]] = []
+        self.allows_tf32 = False  # in matrix products
+
+    def __enter__(self) -> Self:
+        self._entered.append(count_as_one.set(self._count_as_one))
+        return super().__enter__()
+
+    def __exit__(self, exc_type: Any, exc_val: Any, exc_tb: Any) -> None:
+        count_as_one.reset(self._entered.pop())
+        super().__exit__(exc_type, exc_val, exc_tb)
+
+    @property
+    def taken(self) -> int:
+        """The bytes that are taken now."""
+        return self._now
 
     @classmethod
     def _should_skip_dynamo(cls) -> bool:
@@ -102,6 +109,20 @@ class Meter(TorchDispatchMode):
             for given, forms in zip(lists, counted.left[1], strict=True):
                 given[:] = [each if _form_of(each) == form else self._make(form) for each, form in zip(given, forms, strict=True)]
             return self._make(counted.left[0])
+
+    def _count_as_one(self, plain: partial[Any]) -> Any:
+        """Count a fused function as one kernel, which reads its arguments and writes its results."""
+        peak = self.peak
+        operations = self.operations
+        self.operations = Counter()
+        try:
+            made = plain()
+        finally:
+            self.operations = operations
+            self.peak = max(peak, self._now)
+        read = set(_on_device((plain.args, plain.keywords)))
+        operations[Operation(0, count_bytes([*read, *_on_device(made)]), plain.func.__name__)] += 1
+        return made
 
     def _count(self, work: Callable[[], Any]) -> tuple[Any, Counted]:
         start, peak, operations = self._now, self.peak, self.operations
@@ -150,13 +171,16 @@ class Meter(TorchDispatchMode):
         return made
 
     def _run(self, func: Any, args: Sequence[Any], given: dict[str, Any], tensors: list[Tensor]) -> Any:
-        name = func.__name__.partition(".")[0]
+        name = name_of(func)
         if tensors and name in READING | COMPARING:
+            self.operations[Operation(0, 0, "read")] += 1
             return True if name in COMPARING or tensors[0].dtype == torch.bool else 1
         if tensors and name == "nonzero":
             return torch.zeros((1, args[0].ndim), dtype=torch.long)  # schedulers look so for their first step
         if tensors and name == "split_with_sizes" and len(args[1]) == 1:
             return [args[0]]  # Qwen-Image cuts a prompt to the length that it has read from its mask
+        if tensors and name == "dropout":
+            return args[0]  # only the meta device copies it outside training
         if name == "mkldnn_convolution":
             return self._convolve_as_onednn(*args)
         if name == ATTENTION and tensors:
@@ -166,7 +190,7 @@ class Meter(TorchDispatchMode):
         elif tensors and (host := _leaving(name, args, given)) is not None:
             return host
         else:
-            if func._overloadpacket not in flop_registry:
+            if not is_one_kernel(func):
                 with self:
                     made = func.decompose(*args, **given)
                 if made is not NotImplemented:
@@ -177,7 +201,8 @@ class Meter(TorchDispatchMode):
 
     def _attend(self, q: Tensor, k: Tensor, v: Tensor, attn_mask: Tensor | None = None, *_: Any, **__: Any) -> Tensor:
         """A fused kernel never has all scores at once. It adds a mask to them, so PyTorch turns a boolean one into numbers first."""
-        made = q.new_empty((*q.shape[:-1], v.shape[-1]))
+        # On CUDA the result has the layout of the queries, so joining its heads copies nothing.
+        made = torch.empty_like(q) if q.shape[-1] == v.shape[-1] else q.new_empty((*q.shape[:-1], v.shape[-1]))
         if attn_mask is not None and attn_mask.dtype == torch.bool:
             self.peak = max(self.peak, self._now + made.nbytes + attn_mask.numel() * q.element_size())
         return made
@@ -196,16 +221,14 @@ class Meter(TorchDispatchMode):
         for tensor in made:
             self._track(tensor.untyped_storage())
         is_view = made and all(tensor.untyped_storage() in old for tensor in made) and not func._schema.is_mutable
-        if is_view or not (made or given):
+        name = name_of(func)
+        if is_view or not made or "empty" in name:
             return
-        if func.__name__.startswith(ATTENTION):
-            q, k, v = args[:3]
-            flops = 2 * q.numel() * k.shape[-2] + 2 * math.prod(q.shape[:-1]) * k.shape[-2] * v.shape[-1]
-        elif (count := flop_registry.get(func._overloadpacket)) is not None:
-            flops = int(count(*args, **kwargs, out_val=made[0]))
-        else:
-            flops = 0
-        self.operations[Operation(flops, sum(tensor.numel() * tensor.element_size() for tensor in (*given, *made)))] += 1
+        inputs = {key: value for key, value in kwargs.items() if key != "out"}
+        read = _on_device((args[1:] if name == "copy_" else args, inputs))
+        flops = count_flops(func, args, kwargs, made[0])
+        numbers = numbers_of(name, made[0].dtype, allows_tf32=self.allows_tf32)
+        self.operations[Operation(flops, count_bytes([*read, *made]), name, numbers)] += 1
 
     def _track(self, storage: torch.UntypedStorage) -> None:
         if storage in self._known:

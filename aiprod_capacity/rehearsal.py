@@ -1,7 +1,7 @@
 """a plan -> each stage run without weights -> its memory and its work
 
 The stages run their own code on PyTorch's meta device, whose tensors have a size and no numbers. What the device allocates is added up as
-it comes and goes, and so are the operations. Of a sampling, one or two steps are rehearsed.
+it comes and goes, and so are the operations. Of a sampling, one or two steps are rehearsed, and the last stands for all others.
 """
 
 import warnings
@@ -14,14 +14,16 @@ from typing import Any
 import torch
 
 from aiprod_capacity.cards import CardKind
-from aiprod_capacity.meter import CPU, META, Meter, Operation
+from aiprod_capacity.meter import CPU, META, Meter
+from aiprod_capacity.operations import Operation
 from aiprod_capacity.placed_stages import stored_shares
-from aiprod_components.calls import DecodeVideo, Denoise, DenoiseSound, Pause, Refine, Sample
+from aiprod_components.calls import DecodeVideo, Denoise, DenoiseSound, LoraUse, Pause, Refine, Sample
 from aiprod_components.errors import ConfigError
 from aiprod_components.families.base import Family
 from aiprod_components.local import NoProgress
 from aiprod_components.plan import Call, Plan, fill
 from aiprod_components.stages import make_stage, stages_of
+from aiprod_components.stages.base import SteppedStage
 from aiprod_components.tensors import TensorTree
 from aiprod_components.values import Video, VideoShape
 
@@ -43,9 +45,18 @@ class StageNeeds:
     def flops(self) -> float:
         return sum(each.flops * count for each, count in self.operations.items())
 
+    @cached_property
+    def moved(self) -> float:
+        """The bytes that kernels other than matrix products read and write."""
+        return sum(each.moved * count for each, count in self.operations.items() if not each.flops)
+
+    @cached_property
+    def launches(self) -> float:
+        return sum(self.operations.values())
+
     def seconds(self, card: CardKind) -> float:
         """Return how long a card computes: each kernel takes as long as its arithmetic or its memory, whichever is slower."""
-        return sum(card.seconds(flops=each.flops, moved=each.moved) * count for each, count in self.operations.items())
+        return sum(each.seconds(card) * count for each, count in self.operations.items())
 
     def beside(self, other: "StageNeeds") -> "StageNeeds":
         """Return the needs of two calls to one stage, one after the other."""
@@ -127,21 +138,40 @@ def rehearse(family: Family, call: Call[Any]) -> tuple[StageNeeds, Any]:
     """Run one call of an outlined family. Its result has zeros for numbers."""
     short = _shortened(call, is_cached=bool(getattr(family.options, "cache", 0)))
     stage, loaded, meter = _prepare(family, short.stage)
+    each_pass: Mapping[Operation, float] = {}
     # In any other mode PyTorch takes attention apart before the meter sees it. Its warnings are about the meta device.
     with torch.inference_mode(), meter, warnings.catch_warnings(action="ignore"):
         if isinstance(short, DecodeVideo):
             for _ in stage.frames(short, NoProgress()):  # nothing is encoded
                 pass
             made: Any = Video(b"", short.video, "")
+        elif isinstance(short, Denoise | DenoiseSound | Refine | Sample):
+            made, each_pass = _sample(stage, short, meter)
         else:
             made = stage.run(short, NoProgress())
     if isinstance(call, Sample) and family.grid.time == 1:
         made = _as_large_as(call.video, made)
-    often = call.work(family.grid).network_calls / short.work(family.grid).network_calls
-    beside = sum(family.lora(use.name).path.stat().st_size for use in getattr(call, "loras", ()))
-    operations = {each: count * often for each, count in meter.operations.items()}
-    weights = beside + (loaded if short.stage == call.stage else _prepare(family, call.stage)[1]).weights
-    return StageNeeds(weights, weights + meter.peak - loaded.weights, operations), made
+    passes = call.work(family.grid).network_calls
+    left_out = passes - short.work(family.grid).network_calls
+    counts = {each: count + left_out * each_pass.get(each, 0) for each, count in meter.operations.items()}
+    operations = {each: count for each, count in counts.items() if passes and count > 0}
+    loras = sum(family.lora(use.name).path.stat().st_size for use in getattr(short, "loras", ()))
+    weights = loras + (loaded if short.stage == call.stage else _prepare(family, call.stage)[1]).weights
+    placed_loras = min(loras, max(meter.taken - loaded.weights, 0))  # they count as weights
+    working = meter.peak - loaded.weights - placed_loras
+    return StageNeeds(weights, weights + working, operations), made
+
+
+def _sample(stage: SteppedStage[Any, Any, Any], call: Call[Any], meter: Meter) -> tuple[Any, Mapping[Operation, float]]:
+    """Take all steps of a call. Return its result, and one pass's share of the last step's operations."""
+    each_pass: Mapping[Operation, float] = {}
+    state = stage.start(call)
+    while state.done < state.total:
+        before = meter.operations.copy()
+        passes = state.rows
+        (state,) = stage.step([state])
+        each_pass = {each: count / passes for each, count in (meter.operations - before).items()}
+    return stage.finish(state), each_pass
 
 
 def _as_large_as(video: VideoShape, drafted: TensorTree) -> TensorTree:
@@ -154,28 +184,42 @@ def _as_large_as(video: VideoShape, drafted: TensorTree) -> TensorTree:
 
 def _prepare(family: Family, stage: str) -> tuple[Any, StageNeeds, Meter]:
     """Make a stage, and return it with what its weights take and the meter that has counted them."""
-    with (meter := Meter()), meter.repeating_tiles():
-        made = make_stage(stage, family, device=META)
+    precision = torch.get_float32_matmul_precision()
+    torch.set_float32_matmul_precision("highest")  # as in a new process, whose stage may lower it
+    try:
+        with (meter := Meter()), meter.repeating_tiles():
+            made = make_stage(stage, family, device=META)
+        meter.allows_tf32 = torch.get_float32_matmul_precision() != "highest"
+    finally:
+        torch.set_float32_matmul_precision(precision)
     weights = meter.begin()
     return made, StageNeeds(weights, weights), meter
 
 
 def _shortened(call: Call[Any], *, is_cached: bool) -> Call[Any]:
-    """Return the call with as few steps as there can be, and without LoRAs, whose files would have to be read.
+    """Return the call with as few steps as there can be.
 
     With the cache that is two: the second holds what the first remembered, and its own. No block is skipped, since all answers are zeros.
+    With LoRAs it is two as well, since the first step places them.
     """
     match call:
         case Denoise() | DenoiseSound() | Refine():
-            sigmas = call.sampling.sigmas[:-1][: 1 + is_cached]
-            return replace(call, sampling=replace(call.sampling, sigmas=(*sigmas, 0.0)), loras=())
+            sigmas = call.sampling.sigmas[:-1][: 2 if is_cached or call.loras else 1]
+            return replace(call, sampling=replace(call.sampling, sigmas=(*sigmas, 0.0)), loras=_unchecked(call.loras))
         case Sample():
             # Noise levels have no numbers here, so the first of two transformers takes every step. The second one has its shape.
             whole = Sample(**{each.name: getattr(call, each.name) for each in fields(Sample)})
             scale = max(call.guidance_scale, call.schedule.guidance_scale_2 or 0)
             schedule = replace(call.schedule, sigmas=None, guidance_scale_2=None)
-            return replace(whole, num_inference_steps=2, high_steps=None, guidance_scale=scale, loras=(), schedule=schedule)
+            return replace(
+                whole, num_inference_steps=2, high_steps=None, guidance_scale=scale, loras=_unchecked(call.loras), schedule=schedule
+            )
         case Pause():
             return _shortened(call.call, is_cached=is_cached)
         case _:
             return call
+
+
+def _unchecked(loras: tuple[LoraUse, ...]) -> tuple[LoraUse, ...]:
+    """Drop the digests, which the header of a file on the hub would not match."""
+    return tuple(replace(use, digest="") for use in loras)

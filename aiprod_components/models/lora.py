@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+import torch
 from safetensors.torch import save
 from torch import Tensor, nn
 
@@ -33,9 +34,24 @@ def read_lora(path: Path, naming: Naming | None = None) -> Lora:
 
 def lora_of(layout: Layout, tensor: Callable[[str], Tensor], alphas: Alphas, path: Path) -> Lora:
     """Make the LoRA of a file, whose tensors `tensor` gives by their keys. Raises CheckpointError for numbers that are not finite."""
+    return _assemble(layout, lambda key: _checked(tensor(key), key, path), alphas, path)
+
+
+def outline_tensors(path: Path) -> dict[str, Tensor]:
+    """Return tensors with the shapes in a file's header, which take no memory."""
+    with open_lora(path) as file:
+        return {key: torch.ones((), dtype=torch.bfloat16).expand(shape) for key, shape in shapes_in(file).items()}
+
+
+def outline_lora(layout: Layout, tensors: Mapping[str, Tensor], path: Path) -> Lora:
+    """Make a LoRA of `outline_tensors`, which takes as much work as the file's."""
+    return _assemble(layout, tensors.__getitem__, Alphas({}, {}, None, rank_stabilized=False), path)
+
+
+def _assemble(layout: Layout, tensor: Callable[[str], Tensor], alphas: Alphas, path: Path) -> Lora:
     changes: list[tuple[str, Change]] = []
     for name, layer in layout.layers.items():
-        parts = {role: _checked(tensor(key), key, path) for role, key in layer.keys.items()}
+        parts = {role: tensor(key) for role, key in layer.keys.items()}
         changes += [(name, change) for change in _changes(parts, partial(alphas.strength, layer.name, name), layer.rows)]
     factors = {name: change for name, change in changes if isinstance(change, LowRank)}
     return Lora(path.stem, factors, tuple((name, change) for name, change in changes if not isinstance(change, LowRank)))

@@ -1,8 +1,9 @@
 """The tiny models at their published sizes: networks without weights, and folders whose files of weights are holes."""
 
 import json
+import math
 import shutil
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +15,7 @@ from aiprod_components.architectures.diffusers.family import DiffusersFamily
 from aiprod_components.architectures.hf.folder import stem_of
 from aiprod_components.architectures.hf.outline import build_network
 from aiprod_components.architectures.ltx2 import outline
+from aiprod_components.models.configs import shapes_in
 from tests.ltx2.folders import make_folder
 
 Sizes = Mapping[str, Any]  # where a config differs from the defaults of its class
@@ -128,6 +130,18 @@ def write_true_model(name: str, folder: Path, *, tiny: Callable[[str], Path], **
     return folder
 
 
+def write_true_lora(model: Path, file: Path, *, rank: int) -> None:
+    """Write a LoRA without numbers for all linear layers in the blocks of a model's transformer."""
+    shapes: dict[str, Sequence[int]] = {}
+    for key, shape in shapes_in(next(model.glob("transformer/*.safetensors"))).items():
+        if "blocks." in key and key.endswith(".weight") and len(shape) == 2:
+            layer = f"transformer.{key.removesuffix('.weight')}"
+            shapes[f"{layer}.lora_A.weight"] = (rank, shape[1])
+            shapes[f"{layer}.lora_B.weight"] = (shape[0], rank)
+    file.parent.mkdir(exist_ok=True)
+    _write_header(file, shapes)
+
+
 def _write_ltx2(name: str, folder: Path) -> Path:
     """Write LTX-2 with all that two stages need. One layer stands for the distilled LoRA, which takes no memory once it is fused."""
     version, _, distilled = name.removeprefix("ltx").partition("-")
@@ -156,11 +170,16 @@ def _write_part(network: Any, part: Path) -> None:
     """Write a network's config, and the header of its weights before a hole, which takes no room on the disk."""
     (network.save_config if hasattr(network, "save_config") else network.config.save_pretrained)(part)
     tied = dict(network.named_parameters(remove_duplicate=False)).keys() - dict(network.named_parameters()).keys()
-    header, end = {}, 0
-    for key, tensor in network.state_dict().items():
-        if key not in tied:
-            header[key] = {"dtype": "BF16", "shape": list(tensor.shape), "data_offsets": [end, end := end + 2 * tensor.numel()]}
+    shapes = {key: tensor.shape for key, tensor in network.state_dict().items() if key not in tied}
+    _write_header(part / f"{stem_of(part)}.safetensors", shapes)
+
+
+def _write_header(path: Path, shapes: Mapping[str, Sequence[int]]) -> None:
+    header: dict[str, Any] = {}
+    end = 0
+    for key, shape in shapes.items():
+        header[key] = {"dtype": "BF16", "shape": list(shape), "data_offsets": [end, end := end + 2 * math.prod(shape)]}
     text = json.dumps(header).encode()
-    with (part / f"{stem_of(part)}.safetensors").open("wb") as file:
+    with path.open("wb") as file:
         file.write(len(text).to_bytes(8, "little") + text)
         file.truncate(file.tell() + end)

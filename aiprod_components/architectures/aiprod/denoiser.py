@@ -41,7 +41,7 @@ class FlowStage:
     """Samples latents with one of the family's backbones, and with `sound` also audio latents with that network."""
 
     def __init__(self, family: AiprodFamily, *, component: str, sound: str | None = None, device: torch.device) -> None:
-        if device.type == "cuda":
+        if device.type in ("cuda", "meta"):
             torch.set_float32_matmul_precision("high")  # tensor cores multiply the float32 weights as TF32, many times faster
         backbone = prepare_backbone(cast(HybridBackbone, family.load(component)), family.options).to(device)
         # In the order of tokens, in which the volumes come: else every call copies the convolutions' weights.

@@ -13,6 +13,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.families.components import Component, Description
 from aiprod_components.families.fingerprint import files_below, files_in, fingerprint_of
 from aiprod_components.families.loras import Shapes, layers_in
+from aiprod_components.families.outlined import OutlinedLoras
 from aiprod_components.hub import fetch_folder
 from aiprod_components.models.configs import shapes_in
 
@@ -91,7 +92,7 @@ class AiprodFamily(Family):
         return Path(tokenizer) if Path(tokenizer).is_dir() else None
 
 
-class OutlinedFamily(AiprodFamily):
+class OutlinedFamily(OutlinedLoras, AiprodFamily):
     """The family on the meta device."""
 
     def load(self, name: str) -> "nn.Module":

@@ -129,6 +129,15 @@ class LoraReader:
         # The loaders fold in the alphas that are tensors, and know of no others.
         return lora_of(layout, tensors.__getitem__, replace(alphas, own={}, patterns={}, common=None) if alphas.own else alphas, file)
 
+    def outline(self, file: Path) -> "Lora":
+        """Make a LoRA of the same shapes from the file's header."""
+        from aiprod_components.models.lora import outline_lora, outline_tensors
+
+        tensors = outline_tensors(file)
+        if (direct := self._direct(file)) is not None:
+            return outline_lora(direct, tensors, file)
+        return outline_lora(*self._converted(file, tensors), file)
+
     def _direct(self, file: Path) -> Layout | None:
         """Return the layout of a file that needs no translation by diffusers."""
         if self.loader in (None, *WAN_LOADERS):

@@ -1,6 +1,7 @@
 """A model of diffusers on the meta device, with the configs of its folder."""
 
 from collections.abc import Collection
+from pathlib import Path
 from typing import Any
 
 import torch
@@ -9,14 +10,19 @@ from torch import Tensor, nn
 from aiprod_components.architectures.diffusers.family import DiffusersFamily
 from aiprod_components.architectures.hf.outline import as_quantized
 from aiprod_components.families.base import Family
+from aiprod_components.families.outlined import OutlinedLoras
+from aiprod_components.models.lora import Lora
 
 
-class OutlinedDiffusers(DiffusersFamily):
+class OutlinedDiffusers(OutlinedLoras, DiffusersFamily):
     def load(self, name: str, *, used: str | None = None) -> nn.Module:
         network = as_quantized(self.outline(name), self.quantized_bytes(name))
         if type(network).__name__ == "MochiTransformer3DModel":
             _run_on_the_host(network.get_submodule("rope"))  # it asks for autocast, which the meta device does not have
         return network
+
+    def load_lora(self, file: Path) -> Lora:
+        return self._lora_reader.outline(file)
 
     def tensors(self, name: str, keys: Collection[str]) -> dict[str, Tensor]:
         shapes = self.shapes(name) if keys else {}

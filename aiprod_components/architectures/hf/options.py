@@ -116,6 +116,5 @@ class ComputeOptions(Options):
         return narrower + ([] if self.tiling == "always" else [Saving("tiling", "always", ("vae_encoder", "vae_decoder"))])
 
     def outlined(self) -> "ComputeOptions":
-        """Return the options on the meta device. Only a GPU can offload, and without one float8 products widen whole weights."""
-        precision = FLOAT8 if self.precision == PRODUCTS else self.precision
-        return self.changed(offload="none", precision=precision, compile=False, attention=NATIVE)
+        """Return the options on the meta device. Only a GPU can offload."""
+        return self.changed(offload="none", compile=False, attention=NATIVE)

@@ -11,6 +11,7 @@ from aiprod_components.architectures.ltx2.family import MAX_TOKENS, LTX2Family
 from aiprod_components.architectures.ltx2.folder import class_of
 from aiprod_components.families.base import Family
 from aiprod_components.families.loras import LoraFile
+from aiprod_components.families.outlined import OutlinedLoras
 
 # LTX-2's parts: library, class, and where its config differs from the defaults of the class. 2.5 has the sizes of 2.3.
 GEMMA: Sizes = {
@@ -75,7 +76,7 @@ def outline(family: LTX2Family) -> Family:
     return family if isinstance(family, OutlinedLTX2) else family.recast(OutlinedLTX2, options=family.options.outlined())
 
 
-class OutlinedLTX2(LTX2Family):
+class OutlinedLTX2(OutlinedLoras, LTX2Family):
     """LTX-2, with the configs of its folder or, without one, those of the published versions."""
 
     place: ClassVar[str] = "meta"  # the device on which networks are built, with the random weights that their classes begin with

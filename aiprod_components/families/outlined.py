@@ -1,0 +1,23 @@
+"""What the families of all architectures have in common on the meta device."""
+
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from aiprod_components.families.base import Family
+from aiprod_components.families.loras import LoraFile
+
+if TYPE_CHECKING:
+    from aiprod_components.models.lora import Lora
+
+
+class OutlinedLoras(Family):
+    """Makes LoRAs from the headers of their files, so that none is downloaded or read."""
+
+    def lora(self, name: str) -> LoraFile:
+        return replace(super().lora(name), origin=None)
+
+    def load_lora(self, file: Path) -> "Lora":
+        from aiprod_components.models.lora import outline_lora, outline_tensors
+
+        return outline_lora(self.read_lora(file), outline_tensors(file), file)

@@ -1,0 +1,127 @@
+"""Count the work of whole videos at true size, by default and with `reference: true`, and compute an H100's seconds.
+
+python -m benchmarks.true_size [NAME] [--only default] [--arg precision=float8_products]
+
+With a name it prints each step with its costliest operations. The models have their published widths and no weights.
+"""
+
+import sys
+from argparse import ArgumentParser, RawDescriptionHelpFormatter
+from collections import defaultdict
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from functools import cache, reduce
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
+
+import yaml
+
+from aiprod_capacity.cards import find_card
+from aiprod_capacity.rehearsal import Rehearsal, StageNeeds
+from aiprod_capacity.requests import PROMPT, grey_picture
+from aiprod_components.architectures import make_family
+from aiprod_components.families.base import RANDOM, Family
+from aiprod_components.pipelines import parse_request
+from aiprod_components.values import Picture
+from tests.diffusers.models import write_model
+from tests.diffusers.true_sizes import NAMED_LTX2, write_true_lora, write_true_model
+
+CARD = find_card("H100")
+LARGE = {"width": 1280, "height": 704, "num_frames": 121}
+SMALL = {"width": 832, "height": 480, "num_frames": 81}
+LORA = "style"
+RANK = 64
+PATHS: Mapping[str, Mapping[str, Any]] = {"default": {}, "reference": {"reference": True}}
+COSTLIEST = 12  # operations that are printed for a step
+
+FolderOf = Callable[[str], Path]  # a model's short name -> its folder at true size
+
+
+@dataclass(frozen=True)
+class Workload:
+    """A request to a model."""
+
+    title: str
+    model: str
+    fields: Mapping[str, Any]
+
+
+WORKLOADS = {
+    "5b": Workload("Wan 2.2 5B, 50 steps", "wan2.2-5b", LARGE),
+    "fastwan": Workload("FastWan 5B, 3 steps", "fastwan2.2-5b", LARGE),
+    "a14b": Workload(
+        "Wan 2.2 A14B from a picture, 4 steps with a LoRA",
+        "wan2.2-i2v",
+        {**SMALL, "num_inference_steps": 4, "guidance_scale": 1.0, "guidance_scale_2": 1.0, "loras": [{"name": LORA}]},
+    ),
+    "ltx": Workload("LTX-2.3, guided", "ltx2.3", LARGE),
+}
+
+
+def main() -> None:
+    parser = ArgumentParser(description=__doc__, formatter_class=RawDescriptionHelpFormatter)
+    parser.add_argument("name", nargs="?", choices=WORKLOADS)
+    parser.add_argument("--only", choices=PATHS, help="count one path alone")
+    parser.add_argument("--arg", action="append", default=[], help="an option of the model, as NAME=VALUE")
+    given = parser.parse_args()
+    options = {name: yaml.safe_load(value) for name, _, value in (arg.partition("=") for arg in given.arg)}
+    with TemporaryDirectory() as scratch:
+        tiny = cache(lambda name: write_model(name, Path(scratch, "tiny", name)))
+        folder_of = cache(lambda name: write_true_model(name, Path(scratch, name), tiny=tiny))
+        for name in [given.name] if given.name else WORKLOADS:
+            for path in [given.only] if given.only else PATHS:
+                steps = count(WORKLOADS[name], folder_of, **{**options, **PATHS[path]})
+                _show(f"{name}, {path}", steps)
+
+
+def count(workload: Workload, folder_of: FolderOf, **options: Any) -> Mapping[str, StageNeeds]:
+    """Rehearse a workload, and return what each of its steps needs."""
+    family = _family_of(workload, folder_of, options)
+    fields = {"prompt": PROMPT, **workload.fields}
+    if "image" in family.required_fields:
+        fields["image"] = {"picture": Picture(grey_picture(family))}
+    return Rehearsal(family, parse_request(fields, family=family).plan(family)).steps
+
+
+def _family_of(workload: Workload, folder_of: FolderOf, options: Mapping[str, Any]) -> Family:
+    if workload.model == "aiprod":
+        return make_family("aiprod", weights=RANDOM, **options)
+    folder = folder_of(workload.model)
+    if "loras" in workload.fields:
+        loras = folder.with_name("loras")
+        write_true_lora(folder, loras / f"{LORA}.safetensors", rank=RANK)
+        options = {**options, "loras": str(loras)}
+    return make_family("ltx2" if workload.model in NAMED_LTX2 else "wan", weights=str(folder), **options)
+
+
+def _show(title: str, steps: Mapping[str, StageNeeds]) -> None:
+    lines = [f"{title:24} {_describe(reduce(StageNeeds.beside, steps.values()))}"]
+    for step, needs in steps.items():
+        lines.append(f"  {step:22} {_describe(needs)}, {needs.working / 1e9:.1f} working")
+        lines.append(f"      {_costliest(needs)}")
+    sys.stdout.write("\n".join(lines) + "\n")
+    sys.stdout.flush()
+
+
+def _describe(needs: StageNeeds) -> str:
+    return (
+        f"{needs.seconds(CARD):7.2f} s {needs.flops / 1e12:8.0f} TFLOP {needs.moved / 1e9:7.0f} GB moved "
+        f"{needs.launches:8.0f} launches {needs.peak / 1e9:5.1f} GB peak"
+    )
+
+
+def _costliest(needs: StageNeeds) -> str:
+    """Name the operations that take the most seconds, each with its launches."""
+    seconds = defaultdict[str, float](float)
+    launches = defaultdict[str, float](float)
+    for operation, often in needs.operations.items():
+        name = f"{operation.name} in {operation.numbers}" if operation.flops else operation.name
+        seconds[name] += often * operation.seconds(CARD)
+        launches[name] += often
+    names = sorted(seconds, key=seconds.__getitem__, reverse=True)[:COSTLIEST]
+    return ", ".join(f"{name} {seconds[name]:.3f} ({launches[name]:.0f})" for name in names)
+
+
+if __name__ == "__main__":
+    main()
