@@ -5,7 +5,8 @@ plain form at its first call for each device and dtype, which a replica makes wh
 """
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial
 from pkgutil import resolve_name
@@ -28,20 +29,21 @@ LEAST_TOLERANCE = 1e-5  # sums in float32 differ by their order
 
 # Whoever counts work on the meta device sets this. It gets the call of a plain form, which a card would run as one kernel, and makes it.
 count_as_one: ContextVar[Callable[[partial[Any]], Any] | None] = ContextVar("count_as_one", default=None)
+_is_plain = ContextVar("is_plain", default=False)
 
 
 class Kernel(Generic[P, R]):
     """Calls the fastest form that works. The first argument is a tensor, whose device and dtype decide."""
 
-    def __init__(self, plain: Callable[P, R], *, module: str, trial: Trial) -> None:
+    def __init__(self, plain: Callable[P, R], *, module: str, trials: Sequence[Trial]) -> None:
         self.name = plain.__name__
         self.plain = plain
         self._module = module
-        self._trial = trial
+        self._trials = trials
         self._works: dict[tuple[torch.device, torch.dtype], bool] = {}
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R:
-        if torch.compiler.is_compiling() or torch.is_grad_enabled():  # the compiler fuses the plain form itself
+        if torch.compiler.is_compiling() or torch.is_grad_enabled() or _is_plain.get():  # the compiler fuses the plain form itself
             return self.plain(*args, **kwargs)
         x: Any = args[0]
         if x.is_meta and (count := count_as_one.get()) is not None:
@@ -57,8 +59,13 @@ class Kernel(Generic[P, R]):
 
     def trial(self, device: torch.device, dtype: torch.dtype, *, tokens: int = TRIAL_TOKENS) -> tuple[Any, ...]:
         """Return seeded arguments for checking or timing the kernel."""
+        return next(self.trials(device, dtype, tokens=tokens))
+
+    def trials(self, device: torch.device, dtype: torch.dtype, *, tokens: int = TRIAL_TOKENS) -> Iterator[tuple[Any, ...]]:
+        """Yield seeded arguments for each variant of the kernel."""
         generator = torch.Generator().manual_seed(0)
-        return self._trial(lambda *sizes: torch.randn(sizes, generator=generator).to(device, dtype), tokens)
+        for trial in self._trials:
+            yield trial(lambda *sizes: torch.randn(sizes, generator=generator).to(device, dtype), tokens)
 
     def works(self, device: torch.device, dtype: torch.dtype) -> bool:
         """Check the kernel once, and log one line if it fails."""
@@ -72,32 +79,43 @@ class Kernel(Generic[P, R]):
     @torch.no_grad()
     def fault(self, device: torch.device, dtype: torch.dtype) -> str | None:
         """Try the kernel beside its plain form, and return what is wrong with it."""
-        plain: Any = self.plain
         try:
-            triton: Any = self.triton
-            made = triton(*self.trial(device, dtype))
+            made = self._results(self.triton, device, dtype)
         except torch.OutOfMemoryError:
             raise
         except Exception as error:  # noqa: BLE001  # a compiler that fails raises whatever it likes
             return " ".join(f"{type(error).__name__}: {error}".split())[:300]
-        for own, expected in zip(_tensors(made), _tensors(plain(*self.trial(device, dtype))), strict=True):
+        for own, expected in zip(made, self._results(self.plain, device, dtype), strict=True):
             error = float((own.float() - expected.float()).norm() / expected.float().norm())
             if not error <= max(ROUNDINGS * torch.finfo(dtype).eps, torch.finfo(own.dtype).eps / 2, LEAST_TOLERANCE):
                 return f"its result differs by {error:.2g}"
         return None
 
+    def _results(self, form: Callable[..., Any], device: torch.device, dtype: torch.dtype) -> list[Tensor]:
+        return [tensor for given in self.trials(device, dtype) for tensor in _tensors(form(*given))]
+
 
 KERNELS: dict[str, Kernel[..., Any]] = {}  # those of the modules that have been imported
 
 
-def fused(module: str, trial: Trial) -> Callable[[Callable[P, R]], Kernel[P, R]]:
+def fused(module: str, trial: Trial, *variants: Trial) -> Callable[[Callable[P, R]], Kernel[P, R]]:
     """Declare a function as the plain form of the one with the same name in `module`, a file of this package."""
 
     def declare(plain: Callable[P, R]) -> Kernel[P, R]:
-        KERNELS[plain.__name__] = kernel = Kernel(plain, module=module, trial=trial)
+        KERNELS[plain.__name__] = kernel = Kernel(plain, module=module, trials=(trial, *variants))
         return kernel
 
     return declare
+
+
+@contextmanager
+def plain_forms(is_wanted: bool = True) -> Iterator[None]:
+    """Run no Triton kernel inside, as the option `reference` asks."""
+    token = _is_plain.set(is_wanted)
+    try:
+        yield
+    finally:
+        _is_plain.reset(token)
 
 
 def _tensors(made: Any) -> tuple[Tensor, ...]:

@@ -1,0 +1,232 @@
+"""Triton's kernels for `tokens` and `float8`. One program computes one token, in float32.
+
+Only a model's widths are compiled in, so a new size of video compiles nothing.
+"""
+# Triton gives the parameters their types, and its constants capitals.
+# pyright: reportMissingParameterType=false, reportUnknownParameterType=false, reportUntypedFunctionDecorator=false
+# pyright: reportArgumentType=false, reportGeneralTypeIssues=false
+# ruff: noqa: N803
+
+from typing import Any
+
+import torch
+import triton  # pyright: ignore[reportMissingImports]  # optional
+import triton.language as tl  # pyright: ignore[reportMissingImports]
+from torch import Tensor
+
+from aiprod_components.kernels.float8 import LARGEST, LEAST_SIZE, NARROW
+from aiprod_components.kernels.tokens import Angles, Norm
+
+PER_WARP = 1024  # numbers, so that a token stays in registers
+
+
+@triton.jit
+def _load(pointers, inside):
+    return tl.load(pointers, mask=inside, other=0.0).to(tl.float32)
+
+
+@triton.jit(do_not_specialize=["gate_tokens", "shift_tokens", "scale_tokens"])
+def _add_and_normalize(
+    x,
+    update,
+    total,
+    normal,
+    weight,
+    gate,
+    gate_step,
+    gate_tokens,
+    shift,
+    shift_step,
+    shift_tokens,
+    scale,
+    scale_step,
+    scale_tokens,
+    epsilon,
+    KIND: tl.constexpr,
+    WIDTH: tl.constexpr,
+    BLOCK: tl.constexpr,
+):
+    token = tl.program_id(0).to(tl.int64)
+    channels = tl.arange(0, BLOCK)
+    inside = channels < WIDTH
+    at = token * WIDTH + channels
+    values = _load(x + at, inside)
+    if update is not None:
+        added = _load(update + at, inside)
+        if gate is not None:
+            added *= _load(gate + token // gate_tokens * gate_step + channels, inside)
+        values += added
+        tl.store(total + at, values, mask=inside)
+    if normal is not None:
+        if KIND == "layer":
+            values = tl.where(inside, values - tl.sum(values) / WIDTH, 0.0)
+        if KIND != "none":
+            values *= tl.rsqrt(tl.sum(values * values) / WIDTH + epsilon)
+        if weight is not None:
+            values *= _load(weight + channels, inside)
+        if scale is not None:
+            values *= 1 + _load(scale + token // scale_tokens * scale_step + channels, inside)
+        if shift is not None:
+            values += _load(shift + token // shift_tokens * shift_step + channels, inside)
+        tl.store(normal + at, values, mask=inside)
+
+
+@triton.jit(do_not_specialize=["positions"])
+def _normalize_and_rotate(
+    x,
+    weight,
+    cos,
+    sin,
+    out,
+    positions,
+    position_step,
+    head_step,
+    angle_step,
+    epsilon,
+    INTERLEAVED: tl.constexpr,
+    HEADS: tl.constexpr,
+    HALF: tl.constexpr,
+    HEADS_BLOCK: tl.constexpr,
+    HALF_BLOCK: tl.constexpr,
+):
+    token = tl.program_id(0).to(tl.int64)
+    heads = tl.arange(0, HEADS_BLOCK)[:, None]
+    pairs = tl.arange(0, HALF_BLOCK)[None, :]
+    inside = (heads < HEADS) & (pairs < HALF)
+    x += token * HEADS * 2 * HALF
+    out += token * HEADS * 2 * HALF
+    if INTERLEAVED:  # whole heads are read and then split, since a card reads every second number slowly
+        channels = tl.arange(0, 2 * HALF_BLOCK)[None, :]
+        at = heads * 2 * HALF + channels
+        in_head = (heads < HEADS) & (channels < 2 * HALF)
+        values = _load(x + at, in_head)
+        squares = tl.sum(values * values)
+        a, b = tl.split(tl.reshape(values * _load(weight + at, in_head), (HEADS_BLOCK, HALF_BLOCK, 2)))
+    else:
+        at = heads * 2 * HALF + pairs
+        in_head = inside
+        a = _load(x + at, inside)
+        b = _load(x + at + HALF, inside)
+        squares = tl.sum(a * a + b * b)
+        a *= _load(weight + at, inside)
+        b *= _load(weight + at + HALF, inside)
+    factor = tl.rsqrt(squares / (HEADS * 2 * HALF) + epsilon)
+    angle = token % positions * position_step + heads * head_step + pairs * angle_step
+    c = _load(cos + angle, inside) * factor
+    s = _load(sin + angle, inside) * factor
+    if INTERLEAVED:
+        turned = tl.join(a * c - b * s, a * s + b * c)
+        tl.store(out + at, tl.reshape(turned, (HEADS_BLOCK, 2 * HALF_BLOCK)), mask=in_head)
+    else:
+        tl.store(out + at, a * c - b * s, mask=in_head)
+        tl.store(out + at + HALF, a * s + b * c, mask=in_head)
+
+
+@triton.jit
+def _gate_heads(x, logits, out, HEADS: tl.constexpr, HEAD: tl.constexpr, HEADS_BLOCK: tl.constexpr, HEAD_BLOCK: tl.constexpr):
+    token = tl.program_id(0).to(tl.int64)
+    heads = tl.arange(0, HEADS_BLOCK)[:, None]
+    channels = tl.arange(0, HEAD_BLOCK)[None, :]
+    inside = (heads < HEADS) & (channels < HEAD)
+    at = (token * HEADS + heads) * HEAD + channels
+    gates = 2 * tl.sigmoid(_load(logits + token * HEADS + heads, heads < HEADS))
+    tl.store(out + at, _load(x + at, inside) * gates, mask=inside)
+
+
+@triton.jit
+def _narrow(x, out, scales, least, largest, WIDTH: tl.constexpr, BLOCK: tl.constexpr):
+    token = tl.program_id(0).to(tl.int64)
+    channels = tl.arange(0, BLOCK)
+    inside = channels < WIDTH
+    values = _load(x + token * WIDTH + channels, inside)
+    scale = tl.maximum(tl.max(tl.abs(values)), least) / largest
+    tl.store(out + token * WIDTH + channels, values / scale, mask=inside)
+    tl.store(scales + token, scale)
+
+
+def normalize(x: Tensor, norm: Norm) -> Tensor:
+    return add_and_normalize(x, None, None, norm)[1]
+
+
+def add_gated(x: Tensor, update: Tensor, gate: Tensor | None) -> Tensor:
+    return add_and_normalize(x, update, gate, None)[0]
+
+
+def add_and_normalize(x: Tensor, update: Tensor | None, gate: Tensor | None, norm: Norm | None) -> tuple[Any, Any]:
+    batch, tokens, width = x.shape
+    total = None if update is None else x.new_empty(x.shape)
+    normal = None if norm is None else x.new_empty(x.shape)
+    norm = norm or Norm("none")
+    block = triton.next_power_of_2(width)
+    _launch(
+        _add_and_normalize,
+        (x.contiguous(), _dense(update), total, normal, _dense(norm.weight)),
+        (*_groups(gate, x), *_groups(norm.shift, x), *_groups(norm.scale, x)),
+        (norm.epsilon, norm.kind, width, block),
+        tokens=batch * tokens,
+        numbers=block,
+    )
+    return total, normal
+
+
+def normalize_and_rotate(x: Tensor, weight: Tensor, epsilon: float, angles: Angles) -> Tensor:
+    batch, tokens, width = x.shape
+    half = angles.cos.shape[-1]
+    heads = width // (2 * half)
+    cos, sin = (each.flatten(0, 1).expand(-1, heads, -1) for each in (angles.cos, angles.sin))
+    assert cos.stride() == sin.stride(), "both are made in the same way"
+    out = x.new_empty(x.shape)
+    heads_block = triton.next_power_of_2(heads)
+    half_block = triton.next_power_of_2(half)
+    _launch(
+        _normalize_and_rotate,
+        (x.contiguous(), weight.contiguous(), cos, sin, out),
+        (len(cos), *cos.stride(), epsilon),
+        (angles.is_interleaved, heads, half, heads_block, half_block),
+        tokens=batch * tokens,
+        numbers=4 * heads_block * half_block,
+    )
+    return out
+
+
+def gate_heads(x: Tensor, logits: Tensor) -> Tensor:
+    batch, tokens, heads, head = x.shape
+    out = x.new_empty(x.shape)
+    heads_block = triton.next_power_of_2(heads)
+    head_block = triton.next_power_of_2(head)
+    _launch(
+        _gate_heads,
+        (x.contiguous(), logits.contiguous(), out),
+        (heads, head, heads_block, head_block),
+        tokens=batch * tokens,
+        numbers=heads_block * head_block,
+    )
+    return out
+
+
+def narrow(x: Tensor) -> tuple[Tensor, Tensor]:
+    tokens, width = x.shape
+    out = x.new_empty(x.shape, dtype=NARROW)
+    scales = x.new_empty((tokens, 1), dtype=torch.float32)
+    block = triton.next_power_of_2(width)
+    _launch(_narrow, (x.contiguous(), out, scales), (LEAST_SIZE, LARGEST, width, block), tokens=tokens, numbers=block)
+    return out, scales
+
+
+def _dense(x: Tensor | None) -> Tensor | None:
+    return None if x is None else x.contiguous()
+
+
+def _groups(by_group: Tensor | None, x: Tensor) -> tuple[Tensor | None, int, int]:
+    """Return the groups of the whole batch as rows, the step from one to the next, and the number of tokens in each."""
+    if by_group is None:
+        return None, 0, 1
+    rows = by_group.expand(len(x), -1, -1).flatten(0, 1)
+    rows = rows if rows.stride(1) == 1 else rows.contiguous()
+    return rows, rows.stride(0), x.shape[1] // by_group.shape[1]
+
+
+def _launch(kernel: Any, *arguments: tuple[Any, ...], tokens: int, numbers: int) -> None:
+    """Start a program for each token, with enough warps to hold so many numbers."""
+    warps = min(max(numbers // PER_WARP, 4), 16)
+    kernel[(tokens,)](*(each for some in arguments for each in some), num_warps=warps)
