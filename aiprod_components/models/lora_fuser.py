@@ -3,27 +3,34 @@
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import partial
+from itertools import groupby
 from typing import Any
 from weakref import WeakKeyDictionary
 
 import torch
+import torch.nn.functional as F
 from torch import Tensor, nn
 
 from aiprod_components.errors import CheckpointError
 from aiprod_components.models.lora import Lora, weight_shapes
 from aiprod_components.models.lora_headers import misfit
-from aiprod_components.models.weight_changes import Bias, Change, Difference
+from aiprod_components.models.weight_changes import Bias, Change, Difference, LowRank
 
 LAYERS = (nn.Linear, nn.Conv2d, nn.Conv3d)  # whose changes are computed beside them; other parameters are small, and are replaced
-# One scale for all rows; or how many rows there are, those that have a LoRA, and their scales.
-Scales = float | tuple[int, Tensor, Tensor]
+Scales = tuple[float, ...]  # for each row of a batch, or one for all
 
 
 class LoraFuser:
-    """Applies LoRAs, and restores the network exactly. `device` and `dtype` are where it computes; by default where its weights are."""
+    """Applies LoRAs, and restores the network exactly. `device` and `dtype` are where it computes; by default where its weights are.
 
-    def __init__(self, model: nn.Module, *, device: torch.device | None = None, dtype: torch.dtype = torch.float32) -> None:
+    With `in_place`, a LoRA's second product adds itself to the layer's result. That spares two passes over memory, and rounds unlike PEFT.
+    """
+
+    def __init__(
+        self, model: nn.Module, *, device: torch.device | None = None, dtype: torch.dtype = torch.float32, in_place: bool = False
+    ) -> None:
         self._model, self._device, self._dtype = model, device, dtype
+        self._in_place = in_place
         self._originals: dict[str, Tensor] = {}  # copies: subtracting a LoRA again would accumulate rounding errors
         self._fused: list[tuple[Lora, float]] | None = []
         self._placed = WeakKeyDictionary[Lora, list[tuple[str, Change]]]()
@@ -66,21 +73,15 @@ class LoraFuser:
             for lora, by_row in loras:
                 if not any(by_row):
                     continue
-                scales = self._scales(by_row)
+                scales = tuple(by_row[:1] if len(set(by_row)) == 1 else by_row)
                 for name, change in self._place(lora):
                     if isinstance(self._owner(name)[0], LAYERS):
                         (active := self._changes_of(name)).append((change, scales))
                         undo.callback(active.pop)
                     else:
-                        assert isinstance(scales, float) and isinstance(change, Bias | Difference), "only whole batches have these"
-                        self._shift(name, change, scales, undo)
+                        assert len(scales) == 1 and isinstance(change, Bias | Difference), "only whole batches have these"
+                        self._shift(name, change, scales[0], undo)
             yield
-
-    def _scales(self, by_row: Sequence[float]) -> Scales:
-        if len(set(by_row)) == 1:
-            return float(by_row[0])
-        rows, device = [row for row, scale in enumerate(by_row) if scale], self._device or next(self._model.parameters()).device
-        return len(by_row), torch.tensor(rows, device=device), torch.tensor([by_row[row] for row in rows], device=device)
 
     def _place(self, lora: Lora) -> list[tuple[str, Change]]:
         if lora not in self._placed:
@@ -95,7 +96,7 @@ class LoraFuser:
     def _changes_of(self, name: str) -> list[tuple[Change, Scales]]:
         if name not in self._active:
             self._active[name] = []
-            self._model.get_submodule(name).register_forward_hook(partial(_add, self._active[name]), prepend=True)
+            self._model.get_submodule(name).register_forward_hook(partial(_add, self._active[name], self._in_place), prepend=True)
         return self._active[name]
 
     def _shift(self, name: str, change: Bias | Difference, scale: float, undo: ExitStack) -> None:
@@ -124,14 +125,27 @@ class LoraFuser:
         return getattr(*self._owner(name))
 
 
-def _add(active: list[tuple[Change, Scales]], layer: nn.Module, given: tuple[Tensor, ...], made: Tensor) -> Tensor:
-    """Add what LoRAs change to a layer's result. Layers of noise levels have rows and tokens in one dimension."""
+def _add(active: list[tuple[Change, Scales]], in_place: bool, layer: nn.Module, given: tuple[Tensor, ...], made: Tensor) -> Tensor:
+    """Add what LoRAs change to a layer's result."""
     for change, scales in active:
-        if not isinstance(scales, tuple):
-            made = made + change.apply(layer, given[0], made) * scales
-            continue
-        count, rows, factors = scales
-        x, by_row = (each.unflatten(0, (count, -1)) for each in (given[0], made))
-        added = change.apply(layer, x[rows].flatten(0, 1), by_row[rows].flatten(0, 1)).unflatten(0, (len(rows), -1))
-        by_row.index_add_(0, rows, added * factors.to(added.dtype).reshape(-1, *[1] * made.ndim))
+        for x, result, scale in _by_scale(given[0], made, scales):
+            if in_place and isinstance(change, LowRank) and isinstance(layer, nn.Linear) and result.is_contiguous():
+                narrow = F.linear(x, change.down) * scale
+                result.view(-1, result.shape[-1]).addmm_(narrow.reshape(-1, narrow.shape[-1]), change.up.T)
+            else:
+                result.add_(change.apply(layer, x, result) * scale)
     return made
+
+
+def _by_scale(x: Tensor, made: Tensor, scales: Scales) -> Iterator[tuple[Tensor, Tensor, float]]:
+    """Yield a layer's input and result for each run of rows with one scale other than 0."""
+    if len(scales) == 1:
+        yield x, made, scales[0]
+        return
+    length = len(made) // len(scales)  # layers of noise levels have rows and tokens in one dimension
+    start = 0
+    for scale, rows in groupby(scales):
+        end = start + length * len(list(rows))
+        if scale:
+            yield x[start:end], made[start:end], scale
+        start = end
