@@ -60,6 +60,7 @@ def main() -> None:
         weights = make_folder(Path(folder) / "2.3", "2.3")
         make_lora(Path(folder) / "loras/distilled.safetensors", weights)
         given = {"name": "ltx2", "weights": str(weights), "loras": f"{folder}/loras", "variant": "dev", "precision": "float32"}
+        given |= {"reference": True}  # both sides compute the same, bit for bit
         args = FamilyArgs.model_validate(given)
         measured = _measure(args, repeats=options.repeats)
     save("ltx2_split", {"repeats": options.repeats, "threads": 1, **measured}, packages=("ray", "torch", "diffusers", "transformers"))

@@ -33,7 +33,7 @@ def main() -> None:
     torch.set_num_threads(1)
     with tempfile.TemporaryDirectory() as folder:
         wan(transformer=wan_transformer(num_layers=options.layers, **WIDE)).save_pretrained(folder)
-        served = Served(Path(folder))
+        served = Served(Path(folder), reference=True)
         denoiser: Any = served.stages["denoiser"]
         long: Any = draft_of(served, steps=options.steps, size=None, **LONG)
         whole: Any = served.whole()

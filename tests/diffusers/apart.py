@@ -123,6 +123,6 @@ def _png(picture: Image.Image) -> bytes:
 
 
 def serve_apart(folder: Path, to: Path) -> Apart:
-    family = make_family("it", weights=str(folder), precision="float32")
+    family = make_family("it", weights=str(folder), precision="float32", reference=True)
     assert isinstance(family, DiffusersFamily)
     return Apart(family, to)

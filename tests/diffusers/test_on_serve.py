@@ -29,7 +29,7 @@ def client(graph: Graph, folder_of: FolderOf) -> Iterator[OpenAI]:
     miniature, api = config["applications"]
     by_name = {deployment["name"]: deployment for deployment in miniature["deployments"]}
     for name, folder in MODELS.items():
-        args = {"name": name, "weights": str(folder_of(folder)), "precision": "float32"}
+        args = {"name": name, "weights": str(folder_of(folder)), "precision": "float32", "reference": True}
         named = [stage for stage in stages_of(make_family(**args)) if stage != "optical_flow"]  # as in the released configs
         deployments = [copy.deepcopy(by_name["text_encoder"]) | {"name": stage} for stage in named]
         for deployment in deployments:

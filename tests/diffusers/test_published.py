@@ -55,7 +55,7 @@ def shifted(pipeline, shift):
 
 @pytest.mark.parametrize("name", [pytest.param(name, marks=() if name in QUICK else pytest.mark.slow) for name in PUBLISHED])
 def test_the_defaults_are_the_published_settings(name, folder_of):
-    served, (shift, arguments) = Served(folder_of(name)), PUBLISHED[name]
+    served, (shift, arguments) = Served(folder_of(name), reference=True), PUBLISHED[name]
     pipeline = shifted(served.whole(), shift)
     if arguments.get("negative_prompt") is EXAMPLE:
         example = import_module(type(pipeline).__module__).EXAMPLE_DOC_STRING
@@ -75,7 +75,7 @@ def test_wan_2_1_shifts_more_at_720p_unless_its_folder_has_a_shift_of_its_own(fo
 
 @pytest.fixture(scope="module")
 def a14b(folder_of):
-    return Served(folder_of("wan-2.2-a14b"))
+    return Served(folder_of("wan-2.2-a14b"), reference=True)
 
 
 def passes_of(served, **fields):
@@ -116,7 +116,7 @@ def test_each_transformer_takes_the_passes_that_are_asked_for(fields, passes, a1
 
 def test_a_folder_of_dmd_predicts_the_video_and_adds_fresh_noise_three_times(folder_of):
     """The loop of FastVideo's DmdDenoisingStage."""
-    served = Served(folder_of("wan-dmd"))
+    served = Served(folder_of("wan-dmd"), reference=True)
     pipeline, generator = served.whole(diffusers.WanPipeline), torch.Generator().manual_seed(7)
     embeds, _ = pipeline.encode_prompt("a red ball", do_classifier_free_guidance=False, max_sequence_length=512)
     x = torch.randn(1, 16, 2, 4, 4, generator=generator)
@@ -130,7 +130,7 @@ def test_a_folder_of_dmd_predicts_the_video_and_adds_fresh_noise_three_times(fol
 
 
 def test_a_last_frame_is_diffusers_last_image(folder_of):
-    served, first, last = Served(folder_of("wan-2.2-a14b-i2v")), pattern(32), pattern(32, shift=90)
+    served, first, last = Served(folder_of("wan-2.2-a14b-i2v"), reference=True), pattern(32), pattern(32, shift=90)
     asked = {"num_inference_steps": 2, "negative_prompt": "blur", "guidance_scale": 2.0}
     expected = served.drawn(shifted(served.whole(), 5.0), image=first, last_image=last, **asked)
     assert served.make(input_reference=sent(first), last_frame=sent(last), **asked) == expected
@@ -138,7 +138,7 @@ def test_a_last_frame_is_diffusers_last_image(folder_of):
 
 def test_vace_gets_first_and_last_frame_as_its_example_prepares_them_and_references(folder_of):
     served, first, last, thing = (
-        Served(folder_of("wan-vace")),
+        Served(folder_of("wan-vace"), reference=True),
         pattern(32),
         pattern(32, shift=90),
         pattern(48, shift=30).crop((0, 0, 48, 24)),

@@ -90,7 +90,7 @@ NAMINGS: dict[str, Callable[[Factors], Tensors]] = {
 
 
 def family_of(folder: Path, loras: Path) -> LTX2Family:
-    return cast(LTX2Family, make_family("ltx2", weights=str(folder), loras=str(loras), precision="float32"))
+    return cast(LTX2Family, make_family("ltx2", weights=str(folder), loras=str(loras), precision="float32", reference=True))
 
 
 def factors_for(folder: Path) -> Factors:

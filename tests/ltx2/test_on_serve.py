@@ -47,7 +47,8 @@ MINIATURE = {"prompt": "a red ball", "num_frames": 5, "size": "64x64", "num_infe
 @pytest.fixture(scope="module")
 def args(folder_of: FolderOf) -> dict[str, Any]:
     loras = folder_of("2.3").parent / "loras"
-    return {"name": "ltx2", "weights": str(folder_of("2.3")), "loras": str(loras), "variant": "dev", "precision": "float32"}
+    options = {"variant": "dev", "precision": "float32", "reference": True}
+    return {"name": "ltx2", "weights": str(folder_of("2.3")), "loras": str(loras), **options}
 
 
 @pytest.fixture(scope="module")

@@ -11,6 +11,7 @@ import torch.distributed as dist
 from diffusers.models.transformers.transformer_ltx2 import LTX2VideoTransformer3DModel
 from torch import Tensor
 
+from aiprod_components.architectures.ltx2.blocks import fuse_blocks
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.parallel import share_tokens
 from aiprod_components.errors import ConfigError, InvalidRequestError
@@ -34,8 +35,10 @@ CONFIGS = {"2.0": TRANSFORMER, "2.3": TRANSFORMER_23, "2.5": TRANSFORMER_25}
 class PlannedRequest:
     """A tiny transformer."""
 
-    def __init__(self, config: dict[str, Any], device: torch.device) -> None:
+    def __init__(self, config: dict[str, Any], device: torch.device, *, is_fused: bool = True) -> None:
         self._transformer: Any = lively(lambda: LTX2VideoTransformer3DModel(**config), name="transformer", seed=0).to(device)
+        if is_fused:
+            fuse_blocks(self._transformer)
         self.computed = 0
         self._transformer.transformer_blocks[0].ff.register_forward_pre_hook(self._count)
 
@@ -97,6 +100,7 @@ def cases(version: str) -> dict[str, dict[str, Any]]:
         "masked": odd | {"encoder_attention_mask": mask, "audio_encoder_attention_mask": mask},
         "isolated": odd | {"isolate_modalities": True},
         "levels": levels,
+        "levels of frames": even | {"timestep": even["sigma"][:, None] * (torch.arange(12) >= 4)},
         "levels, isolated": levels | {"isolate_modalities": True},
         "attention": odd | {"video_self_attention_mask": torch.rand(2, 27, 27, generator=torch.Generator().manual_seed(1)) > 0.5},
     }
@@ -111,9 +115,8 @@ def cases(version: str) -> dict[str, dict[str, Any]]:
 @pytest.mark.parametrize(("version", "ranks", "rope"), [("2.0", 2, "interleaved"), ("2.3", 2, "split"), ("2.5", 4, "split")])
 @pytest.mark.slow
 def test_ranks_compute_what_one_process_does(version: str, ranks: int, rope: str) -> None:
-    """Measured: at most 3e-7 apart on two ranks and 1.5e-6 on four, of which each has three tokens."""
     recipe = partial(PlannedRequest, CONFIGS[version] | {"rope_type": rope})
-    alone = recipe(CPU)
+    alone = recipe(CPU, is_fused=False)
     with group_of(recipe, ranks) as group, torch.inference_mode():
         found = {name: apart(group.call("ask", each), alone.ask(each)) for name, each in cases(version).items()}
     assert max(found.values()) < TOLERANCE, found

@@ -66,9 +66,8 @@ def family_of(folder_of: FolderOf) -> FamilyOf:
     @cache
     def family(version: str, variant: str, precision: str = "float32") -> LTX2Family:
         loras = folder_of(version).parent / "loras"
-        return cast(
-            LTX2Family, make_family("ltx2", weights=str(folder_of(version)), loras=str(loras), variant=variant, precision=precision)
-        )
+        options = {"variant": variant, "precision": precision, "reference": True}
+        return cast(LTX2Family, make_family("ltx2", weights=str(folder_of(version)), loras=str(loras), **options))
 
     return family
 

@@ -46,7 +46,9 @@ REQUEST: dict[str, Any] = {
 @pytest.mark.slow
 def test_stages_in_processes_of_their_own_make_what_one_pipeline_makes_and_load_their_own_networks_alone(folder_of: FolderOf) -> None:
     weights = folder_of("2.3")
-    args = FamilyArgs(name="ltx2", weights=str(weights), loras=str(weights.parent / "loras"), variant="dev", precision="float32")
+    args = FamilyArgs(
+        name="ltx2", weights=str(weights), loras=str(weights.parent / "loras"), variant="dev", precision="float32", reference=True
+    )
     family: Any = args.make()
     plan = parse_request(REQUEST, family=family).plan(family)
     results: dict[str, Sealed] = {}

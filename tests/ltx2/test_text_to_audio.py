@@ -72,12 +72,12 @@ def by_hand(here: Desk, *, height: int = 64, **fields: Any) -> torch.Tensor:
 def test_it_is_what_diffusers_makes_of_the_same_noise_with_every_pass_isolated(
     version: str, fields: dict[str, Any], desk: Callable[..., Desk]
 ) -> None:
-    here = desk(version)
+    here = desk(version, reference=True)
     assert torch.equal(latents(here, **fields), by_hand(here, **fields))
 
 
 def test_unguided_it_is_what_diffusers_makes_too(desk: Callable[..., Desk]) -> None:
-    here = desk("2.3", variant="distilled")
+    here = desk("2.3", variant="distilled", reference=True)
     made = latents(here)
     assert torch.equal(made, by_hand(here)) and torch.equal(made, by_hand(here, height=128)), "whatever is beside it"
 

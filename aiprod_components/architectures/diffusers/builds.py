@@ -17,7 +17,7 @@ class Build:
     stream          the place of the video's tokens among these
     has_rows        whether its passes can be joined and divided by `ROWS`: prompts have one length, and nothing else differs by row
     guides_in_rows  whether its pipeline computes both passes of guidance as two rows of one
-    shares_tokens   whether it has Wan's layers, which `sequence.py` divides among ranks
+    shares_tokens   whether it has Wan's layers, which `wan_blocks.py` fuses and `sequence.py` divides among ranks
     """
 
     blocks: tuple[str, ...] = ("transformer_blocks",)

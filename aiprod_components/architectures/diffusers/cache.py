@@ -5,13 +5,14 @@ its request's memory along, and takes the new one away.
 """
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Any
 
 from torch import Tensor, nn
 
 from aiprod_components.architectures.diffusers.builds import Build
+from aiprod_components.architectures.hf.routed_blocks import RoutedBlocks
 from aiprod_components.stages.block_cache import Computed, Streams, may_skip
 
 
@@ -45,33 +46,20 @@ class CachedPass:
         return made[0] if isinstance(self._opening, Tensor) else made
 
 
-class CachedBlocks(nn.ModuleList):
-    """Blocks that are called through the `current` pass. They have no hooks themselves, so they compile as before."""
-
-    current: CachedPass | None = None
-
-    def __iter__(self) -> Iterator[Any]:
-        blocks: Iterator[Any] = super().__iter__()
-        return blocks if self.current is None else (partial(self.current.through, block) for block in blocks)
-
-
 def cache_blocks(transformer: nn.Module, build: Build) -> None:
     for name in build.blocks:
-        setattr(transformer, name, CachedBlocks(getattr(transformer, name)))
+        setattr(transformer, name, RoutedBlocks(getattr(transformer, name)))
 
 
 @contextmanager
 def cached_pass(transformer: nn.Module, build: Build, computed: Computed | None, *, threshold: float) -> Iterator[CachedPass]:
     """Use the cache for the pass that is made inside."""
-    lists: list[CachedBlocks] = [getattr(transformer, name) for name in build.blocks]
+    lists: list[RoutedBlocks] = [getattr(transformer, name) for name in build.blocks]
     cached = CachedPass(computed, blocks=sum(map(len, lists)), stream=build.stream, threshold=threshold)
-    try:
-        for blocks in lists:
-            blocks.current = cached
+    with ExitStack() as routes:
+        for each in lists:
+            routes.enter_context(each.routed(lambda blocks: (partial(cached.through, block) for block in blocks)))
         yield cached
-    finally:
-        for blocks in lists:
-            blocks.current = None
 
 
 def _streams(made: Any) -> Streams:

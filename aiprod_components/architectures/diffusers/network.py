@@ -1,6 +1,7 @@
 """the passes that pipelines ask for -> a denoiser's transformers, with LoRAs, the cache, batches and ranks -> predictions"""
 
 from collections.abc import Hashable, Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
@@ -14,9 +15,11 @@ from aiprod_components.architectures.diffusers.family import DiffusersFamily
 from aiprod_components.architectures.diffusers.options import SEQUENCE
 from aiprod_components.architectures.diffusers.parts import load_part
 from aiprod_components.architectures.diffusers.sequence import share_tokens
+from aiprod_components.architectures.diffusers.wan_blocks import fuse_blocks, sharing_first_attention
 from aiprod_components.architectures.hf.prepare import prepare_transformer
 from aiprod_components.calls import LoraUse
 from aiprod_components.errors import ConfigError
+from aiprod_components.kernels.fused import plain_forms
 from aiprod_components.models.lora_fuser import LoraFuser
 from aiprod_components.stages.block_cache import Computed
 from aiprod_components.stages.rank_group import agree
@@ -53,14 +56,22 @@ class Transformers:
     def __init__(self, family: DiffusersFamily, stage: str, device: torch.device) -> None:
         self._family, options = family, family.options
         self._pair: dist.ProcessGroup | None = None
-        self.modules = {name: prepare_transformer(load_part(family, name), options, device=device) for name in family.networks_of(stage)}
+        self._is_fused = family.build.shares_tokens and not options.reference
+        self.modules = {name: self._load(name, device) for name in family.networks_of(stage)}
         self._loras: dict[str, StageLoras] = {}
         for name, module in self.modules.items():
-            self._loras[name] = StageLoras(family, fuser := LoraFuser(module, device=device, dtype=options.dtype))
+            fuser = LoraFuser(module, device=device, dtype=options.dtype, in_place=not options.reference)
+            self._loras[name] = StageLoras(family, fuser)
             if options.compile:
                 fuser.watch_all()
             if options.cache:
                 cache_blocks(module, family.build)
+
+    def _load(self, name: str, device: torch.device) -> Any:
+        transformer = load_part(self._family, name)
+        if self._is_fused:
+            fuse_blocks(transformer)
+        return prepare_transformer(transformer, self._family.options, device=device)
 
     def share(self, group: dist.ProcessGroup) -> None:
         """Do only this rank's share from now on. Raises ConfigError when this many ranks cannot share the work."""
@@ -79,13 +90,28 @@ class Transformers:
         for place, asked in enumerate(passes):
             batches.setdefault((asked.transformer, asked.number) if joins else place, []).append(place)
         joined = [_join([passes[place] for place in places]) for places in batches.values()]
-        made = list(map(self._compute, joined)) if self._pair is None else self._compute_in_pairs(joined, self._pair)
+        with plain_forms(self._family.options.reference):
+            made = self._compute_in_turn(joined) if self._pair is None else self._compute_in_pairs(joined, self._pair)
         by_place: dict[int, Predicted] = {}
         for places, each in zip(batches.values(), made, strict=True):
             # Copies, so that a request does not keep the others' rows alive.
             parts = [each] if len(places) == 1 else [Predicted(rows.clone()) for rows in each.sample.chunk(len(places))]
             by_place |= zip(places, parts, strict=True)
         return [by_place[place] for place in range(len(passes))]
+
+    def _compute_in_turn(self, passes: Sequence[Asked]) -> list[Predicted]:
+        """Compute one pass after the other. Neighbours that differ by their prompts alone share what comes before the prompt."""
+        groups: list[list[Asked]] = []
+        for asked in passes:
+            if self._is_fused and groups and _begin_alike(groups[-1][0], asked):
+                groups[-1].append(asked)
+            else:
+                groups.append([asked])
+        made: list[Predicted] = []
+        for group in groups:
+            with sharing_first_attention(self.modules[group[0].transformer]) if len(group) > 1 else nullcontext():
+                made += map(self._compute, group)
+        return made
 
     def _compute_in_pairs(self, passes: Sequence[Asked], pair: dist.ProcessGroup) -> list[Predicted]:
         """Return the predictions on rank 0. Each rank computes one of two passes, or half of the rows of one."""
@@ -103,6 +129,13 @@ class Transformers:
                 return Predicted(module(*asked.args, **asked.kwargs, return_dict=True).sample)
             with cached_pass(module, family.build, asked.computed, threshold=family.options.cache) as cached:
                 return Predicted(module(*asked.args, **asked.kwargs, return_dict=True).sample, cached.computed)
+
+
+def _begin_alike(one: Asked, other: Asked) -> bool:
+    """Compare the latents and timesteps of two passes by their values: other ranks get copies, and all must decide alike."""
+    if one.number == other.number or (one.transformer, one.loras) != (other.transformer, other.loras):
+        return False
+    return all(torch.equal(one.kwargs[name], other.kwargs[name]) for name in ("timestep", "hidden_states"))
 
 
 def _join(passes: Sequence[Asked]) -> Asked:

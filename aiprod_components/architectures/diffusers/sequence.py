@@ -8,32 +8,23 @@ from typing import Any
 import torch
 import torch.distributed as dist
 import torch.nn.functional as F
-from diffusers.models.attention_dispatch import dispatch_attention_fn
-from einops import rearrange
 from jaxtyping import Float
 from torch import Tensor, nn
 
-from aiprod_components.architectures.hf.processors import rotate_pairs
-from aiprod_components.architectures.hf.token_shares import Rotation, Shares, check_heads
+from aiprod_components.architectures.diffusers.wan_blocks import WanAttention
+from aiprod_components.architectures.hf.token_shares import Shares, check_heads
 
 
-class SharedAttention:
-    """Replaces diffusers' processor of self-attention."""
+class SharedAttention(WanAttention):
+    """Computes self-attention over the tokens of all ranks."""
 
     def __init__(self, shares: Shares, *, backend: Any) -> None:
+        super().__init__(backend=backend)
         self._shares = shares
-        self._attention_backend = backend  # diffusers sets it here
 
-    def __call__(
-        self, attn: Any, hidden_states: Float[Tensor, "B s C"], encoder_hidden_states: None, attention_mask: None, rotary_emb: Rotation
-    ) -> Float[Tensor, "B s C"]:
-        parts = attn.norm_q(attn.to_q(hidden_states)), attn.norm_k(attn.to_k(hidden_states)), attn.to_v(hidden_states)
-        query, key, value = (rearrange(part, "b s (h d) -> b s h d", h=attn.heads) for part in parts)
-        rotation = rotary_emb[0][..., ::2], rotary_emb[1][..., ::2]  # the angles stand twice, once for each channel of a pair
-        query, key, value = self._shares.by_heads(torch.cat([rotate_pairs(query, rotation), rotate_pairs(key, rotation), value])).chunk(3)
-        attended = self._shares.by_tokens(dispatch_attention_fn(query, key, value, backend=self._attention_backend).to(query.dtype))
-        out, dropout = attn.to_out
-        return dropout(out(rearrange(attended, "b s h d -> b s (h d)")))
+    def attend(self, query: Tensor, key: Tensor, value: Tensor, mask: Tensor | None) -> Tensor:
+        query, key, value = self._shares.by_heads(torch.cat([query, key, value])).chunk(3)
+        return self._shares.by_tokens(super().attend(query, key, value, mask))
 
 
 def share_tokens(transformer: Any, group: dist.ProcessGroup) -> None:
@@ -53,7 +44,7 @@ def share_tokens(transformer: Any, group: dist.ProcessGroup) -> None:
         tokens = grid.flatten(2)
         return shares.of(F.pad(tokens, (0, sum(shares.sizes) - tokens.shape[2])), dim=2)  # VACE pads a shorter control video
 
-    transformer.register_forward_pre_hook(divide, with_kwargs=True)
+    transformer.register_forward_pre_hook(divide, with_kwargs=True, prepend=True)  # before equal timesteps are grouped
     transformer.rope.register_forward_hook(lambda _, __, rotation: tuple(shares.of(part, dim=1) for part in rotation))
     transformer.proj_out.register_forward_hook(lambda _, __, own: shares.all_tokens(own))
     for name, module in transformer.named_modules():

@@ -6,10 +6,12 @@ diffusers' own cache hooks do not fit: they never forget a request, and they kno
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 from torch import Tensor, nn
 
+from aiprod_components.architectures.hf.routed_blocks import RoutedBlocks
 from aiprod_components.calls import Pass
 from aiprod_components.stages.block_cache import Computed, Streams, add_known, may_skip, row_differences
 
@@ -57,20 +59,12 @@ class CachedPass:
         return known if len(known) == len(changed) and bool(may_skip(changed, known, threshold=threshold).cpu().all()) else []
 
 
-class CachedBlocks(nn.ModuleList):
-    """A transformer's blocks, of which a cached pass can skip all but the first.
-
-    The blocks themselves have no hooks, so they compile as before.
-    """
+class CachedBlocks(RoutedBlocks):
+    """A transformer's blocks, of which a cached pass can skip all but the first."""
 
     def __init__(self, blocks: nn.ModuleList, *, threshold: float) -> None:
         super().__init__(blocks)
-        self._threshold = threshold
-        self.current: CachedPass | None = None
-
-    def __iter__(self) -> Iterator[Any]:
-        blocks: Iterator[Any] = super().__iter__()
-        return blocks if self.current is None else self.current.through(blocks, threshold=self._threshold)
+        self.threshold = threshold
 
 
 @contextmanager
@@ -80,11 +74,8 @@ def cached_pass(transformer: Any, computed: Sequence[Computed | None]) -> Iterat
     if not isinstance(blocks, CachedBlocks):
         yield cached
         return
-    blocks.current = cached
-    try:
+    with blocks.routed(partial(cached.through, threshold=blocks.threshold)):
         yield cached
-    finally:
-        blocks.current = None
 
 
 def cache_blocks(transformer: Any, *, threshold: float) -> None:

@@ -149,6 +149,7 @@ def _row(state: JointState, kind: Pass, pictures: Tensor, sound: Tensor, sigma: 
         is_sound_alone=state.is_sound_alone,
         loras=state.loras,
         isolated=guidance.isolated if kind == "isolated" else "both",
+        request=id(state),
     )
 
 

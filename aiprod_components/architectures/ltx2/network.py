@@ -1,8 +1,9 @@
 """Call LTX-2's transformer, in one process or shared by several."""
 
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, NamedTuple
 
 import torch
@@ -12,15 +13,18 @@ from torch import Tensor
 from torch.distributed import ProcessGroup
 
 from aiprod_components.architectures.hf.fusion import fuse_for_good
+from aiprod_components.architectures.ltx2.blocks import fuse_blocks
 from aiprod_components.architectures.ltx2.cache import cached_pass
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.parallel import share_tokens
 from aiprod_components.architectures.ltx2.prepare import prepare_transformer
 from aiprod_components.architectures.ltx2.rotations import fit_rotations
+from aiprod_components.architectures.ltx2.shared_blocks import SharedBlocks
 from aiprod_components.architectures.ltx2.state import Pinned
 from aiprod_components.calls import LoraUse, Pass
 from aiprod_components.families.loras import lora_errors
 from aiprod_components.families.options import FLOAT8
+from aiprod_components.kernels.fused import plain_forms
 from aiprod_components.models.lora_fuser import LoraFuser
 from aiprod_components.stages.block_cache import Computed
 from aiprod_components.stages.stage_loras import StageLoras
@@ -57,6 +61,7 @@ class Row:
     is_sound_alone: bool
     loras: tuple[LoraUse, ...]
     isolated: str = "both"
+    request: int = 0  # the same for the rows of one state
 
 
 # Passes that share a batch, in the order of diffusers' pipelines: another size or order of the batch changes the last bits of results.
@@ -71,8 +76,10 @@ class JointNetwork:
         self._transformer: Any = fit_rotations(family.load(transformer), device)
         self._family, self._device = family, device
         self._always = () if fused is None or self._fuse(fused, transformer) else (LoraUse(fused, 1.0),)
+        if not family.options.reference:
+            fuse_blocks(self._transformer)
         self._transformer = prepare_transformer(self._transformer, family.options, device=device)
-        fuser = LoraFuser(self._transformer, device=device, dtype=family.dtype)
+        fuser = LoraFuser(self._transformer, device=device, dtype=family.dtype, in_place=not family.options.reference)
         if family.options.compile:
             fuser.watch_all()
         self.loras = StageLoras(family, fuser)
@@ -107,20 +114,23 @@ class JointNetwork:
     def predict(self, rows: Sequence[Row], *, video: VideoShape) -> list[Predicted]:
         """Predict the velocities of all rows, in their order."""
         found: dict[int, Predicted] = {}
+        shared = SharedBlocks({row.request: min(row.skipped_blocks) for row in rows if row.skipped_blocks})
         for kinds in BATCHES:
             chosen = [number for kind in kinds for number, row in enumerate(rows) if row.kind == kind]
             skips = {number: (rows[number].skipped_blocks, rows[number].isolated) for number in chosen}
             for skipped in dict.fromkeys(skips.values()):  # the transformer skips for a whole batch
                 numbers = [number for number in chosen if skips[number] == skipped]
-                found |= zip(numbers, self._forward([rows[number] for number in numbers], video=video), strict=True)
+                found |= zip(numbers, self._forward([rows[number] for number in numbers], shared, video=video), strict=True)
         return [found[number] for number in range(len(rows))]
 
-    def _forward(self, rows: list[Row], *, video: VideoShape) -> list[Predicted]:
+    def _forward(self, rows: list[Row], shared: SharedBlocks, *, video: VideoShape) -> list[Predicted]:
         kind, (_, frames, height, width) = rows[0].kind, self._family.grid.shape_of(video)
         prompts = [_prompt(row) for row in rows]
         dtype = prompts[0][0].dtype
         timestep = torch.stack([row.sigma for row in rows]) * TIMESTEPS
         mask = torch.cat([mask for _, _, mask in prompts])
+        if not self._family.options.reference and mask.all():
+            mask = None  # any mask keeps attention from the fastest kernels
         arguments = dict[str, Any](
             hidden_states=_batch([row.pictures for row in rows]).to(dtype),
             audio_hidden_states=_batch([row.sound for row in rows]).to(dtype),
@@ -147,11 +157,23 @@ class JointNetwork:
         with (
             self.loras.beside([(*self._always, *row.loras) for row in rows]),
             self._keeping(KEPT.get(rows[0].isolated)),
+            self._sharing(rows, shared),
+            plain_forms(self._family.options.reference),
             cached_pass(self._transformer, [row.computed for row in rows]) as cached,
         ):
             pictures, sound = self._transformer(**arguments)
         velocities = zip(pictures.float().split(1), sound.float().split(1), strict=True)
         return [Predicted(*each) for each in zip(velocities, cached.computed, strict=True)]
+
+    def _sharing(self, rows: list[Row], shared: SharedBlocks) -> AbstractContextManager[None]:
+        """Share blocks between passes, but not with `cache`: a resumed request computes each pass alone, and must get the same bits."""
+        if self._family.options.reference or self._family.options.cache:
+            return nullcontext()
+        if rows[0].kind == "perturbed":
+            route = partial(shared.resuming, [row.request for row in rows])
+        else:
+            route = partial(shared.keeping, {row.request: number for number, row in enumerate(rows) if row.kind == "conditional"})
+        return self._transformer.transformer_blocks.routed(route)
 
     @contextmanager
     def _keeping(self, direction: str | None) -> Iterator[None]:

@@ -1,0 +1,106 @@
+"""Compute the blocks of Wan, VACE and SkyReels with fused kernels, on diffusers' own layers."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+from diffusers.models.attention_dispatch import dispatch_attention_fn
+from jaxtyping import Float
+from torch import Tensor, nn
+
+from aiprod_components.architectures.hf.equal_timesteps import group_timesteps
+from aiprod_components.architectures.hf.fused_blocks import FusedBlock, Residual, normalized_heads
+from aiprod_components.architectures.hf.processors import Rotation
+from aiprod_components.kernels.tokens import Angles, Norm
+
+TEXT_TOKENS = 512  # a picture's tokens stand before them
+
+
+def fuse_blocks(transformer: Any) -> None:
+    """Replace the blocks of a transformer that has not been placed yet."""
+    transformer.blocks = nn.ModuleList(map(WanBlock, transformer.blocks))
+    if hasattr(transformer, "vace_blocks"):
+        transformer.vace_blocks = nn.ModuleList(map(ControlBlock, transformer.vace_blocks))
+    for layer in transformer.modules():
+        if hasattr(layer, "processor"):
+            layer.set_processor(WanAttention())
+    group_timesteps(transformer, transformer.condition_embedder, for_last_norm=0)
+
+
+@contextmanager
+def sharing_first_attention(transformer: Any) -> Iterator[None]:
+    """Compute the first self-attention once for the passes made inside, which must differ by their prompts alone."""
+    processor: WanAttention = transformer.blocks[0].attn1.processor
+    processor.keeps = True
+    try:
+        yield
+    finally:
+        processor.keeps = False
+        processor.kept = None
+
+
+class WanBlock(FusedBlock):
+    def forward(self, tokens: Tensor, prompt: Tensor, time: Tensor, rotation: Rotation, mask: Tensor | None = None) -> Tensor:
+        return _compute_block(self, tokens, prompt, time, rotation, mask)
+
+
+class ControlBlock(FusedBlock):
+    """A block of VACE. It returns its hint for the video's tokens, and the control tokens."""
+
+    def forward(self: Any, tokens: Tensor, prompt: Tensor, control: Tensor, time: Tensor, rotation: Rotation) -> tuple[Tensor, Tensor]:
+        if hasattr(self, "proj_in"):
+            control = self.proj_in(control) + tokens
+        control = _compute_block(self, control, prompt, time, rotation, None)
+        return self.proj_out(control), control
+
+
+def _compute_block(block: Any, tokens: Tensor, prompt: Tensor, time: Tensor, rotation: Rotation, mask: Tensor | None) -> Tensor:
+    by_group = time if time.ndim == 4 else time[:, None]
+    shift, scale, gate, ffn_shift, ffn_scale, ffn_gate = (block.scale_shift_table.float() + by_group).unbind(dim=2)
+    attention_norm = Norm("layer", block.norm1.eps, None, shift, scale)
+    ffn_norm = Norm("layer", block.norm3.eps, None, ffn_shift, ffn_scale)
+    x = Residual(tokens)
+    x.add(block.attn1(x.normalized(attention_norm), None, mask, rotation), gate)
+    x.add(block.attn2(x.normalized(_learned_norm(block.norm2)), prompt, None, None))
+    x.add(block.ffn(x.normalized(ffn_norm)), ffn_gate)
+    return x.total()
+
+
+def _learned_norm(layer: Any) -> Norm:
+    if isinstance(layer, nn.Identity):
+        return Norm("none")
+    return Norm("layer", layer.eps, layer.weight, layer.bias[None, None])
+
+
+class WanAttention:
+    """Replaces diffusers' attention processor. While it `keeps`, it repeats its first result."""
+
+    def __init__(self, *, backend: Any = None) -> None:
+        self._attention_backend = backend  # diffusers sets it here
+        self.keeps = False
+        self.kept: Tensor | None = None
+
+    def __call__(self, attn: Any, tokens: Tensor, prompt: Tensor | None, mask: Tensor | None, rotation: Rotation | None) -> Tensor:
+        if self.kept is not None:
+            return self.kept
+        made = attn.to_out[0](self._attended(attn, tokens, tokens if prompt is None else prompt, mask, rotation).flatten(2))
+        if self.keeps:
+            self.kept = made
+        return made
+
+    def _attended(self, attn: Any, tokens: Tensor, seen: Tensor, mask: Tensor | None, rotation: Rotation | None) -> Tensor:
+        # The angles stand twice, once for each channel of a pair.
+        angles = None if rotation is None else Angles(rotation[0][..., ::2], rotation[1][..., ::2], is_interleaved=True)
+        query = normalized_heads(attn.to_q(tokens), attn.norm_q, angles, heads=attn.heads)
+
+        def attend_to(source: Tensor, to_key: nn.Module, norm: nn.Module, to_value: nn.Module) -> Tensor:
+            key = normalized_heads(to_key(source), norm, angles, heads=attn.heads)
+            return self.attend(query, key, to_value(source).unflatten(2, (attn.heads, -1)), mask)
+
+        if attn.add_k_proj is None:
+            return attend_to(seen, attn.to_k, attn.norm_k, attn.to_v)
+        of_picture = attend_to(seen[:, :-TEXT_TOKENS], attn.add_k_proj, attn.norm_added_k, attn.add_v_proj)
+        return of_picture + attend_to(seen[:, -TEXT_TOKENS:], attn.to_k, attn.norm_k, attn.to_v)
+
+    def attend(self, query: Float[Tensor, "B N H D"], key: Tensor, value: Tensor, mask: Tensor | None) -> Float[Tensor, "B N H D"]:
+        return dispatch_attention_fn(query, key, value, attn_mask=mask, backend=self._attention_backend).to(query.dtype)

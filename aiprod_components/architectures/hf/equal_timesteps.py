@@ -1,0 +1,43 @@
+"""Embed a timestep once for each run of tokens that share it.
+
+Wan 2.2 5B, and LTX-2 with given frames, have a timestep for each token, though all tokens of a frame have the same. Fused blocks take
+their modulation by such groups. Only the transformer's last norm needs it for each token.
+"""
+
+import math
+from typing import Any
+
+from jaxtyping import Float
+from torch import Tensor, nn
+
+
+def group_timesteps(transformer: nn.Module, embedder: nn.Module, *, for_last_norm: int) -> None:
+    """Group the timesteps of every pass. `for_last_norm` is the place of that embedding among the embedder's results."""
+    repeats = 1
+
+    def group(_: nn.Module, args: tuple[Any, ...], given: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
+        nonlocal repeats
+        repeats = 1
+        timestep = given["timestep"]
+        if timestep.ndim != 2:
+            return args, given
+        length = group_length(timestep)
+        if length < timestep.shape[1]:  # a single group is broadcast
+            repeats = length
+        return args, given | {"timestep": timestep[:, ::length]}
+
+    def repeat(_: nn.Module, __: Any, results: tuple[Any, ...]) -> tuple[Any, ...]:
+        repeated = list(results)
+        if repeats > 1:
+            repeated[for_last_norm] = results[for_last_norm].repeat_interleave(repeats, dim=-2)
+        return tuple(repeated)
+
+    transformer.register_forward_pre_hook(group, with_kwargs=True)
+    embedder.register_forward_hook(repeat)
+
+
+def group_length(timestep: Float[Tensor, "B N"]) -> int:
+    """Return the largest length of groups within which no row's timestep changes. Waits for the device."""
+    on_host = timestep.cpu()
+    changes = (on_host[:, 1:] != on_host[:, :-1]).any(dim=0).nonzero().flatten() + 1
+    return math.gcd(timestep.shape[1], *changes.tolist())

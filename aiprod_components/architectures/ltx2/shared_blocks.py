@@ -1,0 +1,41 @@
+"""Start a perturbed pass where it leaves the conditional one: the two are equal up to the first block that is perturbed."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
+from typing import Any
+
+import torch
+
+from aiprod_components.architectures.ltx2.cache import Block
+from aiprod_components.stages.block_cache import Streams
+
+
+class SharedBlocks:
+    """Hands tokens from the conditional passes of one step to its perturbed ones.
+
+    `starts` has the first perturbed block of each request. `keeping` and `resuming` are routes for `RoutedBlocks`.
+    """
+
+    def __init__(self, starts: Mapping[int, int]) -> None:
+        self._starts = starts
+        self._kept: dict[int, Streams] = {}
+
+    def keeping(self, rows: Mapping[int, int], blocks: Iterator[Block]) -> Iterator[Block]:
+        """Compute all blocks. `rows` has the row of each request's conditional pass in the batch."""
+        for number, block in enumerate(blocks):
+            starting = {request: row for request, row in rows.items() if self._starts.get(request) == number}
+            yield partial(self._keep, starting, block)
+
+    def resuming(self, requests: Sequence[int], blocks: Iterator[Block]) -> Iterator[Block]:
+        """Skip the shared blocks for a batch of perturbed passes, which all start at one block."""
+        if not all(request in self._kept for request in requests):
+            yield from blocks
+            return
+        kept = tuple(map(torch.cat, zip(*(self._kept[request] for request in requests), strict=True)))
+        for number, block in enumerate(blocks):
+            yield block if number >= self._starts[requests[0]] else lambda **_: kept
+
+    def _keep(self, rows: Mapping[int, int], block: Block, **given: Any) -> Streams:
+        for request, row in rows.items():
+            self._kept[request] = given["hidden_states"][row, None], given["audio_hidden_states"][row, None]
+        return block(**given)
