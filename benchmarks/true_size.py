@@ -56,6 +56,7 @@ WORKLOADS = {
         {**SMALL, "num_inference_steps": 4, "guidance_scale": 1.0, "guidance_scale_2": 1.0, "loras": [{"name": LORA}]},
     ),
     "ltx": Workload("LTX-2.3, guided", "ltx2.3", LARGE),
+    "aiprod": Workload("AIPROD v2, guided", "aiprod", LARGE),
 }
 
 

@@ -32,7 +32,7 @@ from aiprod_components.errors import ConfigError, UnsupportedOptionError
 from aiprod_components.extras import install_command
 from aiprod_components.families.base import Family
 from aiprod_components.families.options import AUTO, FLOAT8, GROUP, PRODUCTS
-from aiprod_components.kernels import blocks
+from aiprod_components.kernels import blocks, fused
 from aiprod_components.kernels.attention import attention
 from aiprod_components.kernels.float8 import Float8Linear, multiplies
 from aiprod_components.local import NoProgress
@@ -105,13 +105,18 @@ class Kernel:
         return lambda: iter([("result", own())]), lambda: iter([("result", plain())])
 
 
-def _fused(name: str, place: Place) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:
-    if place.device.type not in blocks.WITH_TRITON:
+def _fused(kernel: fused.Kernel[..., Any], place: Place) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:
+    if place.device.type not in fused.WITH_TRITON:
         raise CannotRunError(f"Triton's kernels are for CUDA, and the device is {place.device.type}")
     if find_spec("triton") is None:
         raise CannotRunError(f"this needs triton; install it with: {install_command('gpu')}")
-    given = blocks.trial_of(name, place.random(2, 1, 32, 4096, 128))
-    return partial(blocks.kernel(name), *given), partial(blocks.PLAIN[name], *given)
+    given = kernel.trial(place.device, torch.bfloat16, tokens=4096)
+
+    def last_result(form: Callable[..., Any]) -> Tensor:
+        made = form(*given)
+        return made if isinstance(made, Tensor) else made[-1]
+
+    return partial(last_result, kernel.triton), partial(last_result, kernel.plain)
 
 
 def _product(place: Place) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:
@@ -280,7 +285,7 @@ def _checks_of(name: str) -> Iterator[tuple[str, Check]]:
 
 
 CHECKS: Mapping[str, Check] = {
-    **{f"kernel {name}": Kernel(partial(_fused, name)) for name in blocks.PLAIN},
+    **{f"kernel {name}": Kernel(partial(_fused, each)) for name, each in fused.KERNELS.items() if hasattr(blocks, name)},
     "kernel float8 product": Kernel(_product, BFLOAT16),
     "kernel attention": Kernel(partial(_attention, is_masked=False)),
     "kernel attention with a mask": Kernel(partial(_attention, is_masked=True)),

@@ -1,22 +1,57 @@
-"""The small operations between a block's matrix products, each in one kernel where the device has Triton.
+"""What the blocks of AIPROD v2 do to their tokens between two matrix products, each as one kernel.
 
-Their plain forms read and write the tokens several times. Every function is its plain form where gradients are needed, on a CPU, and where
-Triton's kernel does not work, which is tried once for each kind of device and numbers.
+The sum of the blocks stays in float32. `dtype` is that of the next layer, in which a norm writes its result (None: as it comes).
+A gate, shift or scale has the shape batch x groups x width. The groups are equally long runs of tokens with one noise level.
 """
 
-from collections.abc import Callable
-from functools import cache
-from importlib.util import find_spec
 from typing import Any
 
 import torch
 import torch.nn.functional as F
+from einops import rearrange
 from jaxtyping import Float
 from torch import Tensor
 
+from aiprod_components.kernels.fused import Noise, fused
+
 Rotation = tuple[Tensor, Tensor]  # cosines and sines, B x 1 x tokens x half a head's width
-WITH_TRITON = ("cuda",)  # types of devices
-TRIAL = (2, 3, 4, 5, 16)  # queries and keys, batch, heads, tokens, width of a head
+Hidden = Float[Tensor, "B N W"]
+ByGroup = Float[Tensor, "B _ W"]
+
+TRITON = "triton_blocks"
+HEADS = 12  # of trials, as at full size
+HEAD = 64
+WIDTH = HEADS * HEAD
+
+
+def _modulated_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
+    return noise(2, tokens, WIDTH) + 1, *noise(2, 2, 2, WIDTH).unbind(dim=2)
+
+
+def _sum_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
+    return noise(2, tokens, WIDTH) + 1, noise(2, 1, WIDTH), noise(2, tokens, WIDTH)
+
+
+def _added_and_normed_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
+    return *_sum_trial(noise, tokens), noise(WIDTH), noise(WIDTH)
+
+
+def _added_and_modulated_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
+    return *_sum_trial(noise, tokens), *noise(2, 2, 2, WIDTH).unbind(dim=2)
+
+
+def _ended_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
+    return noise(2, tokens, WIDTH), *_sum_trial(noise, tokens), 0.9
+
+
+def _heads_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
+    return noise(2, tokens, HEADS, HEAD), noise(HEAD).float()
+
+
+def _rotated_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
+    qkv = rearrange(noise(2, tokens, 3, HEADS, HEAD), "b n three h d -> three b h n d")
+    angles = noise(2, 1, tokens, HEAD // 2).float()
+    return qkv[:2], noise(2, HEAD).float(), (angles.cos(), angles.sin())
 
 
 def plain_norm(x: Tensor) -> Tensor:
@@ -30,76 +65,57 @@ def rms_norm(x: Tensor, weight: Tensor) -> Tensor:
     return x * torch.rsqrt(length.square() / x.shape[-1] + torch.finfo(x.dtype).eps) * weight
 
 
-def modulated(x: Float[Tensor, "B N W"], shift: Float[Tensor, "B #N W"], scale: Float[Tensor, "B #N W"]) -> Float[Tensor, "B N W"]:
+@fused(TRITON, _modulated_trial)
+def modulated(x: Hidden, shift: ByGroup, scale: ByGroup, dtype: torch.dtype | None = None) -> Hidden:
     """Normalize each token, then scale and shift it."""
-    return _fused("modulated", x)(x, shift, scale)
+    return torch.addcmul(_spread(shift, x), plain_norm(x), _spread(1 + scale, x)).to(dtype=dtype)
 
 
+@fused(TRITON, _added_and_normed_trial)
+def added_and_normed(
+    x: Hidden, gate: ByGroup, update: Hidden, weight: Tensor, bias: Tensor, dtype: torch.dtype | None = None
+) -> tuple[Hidden, Hidden]:
+    """Return `x + gate * update`, and its layer norm."""
+    total = _added(x, gate, update)
+    return total, F.layer_norm(total, x.shape[-1:], weight, bias).to(dtype=dtype)
+
+
+@fused(TRITON, _added_and_modulated_trial)
+def added_and_modulated(
+    x: Hidden, gate: ByGroup | None, update: Hidden, shift: ByGroup, scale: ByGroup, dtype: torch.dtype | None = None
+) -> tuple[Hidden, Hidden]:
+    """Return `x + gate * update`, and its modulated norm."""
+    total = _added(x, gate, update)
+    return total, modulated.plain(total, shift, scale, dtype)
+
+
+@fused(TRITON, _ended_trial)
+def ended(x: Hidden, h: Hidden, gate: ByGroup, update: Hidden, skip: float) -> Hidden:
+    """Add a block's last update to `h`, which has the block's input `x` in it, and weight that by `skip`."""
+    return torch.add(_added(h, gate, update), x, alpha=skip - 1)
+
+
+@fused(TRITON, _heads_trial)
+def normed_heads(x: Float[Tensor, "B N H D"], weight: Float[Tensor, " D"]) -> Float[Tensor, "B N H D"]:
+    """Normalize each head of queries or keys."""
+    return rms_norm(x, weight).to(x.dtype)
+
+
+@fused(TRITON, _rotated_trial)
 def rotated(x: Float[Tensor, "P B H N D"], weights: Float[Tensor, "P D"], rotation: Rotation) -> Float[Tensor, "P B H N D"]:
     """Normalize queries and keys, each with weights of its own, and turn them by their positions."""
-    return _fused("rotated", x)(x, weights, *rotation)
+    a, b = rms_norm(x, weights[:, None, None, None]).chunk(2, dim=-1)
+    cos, sin = (each.to(a.dtype) for each in rotation)
+    turned = [torch.addcmul(a * cos, b, sin, value=-1), torch.addcmul(a * sin, b, cos)]
+    return torch.cat(turned, dim=-1).to(x.dtype)
 
 
-def ended(
-    x: Float[Tensor, "B N W"], h: Float[Tensor, "B N W"], gate: Float[Tensor, "B #N W"], update: Float[Tensor, "B N W"], skip: float
-) -> Float[Tensor, "B N W"]:
-    """Add a block's last update to `h`, which has the block's input `x` in it, and weight that by `skip`."""
-    return _fused("ended", x)(x, h, gate, update, skip)
+def _added(x: Tensor, gate: Tensor | None, update: Tensor) -> Tensor:
+    return x + update if gate is None else torch.addcmul(x, _spread(gate, x), update)
 
 
-def _plain_modulated(x: Tensor, shift: Tensor, scale: Tensor) -> Tensor:
-    return torch.addcmul(shift, plain_norm(x), 1 + scale)
-
-
-def _plain_rotated(x: Tensor, weights: Tensor, cos: Tensor, sin: Tensor) -> Tensor:
-    x = rms_norm(x, weights[:, None, None, None])
-    cos, sin = cos.to(x.dtype), sin.to(x.dtype)
-    a, b = x.chunk(2, dim=-1)
-    return torch.cat([torch.addcmul(a * cos, b, sin, value=-1), torch.addcmul(a * sin, b, cos)], dim=-1)
-
-
-def _plain_ended(x: Tensor, h: Tensor, gate: Tensor, update: Tensor, skip: float) -> Tensor:
-    return torch.add(torch.addcmul(h, gate, update), x, alpha=skip - 1)
-
-
-Form = Callable[..., Tensor]
-PLAIN: dict[str, Form] = {"modulated": _plain_modulated, "rotated": _plain_rotated, "ended": _plain_ended}
-
-
-def _fused(name: str, x: Tensor) -> Form:
-    """Return the kernel of this name if it can be used, or else the plain form."""
-    if torch.compiler.is_compiling():  # which fuses the plain form itself
-        return PLAIN[name]
-    is_used = x.device.type in WITH_TRITON and not torch.is_grad_enabled() and works(name, x.device, x.dtype)
-    return kernel(name) if is_used else PLAIN[name]
-
-
-def kernel(name: str) -> Form:
-    """Return a function's form in Triton. Raises ImportError where that is missing."""
-    from aiprod_components.kernels import triton_blocks
-
-    return getattr(triton_blocks, name)
-
-
-@cache
-def works(name: str, device: torch.device, dtype: torch.dtype) -> bool:
-    """Try a kernel beside its plain form: Triton may be missing, or lack the device or its compiler."""
-    if find_spec("triton") is None:
-        return False
-    given = trial_of(name, torch.randn(TRIAL, generator=torch.Generator().manual_seed(0)).to(device, dtype))
-    try:
-        with torch.no_grad():
-            return torch.allclose(kernel(name)(*given).float(), PLAIN[name](*given).float(), rtol=0.02, atol=0.02)
-    # A compiler that fails raises whatever it likes.
-    except Exception:  # noqa: BLE001
-        return False
-
-
-def trial_of(name: str, x: Float[Tensor, "P B H N D"]) -> tuple[Any, ...]:
-    """Return arguments for one of the functions, made of these numbers."""
-    tokens = x[0].transpose(1, 2).flatten(2)
-    return {
-        "modulated": (tokens, tokens.flip(1), tokens.flip(0)),
-        "rotated": (x, x[:, 0, 0, 0], x[0, :, :1, :, ::2].cos(), x[0, :, :1, :, ::2].sin()),
-        "ended": (tokens, tokens.flip(1), tokens.flip(0), tokens.flip(2), 0.9),
-    }[name]
+def _spread(by_group: Tensor, x: Tensor) -> Tensor:
+    """Return the groups in a shape that broadcasts to the tokens."""
+    groups = by_group.shape[1]
+    tokens = x.shape[1]
+    return by_group if groups in (1, tokens) else by_group.repeat_interleave(tokens // groups, dim=1)

@@ -16,7 +16,7 @@ from torch import Tensor, nn
 
 from aiprod_components.diffusion.conditioning import GuideTokens
 from aiprod_components.kernels.attention import attention
-from aiprod_components.kernels.blocks import Rotation, ended, modulated, rms_norm, rotated
+from aiprod_components.kernels.blocks import Rotation, added_and_modulated, added_and_normed, ended, modulated, normed_heads, rotated
 from aiprod_components.kernels.convolution import Conv3d
 from aiprod_components.models.configs import BackboneConfig
 
@@ -28,12 +28,14 @@ class Tokens:
     """Latents as tokens: first the grid's T x H x W tokens in order, then appended conditioning tokens.
 
     Each token has its own noise level `sigmas` (0 is clean) and the position of its centre (seconds, pixels down, pixels right).
+    Each `group` of consecutive tokens is known to share a noise level, and is modulated together.
     """
 
     values: Float[Tensor, "B N C"]
     sigmas: Float[Tensor, "B N"]
     positions: Float[Tensor, "B N 3"]
     grid: tuple[int, int, int]
+    group: int = 1
 
     def to(self, device: torch.device) -> "Tokens":
         return replace(self, values=self.values.to(device), sigmas=self.sigmas.to(device), positions=self.positions.to(device))
@@ -118,9 +120,11 @@ class CrossAttention(nn.Module):
         self.q_norm, self.k_norm = nn.RMSNorm(width // heads), nn.RMSNorm(width // heads)
 
     def forward(self, x: Tensor, text: Tensor, mask: Tensor) -> Tensor:
-        q = rearrange(self.q(self.norm(x)), "b s (n d) -> b s n d", n=self.heads)
+        """Attend from tokens to which the block has applied `norm`."""
+        q = rearrange(self.q(x), "b s (n d) -> b s n d", n=self.heads)
         k, v = rearrange(self.kv(text), "b s (two n d) -> two b s n d", two=2, n=self.heads)
-        q, k = rms_norm(q, self.q_norm.weight), rms_norm(k, self.k_norm.weight)
+        q = normed_heads(q, self.q_norm.weight)
+        k = normed_heads(k, self.k_norm.weight)
         return self.out(rearrange(attention(q, k, v, mask=mask), "b s n d -> b s (n d)"))
 
 
@@ -163,6 +167,8 @@ class Shared(NamedTuple):
 
 
 class AttentionBlock(nn.Module):
+    layer_dtype: torch.dtype | None = None  # where the layers are narrower than the tokens
+
     def __init__(self, config: BackboneConfig) -> None:
         super().__init__()
         self.skip = config.skip
@@ -174,13 +180,20 @@ class AttentionBlock(nn.Module):
     def forward(self, x: Tensor, time: Tensor, rope: Rotation, prompt: Prompt, kept: Tensor | None) -> Tensor:
         shift1, scale1, gate1, shift2, scale2, gate2 = self.modulation(time)
         gate1 = gate1 if kept is None else gate1 * kept[:, None, None]
-        h = torch.addcmul(x, gate1, self.self_attention(modulated(x, shift1, scale1), rope))
-        h = h + self.cross_attention(h, prompt.embeds, prompt.mask)
-        return ended(x, h, gate2, self.feed_forward(modulated(h, shift2, scale2)), self.skip)
+        dtype = self.layer_dtype
+        norm = self.cross_attention.norm
+        update = self.self_attention(modulated(x, shift1, scale1, dtype), rope)
+        h, normal = added_and_normed(x, gate1, update, norm.weight, norm.bias, dtype)
+        update = self.cross_attention(normal, prompt.embeds, prompt.mask)
+        h, normal = added_and_modulated(h, None, update, shift2, scale2, dtype)
+        del update  # the feed-forward takes the most memory
+        return ended(x, h, gate2, self.feed_forward(normal), self.skip)
 
 
 class ConvolutionBlock(nn.Module):
     """A 3x3x3 convolution over the grid, then a feed-forward. Guide tokens have no place in the grid and skip the convolution."""
+
+    layer_dtype: torch.dtype | None = None
 
     def __init__(self, config: BackboneConfig) -> None:
         super().__init__()
@@ -191,15 +204,19 @@ class ConvolutionBlock(nn.Module):
 
     def forward(self, x: Tensor, time: Tensor, grid: tuple[int, int, int]) -> Tensor:
         shift1, scale1, gate1, shift2, scale2, gate2 = self.modulation(time)
-        h = torch.addcmul(x, gate1, self._convolve(modulated(x, shift1, scale1), grid))
-        return ended(x, h, gate2, self.feed_forward(modulated(h, shift2, scale2)), self.skip)
+        dtype = self.layer_dtype
+        update = self._convolve(modulated(x, shift1, scale1, dtype), grid)
+        h, normal = added_and_modulated(x, gate1, update, shift2, scale2, dtype)
+        del update
+        return ended(x, h, gate2, self.feed_forward(normal), self.skip)
 
     def _convolve(self, x: Tensor, grid: tuple[int, int, int]) -> Tensor:
         t, h, w = grid
         size = t * h * w
         volume = rearrange(x[:, :size], "b (t h w) c -> b c t h w", t=t, h=h, w=w)
-        tokens = rearrange(self.convolution(volume), "b c t h w -> b (t h w) c")
-        return F.pad(F.silu(tokens), (0, 0, 0, x.shape[1] - size))
+        tokens = F.silu(rearrange(self.convolution(volume), "b c t h w -> b (t h w) c"))
+        guides = x.shape[1] - size
+        return F.pad(tokens, (0, 0, 0, guides)) if guides else tokens
 
 
 class TimeEmbedding(nn.Module):
@@ -253,7 +270,7 @@ class HybridBackbone(nn.Module):
 
     def begin(self, tokens: Tokens, context: Context) -> tuple[Float[Tensor, "B N W"], Shared]:
         """Return the tokens at the backbone's width, and what all blocks share."""
-        sigmas = tokens.sigmas
+        sigmas = tokens.sigmas[:, :: tokens.group]
         if sigmas.device.type in READ_AT_ONCE and bool((sigmas == sigmas[:, :1]).all()):
             sigmas = sigmas[:, :1]  # without pins all tokens share a noise level, and what is made of it
         embedded, time = self.time(sigmas, context.size)
@@ -279,6 +296,7 @@ class HybridBackbone(nn.Module):
 
     def end(self, x: Float[Tensor, "B N W"], shared: Shared) -> Float[Tensor, "B G C"]:
         """Predict the velocity of the grid's tokens from the last block's result."""
-        t, h, w = shared.grid
-        shift, scale = self.leave_modulation(shared.embedded[:, : t * h * w]).chunk(2, dim=-1)
-        return self.leave(modulated(x[:, : t * h * w], shift, scale))
+        size = math.prod(shared.grid)
+        groups = math.ceil(shared.embedded.shape[1] * size / x.shape[1])  # without those of guides
+        shift, scale = self.leave_modulation(shared.embedded[:, :groups]).chunk(2, dim=-1)
+        return self.leave(modulated(x[:, :size], shift, scale))

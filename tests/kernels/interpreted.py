@@ -5,32 +5,34 @@ import os
 os.environ["TRITON_INTERPRET"] = "1"
 
 import torch
-from einops import rearrange
 
-from aiprod_components.kernels import blocks
-from aiprod_components.kernels.blocks import PLAIN, ended, modulated, rotated, works
+from aiprod_components.kernels import blocks, fused
+from aiprod_components.models.backbone import Context, HybridBackbone, Tokens
+from aiprod_components.models.configs import BackboneConfig
 
 CPU = torch.device("cpu")
-blocks.WITH_TRITON = (CPU.type,)
+fused.WITH_TRITON = (CPU.type,)
 
 
-def kernels_found() -> dict[str, bool]:
-    """Return for each kernel whether its own trial finds that it works."""
-    return {name: works(name, CPU, torch.float32) for name in PLAIN}
+def faults() -> dict[str, str | None]:
+    """Return for each kernel what its own trial finds wrong with it."""
+    return {name: kernel.fault(CPU, torch.float32) for name, kernel in fused.KERNELS.items() if hasattr(blocks, name)}
 
 
-def largest_differences() -> list[float]:
-    """Compare fused operations with their plain forms, for the strides and a width of a backbone's, which is no power of two."""
-    generator = torch.Generator().manual_seed(0)
-    x, h, update = torch.randn(3, 2, 7, 48, generator=generator)
-    shift, scale, gate, *_ = torch.randn(2, 7, 6, 48, generator=generator).unbind(dim=2)
-    qkv = rearrange(torch.randn(2, 7, 3 * 48, generator=generator), "b s (three n d) -> three b n s d", three=3, n=4)
-    angles, weights = torch.randn(2, 1, 7, 6, generator=generator), torch.randn(2, 12, generator=generator)
-
-    def made() -> list[torch.Tensor]:
-        turned = rotated(qkv[:2], weights, (angles.cos(), angles.sin()))
-        return [modulated(x, shift, scale), modulated(x, shift[:, :1], scale[:, :1]), turned, ended(x, h, gate, update, 0.9)]
-
-    plain = made()  # gradients are on
-    with torch.no_grad():
-        return [float((one - other).abs().max()) for one, other in zip(made(), plain, strict=True)]
+def backbone_errors() -> list[float]:
+    """Compare a fused backbone with the plain one, for each size of group. Its widths are no powers of two, and it has two guides."""
+    torch.manual_seed(0)
+    config = BackboneConfig(latent_channels=4, width=36, heads=3, attention_blocks=1, convolution_blocks=1)
+    backbone = HybridBackbone(config).requires_grad_(False)
+    for weight in backbone.parameters():
+        weight.normal_(std=0.2)
+    context = Context(torch.randn(2, 2, config.text_width), torch.ones(2, 2, dtype=torch.bool), torch.full((2, 3), 16.0))
+    errors: list[float] = []
+    for group in (1, 2, 6):
+        levels = torch.rand(2, 6 // group).repeat_interleave(group, dim=1)
+        given = torch.randn(2, 6, 4), levels, torch.rand(2, 6, 3), (2, 1, 2)
+        plain = backbone(Tokens(*given), context)  # gradients are on
+        with torch.no_grad():
+            made = backbone(Tokens(*given, group=group), context)
+        errors.append(float((made - plain).norm() / plain.norm()))
+    return errors

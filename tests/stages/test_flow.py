@@ -170,6 +170,19 @@ def test_bfloat16_stays_near_float32_also_with_loras(denoiser: Denoiser):
         assert 0 < apart < 4 * torch.finfo(torch.bfloat16).eps
 
 
+@pytest.mark.parametrize(("guide_width", "group"), [(0, 6), (48, 6), (16, 2)])
+def test_tokens_of_one_noise_level_are_modulated_together_as_in_the_reference(denoiser: Denoiser, guide_width: int, group: int):
+    reference = Denoiser(make_family("miniature", reference=True), device=torch.device("cpu"))
+    frame = torch.randn(1, 64, 1, 2, 3, generator=torch.Generator().manual_seed(0))
+    guide = Guide(Latents(frame[..., : guide_width // 16]), replace(VIDEO, num_frames=1, width=guide_width), 8, 0.5)
+    free = replace(some_call(scale=1.0), guides=(guide,) if guide_width else ())
+    pinned = replace(free, pins=(Pin(Latents(frame), 0, 0.9),))
+    assert (denoiser.start(pinned).group, reference.start(pinned).group) == (group, 1)
+    made, expected = (stage.step([stage.start(free), stage.start(pinned)]) for stage in (denoiser, reference))
+    for own, plain in zip(made, expected, strict=True):
+        assert (own.pictures.velocity - plain.pictures.velocity).norm() < 1e-5 * plain.pictures.velocity.norm()
+
+
 def test_results_of_another_precision_are_not_reused_and_an_unknown_one_is_refused():
     assert make_family("miniature", precision="bfloat16").fingerprint != make_family("miniature").fingerprint
     with pytest.raises(ConfigError, match="it is float32 or bfloat16"):

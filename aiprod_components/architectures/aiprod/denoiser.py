@@ -22,6 +22,7 @@ from aiprod_components.architectures.aiprod.state import FlowState, start_flow
 from aiprod_components.architectures.aiprod.step import RunningStep
 from aiprod_components.calls import ChooseDraft, Denoise, DenoiseSound, LoraUse, Pause, Refine
 from aiprod_components.errors import NumericalError
+from aiprod_components.kernels.fused import plain_forms
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.models.backbone import HybridBackbone
 from aiprod_components.models.lora_fuser import LoraFuser
@@ -43,13 +44,13 @@ class FlowStage:
     def __init__(self, family: AiprodFamily, *, component: str, sound: str | None = None, device: torch.device) -> None:
         if device.type in ("cuda", "meta"):
             torch.set_float32_matmul_precision("high")  # tensor cores multiply the float32 weights as TF32, many times faster
-        backbone = prepare_backbone(cast(HybridBackbone, family.load(component)), family.options).to(device)
+        backbone = prepare_backbone(cast(HybridBackbone, family.load(component)), family.options, device=device).to(device)
         # In the order of tokens, in which the volumes come: else every call copies the convolutions' weights.
         backbone.to(memory_format=torch.channels_last_3d)  # pyright: ignore[reportCallIssue]  # missing in torch's stubs
         self._family, self._device = family, device
         self._sound = None if sound is None or not family.makes_sound else cast(SoundStream, family.load(sound)).to(device)
         if self._sound is not None:
-            prepare_backbone(self._sound.sound, family.options)
+            prepare_backbone(self._sound.sound, family.options, device=device)
         self._network = FlowNetwork(backbone, self._sound, grid=family.grid, device=device)
         self._loras = StageLoras(family, LoraFuser(backbone))
         self._preview = family.load("preview").to(device) if family.has("preview") else None
@@ -59,7 +60,8 @@ class FlowStage:
 
     def start(self, call: Denoise | DenoiseSound | Refine) -> FlowState:
         sound = None if self._sound is None or isinstance(call, Refine) else self._sound.config
-        return start_flow(call, grid=self._family.grid, sound=sound, device=self._device)
+        state = start_flow(call, grid=self._family.grid, sound=sound, device=self._device)
+        return replace(state, group=1) if self._family.options.reference else state
 
     def kind(self, state: FlowState) -> Hashable:
         loras = state.loras if self._family.options.compile else ()  # compiled blocks do not see LoRAs beside the weights
@@ -76,7 +78,8 @@ class FlowStage:
         fused = [use for use in first.loras if all(state.loras.count(use) == first.loras.count(use) for state in states)]
         self._loras.load([use for state in states for use in state.loras])
         self._loras.fuse(fused)
-        return take_steps([RunningStep(state) for state in states], partial(self._predict, fused=fused, video=first.video))
+        with plain_forms(self._family.options.reference):
+            return take_steps([RunningStep(state) for state in states], partial(self._predict, fused=fused, video=first.video))
 
     def _predict(self, rows: Sequence[Row], *, fused: Sequence[LoraUse], video: VideoShape) -> list[Predicted]:
         def loras_of(numbers: Sequence[int]) -> AbstractContextManager[None]:

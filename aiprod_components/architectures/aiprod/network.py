@@ -1,7 +1,9 @@
 """Rows of latents -> one batch of tokens -> the velocities of each row"""
 
+import math
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
+from dataclasses import replace
 from itertools import compress
 from typing import NamedTuple
 
@@ -37,6 +39,7 @@ class Row(NamedTuple):
     is_joined: bool = True  # whether pictures and sound take notice of each other
     loras: tuple[LoraUse, ...] = ()
     computed: Computed | None = None  # what the block cache remembers of this kind of pass
+    group: int = 1  # consecutive tokens of the pictures that share a noise level
 
 
 class Predicted(NamedTuple):
@@ -108,7 +111,7 @@ class FlowNetwork:
         queries = [row.pictures for row in rows if row.pictures is not None]
         if not queries:
             return None
-        return tokens_of(
+        tokens = tokens_of(
             torch.cat([query.x for query in queries]),
             levels=torch.cat([query.sigma for query in queries]),
             positions=grid_positions(video, grid=self._grid).to(self._device),
@@ -118,6 +121,7 @@ class FlowNetwork:
                 torch.cat([row.guides.levels for row in rows]),
             ),
         )
+        return replace(tokens, group=math.gcd(*(row.group for row in rows)))
 
     def _sound_tokens(self, rows: Sequence[Row]) -> Tokens | None:
         queries = [row.sound for row in rows if row.sound is not None]

@@ -9,6 +9,7 @@ from aiprod_components.diffusion.schedulers import TokenShift, shifted_flow
 from aiprod_components.errors import CheckpointError
 from aiprod_components.families.base import RANDOM, Chaining, Family, Limits, SamplingDefaults
 from aiprod_components.families.components import Component
+from aiprod_components.families.options import AUTO
 from aiprod_components.hub import fetch_folder
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.models.configs import (
@@ -64,6 +65,9 @@ COMPONENTS = {
 
 
 def make(name: str, weights: str | None, options: BackboneOptions) -> Family:
+    # The miniature's kernels are too small to gain from bfloat16.
+    if options.precision == AUTO and (name == "miniature" or options.reference):
+        options = options.changed(precision="float32")
     return _with_sound((_miniature if name == "miniature" else _full_size)(weights, options))
 
 

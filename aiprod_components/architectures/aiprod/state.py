@@ -1,5 +1,6 @@
 """The state of a request between two sampler steps, and how it starts."""
 
+import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import cast
@@ -56,6 +57,7 @@ class FlowState:
     `done` counts finished steps. `guide_noise` is added to guides below strength 1. `made_sound` is sound that was made before, and stays.
     `follows_sound`: all of the sound was given, so the pictures listen to it, which the network does for a whole batch.
     `block_cache` has the last pass of each kind through all blocks, with the family's option `cache`.
+    `group` is how many consecutive tokens of pictures and guides share a noise level in every step.
     """
 
     pictures: Stream | None
@@ -70,6 +72,7 @@ class FlowState:
     made_sound: Float[Tensor, "1 A L 1"] | None = None
     follows_sound: bool = False
     block_cache: Mapping[Pass, Computed] = field(default_factory=dict[Pass, Computed])
+    group: int = 1
 
     @property
     def total(self) -> int:
@@ -103,7 +106,8 @@ def start_flow(
     sampling, purpose = call.sampling, "refine" if isinstance(call, Refine) else "denoise"
     guides = _to_tokens(() if isinstance(call, DenoiseSound) else call.guides, video=call.video, grid=grid)
     guide_noise = draw_noise(tuple(guides.values.shape), seed=sampling.seed, purpose=f"{purpose} guides")
-    pictures = None if isinstance(call, DenoiseSound) else _start(_pin_pictures(call, grid=grid), sampling, purpose=purpose, device=device)
+    pinned = None if isinstance(call, DenoiseSound) else _pin_pictures(call, grid=grid)
+    pictures = None if pinned is None else _start(pinned, sampling, purpose=purpose, device=device)
     heard, follows_sound = None, False
     if sound is not None:
         sigmas = tuple(sound.lagging(sigma) for sigma in sampling.sigmas)
@@ -122,7 +126,13 @@ def start_flow(
         loras=call.loras,
         made_sound=cast(Latents, call.latents).audio if isinstance(call, Refine) else None,
         follows_sound=follows_sound,
+        group=1 if pinned is None else math.gcd(*_run_lengths(pinned.denoise_mask), *_run_lengths(guides.levels)),
     )
+
+
+def _run_lengths(levels: Tensor) -> list[int]:
+    """Return how long each run of equal levels is. They are on the host, so no step has to wait for the device."""
+    return levels.flatten().unique_consecutive(return_counts=True)[1].tolist()
 
 
 def _pin_pictures(call: Denoise | Refine, *, grid: LatentGrid) -> Conditioning:

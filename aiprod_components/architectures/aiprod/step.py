@@ -35,7 +35,7 @@ class RunningStep:
         return [self._row(kind, Row(pictures, sound, guides, *self._prompt(kind), loras=self._state.loras)) for kind in self.passes]
 
     def _row(self, kind: Pass, row: Row) -> Row:
-        row = row._replace(computed=self._block_cache.get(kind))
+        row = row._replace(computed=self._block_cache.get(kind), group=self._state.group)
         if kind == "perturbed":
             return row._replace(skipped_blocks=self._state.sampling.guidance.stg_blocks)
         return row._replace(is_joined=False) if kind == "isolated" else row
