@@ -29,7 +29,7 @@ RENAMED = {
 FLAGS = {name: f"--{RENAMED.get(name, name).replace('_', '-')}" for name in SETTINGS}
 # Fields of the API -> the options by which a person at the terminal knows them. Plain words in a message stay as they are.
 NAMES = {name: flag for name, flag in FLAGS.items() if "_" in name or name in ("keyframes", "tracks")} | {"input_reference": "--image"}
-ALSO_BY_SET = {"seconds", "guidance_scale_2", "boundary_ratio", "flow_shift"}
+ALSO_BY_SET = {"seconds", "guidance_scale_2", "guidance_interval", "guidance_reuse_after", "boundary_ratio", "flow_shift"}
 # Settings with several values -> how one is written, and the help.
 REPEATED = {
     "keyframes": ("FRAME=FILE", "A picture for a frame of the video."),

@@ -58,6 +58,8 @@ class VideoSettings:
       guidance_scale: How closely the video follows the prompt; 1 turns guidance off.
       guidance_scale_2: The same for the second transformer of Wan 2.2.
       boundary_ratio: The noise level below which that transformer denoises.
+      guidance_interval: The lowest and the highest noise level, from 0 to 1, at which guidance applies.
+      guidance_reuse_after: The share of the steps after which Wan reuses its last guidance, and saves a pass in each step.
       flow_shift: How far the steps crowd towards high noise.
       negative_prompt: What the video should not show. `""` turns the model's own off.
       seed: The same seed and settings give the same frames, but for rounding.
@@ -95,6 +97,8 @@ class VideoSettings:
     guidance_scale: float | None = None
     guidance_scale_2: float | None = None
     boundary_ratio: float | None = None
+    guidance_interval: tuple[float, float] | None = None
+    guidance_reuse_after: float | None = None
     flow_shift: float | None = None
     negative_prompt: str | None = None
     seed: int | None = None

@@ -12,6 +12,8 @@ from aiprod_components.values import LatentGrid, Upload
 T = TypeVar("T")
 
 NOTHING: Mapping[str, str] = {}
+# The metadata of a field that identities and descriptions leave out while it is None, so that adding it to a call changes neither.
+OMIT_IF_NONE = {"omit_if_none": True}
 
 
 @dataclass(frozen=True)
@@ -193,8 +195,16 @@ def _as_content(value: Any, identities: Mapping[str, str]) -> Any:
     if value is None or isinstance(value, str | int):
         return value
     if is_dataclass(value):
-        return {type(value).__name__: {field.name: _as_content(getattr(value, field.name), identities) for field in fields(value)}}
+        return {type(value).__name__: {name: _as_content(item, identities) for name, item in _stated_fields(value)}}
     raise TypeError(f"a call cannot hold a {type(value).__name__}: {value!r}")
+
+
+def _stated_fields(value: Any) -> Iterator[tuple[str, Any]]:
+    """Yield the name and the value of each field of a dataclass that is not omitted."""
+    for field in fields(value):
+        item = getattr(value, field.name)
+        if item is not None or dict(field.metadata) != OMIT_IF_NONE:
+            yield field.name, item
 
 
 def uses_uploads(plan: Plan) -> dict[str, bool]:
@@ -242,7 +252,7 @@ def _describe_step(step: Step, *, work: Work) -> dict[str, Any]:
         "call": type(step.call).__name__,
         "inputs": list(step.inputs),
         **({"after": list(step.after)} if step.after else {}),
-        "arguments": {field.name: _describe_value(getattr(step.call, field.name)) for field in fields(step.call)},  # type: ignore[arg-type]
+        "arguments": _describe_value(step.call),
         "cost": round(call_cost(step.call, work), 6),
         "work": {"network_calls": work.network_calls, "tokens": work.tokens, "output_bytes": work.output_bytes},
     }
@@ -256,5 +266,5 @@ def _describe_value(value: Any) -> Any:
     if isinstance(value, Upload):
         return {"sha256": value.digest}
     if is_dataclass(value):
-        return {field.name: _describe_value(getattr(value, field.name)) for field in fields(value)}
+        return {name: _describe_value(item) for name, item in _stated_fields(value)}
     return value

@@ -43,6 +43,7 @@ from aiprod_components.calls import (
     SoundPin,
     Upsample,
 )
+from aiprod_components.calls.partial_guidance import PartialGuidance
 from aiprod_components.plan import Call, Plan, PlanBuilder, Ref, Step, Work, fill, identify, uses_uploads
 from aiprod_components.values import Footage, FootageShape, LatentGrid, Picture, Sound, Upload, VideoShape
 
@@ -57,7 +58,7 @@ GIVEN: dict[str, Any] = {
     "sound_pins": (SoundPin(Ref("tail"), 4, (1, 3), 0.5),),
 }
 # One of every kind, with something in every field; between them they refer to every step of `SOURCES`.
-SCHEDULE = calls.Schedule(5.0, "euler", (1.0, 0.0), 0.9, 3.0)
+SCHEDULE = calls.Schedule(5.0, "euler", (1.0, 0.0), 0.9, 3.0, PartialGuidance((0.2, 0.8), 0.5, (2, 1)))
 SAMPLES: tuple[Call[Any], ...] = (
     EnhancePrompt("a ball", ("a cube", Ref("enhanced"))),
     EncodePrompt("a ball", "blur"),

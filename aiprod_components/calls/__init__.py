@@ -248,7 +248,7 @@ class Denoise(Call["Latents"]):
 class Sample(Call["Latents"]):
     """Turn noise into latents with the model's own pipeline, which has its own schedule and sampler.
 
-    Each step takes `passes` through the network. `first_frame` is the result of `EncodeFirstFrame`; each of its `references`
+    A guided step takes `passes` through the network. `first_frame` is the result of `EncodeFirstFrame`; each of its `references`
     takes a latent frame more. With `high_steps` the call ends where the second transformer begins, and returns its state for
     `SampleRest`. That number only prices the calls: the scheduler decides.
     """
@@ -272,9 +272,24 @@ class Sample(Call["Latents"]):
     def steps(self) -> int:
         return self.num_inference_steps if self.high_steps is None else self.high_steps
 
+    @property
+    def scales(self) -> tuple[float, float]:
+        """The scales of guidance of the first and the second transformer."""
+        return self.guidance_scale, self.schedule.guidance_scale_2 or self.guidance_scale
+
+    @property
+    def first_step(self) -> int:
+        return 0
+
+    def passes_in(self, steps: int) -> int:
+        """Estimate the passes through the network in the call's first `steps`."""
+        if (partial := self.schedule.partial_guidance) is None:
+            return steps * self.passes
+        return sum(partial.passes[self.first_step :][:steps])
+
     def work(self, grid: LatentGrid) -> Work:
         video = replace(self.video, num_frames=self.video.num_frames + self.references * grid.time)
-        return _latent_work(grid, video, network_calls=self.steps * self.passes)
+        return _latent_work(grid, video, network_calls=self.passes_in(self.steps))
 
 
 @dataclass(frozen=True)
@@ -285,8 +300,12 @@ class SampleRest(Sample):
     begun: Input["Latents"] | None = None
 
     @property
+    def first_step(self) -> int:
+        return super().steps
+
+    @property
     def steps(self) -> int:
-        return self.num_inference_steps - super().steps
+        return self.num_inference_steps - self.first_step
 
 
 @dataclass(frozen=True)
@@ -299,6 +318,8 @@ class Pause(Call["Latents"]):
 
     def work(self, grid: LatentGrid) -> Work:
         whole = self.call.work(grid)
+        if isinstance(self.call, Sample):
+            return replace(whole, network_calls=max(self.call.passes_in(self.steps), 1))
         return replace(whole, network_calls=max(round(whole.network_calls * self.steps / self.call.steps), 1))
 
 

@@ -1,9 +1,10 @@
 """What calls say about sampling: noise levels and guidance, and the latents, LoRAs and sounds that take part in it."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Literal
 
-from aiprod_components.plan import Input
+from aiprod_components.calls.partial_guidance import PartialGuidance
+from aiprod_components.plan import OMIT_IF_NONE, Input
 from aiprod_components.values import VideoShape
 
 if TYPE_CHECKING:  # so that planning does not load torch
@@ -157,3 +158,4 @@ class Schedule:
     sigmas: tuple[float, ...] | None = None
     boundary_ratio: float | None = None
     guidance_scale_2: float | None = None
+    partial_guidance: PartialGuidance | None = field(default=None, metadata=OMIT_IF_NONE)

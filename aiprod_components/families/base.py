@@ -11,7 +11,8 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
 
-from aiprod_components.calls import Guidance, Schedule
+from aiprod_components.calls import Guidance, Sample, Schedule
+from aiprod_components.calls.partial_guidance import PartialGuidance
 from aiprod_components.diffusion.schedulers import TokenShift
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.architecture import Architecture
@@ -272,6 +273,10 @@ class Family:
     def high_steps(self, schedule: Schedule, *, steps: int) -> int | None:
         """Estimate how many steps the first of two transformers takes, where each is a stage of its own (None: they are not)."""
         return None
+
+    def step_passes(self, call: Sample, partial: PartialGuidance) -> tuple[int, ...]:
+        """Estimate the passes through the network in each step of a call, if it had this guidance."""
+        return (call.passes,) * call.num_inference_steps
 
     def sharing_fault(self, stage: str) -> str | None:
         """Return why several processes cannot share a stage's work, or None."""

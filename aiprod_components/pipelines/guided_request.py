@@ -13,7 +13,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines.field_types import AudioGuidance, OneOf, ProjectedGuidance, SkipGuidance
 from aiprod_components.pipelines.mixins import Chunked, Prompted
-from aiprod_components.pipelines.video_request import check_steps, check_text
+from aiprod_components.pipelines.video_request import check_interval, check_steps, check_text
 from aiprod_components.values import VideoShape
 
 ROUNDS_TO_ONE = 1 - 2**-25  # the least noise level that is 1 in float32, in which samplers compute
@@ -55,12 +55,7 @@ class GuidedRequest(Prompted, frozen=True):
             check_steps(self.num_inference_steps, family=family)
         else:
             check_steps(len(check_sigmas(self.sigmas)) - 1, family=family, field="sigmas")
-        low, high = self.guidance_interval
-        if not 0 <= low <= high <= 1:
-            raise InvalidRequestError(
-                f"guidance_interval must be two noise levels from 0 to 1, the lower one first, got {low:g} and {high:g}",
-                field="guidance_interval",
-            )
+        check_interval(self.guidance_interval)
         self._check_guidance_is_used()
         if self.skip_guidance is None:
             return

@@ -9,6 +9,7 @@ from typing import Annotated, ClassVar, Literal, Self
 from pydantic import Field
 
 from aiprod_components.calls import DecodeVideo, EncodeFirstFrame, EncodePrompt, Sample, SampleRest, Schedule
+from aiprod_components.calls.partial_guidance import ALL_LEVELS, PartialGuidance
 from aiprod_components.calls.sampling import OWN_SAMPLERS
 from aiprod_components.diffusion.schedulers import check_sigmas
 from aiprod_components.errors import InvalidRequestError
@@ -17,12 +18,13 @@ from aiprod_components.families.ranges import FlowShift, NoiseLevel, Scale
 from aiprod_components.media.footage import check_length, probe_footage
 from aiprod_components.pipelines.field_types import FootageField, OneOf, PictureField, Reference
 from aiprod_components.pipelines.mixins import FromPicture, Prompted, WithCamera, WithDraft, WithFormat
-from aiprod_components.pipelines.video_request import check_steps, check_text
+from aiprod_components.pipelines.video_request import check_interval, check_steps, check_text
 from aiprod_components.plan import PlanBuilder
 from aiprod_components.values import Footage
 
 SMALLEST_STEP = 1e-5  # between two sigmas: diffusers' samplers divide by it, in float32
 MOST_REFERENCES = 5
+NEED_GUIDANCE = ("negative_prompt", "guidance_interval", "guidance_reuse_after")
 
 
 class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=True):
@@ -37,6 +39,16 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
         default=None,
         title="Guidance at low noise",
         description="Guidance of the second transformer. Beside guidance_scale by default that.",
+    )
+    guidance_interval: tuple[float, float] = Field(
+        default=ALL_LEVELS, description="Noise levels (lowest, highest) between which guidance applies."
+    )
+    guidance_reuse_after: float = Field(
+        default=1.0,
+        ge=0,
+        le=1,
+        allow_inf_nan=False,
+        description="Share of the steps after which guidance reuses its last difference, and saves a pass in each step; 1 turns this off.",
     )
     boundary_ratio: NoiseLevel | None = Field(default=None, description="Noise level below which the second transformer denoises.")
     flow_shift: FlowShift | None = Field(default=None, description="How far the steps crowd towards high noise; 1 spaces them evenly.")
@@ -81,11 +93,8 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
             if close := [pair for pair in pairwise(self.sigmas) if round(pair[0] - pair[1], 12) < SMALLEST_STEP]:
                 message = f"sigmas must lie at least {SMALLEST_STEP:g} apart, got {close[0][0]} and {close[0][1]}; leave one of them out"
                 raise InvalidRequestError(message, field="sigmas")
-        if self.negative_prompt and not self._is_guided:
-            message = (
-                f"negative_prompt needs guidance, and guidance_scale is {self.guidance_scale:g}; raise it or leave negative_prompt out"
-            )
-            raise InvalidRequestError(message, field="negative_prompt")
+        check_interval(self.guidance_interval)
+        self._check_guidance_is_used()
         if self.last_frame is not None and self.num_frames == 1:
             raise InvalidRequestError("last_frame needs a video, and num_frames is 1; ask for more, or leave it out", field="last_frame")
         if self.num_frames < (
@@ -100,6 +109,13 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
             raise InvalidRequestError(f"{field} says what to make anew in a video; send reference_video too", field=field)
         for field, footage in self._footage().items():
             check_length(probe_footage(footage), num_frames=self.num_frames, frame_rate=self.frame_rate, field=field)
+
+    def _check_guidance_is_used(self) -> None:
+        """Raise InvalidRequestError for fields that have no effect without guidance."""
+        for field in NEED_GUIDANCE:
+            if not self._is_guided and getattr(self, field) != Native.model_fields[field].default:
+                message = f"{field} needs guidance, and guidance_scale is {self.guidance_scale:g}; raise it or leave {field} out"
+                raise InvalidRequestError(message, field=field)
 
     def record(self, steps: PlanBuilder, family: Family) -> None:
         (text,) = self.texts(steps, family)
@@ -123,6 +139,10 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
             references=len(self.reference_images),
             control_strength=1.0 if self.reference_video is None else self.reference_video.strength,
         )
+        partial = PartialGuidance(self.guidance_interval, self.guidance_reuse_after)
+        if partial != PartialGuidance():
+            priced = replace(partial, passes=family.step_passes(call, partial))
+            call = replace(call, schedule=replace(call.schedule, partial_guidance=priced))
         if (high_steps := family.high_steps(call.schedule, steps=call.num_inference_steps)) is not None:
             # Without the other transformer's LoRAs, so that another one of these finds this step in the cache.
             loras = tuple(use for use in call.loras if family.lora(use.name).noise != "low")

@@ -18,14 +18,17 @@ IN_ANY_RECORD = (
     *("height", "width", "image", "first_frame_model", "loras", "camera", "double_frame_rate", "next_prompts", "extends"),
     *("enhance_prompt", "best_of", "quality_threshold", "output_format", "modality_guidance_scale", "audio_guidance"),
 )
+# Left out at their defaults, so that a server without these fields can take the job during an upgrade.
+STORED_IF_USED = ("draft", "guidance_interval", "guidance_reuse_after")
 
 
 def dump_request(request: VideoRequest) -> tuple[dict[str, Any], dict[str, bytes]]:
     """Return the request as JSON, and the bytes of its media by their SHA-256, which replaces them in the JSON."""
     media: dict[str, bytes] = {}
     record = _dump(request, media)
-    if not record.get("draft"):  # so that a server without this field can take the job, during an upgrade
-        record.pop("draft", None)
+    for name, field in type(request).model_fields.items():
+        if name in STORED_IF_USED and getattr(request, name) == field.default:
+            del record[name]
     return record, media
 
 

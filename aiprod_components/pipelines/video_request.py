@@ -188,6 +188,16 @@ def check_text(text: str, *, family: Family, field: str) -> None:
         )
 
 
+def check_interval(interval: tuple[float, float]) -> None:
+    """Raise InvalidRequestError unless `guidance_interval` is a range of noise levels."""
+    low, high = interval
+    if not 0 <= low <= high <= 1:
+        raise InvalidRequestError(
+            f"guidance_interval must be two noise levels from 0 to 1, the lower one first, got {low:g} and {high:g}",
+            field="guidance_interval",
+        )
+
+
 def check_steps(steps: int, *, family: Family, field: str = "num_inference_steps") -> None:
     """Raises InvalidRequestError for more steps than the family takes, or fewer."""
     if not (least := family.limits.min_steps) <= steps <= family.limits.max_steps:

@@ -66,6 +66,12 @@ def test_a_plan_is_data() -> None:
     assert [step["work"]["network_calls"] for step in described["steps"]] == [1, 9, 1, 1]
 
 
+@pytest.mark.parametrize("given", [("--guidance-interval", "0.5", "1"), ("--set", "guidance_interval=[0.5,1]")], ids=["option", "set"])
+def test_an_interval_of_guidance_is_two_numbers(given: tuple[str, ...]) -> None:
+    steps = json.loads(run("plan", "a red ball", "--json", *given).stdout)["steps"]
+    assert steps[1]["arguments"]["sampling"]["guidance"]["interval"] == [0.5, 1]
+
+
 def test_a_plan_has_the_size_and_length_that_is_made() -> None:
     described = json.loads(run("plan", "a red ball", "--json", "--size", "130x130", "--output-format", "jpg").stdout)
     assert (described["size"], described["num_frames"], described["seconds"]) == ("128x128", 1, "0.0625")

@@ -63,6 +63,8 @@ def changes_for(served):
         "guidance_scale": [{"guidance_scale": 0}, {"guidance_scale": 30}],
         "negative_prompt": [{"negative_prompt": "blur"}],
         "guidance_scale_2": [{"guidance_scale_2": 0}, {"guidance_scale_2": 30}],
+        "guidance_interval": [{"guidance_interval": [0, 0.99]}, {"guidance_interval": [1, 1]}],
+        "guidance_reuse_after": [{"guidance_reuse_after": 0}],
         "boundary_ratio": [{"boundary_ratio": 0}, {"boundary_ratio": 1}],
         "flow_shift": [{"flow_shift": 0.5}, {"flow_shift": 100}],
         "sigmas": [{"num_inference_steps": None, "sigmas": [1, 0.3, 0]}],
@@ -118,7 +120,7 @@ def accepts(served, fields):
 
 def go_together(case):
     return not (
-        (case.get("guidance_scale") == 0 and "negative_prompt" in case)
+        (case.get("guidance_scale") == 0 and case.keys() & {"negative_prompt", "guidance_interval", "guidance_reuse_after"})
         or (case.get("num_frames") == 1 and "last_frame" in case)
         or {"mask", "mask_video"} <= case.keys()
         or {"sigmas", "flow_shift"} <= case.keys()

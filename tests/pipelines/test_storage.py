@@ -73,7 +73,14 @@ FULL: dict[str, dict[str, Any]] = {
     },
     "audio_to_video": {**GUIDED, **UPSCALED, "sound": {"sound": Sound(b"a sound", 3 + THIRD)}},
     "text_to_audio": {name: value for name, value in GUIDED.items() if name in TEXT_TO_AUDIO.model_fields},
-    "native": {**OWN, "camera": "none", "sampler": "euler", "flow_shift": 7.5},
+    "native": {
+        **OWN,
+        "camera": "none",
+        "sampler": "euler",
+        "flow_shift": 7.5,
+        "guidance_interval": [0.1, 0.7],
+        "guidance_reuse_after": THIRD,
+    },
     "remote": OWN,
     "optical_flow": {
         **{name: SHARED[name] for name in ("prompt", "num_frames", "height", "width", "frame_rate", "seed")},

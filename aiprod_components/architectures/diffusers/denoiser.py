@@ -37,15 +37,16 @@ class DiffusersDenoiser(RankHolder):
         return run_steps(self, call, progress)
 
     def start(self, call: Sample) -> LoopState:
+        state = LoopState(call, end=call.num_inference_steps, guidance=self._pipeline.guidance_by_step(call))
         if not isinstance(call, SampleRest):
-            return LoopState(call, end=call.num_inference_steps if call.high_steps is None else self._pipeline.high_steps(call))
-        state = self.resume(LoopState(call, end=call.num_inference_steps), cast(TensorTree, call.begun))
+            return state if call.high_steps is None else replace(state, end=self._pipeline.high_steps(call))
+        state = self.resume(state, cast(TensorTree, call.begun))
         return replace(state, begin=state.taken)
 
     def kind(self, state: LoopState) -> Hashable:
         call = state.call
         pictures = call.first_frame is None, call.has_last_frame, call.references, call.control_strength
-        return call.video, call.passes, call.loras, pictures
+        return call.video, state.rows, call.loras, pictures
 
     @torch.inference_mode()
     def step(self, states: Sequence[LoopState]) -> list[LoopState]:

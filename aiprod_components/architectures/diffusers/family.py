@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from aiprod_components.architectures.diffusers import ARCHITECTURE
 from aiprod_components.architectures.diffusers.builds import BUILDS, Build
-from aiprod_components.architectures.diffusers.kinds import EDITING, KINDS, RARE_FIELDS, WAN_VACE, Kind, find_kind
+from aiprod_components.architectures.diffusers.kinds import EDITING, KINDS, PARTIAL_GUIDANCE, RARE_FIELDS, WAN_VACE, Kind, find_kind
 from aiprod_components.architectures.diffusers.loras import LoraReader
 from aiprod_components.architectures.diffusers.options import GUIDANCE, SEQUENCE, DiffusersOptions
 from aiprod_components.architectures.diffusers.schedule import noise_levels
@@ -17,6 +17,7 @@ from aiprod_components.architectures.hf.family import FolderFamily, check_packag
 from aiprod_components.architectures.hf.folder import GGUF, UNKNOWN_LICENCE, Config, check_weights, config_of, licence_of, read_json
 from aiprod_components.architectures.hf.hub_folder import INDEX, open_folder, title_of
 from aiprod_components.calls import Guidance, Sample, SampleRest, Schedule
+from aiprod_components.calls.partial_guidance import PASSES, PartialGuidance
 from aiprod_components.errors import CheckpointError, ConfigError, checkpoint_errors
 from aiprod_components.families.base import Family, Limits, SamplingDefaults
 from aiprod_components.families.loras import LoraFile
@@ -44,6 +45,7 @@ ABSENT = {
     **dict.fromkeys(EDITING[1:], "does not follow or edit a video; leave it out, or name Wan VACE"),
     **dict.fromkeys(("flow_shift", "sigmas"), "has a fixed schedule; leave it out"),
     **dict.fromkeys(("guidance_scale_2", "boundary_ratio"), "has one transformer; leave it out"),
+    **dict.fromkeys(PARTIAL_GUIDANCE, "treats all steps alike; leave it out, or name Wan or SkyReels"),
 }
 # The networks that LoRAs change. Of two, the second denoises what little noise is left.
 TRANSFORMER, TRANSFORMER_2 = "transformer", "transformer_2"
@@ -103,8 +105,19 @@ class DiffusersFamily(FolderFamily):
         return self.boundary is not None and self.parts.keys() >= NOISES.keys()
 
     def high_steps(self, schedule: Schedule, *, steps: int) -> int | None:
-        if not self.options.split or self.boundary is None:
+        if not self.options.split:
             return None
+        return self._steps_above_boundary(schedule, steps=steps)
+
+    def step_passes(self, call: Sample, partial: PartialGuidance) -> tuple[int, ...]:
+        steps = call.num_inference_steps
+        levels = noise_levels(call.schedule, steps=steps, own_shift=self.own_shift).tolist()
+        high_steps = self._steps_above_boundary(call.schedule, steps=steps)
+        return tuple(PASSES[each] for each in partial.by_step(levels, scales=call.scales, high_steps=high_steps))
+
+    def _steps_above_boundary(self, schedule: Schedule, *, steps: int) -> int:
+        if self.boundary is None or not self.can_split:
+            return steps
         boundary = self.boundary if schedule.boundary_ratio is None else schedule.boundary_ratio
         return int((noise_levels(schedule, steps=steps, own_shift=self.own_shift) >= boundary).sum())
 

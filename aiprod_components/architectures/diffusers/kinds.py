@@ -116,7 +116,9 @@ KANDINSKY_NEGATIVE = (
 LTX_NEGATIVE = "worst quality, inconsistent motion, blurry, jittery, distorted"
 EXAMPLE, WAN_CONFIGS = "the example of its pipeline in diffusers", "wan/configs of Wan-Video/Wan2.2"
 EDITING = ("last_frame", "reference_images", "reference_video", "mask", "mask_video")
-RARE_FIELDS = ("sampler", *EDITING)
+PARTIAL_GUIDANCE = ("guidance_interval", "guidance_reuse_after")
+WAN_FIELDS = ("sampler", *PARTIAL_GUIDANCE)
+RARE_FIELDS = (*WAN_FIELDS, *EDITING)
 
 STILL = LatentGrid(time=1, space=16, channels=64)  # of models that make pictures
 TWO_MEGAPIXELS = 2 * 1024 * 1024
@@ -136,7 +138,7 @@ WAN_21 = Kind(
     source=EXAMPLE,
     settings={"negative_prompt": WAN_NEGATIVE},
     shifts=(3.0, 5.0, 3.0),
-    takes=("sampler",),
+    takes=WAN_FIELDS,
     wide_vae=True,
 )
 WAN_5B = replace(
@@ -303,7 +305,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         most_frames=121,
         source=EXAMPLE,
         shifts=(8.0, 8.0, 1.0),
-        takes=("sampler",),
+        takes=WAN_FIELDS,
         wide_vae=True,
         text=WAN,
     ),
@@ -370,7 +372,7 @@ def _from_pictures(title: str, pipeline: Pipeline, **other: Any) -> Kind:
     return replace(kind, **{**own, **other})
 
 
-TO_LAST: Values = {"text": WAN, "takes": ("sampler", "last_frame")}
+TO_LAST: Values = {"text": WAN, "takes": (*WAN_FIELDS, "last_frame")}
 # The first row that fits a folder describes it.
 KINDS = (
     *FROM_TEXT,

@@ -17,9 +17,11 @@ import torch
 from diffusers.models.modeling_outputs import Transformer2DModelOutput
 from torch import Tensor
 
+from aiprod_components.architectures.diffusers.family import TRANSFORMER_2
 from aiprod_components.architectures.diffusers.network import Asked, Predicted
 from aiprod_components.architectures.diffusers.pipeline import PartialPipeline, run, stop, take_over
 from aiprod_components.calls import Sample
+from aiprod_components.calls.partial_guidance import PASSES, StepGuidance
 from aiprod_components.stages.block_cache import Computed
 
 Predict = Callable[[list[Asked]], list[Predicted]]
@@ -32,12 +34,14 @@ PROMPT = "encoder_hidden_states"  # among the arguments of Wan's transformers
 class LoopState:
     """A request between two steps. Steps count in its whole schedule, of which this stage takes those from `begin` to `end`.
 
-    carried   what the next step needs of the last: its `prediction`, what the scheduler returned and remembers, the generator's state
+    carried   what the next step needs of the last: its `prediction`, what the scheduler returned and remembers, the generator's state,
+              and the `difference` of guidance if it reuses that
     result    after the last step, the arguments of `vae.decode`, in place and by name
     prepared  the first noise, and the generator's state after it, so that no step draws it again
     heading   for previews and drafts, the clean latents that the last step predicted
     cached    what the cache remembers of the last step's passes, by transformer and number
     asked     for each of these the transformer's arguments, from which the cache's memory can be computed again
+    guidance  how each step is guided, where the request guides only some
     """
 
     call: Sample
@@ -50,6 +54,7 @@ class LoopState:
     heading: Tensor | None = None
     cached: Mapping[Place, Computed] = field(default_factory=dict[Place, Computed])
     asked: Mapping[Place, Arguments] = field(default_factory=dict[Place, Arguments])
+    guidance: tuple[StepGuidance, ...] = ()
 
     @property
     def done(self) -> int:
@@ -61,7 +66,11 @@ class LoopState:
 
     @property
     def rows(self) -> int:
-        return self.call.passes
+        return min(self.call.passes, PASSES[self.guidance_at(self.taken)])
+
+    def guidance_at(self, step: int) -> StepGuidance:
+        """Return how a step is guided. By default it computes all passes that the pipeline asks for."""
+        return self.guidance[step] if step < len(self.guidance) else "computed"
 
 
 def take_step(pipelines: PartialPipeline, state: LoopState, predict: Predict) -> LoopState:
@@ -137,6 +146,7 @@ class _Step:
         self.state, self._predict, self._only_asks = state, predict, only_asks
         self.generator = torch.Generator().manual_seed(state.call.seed)  # of the CPU: its noise is the same everywhere
         self._replayed = state.carried  # until the last finished iteration has been repeated
+        self._guidance = state.guidance_at(state.taken)
         self._numbers = itertools.count()  # of the passes that the pipeline asks for
         self._negative: Callable[[], Tensor | None] = lambda: None
         self._predicted: dict[Place, Predicted] = {}
@@ -159,6 +169,8 @@ class _Step:
     def answer(self, transformer: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         if self._replayed is not None:
             return self._replayed["prediction"]
+        if self._guidance != "computed":
+            return self._answer_with_one_pass(transformer, (args, kwargs))
         place = transformer, next(self._numbers)
         if place not in self._predicted:
             passes = {place: (args, kwargs)}
@@ -166,6 +178,25 @@ class _Step:
                 passes[transformer, 1] = args, kwargs | {PROMPT: negative.to(kwargs[PROMPT].dtype)}
             self._compute(passes)
         return self._predicted[place].sample
+
+    def _answer_with_one_pass(self, transformer: str, arguments: Arguments) -> Tensor:
+        """Answer both passes with the step's final prediction. The pipeline's guidance then adds exactly zero."""
+        place = transformer, 0
+        if place not in self._predicted:
+            self._compute({place: arguments})
+        prediction = self._predicted[place].sample
+        if self._guidance == "none":
+            return prediction
+        scale = self.state.call.scales[transformer == TRANSFORMER_2]
+        return prediction + (scale - 1) * self._difference()
+
+    def _difference(self) -> Tensor:
+        """Return the prediction with the prompt less that with the negative one: this step's, or the last that was computed."""
+        if self._guidance == "computed":
+            conditional, unconditional = self._predicted.values()
+            return conditional.sample - unconditional.sample
+        assert self.state.carried is not None, "a first step reuses nothing"
+        return self.state.carried["difference"]
 
     def _compute(self, passes: Mapping[Place, Arguments]) -> None:
         state = self.state
@@ -193,11 +224,14 @@ class _Step:
             name: each for name, each in _attributes(scheduler).items() if isinstance(each, list) or each is not self._fresh.get(name)
         }
         *_, last = self._predicted.values()
+        carried = {"prediction": last.sample, "stepped": stepped, "memory": memory, "noise": self.generator.get_state()}
+        if state.guidance_at(taken) == "reused":
+            carried["difference"] = self._difference()
         self.state = replace(
             state,
             taken=taken,
             end=steps if state.call.high_steps is None else state.end,
-            carried={"prediction": last.sample, "stepped": stepped, "memory": memory, "noise": self.generator.get_state()},
+            carried=carried,
             heading=_heading(scheduler, signature(step).bind(*args, **kwargs).arguments, stepped, step=state.taken),
             cached={place: each.computed for place, each in self._predicted.items() if each.computed is not None},
             asked=self._asked,

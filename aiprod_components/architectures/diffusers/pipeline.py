@@ -25,6 +25,7 @@ from aiprod_components.architectures.diffusers.schedule import make_scheduler
 from aiprod_components.architectures.hf.folder import read_json
 from aiprod_components.architectures.hf.hub_folder import INDEX
 from aiprod_components.calls import Sample, Schedule
+from aiprod_components.calls.partial_guidance import StepGuidance
 from aiprod_components.tensors import TensorTree
 from aiprod_components.values import VideoShape
 
@@ -128,10 +129,22 @@ class PartialPipeline:
 
     def high_steps(self, call: Sample) -> int:
         """Return how many steps of a call the first of two transformers takes."""
-        scheduler = make_scheduler(self._parts["scheduler"], call.schedule, steps=call.num_inference_steps)
-        scheduler.set_timesteps(call.num_inference_steps)
+        scheduler = self._scheduler_of(call)
         boundary = self._settings["boundary_ratio"] if call.schedule.boundary_ratio is None else call.schedule.boundary_ratio
         return int((scheduler.timesteps >= boundary * scheduler.config.num_train_timesteps).sum())
+
+    def guidance_by_step(self, call: Sample) -> tuple[StepGuidance, ...]:
+        """Return how each step of a call with partial guidance is guided, and nothing for any other call."""
+        if (partial := call.schedule.partial_guidance) is None:
+            return ()
+        levels = self._scheduler_of(call).sigmas[:-1].tolist()
+        high_steps = self.high_steps(call) if self._family.can_split else len(levels)
+        return partial.by_step(levels, scales=call.scales, high_steps=high_steps)
+
+    def _scheduler_of(self, call: Sample) -> Any:
+        scheduler = make_scheduler(self._parts["scheduler"], call.schedule, steps=call.num_inference_steps)
+        scheduler.set_timesteps(call.num_inference_steps)
+        return scheduler
 
     def _make(self, name: str, *, scale: float, schedule: Schedule = OWN, steps: int = 1, **own: Any) -> Any:
         """Make a pipeline of this class for one call, because it keeps the call's state in itself and in its scheduler."""
