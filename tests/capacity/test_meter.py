@@ -62,7 +62,7 @@ def test_a_fused_function_reads_and_writes_once_and_takes_only_its_result():
 
     x = empty(ROWS, INPUTS)
     scale = empty(INPUTS)
-    operation, peak = one_kernel(Kernel(scaled, module="", trial=lambda *_: ()), x, scale.expand_as(x))
+    operation, peak = one_kernel(Kernel(scaled, module="", trials=()), x, scale.expand_as(x))
     assert (operation.name, operation.moved, peak) == ("scaled", 2 * x.nbytes + scale.nbytes, x.nbytes)
 
 
