@@ -3,38 +3,36 @@
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import partial
-from itertools import groupby
 from typing import Any
 from weakref import WeakKeyDictionary
 
 import torch
-import torch.nn.functional as F
 from torch import Tensor, nn
 
 from aiprod_components.errors import CheckpointError
 from aiprod_components.models.lora import Lora, weight_shapes
 from aiprod_components.models.lora_headers import misfit
-from aiprod_components.models.weight_changes import Bias, Change, Difference, LowRank
+from aiprod_components.models.lora_hooks import LayerHooks, Scales
+from aiprod_components.models.weight_changes import Bias, Change, Difference
 
 LAYERS = (nn.Linear, nn.Conv2d, nn.Conv3d)  # whose changes are computed beside them; other parameters are small, and are replaced
-Scales = tuple[float, ...]  # for each row of a batch, or one for all
 
 
 class LoraFuser:
     """Applies LoRAs, and restores the network exactly. `device` and `dtype` are where it computes; by default where its weights are.
 
-    With `in_place`, a LoRA's second product adds itself to the layer's result. That spares two passes over memory, and rounds unlike PEFT.
+    `lean` is explained at `LayerHooks`.
     """
 
     def __init__(
-        self, model: nn.Module, *, device: torch.device | None = None, dtype: torch.dtype = torch.float32, in_place: bool = False
+        self, model: nn.Module, *, device: torch.device | None = None, dtype: torch.dtype = torch.float32, lean: bool = False
     ) -> None:
         self._model, self._device, self._dtype = model, device, dtype
-        self._in_place = in_place
+        self._lean = lean
         self._originals: dict[str, Tensor] = {}  # copies: subtracting a LoRA again would accumulate rounding errors
         self._fused: list[tuple[Lora, float]] | None = []
         self._placed = WeakKeyDictionary[Lora, list[tuple[str, Change]]]()
-        self._active: dict[str, list[tuple[Change, Scales]]] = {}
+        self._hooks: dict[str, LayerHooks] = {}
         self._is_compiled = False
 
     @torch.no_grad()
@@ -94,10 +92,9 @@ class LoraFuser:
         return change.placed(self._owner(name)[0], lambda tensor: tensor.to(self._device or weight.device, dtype))
 
     def _changes_of(self, name: str) -> list[tuple[Change, Scales]]:
-        if name not in self._active:
-            self._active[name] = []
-            self._model.get_submodule(name).register_forward_hook(partial(_add, self._active[name], self._in_place), prepend=True)
-        return self._active[name]
+        if name not in self._hooks:
+            self._hooks[name] = LayerHooks(self._model.get_submodule(name), lean=self._lean)
+        return self._hooks[name].active
 
     def _shift(self, name: str, change: Bias | Difference, scale: float, undo: ExitStack) -> None:
         """Hide a parameter behind an attribute of its name. The parameter itself stays, since offloading knows it by its identity.
@@ -123,29 +120,3 @@ class LoraFuser:
 
     def _weight(self, name: str) -> Tensor:
         return getattr(*self._owner(name))
-
-
-def _add(active: list[tuple[Change, Scales]], in_place: bool, layer: nn.Module, given: tuple[Tensor, ...], made: Tensor) -> Tensor:
-    """Add what LoRAs change to a layer's result."""
-    for change, scales in active:
-        for x, result, scale in _by_scale(given[0], made, scales):
-            if in_place and isinstance(change, LowRank) and isinstance(layer, nn.Linear) and result.is_contiguous():
-                narrow = F.linear(x, change.down) * scale
-                result.view(-1, result.shape[-1]).addmm_(narrow.reshape(-1, narrow.shape[-1]), change.up.T)
-            else:
-                result.add_(change.apply(layer, x, result) * scale)
-    return made
-
-
-def _by_scale(x: Tensor, made: Tensor, scales: Scales) -> Iterator[tuple[Tensor, Tensor, float]]:
-    """Yield a layer's input and result for each run of rows with one scale other than 0."""
-    if len(scales) == 1:
-        yield x, made, scales[0]
-        return
-    length = len(made) // len(scales)  # layers of noise levels have rows and tokens in one dimension
-    start = 0
-    for scale, rows in groupby(scales):
-        end = start + length * len(list(rows))
-        if scale:
-            yield x[start:end], made[start:end], scale
-        start = end

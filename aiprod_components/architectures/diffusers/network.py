@@ -60,7 +60,7 @@ class Transformers:
         self.modules = {name: self._load(name, device) for name in family.networks_of(stage)}
         self._loras: dict[str, StageLoras] = {}
         for name, module in self.modules.items():
-            fuser = LoraFuser(module, device=device, dtype=options.dtype, in_place=not options.reference)
+            fuser = LoraFuser(module, device=device, dtype=options.dtype, lean=not options.reference)
             self._loras[name] = StageLoras(family, fuser)
             if options.compile:
                 fuser.watch_all()

@@ -79,7 +79,7 @@ class JointNetwork:
         if not family.options.reference:
             fuse_blocks(self._transformer)
         self._transformer = prepare_transformer(self._transformer, family.options, device=device)
-        fuser = LoraFuser(self._transformer, device=device, dtype=family.dtype, in_place=not family.options.reference)
+        fuser = LoraFuser(self._transformer, device=device, dtype=family.dtype, lean=not family.options.reference)
         if family.options.compile:
             fuser.watch_all()
         self.loras = StageLoras(family, fuser)
