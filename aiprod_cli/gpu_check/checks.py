@@ -32,10 +32,12 @@ from aiprod_components.errors import ConfigError, UnsupportedOptionError
 from aiprod_components.extras import install_command
 from aiprod_components.families.base import Family
 from aiprod_components.families.options import AUTO, FLOAT8, GROUP, PRODUCTS
-from aiprod_components.kernels import blocks, fused
+from aiprod_components.kernels import fused
 from aiprod_components.kernels.attention import attention
-from aiprod_components.kernels.float8 import Float8Linear, multiplies
+from aiprod_components.kernels.float8 import Float8Linear, multiplies, narrow
 from aiprod_components.local import NoProgress
+from aiprod_components.models.lora_hooks import LayerHooks
+from aiprod_components.models.weight_changes import LowRank
 from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import Plan, fill
 from aiprod_components.stages import make_stage
@@ -48,6 +50,7 @@ KERNELS = ("diffusers", "triton", "flash-attn", "flash-attn-3", "sageattention")
 VISIBLE = "CUDA_VISIBLE_DEVICES"
 VARIABLES = (VISIBLE, CHOICE, *ALLOCATOR)  # the only ones that the report has
 COMPILING = ("cpu", "cuda", "mps", "xpu")  # the types of devices that PyTorch compiles for
+NO_FLOAT8 = "this device does not multiply float8 by rows, as an H100 does"
 LOUDNESS_WINDOW = 2048  # samples
 # Tolerances. Rounding leaves about a third of each after a few layers; a wrong kernel is off by about 1.
 FLOAT32 = 0.02  # cards convolve and multiply it with 10 bits (TF32), and frames have 8
@@ -110,6 +113,10 @@ def _fused(kernel: fused.Kernel[..., Any], place: Place) -> tuple[Callable[[], T
         raise CannotRunError(f"Triton's kernels are for CUDA, and the device is {place.device.type}")
     if find_spec("triton") is None:
         raise CannotRunError(f"this needs triton; install it with: {install_command('gpu')}")
+    if kernel is narrow and not multiplies(place.device):
+        raise CannotRunError(NO_FLOAT8)
+    if fault := kernel.fault(place.device, torch.bfloat16):  # of all its variants and results
+        raise ConfigError(f"replicas fall back to plain PyTorch: {fault}")
     given = kernel.trial(place.device, torch.bfloat16, tokens=4096)
 
     def last_result(form: Callable[..., Any]) -> Tensor:
@@ -121,9 +128,23 @@ def _fused(kernel: fused.Kernel[..., Any], place: Place) -> tuple[Callable[[], T
 
 def _product(place: Place) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:
     if not multiplies(place.device):
-        raise CannotRunError("this device does not multiply float8 by rows, as an H100 does")
+        raise CannotRunError(NO_FLOAT8)
     layer, tokens = nn.Linear(4096, 4 * 4096).to(place.device, torch.bfloat16), place.random(4096, 4096)
     return partial(Float8Linear(layer), tokens), partial(layer, tokens)
+
+
+def _lora(place: Place, *, is_merged: bool) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:
+    width = 4096 if place.is_large else 64
+    tokens = place.random(4 * width if is_merged else width // 2, width)
+    change = LowRank(place.random(64, width) / math.sqrt(width), place.random(width, 64) / 8, 1.0)
+
+    def with_lora(*, lean: bool) -> Callable[[], Tensor]:
+        torch.manual_seed(0)
+        layer = nn.Linear(width, width).to(place.device, torch.bfloat16)
+        LayerHooks(layer, lean=lean).active.append((change, (0.8,)))
+        return partial(layer, tokens)
+
+    return with_lora(lean=True), with_lora(lean=False)
 
 
 def _attention(place: Place, *, is_masked: bool) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:
@@ -154,7 +175,7 @@ class Model:
 PLAIN = {"precision": "float32", "attention": "native"}
 PROMPT = "a big red ball bounces on a navy background"
 GUIDED = {"num_inference_steps": 2, "guidance_scale": 2.0, "negative_prompt": "blurred"}
-ONE_STAGE = GUIDED | {"pipeline": "ti2vid_one_stage"}
+ONE_STAGE = GUIDED | {"pipeline": "ti2vid_one_stage", "skip_guidance": {"scale": 0.0}}
 MODELS = {
     "miniature": Model("aiprod", {"precision": "float32"}, {"pipeline": "distilled"}, small=(9, 64, 64), large=(33, 128, 128)),
     "wan": Model("diffusers", PLAIN, GUIDED, small=(5, 64, 64), large=(17, 512, 512), tiled=(5, 64, 320)),
@@ -176,11 +197,14 @@ class Served:
     on_cpu: bool = False
     shared: str | None = None
     most_ranks: int = 8
+    fields: Options = field(default_factory=dict[str, Any])  # of the request, beside the model's
+    folder: str | None = None  # another small model of its kind
 
     @property
     def reference(self) -> str:
         precision = self.both.get("precision", "float32")
-        return "the CPU" if self.on_cpu else "one card" if self.shared else f"plain {precision}"
+        plain = "reference: true in" if self.both.get("reference") else "plain"
+        return "the CPU" if self.on_cpu else "one card" if self.shared else f"{plain} {precision}"
 
     def prepare(self, place: Place) -> tuple[Work, Work]:
         model, heads = MODELS[self.model], 8 if place.is_large else 2
@@ -190,10 +214,10 @@ class Served:
             raise CannotRunError(f"PyTorch does not compile for {place.device.type}; with {CHOICE}=cpu this is checked on the CPU")
         if self.model != "miniature" and find_spec("diffusers") is None:
             raise CannotRunError(f"this needs diffusers; install it with: {install_command('diffusers')}")
-        weights = {} if self.model == "miniature" else {"weights": str(small_model(self.model, place.folder, heads=heads))}
+        weights = {} if self.model == "miniature" else {"weights": str(small_model(self.folder or self.model, place.folder, heads=heads))}
         plain, own = (make_family(self.model, **weights, **{**model.plain, **self.both, **more}) for more in ({}, self.own))
         video = model.tiled if "tiling" in self.both else model.large if place.is_large and not self.on_cpu else model.small
-        fields = {"prompt": PROMPT, "seed": 0, **model.fields}
+        fields = {"prompt": PROMPT, "seed": 0, **model.fields, **self.fields}
         plan = parse_request(fields | dict(zip(("num_frames", "height", "width"), video, strict=True)), family=own).plan(own)
         count = 2 ** int(math.log2(min(place.cards, heads, self.most_ranks)))
         try:
@@ -255,6 +279,21 @@ def follow(factory: Factory, setup: RankSetup) -> RankWorker:
     return RankWorker(factory, setup, device=usable_gpu())
 
 
+# Model -> its savings, each with the request or the small model that adds it to the fused blocks.
+SAVINGS: Mapping[str, Mapping[str, Options]] = {
+    "miniature": {"fused blocks": {}},
+    "wan": {
+        "fused blocks": {"fields": {"guidance_scale": 1.0}},
+        "shared first attention": {},
+        "equal timesteps": {"folder": "wan-5b"},
+    },
+    "ltx2": {
+        "fused blocks without a mask": {},
+        "shared blocks": {"fields": {"skip_guidance": {"scale": 1.0, "blocks": (1,)}}},
+    },
+}
+
+
 def _checks_of(name: str) -> Iterator[tuple[str, Check]]:
     """Yield a check for each value of each option that changes how a model is computed."""
     architecture, served = ARCHITECTURES[MODELS[name].architecture], partial(Served, name)
@@ -264,6 +303,8 @@ def _checks_of(name: str) -> Iterator[tuple[str, Check]]:
     for precision in choices.get("precision", half.values()):
         if precision != "float32":
             yield f"precision {precision}", served(NARROW if precision in (FLOAT8, PRODUCTS) else BFLOAT16, {"precision": precision})
+    for saving, asked in SAVINGS[name].items():
+        yield f"reference beside {saving}", served(BFLOAT16, {"reference": False}, half | {"reference": True}, **asked)
     for backend in choices.get("attention", ()):
         if backend != PLAIN["attention"]:
             yield f"attention {backend}", served(NARROW if backend == "sage" else BFLOAT16, {"attention": backend}, half)
@@ -285,8 +326,10 @@ def _checks_of(name: str) -> Iterator[tuple[str, Check]]:
 
 
 CHECKS: Mapping[str, Check] = {
-    **{f"kernel {name}": Kernel(partial(_fused, each)) for name, each in fused.KERNELS.items() if hasattr(blocks, name)},
+    **{f"kernel {name}": Kernel(partial(_fused, each)) for name, each in fused.all_kernels().items()},
     "kernel float8 product": Kernel(_product, BFLOAT16),
+    "lora merged for a call": Kernel(partial(_lora, is_merged=True)),
+    "lora added in place": Kernel(partial(_lora, is_merged=False)),
     "kernel attention": Kernel(partial(_attention, is_masked=False)),
     "kernel attention with a mask": Kernel(partial(_attention, is_masked=True)),
     **{f"{model} {name}": check for model in MODELS for name, check in _checks_of(model)},

@@ -1,6 +1,7 @@
 """Write folders of Wan and LTX-2 with random weights and few layers. Their heads are as wide as the published ones, which kernels go by."""
 
 from collections.abc import Callable, Mapping
+from functools import partial
 from importlib import import_module
 from pathlib import Path
 from string import ascii_lowercase
@@ -13,7 +14,7 @@ SHARPNESS = 2.0  # of queries and keys: with less, attention averages all tokens
 LOUDNESS = 3.0  # of the prediction, so that the result shows it rather than the noise
 
 
-def _wan(heads: int) -> Any:
+def _wan(heads: int, *, expand_timesteps: bool = False) -> Any:
     diffusers, transformers = import_module("diffusers"), import_module("transformers")
     pieces = [("<pad>", 0.0), ("</s>", 0.0), ("<unk>", 0.0), *((letter, -1.0) for letter in f"▁{ascii_lowercase}")]
     text = transformers.UMT5Config(vocab_size=len(pieces), d_model=TEXT, d_kv=16, d_ff=2 * TEXT, num_layers=LAYERS, num_heads=4)
@@ -25,6 +26,7 @@ def _wan(heads: int) -> Any:
         ),
         vae=diffusers.AutoencoderKLWan(base_dim=8, dim_mult=[1, 1, 1, 1], num_res_blocks=1),
         scheduler=diffusers.UniPCMultistepScheduler(prediction_type="flow_prediction", use_flow_sigmas=True, flow_shift=3.0),
+        expand_timesteps=expand_timesteps,
     )
 
 
@@ -57,6 +59,7 @@ def _ltx2(heads: int) -> Any:
             num_layers=LAYERS,
             caption_channels=TEXT,
             rope_type="split",
+            perturbed_attn=True,
         ),
         vae=diffusers.AutoencoderKLLTX2Video(
             block_out_channels=(8, 16, 32, 64),
@@ -71,7 +74,7 @@ def _ltx2(heads: int) -> Any:
     )
 
 
-PIPELINES: Mapping[str, Callable[[int], Any]] = {"wan": _wan, "ltx2": _ltx2}
+PIPELINES: Mapping[str, Callable[[int], Any]] = {"wan": _wan, "wan-5b": partial(_wan, expand_timesteps=True), "ltx2": _ltx2}
 
 
 def small_model(name: str, parent: Path, *, heads: int) -> Path:

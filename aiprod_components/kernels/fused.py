@@ -9,7 +9,9 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial
-from pkgutil import resolve_name
+from importlib import import_module
+from pathlib import Path
+from pkgutil import iter_modules, resolve_name
 from typing import Any, Generic, ParamSpec, TypeVar
 
 import torch
@@ -98,10 +100,19 @@ class Kernel(Generic[P, R]):
 KERNELS: dict[str, Kernel[..., Any]] = {}  # those of the modules that have been imported
 
 
+def all_kernels() -> dict[str, Kernel[..., Any]]:
+    """Return the kernels of this package by name. Needs no Triton."""
+    for module in iter_modules([str(Path(__file__).parent)]):
+        if not module.name.startswith("triton_"):
+            import_module(f"{__package__}.{module.name}")
+    return dict(sorted(KERNELS.items()))
+
+
 def fused(module: str, trial: Trial, *variants: Trial) -> Callable[[Callable[P, R]], Kernel[P, R]]:
     """Declare a function as the plain form of the one with the same name in `module`, a file of this package."""
 
     def declare(plain: Callable[P, R]) -> Kernel[P, R]:
+        assert plain.__name__ not in KERNELS, "checks and logs know a kernel by its name"
         KERNELS[plain.__name__] = kernel = Kernel(plain, module=module, trials=(trial, *variants))
         return kernel
 

@@ -17,10 +17,10 @@ from aiprod_cli.gpu_check import check_gpus
 from aiprod_cli.gpu_check.checks import CHECKS, Checker, Kernel, Place, Work
 from aiprod_components.architectures import ARCHITECTURES
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.kernels import blocks, fused
+from aiprod_components.kernels import fused
 from tests.graph import ROOT
 
-OF_CUDA = {f"kernel {name}" for name in (*fused.KERNELS.keys() & vars(blocks), "float8 product")}
+OF_CUDA = {f"kernel {name}" for name in (*fused.all_kernels(), "float8 product")}
 STAND_IN = "tests.client.stand_in_checker"
 # The options that choose files or a model, or divide it into stages that compute as before.
 NOT_COMPUTING = {"transformer", "transformer_2", "text_encoder", "vae", "variant", "upsampler", "distilled_lora", "split"}
