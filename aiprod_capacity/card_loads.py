@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import combinations
 
-from aiprod_capacity.cards import CARDS, OFFLOADED, CardKind, format_bytes
+from aiprod_capacity.cards import CARDS, CardKind, format_bytes
 from aiprod_capacity.fit import with_saving
 from aiprod_capacity.placed_stages import Group, PlacedStage, describe_group
 from aiprod_capacity.rehearsal import Rehearsal, StageNeeds, cut_after
@@ -15,6 +15,8 @@ from aiprod_capacity.requests import default_request, smallest_request
 from aiprod_components.families.base import Family
 from aiprod_components.families.options import GROUP
 from aiprod_components.pipelines.video_request import VideoRequest
+from aiprod_components.room import room_in_pool
+from aiprod_components.stage_table import OFFLOADED
 
 CERTAIN = 0.9  # of the rehearsed memory beside the weights, which is right within 10 %
 
@@ -22,9 +24,9 @@ CERTAIN = 0.9  # of the rehearsed memory beside the weights, which is right with
 def find_refusals(family: Family, groups: Sequence[Group], card: CardKind) -> Iterator[str]:
     """Describe each group of stages that has no room for the family's smallest video. Raises AiprodError if it cannot be rehearsed."""
     request = smallest_request(family)
-    rehearsal = _rehearse(family, request, groups)
+    rehearsal = _rehearse(family, request, groups, card)
     for group in groups:
-        needs = _needs_of(group, family, rehearsal)
+        needs = _needs_of(group, family, rehearsal, card)
         # One stage computes at a time, in one of its replicas.
         least = sum(each.weights for each in needs.values()) + CERTAIN * max(_working(*each) for each in needs.items())
         if least > card.memory_gb * 1e9:
@@ -35,29 +37,32 @@ def find_refusals(family: Family, groups: Sequence[Group], card: CardKind) -> It
 def find_warnings(family: Family, groups: Sequence[Group], card: CardKind) -> Iterator[str]:
     """Describe each group of stages that has no room for the family's default video. Raises AiprodError if it cannot be rehearsed."""
     request = default_request(family)
-    rehearsal = _rehearse(family, request, groups)
+    rehearsal = _rehearse(family, request, groups, card)
     for group in groups:
-        needs = _needs_of(group, family, rehearsal)
+        needs = _needs_of(group, family, rehearsal, card)
         if not _fits(needs, card):
             problem = f"the default video of {family.name} ({request.video.describe()}) may run out of memory on {_title(card)}"
             taken = f"it needs {format_bytes(_total(needs))} and a margin"
             yield f"{describe_group(group)}: {problem}, {taken}; ask for smaller videos, or {_way_out(group, family, rehearsal, card)}"
 
 
-def _rehearse(family: Family, request: VideoRequest, groups: Sequence[Group]) -> Rehearsal:
+def _rehearse(family: Family, request: VideoRequest, groups: Sequence[Group], card: CardKind) -> Rehearsal:
     """Rehearse a request up to its last step in one of the groups."""
     stages = {each.stage for group in groups for each in group if each.family == family.name}
-    return Rehearsal(family, cut_after(request.plan(family), stages))
+    return Rehearsal(family, cut_after(request.plan(family), stages), card)
 
 
 def _needs_of(
-    group: Group, family: Family, rehearsal: Rehearsal, changed: Mapping[str, Family] | None = None
+    group: Group, family: Family, rehearsal: Rehearsal, card: CardKind, changed: Mapping[str, Family] | None = None
 ) -> dict[PlacedStage, StageNeeds]:
     """Return what each stage needs; one without a step has its weights alone. `changed` has other options for some stages."""
     needs = {each: StageNeeds(int(each.weights), int(each.weights)) for each in group}
+    weights = float(sum(each.replicas * each.resident * each.weights for each in group))
+    processes = sum(each.replicas for each in group)
     for each in group:
         if each.family == family.name and rehearsal.calls(each.stage):
-            needs[each] = rehearsal.needs_of(each.stage, (changed or {}).get(each.stage))
+            room = room_in_pool(card.memory_gb * 1e9, weights=weights, share=each.gpus, processes=processes)
+            needs[each] = rehearsal.needs_in(room, each.stage, (changed or {}).get(each.stage))
     return needs
 
 
@@ -76,7 +81,7 @@ def _fits(needs: Mapping[PlacedStage, StageNeeds], card: CardKind) -> bool:
 
 def _way_out(group: Group, family: Family, rehearsal: Rehearsal, card: CardKind) -> str:
     """Name the fewest options with which the rehearsed request fits, and the GPUs on which it does without them."""
-    needs, options = _needs_of(group, family, rehearsal), _fitting_options(group, family, rehearsal, card)
+    needs, options = _needs_of(group, family, rehearsal, card), _fitting_options(group, family, rehearsal, card)
     ways = [f"set {options} in the args of {family.name}"] if options else []
     if len(group) > 1 and all(_fits({placed: each}, card) for placed, each in needs.items()):
         ways.append("spread these stages over more GPUs")
@@ -96,7 +101,7 @@ def _fitting_options(group: Group, family: Family, rehearsal: Rehearsal, card: C
             placed = [
                 replace(each, resident=OFFLOADED.get(each.stage, 1)) if offloads and each.family == family.name else each for each in group
             ]
-            if (chosen or offloads) and _fits(_needs_of(placed, family, rehearsal, changed), card):
+            if (chosen or offloads) and _fits(_needs_of(placed, family, rehearsal, card, changed), card):
                 return " and ".join([*map(str, chosen), *([f"offload: {GROUP}"] if offloads else [])])
     return None
 

@@ -1,20 +1,15 @@
 """GPUs by the figures of their data sheets."""
 
 import re
-from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Literal
 
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.stage_table import STAGES
+from aiprod_components.room import MARGIN, PROCESS_GB
 
 # What large kernels reach of these figures. No figure here was measured on a card.
 OF_ARITHMETIC, OF_BANDWIDTH = 0.7, 0.8
 START = 5e-6  # seconds to start a kernel
-PROCESS_GB = 0.5  # that CUDA takes for each process
-MARGIN = 1.05  # memory that an allocator holds for each byte in use
-# Stage -> the share of its weights that is on the card at a time with `offload: group`, about.
-OFFLOADED: Mapping[str, float] = {name: 0.1 for name, stage in STAGES.items() if stage.offloads}
 
 Numbers = Literal["float8", "16 bits", "tf32", "float32"]  # in which a card multiplies
 

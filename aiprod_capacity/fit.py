@@ -6,13 +6,16 @@ from functools import reduce
 from itertools import combinations
 from typing import Any
 
-from aiprod_capacity.cards import CARDS, OFFLOADED, CardKind, format_bytes
+from aiprod_capacity.cards import CARDS, CardKind, format_bytes
 from aiprod_capacity.main_memory import offloaded_bytes
-from aiprod_capacity.placed_stages import divides_tokens, resident_shares
+from aiprod_capacity.placed_stages import divides_tokens
 from aiprod_capacity.rehearsal import Rehearsal, StageNeeds
 from aiprod_components.calls import SampleRest
 from aiprod_components.families.base import Family
 from aiprod_components.families.options import GROUP, Saving
+from aiprod_components.families.weight_sizes import resident_shares
+from aiprod_components.room import NO_ROOM
+from aiprod_components.stage_table import OFFLOADED
 from aiprod_components.stages import stages_of
 
 RANKS = (2, 4, 8)
@@ -45,7 +48,9 @@ def fit(rehearsal: Rehearsal, family: Family, card: CardKind) -> list[StageFit]:
 
     def fitted(stage: str, needs: StageNeeds) -> StageFit:
         peak, main_memory = memory_of(family, stage, needs)
-        cards = tuple(each.name for each in CARDS if each.fits(peak))
+        # On a smaller card a VAE takes smaller tiles.
+        least = peak if CARDS[0].fits(peak) else memory_of(family, stage, rehearsal.needs_in(NO_ROOM, stage))[0]
+        cards = tuple(each.name for each in CARDS if each.fits(least))
         ways_out = () if card.fits(peak) else tuple(_ways_out(stage, needs, rehearsal, family, card))
         return StageFit(stage, needs, peak, main_memory, card.fits(peak), cards, ways_out)
 

@@ -1,21 +1,18 @@
 """a serve config -> its stages on GPUs, with the weights that the headers of their files tell -> those that share a card"""
 
-import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from itertools import product
 from typing import Any
 
-from aiprod_capacity.cards import OFFLOADED, CardKind
+from aiprod_capacity.cards import CardKind
 from aiprod_capacity.main_memory import offloaded_bytes
 from aiprod_components.families.base import Family
-from aiprod_components.families.options import FLOAT8, GROUP, PRODUCTS
+from aiprod_components.families.weight_sizes import resident_shares, stored_shares, weight_bytes
 from aiprod_components.stages import stages_of
 from deployments.config.defaults import FAMILY_BUILDER, SHARED_BUILDER
 from deployments.config.serve_config import applications_of
 from deployments.config.settings import SharedArgs
-
-BYTES = 2  # of a weight in bfloat16
 
 
 @dataclass(frozen=True)
@@ -85,16 +82,6 @@ def _place(family: Family, stages: Sequence[str], deployment: Mapping[str, Any],
     ]
 
 
-def stored_shares(family: Family) -> Mapping[str, float]:
-    """Return the share of its bytes in bfloat16 that each stage stores in the family's precision. Stages that store all are left out."""
-    return family.float8_shares if getattr(family.options, "precision", None) in (FLOAT8, PRODUCTS) else {}
-
-
-def resident_shares(family: Family) -> Mapping[str, float]:
-    """Return the share of its weights that each offloaded stage has on the card at a time."""
-    return OFFLOADED if getattr(family.options, "offload", None) == GROUP else {}
-
-
 def divides_tokens(family: Family, stage: str, *, ranks: int) -> bool:
     """Return whether so many ranks would each hold their share of a video. Those that divide tiles or guidance save time alone."""
     if family.sharing_fault(stage) is not None or not family.architecture.stages[stage].batches:
@@ -137,12 +124,3 @@ def main_memory_of(placed: Sequence[PlacedStage], card: CardKind) -> tuple[float
         if not card.fits(moving):
             least, most = least + max(moving - card.memory_gb * 1e9, 0), most + moving
     return least, most
-
-
-def weight_bytes(family: Family, stage: str) -> int:
-    """Add up a stage's weights in bfloat16, unless they are quantized, by the headers of its files."""
-    networks = [name for name in family.networks_of(stage) if family.has(name)]
-    return sum(
-        family.quantized_bytes(name) or BYTES * sum(map(math.prod, family.describe(name, family.folder_of(name)).shapes.values()))
-        for name in networks
-    )

@@ -16,14 +16,17 @@ import torch
 from aiprod_capacity.cards import CardKind
 from aiprod_capacity.meter import CPU, META, Meter
 from aiprod_capacity.operations import Operation
-from aiprod_capacity.placed_stages import stored_shares
 from aiprod_components.calls import DecodeVideo, Denoise, DenoiseSound, LoraUse, Pause, Refine, Sample
 from aiprod_components.errors import ConfigError
 from aiprod_components.families.base import Family
+from aiprod_components.families.weight_sizes import stored_shares
 from aiprod_components.local import NoProgress
 from aiprod_components.plan import Call, Plan, fill
+from aiprod_components.room import Room
+from aiprod_components.stage_table import WITH_VAE
 from aiprod_components.stages import make_stage, stages_of
 from aiprod_components.stages.base import SteppedStage
+from aiprod_components.stages.vae_room import room_alone, room_of
 from aiprod_components.tensors import TensorTree
 from aiprod_components.values import Video, VideoShape
 
@@ -68,12 +71,15 @@ class StageNeeds:
 class Rehearsal:
     """The steps of a plan, run without weights. `steps` has what each of them needs.
 
+    A VAE chooses its tiles as on a `card` of its own, by default one of 80 GB.
     Raises ConfigError for a family that cannot be rehearsed, and for a plan in which another one takes steps.
     """
 
-    def __init__(self, family: Family, plan: Plan) -> None:
+    def __init__(self, family: Family, plan: Plan, card: CardKind | None = None) -> None:
         if other := next((step.place for step in plan.steps if step.other is not None), None):
             raise ConfigError(f"{other} is another model's stage, and only one model is rehearsed; leave first_frame_model out")
+        if card is not None:
+            family = replace(family, room=room_alone(family, card.memory_gb * 1e9))
         self._family, self._plan = outlined(family), plan
         self._calls: dict[str, Call[Any]] = {}
         self.steps: dict[str, StageNeeds] = {}
@@ -92,13 +98,23 @@ class Rehearsal:
         family = self._family
         return {stage: self.needs_of(stage) for stage in stages_of(family) if stage not in family.missing_weights}
 
-    def for_config(self) -> dict[str, dict[str, float]]:
-        """Return `sizes` and `working` as configs are made by them: the weights of each stage without float8, and its bytes beside them."""
+    def for_config(self, card: CardKind | None = None) -> dict[str, dict[str, float]]:
+        """Return `sizes` and `working` as configs are made by them: the weights of each stage without float8, and its bytes beside them.
+
+        A VAE counts with the tiles that it takes when nothing is spare on the card, by default the rehearsed one.
+        """
         shares = stored_shares(self._family)
+        alone = room_of(self._family, META) if card is None else room_alone(self._family, card.memory_gb * 1e9)
         return {
             "sizes": {stage: needs.weights / shares.get(stage, 1) for stage, needs in self.stages.items()},
-            "working": {stage: needs.working for stage, needs in self.stages.items()},
+            "working": {stage: self.needs_in(Room(0.0, alone.most), stage).working for stage in self.stages},
         }
+
+    def needs_in(self, room: Room, stage: str, family: Family | None = None) -> StageNeeds:
+        """Return what a stage needs when its VAE, if it runs one, has this room."""
+        if stage in WITH_VAE and self.calls(stage) and room != self._family.room:
+            return self.needs_of(stage, replace(family or self._family, room=room))
+        return self.needs_of(stage, family)
 
     def calls(self, stage: str) -> bool:
         """Return whether the plan has a step for a stage."""
@@ -111,6 +127,7 @@ class Rehearsal:
             return _prepare(self._family if family is None else outlined(family), stage)[1]
         if family is None:
             return reduce(StageNeeds.beside, (self.steps[name] for name in own))
+        family = replace(family, room=family.room or self._family.room)
         needs = next((needs for *tried, needs in self._tried if tried == [stage, family]), None)
         if needs is None:
             if family.options.dtype_name == self._family.options.dtype_name:

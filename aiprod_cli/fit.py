@@ -58,7 +58,7 @@ def fit(
         given |= {"size": size, "num_frames": num_frames, "num_inference_steps": steps}
         named = f"{family.name}/{pipeline}" if pipeline else family.name
         asked = understand(PROMPT, VideoSettings(model=named, seed=0, **given), family=family)
-        rehearsal = Rehearsal(family, asked.plan)
+        rehearsal = Rehearsal(family, asked.plan, kind)
         fits = fit_stages(rehearsal, family, kind)
     lacking = [each.stage for each in fits if not each.fits]
     report: dict[str, Any] = {

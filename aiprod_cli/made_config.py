@@ -18,11 +18,14 @@ from typing import Any
 
 import yaml
 
-from aiprod_capacity.cards import OFFLOADED, CardKind
-from aiprod_capacity.placed_stages import weight_bytes
+from aiprod_capacity.cards import CardKind
 from aiprod_cli.server_setup import CONFIG, ServerError, child_environment
 from aiprod_components.families.base import Family
 from aiprod_components.families.options import FLOAT8, GROUP, IN_FLOAT8, PRODUCTS
+from aiprod_components.families.weight_sizes import weight_bytes
+from aiprod_components.models.tile_choice import WORKSPACE
+from aiprod_components.room import room_in_pool
+from aiprod_components.stage_table import OFFLOADED, SAMPLING
 from aiprod_components.stages import stages_of
 from deployments.config.defaults import MOST_TOGETHER, SHARED, SHARED_BUILDER
 from deployments.config.settings import FamilyArgs
@@ -32,7 +35,6 @@ SPLIT_RATIO = 26 / 14  # steps of Wan 2.2's first transformer to those of its se
 # Shares of a GPU's memory that are left for what stages compute, where that is not known: beside all weights, and beside one stage's.
 WORKING, WORKING_ALONE = 0.05, 0.2
 NOTHING: Mapping[str, float] = {}
-SAMPLING = ("denoiser", "denoiser_2", "refiner")  # the stages whose memory grows with their batch
 BLIND_BATCH = 2  # on a shared GPU that the weights fill by half at most, where it is not known what stages need besides
 BATCH_SLOTS = MOST_TOGETHER + 2  # a full batch, while one job is encoded and one decoded
 
@@ -84,6 +86,14 @@ class Needs:
             in_float8["denoiser_2"] = in_float8.get("denoiser", 1)
         shares = OFFLOADED if "offload" in options else in_float8 if "precision" in options else NOTHING
         return Needs({stage: size * shares.get(stage, 1) for stage, size in weights.items()}, working)
+
+    def in_pools(self, stages: Sequence[str], card: CardKind) -> float:
+        """Return what these pools need on one card, where the decoder's tiles grow into its share of what the weights leave."""
+        if "vae_decoder" not in stages or "vae_decoder" not in self.working:
+            return self.of(stages)
+        weights = float(sum(self.weights[stage] for stage in stages))
+        room = room_in_pool(card.memory_gb * 1e9, weights=weights, share=1 / len(stages), processes=len(stages))
+        return self.of(stages) + max(room.planned / WORKSPACE - self.working["vae_decoder"], 0)
 
     def of(self, stages: Iterable[str]) -> float:
         """Return what these stages need when they all compute at once."""
@@ -250,7 +260,7 @@ def place_in_pools(
         each = needs.with_options(options)
         whole = _whole_cards(len(cards), each.weights, is_distilled=is_distilled)
         groups = [[stage for stage in each.weights if stage not in whole], *([stage] for stage in whole)]  # that share a GPU
-        if all(smallest.fits(each.of(group) + reserve, processes=len(group)) for group in groups):
+        if all(smallest.fits(each.in_pools(group, smallest) + reserve, processes=len(group)) for group in groups):
             return Placement(options, whole)
     return None
 
@@ -262,7 +272,7 @@ def choose_shared_batch(needs: Needs, card: CardKind, *, whole: Container[str] =
     done. So without a limit a batch could take what the decoder needs meanwhile.
     """
     sharing = [stage for stage in needs.weights if stage not in whole]
-    alone = needs.of(sharing)
+    alone = needs.in_pools(sharing, card)
     if not needs.working:
         return BLIND_BATCH if alone <= card.memory_gb * 1e9 / 2 else 1
     another = sum(needs.working.get(stage, 0) for stage in SAMPLING if stage in sharing)

@@ -25,12 +25,12 @@ from aiprod_capacity.placed_stages import (
     find_placed_stages,
     likely_groups,
     main_memory_of,
-    weight_bytes,
 )
 from aiprod_cli import made_config
 from aiprod_cli.server_setup import ServerError, child_environment
 from aiprod_components.errors import AiprodError
 from aiprod_components.families.base import Family
+from aiprod_components.families.weight_sizes import weight_bytes
 from aiprod_components.stages import stages_of
 from deployments.config.serve_config import served_args
 from deployments.config.settings import FamilyArgs
@@ -50,7 +50,8 @@ def rehearse_default(args: Mapping[str, Any], cards: Sequence[CardKind]) -> dict
     family, known = FamilyArgs.model_validate(args).make(), {"main_memory": main_memory.room_for_weights()}
     if "offload" not in family.options.names() or not is_tight(family, cards):
         return known
-    with _asking({"video": NEEDS, "families": [args]}) as answers:
+    smallest = min(cards, key=lambda card: card.memory_gb)
+    with _asking({"video": NEEDS, "families": [args], "card": asdict(smallest)}) as answers:
         return known | answers().get(family.name, {})
 
 
@@ -163,7 +164,7 @@ def _answer(question: Mapping[str, Any]) -> dict[str, Any]:
 
     if question["video"] == NEEDS:
         family = FamilyArgs.model_validate(question["families"][0]).make()
-        return {family.name: Rehearsal(family, default_request(family).plan(family)).for_config()}
+        return {family.name: Rehearsal(family, default_request(family).plan(family), CardKind(**question["card"])).for_config()}
     find = find_refusals if question["video"] == SMALLEST else find_warnings
     groups = [[PlacedStage(**each) for each in group] for group in question["groups"]]
     found: dict[str, list[str]] = {}

@@ -40,3 +40,7 @@ STAGES: dict[str, StageKind] = {
     "optical_flow": StageKind(queued=64, drain=300, is_light=True),
     "engine": StageKind(ongoing=64, queued=64),  # it only waits for other servers
 }
+# Stage -> the share of its weights that is on the card at a time with `offload: group`, about.
+OFFLOADED: dict[str, float] = {name: 0.1 for name, stage in STAGES.items() if stage.offloads}
+SAMPLING = ("denoiser", "denoiser_2", "refiner")  # the stages whose memory grows with their batch
+WITH_VAE = ("vae_encoder", "vae_decoder", "reward")  # the stages whose tiles depend on their room

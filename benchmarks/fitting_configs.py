@@ -22,6 +22,7 @@ from aiprod_cli.memory_check import is_tight
 from aiprod_cli.server_setup import ServerError
 from aiprod_components.architectures import make_family
 from aiprod_components.families.base import Family
+from aiprod_components.stages.vae_room import room_of_replica
 from benchmarks.measuring import ROOT, read_options
 from deployments.config.serve_config import served_args
 from tests.diffusers.models import write_model
@@ -67,19 +68,21 @@ def row_of(folder: Path) -> str:
 
 def _cell(plain: Family, rehearsal: Rehearsal, card: CardKind) -> str:
     """Return the args that serve chooses, the gigabytes on the card with them, and those in main memory."""
-    weights, needs = str(plain.weights), rehearsal.for_config() if is_tight(plain, [card]) else {}
+    weights, needs = str(plain.weights), rehearsal.for_config(card) if is_tight(plain, [card]) else {}
     config = make_config(plain.name, weights, [card], sizes=needs.get("sizes", {}), working=needs.get("working", {})).config
     (args,) = served_args(config)
     options = {name: value for name, value in args.items() if name not in ("name", "weights")}
     family = make_family(plain.name, weights=weights, **options)
     peak, rehearsed = 0.0, outlined(family)
-    for stage, each in sorted(rehearsal.stages.items(), key=lambda item: -item[1].peak):
+    room = room_of_replica(family, "vae_decoder", process=[(family, stage) for stage in rehearsal.stages], memory=card.memory_gb * 1e9)
+    stages = rehearsal.stages | {"vae_decoder": rehearsal.needs_in(room, "vae_decoder")}
+    for stage, each in sorted(stages.items(), key=lambda item: -item[1].peak):
         if each.peak > peak:  # options only save
-            changed = each if rehearsed == outlined(plain) else rehearsal.needs_of(stage, rehearsed)
+            changed = each if rehearsed == outlined(plain) else rehearsal.needs_in(room, stage, rehearsed)
             peak = max(peak, memory_of(family, stage, changed)[0])
     if not card.fits(peak):
         raise ServerError(f"{weights} gets {options} on {card.name}, and needs {peak / 1e9:.1f} GB with them")
-    left = replace(card, memory_gb=card.memory_gb - MARGIN * max(each.working for each in rehearsal.stages.values()) / 1e9)
+    left = replace(card, memory_gb=card.memory_gb - MARGIN * max(each.working for each in stages.values()) / 1e9)
     beside = main_memory_of(find_placed_stages(config, [family]), left)[1]
     said = [f"`{name}={str(value).lower()}`" for name, value in options.items()]
     return " ".join([*said, f"{peak / 1e9:.1f}", *([f"({beside / 1e9:.0f})"] if beside else [])])

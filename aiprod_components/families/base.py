@@ -26,6 +26,7 @@ from aiprod_components.hub import HubName, fetch_model
 from aiprod_components.models.lora_headers import Layout, read_layout
 from aiprod_components.models.raft_published import PublishedRAFT
 from aiprod_components.models.token_counts import count_tokens
+from aiprod_components.room import Room
 from aiprod_components.values import LatentGrid, VideoShape
 
 if TYPE_CHECKING:
@@ -191,6 +192,7 @@ class Family:
     replaced: Mapping[str, Path] = field(default_factory=dict[str, Path])  # network -> its folder, where that is not `weights`
     # The folders and files above that come from the hub. Only the nodes whose stages compute with them fetch their tensors.
     named: Mapping[Path, HubName] = field(default_factory=dict[Path, HubName])
+    room: Room | None = None  # of the stage that is made of it, for a VAE's tiles; None: as `vae_room.room_of` finds it
 
     @property
     def absent_fields(self) -> Mapping[str, str]:

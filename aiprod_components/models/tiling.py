@@ -16,11 +16,17 @@ from jaxtyping import Float
 from torch import Tensor
 
 from aiprod_components.errors import ConfigError
+from aiprod_components.models.tile_choice import WORKSPACE
 from aiprod_components.models.video_vae import History, VideoVAE
+from aiprod_components.room import Room
 
 # Limits memory to a million pixels at a time. The default video of 33 x 128 x 128 is smaller, so it is decoded in one piece.
 POSITIONS_AT_ONCE = 1024
-LARGEST_TILE, OVERLAP = 32, 4
+SMALL_TILE = 32  # latent positions: 512 pixels
+OVERLAP = 4
+# Bytes for each pixel of a tile and each channel of the first level, as the meta device counts them: every tile keeps so many
+# between two chunks, and the one that is computed takes as many again.
+TILE_BYTES = 25
 
 
 @dataclass(frozen=True)
@@ -38,10 +44,22 @@ class Tiling:
             raise ConfigError(f"overlap must be 0 to half of tile, got {self.overlap} of {self.tile}; make the tile larger")
 
 
-def fit_tiling(height: int, width: int) -> Tiling:
-    """Choose few and large pieces: a single tile up to 512 x 512 pixels, and a single piece for small clips."""
-    tile = min(max(height, width, 2 * OVERLAP), LARGEST_TILE)
+def fit_tiling(height: int, width: int, *, largest: int = SMALL_TILE) -> Tiling:
+    """Choose few and large pieces: a single tile up to a side of `largest`, and a single piece for small clips."""
+    tile = min(max(height, width, 2 * OVERLAP), largest)
     return Tiling(tile, OVERLAP, max(POSITIONS_AT_ONCE // (min(height, tile) * min(width, tile)), 1))
+
+
+def tiling_in(room: Room, vae: VideoVAE, height: int, width: int) -> Tiling:
+    """Choose the largest tiles that fit into the room, or else small ones."""
+    position = WORKSPACE * TILE_BYTES * vae.config.widths[0] * _compression(vae)[1] ** 2
+
+    def need(side: int) -> float:
+        rows, columns = (tiles_along(length, tile=side, overlap=OVERLAP) for length in (height, width))
+        return position * rows[0].stop * columns[0].stop * (len(rows) * len(columns) + 1)
+
+    fitting = (side for side in range(max(height, width), SMALL_TILE, -1) if need(side) <= room.planned)
+    return fit_tiling(height, width, largest=next(fitting, SMALL_TILE))
 
 
 def count_chunks(frames: int, *, tiling: Tiling) -> int:

@@ -1,6 +1,6 @@
 """Decode the latents of a video's clips, join them, and encode the video piece by piece, so that raw frames never fill the memory."""
 
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from typing import overload
 
 import torch
@@ -30,9 +30,14 @@ class VideoDecoder:
     def run(self, call: DecodeVideo | EncodePart, progress: Progress) -> Video | StreamPart:
         """Decode and encode. A long video can be cancelled after every chunk."""
         with torch.inference_mode():
-            if isinstance(call, EncodePart):
-                return make_part(self.frames(call.chunk, progress), call, watermark=self._watermark)
-            return make_video(self.frames(call, progress), call, watermark=self._watermark)
+            frames = self.frames(call.chunk if isinstance(call, EncodePart) else call, progress)
+            try:
+                if isinstance(call, EncodePart):
+                    return make_part(frames, call, watermark=self._watermark)
+                return make_video(frames, call, watermark=self._watermark)
+            finally:
+                if isinstance(frames, Generator):  # the garbage collector might end its ranks' work during the next video
+                    frames.close()
 
     def frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
         """Yield decoded frames. The consumer asks for the next chunk when it has encoded the last, which then counts as done."""

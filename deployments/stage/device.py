@@ -2,6 +2,7 @@
 
 import os
 import tempfile
+from collections.abc import Sequence
 from pathlib import Path
 
 import ray
@@ -9,7 +10,11 @@ import torch
 
 from aiprod_components.devices import CHOICE, CPU, expand_segments, usable_gpu
 from aiprod_components.errors import ConfigError
+from aiprod_components.families.base import Family
 from aiprod_components.local import best_device
+from aiprod_components.room import Room
+from aiprod_components.stage_table import WITH_VAE
+from aiprod_components.stages.vae_room import room_of_replica, total_memory
 from deployments.machine import has_gpu
 from deployments.telemetry.logs import logger
 
@@ -38,6 +43,17 @@ def granted_device() -> torch.device:
     except ConfigError as error:
         on_cpu = f"To compute on the CPU, leave num_gpus out or set {CHOICE}=cpu"
         raise ConfigError(f"this stage was given GPU {', '.join(gpus)}, but {error.message}. {on_cpu}") from error
+
+
+def granted_room(family: Family, stage: str, *, process: Sequence[tuple[Family, str]], device: torch.device) -> Room | None:
+    """Return the room on the GPU for the tiles of one of this process's stages. None: it has no VAE, or no GPU."""
+    if device.type == "cpu" or stage not in WITH_VAE:
+        return None
+    share = cards = 1.0
+    if ray.is_initialized() and (context := ray.get_runtime_context()).get_actor_id() is not None:
+        share = context.get_assigned_resources().get("GPU", 1.0)
+        cards = next(node["Resources"].get("GPU", 1.0) for node in ray.nodes() if node["NodeID"] == context.get_node_id())
+    return room_of_replica(family, stage, process=process, memory=total_memory(device), share=share, cards=cards)
 
 
 def set_up_torch() -> None:

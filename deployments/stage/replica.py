@@ -36,7 +36,7 @@ from deployments.messages.threads import await_thread
 from deployments.messages.weights import StageWeights, publish_weights
 from deployments.stage.card import Card
 from deployments.stage.core_share import yield_to_later_stages
-from deployments.stage.device import granted_device
+from deployments.stage.device import granted_device, granted_room
 from deployments.stage.kept_state import KeptState
 from deployments.stage.notes import StepNotes
 from deployments.stage.out_of_memory import call_error, is_out_of_memory, load_error
@@ -79,7 +79,8 @@ class Replica:
         self._usual_batch = self._thread.sizes.most = MOST_TOGETHER if self._gpus == 1 else 1
         if not self._gpus:
             keep_freed_memory()
-        self._stages = [SwappableStage(family, stage, device=device, ranks=ranks) for family, stage in stages]
+        room = partial(granted_room, process=stages, device=device)
+        self._stages = [SwappableStage(family, stage, device=device, ranks=ranks, room=room(family, stage)) for family, stage in stages]
         self._cache, self._presets = StepCache(), {stage: PresetPrompts(stage) for stage in self._stages}
         configured = _read_user_config(self._config)
         weights = (configured or StageConfig()).weights  # so that the family's are not loaded first

@@ -2,6 +2,7 @@
 
 import gc
 import traceback
+from dataclasses import replace
 from typing import Any
 
 import torch
@@ -9,6 +10,7 @@ import torch
 from aiprod_components.errors import ConfigError
 from aiprod_components.families.base import Family
 from aiprod_components.families.stage_weights import fetch_stage_weights, with_weights
+from aiprod_components.room import Room
 from aiprod_components.stages import make_stage
 from aiprod_components.stages.base import SharedStage
 from aiprod_components.stages.rank_group import Ranks
@@ -21,9 +23,10 @@ class SwappableStage:
     `weights` is the folder with weights of its own, None: it has the family's. `failure` says why the stage is lost.
     """
 
-    def __init__(self, family: Family, name: str, *, device: torch.device, ranks: Ranks | None) -> None:
+    def __init__(self, family: Family, name: str, *, device: torch.device, ranks: Ranks | None, room: Room | None = None) -> None:
         self.family, self.name, self.place = family, name, f"{family.name}.{name}"
         self._device, self._ranks = device, ranks
+        self._room = room
         self._served = family
         self.weights: str | None = None
         self.stage: Any = None
@@ -75,7 +78,8 @@ class SwappableStage:
             memory.empty_cache()
 
     def _make(self, family: Family) -> Any:
-        stage = make_stage(self.name, family, device=self._device, ranks=self._ranks)
+        placed = family if self._room is None else replace(family, room=self._room)
+        stage = make_stage(self.name, placed, device=self._device, ranks=self._ranks)
         try:
             warm_up(family, self.name, stage, device=self._device)
         except ConfigError:

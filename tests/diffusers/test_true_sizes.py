@@ -76,9 +76,10 @@ def test_a_true_model_is_accepted_planned_priced_and_rehearsed(name: str, true_f
     assert all(task.units > 0 and needs[task.stage].seconds(find_card("H100")) > 0 for task in graph_of(plan).tasks)
     for stage, each in needs.items():
         on_disk = sum(file.stat().st_size for part in family.networks_of(stage) for file in true_folder(name).glob(f"{part}/*.safetensors"))
-        assert on_disk * 0.99 < each.weights < (2 if stage.startswith("vae") else 1.15) * on_disk + 0.3e9, stage  # some are in float32
+        least = 0.4 if stage.startswith("vae") else 0.99  # of Wan's VAE, each stage keeps only its half
+        assert on_disk * least < each.weights < (2 if stage.startswith("vae") else 1.15) * on_disk + 0.3e9, stage  # some are in float32
     assert needs["vae_decoder"].working > 3 * 2 * family.video.pixels  # the frames themselves
-    assert max(each.working for each in needs.values()) < AMPLE
+    assert max(fitting_configs.rehearse_default(true_folder(name))[1].for_config()["working"].values()) < AMPLE
 
 
 @pytest.mark.parametrize("name", cases(MODELS | VARIANTS))
@@ -197,7 +198,7 @@ def test_a_gguf_file_counts_with_its_size(precision: str, true_folder: FolderOf,
         ("wan2.2-t2v", "24GB", (), ["offload: group", "precision: float8 and split: true"]),
         ("wan2.2-t2v", "48GB", ("compile=true",), ["precision: float8_products", "split: true"]),
         ("wan2.1-14b", "24GB", ("cache=0.1",), ["precision: float8"]),
-        ("cogvideox-5b", "15GB", (), ["precision: float8", "offload: group", "tiling: always"]),
+        ("cogvideox-5b", "15GB", (), ["precision: float8", "offload: group"]),
     ],
 )
 def test_advice_is_an_option_that_the_model_takes_and_that_makes_it_fit(

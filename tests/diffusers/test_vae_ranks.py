@@ -8,6 +8,7 @@ import tempfile
 from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import closing, contextmanager
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -19,9 +20,10 @@ from aiprod_components.architectures import make_family
 from aiprod_components.architectures.diffusers.parts import load_part
 from aiprod_components.architectures.ltx2 import tiles
 from aiprod_components.calls import DecodeVideo
-from aiprod_components.errors import ConfigError
+from aiprod_components.errors import CancelledError, ConfigError
 from aiprod_components.local import LocalStages, NoProgress
 from aiprod_components.plan import fill
+from aiprod_components.room import NO_ROOM
 from aiprod_components.stages import make_stage
 from aiprod_components.stages.rank_group import Ranks
 from aiprod_components.stages.video_file import in_bytes
@@ -52,6 +54,15 @@ LATENTS = {
 CASES = (*((name, 2) for name in LATENTS), ("wan-2.2-5b", 3))
 
 
+@dataclass
+class Cancelling:
+    at: int
+
+    def advance(self, done: int, total: int) -> None:
+        if done == self.at:
+            raise CancelledError(f"cancelled after {done} of {total}")
+
+
 def call_for(family: Any, name: str) -> DecodeVideo:
     frames, *sides = LATENTS[name]
     config = load_part(family, "vae").config
@@ -80,7 +91,7 @@ def decoder_calls() -> Iterator[list[nn.Module]]:
 )
 def test_ranks_decode_as_diffusers_does_with_tiles(name: str, count: int, folder_of: FolderOf) -> None:
     precision = "bfloat16" if name == "flux-dev" else "float32"  # a CPU convolves videos slowly in bfloat16
-    family: Any = make_family("it", weights=str(folder_of(name)), tiling="always", precision=precision)
+    family: Any = make_family("it", weights=str(folder_of(name)), tiling="always", precision=precision, reference=True)
     call, vae = call_for(family, name), load_part(family, "vae")
     vae.enable_tiling()
     args, kwargs = call.clips[0].open(CPU)  # type: ignore[union-attr]
@@ -96,11 +107,15 @@ def test_ranks_decode_as_diffusers_does_with_tiles(name: str, count: int, folder
 
 
 @pytest.mark.slow
-def test_a_video_that_auto_leaves_whole_is_that_of_one_process(folder_of: FolderOf) -> None:
-    family = make_family("it", weights=str(folder_of("wan-2.2-5b")))
-    call = call_for(family, "wan-2.2-5b")
-    with closing(make_stage("vae_decoder", family, device=CPU, ranks=Ranks(2, RankProcess, 120.0))) as shared:
-        assert torch.equal(frames_of(shared, call), frames_of(make_stage("vae_decoder", family, device=CPU), call))
+@pytest.mark.parametrize(("name", "count"), [("wan-2.2-5b", 3), ("ltx-video-0.9.1", 2)])
+def test_ranks_decode_chosen_tiles_as_one_process_does_also_after_a_cancelled_video(name: str, count: int, folder_of: FolderOf) -> None:
+    family = make_family("it", weights=str(folder_of(name)), precision="float32")
+    call = call_for(family, name)
+    expected = frames_of(make_stage("vae_decoder", replace(family, room=NO_ROOM), device=CPU), call)  # two tiles
+    with closing(make_stage("vae_decoder", family, device=CPU, ranks=Ranks(count, RankProcess, 120.0))) as shared:
+        with pytest.raises(CancelledError), torch.inference_mode():
+            list(shared.frames(call, Cancelling(at=1)))
+        assert torch.equal(frames_of(shared, call), expected)
 
 
 @pytest.mark.slow

@@ -9,7 +9,7 @@ from aiprod_components.errors import ConfigError
 from aiprod_components.families.options import AUTO, CacheThreshold, Options, Saving, check_cache_threshold
 
 PRECISION = "Of the blocks: float32 or bfloat16. auto is bfloat16 for `aiprod` on a CUDA GPU that multiplies it, and else float32."
-REFERENCE = "Compute without fused kernels and shared noise levels, and take precision auto as float32. For comparisons."
+REFERENCE = "Compute without fused kernels and shared noise levels, in fixed VAE tiles, and take precision auto as float32."
 
 
 @dataclass(frozen=True)

@@ -7,13 +7,16 @@ import torch
 from jaxtyping import Float
 from torch import Tensor
 
+from aiprod_components.architectures.aiprod.options import BackboneOptions
 from aiprod_components.calls import DecodeClip, DecodeVideo
 from aiprod_components.calls.stream import EncodePart, StreamPart
 from aiprod_components.families.base import Family
 from aiprod_components.media.frames import to_bytes
-from aiprod_components.models.tiling import count_chunks, decode_stream, fit_tiling
+from aiprod_components.models.tiling import count_chunks, decode_stream, tiling_in
+from aiprod_components.room import NO_ROOM
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.vae_decoder import VideoDecoder
+from aiprod_components.stages.vae_room import room_of
 from aiprod_components.stages.video_file import Pixels
 from aiprod_components.tensors import DecodedClip, Latents
 from aiprod_components.values import Video
@@ -23,6 +26,7 @@ class VAEDecoder(VideoDecoder):
     def __init__(self, family: Family, *, device: torch.device) -> None:
         super().__init__(family, device=device)
         self._vae: Any = family.load("vae").to(device)
+        self._room = NO_ROOM if cast(BackboneOptions, family.options).reference else room_of(family, device)
 
     @overload
     def run(self, call: DecodeVideo, progress: Progress) -> Video: ...
@@ -51,7 +55,7 @@ class VAEDecoder(VideoDecoder):
     ) -> Iterator[Float[Tensor, "1 3 t H W"]]:
         """Yield the frames of clips piece by piece, without the `repeated` first of the first clip and the `overlap` of each later one."""
         clips = [clip.video for clip in latents]
-        tilings = [fit_tiling(clip.shape[3], clip.shape[4]) for clip in clips]
+        tilings = [tiling_in(self._room, self._vae, clip.shape[3], clip.shape[4]) for clip in clips]
         total = sum(count_chunks(clip.shape[2], tiling=tiling) for clip, tiling in zip(clips, tilings, strict=True))
         done = 0
         for clip, tiling in zip(clips, tilings, strict=True):

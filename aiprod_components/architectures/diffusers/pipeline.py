@@ -115,7 +115,7 @@ class PartialPipeline:
             for method, results in picture.results.items():
                 _play(pipeline, method, results)
             _play(pipeline, "preprocess_conditions", [(None, None, [[None] * call.references])])  # VACE only counts them here
-            _play(pipeline.vae, "encode", [_as_encoded(parameters) for parameters in picture.latents])
+            _play(pipeline.vae, "encode", [as_encoded(parameters) for parameters in picture.latents])
         return pipeline, self._arguments(
             call.video,
             scale=call.guidance_scale,
@@ -179,7 +179,8 @@ def _is_second(pipeline: Any) -> bool:
     return now is not None and now < pipeline.config.boundary_ratio * pipeline.scheduler.config.num_train_timesteps
 
 
-def _as_encoded(parameters: Tensor) -> Any:
+def as_encoded(parameters: Tensor) -> Any:
+    """Return the parameters of a distribution as a VAE's `encode` does."""
     from diffusers.models.autoencoders.vae import DiagonalGaussianDistribution
     from diffusers.models.modeling_outputs import AutoencoderKLOutput
 

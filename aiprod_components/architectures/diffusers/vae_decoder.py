@@ -1,15 +1,21 @@
 """Decode latents with a model's own VAE, and encode the frames piece by piece.
 
-Ranks share the tiles that the VAE itself cuts. Its `decode` runs twice, each time with a stand-in for its decoder network:
+The tiles of `vae_tiles` are decoded in rounds, one by each rank. Frames come as soon as the last round has made them.
+
+Fixed tiles (`reference: true`) are those that the VAE itself cuts. For ranks to share these, its `decode` runs twice, each time with a
+stand-in for its decoder network:
 
     on every rank    the stand-in decodes this rank's tiles and keeps them; all that the VAE gets to blend is a pixel for each tile
     on rank 0        the stand-in plays back the tiles of all ranks, so the VAE blends what it would have blended alone
 """
 
 import copy
-from collections.abc import Callable, Iterator
+import math
+from collections.abc import Callable, Generator, Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
 from functools import partial
 from inspect import signature
+from itertools import islice
 from typing import Any, cast
 
 import torch
@@ -19,21 +25,24 @@ from torch import Tensor
 
 from aiprod_components.architectures.diffusers.family import DiffusersFamily
 from aiprod_components.architectures.diffusers.parts import load_part
+from aiprod_components.architectures.diffusers.vae_tiles import VAES, Window, choose_mosaic, is_modest, kind_of
+from aiprod_components.architectures.diffusers.wan_decoder import WanDecoder, stream_frames
+from aiprod_components.architectures.diffusers.wan_layers import WAN_VAE
 from aiprod_components.architectures.hf.vae_ranks import SharedDecoder, gather_tiles
 from aiprod_components.calls import DecodeVideo
-from aiprod_components.errors import ConfigError
+from aiprod_components.devices import CPU
+from aiprod_components.errors import ConfigError, UnavailableError
+from aiprod_components.room import NO_ROOM, Room
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.rank_group import Ranks
+from aiprod_components.stages.vae_room import room_of
 from aiprod_components.stages.video_file import Pixels, in_bytes
 from aiprod_components.tensors import TensorTree
+from aiprod_components.values import VideoShape
 
-WHOLE_FRAME = 480 * 832  # pixels, of the largest video that is decoded in one piece with `tiling: auto`
-WHOLE = 81 * WHOLE_FRAME
-BY_FRAMES = "AutoencoderKLWan"  # it decodes four frames at a time, so a short video takes as much memory as a long one
+ROOMS = {"always": NO_ROOM, "never": Room(math.inf, math.inf)}  # by the option `tiling`
 # The VAEs whose tiles are known to be independent of each other, and whose decoders are called as `_OwnTiles` expects.
-SHARED = tuple(
-    f"AutoencoderKL{name}" for name in ("", "Flux2", "Wan", "QwenImage", "HunyuanVideo", "HunyuanVideo15", "LTXVideo", "CogVideoX", "Mochi")
-)
+SHARED = {name for name, _ in VAES}
 
 
 class DiffusersVAEDecoder(SharedDecoder):
@@ -42,29 +51,95 @@ class DiffusersVAEDecoder(SharedDecoder):
         if ranks is not None and (kind := family.parts["vae"][1]) not in SHARED:
             raise ConfigError(f"ranks cannot share the tiles of {kind}, the VAE of {family.name}; leave placement_group_bundles out")
         super().__init__(family, partial(TiledVAE, family), device=device, ranks=ranks)
-        self._tiling, self._is_by_frames = family.options.tiling, family.parts["vae"][1] == BY_FRAMES
+        self._tiling = family.options.tiling
+        self._rank_count = 1 if ranks is None else ranks.count
+        self._room = ROOMS.get(self._tiling) or room_of(family, device)
+        can_choose = not family.options.reference and kind_of(self._local.vae) is not None
+        self._has_fixed_tiles = not can_choose or (self._tiling == "always" and not self._local.streams)
 
     def frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
         """Yield decoded frames, a few at a time."""
         (clip,) = call.clips
-        video = call.video
-        is_large = video.pixels > WHOLE or (self._is_by_frames and video.num_frames > 1 and video.height * video.width > WHOLE_FRAME)
-        tiled = self._tiling == "always" or (self._tiling == "auto" and is_large)
-        if tiled and self._ranks is not None:
-            decoded = self._ranks.call("decode_share", clip)
-        else:
-            decoded = self._local.decode(cast(TensorTree, clip), tiled=tiled)
-        # From an even number of latent frames, CogVideoX makes four frames of the first, which stands for one.
-        yield from in_bytes(decoded[:, :, -call.video.num_frames :])
+        decode = self._decode_fixed if self._has_fixed_tiles else self._decode_chosen
+        for decoded in decode(cast(TensorTree, clip), call.video, progress):
+            # From an even number of latent frames, CogVideoX makes four frames of the first, which stands for one.
+            yield from in_bytes(decoded[:, :, -call.video.num_frames :])
+
+    def _decode_fixed(self, clip: TensorTree, video: VideoShape, progress: Progress) -> Iterator[Tensor]:
+        tiled = self._tiling == "always" or (self._tiling == "auto" and not is_modest(self._local.vae, video))
+        yield self._ranks.call("decode_share", clip) if tiled and self._ranks is not None else self._local.decode(clip, tiled=tiled)
         progress.advance(1, 1)
+
+    def _decode_chosen(self, clip: TensorTree, video: VideoShape, progress: Progress) -> Iterator[Tensor]:
+        (latents, *_), _ = clip.open(CPU)
+        mosaic = choose_mosaic(self._local.vae, latents, video, room=self._room, ranks=self._rank_count)
+        pieces = latents.shape[2] if self._local.streams else 1
+        rounds = range(0, len(mosaic.windows), self._rank_count)
+        blended: dict[int, Tensor] = {}
+        for number, first in enumerate(rounds):
+            with self._decoding(clip, mosaic.windows[first : first + self._rank_count]) as next_tiles:
+                for piece in range(pieces):
+                    blended[piece] = mosaic.add(blended.get(piece), next_tiles(), first=first)
+                    if first == rounds[-1]:
+                        yield blended.pop(piece)
+                    progress.advance(number * pieces + piece + 1, len(rounds) * pieces)
+
+    @contextmanager
+    def _decoding(self, clip: TensorTree, windows: Sequence[Window]) -> Iterator[Callable[[], list[Tensor]]]:
+        """Give a function that returns the next frames of each of these tiles."""
+        if len(windows) == 1:
+            with closing(self._local.stream(clip, windows[0])) as stream:
+                yield lambda: [next(stream)]
+            return
+        self._call_ranks("begin_round", clip, windows)
+        try:
+            yield partial(self._call_ranks, "next_tiles", len(windows))
+        finally:
+            with suppress(UnavailableError):  # ranks that have ended hold nothing
+                self._call_ranks("end_round")
 
 
 class TiledVAE:
-    """A family's VAE on one rank. Frames have values from about -1 to 1."""
+    """A family's VAE on one rank. Frames have values from about -1 to 1. One that `streams` decodes a latent frame at a time."""
 
     def __init__(self, family: DiffusersFamily, device: torch.device) -> None:
-        self._vae: Any = load_part(family, "vae").to(device)
+        vae = load_part(family, "vae")
+        self.streams = family.parts["vae"][1] == WAN_VAE and kind_of(vae) is not None and not family.options.reference
+        if self.streams:
+            is_wide = device.type == "cpu" or family.options.precision == "float32"
+            vae.decoder = WanDecoder(vae.decoder, torch.float32 if is_wide else torch.float16)
+            del vae.encoder
+        self.vae: Any = vae.to(device)
         self._device = device
+        self._round: Iterator[Tensor] = iter(())
+
+    @torch.inference_mode()
+    def stream(self, latents: TensorTree, window: Window) -> Generator[Float[Tensor, "1 C t H W"], None, None]:
+        """Yield the frames of one tile."""
+        (whole, *args), kwargs = latents.open(self._device)
+        tile = whole[..., window[0], window[1]]
+        if tile.shape != whole.shape:
+            tile = tile.contiguous()  # on every rank: kernels choose their order of summation by the order in memory
+        if self.streams:
+            yield from stream_frames(self.vae, tile)
+        else:
+            decoded = copy.copy(self.vae).decode(tile, *args, **kwargs)[0]  # a copy, since some keep their caches after an error
+            yield decoded if decoded.ndim == 5 else decoded.unsqueeze(2)
+
+    def begin_round(self, latents: TensorTree, windows: Sequence[Window]) -> None:
+        """Take the tile with this rank's number, if there is one."""
+        rank = self._group.rank()
+        self._round = self.stream(latents, windows[rank]) if rank < len(windows) else iter(())
+
+    def next_tiles(self, count: int) -> list[Tensor]:
+        """Decode the next frames of this rank's tile. Rank 0 returns those of all `count` tiles."""
+        own = list(islice(self._round, 1))
+        like = own[0] if own else torch.empty(0, 0, 0, 0, 0)
+        return gather_tiles(own, range(count), like=like, group=self._group)
+
+    def end_round(self) -> None:
+        """Free what the decoder keeps between frames."""
+        self._round = iter(())
 
     def share(self, group: dist.ProcessGroup) -> None:
         self._group = group
@@ -72,7 +147,7 @@ class TiledVAE:
     @torch.inference_mode()
     def decode(self, latents: TensorTree, *, tiled: bool, decoder: Callable[..., Any] | None = None) -> Float[Tensor, "1 C T H W"]:
         """Decode in this process. `decoder` stands in for the VAE's own network."""
-        vae = copy.copy(self._vae)
+        vae = copy.copy(self.vae)
         if tiled:
             vae.enable_tiling()
         if decoder is not None:
@@ -85,7 +160,7 @@ class TiledVAE:
     @torch.inference_mode()
     def decode_share(self, latents: TensorTree) -> Float[Tensor, "1 C T H W"] | None:
         """Decode this rank's tiles. Rank 0 returns the frames."""
-        own = _OwnTiles(self._vae.decoder, rank=self._group.rank(), ranks=self._group.size())
+        own = _OwnTiles(self.vae.decoder, rank=self._group.rank(), ranks=self._group.size())
         self.decode(latents, tiled=True, decoder=own)
         tiles = gather_tiles(own.made, own.owners, like=own.pixel, group=self._group)
         if not tiles:

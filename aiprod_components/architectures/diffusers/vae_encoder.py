@@ -9,6 +9,8 @@ from PIL import Image, ImageOps
 from aiprod_components.architectures.diffusers.family import DiffusersFamily
 from aiprod_components.architectures.diffusers.parts import load_parts
 from aiprod_components.architectures.diffusers.pipeline import PartialPipeline
+from aiprod_components.architectures.diffusers.wan_encoder import WanEncoder
+from aiprod_components.architectures.diffusers.wan_layers import WAN_VAE
 from aiprod_components.calls import EncodeFirstFrame
 from aiprod_components.media.footage import read_footage
 from aiprod_components.media.pictures import as_picture, read_picture, read_whole_picture
@@ -24,6 +26,11 @@ SMALLEST = 16  # pixels of a side of a reference picture, which VACE rounds down
 class DiffusersVAEEncoder:
     def __init__(self, family: DiffusersFamily, *, device: torch.device) -> None:
         parts = load_parts(family, "vae_encoder", device=device)
+        self._wan: WanEncoder | None = None
+        if family.parts["vae"][1] == WAN_VAE and not family.options.reference:
+            self._wan = WanEncoder(parts["vae"])
+            parts["vae"].encode = self._wan.forward
+            del parts["vae"].decoder
         for name in family.networks_of("vae_encoder"):
             parts[name].to(device)
         self._pipeline, self._family, self._device = PartialPipeline(family, parts, device=device), family, device
@@ -34,9 +41,18 @@ class DiffusersVAEEncoder:
             given = _for_vace(call, first, last)
         else:
             given = {name: each for name, each in (("image", first), ("last_image", last)) if each is not None}
+        if self._wan is not None:
+            self._wan.presumed = _certain_repeats(call)
         encoded = self._pipeline.encode_picture(call.video, cast(TensorTree, call.prompt_embeds).open(self._device), given)
         progress.advance(1, 1)
         return TensorTree.of(list(encoded), picture=None if first is None else cells_of(torch.from_numpy(np.array(first)[None]))[0])
+
+
+def _certain_repeats(call: EncodeFirstFrame) -> list[bool]:
+    """Return for each frame but the first whether it equals the one before, whatever the given pictures show."""
+    is_still = not any(isinstance(each, Footage) for each in (call.footage, call.mask))
+    changes = {frame for frame, given in ((1, call.picture), (call.video.num_frames - 1, call.last)) if given is not None}
+    return [is_still and frame not in changes for frame in range(1, call.video.num_frames)]
 
 
 def _for_vace(call: EncodeFirstFrame, first: Image.Image | None, last: Image.Image | None) -> dict[str, Any]:

@@ -60,7 +60,9 @@ class ComputeOptions(Options):
 
     precision: Annotated[str, Field(description=PRECISION)] = "bfloat16"
     offload: Annotated[str, Field(description=OFFLOAD)] = "none"
-    tiling: Annotated[str, Field(description="Whether the VAE works tile by tile: always, never, or auto for large videos.")] = AUTO
+    tiling: Annotated[
+        str, Field(description="Whether the VAE works tile by tile: always, never, or auto where memory or ranks ask for it.")
+    ] = AUTO
     compile: Annotated[bool, Field(description="Compile the transformer's blocks: minutes at the first request of every kind.")] = False
     attention: Annotated[str, Field(description=ATTENTION)] = AUTO
     cache: CacheThreshold = 0.0

@@ -6,7 +6,7 @@ last, and its last tiles can be narrower than the padding of 2.0's decoder.
 
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import pairwise
 from typing import Any
@@ -15,6 +15,9 @@ import torch
 from einops import rearrange
 from jaxtyping import Float
 from torch import Tensor
+
+from aiprod_components.models.tile_choice import FRAME_BYTES, Footprint, Size, choose_size, find_cuts
+from aiprod_components.room import Room
 
 Span = tuple[int, int]
 RunAll = Callable[[list[Tensor]], Iterable[Tensor]]  # runs the tiles of some frames through a network
@@ -28,6 +31,7 @@ class TileSize:
     side: int
     shared_frames: int
     shared_side: int
+    width: int | None = None  # None: `side`, like the height
 
 
 @dataclass(frozen=True)
@@ -41,12 +45,15 @@ class Unit:
 LATENTS, PIXELS = Unit(1, 1), Unit(8, 32)  # the first latent frame is a single video frame
 TILE = TileSize(frames=9, side=24, shared_frames=4, shared_side=4)  # 65 frames of 768 x 768
 WHOLE = TileSize(frames=10**6, side=10**6, shared_frames=0, shared_side=0)
-LARGE = 16 * 22 * 40  # latents from which `auto` uses tiles: more than 121 frames of 1280 x 704
+LARGE = 16 * 22 * 40  # latents above which fixed tiling begins: 121 frames of 1280 x 704
+FOOTPRINT = Footprint(100, 345)  # of the encoder and of the decoder
 
 
-def decode_tiled(decode: RunAll, latents: Float[Tensor, "B C T H W"], *, tiling: str) -> Iterator[Float[Tensor, "B 3 t h w"]]:
+def decode_tiled(
+    decode: RunAll, latents: Float[Tensor, "B C T H W"], *, tiling: str, room: Room | None = None, ranks: int = 1
+) -> Iterator[Float[Tensor, "B 3 t h w"]]:
     """Decode latents. Large videos come a few frames at a time."""
-    size = choose_tile(tiling, math.prod(count_latents(latents, LATENTS)))
+    size = fit_tile(latents, LATENTS, tiling=tiling, room=room, ranks=ranks)
     return run_tiled(decode, latents, size=size, given=LATENTS, made=PIXELS)
 
 
@@ -55,16 +62,32 @@ def decode_each(vae: Any, tiles: Sequence[Tensor]) -> Iterator[Tensor]:
     return (vae.decode(tile.contiguous(), None, return_dict=False)[0] for tile in tiles)
 
 
-def encode_tiled(vae: Any, frames: Float[Tensor, "B 3 T H W"], *, tiling: str) -> Float[Tensor, "B C t h w"]:
+def encode_tiled(vae: Any, frames: Float[Tensor, "B 3 T H W"], *, tiling: str, room: Room | None = None) -> Float[Tensor, "B C t h w"]:
     def encode(tile: Tensor) -> Tensor:
         return vae.encode(tile).latent_dist.mode()
 
-    size = choose_tile(tiling, math.prod(count_latents(frames, PIXELS)))
+    size = fit_tile(frames, PIXELS, tiling=tiling, room=room)
     return torch.cat(list(run_tiled(partial(map, encode), frames, size=size, given=PIXELS, made=LATENTS)), dim=2)
 
 
+def fit_tile(x: Tensor, unit: Unit, *, tiling: str, room: Room | None, ranks: int = 1) -> TileSize:
+    """Choose the tiles for a video: with `auto` the largest that fit into the room, and without a room fixed ones."""
+    frames, *sides = whole = count_latents(x, unit)
+    if room is None or tiling != "auto":
+        return choose_tile(tiling, math.prod(whole))
+
+    def need(tile: Size) -> int:
+        pixels = tile[0] * PIXELS.frames * math.prod(sides) * PIXELS.side**2
+        return x.element_size() * FOOTPRINT.numbers(tile, space=PIXELS.side) + FRAME_BYTES * pixels + x.nbytes
+
+    cuts = [find_cuts(frames, small=TILE.frames, overlap=TILE.shared_frames)]
+    cuts += [find_cuts(side, small=TILE.side, overlap=TILE.shared_side) for side in sides]
+    frames, height, width = choose_size(cuts, need, room, is_modest=math.prod(whole) <= LARGE, ranks=ranks)
+    return replace(TILE, frames=frames, side=height, width=width)
+
+
 def choose_tile(tiling: str, latents: int) -> TileSize:
-    """Choose the tiles for a video with this many latents. `tiling` is auto, always or never."""
+    """Choose fixed tiles for a video with this many latents. `tiling` is auto, always or never."""
     return TILE if tiling == "always" or (tiling == "auto" and latents > LARGE) else WHOLE
 
 
@@ -79,7 +102,7 @@ def run_tiled(
     """Run a video through the network and yield a few frames at a time. `given` and `made` are the units of its input and output."""
     frames, height, width = count_latents(x, given)
     rows = spans(height, size=size.side, shared=size.shared_side)
-    columns = spans(width, size=size.side, shared=size.shared_side)
+    columns = spans(width, size=size.width or size.side, shared=size.shared_side)
 
     def plane(part: Tensor) -> Tensor:
         tiles = iter(network([tile for row in _cut(part, rows, given, dim=3) for tile in _cut(row, columns, given, dim=4)]))

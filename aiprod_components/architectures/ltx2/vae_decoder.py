@@ -15,6 +15,7 @@ from aiprod_components.architectures.ltx2.tiles import decode_each, decode_tiled
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.rank_group import Ranks
+from aiprod_components.stages.vae_room import room_of
 from aiprod_components.stages.video_file import Pixels, in_bytes
 from aiprod_components.tensors import Latents
 
@@ -25,13 +26,16 @@ class LTX2VAEDecoder(SharedDecoder):
         super().__init__(family, partial(TileDecoder, family), device=device, ranks=ranks)
         self._normalization = Normalization.of_video(family, device=device)
         self._dtype, self._tiling = family.dtype, family.options.tiling
+        self._room = None if family.options.reference else room_of(family, device)
+        self._rank_count = 1 if ranks is None else ranks.count
 
     def frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
         """Yield decoded frames, a few at a time. Progress counts clips."""
         for number, clip in enumerate(call.clips, start=1):
             repeated = call.overlap if number > 1 else 0  # frames that the clip before has already shown
             latents = self._normalization.denormalize(cast(Latents, clip).video.to(self._device, self._dtype))
-            for part in decode_tiled(self._decode, latents.to(self._local.vae.dtype), tiling=self._tiling):
+            latents = latents.to(self._local.vae.dtype)
+            for part in decode_tiled(self._decode, latents, tiling=self._tiling, room=self._room, ranks=self._rank_count):
                 yield from in_bytes(part[:, :, repeated:])
                 repeated = max(repeated - part.shape[2], 0)
             progress.advance(number, len(call.clips))

@@ -20,6 +20,7 @@ from aiprod_components.media.pictures import as_picture, read_whole_picture
 from aiprod_components.media.technical_check import cells_of
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.reference import read_frames
+from aiprod_components.stages.vae_room import room_of
 from aiprod_components.tensors import Latents
 
 _Call = EncodePicture | EncodeFootage | EncodeTracks | EncodeFlow | EncodeMoved | EncodeFrames | EncodeTail
@@ -30,6 +31,8 @@ class LTX2VAEEncoder:
         self._vae: Any = family.load("vae").to(device)
         self._normalization = Normalization.of_video(family, device=device)
         self._family, self._device = family, device
+        self._tiling = family.options.tiling
+        self._room = None if family.options.reference else room_of(family, device)
 
     @torch.inference_mode()
     def run(self, call: _Call, progress: Progress) -> Latents:
@@ -39,7 +42,7 @@ class LTX2VAEEncoder:
             frames = self._tail(call)
         else:
             frames = _unit(read_frames(call, progress, family=self._family, device=self._device))
-        latents = encode_tiled(self._vae, frames.to(self._device, self._vae.dtype), tiling=self._family.options.tiling)
+        latents = encode_tiled(self._vae, frames.to(self._device, self._vae.dtype), tiling=self._tiling, room=self._room)
         progress.advance(1, 1)
         seen = cells_of(to_bytes(frames.cpu() * 0.5 + 0.5)[0])[0] if isinstance(call, EncodePicture) else None
         return Latents(self._normalization.normalize(latents.float()).cpu(), picture=seen)
@@ -64,7 +67,7 @@ class LTX2VAEEncoder:
     def _tail(self, call: EncodeTail) -> Float[Tensor, "1 3 T H W"]:
         """Decode the whole clip, because the decoder is causal, and return its last frames."""
         latents = self._normalization.denormalize(cast(Latents, call.latents).video.to(self._device)).to(self._vae.dtype)
-        frames = torch.cat(list(decode_tiled(partial(decode_each, self._vae), latents, tiling=self._family.options.tiling)), dim=2)
+        frames = torch.cat(list(decode_tiled(partial(decode_each, self._vae), latents, tiling=self._tiling, room=self._room)), dim=2)
         return frames[:, :, -self._family.grid.frames_in(call.latent_frames) :].clamp(-1, 1)
 
 

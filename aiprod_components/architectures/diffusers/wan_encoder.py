@@ -1,0 +1,118 @@
+"""Encode with the VAE of Wan 2.1 or 2.2, and compute equal frames once.
+
+Image-to-video encodes a picture and then empty frames. The encoder looks back too far to cut them off. But a layer that has seen only
+equal frames for as far as it looks back repeats its last result, and the early layers, which cost most, soon do.
+"""
+
+import math
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from itertools import accumulate
+from typing import Any
+
+import torch
+from einops import rearrange
+from jaxtyping import Float
+from torch import Tensor, nn
+
+from aiprod_components.architectures.diffusers import wan_layers
+from aiprod_components.architectures.diffusers.pipeline import as_encoded
+from aiprod_components.architectures.diffusers.wan_layers import Chunk, Past
+from aiprod_components.kernels.frame_convolution import convolve_frames
+
+CHUNK = 4  # frames of each latent frame but the first
+
+
+@dataclass
+class _Layer:
+    """A part of the encoder during one video. It looks `reach` frames back, and makes one frame of `stride`."""
+
+    run: Callable[[Chunk, Past], Chunk]
+    reach: int
+    stride: int = 1
+    last: Tensor | None = None  # its newest frame
+
+    def advance(self, x: Chunk, equal: int, past: Past) -> tuple[Chunk, int]:
+        """Take the next chunk of a video whose last `equal` frames so far are the same. Return both for the layer's result."""
+        equal = max(math.ceil((equal - self.reach) / self.stride), 0)
+        count = len(x) // self.stride
+        if self.last is not None and equal > count:
+            return self.last.expand(count, -1, -1, -1), equal
+        made = self.run(x.contiguous(), past)
+        self.last = made[-1:].clone() if equal else None
+        return made, equal
+
+
+class WanEncoder(nn.Module):
+    """Takes over the encoding layers of a VAE, and is called like its `encode`.
+
+    The meta device has no numbers to compare. There `presumed` stands for what `find_repeats` would return.
+    """
+
+    def __init__(self, vae: Any) -> None:
+        super().__init__()
+        self.layers = vae.encoder
+        self.quant_conv = vae.quant_conv
+        self.presumed: Sequence[bool] = ()
+        self._patch = vae.config.patch_size or 1
+        wan_layers.put_channels_last(self.layers)
+
+    def forward(self, video: Float[Tensor, "1 3 T H W"]) -> Any:
+        repeats = self.presumed if video.is_meta else find_repeats(video)
+        return as_encoded(self.quant_conv(_encode(self.layers, video, repeats, patch=self._patch)).contiguous())
+
+
+def find_repeats(video: Float[Tensor, "1 3 T H W"]) -> list[bool]:
+    """Return for each frame but the first whether it equals the one before. This waits for the device once."""
+    return (video[:, :, 1:] == video[:, :, :-1]).all(dim=(0, 1, 3, 4)).tolist()
+
+
+def _encode(layers: Any, video: Float[Tensor, "1 3 T H W"], repeats: Sequence[bool], *, patch: int) -> Float[Tensor, "1 C t h w"]:
+    """Run diffusers' encoder `layers` over a video. `repeats` is as `find_repeats` returns it."""
+    steps = [_layer_of(each) for each in (layers.conv_in, *layers.down_blocks, layers.mid_block)]
+    steps.append(_Layer(partial(wan_layers.run_head, layers), wan_layers.REACH))
+    equal_until = list(accumulate(repeats, lambda count, is_repeat: count + 1 if is_repeat else 1, initial=1))
+    past: Past = {}
+    latents: list[Tensor] = []
+    for end in range(1, video.shape[2] + 1, CHUNK):
+        x = rearrange(video[0, :, max(end - CHUNK, 0) : end], "c t (h y) (w x) -> t h w (c x y)", x=patch, y=patch)
+        equal = equal_until[end - 1]
+        for step in steps:
+            x, equal = step.advance(x, equal, past)
+        latents.append(x)
+    return wan_layers.as_video(torch.cat(latents))
+
+
+def _layer_of(module: nn.Module) -> _Layer:
+    """Describe a module in which only the last convolution may have a stride."""
+    causal = [each for each in module.modules() if isinstance(each, nn.Conv3d)]
+    reach = sum(each.kernel_size[0] - 1 for each in causal)
+    return _Layer(partial(RUNS[type(module).__name__], module), reach, math.prod(each.stride[0] for each in causal))
+
+
+def _run_downsampler(layer: Any, x: Chunk, past: Past) -> Chunk:
+    x = layer.resample(x.movedim(-1, 1)).movedim(1, -1)
+    if layer.mode != "downsample3d":
+        return x
+    before = past.get(layer)
+    past[layer] = x[-1:].clone()
+    if before is None:
+        return x
+    return convolve_frames(torch.cat([before, x]), layer.time_conv.weight, stride=2).add_(layer.time_conv.bias)
+
+
+def _run_level(level: Any, x: Chunk, past: Past) -> Chunk:
+    shortcut = wan_layers.as_chunk(level.avg_shortcut(wan_layers.as_video(x)))
+    for block in level.resnets:
+        x = wan_layers.run_residual(block, x, past)
+    return (x if level.downsampler is None else _run_downsampler(level.downsampler, x, past)) + shortcut
+
+
+RUNS: dict[str, Callable[[Any, Chunk, Past], Chunk]] = {
+    "WanCausalConv3d": wan_layers.run_convolution,
+    "WanResidualBlock": wan_layers.run_residual,
+    "WanMidBlock": wan_layers.run_middle,
+    "WanResample": _run_downsampler,
+    "WanResidualDownBlock": _run_level,
+}

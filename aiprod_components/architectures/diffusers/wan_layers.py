@@ -1,0 +1,81 @@
+"""Run the layers that Wan's encoder and decoder have in common: diffusers' modules, on frames with their channels last.
+
+A video passes in chunks of a few frames. Each causal convolution keeps the last two frames that it was given for the next chunk.
+"""
+
+from typing import Any
+
+import torch
+import torch.nn.functional as F
+from jaxtyping import Float
+from torch import Tensor, nn
+
+from aiprod_components.kernels.frame_convolution import convolve_frames
+from aiprod_components.kernels.vae import activate_frames, add_shortcut
+
+WAN_VAE = "AutoencoderKLWan"
+REACH = 2  # frames that a causal convolution looks back
+Chunk = Float[Tensor, "_ _ _ _"]  # time, height, width, channels
+Past = dict[nn.Module, Tensor]  # convolution -> its last frames
+
+
+def as_chunk(video: Float[Tensor, "1 C T H W"]) -> Chunk:
+    return video[0].movedim(0, -1)
+
+
+def as_video(x: Chunk) -> Float[Tensor, "1 C T H W"]:
+    return x[None].movedim(-1, 1)
+
+
+def put_channels_last(network: nn.Module) -> None:
+    """Store the weights of convolutions in the order in which their kernels read them."""
+    for layer in network.modules():
+        if isinstance(layer, nn.Conv2d | nn.Conv3d):
+            layer.weight.data = layer.weight.movedim(1, -1).contiguous().movedim(-1, 1)
+
+
+def run_convolution(layer: Any, x: Chunk, past: Past) -> Chunk:
+    """Run a causal convolution that has no norm before it."""
+    joined = torch.cat([_take_past(layer, x, past), x])
+    past[layer] = joined[-REACH:].clone()
+    return convolve_frames(joined, layer.weight).add_(layer.bias)
+
+
+def run_residual(block: Any, x: Chunk, past: Past) -> Chunk:
+    made = _activate_and_convolve(block.norm1, block.conv1, x, past)
+    made = _activate_and_convolve(block.norm2, block.conv2, made, past, bias=block.conv1.bias)
+    if isinstance(block.conv_shortcut, nn.Conv3d):
+        x = run_pointwise(block.conv_shortcut, x)
+    return add_shortcut(made, block.conv2.bias, x)
+
+
+def run_pointwise(layer: Any, x: Chunk) -> Chunk:
+    # In float32 a card computes convolutions with TF32, and linear layers without.
+    if x.dtype == torch.float32:
+        return convolve_frames(x, layer.weight).add_(layer.bias)
+    return F.linear(x, layer.weight.flatten(1), layer.bias)
+
+
+def run_middle(block: Any, x: Chunk, past: Past) -> Chunk:
+    x = run_residual(block.resnets[0], x, past)
+    x = as_chunk(block.attentions[0](as_video(x))).contiguous()
+    return run_residual(block.resnets[1], x, past)
+
+
+def run_head(network: Any, x: Chunk, past: Past) -> Chunk:
+    """Run the last norm and convolution of an encoder or a decoder. The result is in float32."""
+    return _activate_and_convolve(network.norm_out, network.conv_out, x, past) + network.conv_out.bias.float()
+
+
+def _activate_and_convolve(norm: Any, layer: Any, x: Chunk, past: Past, *, bias: Tensor | None = None) -> Chunk:
+    """Run norm, SiLU and a convolution, whose bias the caller adds. `bias` is one that `x` still lacks."""
+    is_first_frame = layer not in past and len(x) == 1
+    bias = x.new_zeros(x.shape[-1]) if bias is None else bias
+    joined, past[layer] = activate_frames(x, bias, norm.gamma.flatten(), _take_past(layer, x, past))
+    if is_first_frame:  # the other weights would meet only zeros
+        return convolve_frames(joined[REACH:], layer.weight[:, :, REACH:])
+    return convolve_frames(joined, layer.weight)
+
+
+def _take_past(layer: nn.Module, x: Chunk, past: Past) -> Chunk:
+    return past.pop(layer) if layer in past else x.new_zeros(REACH, *x.shape[1:])

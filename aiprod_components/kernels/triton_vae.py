@@ -1,0 +1,71 @@
+"""Triton's kernels for `vae`. One program computes the channels of several pixels, in float32."""
+# Triton gives the parameters their types.
+# pyright: reportMissingParameterType=false, reportUnknownParameterType=false, reportUntypedFunctionDecorator=false
+# ruff: noqa: N803
+
+from typing import Any
+
+import torch
+import triton  # pyright: ignore[reportMissingImports]  # optional
+import triton.language as tl  # pyright: ignore[reportMissingImports]
+from torch import Tensor
+
+from aiprod_components.kernels.vae import LEAST_NORM
+
+NUMBERS = 2048  # that one program computes
+
+
+@triton.jit(do_not_specialize=["new_rows", "past_rows"])
+def _activate_frames(
+    x, bias, gamma, past, joined, kept, new_rows, past_rows, scale, least, WIDTH: tl.constexpr, ROWS: tl.constexpr, BLOCK: tl.constexpr
+):
+    row = tl.program_id(0).to(tl.int64) * ROWS + tl.arange(0, ROWS)[:, None]  # of the joined frames
+    at = tl.arange(0, BLOCK)[None, :]
+    inside = (at < WIDTH) & (row - past_rows < new_rows)
+    is_new = row >= past_rows
+    values = tl.load(x + (row - past_rows) * WIDTH + at, mask=inside & is_new, other=0.0).to(tl.float32)
+    values += tl.load(bias + at, mask=at < WIDTH, other=0.0).to(tl.float32)
+    values *= scale / tl.maximum(tl.sqrt(tl.sum(values * values, axis=1)), least)[:, None]
+    values *= tl.load(gamma + at, mask=at < WIDTH, other=0.0).to(tl.float32)
+    earlier = tl.load(past + row * WIDTH + at, mask=inside & (row < past_rows), other=0.0).to(tl.float32)
+    values = tl.where(is_new, values / (1 + tl.exp(-values)), earlier)
+    tl.store(joined + row * WIDTH + at, values, mask=inside)
+    tl.store(kept + (row - new_rows) * WIDTH + at, values, mask=inside & (row >= new_rows))
+
+
+@triton.jit(do_not_specialize=["rows"])
+def _add_shortcut(x, bias, shortcut, rows, WIDTH: tl.constexpr, ROWS: tl.constexpr, BLOCK: tl.constexpr):
+    row = tl.program_id(0).to(tl.int64) * ROWS + tl.arange(0, ROWS)[:, None]
+    at = tl.arange(0, BLOCK)[None, :]
+    inside = (at < WIDTH) & (row < rows)
+    values = tl.load(x + row * WIDTH + at, mask=inside, other=0.0).to(tl.float32)
+    values += tl.load(bias + at, mask=at < WIDTH, other=0.0).to(tl.float32)
+    values += tl.load(shortcut + row * WIDTH + at, mask=inside, other=0.0).to(tl.float32)
+    tl.store(x + row * WIDTH + at, values, mask=inside)
+
+
+def activate_frames(x: Tensor, bias: Tensor, gamma: Tensor, past: Tensor) -> tuple[Tensor, Tensor]:
+    joined = x.new_empty(len(past) + len(x), *x.shape[1:])
+    kept = x.new_empty(past.shape)
+    tensors = (x.contiguous(), bias, gamma, past.contiguous(), joined, kept)
+    _launch(_activate_frames, *tensors, _rows(x), _rows(past), x.shape[-1] ** 0.5, LEAST_NORM, over=joined)
+    return joined, kept
+
+
+def add_shortcut(x: Tensor, bias: Tensor, shortcut: Tensor) -> Tensor:
+    x = x.contiguous()
+    _launch(_add_shortcut, x, bias, shortcut.contiguous(), _rows(x), over=x)
+    return x
+
+
+def _rows(x: Tensor) -> int:
+    return x.shape[:-1].numel()
+
+
+def _launch(kernel: Any, *args: Any, over: Tensor) -> None:
+    """Run a kernel for all pixels of a tensor, on that tensor's card."""
+    width = over.shape[-1]
+    block = 1 << (width - 1).bit_length()
+    rows = max(NUMBERS // block, 1)
+    with torch.cuda.device_of(over):
+        kernel[(triton.cdiv(_rows(over), rows),)](*args, WIDTH=width, ROWS=rows, BLOCK=block)

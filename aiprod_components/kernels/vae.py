@@ -1,0 +1,45 @@
+"""What Wan's VAE does between its convolutions, on frames with their channels last.
+
+Both functions add the bias of the convolution before them, for which cuDNN would pass over the frames once more.
+"""
+
+import math
+
+import torch
+import torch.nn.functional as F
+from jaxtyping import Float
+from torch import Tensor
+
+from aiprod_components.kernels.fused import Noise, fused
+
+LEAST_NORM = 1e-12  # as in `F.normalize`
+TRIAL_WIDTH = 96
+
+
+def _activation_trial(noise: Noise, tokens: int) -> tuple[Tensor, ...]:
+    return noise(4, tokens, 3, TRIAL_WIDTH), noise(TRIAL_WIDTH), noise(TRIAL_WIDTH), noise(2, tokens, 3, TRIAL_WIDTH)
+
+
+def _shortcut_trial(noise: Noise, tokens: int) -> tuple[Tensor, ...]:
+    return noise(4, tokens, 3, TRIAL_WIDTH), noise(TRIAL_WIDTH), noise(4, tokens, 3, TRIAL_WIDTH)
+
+
+@fused("triton_vae", _activation_trial)
+def activate_frames(
+    x: Float[Tensor, "T H W C"], bias: Float[Tensor, "C"], gamma: Float[Tensor, "C"], past: Float[Tensor, "P H W C"]
+) -> tuple[Float[Tensor, "J H W C"], Float[Tensor, "P H W C"]]:
+    """Append SiLU of the RMS norm of `x + bias` to the past frames. Return all frames, and a copy of the last ones as the next past."""
+    joined = x.new_empty(len(past) + len(x), *x.shape[1:])
+    joined[: len(past)] = past
+    new = joined[len(past) :]
+    wide = torch.add(x, bias.float(), out=new if x.dtype == torch.float32 else None)
+    wide *= math.sqrt(x.shape[-1]) / torch.linalg.vector_norm(wide, dim=-1, keepdim=True).clamp_(min=LEAST_NORM)
+    wide *= gamma
+    new.copy_(F.silu(wide, inplace=True))
+    return joined, joined[len(x) :].clone()
+
+
+@fused("triton_vae", _shortcut_trial)
+def add_shortcut(x: Float[Tensor, "T H W C"], bias: Float[Tensor, "C"], shortcut: Float[Tensor, "T H W C"]) -> Float[Tensor, "T H W C"]:
+    """Return the sum of the three, which may overwrite `x`."""
+    return x.copy_(x.float().add_(bias).add_(shortcut))

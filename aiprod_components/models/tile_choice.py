@@ -1,0 +1,66 @@
+"""a video, what its VAE needs, and the room for it -> the size of its tiles"""
+
+import math
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from itertools import product
+from typing import NamedTuple
+
+from aiprod_components.room import Room
+
+Size = tuple[int, int, int]  # latent frames, height and width
+
+WORKSPACE = 1.25  # for each counted byte: cuDNN's workspaces are not counted, nor the states of other requests
+FRAME_BYTES = 12  # of a pixel of the video that tiles are blended into
+
+
+@dataclass(frozen=True)
+class Footprint:
+    """How many numbers a VAE holds at a time for each pixel of a frame, as the meta device counts them at its published widths.
+
+    That is `first` for one latent frame, and `later` for each further one, of which it takes `at_once` at most. `pairs` are the
+    numbers for each pair of latents, where an attention mask can outgrow the rest.
+    """
+
+    first: int
+    later: int = 0
+    at_once: int | None = None
+    pairs: int = 0
+
+    def numbers(self, tile: Size, *, space: int) -> int:
+        """Return the numbers for a tile whose latents are `space` pixels wide."""
+        frames = min(tile[0], self.at_once or tile[0])
+        area = tile[1] * tile[2]
+        return max(area * space**2 * (self.first + self.later * (frames - 1)), self.pairs * (frames * area) ** 2)
+
+
+class Cut(NamedTuple):
+    """Into how many tiles one axis is cut, and their size."""
+
+    tiles: int
+    size: int
+
+
+def find_cuts(length: int, *, small: int, overlap: int) -> list[Cut]:
+    """Return the cuts of an axis, from a single tile to the first whose tiles are at most `small`, which exceeds `overlap`."""
+    cuts = [Cut(1, length)]
+    while cuts[-1].size > small:
+        count = len(cuts) + 1
+        cuts.append(Cut(count, math.ceil((length + (count - 1) * overlap) / count)))
+    return cuts
+
+
+def choose_size(cuts: Sequence[Sequence[Cut]], need: Callable[[Size], int], room: Room, *, is_modest: bool, ranks: int = 1) -> Size:
+    """Return the tiles that are done soonest of those that fit, or else the smallest. `need` returns the bytes for a size.
+
+    `cuts` are those of time, height and width; ranks share the tiles of a frame. A modest video may take more than its stage's share to
+    stay whole, since configs are made with room for that.
+    """
+    work = {
+        (time.size, rows.size, columns.size): time.tiles * math.ceil(rows.tiles * columns.tiles / ranks)
+        for time, rows, columns in product(*map(reversed, cuts))  # of two cuts with one size, that with fewer tiles counts
+    }
+    whole = WORKSPACE * need(max(work))
+    limit = max(room.planned, whole) if is_modest and whole <= room.most else room.planned
+    fitting = [size for size in work if WORKSPACE * need(size) <= limit]
+    return min(fitting, key=lambda size: work[size] * math.prod(size), default=min(work))

@@ -1,0 +1,50 @@
+"""a device's total memory and the weights on it -> the room in which a VAE computes
+
+Tiles change the frames, so their size never depends on the memory that is free at the moment.
+"""
+
+import math
+import os
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+PROCESS_GB = 0.5  # that CUDA takes for each process
+MARGIN = 1.05  # memory that an allocator holds for each byte in use
+LEAST_ROOM = 2e9  # bytes; with less beside all of its weights, a shared process has to move some for any large video
+CONTAINER_LIMITS = (Path("/sys/fs/cgroup/memory.max"), Path("/sys/fs/cgroup/memory/memory.limit_in_bytes"))
+
+
+@dataclass(frozen=True)
+class Room:
+    """Bytes beside the weights. Tiles grow to fill `planned`. With `most`, other stages have nothing left to compute in."""
+
+    planned: float
+    most: float
+
+
+NO_ROOM = Room(0.0, 0.0)  # for the smallest tiles
+
+
+def room_in_pool(memory: float, *, weights: float, share: float = 1.0, processes: int = 1) -> Room:
+    """Return the room of a stage that has a share of a card. `weights` are those of all processes on it."""
+    left = max((memory - processes * PROCESS_GB * 1e9) / MARGIN - weights, 0.0)
+    return Room(min(share, 1) * left, left)
+
+
+def room_in_shared_process(memory: float, *, weights: float, own: float) -> Room:
+    """Return the room of a stage for which the others can leave the card. `weights` include its `own`."""
+    beside = room_in_pool(memory, weights=weights)
+    alone = room_in_pool(memory, weights=own)
+    return alone if beside.most < LEAST_ROOM else Room(beside.most, alone.most)
+
+
+def total_bytes() -> float:
+    """Return the main memory of this machine, or the limit of its container; infinity where the system does not tell."""
+    known = [math.inf]
+    with suppress(AttributeError, ValueError, OSError):  # Windows
+        known.append(float(os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")))
+    for file in CONTAINER_LIMITS:
+        with suppress(ValueError, OSError):  # "max", or no container
+            known.append(float(int(file.read_text())))
+    return min(known)
