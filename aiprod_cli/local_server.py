@@ -122,7 +122,7 @@ def running_server(
             family.pull()  # after all that can refuse the start; here it shows its progress, and has no limit of time
         path = Path(folder) / "serve_config.yaml"
         path.write_text(yaml.safe_dump(settings))
-        options = [*["--dashboard"] * dashboard, *(module for family in families for module in family.architecture.preloads)]
+        options = ["--dashboard"] if dashboard else []
         with starting():
             process = _start(
                 path, options, log=log, environment=_spinning(settings) | temp | ({} if data is None else {"AIPROD_DATA": str(data)})

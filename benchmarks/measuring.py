@@ -69,7 +69,7 @@ def serve_running(*, cpus: int) -> Iterator[None]:
 
     os.environ.update({"PYTHONPATH": str(ROOT), "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0", "RAY_USAGE_STATS_ENABLED": "0"})
     with tempfile.TemporaryDirectory(prefix="r", dir="/tmp") as folder:
-        start_ray(Path(folder), modules=["ray", "fastapi", "pandas"], keep_logs=False, num_cpus=cpus, log_to_driver=False)
+        start_ray(Path(folder), num_cpus=cpus, log_to_driver=False)
         try:
             serve.start(proxy_location="Disabled")
             yield

@@ -128,7 +128,6 @@ ARCHITECTURE = Architecture[Family](
     make=Lazy(f"{__name__}:make"),
     stages={name: StageCode(code) for name, code in STAGES.items()},
     pipelines=("distilled",),
-    preloads=(__name__,),
 )
 
 

@@ -1,8 +1,6 @@
 """serve_config.yaml -> its applications on a Ray cluster of this machine alone, until they are interrupted
 
-python -m deployments.local_cluster serve_config.yaml [--dashboard] [MODULE ...]
-
-Each MODULE is imported once, before the workers are forked.
+python -m deployments.local_cluster serve_config.yaml [--dashboard]
 """
 
 import logging
@@ -10,10 +8,9 @@ import os
 import signal
 import socket
 import sys
-import tempfile
 import threading
 import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import cache
 from pathlib import Path
@@ -21,9 +18,11 @@ from typing import TYPE_CHECKING, Any
 
 import yaml
 
-from deployments import forked_workers, ray_internals
+from aiprod_components.errors import ConfigError
+from deployments import ray_internals
 from deployments.config.resources import lacking_resources
 from deployments.machine import is_apple_silicon
+from deployments.worker_errors import describe_failed_worker, wait_for_worker
 
 if TYPE_CHECKING:
     from ray.serve.schema import ServeStatus
@@ -32,38 +31,44 @@ log = logging.getLogger(__name__)
 
 # Files beside the config, by which the process that started this one learns what is wrong: it makes the first, and reads the second.
 QUESTION, REASON = "question", "reason"
+LOGS = "logs"  # beside the config too: a link to Ray's logs, once it runs
 FITTING = "name a config that fits this machine, or have one made with: aiprod serve --model NAME --weights FOLDER"
 BUSY = "if the machine is busy or short of memory, stop other programs and start again"
 LOOPBACK = "127.0.0.1"
 STARTS = 3  # of Ray: a raylet gives up when its agents take more than 15 s to start, which a busy machine may need
 
 
-def start_ray(folder: Path, *, modules: Iterable[str], dashboard: bool = False, keep_logs: bool = True, **options: Any) -> None:
-    """Start a cluster whose workers are forked after an import of `modules`. A dashboard is ten more processes.
+def start_ray(folder: Path | None = None, *, dashboard: bool = False, **options: Any) -> Path:
+    """Start a cluster, and return the folder of its logs. A dashboard is ten more processes.
 
-    The workers' sockets lie in `folder`, and without `keep_logs` Ray's own files too.
+    Ray's files lie in `folder`, which needs a short path; None leaves them at Ray's usual place.
     """
-    import ray
-
-    runtime_env: dict[str, Any] = {**forked_workers.runtime_env(folder, modules)}
-    environment = {} if keep_logs else {"RAY_TMPDIR": str(folder)}
+    environment = {} if folder is None else {"RAY_TMPDIR": str(folder)}
     if dashboard:
         # Its server asks the clouds' metadata addresses, even without usage statistics. A proxy that refuses keeps that on this machine.
         proxy = {"http_proxy": f"http://{LOOPBACK}:{_closed_socket().getsockname()[1]}", "no_proxy": f"{LOOPBACK},localhost"}
-        runtime_env["env_vars"] = {name: os.environ.get(name, os.environ.get(name.upper(), "")) for name in proxy}  # workers keep theirs
+        own = {name: os.environ.get(name, os.environ.get(name.upper(), "")) for name in proxy}
+        options["runtime_env"] = {"env_vars": own}  # workers keep the user's proxy
         environment |= proxy
     options |= {"include_dashboard": True} if dashboard else without_dashboard()
-    for starts_left in reversed(range(STARTS)):
-        try:
-            with _ending_children_on_error(), _inherited(environment):
-                ray.init(address="local", namespace="serve", runtime_env=runtime_env, **options)
-            break
-        except Exception as error:
-            if not starts_left:
-                raise
-            log.warning("Ray did not start; trying again: %s", error)
+    with _inherited(environment):
+        context = _init_ray(options)
     if not dashboard:
         ray_internals.kv_put.load()(ray_internals.dashboard_key, "", namespace=ray_internals.dashboard_key)
+    return Path(context.address_info["session_dir"]) / "logs"
+
+
+def _init_ray(options: Mapping[str, Any], starts: int = STARTS) -> Any:
+    import ray
+
+    try:
+        with _ending_children_on_error():
+            return ray.init(address="local", namespace="serve", **options)
+    except Exception as error:
+        if starts == 1:
+            raise
+        log.warning("Ray did not start; trying again: %s", error)
+    return _init_ray(options, starts - 1)
 
 
 def without_dashboard() -> dict[str, Any]:
@@ -147,7 +152,12 @@ def _answer_question(folder: Path) -> None:
     from ray import serve
 
     # Without a cluster, Serve would start one.
-    _write_reason(folder, f"{describe_unready(serve.status()) if ray.is_initialized() else 'Ray has not started'}; {BUSY}")
+    unready = describe_unready(serve.status()) if ray.is_initialized() else "Ray has not started"
+    _write_reason(folder, f"{unready}; {_find_cause(folder)}")
+
+
+def _find_cause(folder: Path) -> str:
+    return describe_failed_worker(folder / LOGS) or BUSY
 
 
 def _write_reason(folder: Path, text: str) -> None:
@@ -160,11 +170,14 @@ def noting_errors(folder: Path) -> Iterator[None]:
     """Write the error that ends the block. `serve run` prints its errors and exits, which leaves them as the exit's context."""
     try:
         yield
+    except ConfigError as error:
+        _write_reason(folder, str(error))
+        raise
     except (Exception, SystemExit) as ended:
         error = ended.__context__ if isinstance(ended, SystemExit) else ended
         if isinstance(error, Exception):
             said = " ".join(str(error).split()).rstrip(".") or type(error).__name__
-            _write_reason(folder, f"Ray could not start the server: {said}; {BUSY}")
+            _write_reason(folder, f"Ray could not start the server: {said}; {_find_cause(folder)}")
         raise
 
 
@@ -175,16 +188,15 @@ def main() -> None:
     beside = Path(config).parent
     threading.Thread(target=_end_with_parent, args=[os.getppid()], daemon=True).start()
     threading.Thread(target=_answer_question, args=[beside], daemon=True).start()
-    with noting_errors(beside), tempfile.TemporaryDirectory(prefix="aiprod-") as folder:
+    with noting_errors(beside):
         settings = yaml.safe_load(Path(config).read_text(encoding="utf-8"))
-        modules = [*forked_workers.PRELOADED, *(each for each in options if each != "--dashboard")]
         gpus = 1 if is_apple_silicon() else None  # Ray asks a system tool, and counts none when that takes more than 5 s
-        start_ray(Path(folder), modules=modules, dashboard="--dashboard" in options, num_gpus=gpus)
+        logs = start_ray(dashboard="--dashboard" in options, num_gpus=gpus)
+        (beside / LOGS).symlink_to(logs)
         if faults := list(lacking_resources(settings, ray.cluster_resources())):
             _write_reason(beside, f"{'; '.join(faults)}; {FITTING}")
             sys.exit("; ".join(faults))
-        remote: Any = ray.remote
-        remote(lambda: None).remote()  # starts the first worker, whose imports take seconds, beside these
+        wait_for_worker(logs)
         from ray.serve.scripts import cli
 
         cli(["run", config])  # Ray runs already, so this starts no other

@@ -20,11 +20,11 @@ from aiprod_components.extras import install_command
 from aiprod_components.training.tuning.loop import CHECKPOINT
 from aiprod_components.training.tuning.planning import Run, Watcher
 from deployments.local_cluster import start_ray
+from deployments.worker_errors import wait_for_worker
 
 if TYPE_CHECKING:
     from ray.train.torch import TorchTrainer
 
-MODULES = ("ray", "pandas", "aiprod_components.training.tuning.run")  # that each worker imports
 LOSSES = 3  # of workers without a new checkpoint between them; one more ends the run
 PATIENCE = 2 * 3600  # seconds that workers wait for each other: the first also makes the samples
 SMALL_STORE = 200_000_000  # bytes for what workers send each other by Ray, which is next to nothing
@@ -118,10 +118,11 @@ def _cluster(workers: int, *, uses_gpu: bool) -> Iterator[None]:
             return
         folder = Path(stack.enter_context(TemporaryDirectory(prefix="aiprod-", ignore_cleanup_errors=True)))
         cpus = max(os.cpu_count() or 1, workers)
-        start_ray(folder, modules=MODULES, keep_logs=False, num_cpus=cpus, object_store_memory=SMALL_STORE, log_to_driver=False)
+        logs = start_ray(folder, num_cpus=cpus, object_store_memory=SMALL_STORE, log_to_driver=False)
         stack.callback(ray.shutdown)
         if uses_gpu and (there := ray.cluster_resources().get("GPU", 0)) < workers:
             raise ConfigError(f"{workers} workers need {workers} GPUs, and this machine has {there:g}; lower --workers")
+        wait_for_worker(logs)
         yield
 
 

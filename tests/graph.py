@@ -18,8 +18,9 @@ from safetensors.torch import load_file, save_file
 from aiprod_cli.local_server import free_port
 from aiprod_components.architectures import ARCHITECTURES
 from deployments import ray_internals
-from deployments.forked_workers import PRELOADED
+from tests.forked_workers import forking
 from deployments.local_cluster import start_ray
+from deployments.worker_errors import wait_for_worker
 from deployments.telemetry import span_export
 from tests.collector import Collector, collecting, sent_to
 
@@ -39,7 +40,13 @@ ENVIRONMENT = {
     "RAY_USAGE_STATS_ENABLED": "0",
     "RAY_prestart_worker_first_driver": "0",
 }
-MODULES = (*PRELOADED, *ARCHITECTURES["aiprod"].preloads)
+MODULES = (  # slow imports that the workers of a server have in common
+    *("fastapi", "grpc", "pandas", "pyarrow.json", "pydantic.v1", "opentelemetry.sdk.trace"),
+    *("aiohttp", "requests", "yaml", "uvicorn", "httpcore2"),
+    *("deployments.api.request_reader", "deployments.storage.stores"),
+    "aiprod_components.stages.reward",
+    *ARCHITECTURES["aiprod"].preloads,
+)
 NOTHING: Mapping[str, str] = {}
 
 
@@ -97,14 +104,15 @@ def running_graph(
     from ray import serve
     from ray.serve.schema import ServeDeploySchema
 
-    with pytest.MonkeyPatch.context() as patch, tempfile.TemporaryDirectory(prefix="r", dir="/tmp", ignore_cleanup_errors=True) as folder:
+    with pytest.MonkeyPatch.context() as patch, ExitStack() as stack:
+        folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="r", dir="/tmp", ignore_cleanup_errors=True))
         kept = data or Path(folder) / "data"
         for name, value in (ENVIRONMENT | {"AIPROD_DATA": str(kept), **environment}).items():
             patch.setenv(name, value)
-        start_ray(
-            Path(folder), modules=[*MODULES, *modules], keep_logs=False, num_cpus=3, object_store_memory=800_000_000, log_to_driver=False
-        )
+        forked = stack.enter_context(forking(Path(folder), [*MODULES, *modules]))
+        logs = start_ray(Path(folder), runtime_env=forked, num_cpus=3, object_store_memory=800_000_000, log_to_driver=False)
         try:
+            wait_for_worker(logs)
             start = time.monotonic()
             with suppress(TimeoutError):  # Serve waits a minute for its proxy and goes on starting it; whether all is ready is asked below
                 serve.start(proxy_location="HeadOnly", http_options=config["http_options"], grpc_options=config["grpc_options"])

@@ -77,7 +77,7 @@ class Architecture(Generic[F]):
     convert           turns a single checkpoint file into a folder, for `aiprod convert`
     warnings          a family, a request and its plan -> what the client should know
     sound_is_optional whether pools without the stages for sound are planned silent
-    preloads          slow imports that its stages share; `aiprod serve` makes them once, before it forks its workers
+    preloads          slow imports that its stages share; the tests' clusters make them once for all workers
     """
 
     name: str

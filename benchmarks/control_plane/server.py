@@ -21,7 +21,6 @@ from aiprod_components.stages import stages_of
 from benchmarks.control_plane.deployed import CountingDispatcher, CountingIngress, IdleReplica
 from deployments.config.defaults import API, DEFAULTS, DISPATCHER, INGRESS
 from deployments.config.settings import ApiArgs, FamilyArgs
-from deployments.forked_workers import PRELOADED
 from deployments.local_cluster import start_ray
 
 FAMILY = FamilyArgs(name="miniature")
@@ -42,7 +41,7 @@ def cluster() -> Iterator[str]:
     """Run Serve as `aiprod serve` does, with the idle stages; give its URL."""
     port = free_port()
     with tempfile.TemporaryDirectory(prefix="r", dir="/tmp") as folder:
-        start_ray(Path(folder), modules=PRELOADED, keep_logs=False, log_to_driver=False)
+        start_ray(Path(folder), log_to_driver=False)
         try:
             serve.start(http_options={"host": LOOPBACK, "port": port})
             serve.run(serve.deployment(**NO_CPUS, autoscaling_config=_AT_ZERO)(Root).bind(*_stages()), name=FAMILY.name, route_prefix=None)

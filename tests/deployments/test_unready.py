@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+from types import SimpleNamespace
 
 import pytest
 from ray.serve.schema import ApplicationStatusOverview, DeploymentStatusOverview, ServeStatus
@@ -61,9 +62,10 @@ def test_a_ray_that_a_busy_machine_starts_too_slowly_is_started_again(tmp_path, 
         started.append(subprocess.Popen(["sleep", "600"]))
         if len(started) < 3:
             raise Exception("The current node timed out during startup.")  # as Ray does
+        return SimpleNamespace(address_info={"session_dir": tmp_path})
 
     monkeypatch.setattr("ray.init", init)
-    start_ray(tmp_path, modules=(), dashboard=True)
+    start_ray(tmp_path, dashboard=True)
     *failed, running = started
     assert [process.wait(10) for process in failed] == [-9, -9] and running.poll() is None
     running.kill()

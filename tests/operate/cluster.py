@@ -16,7 +16,7 @@ from typing import Any
 
 import httpx2
 
-from deployments.forked_workers import runtime_env
+from tests.forked_workers import forking
 from deployments.local_cluster import without_dashboard
 from tests.graph import ENVIRONMENT, MODULES, PATIENCE, graph_config, serve_client
 from tests.held import Ask, Held, held
@@ -134,12 +134,12 @@ def _pooled(config: dict[str, Any], pools: Mapping[str, int], data: Path) -> Ite
         os.environ.update(ENVIRONMENT, AIPROD_DATA=str(data), RAY_TMPDIR=folder)  # not where others look for a cluster
         os.environ["AIPROD_DEVICE"] = "cpu"  # in the place of the GPUs that Ray only counts
         os.environ["RAY_AUTH_TOKEN"] = "of-tests"  # from 2.61 on Ray's Cluster asks for one, and would write it to the home folder
-        with _raylets(config, pools) as actions:
+        with forking(Path(os.environ["RAY_TMPDIR"]), MODULES) as forked, _raylets(config, pools, forked) as actions:
             yield f"http://127.0.0.1:{config['http_options']['port']}", actions
 
 
 @contextmanager
-def _raylets(config: dict[str, Any], pools: Mapping[str, int]) -> Iterator[dict[str, Callable[..., Any]]]:
+def _raylets(config: dict[str, Any], pools: Mapping[str, int], forked: dict[str, str]) -> Iterator[dict[str, Callable[..., Any]]]:
     import ray
     from ray import serve
     from ray.cluster_utils import Cluster
@@ -157,7 +157,6 @@ def _raylets(config: dict[str, Any], pools: Mapping[str, int]) -> Iterator[dict[
     try:
         for pool, gpus in pools.items():
             add(pool, gpus)
-        forked = runtime_env(Path(os.environ["RAY_TMPDIR"]), MODULES)
         ray.init(address=raylets.address, namespace="serve", log_to_driver=False, runtime_env=forked)
         with suppress(TimeoutError):  # as in tests/graph.py
             serve.start(proxy_location="HeadOnly", http_options=config["http_options"], grpc_options=config["grpc_options"])

@@ -17,6 +17,7 @@ from aiprod_components import devices
 from aiprod_components.errors import ConfigError
 from aiprod_components.local import best_device
 from deployments.local_cluster import start_ray
+from tests.forked_workers import forking
 from deployments.stage.device import INDUCTOR, TRITON, granted_device, keep_compiled_code
 from tests.graph import ENVIRONMENT
 from tests.held import Ask, Held, held
@@ -53,11 +54,12 @@ def _look(gpus: float, environment: dict[str, str], is_simulated: bool, bundle: 
 def _two_gpus() -> Iterator[Held]:
     with tempfile.TemporaryDirectory(prefix="r", dir="/tmp", ignore_cleanup_errors=True) as folder:
         os.environ.update(ENVIRONMENT, CUDA_VISIBLE_DEVICES="4,6")
-        start_ray(Path(folder), modules=("ray", "torch"), keep_logs=False, num_cpus=1, num_gpus=2, object_store_memory=10**8)
-        try:
-            yield "", {"look": _look}
-        finally:
-            ray.shutdown()
+        with forking(Path(folder), ["torch"]) as forked:
+            start_ray(Path(folder), runtime_env=forked, num_cpus=1, num_gpus=2, object_store_memory=10**8)
+            try:
+                yield "", {"look": _look}
+            finally:
+                ray.shutdown()
 
 
 @pytest.fixture(scope="module")
