@@ -11,8 +11,8 @@ from typing import Any
 from aiprod_components.errors import ConfigError
 
 # A traceback that begins in the worker's script was not caught by anything.
-UNCAUGHT = re.compile(r'^  File ".*_worker\.py", line \d+, in <module>\n(?: .*\n)*(\S.*)\n', re.M)
-FATAL = re.compile(r'^Fatal Python error: (.+)\n(?:\n.*most recent call first.*\n +(File .+))?', re.M)
+UNCAUGHT = re.compile(r'^  File ".*_worker\.py", line \d+, in <module>\n(?: .*\n)*(\S.*)\n', re.MULTILINE)
+FATAL = re.compile(r"^Fatal Python error: (.+)\n(?:\n.*most recent call first.*\n +(File .+))?", re.MULTILINE)
 
 
 def describe_failed_worker(logs: Path) -> str | None:

@@ -18,11 +18,11 @@ from safetensors.torch import load_file, save_file
 from aiprod_cli.local_server import free_port
 from aiprod_components.architectures import ARCHITECTURES
 from deployments import ray_internals
-from tests.forked_workers import forking
 from deployments.local_cluster import start_ray
-from deployments.worker_errors import wait_for_worker
 from deployments.telemetry import span_export
+from deployments.worker_errors import wait_for_worker
 from tests.collector import Collector, collecting, sent_to
+from tests.forked_workers import forking
 
 ROOT = Path(__file__).parents[1]
 CONFIG = ROOT / "serve_config.yaml"

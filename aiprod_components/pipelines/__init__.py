@@ -4,6 +4,7 @@ A new pipeline joins `PIPELINES`.
 """
 
 from collections.abc import Collection, Mapping
+from types import MappingProxyType
 from typing import Any
 
 from pydantic.fields import FieldInfo
@@ -13,6 +14,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.families.lora_names import MOST_STEPS, names_meant
 from aiprod_components.pipelines.audio_to_video import AudioToVideo
 from aiprod_components.pipelines.distilled import Distilled
+from aiprod_components.pipelines.field_errors import explain as explain
 from aiprod_components.pipelines.field_errors import missing_fields, no_field, validated
 from aiprod_components.pipelines.field_types import AudioGuidance, LoraChoice, SkipGuidance
 from aiprod_components.pipelines.ic_lora import ICLora
@@ -122,7 +124,13 @@ def _carried_defaults(given: Mapping[str, Any], family: Family) -> dict[str, Any
     return found
 
 
-def choose_pipeline(model: str, *, named: object = None, fields: Collection[str] = (), families: Mapping[str, Family]) -> tuple[str, str]:
+def choose_pipeline(
+    model: str,
+    *,
+    named: object = None,
+    fields: Collection[str] = (),
+    families: Mapping[str, Family] = MappingProxyType({}),
+) -> tuple[str, str]:
     """Return the names of the family and the pipeline. `model` is FAMILY or FAMILY/PIPELINE, `named` the pipeline where it has a field.
 
     If neither names a pipeline, the request's fields decide (`PIPELINE_BY_FIELD`), and then the family, where it is one of `families`.
@@ -158,6 +166,11 @@ def parse_request(record: dict[str, Any], *, family: Family) -> VideoRequest:
     if family.has_two_transformers and isinstance(loras := record.get("loras"), list | tuple):
         record = record | {"loras": [half for lora in loras for half in _halves_of(lora, family)]}
     return with_defaults(pipeline, record, family=family).drop_unused_defaults(record.keys())
+
+
+def build_request(pipeline: str, fields: Mapping[str, Any], *, family: Family) -> VideoRequest:
+    """Make a request of a pipeline from its fields, as `parse_request` does."""
+    return parse_request({**fields, "pipeline": pipeline}, family=family)
 
 
 def _halves_of(lora: Any, family: Family) -> list[Any]:

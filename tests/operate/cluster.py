@@ -16,8 +16,8 @@ from typing import Any
 
 import httpx2
 
-from tests.forked_workers import forking
 from deployments.local_cluster import without_dashboard
+from tests.forked_workers import forking
 from tests.graph import ENVIRONMENT, MODULES, PATIENCE, graph_config, serve_client
 from tests.held import Ask, Held, held
 

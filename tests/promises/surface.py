@@ -47,6 +47,7 @@ RELEASED = Path(__file__).parent / "released"
 SOURCES = ("aiprod_capacity", "aiprod_cli", "aiprod_client", "aiprod_components", "deployments", "k8s")
 TOOLS = ("benchmarks", "loadtests", "tests")
 CLIENT = ("aiprod_client", "aiprod_client.grpc_client")
+PACKAGES = ("architectures", "families", "pipelines", "stages")  # of aiprod_components
 VARIABLE = re.compile(r"(AIPROD|OTEL)_[A-Z_]+")
 CODE = re.compile(r'\bcode"?\s*[=:]\s*"([a-z_]+)"')
 RUN_MODULE = re.compile(r"\bpython3?\s+-m\s+(\w+(?:\.\w+)*)")
@@ -70,6 +71,7 @@ def surface() -> Surface:
         "commands": dict(_commands(typer.main.get_command(app), "aiprod")),
         "python -m": dict(_runnable_modules()),
         "python": {f"{module}.{name}": _python(value) for module in CLIENT for name, value in _names(module)},
+        "functions": dict(_functions()),
         "serve_config": _serve_config(),
         "files": _files(),
         "metrics": {metric.name: " ".join([metric.kind, *metric.labels]) for metric in METRICS},
@@ -216,6 +218,14 @@ def _names(module: str) -> Iterator[tuple[str, Any]]:
     there = importlib.import_module(module)
     names = getattr(there, "__all__", [name for name, value in vars(there).items() if getattr(value, "__module__", "") == module])
     yield from ((name, getattr(there, name)) for name in names if not name.startswith("_"))
+
+
+def _functions() -> Iterator[tuple[str, Surface]]:
+    """Yield the parameters of the functions that `PACKAGES` define."""
+    for package in PACKAGES:
+        for name, value in _names(f"aiprod_components.{package}"):
+            if inspect.isfunction(value):
+                yield f"aiprod_components.{package}.{name}", parameters(value)
 
 
 def _python(value: Any) -> Surface:

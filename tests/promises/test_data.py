@@ -4,13 +4,13 @@ import asyncio
 import hashlib
 import json
 import shutil
-import sqlite3
 import time
-from contextlib import closing
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
+from sqlalchemy import Engine, event
 
 from aiprod_cli.local_server import free_port, running_server
 from aiprod_client import Client
@@ -26,10 +26,13 @@ Answers = dict[str, Any]
 
 STOPPED = "129f7f1"  # with queued jobs, a key, a tenant's limits and an event to deliver
 KILLED = "1476a61"  # in the middle of two jobs, with all its rows in SQLite's write-ahead log
+BATCHED = "5450b31"  # killed too, with a draft, an ended and an open batch, and queued jobs
+JULIAN_DAY_OF_1970 = 2440587.5
+with_batches = pytest.mark.parametrize("release", [BATCHED])
 with_tenants = pytest.mark.parametrize("release", [STOPPED])
 
 
-@pytest.fixture(params=[STOPPED, KILLED])
+@pytest.fixture(params=[STOPPED, KILLED, BATCHED])
 def release(request: pytest.FixtureRequest) -> str:
     return request.param
 
@@ -38,6 +41,23 @@ def release(request: pytest.FixtureRequest) -> str:
 def answers(release: str) -> Answers:
     """What the release said of its folder."""
     return json.loads((RELEASED / release / "answers.json").read_text(encoding="utf-8"))
+
+
+@pytest.fixture(autouse=True)
+def clock_of_the_release(answers: Answers) -> Iterator[None]:
+    """Set SQLite's clock to an hour after the last job: leases have expired, and nothing else has."""
+    then = max(video["created_at"] for video in answers["videos"]["data"]) + 3600
+    began = time.monotonic()
+
+    def julianday(now: str) -> float:
+        return JULIAN_DAY_OF_1970 + (then + time.monotonic() - began) / 86_400
+
+    def set_clock(connection: Any, record: object) -> None:
+        connection.create_function("julianday", 1, julianday)
+
+    event.listen(Engine, "connect", set_clock)
+    yield
+    event.remove(Engine, "connect", set_clock)
 
 
 @pytest.fixture
@@ -73,10 +93,7 @@ def test_every_file_is_served_as_it_was(api: Api, answers: Answers) -> None:
         assert (answer.status_code, hashlib.sha256(answer.content).hexdigest()) == (200, sha256), name
 
 
-def test_figures_of_ended_jobs_stay(api: Api, folder: Path, answers: Answers) -> None:
-    with closing(sqlite3.connect(folder / "jobs.sqlite")) as database, database:  # as if they had ended today, to be in the window
-        for table in ("ended_jobs", "ended_steps"):
-            database.execute(f"UPDATE {table} SET day = ?", [int(time.time() // 86_400)])
+def test_figures_of_ended_jobs_stay(api: Api, answers: Answers) -> None:
     released, now = answers["analytics"], api.client().get("/v1/analytics", params={"days": 2}).json()
     for part in ("families", "usage", "failures"):
         assert within(released[part], now[part]) == released[part]
@@ -111,17 +128,56 @@ def unfinished(answers: Answers) -> list[str]:
     return [video["id"] for video in answers["videos"]["data"] if video["status"] in ("queued", "in_progress")]
 
 
-def test_unfinished_jobs_are_made(folder: Path, answers: Answers, monkeypatch: pytest.MonkeyPatch) -> None:
+def make_videos(folder: Path, ids: list[str], monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """Run a dispatcher until these jobs have ended, and return their statuses."""
     args = ApiArgs.model_validate({"families": [{"name": "miniature"}], "data": str(folder)})
 
     async def statuses() -> list[str]:
         async with working(args, Stages(), monkeypatch) as dispatcher:
-            return [(await ended(dispatcher, video_id, seconds=PATIENCE)).status for video_id in unfinished(answers)]
+            return [(await ended(dispatcher, video_id, seconds=PATIENCE)).status for video_id in ids]
 
-    assert asyncio.run(statuses()) == ["completed"] * 2
+    return asyncio.run(statuses())
 
 
-@pytest.mark.parametrize("release", [KILLED])
+def test_unfinished_jobs_are_made(folder: Path, answers: Answers, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert set(make_videos(folder, unfinished(answers), monkeypatch)) == {"completed"}
+
+
+@with_batches
+def test_a_draft_is_finished_with_its_seed(api: Api, folder: Path, answers: Answers, monkeypatch: pytest.MonkeyPatch) -> None:
+    (draft,) = (video for video in answers["videos"]["data"] if video["draft"])
+    video = api.client().post(f"/v1/videos/{draft['id']}/finish", json={}).json()
+    assert video["seed"] == draft["seed"]
+    assert make_videos(folder, [video["id"]], monkeypatch) == ["completed"]
+
+
+@with_batches
+def test_batches_and_their_files_are_as_they_were(api: Api, answers: Answers) -> None:
+    http = api.client()
+    for route, released in answers["lists"].items():
+        assert within(released, http.get(route).json()) == released
+    for file, sha256 in answers["files of batches"].items():
+        assert hashlib.sha256(http.get(f"/v1/files/{file}/content").content).hexdigest() == sha256
+
+
+@with_batches
+def test_an_open_batch_ends_with_a_video_for_each_line(api: Api, answers: Answers, monkeypatch: pytest.MonkeyPatch) -> None:
+    http = api.client()
+    route = f"/v1/batches/{answers['open batch']}"
+
+    async def work() -> None:
+        async with working(api.args, Stages(), monkeypatch), asyncio.timeout(PATIENCE):
+            while (await asyncio.to_thread(http.get, route)).json()["status"] in ("in_progress", "finalizing"):
+                await asyncio.sleep(0.1)
+
+    asyncio.run(work())
+    batch = http.get(route).json()
+    assert batch["status"] == "completed"
+    lines = http.get(f"/v1/files/{batch['output_file_id']}/content").text.splitlines()
+    assert [json.loads(line)["response"]["body"]["status"] for line in lines] == ["completed"] * 4
+
+
+@pytest.mark.parametrize("release", [KILLED, BATCHED])
 def test_the_killed_servers_videos_are_in_its_log_alone(folder: Path) -> None:
     """So the tests above read the log. This fails once the folder in the repository has been opened in place."""
     (folder / "jobs.sqlite-wal").unlink()

@@ -17,8 +17,8 @@ from aiprod_components import devices
 from aiprod_components.errors import ConfigError
 from aiprod_components.local import best_device
 from deployments.local_cluster import start_ray
-from tests.forked_workers import forking
 from deployments.stage.device import INDUCTOR, TRITON, granted_device, keep_compiled_code
+from tests.forked_workers import forking
 from tests.graph import ENVIRONMENT
 from tests.held import Ask, Held, held
 

@@ -2733,3 +2733,43 @@ extras:
 - ltx2
 - train
 - dev
+functions:
+  aiprod_components.families.make_family:
+    name: at-1 named required
+    weights: named
+    loras: named
+    prompt_enhancer: named
+    depth_estimator: named
+    pose_estimator: named
+    reward: named
+    watermark: named
+    options: any
+  aiprod_components.pipelines.pipelines_of:
+    family: at-1 named required
+  aiprod_components.pipelines.default_pipeline:
+    family: at-1 named required
+  aiprod_components.pipelines.fields_of:
+    pipeline: at-1 named required
+    family: at-2 named
+  aiprod_components.pipelines.defaults_of:
+    family: at-1 named required
+    pipeline: at-2 named
+  aiprod_components.pipelines.choose_pipeline:
+    model: at-1 named required
+    named: named
+    fields: named
+    families: named required
+  aiprod_components.pipelines.parse_request:
+    record: at-1 named required
+    family: named required
+  aiprod_components.pipelines.build_request:
+    pipeline: at-1 named required
+    fields: at-2 named required
+    family: named required
+  aiprod_components.stages.stages_of:
+    family: at-1 named required
+  aiprod_components.stages.make_stage:
+    name: at-1 named required
+    family: at-2 named required
+    device: named required
+    ranks: named
