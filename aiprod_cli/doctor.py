@@ -13,6 +13,7 @@ import av
 import torch
 
 from aiprod_capacity.main_memory import total_bytes
+from aiprod_cli.xformers_check import describe_mismatch
 from aiprod_client.client import Client
 from aiprod_client.connection import DEFAULT_SERVER
 from aiprod_components.architectures import FAMILIES, make_family
@@ -33,7 +34,7 @@ class Report:
     """Versions of packages, and sizes in bytes; None where something is missing or unknown.
 
     `free` is the room on the disk of each of `folders`. `extras` has the packages that each lacks. `weights` has an entry for each
-    component of a family; a family that ships no weights has none.
+    component of a family; a family that ships no weights has none. `mismatches` says why an installed package cannot be used.
     """
 
     device: str
@@ -49,6 +50,7 @@ class Report:
     threads: int
     libx264: bool
     weights: dict[str, dict[str, int | None]]
+    mismatches: dict[str, str]
 
 
 def examine() -> Report:
@@ -56,6 +58,7 @@ def examine() -> Report:
     folders = {"videos": ApiArgs.model_validate({"families": [{"name": "miniature"}]}).folder, "models": cache_of("").parent}
     with Client(server) as client:
         is_ready = client.ready()
+    mismatch = describe_mismatch()
     return Report(
         device=torch.cuda.get_device_name(device) if device.type == "cuda" else device.type,
         device_memory=torch.cuda.get_device_properties(device).total_memory if device.type == "cuda" else None,
@@ -65,11 +68,16 @@ def examine() -> Report:
         server=server,
         is_server_ready=is_ready,
         extras={extra: [name for name, own in EXTRAS.items() if own == extra and not find_spec(name)] for extra in EXTRAS.values()},
-        versions={"python": platform.python_version(), **{package: version_of(package) for package in PACKAGES}},
+        versions={
+            "python": platform.python_version(),
+            **{package: version_of(package) for package in PACKAGES},
+            "cuda": torch.version.cuda,
+        },
         attention=backend_for(device, torch.float32),
         threads=torch.get_num_threads(),
         libx264="libx264" in av.codecs_available,
         weights={family: _weights(family) for family in FAMILIES},
+        mismatches={} if mismatch is None else {"xformers": mismatch},
     )
 
 
@@ -89,6 +97,7 @@ def facts_of(report: Report) -> list[tuple[str, str]]:
         ("attention", report.attention),
         ("threads", str(report.threads)),
         *((name, found or "not installed") for name, found in report.versions.items()),
+        *(("mismatch", f"{name} {why}") for name, why in report.mismatches.items()),
     ]
 
 
