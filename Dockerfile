@@ -2,6 +2,7 @@
 #   docker build --target cpu -t aiprod:0.1.0-cpu --build-arg TORCH_INDEX=URL .
 #   docker build --target gpu -t aiprod:0.1.0-gpu --build-arg EXTRAS=gpu,diffusers,train,postgresql,c2pa,telemetry .
 # TORCH_INDEX is where PyTorch's project serves its builds for CPUs. Without it pip takes the build for CUDA, which is gigabytes larger.
+# The extra gpu needs the build for CUDA. It brings xFormers only on x86-64, where that has a wheel.
 ARG PYTHON=3.11.13-slim-bookworm
 
 FROM python:${PYTHON} AS build
