@@ -25,6 +25,7 @@ from aiprod_cli.doctor import PACKAGES, version_of
 from aiprod_cli.gpu_check.processes import Child
 from aiprod_cli.gpu_check.results import FAILED, PASSED, SKIPPED, Card, Machine, Result
 from aiprod_cli.gpu_check.small_models import small_model
+from aiprod_cli.gpu_check.vae_checks import VAE_SAVINGS, VAESaving
 from aiprod_components.architectures import ARCHITECTURES, make_family
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.devices import ALLOCATOR, CHOICE, CPU, nvidia_driver, usable_gpu
@@ -147,6 +148,16 @@ def _lora(place: Place, *, is_merged: bool) -> tuple[Callable[[], Tensor], Calla
     return with_lora(lean=True), with_lora(lean=False)
 
 
+def _vae(saving: VAESaving, place: Place) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:
+    _need_diffusers()
+    return saving.forms(place.device, place.folder, is_large=place.is_large)
+
+
+def _need_diffusers() -> None:
+    if find_spec("diffusers") is None:
+        raise CannotRunError(f"this needs diffusers; install it with: {install_command('diffusers')}")
+
+
 def _attention(place: Place, *, is_masked: bool) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:
     tokens = 4096 if place.is_large else 64
     q, k, v = place.random(3, 1, tokens, 8, 128)
@@ -212,8 +223,8 @@ class Served:
             raise CannotRunError("this needs two cards")
         if self.own.get("compile") and place.device.type not in COMPILING:
             raise CannotRunError(f"PyTorch does not compile for {place.device.type}; with {CHOICE}=cpu this is checked on the CPU")
-        if self.model != "miniature" and find_spec("diffusers") is None:
-            raise CannotRunError(f"this needs diffusers; install it with: {install_command('diffusers')}")
+        if self.model != "miniature":
+            _need_diffusers()
         weights = {} if self.model == "miniature" else {"weights": str(small_model(self.folder or self.model, place.folder, heads=heads))}
         plain, own = (make_family(self.model, **weights, **{**model.plain, **self.both, **more}) for more in ({}, self.own))
         video = model.tiled if "tiling" in self.both else model.large if place.is_large and not self.on_cpu else model.small
@@ -333,6 +344,7 @@ CHECKS: Mapping[str, Check] = {
     "kernel attention": Kernel(partial(_attention, is_masked=False)),
     "kernel attention with a mask": Kernel(partial(_attention, is_masked=True)),
     **{f"{model} {name}": check for model in MODELS for name, check in _checks_of(model)},
+    **{name: Kernel(partial(_vae, each), each.tolerance, each.reference) for name, each in VAE_SAVINGS.items()},
 }
 
 
