@@ -71,7 +71,7 @@ bench: $(DEVELOPMENT)  ## measure the speed on this machine, in about an hour: d
 	$(BIN)/python -m benchmarks.control_plane load
 	$(BIN)/python -m benchmarks.servers
 	$(if $(SGLANG),$(BIN)/python -m benchmarks.rivals --sglang $(SGLANG))
-	$(BIN)/python -m benchmarks.true_size
+	$(BIN)/python -m benchmarks.true_size --write
 	$(BIN)/python -m benchmarks.pipelines
 	$(BIN)/python -m benchmarks.growth
 	$(BIN)/python -m benchmarks.page

@@ -1,10 +1,13 @@
 """Count the work of whole videos at true size, by default and with `reference: true`, and compute an H100's seconds.
 
-python -m benchmarks.true_size [NAME] [--only default] [--arg precision=float8_products]
+python -m benchmarks.true_size [NAME] [--only default] [--arg precision=float8_products | --write]
 
-With a name it prints each step with its costliest operations. The models have their published widths and no weights.
+It prints each step with the seconds and launches of its costliest operations. The models have their published widths and no weights.
+All workloads take about five minutes.
 """
 
+import json
+import re
 import sys
 from argparse import ArgumentParser, RawDescriptionHelpFormatter
 from collections import defaultdict
@@ -13,20 +16,24 @@ from dataclasses import dataclass
 from functools import cache, reduce
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any
+from typing import Any, TypedDict
 
 import yaml
 
 from aiprod_capacity.cards import find_card
 from aiprod_capacity.rehearsal import Rehearsal, StageNeeds
-from aiprod_capacity.requests import PROMPT, grey_picture
+from aiprod_capacity.requests import PROMPT, UNGUIDED, grey_picture
 from aiprod_components.architectures import make_family
 from aiprod_components.families.base import RANDOM, Family
 from aiprod_components.pipelines import parse_request
 from aiprod_components.values import Picture
+from benchmarks.measuring import RESULTS, ROOT, table
 from tests.diffusers.models import write_model
 from tests.diffusers.true_sizes import NAMED_LTX2, write_true_lora, write_true_model
 
+PAGE = ROOT / "docs/capacity.md"
+SECTION = re.compile(r"(?<=<!-- benchmarks.true_size -->\n).*?(?=<!-- end -->)", re.DOTALL)
+RESULT = RESULTS / "true_size.json"
 CARD = find_card("H100")
 LARGE = {"width": 1280, "height": 704, "num_frames": 121}
 SMALL = {"width": 832, "height": 480, "num_frames": 81}
@@ -36,6 +43,20 @@ PATHS: Mapping[str, Mapping[str, Any]] = {"default": {}, "reference": {"referenc
 COSTLIEST = 12  # operations that are printed for a step
 
 FolderOf = Callable[[str], Path]  # a model's short name -> its folder at true size
+
+
+class Figures(TypedDict):
+    """What a video takes. Memory is the most that any of its stages takes, with its weights and beside them."""
+
+    seconds: float
+    tflop: float
+    moved_gb: float
+    launches: float
+    peak_gb: float
+    working_gb: float
+
+
+Results = dict[str, dict[str, Figures]]  # by workload and path
 
 
 @dataclass(frozen=True)
@@ -55,8 +76,11 @@ WORKLOADS = {
         "wan2.2-i2v",
         {**SMALL, "num_inference_steps": 4, "guidance_scale": 1.0, "guidance_scale_2": 1.0, "loras": [{"name": LORA}]},
     ),
-    "ltx": Workload("LTX-2.3, guided", "ltx2.3", LARGE),
-    "aiprod": Workload("AIPROD v2, guided", "aiprod", LARGE),
+    "ltx": Workload("LTX-2.3, 30 steps of 4 passes", "ltx2.3", LARGE),
+    "ltx-like": Workload(
+        "LTX-2.3, 40 steps of 2 passes", "ltx2.3", {**LARGE, **UNGUIDED, "num_inference_steps": 40, "guidance_scale": 4.0}
+    ),
+    "aiprod": Workload("AIPROD v2, 40 steps of 2 passes", "aiprod", LARGE),
 }
 
 
@@ -64,9 +88,12 @@ def main() -> None:
     parser = ArgumentParser(description=__doc__, formatter_class=RawDescriptionHelpFormatter)
     parser.add_argument("name", nargs="?", choices=WORKLOADS)
     parser.add_argument("--only", choices=PATHS, help="count one path alone")
-    parser.add_argument("--arg", action="append", default=[], help="an option of the model, as NAME=VALUE")
+    either = parser.add_mutually_exclusive_group()
+    either.add_argument("--write", action="store_true", help="put the figures into results/true_size.json and docs/capacity.md")
+    either.add_argument("--arg", action="append", default=[], help="an option of the model, as NAME=VALUE")
     given = parser.parse_args()
     options = {name: yaml.safe_load(value) for name, _, value in (arg.partition("=") for arg in given.arg)}
+    results = read_results()
     with TemporaryDirectory() as scratch:
         tiny = cache(lambda name: write_model(name, Path(scratch, "tiny", name)))
         folder_of = cache(lambda name: write_true_model(name, Path(scratch, name), tiny=tiny))
@@ -74,6 +101,14 @@ def main() -> None:
             for path in [given.only] if given.only else PATHS:
                 steps = count(WORKLOADS[name], folder_of, **{**options, **PATHS[path]})
                 _show(f"{name}, {path}", steps)
+                results.setdefault(name, {})[path] = figures_of(steps)
+    if given.write:
+        RESULT.write_text(json.dumps(results, indent=2) + "\n", encoding="utf-8")
+        PAGE.write_text(SECTION.sub(section(results), PAGE.read_text(encoding="utf-8")), encoding="utf-8")
+
+
+def read_results() -> Results:
+    return json.loads(RESULT.read_text(encoding="utf-8"))
 
 
 def count(workload: Workload, folder_of: FolderOf, **options: Any) -> Mapping[str, StageNeeds]:
@@ -94,6 +129,35 @@ def _family_of(workload: Workload, folder_of: FolderOf, options: Mapping[str, An
         write_true_lora(folder, loras / f"{LORA}.safetensors", rank=RANK)
         options = {**options, "loras": str(loras)}
     return make_family("ltx2" if workload.model in NAMED_LTX2 else "wan", weights=str(folder), **options)
+
+
+def figures_of(steps: Mapping[str, StageNeeds]) -> Figures:
+    whole = reduce(StageNeeds.beside, steps.values())
+    return Figures(
+        seconds=round(whole.seconds(CARD), 2),
+        tflop=round(whole.flops / 1e12),
+        moved_gb=round(whole.moved / 1e9),
+        launches=round(whole.launches),
+        peak_gb=round(whole.peak / 1e9, 1),
+        working_gb=round(max(needs.working for needs in steps.values()) / 1e9, 1),
+    )
+
+
+def section(results: Results) -> str:
+    """Return the table of all workloads, and that of AIPROD v2 beside its goals."""
+    rows: list[tuple[str, ...]] = []
+    for name, workload in WORKLOADS.items():
+        pairs = zip(results[name]["default"].values(), results[name]["reference"].values(), strict=True)
+        size = "{width}x{height}x{num_frames}".format(**workload.fields)
+        rows.append((workload.title, size, *(f"{default:,} ({reference:,})" for default, reference in pairs)))
+    counts = table(("video", "size", "seconds", "TFLOP", "GB moved", "launches", "peak GB", "working GB"), rows)
+    own = results["aiprod"]["default"]
+    ltx = results["ltx-like"]["default"]
+    goals = [
+        ("speed", f"{100 * ltx['seconds'] / own['seconds']:.0f} %", "120 to 150 %"),
+        ("peak memory", f"{100 * own['peak_gb'] / ltx['peak_gb']:.0f} %", "70 %"),
+    ]
+    return counts + "\n" + table(("AIPROD v2 beside LTX-2.3, at equal steps and passes", "computed", "goal"), goals)
 
 
 def _show(title: str, steps: Mapping[str, StageNeeds]) -> None:

@@ -27,14 +27,14 @@ from aiprod_components.architectures import make_family
 from aiprod_components.architectures.hf.placement import blocks_of
 from aiprod_components.catalogue import CATALOGUE
 from aiprod_components.pipelines import parse_request
-from benchmarks import fitting_configs, process_memory
+from benchmarks import fitting_configs, process_memory, true_size
 from deployments.jobs.work import graph_of
 from tests.capacity.settings import times, traffic
 from tests.diffusers.conftest import FolderOf
 from tests.diffusers.models import MODELS, VARIANTS
 from tests.diffusers.true_sizes import NAMED, write_true_model
 
-QUICK = ("wan2.1-1.3b", "flux.2-klein-4b", "wan-2.1-i2v")
+QUICK = ("wan2.1-1.3b", "flux.2-klein-4b", "wan-2.1-i2v", "fastwan")
 UNNAMED = [name for name in MODELS | VARIANTS if name not in {tiny for tiny, _ in NAMED.values()}]
 TEXT = 512  # tokens of Wan's prompts
 # From the configs of Wan's repositories: width, feed-forward, blocks; and the tokens of the default video.
@@ -43,6 +43,8 @@ WAN = {
     "wan2.1-14b": (5120, 13_824, 40, 21 * 30 * 52),
     "wan2.2-5b": (3072, 14_336, 30, 31 * 22 * 40),
 }
+# The most seconds that a video may compute to on an H100; and those of diffusers' own networks, by an independent count.
+SECONDS = {"5b": (84, 128), "fastwan": (6, 18.8), "a14b": (11.7, 16.6), "ltx": (23, 36.5)}
 
 
 def cases(names: Any) -> list[Any]:
@@ -86,6 +88,25 @@ def test_a_true_model_is_accepted_planned_priced_and_rehearsed(name: str, true_f
 def test_the_smallest_video_of_every_model_is_rehearsed(name: str, folder_of: FolderOf):
     family = make_family("it", weights=str(folder_of(name)))
     assert Rehearsal(family, smallest_request(family).plan(family)).stages["denoiser"].working > 0
+
+
+@pytest.mark.parametrize("name", cases([*SECONDS, "aiprod"]))
+def test_a_video_takes_the_work_that_the_docs_state(name: str, true_folder: FolderOf):
+    counted = true_size.figures_of(true_size.count(true_size.WORKLOADS[name], true_folder))
+    stated = true_size.read_results()[name]["default"]
+    assert counted == pytest.approx(stated, rel=0.02), f"run python -m benchmarks.true_size {name} --write"
+
+
+@pytest.mark.parametrize("name", SECONDS)
+def test_the_stated_seconds_meet_their_goal(name: str):
+    goal, plain = SECONDS[name]
+    stated = true_size.read_results()[name]
+    assert stated["default"]["seconds"] <= goal
+    assert stated["reference"]["seconds"] == pytest.approx(plain, rel=0.02)
+
+
+def test_the_docs_show_the_stated_counts():
+    assert true_size.section(true_size.read_results()) in true_size.PAGE.read_text(encoding="utf-8")
 
 
 @pytest.mark.parametrize("name", cases(WAN))
