@@ -53,6 +53,7 @@ nav:
           - operations.md
           - moderation.md
           - performance.md
+          - vae.md
           - upgrades.md
           - telemetry.md
           - analytics.md

@@ -168,4 +168,4 @@ def test_serve_is_told_the_needs_of_the_default_video_where_a_card_is_tight(tmp_
     wan(transformer=wan_transformer(rope_max_seq_len=64)).save_pretrained(tmp_path)  # with positions for the default video
     args = {"name": "wan", "weights": str(tmp_path)}
     assert rehearse_default(args, []) == {} and rehearse_default(args, [H100]).keys() == {"main_memory"}
-    assert rehearse_default(args, [CardKind("T4", 16)])["working"]["vae_decoder"] > 81 * 480 * 832 * 3 * 4  # the frames in float32
+    assert rehearse_default(args, [CardKind("T4", 16)])["working"]["vae_decoder"] > 4 * 480 * 832 * 3 * 4  # four frames in float32

@@ -118,7 +118,7 @@ def test_a_made_config_reaches_full_batches_where_that_is_safe(count: int, worki
 def test_a_batch_on_a_shared_card_leaves_the_decoder_its_memory() -> None:
     needs = [Needs(LTX2.weights, {"denoiser": 0.5e9, "refiner": 1e9, "vae_decoder": size}) for size in (0, 5e9, 11e9)]
     batches = [choose_shared_batch(each.with_options(FLOAT8), H100) for each in needs]
-    assert batches == [8, 4, 1]
+    assert batches == [4, 4, 1]  # the first decoder has its share for larger tiles
 
 
 def test_without_a_rehearsal_a_card_that_the_weights_nearly_fill_has_no_batches() -> None:

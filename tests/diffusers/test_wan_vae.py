@@ -10,12 +10,15 @@ from diffusers import AutoencoderKLWan
 from torch import Tensor
 from torch.utils.flop_counter import FlopCounterMode
 
+from aiprod_capacity.rehearsal import cut_after
 from aiprod_components.architectures.diffusers.wan_decoder import WanDecoder, stream_frames
 from aiprod_components.architectures.diffusers.wan_encoder import WanEncoder
 from aiprod_components.kernels import frame_convolution
 from deployments.stage.card import find_storages
+from tests.diffusers.asking import Served, pattern, sent
+from tests.diffusers.conftest import FolderOf
 from tests.diffusers.true_sizes import WAN_5B_VAE
-from tests.small_videos import CPU
+from tests.small_videos import CPU, run_steps
 
 VERSIONS = {"2.1": {}, "2.2": WAN_5B_VAE}
 ROUNDING = 1e-5  # of sums in float32 that are taken in another order
@@ -99,3 +102,15 @@ def test_empty_frames_take_less_than_half_of_the_work(vae: Any, monkeypatch: pyt
 def test_a_shared_process_finds_the_folded_weights_to_move(vae: Any):
     decoder = WanDecoder(vae.decoder, torch.float16)
     assert sum(each.nbytes() for each in find_storages(decoder, CPU)) == sum(each.nbytes for each in decoder.parameters())
+
+
+@pytest.mark.parametrize("name", ["wan-2.2-a14b-i2v", pytest.param("wan-vace", marks=pytest.mark.slow)])
+def test_a_first_and_a_last_frame_are_encoded_as_by_the_reference(name: str, folder_of: FolderOf):
+    def encoded(**options: Any) -> Tensor:
+        served = Served(folder_of(name), **options)
+        plan = served.read(input_reference=sent(pattern(32)), last_frame=sent(pattern(32, shift=90)), num_frames=25).plan
+        *_, picture = run_steps(cut_after(plan, {"vae_encoder"}), served.stages).values()
+        results, latents = picture.open(CPU)
+        return (latents or results["prepare_video_latents"])[0]
+
+    assert error(encoded(), encoded(reference=True)) < ROUNDING
