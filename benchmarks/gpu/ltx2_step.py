@@ -6,12 +6,14 @@ The video has 121 frames of 1280 x 704. Measured are one step of the guided draf
 (one pass) and of the refinement at full size (one pass). `stage` is AIPROD's denoiser or refiner with sampler and guidance; `network` is
 diffusers' transformer alone, with PyTorch's attention and the same inputs. Weights are stored in bfloat16 or float8, and used in bfloat16.
 The GPU needs about 48 GB; nothing is downloaded. `--tiny` runs a tiny network on the CPU, as a trial.
+Utilisation counts the operations of whole passes, also where the stage shares blocks between two.
 """
 
 import argparse
 import json
 import sys
 from collections.abc import Callable, Iterator, Mapping
+from copy import deepcopy
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -20,7 +22,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from aiprod_components.architectures.hf.attention import choose_attention, use_attention
+from aiprod_components.architectures.hf.attention import choose_attention
 from aiprod_components.architectures.hf.prepare import compile_blocks
 from aiprod_components.architectures.ltx2.denoiser import LTX2FlowStage
 from aiprod_components.architectures.ltx2.family import AUDIO_RATE, DISTILLED_SIGMAS, REFINEMENT_SIGMAS, LTX2Family
@@ -125,22 +127,22 @@ def main(arguments: list[str] | None = None) -> int:
 
 def measure(precision: str, device: torch.device, *, tiny: bool, repeats: int) -> Iterator[dict[str, Any]]:
     """Measure the stage and the network alone, then both compiled if the precision allows it."""
-    # One network serves all cases, since two would not fit; only its attention changes.
     network = drawn(blank({**MODEL_23, **(TINY if tiny else {})}), device)
-    family = family_of(LTX2Options(precision=precision, attention="native"), network)
-    stage = LTX2FlowStage(family, transformer="transformer", device=device)
+    # Both networks have the same weights, since two copies would not fit.
+    fused = deepcopy(network, {id(weight): weight for weight in network.parameters()})
+    family = family_of(LTX2Options(precision=precision), fused)
+    reference = family_of(LTX2Options(precision=precision, attention="native", reference=True), network)
+    stage, plain = (LTX2FlowStage(each, transformer="transformer", device=device) for each in (family, reference))
     fastest = choose_attention(AUTO, device, dtype=family.dtype)
     cases = cases_of(family)
     for compiled in (False, True) if precision != FLOAT8 else (False,):
         if compiled:
             compile_blocks(network)
+            compile_blocks(fused)
         for case in cases:
             for what, attention in (("stage", fastest), ("network", "native")):
-                hooks = use_attention(network, attention, device=device)
-                work = step_of(stage, case) if what == "stage" else passes_of(stage, network, case)
+                work = step_of(stage, case) if what == "stage" else passes_of(plain, network, case)
                 seconds, memory = timed(work, device, repeats=repeats)
-                for hook in hooks:
-                    hook.remove()
                 yield {
                     "precision": precision,
                     "step": case.name,

@@ -55,7 +55,7 @@ def test_the_tiny_one_runs_and_writes_what_it_found(tmp_path: Path, monkeypatch:
     steps = ("guided draft", "distilled draft", "refinement")
     plain = {(precision, step, what) for precision in ("bfloat16", "float8") for step in steps for what in ("stage", "network")}
     assert rows == plain | {("bfloat16", step, f"{what}, compiled") for step in steps for what in ("stage", "network")}
-    assert len(blocks) == 2 and all(row["seconds"] > 0 and row["utilisation"] > 0 for row in found["steps"])
+    assert len(blocks) == 2 * 2 and all(row["seconds"] > 0 and row["utilisation"] > 0 for row in found["steps"])
 
 
 def test_without_a_card_it_says_so(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch):
