@@ -9,12 +9,17 @@ import torch
 from torch import nn
 from torch._dynamo.utils import counters
 
-from aiprod_components.architectures.diffusers import sequence
-from aiprod_components.architectures.hf import attention, processors, token_shares
-from aiprod_components.kernels import float8
-from aiprod_components.models import lora, lora_fuser, weight_changes
+from aiprod_components.architectures.diffusers import sequence, wan_blocks
+from aiprod_components.architectures.hf import attention, fused_blocks, processors, token_shares
+from aiprod_components.architectures.ltx2 import blocks
+from aiprod_components.kernels import float8, fused, tokens
+from aiprod_components.models import lora, lora_hooks, weight_changes
 
-IN_BLOCKS = (attention, processors, sequence, token_shares, float8, lora, lora_fuser, weight_changes)  # our code that compiled blocks run
+# Our code that compiled blocks run.
+IN_BLOCKS = (
+    *(attention, processors, sequence, token_shares, lora, lora_hooks, weight_changes),
+    *(float8, fused, tokens, fused_blocks, wan_blocks, blocks),
+)
 
 
 @contextmanager
@@ -31,6 +36,8 @@ def captured_only(backend: str = "eager") -> Iterator[None]:
 
 def _drop_type_checks(patch: pytest.MonkeyPatch) -> None:
     """Take off the checks that tests put on every function: the compiler cannot trace them."""
+    for kernel in fused.KERNELS.values():
+        patch.setattr(kernel, "plain", inspect.unwrap(kernel.plain))
     for module in IN_BLOCKS:
         classes = [each for each in vars(module).values() if inspect.isclass(each) and each.__module__ == module.__name__]
         for owner in (module, *classes):

@@ -43,6 +43,7 @@ NETWORKS = (
     *("wan-2.2-a14b", "wan-2.2-5b", "wan-2.1-i2v", "wan-vace", "hunyuan-video-1.5", "qwen-image", "z-image", "flux-dev"),
     *("flux-2-klein-base", "ltx-video-0.9.1", "skyreels-v2", "cogvideox", "cogvideox-1.5", "mochi", "kandinsky-5"),
 )
+MERGED = 1e-5  # in float32: compiled blocks merge no LoRA into a weight, and so round differently
 ROUNDING = 0.02  # sums in another order, in bfloat16, whose numbers are 0.8 % apart
 
 
@@ -173,13 +174,13 @@ def captured(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("captured")
-@pytest.mark.parametrize(("name", "precision"), [("wan-2.1", "bfloat16"), *((name, "float8_products") for name in NETWORKS)])
+@pytest.mark.parametrize(("name", "precision"), [("wan-2.1", "float32"), *((name, "float8_products") for name in NETWORKS)])
 def test_compiled_blocks_draw_the_same_before_with_and_after_a_lora(name: str, precision: str, folder_of: FolderOf, tmp_path: Path) -> None:
     write_lora(tmp_path / "style.safetensors", make_family("it", weights=str(folder_of(name))))
     plain, compiled = (Drafts(folder_of(name), precision=precision, loras=str(tmp_path), compile=each) for each in (False, True))
     expected, styled = plain(), plain(loras=[{"name": "style"}])
     assert apart(compiled(), expected) == 0 and counters["stats"]["unique_graphs"]
-    assert apart(compiled(loras=[{"name": "style"}]), styled) == 0 < apart(styled, expected)
+    assert apart(compiled(loras=[{"name": "style"}]), styled) < MERGED < apart(styled, expected)
     assert apart(compiled(), expected) == 0
 
 
@@ -189,10 +190,10 @@ def test_compiled_blocks_hear_the_differences_of_a_lora_to_norms_and_tables(fold
     file = write_lora(tmp_path / "style.safetensors", make_family("it", weights=str(folder_of("wan-2.1"))))
     differences = {"blocks.0.self_attn.norm_q.diff": torch.full((24,), 0.5), "blocks.1.diff_m": torch.full((1, 6, 24), 0.5)}
     save_file(load_file(file) | {f"diffusion_model.{key}": each for key, each in differences.items()}, tmp_path / "more.safetensors")
-    plain, compiled = (Drafts(folder_of("wan-2.1"), loras=str(tmp_path), compile=each) for each in (False, True))
-    assert apart(plain(loras=[{"name": "style"}]), plain(loras=[{"name": "more"}])) > 0
+    plain, compiled = (Drafts(folder_of("wan-2.1"), precision="float32", loras=str(tmp_path), compile=each) for each in (False, True))
+    assert apart(plain(loras=[{"name": "style"}]), plain(loras=[{"name": "more"}])) > 10 * MERGED
     for name in ("style", "more", "style"):
-        assert apart(compiled(loras=[{"name": name}]), plain(loras=[{"name": name}])) == 0, name
+        assert apart(compiled(loras=[{"name": name}]), plain(loras=[{"name": name}])) < MERGED, name
 
 
 @pytest.mark.slow

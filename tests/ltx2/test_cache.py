@@ -40,6 +40,8 @@ from tests.stages.watching import Counter as Progress
 CPU = torch.device("cpu")
 NOTHING, SOME, ALL = 1e-9, 0.45, 1e9  # thresholds, and how much is left out with them
 STEPS = 8
+# Without the cache, a perturbed pass takes the blocks before its perturbed one from a larger batch, which rounds differently.
+UNSHARED = {"skip_guidance": {"scale": 1.0, "blocks": (0,)}}
 KINDS: tuple[Pass, ...] = ("conditional", "unconditional", "perturbed", "isolated")
 
 __all__ = ["uncompiled"]  # a fixture
@@ -60,6 +62,7 @@ class Counting:
 
     def call(self, seed: int = 5, *, steps: int = STEPS, **fields: Any) -> Denoise:
         request = {"prompt": "rain", "num_frames": 9, "height": 64, "width": 64, "seed": seed, "pipeline": "ti2vid_one_stage", **fields}
+        request |= UNSHARED if self.family.attention_blocks else {}
         plan = parse_request({"num_inference_steps": steps, **request}, family=self.family).plan(self.family)
         (call,) = (step.call for step in plan.steps if isinstance(step.call, Denoise))
         return replace(call, prompt_embeds=prompt_for(self.family, seed))
@@ -333,7 +336,7 @@ def test_a_config_with_ranks_is_refused_as_well(folder_of: FolderOf, tmp_path: P
 
 
 def test_without_a_cache_the_transformer_is_as_it_was_loaded(cached: Cached):
-    plain, other = cached(0), cached(SOME)
+    plain, other = cached(0, reference=True), cached(SOME)
     assert type(plain.transformer.transformer_blocks) is nn.ModuleList
     assert plain.transformer.state_dict().keys() == other.transformer.state_dict().keys()
     (state,) = plain.step(plain.start())

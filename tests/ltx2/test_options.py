@@ -252,12 +252,14 @@ def test_compiled_blocks_are_captured_whole_but_for_the_pass_that_skips_attentio
 @pytest.mark.slow
 @pytest.mark.usefixtures("uncompiled")
 def test_a_lora_in_compiled_blocks_is_heard_and_gone_again(family_of: FamilyOf):
-    network, plain = (JointNetwork(family_of(compile=compiled), "transformer", device=CPU) for compiled in (True, False))
-    before = answers(network._transformer)
+    network, plain = (JointNetwork(family_of(precision="float32", compile=each), "transformer", device=CPU) for each in (True, False))
+    ask = partial(answers, dtype=torch.float32)
+    before = ask(network._transformer)
     with network.loras.beside([[LoraUse("distilled", 0.5)]]), plain.loras.beside([[LoraUse("distilled", 0.5)]]):
-        heard = answers(network._transformer)
-        assert max(differences(heard, answers(plain._transformer))) < 1e-6 < min(differences(heard, before))
-    assert max(differences(answers(network._transformer), before)) < 1e-6
+        heard = ask(network._transformer)
+        # Compiled blocks merge no LoRA into a weight, and so round differently.
+        assert max(differences(heard, ask(plain._transformer))) < 1e-5 < min(differences(heard, before))
+    assert max(differences(ask(network._transformer), before)) < 1e-6
 
 
 # Tiles
