@@ -37,7 +37,8 @@ def _decode(family: Family, size: Size, device: torch.device) -> Form:
     frames, height, width = size
     shape = (1, CHANNELS, 1 + frames // family.grid.time, height // SPACE, width // SPACE)
     latents = torch.randn(shape, generator=torch.Generator().manual_seed(0))
-    call = DecodeVideo((TensorTree.of(([latents], {})),), VideoShape(num_frames=frames, height=height, width=width, frame_rate=16.0))
+    clip: Any = TensorTree.of(([latents], {}))
+    call = DecodeVideo((clip,), VideoShape(num_frames=frames, height=height, width=width, frame_rate=16.0))
     stage = make_stage(call.stage, family, device=device)
     return lambda: torch.cat(list(stage.frames(call, NoProgress())), dim=1) - 127.5
 

@@ -80,7 +80,13 @@ def test_tiles_of_what_looks_at_no_neighbour_blend_into_the_whole():
 
 @pytest.mark.parametrize(
     "name",
-    ["wan-2.2-5b", *(pytest.param(name, marks=pytest.mark.slow) for name in ("flux-2-klein", "qwen-image", "cogvideox", "mochi"))],
+    [
+        "wan-2.2-5b",
+        *(
+            pytest.param(name, marks=pytest.mark.slow)
+            for name in ("flux-2-klein", "qwen-image", "cogvideox", "mochi", "hunyuan-video-1.5", "kandinsky-5")
+        ),
+    ],
 )
 @torch.inference_mode()
 def test_a_video_is_whole_with_room_and_in_tiles_without(name: str, folder_of: FolderOf):
@@ -88,7 +94,7 @@ def test_a_video_is_whole_with_room_and_in_tiles_without(name: str, folder_of: F
     call: Any = call_for(family, name)
     (latents,), _ = call.clips[0].open(CPU)
     vae = load_part(family, "vae")
-    overlap = {"wan-2.2-5b": 4, "flux-2-klein": 32}.get(name, 8)
+    overlap = {"wan-2.2-5b": 4, "hunyuan-video-1.5": 4, "flux-2-klein": 32}.get(name, 8)
     left = latents[..., : (latents.shape[-1] + overlap + 1) // 2]
     for room, seen in ((Room(1e12, 1e12), latents), (NO_ROOM, left)):
         decoded = vae.decode(seen).sample

@@ -13,6 +13,7 @@ from aiprod_capacity.fit import Saving, with_saving
 from aiprod_capacity.rehearsal import Rehearsal
 from aiprod_components.architectures import family_without_weights, make_family
 from aiprod_components.pipelines import default_pipeline, parse_request
+from aiprod_components.room import room_in_pool
 from aiprod_components.stage_table import STAGES
 from aiprod_components.stages import stages_of
 from deployments.config.defaults import MOST_TOGETHER, with_defaults
@@ -103,7 +104,11 @@ def test_one_card_holds_the_default_video_at_true_size_in_the_batches_of_its_exa
     args, card = config["applications"][0]["args"], CardKind("H100", 85)  # sold as 80 GB, which are GiB
     family = with_saving(family_without_weights("ltx2", hint="2.3", options=args), Saving("precision", args["precision"], ()))
     request = parse_request({"prompt": "waves", "pipeline": default_pipeline(family)}, family=family)
-    needs = Rehearsal(family, request.plan(family)).stages
+    rehearsal = Rehearsal(family, request.plan(family))
+    shares = {each["name"]: each["ray_actor_options"].get("num_gpus") for each in stages_in(config)}
+    weights = float(sum(each.weights for each in rehearsal.stages.values()))
+    room = room_in_pool(card.memory_gb * 1e9, weights=weights, share=shares["vae_decoder"], processes=len(shares))
+    needs = {stage: rehearsal.needs_in(room, stage) for stage in rehearsal.stages}
     batches = {each["name"]: each["user_config"].get("batch", MOST_TOGETHER) for each in stages_in(config)}
     others = sum((batches[stage] - 1) * (needs[stage].peak - needs[stage].weights) for stage in ("denoiser", "refiner"))
     assert card.fits(sum(each.peak for each in needs.values()) + others, processes=len(batches))

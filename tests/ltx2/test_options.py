@@ -24,6 +24,7 @@ from aiprod_components.architectures.ltx2.vae_decoder import LTX2VAEDecoder
 from aiprod_components.calls import DecodeVideo, EncodePrompt, LoraUse
 from aiprod_components.errors import ConfigError
 from aiprod_components.local import NoProgress
+from aiprod_components.room import NO_ROOM
 from aiprod_components.tensors import Latents
 from aiprod_components.values import VideoShape
 from deployments.config.settings import FamilyArgs
@@ -338,6 +339,14 @@ def test_an_encoder_sees_tiles_too(family_of: FamilyOf, monkeypatch: pytest.Monk
 )
 def test_large_videos_are_tiled_unless_told_otherwise(tiling: str, latents: int, tiled: bool):
     assert tiles.choose_tile(tiling, latents) == (tiles.TILE if tiled else tiles.WHOLE)
+
+
+def test_tiles_that_fit_the_room_need_not_be_square(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(tiles, "TILE", TIGHT)
+    x = torch.randn(1, 3, 10, 6, 8, generator=torch.Generator().manual_seed(0))
+    size = tiles.fit_tile(x, LATENTS, tiling="auto", room=NO_ROOM)
+    assert (size.frames, size.side, size.width) == (7, 4, 5)
+    torch.testing.assert_close(torch.cat([*run_tiled(partial(map, spread), x, size=size, given=LATENTS, made=PIXELS)], dim=2), spread(x))
 
 
 def test_the_decoder_shows_a_tiled_video_in_full_and_what_clips_share_once(family_of: FamilyOf, monkeypatch: pytest.MonkeyPatch):
