@@ -12,7 +12,7 @@ from torch import Tensor, nn
 from aiprod_components.errors import CheckpointError
 from aiprod_components.models.lora import Lora, weight_shapes
 from aiprod_components.models.lora_headers import misfit
-from aiprod_components.models.lora_hooks import LayerHooks, Scales
+from aiprod_components.models.lora_hooks import LayerHooks
 from aiprod_components.models.weight_changes import Bias, Change, Difference
 
 LAYERS = (nn.Linear, nn.Conv2d, nn.Conv3d)  # whose changes are computed beside them; other parameters are small, and are replaced
@@ -62,7 +62,7 @@ class LoraFuser:
         self._is_compiled = True
         for name, layer in self._model.named_modules():
             if isinstance(layer, LAYERS):
-                self._changes_of(name)
+                self._hooks_of(name)
 
     @contextmanager
     def beside(self, loras: Sequence[tuple[Lora, Sequence[float]]]) -> Iterator[None]:
@@ -73,9 +73,11 @@ class LoraFuser:
                     continue
                 scales = tuple(by_row[:1] if len(set(by_row)) == 1 else by_row)
                 for name, change in self._place(lora):
-                    if isinstance(self._owner(name)[0], LAYERS):
-                        (active := self._changes_of(name)).append((change, scales))
-                        undo.callback(active.pop)
+                    if isinstance(layer := self._owner(name)[0], LAYERS):
+                        hooks = self._hooks_of(name)
+                        hooks.active.append((change, scales))
+                        undo.callback(hooks.active.pop)
+                        undo.callback(hooks.unmerge, layer)
                     else:
                         assert len(scales) == 1 and isinstance(change, Bias | Difference), "only whole batches have these"
                         self._shift(name, change, scales[0], undo)
@@ -91,10 +93,10 @@ class LoraFuser:
         dtype = weight.dtype if weight.itemsize > 1 else self._dtype
         return change.placed(self._owner(name)[0], lambda tensor: tensor.to(self._device or weight.device, dtype))
 
-    def _changes_of(self, name: str) -> list[tuple[Change, Scales]]:
+    def _hooks_of(self, name: str) -> LayerHooks:
         if name not in self._hooks:
             self._hooks[name] = LayerHooks(self._model.get_submodule(name), lean=self._lean)
-        return self._hooks[name].active
+        return self._hooks[name]
 
     def _shift(self, name: str, change: Bias | Difference, scale: float, undo: ExitStack) -> None:
         """Hide a parameter behind an attribute of its name. The parameter itself stays, since offloading knows it by its identity.

@@ -26,7 +26,6 @@ class LayerHooks:
         self._is_merged = False
         if self._lean:
             layer.register_forward_pre_hook(self._merge)
-            layer.register_forward_hook(self._unmerge, always_call=True)
         layer.register_forward_hook(self._add, prepend=True)
 
     def _merge(self, layer: Any, given: tuple[Tensor, ...]) -> None:
@@ -48,13 +47,15 @@ class LayerHooks:
         vars(layer).update(merged)
         self._is_merged = True
 
-    def _unmerge(self, layer: nn.Module, *_: Any) -> None:
+    def unmerge(self, layer: nn.Module) -> None:
+        """Give the layer its own weight again. Call it after an error too: a hook with `always_call` would compile each block apart."""
         if self._is_merged:
             del vars(layer)["weight"], vars(layer)["bias"]
             self._is_merged = False
 
     def _add(self, layer: nn.Module, given: tuple[Tensor, ...], made: Tensor) -> None:
         if self._is_merged:
+            self.unmerge(layer)
             return
         for change, scales in self.active:
             for x, result, scale in _by_scale(given[0], made, scales):

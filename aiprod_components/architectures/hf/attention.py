@@ -11,7 +11,6 @@ import torch
 from diffusers.models.attention import AttentionModuleMixin
 from diffusers.models.attention_dispatch import AttentionBackendName, dispatch_attention_fn
 from torch import Tensor, nn
-from torch.utils.hooks import RemovableHandle
 
 from aiprod_components.architectures.hf.options import ATTENTIONS, NATIVE
 from aiprod_components.architectures.hf.processors import own_processor
@@ -45,9 +44,8 @@ def attend(name: str, q: Tensor, k: Tensor, v: Tensor) -> Tensor:
     return dispatch_attention_fn(q, k, v, backend=AttentionBackendName(ATTENTIONS[name].name))
 
 
-def use_attention(transformer: nn.Module, name: str, *, device: torch.device) -> list[RemovableHandle]:
-    """Use a backend of `ATTENTIONS`, and PyTorch's own in calls with a mask or with gradients. Return the hooks that choose."""
-    hooks: list[RemovableHandle] = []
+def use_attention(transformer: nn.Module, name: str, *, device: torch.device) -> None:
+    """Use a backend of `ATTENTIONS`, and PyTorch's own in calls with a mask or with gradients."""
     layers: list[Any] = [layer for layer in transformer.modules() if hasattr(layer, "processor")]
     for layer in layers:
         if (processor := own_processor(layer.processor, name, device=device)) is not None:
@@ -55,8 +53,7 @@ def use_attention(transformer: nn.Module, name: str, *, device: torch.device) ->
             continue
         _set_backend(layer, name)
         if name != NATIVE:
-            hooks.append(layer.register_forward_pre_hook(partial(_choose_for_call, name), with_kwargs=True))
-    return hooks
+            layer.register_forward_pre_hook(partial(_choose_for_call, name), with_kwargs=True)
 
 
 def _choose_for_call(name: str, layer: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
