@@ -50,7 +50,7 @@ def find_cuts(length: int, *, small: int, overlap: int) -> list[Cut]:
     return cuts
 
 
-def choose_size(cuts: Sequence[Sequence[Cut]], need: Callable[[Size], int], room: Room, *, is_modest: bool, ranks: int = 1) -> Size:
+def choose_size(cuts: Sequence[Sequence[Cut]], need: Callable[[Size], float], room: Room, *, is_modest: bool, ranks: int = 1) -> Size:
     """Return the tiles that are done soonest of those that fit, or else the smallest. `need` returns the bytes for a size.
 
     `cuts` are those of time, height and width; ranks share the tiles of a frame. A modest video may take more than its stage's share to

@@ -15,6 +15,7 @@ from aiprod_components.architectures.diffusers.vae_tiles import VAES, Mosaic
 from aiprod_components.architectures.diffusers.wan_decoder import WanDecoder, stream_frames
 from aiprod_components.architectures.diffusers.wan_layers import WAN_VAE
 from aiprod_components.architectures.hf.outline import build_network
+from aiprod_components.architectures.ltx2.tiles import LATENTS, fit_tile
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.errors import CancelledError
 from aiprod_components.models.tile_choice import WORKSPACE, Cut, choose_size, find_cuts
@@ -68,6 +69,13 @@ def test_the_room_is_a_share_of_what_weights_leave(
     process = [(family, stage) for stage in (sizes if is_shared else ["vae_decoder"])]
     room = vae_room.room_of_replica(family, "vae_decoder", process=process, memory=gigabytes * 1e9, share=share, cards=cards)
     assert room.planned == pytest.approx(planned * 1e9)
+
+
+@pytest.mark.parametrize(("frames", "is_whole"), [(16, True), (17, False)])
+def test_ltx2_tiles_what_cuda_cannot_pad_on_any_card(frames: int, is_whole: bool):
+    """At 1920x1088, diffusers' decoder pads 2**31 numbers from 129 frames on."""
+    size = fit_tile(torch.empty(1, 128, frames, 34, 60, device="meta"), LATENTS, tiling="auto", room=Room(1e12, 1e12))
+    assert ((size.frames, size.side, size.width) == (frames, 34, 60)) == is_whole
 
 
 def test_tiles_of_what_looks_at_no_neighbour_blend_into_the_whole():

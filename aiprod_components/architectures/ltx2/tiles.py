@@ -46,6 +46,7 @@ LATENTS, PIXELS = Unit(1, 1), Unit(8, 32)  # the first latent frame is a single 
 TILE = TileSize(frames=9, side=24, shared_frames=4, shared_side=4)  # 65 frames of 768 x 768
 WHOLE = TileSize(frames=10**6, side=10**6, shared_frames=0, shared_side=0)
 LARGE = 16 * 22 * 40  # latents above which fixed tiling begins: 121 frames of 1280 x 704
+MOST_PADDED = 2**31  # numbers: LTX-2.0 pads by reflection, for which CUDA has only indices of 32 bits
 FOOTPRINT = Footprint(100, 345)  # of the encoder and of the decoder
 
 
@@ -76,7 +77,9 @@ def fit_tile(x: Tensor, unit: Unit, *, tiling: str, room: Room | None, ranks: in
     if room is None or tiling != "auto":
         return choose_tile(tiling, math.prod(whole))
 
-    def need(tile: Size) -> int:
+    def need(tile: Size) -> float:
+        if _count_padded(tile) >= MOST_PADDED:
+            return math.inf
         pixels = tile[0] * PIXELS.frames * math.prod(sides) * PIXELS.side**2
         return x.element_size() * FOOTPRINT.numbers(tile, space=PIXELS.side) + FRAME_BYTES * pixels + x.nbytes
 
@@ -84,6 +87,13 @@ def fit_tile(x: Tensor, unit: Unit, *, tiling: str, room: Room | None, ranks: in
     cuts += [find_cuts(side, small=TILE.side, overlap=TILE.shared_side) for side in sides]
     frames, height, width = choose_size(cuts, need, room, is_modest=math.prod(whole) <= LARGE, ranks=ranks)
     return replace(TILE, frames=frames, side=height, width=width)
+
+
+def _count_padded(tile: Size) -> int:
+    """Count the numbers of the decoder's largest tensor, with its padding. It has 128 channels for each 4 x 4 pixels."""
+    frames = (tile[0] - 1) * PIXELS.frames + 1
+    sides = [side * PIXELS.side // 4 for side in tile[1:]]
+    return 128 * math.prod(length + 2 for length in (frames, *sides))
 
 
 def choose_tile(tiling: str, latents: int) -> TileSize:
