@@ -3,6 +3,7 @@
 Planning needs only this description. torch is loaded when a stage loads the first network.
 """
 
+import math
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -237,6 +238,10 @@ class Family:
     def hub_of(self, network: str) -> HubName | None:
         """Return the name of the folder on the hub from which a network is fetched when it is loaded, or None."""
         return self.named.get(self.replaced[network]) if network in self.replaced else None
+
+    def count_weights(self, name: str) -> int:
+        """Count the numbers in a network's weights, by the headers of its files."""
+        return sum(map(math.prod, self.describe(name, self.folder_of(name)).shapes.values()))
 
     def quantized_bytes(self, name: str) -> int | None:
         """Return the size of a network that stays quantized in memory, or None."""

@@ -1,6 +1,5 @@
 """Add up the bytes of a stage's weights without loading them."""
 
-import math
 from collections.abc import Mapping
 
 from aiprod_components.families.base import Family
@@ -11,12 +10,9 @@ BYTES = 2  # of a weight in bfloat16
 
 
 def weight_bytes(family: Family, stage: str) -> int:
-    """Add up a stage's weights in bfloat16, unless they are quantized, by the headers of its files."""
+    """Add up a stage's weights in bfloat16, unless they are quantized."""
     networks = [name for name in family.networks_of(stage) if family.has(name)]
-    return sum(
-        family.quantized_bytes(name) or BYTES * sum(map(math.prod, family.describe(name, family.folder_of(name)).shapes.values()))
-        for name in networks
-    )
+    return sum(family.quantized_bytes(name) or BYTES * family.count_weights(name) for name in networks)
 
 
 def stored_shares(family: Family) -> Mapping[str, float]:

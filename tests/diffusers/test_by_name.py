@@ -18,6 +18,7 @@ from aiprod_cli import made_config, main
 from aiprod_cli.local_server import ServerError
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import CheckpointError
+from aiprod_components.families.weight_sizes import resident_bytes
 from aiprod_components.hub import fetch_folder
 from aiprod_components.stages import make_stage
 from deployments.config.settings import FamilyArgs
@@ -46,6 +47,12 @@ def aiprod(*words):
 
 def weights_in(files):
     return sorted(file for file in files if file.endswith(("safetensors", ".bin")))
+
+
+def test_the_room_for_tiles_is_the_same_before_and_after_weights_are_fetched(hub):
+    before = resident_bytes(Served(WAN).family, "text_encoder")
+    make_stage("text_encoder", Served(WAN).family, device=CPU)
+    assert resident_bytes(Served(WAN).family, "text_encoder") == before > 0
 
 
 def test_a_stage_fetches_its_own_weights_and_the_api_none(hub, folder_of):

@@ -83,6 +83,12 @@ class FolderFamily(Family):
     def is_quantized(self, name: str) -> bool:
         return (self.single_file(name) or "").partition("@")[0].endswith(GGUF)
 
+    def count_weights(self, name: str) -> int:
+        """Count weights that are fetched by their config, whether they are here yet or not: the VAE's tiles depend on the count."""
+        if name in self.components or not self.is_deferred(name):
+            return super().count_weights(name)
+        return sum(weight.numel() for weight in self.outline(name).parameters())
+
     def quantized_bytes(self, name: str) -> int | None:
         if (file := self.single_file(name)) is None or not self.is_quantized(name):
             return None
