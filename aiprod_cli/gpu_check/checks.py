@@ -118,13 +118,13 @@ def _fused(kernel: fused.Kernel[..., Any], place: Place) -> tuple[Callable[[], T
         raise CannotRunError(NO_FLOAT8)
     if fault := kernel.fault(place.device, torch.bfloat16):  # of all its variants and results
         raise ConfigError(f"replicas fall back to plain PyTorch: {fault}")
-    given = kernel.trial(place.device, torch.bfloat16, tokens=4096)
 
-    def last_result(form: Callable[..., Any]) -> Tensor:
+    def last_result(form: Callable[..., Any], given: tuple[Any, ...]) -> Tensor:
         made = form(*given)
         return made if isinstance(made, Tensor) else made[-1]
 
-    return partial(last_result, kernel.triton), partial(last_result, kernel.plain)
+    trial = partial(kernel.trial, place.device, torch.bfloat16, tokens=4096)  # for each form, since it may overwrite its arguments
+    return partial(last_result, kernel.triton, trial()), partial(last_result, kernel.plain, trial())
 
 
 def _product(place: Place) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:

@@ -8,7 +8,7 @@ import logging
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
-from functools import partial
+from functools import cached_property, partial
 from importlib import import_module
 from pathlib import Path
 from pkgutil import iter_modules, resolve_name
@@ -54,9 +54,13 @@ class Kernel(Generic[P, R]):
             return self.triton(*args, **kwargs)
         return self.plain(*args, **kwargs)
 
-    @property
-    def triton(self) -> Callable[P, R]:
-        """The form in Triton. Raises ImportError where that is missing."""
+    def triton(self, *args: P.args, **kwargs: P.kwargs) -> R:
+        """Call the form in Triton. Raises ImportError where that is missing."""
+        with torch.cuda.device_of(args[0]):  # Triton launches on the current card
+            return self._triton(*args, **kwargs)
+
+    @cached_property
+    def _triton(self) -> Callable[P, R]:
         return resolve_name(f"{__package__}.{self._module}:{self.name}")
 
     def trial(self, device: torch.device, dtype: torch.dtype, *, tokens: int = TRIAL_TOKENS) -> tuple[Any, ...]:

@@ -5,7 +5,6 @@
 
 from typing import Any
 
-import torch
 import triton  # pyright: ignore[reportMissingImports]  # optional
 import triton.language as tl  # pyright: ignore[reportMissingImports]
 from torch import Tensor
@@ -67,5 +66,4 @@ def _launch(kernel: Any, *args: Any, over: Tensor) -> None:
     width = over.shape[-1]
     block = 1 << (width - 1).bit_length()
     rows = max(NUMBERS // block, 1)
-    with torch.cuda.device_of(over):
-        kernel[(triton.cdiv(_rows(over), rows),)](*args, WIDTH=width, ROWS=rows, BLOCK=block)
+    kernel[(triton.cdiv(_rows(over), rows),)](*args, WIDTH=width, ROWS=rows, BLOCK=block)

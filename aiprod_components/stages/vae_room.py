@@ -26,11 +26,11 @@ def room_of(family: Family, device: torch.device) -> Room:
 
 
 def total_memory(device: torch.device) -> float:
-    """Return the bytes of the current GPU, or of main memory where it has none of its own."""
+    """Return the bytes of a GPU, or of main memory where it has none of its own."""
     if device.type == "mps":
         return float(torch.mps.recommended_max_memory())
     module = torch.get_device_module(device)
-    return float(module.mem_get_info()[1]) if hasattr(module, "mem_get_info") else total_bytes()
+    return float(module.mem_get_info(device.index)[1]) if hasattr(module, "mem_get_info") else total_bytes()
 
 
 def room_alone(family: Family, memory: float) -> Room:
