@@ -133,8 +133,10 @@ def _filled(step: Step, plan: Plan, family: Family, results: dict[str, Any]) -> 
 
 def _blank_result(family: Family, call: Call[Any]) -> Any:
     assert family.architecture.outline is not None
+    precision = torch.get_float32_matmul_precision()
     with _WithoutNumbers():
         stage = make_stage(call.stage, family.architecture.outline.load()(family), device=META)
+        torch.set_float32_matmul_precision(precision)  # another stage's choice is not this process's
         with torch.inference_mode():
             # Steps change no size.
             return stage.finish(stage.start(call)) if isinstance(call, Denoise | Refine) else stage.run(call, NoProgress())
