@@ -227,7 +227,7 @@ def _shortened(call: Call[Any], *, is_cached: bool) -> Call[Any]:
             # Noise levels have no numbers here, so the first of two transformers takes every step. The second one has its shape.
             whole = Sample(**{each.name: getattr(call, each.name) for each in fields(Sample)})
             scale = max(call.guidance_scale, call.schedule.guidance_scale_2 or 0)
-            schedule = replace(call.schedule, sigmas=None, guidance_scale_2=None)
+            schedule = replace(call.schedule, sigmas=None, guidance_scale_2=None, partial_guidance=None)
             return replace(
                 whole, num_inference_steps=2, high_steps=None, guidance_scale=scale, loras=_unchecked(call.loras), schedule=schedule
             )

@@ -88,12 +88,13 @@ class Needs:
         return Needs({stage: size * shares.get(stage, 1) for stage, size in weights.items()}, working)
 
     def in_pools(self, stages: Sequence[str], card: CardKind) -> float:
-        """Return what these pools need on one card, where the decoder's tiles grow into its share of what the weights leave."""
-        if "vae_decoder" not in stages or "vae_decoder" not in self.working:
+        """Return what these pools need on one card, where a VAE's tiles grow into its share of what the weights leave."""
+        tiling = [stage for stage in ("vae_encoder", "vae_decoder") if stage in stages and self.working.get(stage)]
+        if not tiling:
             return self.of(stages)
         weights = float(sum(self.weights[stage] for stage in stages))
         room = room_in_pool(card.memory_gb * 1e9, weights=weights, share=1 / len(stages), processes=len(stages))
-        return self.of(stages) + max(room.planned / WORKSPACE - self.working["vae_decoder"], 0)
+        return self.of(stages) + sum(max(room.planned / WORKSPACE - self.working[stage], 0) for stage in tiling)
 
     def of(self, stages: Iterable[str]) -> float:
         """Return what these stages need when they all compute at once."""
