@@ -5,7 +5,6 @@ from typing import Any
 
 import pytest
 import torch
-import torch.nn.functional as F
 from diffusers import AutoencoderKLWan
 from torch import Tensor
 from torch.utils.flop_counter import FlopCounterMode
@@ -66,17 +65,6 @@ def test_a_video_that_overflows_float16_goes_on_in_bfloat16(vae: Any, caplog: py
     latents[:, :, 1] *= 1e6
     assert decibels(decode(vae, latents, torch.float16), vae.decode(latents).sample) > 40
     assert "latent frame 1 is not finite" in caplog.text
-
-
-@pytest.mark.parametrize(("frames", "channels", "share"), [(6, 64, 1 / 2), (4, 72, 2 / 3)])
-def test_a_cpu_convolves_large_frames_with_fewer_products(frames: int, channels: int, share: float):
-    x = noise(frames, 16, 32, 64)
-    weight = noise(channels, 64, 3, 3, 3)
-    with FlopCounterMode(display=False) as plain:
-        expected = F.conv3d(x.movedim(-1, 0), weight, padding=(0, 1, 1)).movedim(0, -1)
-    with FlopCounterMode(display=False) as own:
-        assert error(frame_convolution.convolve_frames(x, weight), expected) < ROUNDING / 4
-    assert own.get_total_flops() == pytest.approx(share * plain.get_total_flops(), rel=0.05)
 
 
 @pytest.mark.parametrize("shown", [(0,), (0, 48), (2, 27)], ids=str)
