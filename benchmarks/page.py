@@ -10,7 +10,7 @@ from matplotlib import rc_context
 from matplotlib.figure import Figure
 
 from benchmarks.control_plane.page import sections
-from benchmarks.measuring import ROOT, measured, read, table
+from benchmarks.measuring import RESULTS, ROOT, measured, read, table
 from benchmarks.rivals.figures import side_by_side
 
 PAGE, PLOT = ROOT / "docs/speed.md", "speed_growth.png"
@@ -44,7 +44,15 @@ included. One process on one thread takes {alone:.0f} ms for each. {measured}
 RIVALS = """
 ## Beside SGLang
 
-A random Wan on a CPU ([method](rivals.md)); ratios to SGLang in brackets. {measured}
+Wan at its true widths, with random weights, fewer blocks and small videos, in float32 on a CPU ([method](rivals.md)). Figures are medians
+of alternating rounds, with their range in brackets. Pools denoise one video while they decode another, so their stages' seconds overlap.
+The [check](rivals.md#the-check-of-equal-work) is 0 for diffusers' video and 1 for one with less work. Each second table divides a video's
+arithmetic among the parts: see [what the figures predict](rivals.md#what-the-figures-predict).
+"""
+RIVALS_MODEL = """
+### {title}
+
+{rounds} rounds of {many} videos at once. {measured}
 
 """
 ONE_REQUEST = """
@@ -96,8 +104,12 @@ def tiny(result: dict[str, Any]) -> str:
 
 
 def beside_sglang() -> str:
-    result = read("rivals")
-    return RIVALS.format(measured=measured(result)) + side_by_side(result["servers"])
+    text = RIVALS
+    for file in sorted(RESULTS.glob("rivals_*.json")):
+        result = read(file.stem)
+        rounds = len(result["servers"]["shared"]["rounds"])
+        text += RIVALS_MODEL.format(**result, rounds=rounds, measured=measured(result)) + side_by_side(result)
+    return text
 
 
 def one_request(result: dict[str, Any]) -> str:

@@ -5,28 +5,43 @@ python -m benchmarks.rivals.plain FOLDER PORT
 
 import sys
 from concurrent.futures import Future, ThreadPoolExecutor
+from pathlib import Path
 from typing import Any
 
 import diffusers
+import numpy as np
 import torch
 import uvicorn
 from fastapi import FastAPI, Response
+from jaxtyping import UInt8
 
 from aiprod_components.media.encode import encode_chunks
 
 FRAME_RATE = 16
 
 
-def app(folder: str) -> FastAPI:
+def load_pipeline(folder: Path | str) -> Any:
     library: Any = diffusers
     pipeline = library.WanPipeline.from_pretrained(folder)
     pipeline.set_progress_bar_config(disable=True)
-    api, one_at_a_time, videos = FastAPI(), ThreadPoolExecutor(1), list[Future[bytes]]()
+    return pipeline
 
-    def make(size: str, seed: int, **fields: Any) -> bytes:
-        width, height = map(int, size.split("x"))
-        frames = pipeline(width=width, height=height, generator=torch.Generator().manual_seed(seed), **fields).frames
-        return encode_chunks([torch.as_tensor((frames * 255).round().astype("uint8"))], frame_rate=FRAME_RATE)
+
+def make_frames(pipeline: Any, *, size: str, seed: int, **fields: Any) -> UInt8[np.ndarray, "T H W 3"]:
+    """Return the frames of a request, before any codec."""
+    width, height = map(int, size.split("x"))
+    (frames,) = pipeline(width=width, height=height, generator=torch.Generator().manual_seed(seed), **fields).frames
+    return (frames * 255).round().astype("uint8")
+
+
+def app(folder: str) -> FastAPI:
+    pipeline = load_pipeline(folder)
+    api = FastAPI()
+    one_at_a_time = ThreadPoolExecutor(1)
+    videos: list[Future[bytes]] = []
+
+    def make(fps: int = FRAME_RATE, **fields: Any) -> bytes:
+        return encode_chunks([torch.as_tensor(make_frames(pipeline, **fields))[None]], frame_rate=fps)
 
     async def create(fields: dict[str, Any]) -> dict[str, int]:
         videos.append(one_at_a_time.submit(make, **fields))
