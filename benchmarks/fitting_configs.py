@@ -1,12 +1,13 @@
 """Write the table of docs/models.md that has, for each model and size of card, what `aiprod serve` chooses and its memory.
 
-python -m benchmarks.fitting_configs
+python -m benchmarks.fitting_configs [--models wan2.2-5b,mochi]
 
-The models have their published widths and no weights, so every figure is computed. It takes some minutes.
+The models have their published widths and no weights, so every figure is computed. A model takes about half a minute,
+and its row is written at once.
 """
 
 import re
-from collections.abc import Callable
+from collections.abc import Mapping
 from dataclasses import replace
 from functools import cache
 from pathlib import Path
@@ -32,21 +33,32 @@ PAGE = ROOT / "docs" / "models.md"
 CARDS = [CardKind(f"{size} GB", size) for size in (24, 48, 80, 141)]
 MODELS = (*NAMED, *NAMED_LTX2)
 HEAD = "| model | default video |"
+TABLE = re.compile(rf"{re.escape(HEAD)}.*\n(?:\|.*\n)*")
 
 
 def main() -> None:
-    read_options(__doc__)
+    options = read_options(__doc__, models=",".join(MODELS))
     with TemporaryDirectory() as scratch:
         tiny = cache(lambda name: write_model(name, Path(scratch, "tiny", name)))
-        made = table(lambda name: write_true_model(name, Path(scratch, name), tiny=tiny))
-    PAGE.write_text(re.sub(rf"{re.escape(HEAD)}.*\n(\|.*\n)*", made, PAGE.read_text(encoding="utf-8")), encoding="utf-8")
+        for name in options.models.split(","):
+            row = row_of(write_true_model(name, Path(scratch, name), tiny=tiny))
+            page = PAGE.read_text(encoding="utf-8")
+            PAGE.write_text(TABLE.sub(table(read_rows(page) | {name: row}), page), encoding="utf-8")
 
 
-def table(folder_of: Callable[[str], Path]) -> str:
+def read_rows(page: str) -> dict[str, str]:
+    """Return the cells that the page has after each model's name."""
+    (written,) = TABLE.findall(page)
+    rows = re.findall(r"^\| (`.*?`) \| (.*) \|$", written, re.MULTILINE)
+    return {name.strip("`"): cells for names, cells in rows for name in names.split(", ")}
+
+
+def table(by_model: Mapping[str, str]) -> str:
     """Return the table. Models with the same figures share a row."""
     rows: dict[str, list[str]] = {}
     for name in MODELS:
-        rows.setdefault(row_of(folder_of(name)), []).append(f"`{name}`")
+        if name in by_model:
+            rows.setdefault(by_model[name], []).append(f"`{name}`")
     head = [f"{HEAD} {' | '.join(card.name for card in CARDS)} |", "|---" * (2 + len(CARDS)) + "|"]
     return "".join(f"{line}\n" for line in (*head, *(f"| {', '.join(names)} | {cells} |" for cells, names in rows.items())))
 

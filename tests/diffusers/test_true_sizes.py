@@ -115,9 +115,9 @@ def test_a_denoiser_takes_the_work_and_the_memory_that_its_widths_say(name: str,
     layers = 2 * tokens * (6 * width**2 + 2 * width * inner) + 2 * TEXT * 2 * width**2
     attention = 4 * tokens * (tokens + TEXT) * width
     assert needs.flops == pytest.approx(50 * 2 * blocks * (layers + attention), rel=0.02)
-    # The feed-forward has its inner layer before and after the activation; 5B has six modulations for each token, in float32.
+    # The feed-forward has its inner layer before and after the activation.
     # Beside these, a block holds a few copies of the tokens.
-    least = 2 * tokens * inner * 2 + (tokens * 6 * width * 4 if name == "wan2.2-5b" else 0)
+    least = 2 * tokens * inner * 2
     assert least < needs.working < least + 7 * tokens * width * 4
 
 
