@@ -16,7 +16,7 @@ applications:
   - name: wan
     route_prefix: null
     import_path: deployments.graph:family
-    args: &wan {name: wan, weights: /models/Wan2.2-5B, precision: float8, tiling: always}
+    args: &wan {name: wan, weights: /models/Wan2.2-5B, precision: float8}
     deployments:
       - name: text_encoder
         num_replicas: 1

@@ -18,7 +18,7 @@ applications:
     import_path: deployments.graph:shared
     args:
       families:
-        - &wan {name: wan, weights: /models/Wan2.2-5B, tiling: always}
+        - &wan {name: wan, weights: /models/Wan2.2-5B}
         - &flux {name: flux, weights: /models/FLUX.1-schnell, precision: float8}
     deployments:
       - name: stages
