@@ -43,9 +43,9 @@ class Model:
     expand_timesteps: bool = False
 
     def cut_down(self, *, blocks: int, video: Video) -> "Model":
-        """Return the model with fewer blocks, one of the three residual blocks on each level of its decoder, and a narrow text encoder."""
+        """Return the model with fewer blocks, the shallowest VAE whose encoder works, and a narrow text encoder."""
         transformer = {**self.transformer, "num_layers": blocks}
-        return replace(self, text_encoder=NARROW_UMT5, transformer=transformer, vae={**self.vae, "num_res_blocks": 0}, video=video)
+        return replace(self, text_encoder=NARROW_UMT5, transformer=transformer, vae={**self.vae, "num_res_blocks": 1}, video=video)
 
     def build_networks(self) -> dict[str, Any]:
         import diffusers
@@ -86,7 +86,7 @@ PUBLISHED = {
 }
 MEASURED = {
     "1.3b": PUBLISHED["1.3b"].cut_down(blocks=4, video=Video("128x128", frames=9, steps=8)),
-    "5b": PUBLISHED["5b"].cut_down(blocks=3, video=Video("128x128", frames=5, steps=10)),
+    "5b": PUBLISHED["5b"].cut_down(blocks=3, video=Video("128x96", frames=5, steps=8)),
 }
 
 
