@@ -84,10 +84,11 @@ class Replica:
         self._cache, self._presets = StepCache(), {stage: PresetPrompts(stage) for stage in self._stages}
         configured = _read_user_config(self._config)
         weights = (configured or StageConfig()).weights  # so that the family's are not loaded first
-        if not self._gpus and configured is not None and configured.threads == "auto":
-            self._thread.submit(yield_to_later_stages, [stage.name for stage in self._stages])
         for stage in self._stages:
             self._load(stage, weights)
+        # After loading, which at a low priority would not end in time on a busy machine.
+        if not self._gpus and configured is not None and configured.threads == "auto":
+            self._thread.submit(yield_to_later_stages, [stage.name for stage in self._stages])
         self._dispatcher = Peer(DISPATCHER)
         self._steps = 0
         self._answers = set[asyncio.Future[None]]()  # one for each call that is not answered yet
