@@ -104,7 +104,7 @@ def main() -> None:
                 results.setdefault(name, {})[path] = figures_of(steps)
     if given.write:
         RESULT.write_text(json.dumps(results, indent=2) + "\n", encoding="utf-8")
-        PAGE.write_text(SECTION.sub(section(results), PAGE.read_text(encoding="utf-8")), encoding="utf-8")
+        PAGE.write_text(SECTION.sub(section(results), PAGE.read_text(encoding="utf-8"), count=1), encoding="utf-8")
 
 
 def read_results() -> Results:
