@@ -81,7 +81,7 @@ def fit_tile(x: Tensor, unit: Unit, *, tiling: str, room: Room | None, ranks: in
         if _count_padded(tile) >= MOST_PADDED:
             return math.inf
         pixels = tile[0] * PIXELS.frames * math.prod(sides) * PIXELS.side**2
-        return x.element_size() * FOOTPRINT.numbers(tile, space=PIXELS.side) + FRAME_BYTES * pixels + x.nbytes
+        return float(x.element_size() * FOOTPRINT.numbers(tile, space=PIXELS.side) + FRAME_BYTES * pixels + x.nbytes)
 
     cuts = [find_cuts(frames, small=TILE.frames, overlap=TILE.shared_frames)]
     cuts += [find_cuts(side, small=TILE.side, overlap=TILE.shared_side) for side in sides]
