@@ -89,7 +89,7 @@ class Needs:
 
     def in_pools(self, stages: Sequence[str], card: CardKind) -> float:
         """Return what these pools need on one card, where a VAE's tiles grow into its share of what the weights leave."""
-        tiling = [stage for stage in ("vae_encoder", "vae_decoder") if stage in stages and self.working.get(stage)]
+        tiling = [stage for stage in ("vae_encoder", "vae_decoder") if stage in stages and stage in self.working]
         if not tiling:
             return self.of(stages)
         weights = float(sum(self.weights[stage] for stage in stages))
