@@ -62,7 +62,7 @@ class Counting:
 
     def call(self, seed: int = 5, *, steps: int = STEPS, **fields: Any) -> Denoise:
         request = {"prompt": "rain", "num_frames": 9, "height": 64, "width": 64, "seed": seed, "pipeline": "ti2vid_one_stage", **fields}
-        request |= UNSHARED if self.family.attention_blocks else {}
+        request = (UNSHARED if self.family.attention_blocks else {}) | request
         plan = parse_request({"num_inference_steps": steps, **request}, family=self.family).plan(self.family)
         (call,) = (step.call for step in plan.steps if isinstance(step.call, Denoise))
         return replace(call, prompt_embeds=prompt_for(self.family, seed))
