@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     import torch
 
     from aiprod_components.plan import Step
-    from deployments.api.request_reader import PlannedRequest
+    from deployments.service.request_reader import PlannedRequest
 
 OnProgress = Callable[[JobProgress], object]
 
@@ -48,7 +48,7 @@ class VideoGenerator:
         device: "str | torch.device | None" = None,
         **options: Any,
     ) -> None:
-        from deployments.api.request_reader import RequestReader
+        from deployments.service.request_reader import RequestReader
 
         folder = _expand_path(weights)
         name, self._pipeline = split_model(_expand_path(model), folder)
@@ -133,13 +133,13 @@ class VideoGenerator:
 
     def plan(self, prompt: str, settings: VideoSettings = VideoSettings()) -> dict[str, Any]:
         """Check a request and return its steps, as `Client.plan` does. Loads no weights."""
-        from deployments.api.catalogue import describe_plan
+        from deployments.service.catalogue import describe_plan
 
         return describe_plan(self._read(prompt, settings))
 
     def describe(self) -> dict[str, Any]:
         """Return the model's pipelines, defaults, limits and LoRAs, as in `Client.models`."""
-        from deployments.api.catalogue import list_models
+        from deployments.service.catalogue import list_models
 
         return list_models(self._reader)["data"][0]
 

@@ -147,7 +147,7 @@ def plan(prompt: Prompt, as_json: AsJson = False, *, settings: VideoSettings) ->
     """Show the steps that a video would take and the work of each. Needs no server and no weights."""
     from aiprod_cli.videos.inprocess import family_named, understand_for
     from aiprod_components.plan import cost_of
-    from deployments.api.catalogue import describe_plan
+    from deployments.service.catalogue import describe_plan
 
     settings = for_a_picture(settings)
     asked = understand_for(prompt, settings, make=family_named)

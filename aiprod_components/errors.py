@@ -1,6 +1,6 @@
 """All errors of the product. Messages name the value at fault and the way out.
 
-`deployments.api.errors` maps them to HTTP and gRPC.
+`deployments.api.http.errors` maps them to HTTP and gRPC.
 """
 
 from collections.abc import Iterator

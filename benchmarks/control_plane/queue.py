@@ -22,13 +22,13 @@ from sqlalchemy import insert
 from benchmarks.control_plane.costs import database_server
 from benchmarks.control_plane.server import FAMILY, api_args, new_video
 from benchmarks.measuring import read_options, save
-from deployments.api.body import Body
-from deployments.api.new_job import new_job
-from deployments.api.queue_places import QueuePlaces
-from deployments.api.request_reader import RequestReader
 from deployments.jobs.admission import INITIAL
 from deployments.jobs.records import Claim, NewJob
 from deployments.jobs.tables import jobs
+from deployments.service.body import Body
+from deployments.service.new_job import new_job
+from deployments.service.queue_places import QueuePlaces
+from deployments.service.request_reader import RequestReader
 from deployments.storage.stores import Storage, open_storage
 
 SHORT, TENANTS, WATCHED = 100, [f"tenant{number}" for number in range(10)], 100

@@ -25,9 +25,9 @@ from aiprod_components.local import run_plan as run_here
 from aiprod_components.plan import Plan
 from benchmarks.measuring import RESULTS, circumstances, medians, serve_running
 from benchmarks.serving.forms import BOTH, compare
-from deployments.api.body import Body
-from deployments.api.request_reader import RequestReader
 from deployments.dispatcher.plan_runner import run_plan
+from deployments.service.body import Body
+from deployments.service.request_reader import RequestReader
 from deployments.stage.core_share import usable_cores
 from testbed.servers.big_tensors import deploy, make_plan
 

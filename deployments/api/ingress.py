@@ -15,11 +15,10 @@ from ray.serve.handle import DeploymentHandle
 from aiprod_components.plan import split_place
 from aiprod_components.stages import stages_of
 from deployments import ray_internals
-from deployments.api.grpc import GrpcService, add_grpc_methods
-from deployments.api.http import ClusterStatus, health_of, make_app
+from deployments.api.grpc.servicer import GrpcService, add_grpc_methods
+from deployments.api.http.app import ClusterStatus, health_of, make_app
 from deployments.api.local_clients import check_exposure
-from deployments.api.request_reader import RequestReader
-from deployments.api.service import Dispatchers, VideoService
+from deployments.api.metrics_page import page
 from deployments.config.families import load_families
 from deployments.config.settings import ApiArgs
 from deployments.head.drain import is_draining
@@ -30,9 +29,10 @@ from deployments.head.peer import connected
 from deployments.head.survey import Survey, take_survey
 from deployments.jobs.threads import in_database_thread
 from deployments.messages.weights import StageWeights, fetch_weights
+from deployments.service.request_reader import RequestReader
+from deployments.service.videos import Dispatchers, VideoService
 from deployments.storage.stores import check_shared_storage, open_storage
 from deployments.telemetry.logs import logger
-from deployments.telemetry.metrics_page import page
 from deployments.telemetry.starting import start
 
 log = logger(__name__)

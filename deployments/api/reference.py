@@ -7,12 +7,12 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from aiprod_components.architectures import make_family
-from deployments.api.catalogue import UPLOAD_LIMITS
-from deployments.api.documents import ALWAYS, MEANINGS, PROBLEM
-from deployments.api.http import ClusterStatus, make_app
-from deployments.api.request_reader import RequestReader
-from deployments.api.service import Dispatchers, VideoService
+from deployments.api.http.app import ClusterStatus, make_app
+from deployments.api.http.documents import ALWAYS, MEANINGS, PROBLEM
 from deployments.config.settings import ApiArgs
+from deployments.service.catalogue import UPLOAD_LIMITS
+from deployments.service.request_reader import RequestReader
+from deployments.service.videos import Dispatchers, VideoService
 from deployments.storage.stores import open_storage
 
 HEAD = """# The HTTP API

@@ -6,5 +6,5 @@ feeder.py    the part of every dispatcher that creates the jobs, collects their 
 turns.py     the order in which a feeder works on the batches of several tenants
 places.py    the share of a stage that these jobs may take
 
-The rows are in `jobs/batches.py` and `jobs/files.py`, the API in `api/batch_service.py`.
+The rows are in `jobs/batches.py` and `jobs/files.py`, the API in `service/batches.py`.
 """

@@ -14,11 +14,7 @@ from itertools import islice
 from typing import Any, TypeVar
 
 from aiprod_components.errors import AiprodError, ConflictError, InvalidRequestError, MissingArtifactError, QuotaError, UnavailableError
-from deployments.api.errors import status_of
-from deployments.api.media_downloads import download_media
-from deployments.api.new_job import new_job
-from deployments.api.request_reader import RequestReader
-from deployments.api.stored_media import read_stored_media
+from deployments.api.http.errors import status_of
 from deployments.batches import results
 from deployments.batches.lines import Line, unread_lines
 from deployments.batches.turns import AT_ONCE, Act, Turns
@@ -28,6 +24,10 @@ from deployments.jobs.batches import EXPIRED, Batch, LiveBatch, OpenLine
 from deployments.jobs.records import FAILED, NewJob
 from deployments.jobs.threads import in_database_thread
 from deployments.outgoing import Outgoing
+from deployments.service.media_downloads import download_media
+from deployments.service.new_job import new_job
+from deployments.service.request_reader import RequestReader
+from deployments.service.stored_media import read_stored_media
 from deployments.storage.artifacts import upload_key
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread

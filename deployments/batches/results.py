@@ -7,12 +7,12 @@ from tempfile import TemporaryFile
 from typing import Any
 
 from aiprod_components.errors import AiprodError, MissingArtifactError
-from deployments.api.answers import video_object
-from deployments.api.errors import problem, status_of
+from deployments.api.http.errors import problem, status_of
 from deployments.batches.lines import unread_lines
 from deployments.jobs.batches import EXPIRED, Batch, OpenLine, Result
 from deployments.jobs.files import OUTPUT, NewFile, new_file_id
 from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, Job
+from deployments.service.answers import video_object
 from deployments.storage.artifacts import batch_file_key
 from deployments.storage.stores import Storage
 

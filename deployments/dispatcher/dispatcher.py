@@ -25,7 +25,6 @@ from aiprod_components.pipelines.first_frame import FIELD as FIRST_FRAME_MODEL
 from aiprod_components.plan import split_place
 from aiprod_components.stages import stages_of
 from deployments.batches.feeder import Feeder
-from deployments.batches.places import BatchPlaces
 from deployments.config.defaults import INGRESS, MODERATOR
 from deployments.config.families import load_families
 from deployments.config.settings import ApiArgs, DispatcherConfig
@@ -36,21 +35,22 @@ from deployments.dispatcher.known_stages import KnownStages
 from deployments.dispatcher.known_weights import KnownWeights, asked_stage
 from deployments.dispatcher.maintenance import Maintenance
 from deployments.dispatcher.retry_rules import RETRIED, NotReadyError, retry_after
+from deployments.dispatcher.telemetry import DispatcherTelemetry
 from deployments.head.drain import DrainState
 from deployments.head.notices import Notices
 from deployments.head.own_replica import replica_id
 from deployments.head.peer import Peer, connected
 from deployments.jobs.notifications import QUEUED, SURE_SECONDS, Listener
 from deployments.jobs.records import Claim, Job
+from deployments.jobs.spans import claim_fields, record_assigning
 from deployments.jobs.step_index import Kept
 from deployments.jobs.threads import in_database_thread
 from deployments.messages.orders import Report, Wanted
 from deployments.messages.weights import Weights
+from deployments.scheduling.places import BatchPlaces
 from deployments.stage.signing import check_provenance
 from deployments.storage.stores import Storage, check_shared_storage, open_storage
 from deployments.storage.threads import in_store_thread
-from deployments.telemetry.dispatcher import DispatcherTelemetry
-from deployments.telemetry.job_spans import claim_fields, record_assigning
 from deployments.telemetry.logs import log_context, logger
 from deployments.telemetry.span_export import flush
 from deployments.telemetry.starting import start

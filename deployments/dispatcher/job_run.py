@@ -10,7 +10,6 @@ from ray.serve.handle import DeploymentHandle
 from aiprod_components.calls.stream import StreamPart
 from aiprod_components.errors import MissingArtifactError, ModerationError
 from aiprod_components.plan import Plan, Step, identify, uses_uploads
-from deployments.batches.places import BatchPlaces
 from deployments.config.defaults import MODERATOR
 from deployments.config.settings import ApiArgs
 from deployments.dispatcher.checked_previews import CheckedPreviews
@@ -18,14 +17,15 @@ from deployments.dispatcher.draft_files import DraftFiles
 from deployments.dispatcher.plan_runner import run_plan, steps_to_run
 from deployments.dispatcher.stream_parts import StreamParts
 from deployments.jobs.records import Claim, Job, StepReceipt
+from deployments.jobs.spans import attempt_of
 from deployments.jobs.step_index import Kept
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import ForDraft, ForJob, KeptStep, Order, Publish, Published, Report
 from deployments.messages.weights import Weights
+from deployments.scheduling.places import BatchPlaces
 from deployments.storage.artifacts import file_key, step_key, video_prefix
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
-from deployments.telemetry.job_spans import attempt_of
 
 SHARED = "shared"  # the scope of results that every tenant may use
 

@@ -9,13 +9,13 @@ from aiprod_components.errors import UnavailableError
 from deployments.autoscaling.publisher import LiveWorkPublisher
 from deployments.config.settings import ApiArgs, DispatcherConfig
 from deployments.dispatcher.job_files import JobFiles
+from deployments.dispatcher.telemetry import DispatcherTelemetry
 from deployments.dispatcher.webhooks import Deliverer
 from deployments.jobs.step_index import STEPS
 from deployments.jobs.threads import in_database_thread
 from deployments.outgoing import Outgoing
 from deployments.storage.artifacts import BATCH_FILES, batch_file_key
 from deployments.storage.threads import in_store_thread
-from deployments.telemetry.dispatcher import DispatcherTelemetry
 from deployments.telemetry.logs import logger
 
 REAP_SECONDS, SWEEP_SECONDS, DELIVERY_SECONDS, CLEARING_SECONDS, PUBLISHING_SECONDS = 2.0, 30.0, 1.0, 3600.0, 1.0

@@ -14,11 +14,11 @@ from ray.serve.handle import DeploymentHandle
 from aiprod_components.errors import CancelledError, UnavailableError
 from aiprod_components.plan import Plan, Step, split_place
 from deployments import ray_internals
-from deployments.batches.places import BatchPlaces
 from deployments.config.defaults import SHARED
 from deployments.head.peer import connected
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import KeptStep, Order
+from deployments.scheduling.places import BatchPlaces
 
 REPLICA_LOST = (RayActorError, ObjectLostError, NodeDiedError, WorkerCrashedError, ReplicaUnavailableError)
 NO_HOSTS: Mapping[str, str] = {}

@@ -30,6 +30,7 @@ from deployments.config.settings import FamilyArgs, SharedArgs, SharedConfig, St
 from deployments.head.own_replica import deployment_options, replica_context, replica_id
 from deployments.head.peer import Peer
 from deployments.jobs.records import StepReceipt
+from deployments.jobs.spans import claim_fields
 from deployments.messages.envelope import LARGE_BYTES, Sealed, is_small, merge_receipts
 from deployments.messages.orders import ForJob, KeptStep, Order, Publish, Published
 from deployments.messages.threads import await_thread
@@ -49,7 +50,6 @@ from deployments.stage.stage_thread import StageThread, Turn
 from deployments.stage.step_cache import StepCache, is_worth_keeping
 from deployments.stage.weight_swap import SwappableStage
 from deployments.storage.artifacts import note_key
-from deployments.telemetry.job_spans import claim_fields
 from deployments.telemetry.logs import log_context, logger
 from deployments.telemetry.span_export import flush
 from deployments.telemetry.span_names import FETCH, PUBLISH, RUN

@@ -10,14 +10,14 @@ from fastapi import FastAPI
 from fastapi.testclient import TestClient
 
 from aiprod_components.architectures import make_family
-from deployments.api.http import ClusterStatus, health_of, make_app
-from deployments.api.request_reader import RequestReader
-from deployments.api.service import Dispatchers, VideoService
+from deployments.api.http.app import ClusterStatus, health_of, make_app
+from deployments.api.metrics_page import page
 from deployments.config.settings import ApiArgs
 from deployments.jobs.records import Claim, Job
+from deployments.service.request_reader import RequestReader
+from deployments.service.videos import Dispatchers, VideoService
 from deployments.storage.artifacts import file_key, video_prefix
 from deployments.storage.stores import Storage, open_storage
-from deployments.telemetry.metrics_page import page
 
 FAMILY = make_family("miniature")
 READER = RequestReader({FAMILY.name: FAMILY}).prepare()

@@ -8,10 +8,10 @@ from typing import Any
 
 from aiprod_components.families.base import Family
 from aiprod_components.stage_table import STAGES
-from deployments.api.request_reader import RequestReader
 from deployments.dispatcher.job_files import JobFiles
 from deployments.jobs.records import Claim
 from deployments.messages.orders import KeptStep, Order, Report, Wanted
+from deployments.service.request_reader import RequestReader
 from deployments.stage.replica import Replica
 from testbed.servers.api import make_api
 from testbed.servers.responses import Response

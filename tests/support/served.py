@@ -18,9 +18,9 @@ import uvicorn
 from aiprod_cli.serving.local_server import free_port
 from aiprod_components.pipelines.first_frame import plan_video
 from aiprod_components.pipelines.video_request import VideoRequest
-from deployments.api import watching
 from deployments.dispatcher.planning import load_job_request
 from deployments.jobs.records import Claim, Job, StepReceipt
+from deployments.service import watching
 from deployments.storage.artifacts import preview_key
 from testbed.servers.api import FAMILY, FILES, Api, Files
 from tests.support.receipts import receipt

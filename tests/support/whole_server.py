@@ -13,12 +13,12 @@ from ray.exceptions import RayActorError
 from aiprod_client import Client
 from aiprod_client.grpc_client import GrpcClient
 from aiprod_components.stages import stages_of
-from deployments.api.request_reader import RequestReader
 from deployments.config.families import load_families
 from deployments.config.settings import ApiArgs, FamilyArgs
 from deployments.dispatcher import dispatcher as dispatching
 from deployments.dispatcher import retry_rules
 from deployments.moderation.moderator import Moderator
+from deployments.service.request_reader import RequestReader
 from deployments.stage import progress, replica
 from testbed.servers.api import make_api
 from testbed.servers.responses import Response

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from fastapi import FastAPI
 
-from deployments.api.static_files import add_page
+from deployments.api.http.static_files import add_page
 
 STATIC = Path(__file__).parent / "static"
 

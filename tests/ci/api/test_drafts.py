@@ -11,7 +11,7 @@ from aiprod_components.local import LocalStages
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.drafts import sampled_step
-from deployments.api.request_reader import RequestReader
+from deployments.service.request_reader import RequestReader
 from deployments.stage import replica
 from deployments.storage.artifacts import draft_key
 from testbed.servers.api import FAMILY

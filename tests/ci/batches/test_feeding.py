@@ -8,15 +8,15 @@ from sqlalchemy import event, func, select, update
 
 from aiprod_client import Client, VideoSettings
 from aiprod_components.errors import DatabaseUnavailableError, UnavailableError
-from deployments.api.request_reader import RequestReader
 from deployments.batches import feeder, turns
 from deployments.dispatcher import known_stages
 from deployments.dispatcher.job_files import JobFiles
 from deployments.dispatcher.maintenance import Maintenance
+from deployments.dispatcher.telemetry import DispatcherTelemetry
 from deployments.jobs import tables
 from deployments.jobs.batches import MONTH, BatchStore
 from deployments.jobs.tenants import Tenant
-from deployments.telemetry.dispatcher import DispatcherTelemetry
+from deployments.service.request_reader import RequestReader
 from tests.support.batches.fixtures import SMALL, line, on_both_databases, until
 
 

@@ -14,7 +14,7 @@ from aiprod_capacity.rehearsal import Rehearsal
 from aiprod_components.architectures.hf.options import ComputeOptions
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.local import run_plan
-from deployments.api.catalogue import list_models
+from deployments.service.catalogue import list_models
 from testbed.models.tiny_diffusers import MODELS, VARIANTS
 from tests.support.diffusers.asking import Served, pattern, sent, sent_video
 from tests.support.diffusers.cases import one_of_each_class

@@ -23,7 +23,7 @@ from aiprod_components.local import run_plan
 from aiprod_components.models.lora_fuser import LoraFuser
 from aiprod_components.plan import identify
 from aiprod_components.stages.stage_loras import StageLoras
-from deployments.api.catalogue import list_models
+from deployments.service.catalogue import list_models
 from testbed.models.tiny_diffusers import lively
 from tests.support.diffusers.asking import Served
 from tests.support.diffusers.loras import write_lora

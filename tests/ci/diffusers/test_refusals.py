@@ -15,11 +15,11 @@ from aiprod_components.errors import AiprodError, InvalidRequestError
 from aiprod_components.local import LocalStages, run_plan
 from aiprod_components.pipelines import parse_request
 from aiprod_components.stages import make_stage
-from deployments.api.body import Body, parse_json
-from deployments.api.catalogue import list_models
-from deployments.api.request_reader import RequestReader
 from deployments.config.families import load_families
 from deployments.config.settings import ApiArgs, FamilyArgs
+from deployments.service.body import Body, parse_json
+from deployments.service.catalogue import list_models
+from deployments.service.request_reader import RequestReader
 from tests.support.bodies import image_url, picture
 from tests.support.diffusers.damage import with_json
 from tests.support.diffusers.fixtures import FolderOf

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from deployments.api.documents import ANALYTICS
+from deployments.api.http.documents import ANALYTICS
 from deployments.jobs.analytics import Analytics, Day, Failure, FamilyTimes, Noticed, Spread, StageTimes, Usage
 from tests.support.parameters import slow_but
 from tests.support.playground.actions import expect, tab_to, violations

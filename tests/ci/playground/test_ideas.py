@@ -13,9 +13,9 @@ from aiprod_components.lab.quality.ideas import EXAMPLES, FEWEST, MOST_MISREAD, 
 from aiprod_components.lab.world.grammar import LANGUAGES
 from aiprod_components.local import run_plan
 from aiprod_components.media.decode import decode_video
-from deployments.api.body import Body
 from deployments.api.playground.greetings import write_ideas
 from deployments.api.playground.samples import FOLDER, SAMPLES
+from deployments.service.body import Body
 from testbed.servers.api import READER
 from tests.support.judged import faults, stated
 

@@ -12,12 +12,12 @@ import pytest
 from aiprod_components.architectures.remote import engine as module
 from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.storage import dump_request
-from deployments.api.answers import describe_request, video_object
 from deployments.api.proto.messages import video_message
 from deployments.config.settings import ApiArgs, FamilyArgs
 from deployments.dispatcher import dispatcher as dispatching
 from deployments.dispatcher.dispatcher import Dispatcher
 from deployments.jobs.records import CANCELLED, COMPLETED, NewJob
+from deployments.service.answers import describe_request, video_object
 from deployments.stage import replica as staging
 from deployments.stage import reporter
 from deployments.stage.replica import StageReplica

@@ -27,7 +27,7 @@ from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.streaming import with_parts
 from aiprod_components.plan import fill, identify
 from aiprod_components.tensors import Waveform
-from deployments.api import grpc
+from deployments.api.grpc import servicer as grpc
 from deployments.storage import artifacts
 from testbed.servers.api import FAMILY
 from tests.support.api.asking import asked, eventually

@@ -15,8 +15,8 @@ from aiprod_client import Client, VideoSettings
 from aiprod_client.grpc_client import GrpcClient, ask_for
 from aiprod_components.calls import EncodePrompt
 from aiprod_components.pipelines.field_types import AudioGuidance, ProjectedGuidance
-from deployments.api.request_reader import RequestReader
 from deployments.dispatcher.planning import load_job_request
+from deployments.service.request_reader import RequestReader
 from testbed.servers.api import FILES, make_api
 from tests.support.api.asking import asked
 from tests.support.api.grpc.serving import serving_grpc

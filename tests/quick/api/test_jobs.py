@@ -10,10 +10,10 @@ from typing import Any
 import httpx2
 import pytest
 
-from deployments.api import watching
-from deployments.api.answers import FILE_HEADERS, video_object
-from deployments.api.auth import Caller
 from deployments.jobs.records import Claim
+from deployments.service import watching
+from deployments.service.answers import FILE_HEADERS, video_object
+from deployments.service.auth import Caller
 from deployments.storage.artifacts import preview_key
 from testbed.servers.api import Api
 from tests.support.api.asking import NOBODY, SMALL, made
@@ -92,7 +92,7 @@ def test_the_head_of_a_stream_does_not_wait_for_its_video(api: Api) -> None:
 
 
 def test_a_stream_without_news_stays_open_until_its_video_is_deleted(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("deployments.api.http.HEARTBEAT_SECONDS", 0.05)
+    monkeypatch.setattr("deployments.api.http.app.HEARTBEAT_SECONDS", 0.05)
     video, lines, server = made(api), list[str](), Server(api)
     server.start()
     with httpx2.stream("GET", f"{server.url}/v1/videos/{video['id']}/events", trust_env=False, timeout=30) as answer:
@@ -105,7 +105,7 @@ def test_a_stream_without_news_stays_open_until_its_video_is_deleted(api: Api, m
 
 
 def test_a_client_that_hangs_up_frees_its_stream(api: Api, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
-    monkeypatch.setattr("deployments.api.service.MOST_STREAMS", 1)
+    monkeypatch.setattr("deployments.service.videos.MOST_STREAMS", 1)
     video, server, opened, end = made(api), Server(api), 0, time.monotonic() + 30
     server.start()
     while opened < 5 and time.monotonic() < end:

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from deployments.api.auth import Caller
-from deployments.api.body import Body
+from deployments.service.auth import Caller
+from deployments.service.body import Body
 from testbed.servers.api import Api
 from tests.support.api.asking import SMALL
 from tests.support.api.fixtures import MakeApi

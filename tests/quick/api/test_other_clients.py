@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from deployments.api.catalogue import list_models
+from deployments.service.catalogue import list_models
 from testbed.servers.api import READER
 from tests.support.api.asking import asked, asked_by_form, data_url
 from tests.support.bodies import picture

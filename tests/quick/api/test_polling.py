@@ -5,9 +5,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from aiprod_components.errors import RateLimitedError
-from deployments.api import service
-from deployments.api.auth import Caller
-from deployments.api.poll_hint import poll_after
+from deployments.api.http.poll_hint import poll_after
+from deployments.service import videos as service
+from deployments.service.auth import Caller
 from tests.support.api.asking import NOBODY, made
 
 

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from deployments.api import queue_places
-from deployments.api.auth import Caller
 from deployments.jobs.claiming import SAMPLED
+from deployments.service import queue_places
+from deployments.service.auth import Caller
 from testbed.servers.api import Api
 from tests.support.deployments.jobs.samples import create, multiply
 

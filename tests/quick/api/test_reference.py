@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from deployments.api.documents import StageLine
+from deployments.api.http.documents import StageLine
 from deployments.api.reference import describe_miniature, make_reference
 from deployments.jobs.records import StepReceipt
 from testbed.servers.api import Api

@@ -12,9 +12,9 @@ from aiprod_client.errors import AiprodClientError
 from aiprod_client.grpc_client import GrpcClient, ask_for
 from aiprod_client.settings import VideoSettings
 from aiprod_components.errors import StoreUnavailableError, UnavailableError
-from deployments.api import service
-from deployments.api.auth import Caller
 from deployments.jobs.records import Claim, Job
+from deployments.service import videos as service
+from deployments.service.auth import Caller
 from testbed.servers.api import Api
 from tests.support.api.asking import SMALL
 from tests.support.api.grpc.serving import serving_grpc

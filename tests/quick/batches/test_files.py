@@ -8,9 +8,10 @@ from contextlib import ExitStack
 import openai
 import pytest
 
-from deployments.api import batch_service, stored_media
-from deployments.api.auth import WRITE
-from deployments.api.body_threads import WAITING_PER_TENANT
+from deployments.service import batches as batch_service
+from deployments.service import stored_media
+from deployments.service.auth import WRITE
+from deployments.service.body_threads import WAITING_PER_TENANT
 from tests.support.batches.fixtures import SMALL, line, until
 from tests.support.bodies import image_url, picture
 

@@ -6,7 +6,7 @@ import openai
 import pytest
 from openai.types import Batch, FileObject, Video
 
-from deployments.api import batch_routes
+from deployments.api.http import batch_routes
 from tests.support.batches.fixtures import line, on_both_databases, until
 from tests.support.bodies import picture
 

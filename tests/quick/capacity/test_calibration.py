@@ -17,9 +17,9 @@ from aiprod_capacity.times import Contention, Hop, Overhead, StageTime
 from aiprod_capacity.traffic import Traffic
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
-from deployments.api.body import Body
-from deployments.api.request_reader import RequestReader
 from deployments.jobs.work import graph_of
+from deployments.service.body import Body
+from deployments.service.request_reader import RequestReader
 from tests.support.capacity.settings import DRAFT, STAGES, cpu_pools, gpu_pools, setting, times
 
 FAMILY = make_family("miniature").without_sound()

@@ -17,7 +17,7 @@ from aiprod_components.errors import (
     UnavailableError,
     UnknownModelError,
 )
-from deployments.api import errors
+from deployments.api.http import errors
 
 
 def answer_to(error):

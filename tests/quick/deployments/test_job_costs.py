@@ -15,11 +15,11 @@ from sqlalchemy import event
 
 from aiprod_components.errors import NumericalError, UnavailableError
 from aiprod_components.values import Video, VideoShape
-from deployments.api import watching
 from deployments.config.settings import FamilyArgs
 from deployments.dispatcher import dispatcher as dispatching
 from deployments.dispatcher import retry_rules
 from deployments.dispatcher.dispatcher import Dispatcher
+from deployments.service import watching
 from deployments.stage import progress, replica, reporter, step_cache
 from testbed.servers.api import make_api
 from testbed.servers.responses import Response

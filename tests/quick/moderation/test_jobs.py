@@ -10,7 +10,7 @@ from aiprod_cli.terminal import job_facts
 from aiprod_client import AiprodClientError, PreviewEvent, VideoSettings
 from aiprod_client.grpc_client import ask_for
 from aiprod_components.architectures.remote import engine
-from deployments.api.content import VARIANTS
+from deployments.service.content import VARIANTS
 from deployments.storage.artifacts import ArtifactStore
 from tests.support.api.asking import eventually
 from tests.support.api.receiver import receiving

@@ -18,9 +18,9 @@ from aiprod_components.local import LocalStages, NoProgress, run_plan
 from aiprod_components.media.frames import digest_of
 from aiprod_components.plan import Plan, identify
 from aiprod_components.tensors import Frames, Latents
-from deployments.api.body import parse_json
-from deployments.api.request_reader import RequestReader
 from deployments.messages.step_file import from_bytes
+from deployments.service.body import parse_json
+from deployments.service.request_reader import RequestReader
 from tests.support.faults.chaos import Blow, await_all, request, strike
 from tests.support.faults.counting import steps_of
 from tests.support.graph import PATIENCE, THREADS, Graph

@@ -12,7 +12,7 @@ from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoRe
 
 from aiprod_client.grpc_client import GrpcClient, ask_for
 from aiprod_client.settings import VideoSettings
-from deployments.api.grpc import RPCS
+from deployments.api.grpc.servicer import RPCS
 from deployments.api.proto.aiprod.v1.video_pb2 import GetVideoRequest, Video, WatchVideoRequest
 from tests.support.api.asking import eventually
 from tests.support.api.grpc.fuzzing import call

@@ -6,13 +6,13 @@ from dataclasses import replace
 from sqlalchemy import text
 
 from aiprod_components.errors import DatabaseUnavailableError
-from deployments.api import watching
 from deployments.config.settings import ApiArgs, QueueArgs
 from deployments.dispatcher import dispatcher as dispatching
 from deployments.jobs import notifications
 from deployments.jobs.notifications import CHANGED, QUEUED, Listener
 from deployments.jobs.records import Claim
 from deployments.jobs.store import JobStore
+from deployments.service import watching
 from testbed.servers.api import make_api
 from tests.support.deployments.jobs.fixtures import empty
 from tests.support.deployments.jobs.samples import LEASE, claim, create

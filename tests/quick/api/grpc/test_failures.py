@@ -12,8 +12,8 @@ from ray.serve.exceptions import BackPressureError
 from aiprod_client.errors import AiprodClientError
 from aiprod_client.grpc_client import GrpcClient, ask_for
 from aiprod_components.errors import AiprodError, CheckpointError, InvalidRequestError, RateLimitedError
-from deployments.api.errors import status_of
-from deployments.api.grpc import MOST_DETAILS, RPCS, is_local
+from deployments.api.grpc.servicer import MOST_DETAILS, RPCS, is_local
+from deployments.api.http.errors import status_of
 from deployments.api.proto.aiprod.v1.video_pb2 import CreateVideoRequest, Video
 from testbed.servers.api import Api, make_api
 from tests.support.api.grpc.fixtures import FailWith

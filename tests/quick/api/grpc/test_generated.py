@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from deployments.api.grpc import RPCS, GrpcService, method_of
+from deployments.api.grpc.servicer import RPCS, GrpcService, method_of
 from tests.support.api.grpc.serving import Ingress
 
 ROOT = Path(__file__).parents[4]

@@ -14,11 +14,12 @@ import pytest
 
 from aiprod_client import NoAnswerError
 from aiprod_client.grpc_client import CHANNEL_OPTIONS, GrpcClient, ask_for
-from deployments.api import following, grpc_streams
-from deployments.api.auth import Caller
+from deployments.api.grpc import streams as grpc_streams
 from deployments.api.proto.aiprod.v1.video_pb2 import CreateVideosRequest, FollowVideosRequest
 from deployments.api.proto.aiprod.v1.video_pb2_grpc import VideoServiceStub
-from deployments.api.service import MOST_STREAMS
+from deployments.service import following
+from deployments.service.auth import Caller
+from deployments.service.videos import MOST_STREAMS
 from testbed.servers.api import Api, make_api
 from tests.support.api.asking import NOBODY, eventually, made
 from tests.support.api.databases import add_empty_database

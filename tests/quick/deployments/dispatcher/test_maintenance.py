@@ -10,12 +10,12 @@ from deployments.config.settings import ApiArgs
 from deployments.dispatcher import maintenance as module
 from deployments.dispatcher.job_files import JobFiles
 from deployments.dispatcher.maintenance import Maintenance
+from deployments.dispatcher.telemetry import DispatcherTelemetry
 from deployments.jobs.database import open_database
 from deployments.jobs.records import Claim
 from deployments.jobs.tables import ended_jobs
 from deployments.storage.artifacts import file_key, step_key
 from deployments.storage.stores import open_storage
-from deployments.telemetry.dispatcher import DispatcherTelemetry
 from tests.support.api.databases import add_empty_database
 from tests.support.deployments.stages_here import FAMILY, new_job
 

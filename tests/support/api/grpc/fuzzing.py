@@ -15,7 +15,7 @@ from google.protobuf.struct_pb2 import ListValue, Struct, Value
 from hypothesis import strategies as st
 
 from aiprod_components.pipelines import PIPELINES
-from deployments.api.grpc import RPCS
+from deployments.api.grpc.servicer import RPCS
 
 METHODS = {rpc.name: rpc for rpc in RPCS}
 # What an honest client would say under a name, so that some messages get far; the rest say anything at all.

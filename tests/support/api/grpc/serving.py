@@ -12,7 +12,7 @@ from google.protobuf.message import Message
 from ray.serve._private.grpc_util import _truncate_message
 from ray.serve.grpc_util import RayServegRPCContext
 
-from deployments.api.grpc import RPCS, GrpcService, add_grpc_methods
+from deployments.api.grpc.servicer import RPCS, GrpcService, add_grpc_methods
 from deployments.api.proto.aiprod.v1.video_pb2_grpc import add_VideoServiceServicer_to_server
 from testbed.servers.api import Api
 

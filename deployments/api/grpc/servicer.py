@@ -21,19 +21,19 @@ from ray.serve.exceptions import BackPressureError
 from ray.serve.grpc_util import RayServegRPCContext
 
 from aiprod_components import errors
-from deployments.api.auth import READ, WRITE, Caller
-from deployments.api.content import Content
-from deployments.api.errors import RETRY_AFTER_SECONDS, UNEXPECTED, nearest, problem, status_of
-from deployments.api.grpc_streams import create_each, follow_each
+from deployments.api.grpc.streams import create_each, follow_each
+from deployments.api.http.errors import RETRY_AFTER_SECONDS, UNEXPECTED, nearest, problem, status_of
 from deployments.api.local_clients import check_local, is_loopback
 from deployments.api.proto.aiprod.v1 import video_pb2 as pb
 from deployments.api.proto.messages import model_message, preview_message, read_body, struct_message, video_message
-from deployments.api.service import Created, Event, VideoService
 from deployments.api.tracing import RPCS as RPCS_TRACED
 from deployments.api.tracing import TRACEPARENT
-from deployments.api.waiting import created_for_waiting
 from deployments.batches.lines import ENDPOINT, MOST_BYTES
 from deployments.jobs.records import CANCELLED, COMPLETED
+from deployments.service.auth import READ, WRITE, Caller
+from deployments.service.content import Content
+from deployments.service.videos import Created, Event, VideoService
+from deployments.service.waiting import created_for_waiting
 from deployments.telemetry.logs import logger
 from deployments.telemetry.span_names import RPC_METHOD, RPC_STATUS, RPC_SYSTEM
 from deployments.telemetry.traces import answering

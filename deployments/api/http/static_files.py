@@ -9,7 +9,7 @@ from fastapi import FastAPI, Request
 from fastapi.responses import Response
 from starlette.exceptions import HTTPException
 
-from deployments.api.etags import is_known
+from deployments.api.http.etags import is_known
 
 PAGE = "index.html"
 # Fixed here, since the operating system's table may call a JavaScript module text/plain.

@@ -14,8 +14,8 @@ from aiprod_components.pipelines.field_types import UPSCALES
 from aiprod_components.pipelines.ic_lora import controls_of
 from aiprod_components.pipelines.mixins import TEMPORAL
 from aiprod_components.plan import describe
-from deployments.api.answers import describe_request
-from deployments.api.request_reader import PlannedRequest, RequestReader
+from deployments.service.answers import describe_request
+from deployments.service.request_reader import PlannedRequest, RequestReader
 
 UPLOAD_LIMITS = {
     "picture_bytes": picture_decoder.MAX_BYTES,

@@ -15,28 +15,29 @@ from fastapi.sse import format_sse_event
 
 from aiprod_components.errors import AiprodError, UnauthenticatedError
 from aiprod_components.values import SOUND_TYPES
-from deployments.api import errors, explorer, playground
-from deployments.api.answers import FILE_HEADERS, video_headers, video_object
-from deployments.api.auth import METRICS, READ, WRITE, Caller
-from deployments.api.batch_routes import BatchRoutes
-from deployments.api.body import read_body
-from deployments.api.content import Content, parse_range
-from deployments.api.documents import ANALYTICS, Status, answers, describe_api, ref, tag_of, takes
-from deployments.api.etags import is_known
-from deployments.api.following import read_ids
-from deployments.api.images import images_object, make_images, read_images
+from deployments.api import explorer, playground
+from deployments.api.http import errors
+from deployments.api.http.batch_routes import BatchRoutes
+from deployments.api.http.documents import ANALYTICS, Status, answers, describe_api, ref, tag_of, takes
+from deployments.api.http.etags import is_known
+from deployments.api.http.images import images_object, make_images, read_images
+from deployments.api.http.other_sites import allow_origins, refuse_origin
+from deployments.api.http.poll_hint import poll_after
 from deployments.api.local_clients import check_local, is_loopback
-from deployments.api.other_sites import allow_origins, refuse_origin
-from deployments.api.poll_hint import poll_after
-from deployments.api.request_reader import RequestReader
-from deployments.api.service import LONGEST_KEY, MOST_LISTED, Created, Event, VideoService
-from deployments.api.streaming import StreamResponse
+from deployments.api.metrics_page import CONTENT_TYPE_LATEST
 from deployments.api.tracing import TracedRequests
-from deployments.api.waiting import created_for_waiting
 from deployments.config.settings import MOST_DAYS
 from deployments.jobs.records import COMPLETED
+from deployments.service.answers import FILE_HEADERS, video_headers, video_object
+from deployments.service.auth import METRICS, READ, WRITE, Caller
+from deployments.service.body import read_body
+from deployments.service.content import Content, parse_range
+from deployments.service.following import read_ids
+from deployments.service.request_reader import RequestReader
+from deployments.service.streaming import StreamResponse
+from deployments.service.videos import LONGEST_KEY, MOST_LISTED, Created, Event, VideoService
+from deployments.service.waiting import created_for_waiting
 from deployments.storage.file_names import describe_name
-from deployments.telemetry.metrics_page import CONTENT_TYPE_LATEST
 from deployments.version import RELEASE
 
 MOST_WAIT = 300.0  # seconds that a GET may wait

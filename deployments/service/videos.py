@@ -23,34 +23,34 @@ from aiprod_components.errors import (
     UnavailableError,
 )
 from aiprod_components.pipelines.storage import needs_media
-from deployments.api.answers import page_object, video_object
-from deployments.api.auth import ADMIN, Authenticator, Caller
-from deployments.api.batch_service import BatchService
-from deployments.api.body import Body
-from deployments.api.body_threads import BodyThreads, has_media
-from deployments.api.catalogue import describe_plan, list_models
-from deployments.api.content import Content, find_content, not_completed
-from deployments.api.derived_requests import DerivedRequests, split_source
-from deployments.api.following import Followed
-from deployments.api.media_downloads import download_media
-from deployments.api.new_job import new_job
-from deployments.api.queue_places import QueuePlaces
-from deployments.api.request_reader import PlannedRequest, RequestReader
-from deployments.api.stored_media import read_stored_media
-from deployments.api.streaming import Piece, Streams
-from deployments.api.watching import Watcher
 from deployments.config.settings import ApiArgs
 from deployments.dispatcher.draft_files import copy_draft, is_draft
 from deployments.dispatcher.job_files import JobFiles
 from deployments.dispatcher.planning import moderated
 from deployments.jobs.analytics import Analytics
 from deployments.jobs.records import COMPLETED, FINAL, FINISHED_FROM, LIVE, Job, NewJob
+from deployments.jobs.spans import record_job
 from deployments.jobs.threads import database_limit, in_database_thread
 from deployments.outgoing import Outgoing
+from deployments.service.answers import page_object, video_object
+from deployments.service.auth import ADMIN, Authenticator, Caller
+from deployments.service.batches import BatchService
+from deployments.service.body import Body
+from deployments.service.body_threads import BodyThreads, has_media
+from deployments.service.catalogue import describe_plan, list_models
+from deployments.service.content import Content, find_content, not_completed
+from deployments.service.derived_requests import DerivedRequests, split_source
+from deployments.service.following import Followed
+from deployments.service.media_downloads import download_media
+from deployments.service.new_job import new_job
+from deployments.service.queue_places import QueuePlaces
+from deployments.service.request_reader import PlannedRequest, RequestReader
+from deployments.service.stored_media import read_stored_media
+from deployments.service.streaming import Piece, Streams
+from deployments.service.watching import Watcher
 from deployments.storage.artifacts import preview_key, upload_key
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
-from deployments.telemetry.job_spans import record_job
 from deployments.telemetry.traces import current
 
 MOST_LISTED = 100

@@ -10,9 +10,9 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from itertools import count
 
 from aiprod_components import errors
-from deployments.api.following import MOST_IN_FLIGHT, Followed
 from deployments.api.proto.aiprod.v1 import video_pb2 as pb
 from deployments.api.proto.messages import video_message
+from deployments.service.following import MOST_IN_FLIGHT, Followed
 
 FIRST_PAUSE = 0.1  # seconds before a request that met a limit is tried again; each further pause is twice as long
 OF_THE_STREAM = (errors.UnauthenticatedError, errors.ForbiddenError, errors.UnavailableError)  # the next request would fail too

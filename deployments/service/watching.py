@@ -10,10 +10,10 @@ from dataclasses import dataclass, field
 from sqlalchemy.exc import SQLAlchemyError
 
 from aiprod_components.errors import UnavailableError
-from deployments.api.queue_places import QueuePlaces
 from deployments.jobs.notifications import CHANGED, SURE_SECONDS, Listener
 from deployments.jobs.records import QUEUED, Job
 from deployments.jobs.threads import in_database_thread
+from deployments.service.queue_places import QueuePlaces
 from deployments.storage.stores import Storage
 from deployments.telemetry.logs import logger
 

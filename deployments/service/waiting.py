@@ -5,9 +5,9 @@ from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 
 from aiprod_components.errors import AiprodError, NotFoundError, UnwatchedError
-from deployments.api.auth import Caller
-from deployments.api.body import Body
-from deployments.api.service import Created, VideoService
+from deployments.service.auth import Caller
+from deployments.service.body import Body
+from deployments.service.videos import Created, VideoService
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)

@@ -6,10 +6,10 @@ from dataclasses import replace
 from aiprod_components.pipelines.drafts import lasting_steps
 from aiprod_components.pipelines.storage import dump_request
 from aiprod_components.plan import Plan, cost_of
-from deployments.api.answers import describe_request
-from deployments.api.request_reader import PlannedRequest
 from deployments.jobs.records import FINISHED_FROM, NewJob
 from deployments.jobs.work import graph_of, to_text
+from deployments.service.answers import describe_request
+from deployments.service.request_reader import PlannedRequest
 
 
 def new_job(planned: PlannedRequest, *, tenant: str) -> tuple[NewJob, dict[str, bytes]]:

@@ -9,12 +9,12 @@ from pydantic import BaseModel, Field, TypeAdapter
 from pydantic.json_schema import models_json_schema
 
 from aiprod_components.pipelines.video_request import MAX_SEED
-from deployments.api.batch_documents import BATCH_DOCUMENTS
-from deployments.api.derived_requests import ExtensionFields, FinishFields, RemixFields
-from deployments.api.following import LONGEST_ID, MOST_ANSWERED, MOST_IN_FLIGHT
-from deployments.api.request_reader import RequestReader
-from deployments.api.uploads import URL_KEYS
 from deployments.jobs.analytics import Analytics
+from deployments.service.batch_documents import BATCH_DOCUMENTS
+from deployments.service.derived_requests import ExtensionFields, FinishFields, RemixFields
+from deployments.service.following import LONGEST_ID, MOST_ANSWERED, MOST_IN_FLIGHT
+from deployments.service.request_reader import RequestReader
+from deployments.service.uploads import URL_KEYS
 
 PROBLEM = "application/problem+json"
 REF = "#/components/schemas/"

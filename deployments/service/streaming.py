@@ -11,8 +11,8 @@ from fastapi.responses import StreamingResponse
 from starlette.types import Send
 
 from aiprod_components.errors import AiprodError, ConflictError, InvalidRequestError, NotFoundError, UnsatisfiableRangeError
-from deployments.api.content import Content
 from deployments.jobs.records import COMPLETED, LIVE, Job
+from deployments.service.content import Content
 from deployments.storage.artifacts import ArtifactStore, part_key
 from deployments.storage.threads import in_store_thread
 

@@ -5,10 +5,11 @@ from collections.abc import Iterable, Sequence
 
 from prometheus_client.metrics_core import Metric as Family
 
+from deployments.jobs import spans as job_spans
 from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, FINAL, Job, StepReceipt
+from deployments.jobs.spans import LOST
 from deployments.messages.orders import Report
-from deployments.telemetry import job_spans, metric_table
-from deployments.telemetry.job_spans import LOST
+from deployments.telemetry import metric_table
 from deployments.telemetry.registry import Registry
 
 PUT_BACK = "put_back"

@@ -9,12 +9,12 @@ from typing import Any
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.pipelines.field_errors import validated
 from aiprod_components.pipelines.video_request import MAX_SEED
-from deployments.api.auth import Caller
-from deployments.api.body import Body, drop_blanks
-from deployments.api.documents import ImageFields
-from deployments.api.service import VideoService
-from deployments.api.waiting import created_for_waiting
+from deployments.api.http.documents import ImageFields
 from deployments.jobs.records import Job
+from deployments.service.auth import Caller
+from deployments.service.body import Body, drop_blanks
+from deployments.service.videos import VideoService
+from deployments.service.waiting import created_for_waiting
 
 OF_VIDEOS = ("num_frames", "seconds")
 

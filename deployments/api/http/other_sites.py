@@ -7,7 +7,7 @@ from starlette.datastructures import Headers
 from starlette.middleware.cors import CORSMiddleware
 from starlette.responses import Response
 
-from deployments.api import errors
+from deployments.api.http import errors
 
 PREFLIGHT_SECONDS = 600  # for which a browser may remember what it was answered
 

@@ -13,8 +13,10 @@ from aiprod_components.pipelines.field_errors import Model, validated
 from aiprod_components.pipelines.first_frame import plan_video
 from aiprod_components.pipelines.fitting import nearest
 from aiprod_components.pipelines.video_request import VideoRequest
-from deployments.api.body import Body, drop_blanks, drop_unknown_empty
-from deployments.api.request_reader import (
+from deployments.dispatcher.planning import load_job_request
+from deployments.jobs.records import Job
+from deployments.service.body import Body, drop_blanks, drop_unknown_empty
+from deployments.service.request_reader import (
     JobFields,
     PlannedRequest,
     RequestReader,
@@ -25,9 +27,7 @@ from deployments.api.request_reader import (
     describe_changes,
     plan_request,
 )
-from deployments.api.uploads import unwrap_medium
-from deployments.dispatcher.planning import load_job_request
-from deployments.jobs.records import Job
+from deployments.service.uploads import unwrap_medium
 from deployments.storage.artifacts import file_key
 from deployments.storage.stores import Storage
 

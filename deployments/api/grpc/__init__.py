@@ -1,0 +1,1 @@
+"""The gRPC API. Its messages are in `deployments.api.proto`."""

@@ -1,0 +1,1 @@
+"""The HTTP API: routes, their OpenAPI document, and errors as answers."""

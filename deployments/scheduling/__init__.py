@@ -1,0 +1,1 @@
+"""The policy that says whose work goes next."""
