@@ -84,6 +84,10 @@ class UnavailableError(AiprodError):
     code = "unavailable"
 
 
+class NotReadyError(UnavailableError):
+    """A stage is not deployed, has no replica, or its queue is full. No job is at fault."""
+
+
 class DatabaseUnavailableError(UnavailableError):
     """The job database cannot be used now. No job is at fault, and none loses an attempt. Clients see its parent's code."""
 
@@ -100,10 +104,24 @@ class StoreRefusedError(StoreUnavailableError):
     code = "store_refused"
 
 
+class StorageFullError(UnavailableError):
+    """The disk of the database or of the artifact store is full, or nearly so. Deleting makes room."""
+
+    code = "storage_full"
+
+
 class ModeratorError(UnavailableError):
     """The moderator has given no verdict: it is away, too slow, or its answer cannot be used."""
 
     code = "moderation_unavailable"
+
+
+class ModeratorBusyError(ModeratorError):
+    """The moderator's server limits the rate of checks, and has asked to wait `retry_after` seconds."""
+
+    def __init__(self, message: str, *, field: str | None = None, retry_after: float = 5) -> None:
+        super().__init__(message, field=field)
+        self.retry_after = retry_after
 
 
 class RankRefusalError(UnavailableError):
@@ -211,9 +229,10 @@ class QuotaError(BusyError):
 
 
 class MissingArtifactError(AiprodError):
-    """The stored result of a step no longer exists."""
+    """A stored file no longer exists, or is damaged. `location` is its key, where that is known."""
 
     code = "artifact_missing"
+    location: str | None = None
 
 
 @contextmanager

@@ -28,9 +28,9 @@ from benchmarks.measuring import medians, read_options, save, serve_running
 from benchmarks.serving.waiting import APPLICATION, Leg, deploy, listen, make_plan
 from deployments.config.defaults import API
 from deployments.config.settings import FamilyArgs
-from deployments.dispatcher.plan_runner import find_stages
 from deployments.dispatcher.plan_runner import run_plan as run_on_serve
 from deployments.graph import family as build_family
+from deployments.head.stages import find_stages
 from testbed.models.tiny_ltx2 import make_folder, make_lora
 from testbed.references.ltx2_two_stages import Shown, TwoStages
 

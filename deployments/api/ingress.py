@@ -21,14 +21,13 @@ from deployments.api.local_clients import check_exposure
 from deployments.api.metrics_page import page
 from deployments.config.families import load_families
 from deployments.config.settings import ApiArgs
-from deployments.head.drain import is_draining
+from deployments.head.cluster import RAY, Cluster
 from deployments.head.last_answer import LastAnswer
 from deployments.head.notices import Notices
 from deployments.head.own_replica import deployment_options
-from deployments.head.peer import connected
-from deployments.head.survey import Survey, take_survey
+from deployments.head.survey import Survey
 from deployments.jobs.threads import in_database_thread
-from deployments.messages.weights import StageWeights, fetch_weights
+from deployments.messages.weights import StageWeights
 from deployments.service.request_reader import RequestReader
 from deployments.service.videos import Dispatchers, VideoService
 from deployments.storage.stores import check_shared_storage, open_storage
@@ -57,14 +56,15 @@ class Known:
 class Ingress:
     """Validates requests and stores jobs. Computes nothing: this process does not load torch."""
 
-    def __init__(self, args: ApiArgs, dispatcher: DeploymentHandle) -> None:
+    def __init__(self, args: ApiArgs, dispatcher: DeploymentHandle, cluster: Cluster = RAY) -> None:
         start()
-        check_shared_storage(args)
+        self._cluster = cluster
+        check_shared_storage(args, machines=cluster.count_machines())
         if (client := ray_internals.serve_client.load()(raise_if_no_controller_running=False)) is not None:  # None in Serve's local mode
             check_exposure(args, host=client.http_config.host or "0.0.0.0")
         self._loaded = load_families(args)
         self._reader = RequestReader(self._loaded.families, faults=self._loaded.faults, default=self._loaded.default).prepare()
-        self._dispatcher = connected(dispatcher)
+        self._dispatcher = cluster.connected(dispatcher)
         self._head = LastAnswer(self._ask_head, unknown=Known())
         self._waking = Notices(lambda ids: self._dispatcher.wake.remote(), about="new jobs")
         storage = open_storage(args)
@@ -99,8 +99,8 @@ class Ingress:
             log.warning("telling the dispatcher to cancel %s failed: %s", job_id, type(error).__name__)
 
     def _ask_head(self) -> Known:
-        weights = {name: fetch_weights(name, stages_of(family)) for name, family in self._loaded.families.items()}
-        return Known(take_survey(), weights, is_draining())
+        weights = {name: self._cluster.fetch_weights(name, stages_of(family)) for name, family in self._loaded.families.items()}
+        return Known(self._cluster.survey(), weights, self._cluster.is_draining())
 
     def _states(self, known: Known) -> dict[str, str]:
         return {**dict.fromkeys(self._loaded.names, "ABSENT"), **known.survey.applications}

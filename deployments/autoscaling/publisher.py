@@ -1,11 +1,11 @@
 """Publish, for the autoscaling policy, the seconds of work that live jobs still need of each stage."""
 
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 
 from deployments.autoscaling.demand import Rates, group, seconds_left
-from deployments.autoscaling.live_work import LiveWork, write_live_work
+from deployments.autoscaling.live_work import LiveWork
 from deployments.jobs.live import LiveJobs, NewJobs, StartedJob, Unread
 from deployments.jobs.work import Task, from_text
 
@@ -19,7 +19,8 @@ class LiveWorkPublisher:
     Every dispatcher has one. They read the same table, so it does not matter which of them wrote last, or that one stops.
     """
 
-    def __init__(self, jobs: LiveJobs, families: Collection[str]) -> None:
+    def __init__(self, jobs: LiveJobs, families: Collection[str], write: Callable[[str, LiveWork], None]) -> None:
+        self._write = write
         self._jobs, self._families = jobs, families
         self._rates, self._learned_at = Rates(), 0.0
 
@@ -31,7 +32,7 @@ class LiveWorkPublisher:
         self._learn()
         work = self._live_work()
         for family in filter(self._rates.know, self._families):
-            write_live_work(family, work.get(family, ()))
+            self._write(family, work.get(family, ()))
 
     def _learn(self) -> None:
         for job in self._jobs.completed_since(self._learned_at, limit=LEARNED_AT_ONCE):

@@ -234,8 +234,10 @@ class DispatcherConfig(_Strict):
 
     slots            jobs of each family that it runs at once, and as many of batches
     lease_seconds    after so long without a heartbeat another dispatcher takes its jobs
-    max_attempts     attempts at a job; only those count that lost a process or were refused by the artifact store
-    refused_seconds  pause before the next attempt after the artifact store refused
+    max_attempts     attempts at a job; those that only met an outage do not count
+    refused_seconds  pause before the next attempt after the artifact store refused, or was full
+    max_wait_hours   after so long a job fails that waits for a stage, a store or the moderator; a batch's job has its window instead
+    unserved_hours   after so long the jobs of a model fail that is not configured, unless another cluster works on them
     stall_seconds    accepted and ignored
     """
 
@@ -243,6 +245,8 @@ class DispatcherConfig(_Strict):
     lease_seconds: float = Field(default=15.0, gt=0.5)
     max_attempts: int = Field(default=5, ge=1, le=100)
     refused_seconds: float = Field(default=30.0, ge=0)
+    max_wait_hours: float = Field(default=24.0, gt=0)
+    unserved_hours: float = Field(default=1.0, gt=0)
     stall_seconds: float = Field(default=60.0, ge=1)
 
 

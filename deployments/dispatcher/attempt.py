@@ -7,10 +7,11 @@ from contextlib import asynccontextmanager
 from enum import Enum, auto
 from typing import Any
 
+from aiprod_components.errors import NotReadyError
 from aiprod_components.plan import split_place
 from deployments.dispatcher.job_run import JobRun
-from deployments.dispatcher.retry_rules import NotReadyError
 from deployments.jobs.records import Claim, Job, StepReceipt
+from deployments.scheduling.standing import Standing
 
 
 class State(Enum):
@@ -24,10 +25,12 @@ class State(Enum):
 class Attempt:
     """One try at a job. `run` is there once the job is planned; before, `asked` is the place of a stage whose answer it waits for."""
 
-    def __init__(self, job: Job, work: Callable[["Attempt"], Coroutine[Any, Any, None]]) -> None:
+    def __init__(self, job: Job, standing: Standing, work: Callable[["Attempt"], Coroutine[Any, Any, None]]) -> None:
         self.job, self.claim = job, Claim.of(job)
         self.run: JobRun | None = None
+        self.standing = standing
         self.workers_lost = job.workers_lost
+        self.failed_tries = job.workers_lost  # with those of this attempt that do not count
         self.state = State.WORKING
         self.began_at = time.monotonic()
         self.has_reported = False

@@ -16,42 +16,35 @@ from functools import partial
 from typing import Any
 
 from prometheus_client.metrics_core import Metric
-from ray.exceptions import RayError
-from ray.serve.exceptions import RayServeException
 from ray.serve.handle import DeploymentHandle
 
-from aiprod_components.errors import InvalidRequestError, ModeratorError, StoreRefusedError, UnavailableError, WeightsChangedError
-from aiprod_components.pipelines.first_frame import FIELD as FIRST_FRAME_MODEL
+from aiprod_components.errors import (
+    UnavailableError,
+)
 from aiprod_components.plan import split_place
-from aiprod_components.stages import stages_of
 from deployments.batches.feeder import Feeder
-from deployments.config.defaults import INGRESS, MODERATOR
+from deployments.config.defaults import INGRESS
 from deployments.config.families import load_families
 from deployments.config.settings import ApiArgs, DispatcherConfig
 from deployments.dispatcher.attempt import Attempt, State
-from deployments.dispatcher.job_files import JobFiles
 from deployments.dispatcher.job_run import JobRun
+from deployments.dispatcher.job_worker import RETRY_SECONDS, JobWorker, log_retry
 from deployments.dispatcher.known_stages import KnownStages
-from deployments.dispatcher.known_weights import KnownWeights, asked_stage
 from deployments.dispatcher.maintenance import Maintenance
-from deployments.dispatcher.retry_rules import RETRIED, NotReadyError, retry_after
 from deployments.dispatcher.telemetry import DispatcherTelemetry
+from deployments.head.cluster import RAY, Cluster
 from deployments.head.drain import DrainState
 from deployments.head.notices import Notices
-from deployments.head.own_replica import replica_id
-from deployments.head.peer import Peer, connected
 from deployments.jobs.notifications import QUEUED, SURE_SECONDS, Listener
 from deployments.jobs.records import Claim, Job
-from deployments.jobs.spans import claim_fields, record_assigning
-from deployments.jobs.step_index import Kept
 from deployments.jobs.threads import in_database_thread
 from deployments.messages.orders import Report, Wanted
-from deployments.messages.weights import Weights
-from deployments.scheduling.places import BatchPlaces
+from deployments.results.reports import record_late_reports, record_reports
+from deployments.scheduling.standing import Standing
 from deployments.stage.signing import check_provenance
 from deployments.storage.stores import Storage, check_shared_storage, open_storage
 from deployments.storage.threads import in_store_thread
-from deployments.telemetry.logs import log_context, logger
+from deployments.telemetry.logs import logger
 from deployments.telemetry.span_export import flush
 from deployments.telemetry.starting import start
 
@@ -60,26 +53,21 @@ log = logger(__name__)
 POLL_SECONDS = 0.5  # between two looks at the queue when no `wake` comes
 FLUSH_SECONDS = 0.5  # between two writes of the jobs' progress; a job that ends sooner writes none
 SURVEY_SECONDS, MISSING_SECONDS = 5.0, 1.0  # between two looks at the cluster; while a stage is missing
-RETRY_SECONDS = 1.0  # after a loop or a write has failed
 LAST_SECONDS = 2.0  # for the ends of jobs that are being written while the dispatcher stops: milliseconds, unless the database is away
 
 
 class Dispatcher:
     """Works on jobs. Any number of dispatchers share the queue."""
 
-    def __init__(self, args: ApiArgs, moderator: DeploymentHandle | None = None) -> None:
+    def __init__(self, args: ApiArgs, moderator: DeploymentHandle | None = None, cluster: Cluster = RAY) -> None:
         start()
-        check_shared_storage(args)
+        check_shared_storage(args, machines=cluster.count_machines())
         if args.provenance is not None:
             check_provenance(args.provenance)
         self._args = args
-        self._moderator = {} if moderator is None else {MODERATOR: connected(moderator)}
         self.storage: Storage = open_storage(args)
         loaded = load_families(args)
-        self._families = loaded.families
-        self.files = JobFiles(args, self._families, self.storage)
-        self._weights = {name: KnownWeights(name, stages_of(family)) for name, family in self._families.items()}
-        self._stages = KnownStages(self._families)
+        self._stages = KnownStages(loaded.families, cluster)
         self._config = DispatcherConfig()
         self.owner = f"{os.uname().nodename}-{os.getpid()}-{os.urandom(4).hex()}"
         self._attempts: dict[Claim, Attempt] = {}
@@ -88,16 +76,25 @@ class Dispatcher:
         self._heart: asyncio.Task[None] | None = None
         self._heart_thread = ThreadPoolExecutor(1, "heart")  # of its own: whatever else hangs, claims are renewed
         self._telemetry = DispatcherTelemetry(self.owner)
-        self._replica, self._ingress = replica_id(), Peer(INGRESS)
+        self._ingress = cluster.peer(INGRESS)
         self._notices = Notices(self._tell_ingresses, about="ended jobs")
         self._queued = Listener(self.storage.database, QUEUED, self._hear_of_job)
         self._some_wait, self._looked_at = True, 0.0  # in the queue, for all that this dispatcher knows
-        self._maintenance = Maintenance(args, self.files, self._telemetry)
+        self._maintenance = Maintenance(args, self.storage, self._telemetry, cluster=cluster, stages=self._stages)
         self._feeder = Feeder(args, loaded, self.storage, self._wake.set)
-        self._places = BatchPlaces(lambda place: self._stages.now.spare.get(place, 1))
+        self._worker = JobWorker(
+            args,
+            loaded.families,
+            self.storage,
+            cluster=cluster,
+            stages=self._stages,
+            moderator=moderator,
+            telemetry=self._telemetry,
+            on_settled=self._note_end,
+        )
 
     async def reconfigure(self, user_config: Mapping[str, Any]) -> None:
-        self._config = self._maintenance.config = DispatcherConfig.model_validate(user_config)
+        self._config = self._maintenance.config = self._worker.config = DispatcherConfig.model_validate(user_config)
         if not self._loops:
             rounds = (self._claim_due, 0), (self._flush, FLUSH_SECONDS), (self._watch, 0), (self._feeder.feed, 0), *self._maintenance.rounds
             self._loops = [asyncio.create_task(self._repeat(act, pause)) for act, pause in rounds]
@@ -122,17 +119,16 @@ class Dispatcher:
         attempt = self._attempts.get(claim)
         if attempt is None or attempt.run is None or attempt.task.cancelling():
             # Nobody works on the job any more, or its dispatcher did not answer: only that one writes about it.
-            if await in_database_thread(self.storage.jobs.is_held, claim):
-                return Wanted.RESULT
-            await in_store_thread(self.files.handle_late_reports, reports)
-            return Wanted.NOTHING
+            is_held = await in_database_thread(self.storage.jobs.is_held, claim)
+            await in_store_thread(record_late_reports, reports, self.storage)
+            return Wanted.RESULT if is_held else Wanted.NOTHING
         for report in reports:
             attempt.run.note(report)
         if not attempt.has_reported:
             attempt.has_reported = True
             await self._write({claim: attempt.run})
         if any(report.kept_bytes or report.published for report in reports):
-            await in_database_thread(self.files.record, reports)
+            await in_database_thread(record_reports, reports, self.storage)
         return Wanted.PREVIEWS if attempt.run.is_watched else Wanted.RESULT
 
     async def cancel(self, job_id: str) -> bool:
@@ -211,7 +207,7 @@ class Dispatcher:
                 await act()
             except Exception as error:  # noqa: BLE001
                 # A database that is away for a while must not end the dispatcher; leases run out meanwhile, as they should.
-                _log_retry(f"{getattr(act, '__name__', act)} failed", error)
+                log_retry(f"{getattr(act, '__name__', act)} failed", error)
                 await asyncio.sleep(RETRY_SECONDS)
             if pause:
                 await asyncio.sleep(pause)
@@ -256,7 +252,8 @@ class Dispatcher:
             self._feeder.wake()
 
     def _begin(self, job: Job) -> None:
-        attempt = self._attempts[Claim.of(job)] = Attempt(job, self._work)
+        standing = Standing(job.tenant, job_class=job.job_class, head_start=job.priority * self._args.queue.seconds_per_priority)
+        attempt = self._attempts[Claim.of(job)] = Attempt(job, standing, self._worker.work)
         attempt.task.add_done_callback(lambda task: self._leave(attempt.claim))
 
     def _free_slots(self) -> dict[str, int]:
@@ -272,6 +269,12 @@ class Dispatcher:
             self._feeder.wake()
         if self._some_wait:
             self._wake.set()
+
+    def _note_end(self, attempt: Attempt) -> None:
+        if attempt.settled is not None and attempt.settled.completed_at is None:
+            self._some_wait = True
+        if not self.storage.database.notifies:
+            self._notices.send(attempt.claim.id)
 
     async def _tell_ingresses(self, ids: list[str]) -> None:
         await (await self._ingress.handle()).broadcast("look_at_jobs", ids).results_async()
@@ -318,143 +321,3 @@ class Dispatcher:
         for claim, run in runs.items():
             run.is_dirty |= claim not in watched
             run.is_watched |= watched.get(claim, False)
-
-    async def _work(self, attempt: Attempt) -> None:
-        """Make one attempt at a job, and count how it ended."""
-        job, began = attempt.job, time.time()
-        self._telemetry.claimed(job)
-        with log_context(**claim_fields(attempt.claim, job.traceparent)):
-            try:
-                while not await self._try(attempt):
-                    pass
-            finally:
-                attempt.begin_end()
-                await self._count(attempt, began)
-
-    async def _count(self, attempt: Attempt, began: float) -> None:
-        """Count the attempt by what the job's row says now."""
-        with suppress(UnavailableError):  # then it is not counted: no attempt lasts longer for that
-            now = attempt.settled or await in_database_thread(self.storage.jobs.get, attempt.job.id)
-            hits = [] if attempt.run is None else attempt.run.hits
-            self._telemetry.attempt_ended(attempt.job, now, began, hits=hits, is_lost=attempt.state is State.LOST)
-            if now is not None and now.completed_at is not None and attempt.state is not State.LOST:
-                reason = "" if now.error is None else f": {now.error['message']}"
-                seconds = now.completed_at - (now.started_at or now.created_at)
-                log.info("job %s %s in %.1f s%s", now.id, now.status, seconds, reason)  # `aiprod serve` shows this
-
-    async def _try(self, attempt: Attempt) -> bool:
-        """Try to make the video. True: the attempt is over, and the job's row says how it ended, unless the claim is lost."""
-        try:
-            async with attempt.calling():
-                if (prepared := await self._prepare(attempt)) is None:
-                    return True
-                run, kept = prepared
-                output = await run.walk(kept)
-            for report in run.unrecorded:
-                self._telemetry.reported(report)
-            await self._settle(attempt, self.files.finish, run, output)
-            if attempt.settled is None and run.unrecorded:
-                with suppress(UnavailableError):  # then its files go with the job
-                    await in_store_thread(self.files.handle_late_reports, run.unrecorded)
-        except RETRIED as error:
-            return await self._try_again(attempt, error)
-        except InvalidRequestError as error:
-            await self._fail(attempt, code=error.code, message=error.message)
-        except Exception:
-            # A client learns nothing of what was not the request's fault: the message may name the server's folders.
-            log.exception("job %s failed", attempt.job.id)
-            await self._fail(attempt, code="internal", message="the server failed on this job; its log says why under the job's id")
-        return True
-
-    async def _prepare(self, attempt: Attempt) -> tuple[JobRun, dict[str, Kept]] | None:
-        """Plan the job and find which results are kept. None: the claim is lost. Raises NotReadyError when something is away."""
-        job, began = attempt.job, time.time()
-        try:
-            if attempt.run is None:
-                handles, weights = await self._find_family(attempt)
-                attempt.run = await in_store_thread(partial(self.files.planner.plan, job, weights.to_text(), handles=handles))
-                attempt.run.dispatcher = self._replica
-                attempt.run.places = None if job.deadline is None else self._places
-                record_assigning(job, began)
-            return None if (kept := await in_store_thread(attempt.run.pin)) is None else (attempt.run, kept)
-        except StoreRefusedError:
-            raise
-        except (UnavailableError, RayError, RayServeException) as error:
-            raise NotReadyError(f"model {job.family} is not ready: {error}") from error
-
-    async def _fail(self, attempt: Attempt, *, code: str, message: str) -> None:
-        await self._settle(attempt, self.storage.jobs.fail, {"code": code, "message": message}, attempt.receipts)
-
-    async def _try_again(self, attempt: Attempt, error: Exception) -> bool:
-        """Wait and return False when this attempt goes on; else return the job to the queue, or fail it after its last try."""
-        job, jobs = attempt.job, self.storage.jobs
-        retry = retry_after(error, attempt=job.attempt, workers_lost=attempt.workers_lost, config=self._config)
-        for family in self._families_of(job):
-            self._weights[family].forget()
-        if isinstance(error, WeightsChangedError):
-            self._weights[error.family or job.family].note_refusal(error)
-        is_last = retry.counts and attempt.workers_lost + 1 >= self._config.max_attempts
-        if retry.is_here and not is_last:
-            attempt.workers_lost += 1
-            log.warning("job %s tries again in %.1f s: %s", job.id, retry.seconds, error)
-            with suppress(UnavailableError):  # a count that the database misses is no reason to end the attempt
-                await in_database_thread(jobs.count_lost_worker, attempt.claim)
-            await asyncio.sleep(retry.seconds)
-            return False
-        if is_last:
-            log.warning("job %s failed in its last try: %s", job.id, error)
-        else:
-            log.info("job %s requeued for %.1f s: %s", job.id, retry.seconds, error)
-        if retry.counts:
-            code = error.code if isinstance(error, StoreRefusedError | ModeratorError) else "worker_lost"
-            last_error = {"code": code, "message": str(error)}
-            await self._settle(attempt, jobs.retry, last_error, self._config.max_attempts, retry.seconds)
-        else:
-            await self._settle(attempt, jobs.release, retry.seconds)
-        return True
-
-    async def _settle(self, attempt: Attempt, act: Callable[..., Job | None], *arguments: Any) -> None:
-        """Write how the attempt ended, however long the database is away."""
-        attempt.begin_end()
-        claim = attempt.claim
-        while True:
-            try:
-                attempt.settled = await in_database_thread(act, claim, *arguments)
-                if attempt.settled is None:
-                    attempt.state = State.LOST
-                    log.warning("job %s: attempt %d has lost its claim, and its result is discarded", claim.id, claim.attempt)
-                elif attempt.settled.completed_at is None:
-                    self._some_wait = True
-                if not self.storage.database.notifies:
-                    self._notices.send(claim.id)
-                return
-            except Exception as error:  # noqa: BLE001 - the job's end must not be lost
-                _log_retry(f"job {claim.id}: its end could not be written", error)
-                await asyncio.sleep(RETRY_SECONDS)
-
-    async def _find_family(self, attempt: Attempt) -> tuple[dict[str, DeploymentHandle], Weights]:
-        """Return the stages that a job may need, and their weights, by the `place` of its steps."""
-        job = attempt.job
-        handles = self._stages.handles(job.family)
-        weights = await self._fetch_weights(attempt, job.family, handles)
-        for other in self._families_of(job)[1:]:
-            theirs = self._stages.handles(other)
-            weights = weights.beside(other, await self._fetch_weights(attempt, other, theirs), stages=theirs)
-            handles = {**handles, **{f"{other}.{stage}": handle for stage, handle in theirs.items()}}
-        return {**handles, **self._moderator}, weights
-
-    async def _fetch_weights(self, attempt: Attempt, family: str, handles: Mapping[str, DeploymentHandle]) -> Weights:
-        attempt.asked = f"{family}.{asked_stage(handles)}"
-        try:
-            return await self._weights[family].fetch(handles)
-        finally:
-            attempt.asked = None
-
-    def _families_of(self, job: Job) -> list[str]:
-        """Return the job's family, and the one that makes its first frame, if that is another. Planning refuses one that is not served."""
-        other: str = job.record.get(FIRST_FRAME_MODEL) or ""
-        return [job.family, *([other] if other in self._families and other != job.family else [])]
-
-
-def _log_retry(what: str, error: Exception) -> None:
-    log.error("%s; trying again in %g s: %s", what, RETRY_SECONDS, error, exc_info=not isinstance(error, UnavailableError))

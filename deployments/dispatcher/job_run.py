@@ -1,6 +1,5 @@
 """a planned job -> its plan walked over the stages, from the results that are kept -> its output; meanwhile its progress"""
 
-import hashlib
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict
 from typing import Any
@@ -9,42 +8,37 @@ from ray.serve.handle import DeploymentHandle
 
 from aiprod_components.calls.stream import StreamPart
 from aiprod_components.errors import MissingArtifactError, ModerationError
-from aiprod_components.plan import Plan, Step, identify, uses_uploads
+from aiprod_components.plan import Step
 from deployments.config.defaults import MODERATOR
 from deployments.config.settings import ApiArgs
 from deployments.dispatcher.checked_previews import CheckedPreviews
-from deployments.dispatcher.draft_files import DraftFiles
 from deployments.dispatcher.plan_runner import run_plan, steps_to_run
-from deployments.dispatcher.stream_parts import StreamParts
 from deployments.jobs.records import Claim, Job, StepReceipt
 from deployments.jobs.spans import attempt_of
-from deployments.jobs.step_index import Kept
 from deployments.messages.envelope import Sealed
-from deployments.messages.orders import ForDraft, ForJob, KeptStep, Order, Publish, Published, Report
-from deployments.messages.weights import Weights
+from deployments.messages.orders import ForJob, KeptStep, Order, Publish, Published, Report
+from deployments.results.index import Kept
+from deployments.results.of_job import JobResults
+from deployments.results.reports import record_reports, shape_in
 from deployments.scheduling.places import BatchPlaces
-from deployments.storage.artifacts import file_key, step_key, video_prefix
+from deployments.scheduling.standing import Standing
+from deployments.storage.artifacts import file_key, video_prefix
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
 
-SHARED = "shared"  # the scope of results that every tenant may use
-
 
 class JobRun:
-    """The work on one attempt at a job. Holds no tensors; the dispatcher writes its progress and receipts into the job's row.
-
-    `identities` name the results of its steps, and `scopes` whose requests those may answer.
-    """
+    """The work on one attempt at a job. Holds no tensors; the dispatcher writes its progress and receipts into the job's row."""
 
     def __init__(
-        self, job: Job, plan: Plan, weights: Weights, *, args: ApiArgs, storage: Storage, handles: Mapping[str, DeploymentHandle]
+        self, results: JobResults, standing: Standing, *, args: ApiArgs, storage: Storage, handles: Mapping[str, DeploymentHandle]
     ) -> None:
-        self.job, self.plan = job, plan
-        self._weights, self._args, self._storage, self._handles = weights, args, storage, handles
-        self.identities = identify(plan, fingerprint=weights.family, own=weights.own)
-        self.scopes = {name: self._scope(has_upload=has_upload) for name, has_upload in uses_uploads(plan).items()}
+        self.job = job = results.job
+        self.plan = plan = results.plan
+        self._results = results
+        self._standing = standing
+        self._args, self._storage, self._handles = args, storage, handles
         self.prefix = video_prefix(job.id, job.attempt)
-        self.draft = DraftFiles.of(job, plan, weights, storage.artifacts)
         self.receipts: list[StepReceipt] = list(job.receipts)
         self.hits: list[StepReceipt] = []  # of steps whose results were kept, an earlier attempt's own too
         self.progress: dict[str, Any] = dict(job.progress)
@@ -63,12 +57,7 @@ class JobRun:
         self._tries = 0
         self._output: dict[str, Any] | None = None  # once the video is published; a later try only checks it
         self._checked_previews: CheckedPreviews | None = None
-        self._parts = StreamParts(job, plan, storage, are_checked=args.checks_frames)
-
-    def _scope(self, *, has_upload: bool) -> str:
-        if self._args.cache.share_prompts and not has_upload:
-            return SHARED
-        return f"tenant-{hashlib.sha256(self.job.tenant.encode()).hexdigest()[:32]}"
+        self._has_missed = False  # whether a kept result was gone or damaged
 
     def order(self, step: Step) -> Order:
         """The message that asks a stage for a step."""
@@ -77,19 +66,18 @@ class JobRun:
         whose = ForJob(
             Claim.of(job),
             self._storage.artifacts.url,
-            self._weights.of(step.place),
-            self.identities[name],
-            self.scopes[name],
+            self._results.weights.of(step.place),
+            self._results.keys[name].identity,
+            self._results.keys[name].scope,
             publish=to,
             family=job.family if step.other is None else step.other.name,
             traceparent=self._traceparent,
-            head_start=job.priority * self._args.queue.seconds_per_priority,
+            standing=self._standing,
             is_repeated=self._tries > 1 or job.attempt > 1 or job.workers_lost > 0,
             is_watched=self.is_watched,
             dispatcher=self.dispatcher,
-            yields=job.deadline is not None,
             carries=tuple(source for source in dict.fromkeys(step.inputs) if self._carriers.get(source) == name),
-            draft=ForDraft() if self.draft is None else self.draft.for_step(step),
+            draft=self._results.for_draft(step),
         )
         return Order(name, step.call, whose)
 
@@ -139,26 +127,22 @@ class JobRun:
     def pin(self) -> dict[str, Kept] | None:
         """Store the job's weights in its row, and return the steps whose results are kept. None: the claim is lost.
 
-        A job that was tried before also looks in the artifact store, since not all of its steps were reported.
         Raises UnavailableError when the database or the store is away.
         """
-        is_repeated = self.job.attempt > 1 or self._tries > 0
         if self.job.attempt > 1:  # what ended the last attempt may have been the store: ask it before anything is computed
             self._storage.artifacts.check(self.prefix)
-        found: dict[str, Kept] = {}
-        with self._storage.database.write(lasts=False):
-            if (job := self._storage.jobs.pin(Claim.of(self.job), self._weights.to_text())) is None:
-                return None
-            for scope in set(self.scopes.values()):
-                names = {self.identities[name]: name for name in self.identities if self.scopes[name] == scope}
-                found |= {names[identity]: kept for identity, kept in self._storage.kept.find(scope, list(names)).items()}
-        self.is_watched |= job.watched
-        if is_repeated:
-            for name in self.identities.keys() - found.keys():
-                location = step_key(self.scopes[name], self.identities[name])
-                if stat := self._storage.artifacts.stat(location):
-                    found[name] = Kept(location=location, bytes=stat.size, meta={})
-        return found if self.draft is None else self.draft.find(found)
+        found = self._results.find(is_repeated=self.job.attempt > 1 or self._tries > 0)
+        self.is_watched |= self._results.job.watched
+        return found
+
+    def finish(self, output: dict[str, Any]) -> Job | None:
+        """Complete the job, and index the results that were not reported, in one transaction. None: the claim is lost."""
+        hours = self._args.draft_hours if self.job.is_draft else self._args.retention_hours
+        seconds = None if hours is None else hours * 3600
+        with self._storage.database.write():
+            if job := self._storage.jobs.finish(Claim.of(self.job), output | shape_in(self.receipts), self.receipts, seconds):
+                record_reports(self.unrecorded, self._storage)
+        return job
 
     async def walk(self, kept: dict[str, Kept]) -> dict[str, Any]:
         """Run all steps but those that are kept, and return the job's output. Raises ModerationError, and what `run_plan` raises."""
@@ -168,19 +152,19 @@ class JobRun:
             try:
                 self._output = await in_store_thread(self._copy_video, finished)
             except MissingArtifactError:  # it was removed a moment ago
-                await in_store_thread(self._forget, {self.plan.output: finished})
-        there: dict[str, KeptStep | Sealed] = {name: KeptStep(found.location, self.identities[name]) for name, found in kept.items()}
+                await in_store_thread(self._results.forget, [finished.location])
+        needless = self._results.needless_parts(kept, has_video=self._output is not None)
+        kept = {name: found for name, found in kept.items() if name not in needless}
+        there: dict[str, KeptStep | Sealed] = dict.fromkeys(needless, Sealed.of("", receipts=()))
+        there |= {name: KeptStep(found.location, self._results.keys[name].identity) for name, found in kept.items()}
         if (output := self._output) is not None:
             there[self.plan.output] = Sealed.of(Published(output["prefix"], output["files"], output["frames_digest"]), receipts=())
-        if self._parts.numbers:
-            needless = await in_store_thread(lambda: self._parts.needless_steps(has_video=output is not None))
-            there |= dict.fromkeys(needless, Sealed.of("", receipts=()))
         self._kept, self._begun, self._ended = set(there), set(), set()
         try:
             await self._call(there)
-        except MissingArtifactError:
+        except MissingArtifactError as error:
             self._output = None
-            await in_store_thread(self._forget, kept)
+            await in_store_thread(self._forget, kept, error.location)
             raise
         self._add_cache_hits(kept if output is None else {})
         assert self._output is not None, "the plan's output was taken"
@@ -216,14 +200,13 @@ class JobRun:
             reason = f" ({', '.join(verdict['categories'])})" if verdict["categories"] else ""
             raise ModerationError(f"moderation has refused {verdict['subject']}{reason}; ask for something else")
         elif sealed.kind is StreamPart and (step.place == MODERATOR or not self._args.checks_frames):
-            await in_store_thread(self._parts.release, sealed.open())
+            await in_store_thread(self._results.add_part, sealed.open())
 
-    def _forget(self, kept: Mapping[str, Kept]) -> None:
-        """Drop kept results, one of which is gone or damaged: all of them are made again."""
-        for name, found in kept.items():
-            self._storage.kept.forget(self.scopes[name], [self.identities[name]])
-            if name != self.plan.output:  # that is another video's
-                self._storage.artifacts.delete(found.location)
+    def _forget(self, kept: Mapping[str, Kept], location: str | None) -> None:
+        """Drop the result that is gone or damaged. A second time drop all: a power cut may damage more than a job has tries."""
+        is_only_one = location is not None and not self._has_missed
+        self._has_missed = True
+        self._results.forget([found.location for found in kept.values() if found.location == location or not is_only_one])
 
     def _copy_video(self, kept: Kept) -> dict[str, Any]:
         """Copy the files of another job's video, which is the same; the video itself last."""

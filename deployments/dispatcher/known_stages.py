@@ -13,11 +13,11 @@ from ray.serve.handle import DeploymentHandle
 from aiprod_components.errors import UnavailableError
 from aiprod_components.families.base import Family
 from aiprod_components.stages import stages_of
-from deployments.config.defaults import API, DISPATCHER
-from deployments.dispatcher.plan_runner import find_stages, not_running
-from deployments.head.drain import is_draining
+from deployments.config.defaults import API, DISPATCHER, MODERATOR
+from deployments.head.cluster import Cluster
 from deployments.head.last_answer import LastAnswer
-from deployments.head.survey import Survey, take_survey
+from deployments.head.stages import not_running
+from deployments.head.survey import Survey
 
 SILENT_SECONDS = 10.0  # after which the head counts as lost
 
@@ -44,7 +44,8 @@ class Stages:
 class KnownStages:
     """The last answer about the stages of these families."""
 
-    def __init__(self, families: Mapping[str, Family]) -> None:
+    def __init__(self, families: Mapping[str, Family], cluster: Cluster) -> None:
+        self._cluster = cluster
         self._answer = LastAnswer(self._look, unknown=Stages())
         self._stages = {name: stages_of(family) for name, family in families.items()}
         self._handles: dict[str, dict[str, DeploymentHandle]] = {}
@@ -72,27 +73,28 @@ class KnownStages:
         return self._handles[family]
 
     def _look(self) -> Stages:
-        survey = take_survey()
+        survey = self._cluster.survey()
         for family in self._stages.keys() & survey.applications.keys():
             hosts = {stage: host for stage in self._stages[family] if (host := survey.hosts.get(f"{family}.{stage}"))}
             if hosts != self._hosts.get(family):  # it is new, or was deployed in another form
                 self._handles.pop(family, None)
                 self._hosts.pop(family, None)
                 with suppress(UnavailableError):  # its application is still being built
-                    self._handles[family] = find_stages(family, stages=self._stages[family], hosts=hosts)
+                    self._handles[family] = self._cluster.find_stages(family, stages=self._stages[family], hosts=hosts)
                     self._hosts[family] = hosts
         places = {f"{family}.{stage}": family for family, stages in self._stages.items() for stage in stages}
         there = {place for place in survey.serving | survey.loading if places.get(place) in self._handles}
         self._started |= there & survey.serving
         # A stage that has served and loads again is waited for: without calls, autoscaling could stop it before it is ready.
         usable = there & self._started
+        checks = [f"{family}.{MODERATOR}" for family in self._stages]
         return Stages(
             absent={place: survey.why_unplaced(place) or "it is not deployed, or fails to start" for place in places.keys() - there},
             missing=frozenset(places.keys() - usable),
             empty=frozenset(there - survey.replicas.keys()),
             families=tuple(sorted({places[place] for place in usable})),
-            is_draining=is_draining(),
-            spare={place: _spare(place, survey) for place in places},
+            is_draining=self._cluster.is_draining(),
+            spare={place: _spare(place, survey) for place in places} | dict.fromkeys(checks, _spare(f"{API}.{MODERATOR}", survey)),
         )
 
 

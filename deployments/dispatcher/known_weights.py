@@ -12,8 +12,9 @@ from functools import partial
 from ray.serve.handle import DeploymentHandle
 
 from aiprod_components.errors import WeightsChangedError
+from deployments.head.cluster import RAY, Cluster
 from deployments.head.last_answer import LastAnswer
-from deployments.messages.weights import StageWeights, Weights, fetch_weights
+from deployments.messages.weights import StageWeights, Weights
 
 FAMILY_SECONDS, PUBLISHED_SECONDS = 10.0, 1.0  # after which each source is asked again
 REFUSAL_SECONDS = 10.0
@@ -28,9 +29,9 @@ def asked_stage(stages: Container[str]) -> str:
 class KnownWeights:
     """Remembers which weights the stages of one family have."""
 
-    def __init__(self, family: str, stages: Iterable[str]) -> None:
+    def __init__(self, family: str, stages: Iterable[str], cluster: Cluster = RAY) -> None:
         self._family, self._fingerprint, self._asked_at = family, "", LONG_AGO
-        self._head = LastAnswer(partial(fetch_weights, family, tuple(stages)), unknown=dict[str, StageWeights]())
+        self._head = LastAnswer(partial(cluster.fetch_weights, family, tuple(stages)), unknown=dict[str, StageWeights]())
         self._published: dict[str, StageWeights] = {}
         self._refused: dict[str, tuple[float, str]] = {}
 

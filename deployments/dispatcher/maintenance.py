@@ -2,26 +2,25 @@
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 
-from aiprod_components.errors import UnavailableError
 from deployments.autoscaling.publisher import LiveWorkPublisher
 from deployments.config.settings import ApiArgs, DispatcherConfig
-from deployments.dispatcher.job_files import JobFiles
+from deployments.dispatcher.known_stages import KnownStages
+from deployments.dispatcher.stranded import StrandedJobs
 from deployments.dispatcher.telemetry import DispatcherTelemetry
 from deployments.dispatcher.webhooks import Deliverer
-from deployments.jobs.step_index import STEPS
+from deployments.head.cluster import Cluster
 from deployments.jobs.threads import in_database_thread
 from deployments.outgoing import Outgoing
-from deployments.storage.artifacts import BATCH_FILES, batch_file_key
+from deployments.results.erasing import Eraser
+from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
 from deployments.telemetry.logs import logger
 
 REAP_SECONDS, SWEEP_SECONDS, DELIVERY_SECONDS, CLEARING_SECONDS, PUBLISHING_SECONDS = 2.0, 30.0, 1.0, 3600.0, 1.0
 PUBLISHING_PAUSES, LONGEST_PAUSE = 30, 6.0  # times as long as it took; seconds, well below the `stale_seconds` of autoscaling
-AT_ONCE = 200
-IN_USE_SECONDS = 600.0  # a step that was used within them is not removed: a job may be reading it
 DELIVERIES_KEPT_SECONDS = 7 * 86_400.0
 
 log = logger(__name__)
@@ -32,12 +31,16 @@ Round = tuple[Callable[[], Awaitable[object]], float]
 class Maintenance:
     """All dispatchers do the same: what another has removed already is no error."""
 
-    def __init__(self, args: ApiArgs, files: JobFiles, telemetry: DispatcherTelemetry) -> None:
-        self._args, self._files, self._telemetry = args, files, telemetry
-        self._storage = storage = files.storage
-        self._unowned: set[str] = set()
+    def __init__(self, args: ApiArgs, storage: Storage, telemetry: DispatcherTelemetry, *, cluster: Cluster, stages: KnownStages) -> None:
+        self._args = args
+        self._storage = storage
+        self._telemetry = telemetry
+        self._stages = stages
+        self._eraser = Eraser(storage)
+        families = [family.name for family in args.families]
+        self._stranded = StrandedJobs(storage, configured=families)
         self._deliverer = Deliverer(storage.outbox, Outgoing(args.outgoing), storage.webhook_secret, telemetry.delivered)
-        self._publisher = LiveWorkPublisher(storage.live, [family.name for family in args.families])
+        self._publisher = LiveWorkPublisher(storage.live, families, cluster.publish_work)
         self._publishing = ThreadPoolExecutor(1, "live-work")  # of its own: it waits for a lost head until there is a new one
         self._was_cut_off = False
         self.config, self.is_draining = DispatcherConfig(), False
@@ -46,7 +49,7 @@ class Maintenance:
     def rounds(self) -> tuple[Round, ...]:
         """The methods to call again and again, and the seconds between two calls."""
         rounds = (self.reap, REAP_SECONDS), (self.sweep, SWEEP_SECONDS), (self._deliverer.deliver_due, DELIVERY_SECONDS)
-        return (*rounds, (self.clear, CLEARING_SECONDS), (self.publish, PUBLISHING_SECONDS))
+        return (*rounds, (self.fail_stranded, SWEEP_SECONDS), (self.clear, CLEARING_SECONDS), (self.publish, PUBLISHING_SECONDS))
 
     async def reap(self) -> None:
         """Take back the jobs of dispatchers whose leases have expired."""
@@ -56,6 +59,11 @@ class Maintenance:
         self._was_cut_off = True
         self._telemetry.reaped(await in_database_thread(self._storage.jobs.reap, self.config.max_attempts))
         self._was_cut_off = False
+
+    async def fail_stranded(self) -> None:
+        """Fail the queued jobs that no dispatcher has been able to take for too long."""
+        if not self.is_draining:
+            self._telemetry.stranded(await in_store_thread(self._stranded.fail_overdue, self._stages.now, self.config, seconds=None))
 
     async def sweep(self) -> None:
         """Remove expired videos, the step results beyond the cache's size, and old records."""
@@ -70,47 +78,9 @@ class Maintenance:
 
     async def clear(self) -> None:
         """Remove what batches have left, and files that no row names: a process died between the two, or a step's report was lost."""
-        await in_store_thread(self._clear, seconds=None)
-
-    def _clear(self) -> None:
-        artifacts, before = self._storage.artifacts, self._unowned
-        gone = _among(artifacts.folders("videos"), lambda names: self._storage.jobs.changed(dict.fromkeys(names, 0)).gone)
-        videos = {f"videos/{name}" for name in gone}
-        steps = _among(artifacts.keys_under(STEPS), self._storage.kept.unnamed)
-        loose = steps | self._clear_batches()
-        # Only what was unnamed an hour ago as well: an upload is there a moment before its job, and a step before its report.
-        for folder in videos & before:
-            artifacts.delete_under(folder)
-        artifacts.delete(*(loose & before))
-        self._unowned = (videos | loose) - before
-
-    def _clear_batches(self) -> set[str]:
-        """Remove old batches and expired files. Return the keys of the files that have no row."""
-        storage = self._storage
-        storage.batches.purge()
-        storage.artifacts.delete(*map(batch_file_key, storage.files.purge()))
-        ids = [key.rpartition("/")[2] for key in storage.artifacts.keys_under(BATCH_FILES)]
-        return set(map(batch_file_key, _among(ids, storage.files.unnamed)))
+        await in_store_thread(self._eraser.clear, seconds=None)
 
     def _sweep(self) -> None:
-        storage = self._storage
-        storage.outbox.purge(DELIVERIES_KEPT_SECONDS)
-        storage.ended.purge(self._args.analytics.kept_days)
-        for job in storage.jobs.expired(AT_ONCE):
-            try:
-                self._files.remove(job)
-                storage.jobs.purge([job.id])
-            except UnavailableError:
-                raise  # each of the others would wait as long
-            except Exception:
-                # One job that cannot be removed must not keep the others.
-                log.exception("job %s has expired, and its files could not be removed yet", job.id)
-        for step in storage.kept.least_used(self._args.cache.max_bytes, AT_ONCE, IN_USE_SECONDS):
-            # First the index: a job that finds it there may read it.
-            storage.kept.forget(step.scope, [step.identity])
-            storage.artifacts.delete(step.location)
-
-
-def _among(names: Sequence[str], unowned: Callable[[Sequence[str]], set[str]]) -> set[str]:
-    """Return the names that nobody owns. Asks the database about AT_ONCE names at a time."""
-    return {name for start in range(0, len(names), AT_ONCE) for name in unowned(names[start : start + AT_ONCE])}
+        self._eraser.sweep(max_bytes=self._args.cache.max_bytes)  # first: on a full disk it makes room for the others' writes
+        self._storage.outbox.purge(DELIVERIES_KEPT_SECONDS)
+        self._storage.ended.purge(self._args.analytics.kept_days)

@@ -6,40 +6,19 @@ from concurrent.futures import Future
 from contextlib import suppress
 from typing import Any
 
-from ray import serve
 from ray.exceptions import NodeDiedError, ObjectLostError, RayActorError, RayTaskError, TaskCancelledError, WorkerCrashedError
 from ray.serve.exceptions import BackPressureError, RayServeException, ReplicaUnavailableError
 from ray.serve.handle import DeploymentHandle
 
-from aiprod_components.errors import CancelledError, UnavailableError
+from aiprod_components.errors import CancelledError, NotReadyError, UnavailableError
 from aiprod_components.plan import Plan, Step, split_place
 from deployments import ray_internals
-from deployments.config.defaults import SHARED
-from deployments.head.peer import connected
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import KeptStep, Order
 from deployments.scheduling.places import BatchPlaces
 
 REPLICA_LOST = (RayActorError, ObjectLostError, NodeDiedError, WorkerCrashedError, ReplicaUnavailableError)
-NO_HOSTS: Mapping[str, str] = {}
 STOP_SECONDS = 30.0  # that cancelled stages have to end their current step
-
-
-def find_stages(family: str, *, stages: Iterable[str], hosts: Mapping[str, str] = NO_HOSTS) -> dict[str, DeploymentHandle]:
-    """Return handles to these stages of a family. Asks Serve's controller. Raises UnavailableError when the family is not deployed.
-
-    `hosts` has the application of each stage that is in a shared process.
-    """
-    places = {stage: (SHARED, hosts[stage]) if stage in hosts else (stage, family) for stage in stages}
-    try:
-        handles = {(name, app): connected(serve.get_deployment_handle(name, app_name=app)) for name, app in set(places.values())}
-        return {stage: handles[place] for stage, place in places.items()}
-    except (RayServeException, KeyError) as error:  # no Serve, or no such application
-        raise not_running(family) from error
-
-
-def not_running(family: str) -> UnavailableError:
-    return UnavailableError(f"model {family} is not running yet; wait until /readyz answers 200")
 
 
 def plain_order(step: Step) -> Order:
@@ -64,7 +43,7 @@ async def run_plan(
     batch's job wait for `places` first. `take` gets the results of the output and of the steps aside, before any step begins that waits
     for them; what it raises ends the plan.
 
-    Raises what a stage raised, UnavailableError when any call has lost its replica, RayServeException when a stage is full or not deployed.
+    Raises what a stage raised, UnavailableError when any call has lost its replica, NotReadyError when a stage is full or not deployed.
     When it ends early, its caller's cancellation included, it first waits until all stages have stopped.
     """
     results: dict[str, Any] = dict(kept or {})
@@ -150,4 +129,6 @@ def _unwrap(error: BaseException) -> BaseException:
         return CancelledError("the work was cancelled while a stage did it")
     if isinstance(cause, REPLICA_LOST):
         return UnavailableError(f"a stage stopped while it worked for this request ({type(cause).__name__}); try again in a few seconds")
+    if isinstance(cause, RayServeException):
+        return NotReadyError(f"a stage is full or not deployed ({type(cause).__name__}); try again in a few seconds")
     return cause

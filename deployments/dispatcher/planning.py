@@ -2,44 +2,23 @@
 
 from collections.abc import Mapping
 
-from ray.serve.handle import DeploymentHandle
-
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines.first_frame import plan_video
-from aiprod_components.pipelines.moderation import with_checks
-from aiprod_components.pipelines.storage import load_request
 from aiprod_components.pipelines.streaming import with_parts
-from aiprod_components.pipelines.video_request import VideoRequest
-from aiprod_components.plan import Plan
 from deployments.config.settings import ApiArgs
-from deployments.dispatcher.job_run import JobRun
 from deployments.jobs.records import Job
 from deployments.messages.weights import Weights
-from deployments.storage.artifacts import upload_key
+from deployments.results.of_job import JobResults
+from deployments.results.seen import source_chunks
+from deployments.service.job_plans import load_job_request, moderated
 from deployments.storage.stores import Storage
 
 
-class Planner:
-    """Plans claimed jobs."""
-
-    def __init__(self, args: ApiArgs, families: Mapping[str, Family], storage: Storage) -> None:
-        self._args, self._families, self._storage = args, families, storage
-
-    def plan(self, job: Job, fingerprint: str, *, handles: Mapping[str, DeploymentHandle] | None = None) -> JobRun:
-        """Plan a job for the weights that are pinned in its row. Raises InvalidRequestError when its family cannot make it any more."""
-        family = self._families[job.family]
-        request = load_job_request(job, family=family, storage=self._storage)
-        plan = plan_video(request, family=family, families=self._families)
-        plan = moderated(with_parts(plan) if job.shown.get("stream") else plan, request, args=self._args)
-        return JobRun(job, plan, Weights.from_text(fingerprint), args=self._args, storage=self._storage, handles=handles or {})
-
-
-def moderated(plan: Plan, request: VideoRequest, *, args: ApiArgs) -> Plan:
-    """Return the plan with the checks that the operator has asked for."""
-    if args.moderation is None:
-        return plan
-    return with_checks(plan, request, of_text=args.moderation.text is not None, of_pictures=args.checks_frames)
-
-
-def load_job_request(job: Job, *, family: Family, storage: Storage) -> VideoRequest:
-    return load_request(job.record, media=lambda digest: storage.artifacts.get(upload_key(job.id, digest)), family=family)
+def plan_job(job: Job, weights: Weights, *, args: ApiArgs, families: Mapping[str, Family], storage: Storage) -> JobResults:
+    """Plan a claimed job, and name its results. Raises InvalidRequestError when its family cannot make it any more."""
+    family = families[job.family]
+    request = load_job_request(job, family=family, storage=storage)
+    plan = plan_video(request, family=family, families=families)
+    plan = moderated(with_parts(plan) if job.is_streamed else plan, request, args=args)
+    seen = source_chunks(plan, request, family) if job.extended_from else ()
+    return JobResults(job, plan, weights, args=args, storage=storage, source_chunks=seen)

@@ -9,6 +9,7 @@ from deployments.jobs import spans as job_spans
 from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, FINAL, Job, StepReceipt
 from deployments.jobs.spans import LOST
 from deployments.messages.orders import Report
+from deployments.scheduling.standing import JobClass
 from deployments.telemetry import metric_table
 from deployments.telemetry.registry import Registry
 
@@ -26,7 +27,7 @@ class DispatcherTelemetry:
 
     def claimed(self, job: Job) -> None:
         job_spans.record_queue(job)
-        if job.attempt == 1 and job.started_at is not None and job.deadline is None:
+        if job.attempt == 1 and job.started_at is not None and job.job_class is JobClass.INTERACTIVE:
             self._registry.observe(metric_table.WAIT_SECONDS, job.started_at - job.created_at, family=job.family)
 
     def reported(self, report: Report) -> None:
@@ -36,7 +37,7 @@ class DispatcherTelemetry:
             return
         whose = {"family": report.job.family, "stage": report.stage}
         self._registry.observe(metric_table.STAGE_SECONDS, receipt["run_seconds"], **whose)
-        if not report.job.yields:  # the call of a batch is meant to wait, and an alert reads this
+        if report.job.standing.job_class is JobClass.INTERACTIVE:  # the call of a batch is meant to wait, and an alert reads this
             self._registry.observe(metric_table.STAGE_WAIT, receipt["queued_seconds"], **whose)
         self._registry.add(metric_table.GPU_SECONDS, receipt["run_seconds"] * receipt["gpus"], **whose)
         for size in report.batches:
@@ -69,6 +70,11 @@ class DispatcherTelemetry:
             if job.status == FAILED:
                 self._count(job, FAILED)
 
+    def stranded(self, failed: Iterable[Job]) -> None:
+        """Count jobs that this dispatcher has failed in the queue."""
+        for job in failed:
+            self._ended(job, FAILED)
+
     def delivered(self, result: str) -> None:
         self._registry.add(metric_table.DELIVERIES, result=result)
 
@@ -78,7 +84,7 @@ class DispatcherTelemetry:
             job_spans.record_job(job)
         if status == COMPLETED:
             seconds = (job.completed_at or time.time()) - job.created_at
-            if job.deadline is None:  # the job of a batch is meant to wait
+            if job.job_class is JobClass.INTERACTIVE:  # the job of a batch is meant to wait
                 self._registry.observe(metric_table.JOB_SECONDS, seconds, family=job.family, pipeline=job.pipeline)
             for finding in (job.output or {}).get("findings") or ():
                 self._registry.add(metric_table.FINDINGS, family=job.family, kind=finding["kind"])

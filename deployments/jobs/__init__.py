@@ -6,7 +6,6 @@
     transitions.py  change a claimed job, if the claim still holds
     notifications.py  what PostgreSQL says of changed jobs
     outbox.py       webhooks to deliver
-    step_index.py   index of the step cache
     batches.py      batches and their lines; files.py: the files of their requests and results
     keys.py         API keys and webhook secrets; tenants.py: limits of tenants
     live.py         live jobs, for autoscaling; gauges.py: their number, for metrics; analytics.py: ended jobs

@@ -130,7 +130,7 @@ def claim_of_batches(
 
 def count_waiting_for(connection: Connection, places: Sequence[str]) -> dict[str, int]:
     """Count the queued jobs that need each FAMILY.STAGE."""
-    counts = select(*(func.count().filter(_needs(place)) for place in places)).select_from(jobs).where(is_queued)
+    counts = select(*(func.count().filter(needs_stage(place)) for place in places)).select_from(jobs).where(is_queued)
     return dict(zip(places, connection.execute(counts).one(), strict=True))
 
 
@@ -197,11 +197,11 @@ def _order(*, of_batches: bool) -> list[ColumnElement[Any]]:
 
 
 def _waiting(tenant: Any, family: Any, missing: frozenset[str], *, of_batches: bool) -> ColumnElement[bool]:
-    kind, can_run = ~is_ordinary if of_batches else is_ordinary, (~_needs(place) for place in sorted(missing))
+    kind, can_run = ~is_ordinary if of_batches else is_ordinary, (~needs_stage(place) for place in sorted(missing))
     return and_(is_queued, kind, jobs.c.tenant == tenant, jobs.c.family == family, jobs.c.not_before <= Clock(), *can_run)
 
 
-def _needs(place: str) -> ColumnElement[bool]:
+def needs_stage(place: str) -> ColumnElement[bool]:
     """Return the condition that a job has a step at FAMILY.STAGE. No index serves it: a claim reads past the jobs that it excludes."""
     family, _, stage = place.rpartition(".")
     work = func.coalesce(jobs.c.work, "")  # rows of format 1 may have none

@@ -7,7 +7,7 @@ from sqlalchemy import func, select
 from deployments.jobs.clock import Clock
 from deployments.jobs.database import Database
 from deployments.jobs.records import IN_PROGRESS, QUEUED
-from deployments.jobs.tables import batches, files, is_claimed, is_ordinary, is_queued, is_unended, jobs, kept_steps, outbox
+from deployments.jobs.tables import batches, cached_bytes, files, is_claimed, is_ordinary, is_queued, is_unended, jobs, outbox
 
 WAITING, GIVEN_UP = "waiting", "given_up"
 
@@ -38,7 +38,7 @@ class GaugeReader:
         claimed = select(jobs.c.family, jobs.c.begun, func.count()).where(is_claimed, is_ordinary)
         events = select(func.count(outbox.c.due_at), func.count())
         lines = select(func.sum(batches.c.total - batches.c.completed - batches.c.failed)).where(is_unended)
-        sums = (select(func.sum(kept_steps.c.bytes)), lines, select(func.sum(files.c.bytes)))
+        sums = (cached_bytes, lines, select(func.sum(files.c.bytes)))
         counts: dict[tuple[str, str], int] = {}
         oldest: dict[str, float] = {}
         with self._database.read() as connection:

@@ -3,10 +3,12 @@
 from dataclasses import dataclass
 from typing import Any, NotRequired, TypedDict
 
+from deployments.scheduling.standing import JobClass
+
 QUEUED, IN_PROGRESS, COMPLETED, FAILED, CANCELLED = "queued", "in_progress", "completed", "failed", "cancelled"
 LIVE = (QUEUED, IN_PROGRESS)
 FINAL = (COMPLETED, FAILED, CANCELLED)
-KEPT_SECONDS = 7 * 86_400.0  # how long failed and cancelled jobs are kept
+KEPT_SECONDS = 7 * 86_400.0  # how long failed and cancelled jobs are kept at most
 
 
 class Verdict(TypedDict):
@@ -19,7 +21,10 @@ class Verdict(TypedDict):
     checked: int
 
 
-FINISHED_FROM = "finished_from_video_id"  # in what a job shows
+# Keys in what a job shows.
+FINISHED_FROM = "finished_from_video_id"
+EXTENDED_FROM = "extended_from_video_id"
+STREAM_BROKEN = "stream_broken"
 
 
 class StepReceipt(TypedDict):
@@ -64,6 +69,11 @@ class NewJob:
     work: str | None = None  # the work of its steps, from `work.to_text`
     deadline: float | None = None  # of its batch
 
+    @property
+    def source(self) -> str | None:
+        """Return the id of the draft that the job finishes, or of the video that it extends."""
+        return self.shown.get(FINISHED_FROM) or self.shown.get(EXTENDED_FROM)
+
 
 @dataclass(frozen=True)
 class Job:
@@ -100,7 +110,34 @@ class Job:
     workers_lost: int = 0  # attempts that count towards `max_attempts`
     rank: float = 0.0  # its order among its tenant's jobs
     watched: bool = False  # whether a client has asked for previews
-    deadline: float | None = None  # of its batch; a job that has one yields to all others
+    deadline: float | None = None  # of its batch
+
+    @property
+    def job_class(self) -> JobClass:
+        return JobClass.INTERACTIVE if self.deadline is None else JobClass.BATCH
+
+    @property
+    def is_draft(self) -> bool:
+        return bool(self.record.get("draft"))
+
+    @property
+    def finished_from(self) -> str | None:
+        """Return the id of the draft that the job finishes."""
+        return self.shown.get(FINISHED_FROM)
+
+    @property
+    def extended_from(self) -> str | None:
+        """Return the id of the video that the job extends."""
+        return self.shown.get(EXTENDED_FROM)
+
+    @property
+    def is_streamed(self) -> bool:
+        return bool(self.shown.get("stream"))
+
+    @property
+    def is_stream_broken(self) -> bool:
+        """Return whether the video no longer begins with the parts of its stream."""
+        return bool(self.shown.get(STREAM_BROKEN))
 
     @property
     def shown_status(self) -> str:

@@ -34,7 +34,8 @@ from deployments.jobs.transitions import HELD, JOB, WAITING, apply, change, conc
 shown_status = case((and_(is_claimed, not_(jobs.c.begun)), QUEUED), else_=jobs.c.status)  # as `Job.shown_status`
 AT_ONCE = 16  # claims in one transaction, for which all creations wait
 MOST_PARAMETERS = 10_000  # of a statement; SQLite takes 32,766
-FAILURE = {"status": FAILED, "expires_at": Clock() + KEPT_SECONDS}
+_after_keeping = Clock() + bindparam("kept_seconds", type_=Double)
+FAILURE = {"status": FAILED, "expires_at": _after_keeping}
 
 _in_seconds, _among = Clock() + bindparam("seconds", type_=Double), jobs.c.id.in_(bindparam("ids", expanding=True))
 _claim = jobs.c.id, jobs.c.attempt, jobs.c.owner
@@ -56,10 +57,12 @@ class JobStore:
     """The jobs of all tenants, for any number of threads and processes.
 
     Methods that take a claim return the changed job. They change nothing, and return None or False, if the claim has been lost.
+    Failed and cancelled jobs expire after `retention_hours` as videos do, since they have uploads; after a week at the latest.
     """
 
-    def __init__(self, database: Database, limits: QueueArgs) -> None:
+    def __init__(self, database: Database, limits: QueueArgs, *, retention_hours: float | None = None) -> None:
         self._database, self._limits = database, limits
+        self._kept_seconds = KEPT_SECONDS if retention_hours is None else min(retention_hours * 3600, KEPT_SECONDS)
 
     def create(self, job: NewJob) -> tuple[Job, bool]:
         """Create a job. Return it, and whether its idempotency key had created it before.
@@ -189,7 +192,21 @@ class JobStore:
         return self._end(FINISH, claim, output=output, stages=receipts, seconds=retention_seconds)
 
     def fail(self, claim: Claim, error: dict[str, Any], receipts: list[StepReceipt]) -> Job | None:
-        return self._end(FAIL, claim, error=error, stages=receipts)
+        return self._end(FAIL, claim, error=error, stages=receipts, kept_seconds=self._kept_seconds)
+
+    def amend(self, claim: Claim, shown: dict[str, Any]) -> Job | None:
+        """Replace what a job shows, as to add a warning."""
+        return self._change(CHANGE, claim, shown=shown)
+
+    def fail_queued(self, which: ColumnElement[bool], error: dict[str, Any], limit: int) -> list[Job]:
+        """Fail at most `limit` of the queued jobs that meet a condition, and return them."""
+        first = select(jobs.c.id).where(is_queued, which).limit(limit).with_for_update(skip_locked=True)
+        with self._database.write() as connection:
+            ids = connection.scalars(first).all()
+            failed = end(connection, ending(jobs.c.id.in_(ids), FAILURE), error=error, kept_seconds=self._kept_seconds)
+            for job in sorted(failed, key=lambda job: (job.tenant, job.created_at)):
+                refund(connection, job)
+        return failed
 
     def release(self, claim: Claim, delay: float = 0.0) -> Job | None:
         """Requeue a job for at least `delay` seconds. The attempt does not count towards `max_attempts`."""
@@ -198,7 +215,12 @@ class JobStore:
     def retry(self, claim: Claim, error: dict[str, Any], max_attempts: int, delay: float) -> Job | None:
         """Requeue a job after an attempt that counts; after `max_attempts` of them fail it with `error`."""
         with self._database.write() as connection:
-            return next(iter(_retry(connection, HELD, error, max_attempts=max_attempts, delay=delay, **named(claim))), None)
+            return next(
+                iter(
+                    _retry(connection, HELD, error, max_attempts=max_attempts, delay=delay, kept_seconds=self._kept_seconds, **named(claim))
+                ),
+                None,
+            )
 
     def count_lost_worker(self, claim: Claim) -> None:
         """Count a lost worker, while the dispatcher keeps its claim. Clients see no change."""
@@ -214,7 +236,14 @@ class JobStore:
         with self._database.write() as connection:
             if not (ids := connection.scalars(LEASE_EXPIRED).all()):
                 return []
-            return _retry(connection, and_(jobs.c.id.in_(ids), is_claimed), error, max_attempts=max_attempts, delay=0.0)
+            return _retry(
+                connection,
+                and_(jobs.c.id.in_(ids), is_claimed),
+                error,
+                max_attempts=max_attempts,
+                delay=0.0,
+                kept_seconds=self._kept_seconds,
+            )
 
     def cancel(self, tenant: str, id: str) -> Job | None:
         """Cancel a job and return it. None: the tenant has no such job. Raises ConflictError if it is completed or failed.
@@ -223,7 +252,9 @@ class JobStore:
         """
         live = and_(_owned(tenant, id), jobs.c.status.in_(LIVE))
         with self._database.write() as connection:
-            if cancelled := end(connection, ending(live, {"status": CANCELLED, "expires_at": Clock() + KEPT_SECONDS})):
+            if cancelled := end(
+                connection, ending(live, {"status": CANCELLED, "expires_at": _after_keeping}), kept_seconds=self._kept_seconds
+            ):
                 refund(connection, cancelled[0])
                 return cancelled[0]
         if (job := self.get_owned(tenant, id)) is not None and job.status != CANCELLED:
@@ -241,6 +272,11 @@ class JobStore:
                 refund(connection, job)
                 conclude(connection, [_job({**row, "status": CANCELLED, "completed_at": row["now"]})])
             return job
+
+    def expire(self, ids: Collection[str]) -> None:
+        """Let ended jobs expire now, so that a sweep completes their deletion if it is interrupted."""
+        with self._database.write(lasts=False) as connection:
+            connection.execute(update(jobs).where(jobs.c.id.in_(ids), jobs.c.status.in_(FINAL)).values(expires_at=Clock()))
 
     def expired(self, limit: int) -> list[Job]:
         """Return expired jobs, oldest first. Delete their files, then call `purge`."""
@@ -285,11 +321,23 @@ class JobStore:
 
 
 def _retry(
-    connection: Connection, claimed: ColumnElement[bool], error: dict[str, Any], *, max_attempts: int, delay: float, **parameters: Any
+    connection: Connection,
+    claimed: ColumnElement[bool],
+    error: dict[str, Any],
+    *,
+    max_attempts: int,
+    delay: float,
+    kept_seconds: float,
+    **parameters: Any,
 ) -> list[Job]:
     """Requeue jobs after an attempt that counts, or fail those for which it was the last of `max_attempts`."""
     lost = jobs.c.lost + 1
-    failed = end(connection, ending(and_(claimed, lost >= max_attempts), {**FAILURE, "error": error, "lost": lost}), **parameters)
+    failed = end(
+        connection,
+        ending(and_(claimed, lost >= max_attempts), {**FAILURE, "error": error, "lost": lost}),
+        kept_seconds=kept_seconds,
+        **parameters,
+    )
     return failed + apply(connection, change(claimed, {**WAITING, "lost": lost, "not_before": Clock() + delay}), **parameters)
 
 

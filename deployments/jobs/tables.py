@@ -20,8 +20,12 @@ from sqlalchemy import (
     Table,
     Text,
     TypeDecorator,
+    and_,
+    exists,
     false,
+    func,
     literal_column,
+    select,
 )
 
 from deployments.jobs.records import FINAL, LIVE
@@ -233,6 +237,23 @@ kept_steps = Table(
 )
 Index(None, kept_steps.c.used_at)
 Index(None, kept_steps.c.location)
+
+# `results/index.py` explains the roles. A job owns a result from before it is made, so `kept_steps` need not have it.
+result_owners = Table(
+    "result_owners",
+    metadata,
+    Column("job", Words, primary_key=True),
+    Column("scope", Words, primary_key=True),
+    Column("identity", Words, primary_key=True),
+    Column("role", Words, nullable=False),
+    Column("attempt", Integer, nullable=False),  # the last one whose plan had the result; 0: none
+)
+Index(None, result_owners.c.scope, result_owners.c.identity, result_owners.c.role)
+owns_result = and_(result_owners.c.scope == kept_steps.c.scope, result_owners.c.identity == kept_steps.c.identity)
+# The bytes that `cache.max_bytes` limits. A draft's results are its own, as a video's files are.
+cached_bytes = select(func.sum(kept_steps.c.bytes)).where(
+    kept_steps.c.bytes > 0, ~exists().where(owns_result, result_owners.c.role == "lasting")
+)
 
 # `files.py` and `batches.py` explain the columns of these three.
 files = Table(

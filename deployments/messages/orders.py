@@ -9,6 +9,7 @@ from aiprod_components.plan import Call
 from aiprod_components.values import Finding
 from deployments.config.settings import ProvenanceArgs
 from deployments.jobs.records import Claim, StepReceipt
+from deployments.scheduling.standing import Standing
 from deployments.storage.artifacts import step_key
 
 
@@ -25,9 +26,9 @@ class Publish:
 
 @dataclass(frozen=True)
 class ForDraft:
-    """Keys of a draft's files. A step writes its `result`, and its state when it is `paused`. It goes on from the state `begun`."""
+    """What a step does for a draft. Its result `lasts`, and so does its state at the key `paused`. It goes on from the state at `begun`."""
 
-    result: str | None = None
+    lasts: bool = False
     paused: str | None = None
     begun: str | None = None
 
@@ -37,9 +38,8 @@ class ForJob:
     """The job that a step belongs to.
 
     `fingerprint` is of the weights that the step was planned for, `identity` and `scope` say where in `artifacts` its result is kept.
-    `head_start`: by its priority, the job counts as having waited so many seconds longer. `is_repeated`: an earlier try may have left the
-    state of a step. `dispatcher` is the replica that gets the reports, and `carries` the inputs whose unsent reports this step takes on.
-    The job of a batch `yields` to all others.
+    `is_repeated`: an earlier try may have left the state of a step. `dispatcher` is the replica that gets the reports, and `carries` the
+    inputs whose unsent reports this step takes on.
     """
 
     claim: Claim
@@ -50,12 +50,11 @@ class ForJob:
     publish: Publish | None = None
     family: str = ""
     traceparent: str | None = None
-    head_start: float = 0.0
+    standing: Standing = field(default_factory=Standing)
     is_repeated: bool = False
     is_watched: bool = False
     dispatcher: str = ""
     carries: tuple[str, ...] = ()
-    yields: bool = False
     draft: ForDraft = ForDraft()
 
     @property

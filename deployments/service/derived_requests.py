@@ -13,9 +13,9 @@ from aiprod_components.pipelines.field_errors import Model, validated
 from aiprod_components.pipelines.first_frame import plan_video
 from aiprod_components.pipelines.fitting import nearest
 from aiprod_components.pipelines.video_request import VideoRequest
-from deployments.dispatcher.planning import load_job_request
 from deployments.jobs.records import Job
 from deployments.service.body import Body, drop_blanks, drop_unknown_empty
+from deployments.service.job_plans import load_job_request
 from deployments.service.request_reader import (
     JobFields,
     PlannedRequest,
@@ -106,7 +106,7 @@ class DerivedRequests:
             with client_names({"num_frames": "seconds"}):
                 return extend_request(request, prompt=fields.prompt, num_frames=num_frames, family=family), warnings
 
-        return self._plan(source, fields, extend)
+        return replace(self._plan(source, fields, extend), extends=source.id)
 
     def edit_body(self, source: Job, body: Body) -> Body:
         """Return the body of a request whose reference video is the source."""
@@ -126,7 +126,7 @@ class DerivedRequests:
     def _plan(self, source: Job, fields: JobFields, change: Callable[[VideoRequest, Family], Changed]) -> PlannedRequest:
         self._reader.check_fault(source.family)
         if "stream" not in fields.model_fields_set:
-            fields = fields.model_copy(update={"stream": bool(source.shown.get("stream"))})
+            fields = fields.model_copy(update={"stream": source.is_streamed})
         if source.family not in self._reader.families:
             raise NotFoundError(f"model {source.family} of video {source.id} is not served any more", field="video")
         family = self._reader.families[source.family]

@@ -102,6 +102,7 @@ class PlannedRequest:
     warnings: tuple[str, ...] = ()
     stream: bool = False
     finishes: tuple[str, Plan] | None = None
+    extends: str | None = None  # the id of the video that it begins with
 
 
 @listing_loras_once()

@@ -57,8 +57,13 @@ class Streams:
         """Yield key, size and media type of each file of the stream. A job is completed only when all of its parts are there."""
         number, media_type = 0, ""
         while job.status in (*LIVE, COMPLETED):
+            if job.is_stream_broken:
+                raise ConflictError(
+                    f"the stream of video {job.id} is broken off, since its beginning was made anew; download its content instead",
+                    field="video_id",
+                )
             key = part_key(job.id, number, is_checked=self._must_be_checked)
-            if job.shown.get("stream") and (stat := await in_store_thread(self._store.stat, key)):
+            if job.is_streamed and (stat := await in_store_thread(self._store.stat, key)):
                 media_type = media_type or _media_type(await anext(self._store.read(key, start=0, end=min(stat.size, HEADER_BYTES))))
                 yield key, stat.size, media_type
                 number += 1

@@ -9,7 +9,6 @@ from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator
 from contextlib import aclosing, contextmanager, suppress
 from dataclasses import dataclass, replace
-from functools import partial
 from typing import Any
 
 from aiprod_components.errors import (
@@ -24,14 +23,13 @@ from aiprod_components.errors import (
 )
 from aiprod_components.pipelines.storage import needs_media
 from deployments.config.settings import ApiArgs
-from deployments.dispatcher.draft_files import copy_draft, is_draft
-from deployments.dispatcher.job_files import JobFiles
-from deployments.dispatcher.planning import moderated
 from deployments.jobs.analytics import Analytics
-from deployments.jobs.records import COMPLETED, FINAL, FINISHED_FROM, LIVE, Job, NewJob
+from deployments.jobs.records import COMPLETED, FINAL, LIVE, Job, NewJob
 from deployments.jobs.spans import record_job
 from deployments.jobs.threads import database_limit, in_database_thread
 from deployments.outgoing import Outgoing
+from deployments.results.erasing import Eraser
+from deployments.results.index import ResultIndex
 from deployments.service.answers import page_object, video_object
 from deployments.service.auth import ADMIN, Authenticator, Caller
 from deployments.service.batches import BatchService
@@ -41,6 +39,7 @@ from deployments.service.catalogue import describe_plan, list_models
 from deployments.service.content import Content, find_content, not_completed
 from deployments.service.derived_requests import DerivedRequests, split_source
 from deployments.service.following import Followed
+from deployments.service.job_plans import moderated
 from deployments.service.media_downloads import download_media
 from deployments.service.new_job import new_job
 from deployments.service.queue_places import QueuePlaces
@@ -96,7 +95,8 @@ class VideoService:
     ) -> None:
         self._reader, self._storage, self._dispatchers, self._most_streams = reader, storage, dispatchers, most_streams
         self._args = args
-        self._files, self._outgoing = JobFiles(args, reader.families, storage), Outgoing(args.outgoing)
+        self._eraser = Eraser(storage)
+        self._outgoing = Outgoing(args.outgoing)
         self._authenticator = Authenticator(storage.keys, are_needed=args.keys, rate=args.rate)
         self._derived = DerivedRequests(reader, storage)
         self._places = QueuePlaces(storage.jobs)
@@ -147,7 +147,7 @@ class VideoService:
 
         async def plan() -> Planned:
             draft = await self._find_job(video_id, caller)
-            if not is_draft(draft):
+            if not draft.is_draft:
                 raise ConflictError(f"video {draft.id} is no draft; create one with draft: true, and finish that", field="video_id")
             if draft.status != COMPLETED:
                 raise not_completed(draft, field="video_id")
@@ -216,9 +216,7 @@ class VideoService:
         if job.status in LIVE:
             with suppress(ConflictError):  # it has just ended
                 await self.cancel(video_id, caller=caller)
-        # The row goes last: a deletion that fails halfway can be repeated, and the row expires in any case.
-        await in_store_thread(self._files.remove, job)
-        await in_database_thread(self._storage.jobs.delete, caller.tenant, job.id)
+        await in_store_thread(self._eraser.erase, [job.id])
         return {"id": job.id, "object": "video.deleted", "deleted": True}
 
     async def watch(self, video_id: str, *, caller: Caller, previews: bool = True) -> AsyncGenerator[Event, None]:
@@ -327,7 +325,7 @@ class VideoService:
         job = await self._find_job(video_id, caller, field="video")
         if job.status != COMPLETED:
             raise not_completed(job, field="video")
-        if is_draft(job):
+        if job.is_draft:
             raise ConflictError(f"video {job.id} is a draft; finish it, and name the finished video", field="video")
         return job, rest
 
@@ -361,26 +359,32 @@ class VideoService:
         return Created(await self._describe(job) if with_place else video_object(job, position=None), replayed)
 
     async def _write(self, new: NewJob, media: dict[str, bytes]) -> tuple[Job, bool]:
-        """Write the uploads and a draft's files, then the row: a dispatcher may claim the job as soon as the row exists.
+        """Write the uploads, then the row: a dispatcher may claim the job as soon as the row exists.
 
         Where it is not known how far this came, the files stay: dispatchers remove those that no job names.
         """
         keys = {upload_key(new.id, digest): data for digest, data in media.items()}
         for key, data in keys.items():
             await in_store_thread(self._storage.artifacts.put, key, data)
-        if draft_id := new.shown.get(FINISHED_FROM):
-            await in_store_thread(partial(copy_draft, self._storage.artifacts, draft_id, to=new.id))
         is_used = False
         try:
-            job, replayed = await in_database_thread(self._storage.jobs.create, new)
+            job, replayed = await in_database_thread(self._create_job, new)
             is_used = not replayed
             return job, replayed
         except DatabaseUnavailableError:
             is_used = True  # perhaps: only the answer to the commit may be lost
             raise
         finally:
-            if (keys or draft_id) and not is_used:
+            if keys and not is_used:
                 await in_store_thread(self._storage.artifacts.delete_under, f"videos/{new.id}")
+
+    def _create_job(self, new: NewJob) -> tuple[Job, bool]:
+        """Create the row. The job owns its source's results from then on, so the source may be deleted before it runs."""
+        with self._storage.database.write():
+            job, replayed = self._storage.jobs.create(new)
+            if new.source is not None and not replayed:
+                ResultIndex(self._storage.database).inherit(job.id, source=new.source)
+        return job, replayed
 
     async def _find_job(self, video_id: str, caller: Caller, *, field: str | None = None) -> Job:
         job = await in_database_thread(self._storage.jobs.get_owned, caller.tenant, _check_id(video_id))

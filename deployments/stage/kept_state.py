@@ -7,7 +7,7 @@ from aiprod_components.errors import MissingArtifactError, UnavailableError
 from aiprod_components.tensors import TensorTree
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import ForJob
-from deployments.messages.step_file import KINDS, from_bytes, to_bytes
+from deployments.messages.step_file import from_bytes, to_bytes
 from deployments.stage.step_cache import StepCache
 from deployments.storage.artifacts import state_key
 
@@ -15,7 +15,7 @@ SECONDS = 10.0  # of work on a call between two writes: at most so much is lost 
 
 
 class KeptState:
-    """The state of one call, beside the place of its result. A file that nobody removes is cleared like other unnamed ones."""
+    """The state of one call, beside the place of its result. It has the owners of that result."""
 
     def __init__(self, job: ForJob, cache: StepCache) -> None:
         self._artifacts, self._key, self._cache = job.artifacts, state_key(job.scope, job.identity), cache
@@ -38,13 +38,10 @@ class KeptState:
         except MissingArtifactError:
             return None
 
-    def keep_for_draft(self, result: Sealed, *, paused: TensorTree | None) -> None:
-        """Write what finishing a draft needs of this call, and wait for it. The result is the last: it says that the call is done."""
-        store = self._cache.store(self._artifacts)
+    def keep_for_draft(self, paused: TensorTree | None) -> None:
+        """Write the state in which a draft ends, and wait for it."""
         if self._draft.paused is not None and paused is not None:
-            store.put(self._draft.paused, to_bytes(Sealed.of(paused, receipts=())))
-        if self._draft.result is not None and result.kind.__name__ in KINDS:
-            store.put(self._draft.result, to_bytes(result))
+            self._cache.store(self._artifacts).put(self._draft.paused, to_bytes(Sealed.of(paused, receipts=())))
 
     def is_due(self, seconds: float) -> bool:
         """Whether the state should be written after so many seconds of work."""

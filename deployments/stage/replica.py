@@ -27,14 +27,15 @@ from aiprod_components.stages.base import NotedStage, SharedStage
 from aiprod_components.values import KeptPrompt, Video
 from deployments.config.defaults import DISPATCHER, MOST_TOGETHER, SHARED
 from deployments.config.settings import FamilyArgs, SharedArgs, SharedConfig, StageConfig
-from deployments.head.own_replica import deployment_options, replica_context, replica_id
-from deployments.head.peer import Peer
+from deployments.head.cluster import RAY, Cluster
+from deployments.head.own_replica import deployment_options, replica_id
 from deployments.jobs.records import StepReceipt
 from deployments.jobs.spans import claim_fields
 from deployments.messages.envelope import LARGE_BYTES, Sealed, is_small, merge_receipts
 from deployments.messages.orders import ForJob, KeptStep, Order, Publish, Published
 from deployments.messages.threads import await_thread
-from deployments.messages.weights import StageWeights, publish_weights
+from deployments.messages.weights import StageWeights
+from deployments.scheduling.standing import JobClass
 from deployments.stage.card import Card
 from deployments.stage.core_share import yield_to_later_stages
 from deployments.stage.device import granted_device, granted_room
@@ -68,8 +69,9 @@ class Replica:
 
     _config: type[StageConfig] = StageConfig
 
-    def __init__(self, name: str, stages: Sequence[tuple[Family, str]]) -> None:
+    def __init__(self, name: str, stages: Sequence[tuple[Family, str]], cluster: Cluster = RAY) -> None:
         start()
+        self._cluster = cluster
         self._name, self._replica = name, replica_id()
         device, ranks = granted_device(), ranks_here()
         self._card = Card(device, has_neighbours=_has_neighbours())
@@ -89,7 +91,7 @@ class Replica:
         # After loading, which at a low priority would not end in time on a busy machine.
         if not self._gpus and configured is not None and configured.threads == "auto":
             self._thread.submit(yield_to_later_stages, [stage.name for stage in self._stages])
-        self._dispatcher = Peer(DISPATCHER)
+        self._dispatcher = cluster.peer(DISPATCHER)
         self._steps = 0
         self._answers = set[asyncio.Future[None]]()  # one for each call that is not answered yet
         self._is_configured = configured is None  # then Serve does not call `reconfigure` before the replica serves
@@ -179,10 +181,10 @@ class Replica:
             progress=progress,
             place=stage.place,
             job=None if job is None else job.claim.id,
-            head_start=0.0 if job is None else job.head_start,
+            head_start=0.0 if job is None else job.standing.head_start,
             cost=call_cost(order.call, order.call.work(stage.family.grid)) or 1.0,
             kept=state,
-            yields=job is not None and job.yields,
+            yields=job is not None and job.standing.job_class is JobClass.BATCH,
         )
         if job is not None and reporter is not None:
             turn.notes = StepNotes(partial(self._cache.store, job.artifacts), note_key(job.claim.id, order.step), is_over=reporter.is_over)
@@ -204,9 +206,11 @@ class Replica:
         sealed = seal() if is_small(value) else await self._beside(seal)
         if job is None or reporter is None or state is None:
             return sealed
-        if job.draft.result is not None:
-            await self._beside(state.keep_for_draft, sealed, paused=turn.paused)
-        written = self._cache.keep(sealed, job) if is_worth_keeping(sealed, seconds=turn.seconds) else None
+        if job.draft.paused is not None:  # before the result, which says that the call is done
+            await self._beside(state.keep_for_draft, turn.paused)
+        written = self._cache.keep(sealed, job) if is_worth_keeping(sealed, seconds=turn.seconds, lasts=job.draft.lasts) else None
+        if written is not None and job.draft.lasts:
+            await self._beside(written.result)
         state.remove(after=written)
         ended = {"receipt": receipt, "batches": tuple(progress.batches), "published": value if isinstance(value, Published) else None}
         return replace(sealed, unsent=await reporter.end(written, may_wait=sealed.nbytes <= LARGE_BYTES, **ended))
@@ -301,14 +305,14 @@ class Replica:
 
     def _publish_weights(self, asked: Any, fault: str | None = None) -> None:
         """Publish which weights the stages have, for dispatchers and `GET /v1/graph`."""
-        if replica_context() is None:
-            return
         if fault is not None and isinstance(asked, str):  # clients must not learn where on the server the folder is
             fault = fault.replace(str(Path(asked)), Path(asked).name)
         for stage in self._stages:
             family = stage.family
             try:
-                publish_weights(family.name, stage.name, StageWeights(family.fingerprint, stage.fingerprint, asked, fault, time.time()))
+                self._cluster.publish_weights(
+                    family.name, stage.name, StageWeights(family.fingerprint, stage.fingerprint, asked, fault, time.time())
+                )
             except RayError as error:  # dispatchers learn it from the first call that is refused
                 log.warning("stage %s could not publish which weights it has: %s", stage.name, error)
 
@@ -327,8 +331,8 @@ class Replica:
 class StageReplica(Replica):
     """One replica of one stage of one family. Exchanges its weights between two calls."""
 
-    def __init__(self, family: FamilyArgs, stage: str) -> None:
-        super().__init__(stage, [(family.make(), stage)])
+    def __init__(self, family: FamilyArgs, stage: str, cluster: Cluster = RAY) -> None:
+        super().__init__(stage, [(family.make(), stage)], cluster)
         (self._stage,) = self._stages
 
     def _find(self, family: str | None, name: str | None = None) -> SwappableStage:
@@ -356,9 +360,9 @@ class SharedReplica(Replica):
 
     _config = SharedConfig
 
-    def __init__(self, args: SharedArgs) -> None:
+    def __init__(self, args: SharedArgs, cluster: Cluster = RAY) -> None:
         families = [each.make() for each in args.families]
-        super().__init__(SHARED, [(family, stage) for family in families for stage in args.stages_of(family)])
+        super().__init__(SHARED, [(family, stage) for family in families for stage in args.stages_of(family)], cluster)
 
     async def swaps(self) -> int:
         """Return how often the device has changed its model since the start."""

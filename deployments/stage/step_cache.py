@@ -1,10 +1,10 @@
-"""Keep a replica's results in memory and in the artifact store, and read those of earlier steps; `jobs/step_index.py` finds them."""
+"""Keep a replica's results in memory and in the artifact store, and read those of earlier steps; `results/index.py` finds them."""
 
 import time
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import replace
 
-from aiprod_components.errors import UnavailableError
+from aiprod_components.errors import MissingArtifactError, UnavailableError
 from deployments.messages.envelope import LARGE_BYTES, Sealed
 from deployments.messages.orders import ForJob, KeptStep
 from deployments.messages.step_file import KINDS, from_bytes, to_bytes
@@ -21,9 +21,9 @@ FILE_SECONDS, BYTES_A_SECOND = 0.002, 1e9  # what it takes to write, index and l
 WRITERS = 4  # of results: a bucket takes tens of milliseconds for each
 
 
-def is_worth_keeping(sealed: Sealed, *, seconds: float) -> bool:
-    """Return whether a result can be stored, and took longer to compute than that takes."""
-    return sealed.kind.__name__ in KINDS and seconds > FILE_SECONDS + sealed.nbytes / BYTES_A_SECOND
+def is_worth_keeping(sealed: Sealed, *, seconds: float, lasts: bool = False) -> bool:
+    """Return whether a result can be stored, and either `lasts` or took longer to compute than that takes."""
+    return sealed.kind.__name__ in KINDS and (lasts or seconds > FILE_SECONDS + sealed.nbytes / BYTES_A_SECOND)
 
 
 class StepCache:
@@ -46,12 +46,19 @@ class StepCache:
         assert job is not None, "only a job's steps are kept"
         known = self._memory.get(source.identity)
         if known is None:
-            known = from_bytes(self.store(job.artifacts).get(source.location))
+            try:
+                known = from_bytes(self.store(job.artifacts).get(source.location))
+            except MissingArtifactError as error:
+                error.location = source.location
+                raise
             self._memory.put(source.identity, known)
         return known
 
     def keep(self, sealed: Sealed, job: ForJob) -> Future[int]:
-        """Keep a result. The future has its bytes in the store once the file is complete, or 0 when it could not be written."""
+        """Keep a result. The future has its bytes in the store once the file is complete.
+
+        When it could not be written, the future has 0; or the error, if a draft needs the result.
+        """
         # Without receipts, as it will be read from the store: they are this job's, not those of another that finds the result.
         self._memory.put(job.identity, replace(sealed, receipts=()))
         return self._results.submit(self._write, sealed, job)
@@ -60,6 +67,9 @@ class StepCache:
         if sealed.nbytes > LARGE_BYTES:
             time.sleep(HAND_OVER_SECONDS)
         data = to_bytes(sealed)
+        if job.draft.lasts:
+            self.store(job.artifacts).put(job.location, data)
+            return len(data)
         return len(data) if self._put(job.artifacts, job.location, data) else 0
 
     def put_later(self, artifacts: str, key: str, data: bytes | memoryview) -> None:

@@ -4,8 +4,7 @@
     videos/{job}/uploads/{digest}   files that were sent with the request
     videos/{job}/stream/{number}    the parts of its stream; in `checked-stream` where the moderator has passed them
     videos/{job}/notes/{step}       what the next attempt at a step must know of the last one
-    videos/{job}/draft/{identity}   the results of a draft's steps, and with `.state` how far its last one is
-    steps/{scope}/{identity}        the step cache: results of finished steps
+    steps/{scope}/{identity}        results of finished steps, those of drafts too; `deployments.results` knows their owners
     steps/{scope}/{identity}.state  how far a long step is, for a replica that goes on with it
     files/{file}                    the requests or the results of a batch
 
@@ -50,6 +49,10 @@ REFUSAL = re.compile(
 )
 
 
+def job_folder(job: str) -> str:
+    return f"videos/{job}"
+
+
 def video_prefix(job: str, attempt: int) -> str:
     return f"videos/{job}/{attempt}"
 
@@ -74,10 +77,6 @@ def upload_key(job: str, digest: str) -> str:
 
 def note_key(job: str, step: str) -> str:
     return f"videos/{job}/notes/{step}"
-
-
-def draft_key(job: str, name: str = "") -> str:
-    return f"videos/{job}/draft/{name}"
 
 
 def batch_file_key(file: str) -> str:

@@ -17,7 +17,6 @@ from deployments.jobs.gauges import GaugeReader
 from deployments.jobs.keys import KeyStore, webhook_secret
 from deployments.jobs.live import LiveJobs
 from deployments.jobs.outbox import Outbox
-from deployments.jobs.step_index import KeptSteps
 from deployments.jobs.store import JobStore
 from deployments.jobs.tenants import TenantStore
 from deployments.storage.artifacts import ArtifactStore, sync
@@ -37,7 +36,6 @@ class Storage:
     files: FileStore
     live: LiveJobs
     ended: EndedJobs
-    kept: KeptSteps
     outbox: Outbox
     gauges: GaugeReader
     keys: KeyStore
@@ -58,12 +56,11 @@ def open_storage(args: ApiArgs) -> Storage:
     files = FileStore(database, max_bytes=args.queue.max_file_bytes)
     return Storage(
         database=database,
-        jobs=JobStore(database, args.queue),
+        jobs=JobStore(database, args.queue, retention_hours=args.retention_hours),
         batches=BatchStore(database, files, max_live=args.queue.max_batches),
         files=files,
         live=LiveJobs(database),
         ended=EndedJobs(database, gpu_hour_price=args.analytics.gpu_hour_price),
-        kept=KeptSteps(database),
         outbox=Outbox(database),
         gauges=GaugeReader(database),
         keys=KeyStore(database, pepper),
@@ -73,14 +70,8 @@ def open_storage(args: ApiArgs) -> Storage:
     )
 
 
-def check_shared_storage(args: ApiArgs) -> None:
-    """Raise ConfigError if the cluster has several machines and its storage serves only one.
-
-    A machine can be several Ray nodes, one for each pool of its GPUs, and these share its files. So machines are counted by address.
-    """
-    import ray  # the operator's commands open stores too, and Ray takes seconds to import
-
-    machines = len({node["NodeManagerAddress"] for node in ray.nodes() if node["Alive"]})
+def check_shared_storage(args: ApiArgs, *, machines: int) -> None:
+    """Raise ConfigError if the cluster has several machines and its storage serves only one."""
     if machines > 1 and (fault := args.fits_one_machine_only):
         raise ConfigError(f"the cluster has {machines} machines and {fault}")
     if machines > 1 and not os.environ.get("AIPROD_PEPPER"):

@@ -6,9 +6,10 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+from deployments.dispatcher.job_files import JobFiles
+
 from aiprod_components.families.base import Family
 from aiprod_components.stage_table import STAGES
-from deployments.dispatcher.job_files import JobFiles
 from deployments.jobs.records import Claim
 from deployments.messages.orders import KeptStep, Order, Report, Wanted
 from deployments.service.request_reader import RequestReader

@@ -4,13 +4,13 @@ import asyncio
 from itertools import count
 
 import pytest
+from deployments.dispatcher.job_files import JobFiles
 from sqlalchemy import event, func, select, update
 
 from aiprod_client import Client, VideoSettings
 from aiprod_components.errors import DatabaseUnavailableError, UnavailableError
 from deployments.batches import feeder, turns
 from deployments.dispatcher import known_stages
-from deployments.dispatcher.job_files import JobFiles
 from deployments.dispatcher.maintenance import Maintenance
 from deployments.dispatcher.telemetry import DispatcherTelemetry
 from deployments.jobs import tables

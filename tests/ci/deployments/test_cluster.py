@@ -10,7 +10,8 @@ from ray import serve
 
 from aiprod_components.families.trained_loras import publish, published
 from aiprod_components.stages import stages_of
-from deployments.dispatcher.plan_runner import find_stages, run_plan
+from deployments.dispatcher.plan_runner import run_plan
+from deployments.head.stages import find_stages
 from testbed.servers.big_tensors import APPLICATION, deploy, make_plan
 from tests.support.bodies import image_url, picture
 from tests.support.deployments.small_plans import FAMILY, SMALL, small_plan

@@ -16,7 +16,7 @@ from aiprod_components.errors import UnavailableError
 from aiprod_components.local import LocalStages, best_device
 from aiprod_components.local import run_plan as run_here
 from aiprod_components.pipelines import pipelines_of
-from deployments.dispatcher.plan_runner import find_stages
+from deployments.head.stages import find_stages
 from deployments.service.body import parse_json
 from deployments.service.request_reader import RequestReader
 from tests.support.bodies import body_for

@@ -14,8 +14,8 @@ from aiprod_components.errors import ConfigError
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 from deployments.config.settings import FamilyArgs
 from deployments.dispatcher import plan_runner as runner
-from deployments.dispatcher.plan_runner import find_stages
 from deployments.graph import check_config, family
+from deployments.head.stages import find_stages
 from deployments.messages.orders import Order
 from deployments.stage.replica import StageReplica
 from tests.support.stage_classes import REQUIRED, stand_in

@@ -4,13 +4,13 @@ import asyncio
 import threading
 
 import pytest
+from deployments.dispatcher.job_files import JobFiles
 from prometheus_client.parser import text_string_to_metric_families
 
 from aiprod_components.errors import NumericalError, WeightsChangedError
 from deployments.api.metrics_page import VERSION, page
 from deployments.config.settings import ApiArgs
 from deployments.dispatcher.dispatcher import Dispatcher
-from deployments.dispatcher.job_files import JobFiles
 from deployments.jobs.records import COMPLETED, Claim
 from deployments.messages.orders import ForJob, Report
 from deployments.telemetry.metric_table import METRICS

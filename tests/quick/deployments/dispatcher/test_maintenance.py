@@ -4,11 +4,11 @@ import asyncio
 from dataclasses import replace
 
 import pytest
+from deployments.dispatcher.job_files import JobFiles
 from sqlalchemy import update
 
 from deployments.config.settings import ApiArgs
 from deployments.dispatcher import maintenance as module
-from deployments.dispatcher.job_files import JobFiles
 from deployments.dispatcher.maintenance import Maintenance
 from deployments.dispatcher.telemetry import DispatcherTelemetry
 from deployments.jobs.database import open_database

@@ -1,0 +1,243 @@
+"""a claimed job -> tries at its plan -> its end, or its return to the queue, written into its row"""
+
+import asyncio
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from functools import partial
+
+from ray.exceptions import RayError
+from ray.serve.exceptions import RayServeException
+from ray.serve.handle import DeploymentHandle
+
+from aiprod_components.errors import (
+    AiprodError,
+    InvalidRequestError,
+    NotReadyError,
+    UnavailableError,
+    WeightsChangedError,
+)
+from aiprod_components.families.base import Family
+from aiprod_components.pipelines.first_frame import FIELD as FIRST_FRAME_MODEL
+from aiprod_components.stages import stages_of
+from deployments.config.defaults import MODERATOR
+from deployments.config.settings import ApiArgs, DispatcherConfig
+from deployments.dispatcher.attempt import Attempt, State
+from deployments.dispatcher.job_run import JobRun
+from deployments.dispatcher.known_stages import KnownStages
+from deployments.dispatcher.known_weights import KnownWeights, asked_stage
+from deployments.dispatcher.planning import plan_job
+from deployments.dispatcher.retry_rules import retry_after
+from deployments.dispatcher.telemetry import DispatcherTelemetry
+from deployments.failures import Failure, failure_of, is_transient
+from deployments.head.cluster import Cluster
+from deployments.head.own_replica import replica_id
+from deployments.jobs.records import Claim, Job
+from deployments.jobs.spans import claim_fields, record_assigning
+from deployments.jobs.threads import in_database_thread
+from deployments.messages.weights import Weights
+from deployments.results.index import Kept
+from deployments.results.reports import record_late_reports
+from deployments.scheduling.places import BatchPlaces
+from deployments.scheduling.standing import JobClass
+from deployments.storage.stores import Storage
+from deployments.storage.threads import in_store_thread
+from deployments.telemetry.logs import log_context, logger
+
+log = logger(__name__)
+
+RETRY_SECONDS = 1.0  # after a loop or a write has failed
+
+
+class JobWorker:
+    """Makes the attempts of one dispatcher. `on_settled` is called with each attempt whose end was written, or was refused."""
+
+    def __init__(
+        self,
+        args: ApiArgs,
+        families: Mapping[str, Family],
+        storage: Storage,
+        *,
+        cluster: Cluster,
+        stages: KnownStages,
+        moderator: DeploymentHandle | None,
+        telemetry: DispatcherTelemetry,
+        on_settled: Callable[[Attempt], None],
+    ) -> None:
+        self.config = DispatcherConfig()
+        self._args = args
+        self._families = families
+        self._storage = storage
+        self._stages = stages
+        self._telemetry = telemetry
+        self._on_settled = on_settled
+        self._moderator = {} if moderator is None else {MODERATOR: cluster.connected(moderator)}
+        self._weights = {name: KnownWeights(name, stages_of(family), cluster) for name, family in families.items()}
+        self._places = BatchPlaces(lambda place: stages.now.spare.get(place, 1))
+        self._replica = replica_id()
+        self._started_at = time.time()
+
+    async def work(self, attempt: Attempt) -> None:
+        """Make one attempt at a job, and count how it ended."""
+        job, began = attempt.job, time.time()
+        self._telemetry.claimed(job)
+        with log_context(**claim_fields(attempt.claim, job.traceparent)):
+            try:
+                while not await self._try(attempt):
+                    pass
+            finally:
+                attempt.begin_end()
+                await self._count(attempt, began)
+
+    async def _count(self, attempt: Attempt, began: float) -> None:
+        """Count the attempt by what the job's row says now."""
+        with suppress(UnavailableError):  # then it is not counted: no attempt lasts longer for that
+            now = attempt.settled or await in_database_thread(self._storage.jobs.get, attempt.job.id)
+            hits = [] if attempt.run is None else attempt.run.hits
+            self._telemetry.attempt_ended(attempt.job, now, began, hits=hits, is_lost=attempt.state is State.LOST)
+            if now is not None and now.completed_at is not None and attempt.state is not State.LOST:
+                reason = "" if now.error is None else f": {now.error['message']}"
+                seconds = now.completed_at - (now.started_at or now.created_at)
+                log.info("job %s %s in %.1f s%s", now.id, now.status, seconds, reason)  # `aiprod serve` shows this
+
+    async def _try(self, attempt: Attempt) -> bool:
+        """Try to make the video. True: the attempt is over, and the job's row says how it ended, unless the claim is lost."""
+        try:
+            async with attempt.calling():
+                if (prepared := await self._prepare(attempt)) is None:
+                    return True
+                run, kept = prepared
+                output = await run.walk(kept)
+            for report in run.unrecorded:
+                self._telemetry.reported(report)
+            await self._settle(attempt, partial(run.finish, output))
+        except Exception as error:
+            if is_transient(error):
+                return await self._try_again(attempt, error)
+            if isinstance(error, InvalidRequestError):
+                await self._fail(attempt, code=error.code, message=error.message)
+            else:
+                # A client learns nothing of what was not the request's fault: the message may name the server's folders.
+                log.exception("job %s failed", attempt.job.id)
+                await self._fail(attempt, code="internal", message="the server failed on this job; its log says why under the job's id")
+        return True
+
+    async def _prepare(self, attempt: Attempt) -> tuple[JobRun, dict[str, Kept]] | None:
+        """Plan the job and find which results are kept. None: the claim is lost."""
+        job, began = attempt.job, time.time()
+        if attempt.run is None:
+            try:
+                handles, weights = await self._find_family(attempt)
+            except (UnavailableError, RayError, RayServeException) as error:
+                raise NotReadyError(f"model {job.family} is not ready ({type(error).__name__})") from error
+            plan = partial(plan_job, job, weights, args=self._args, families=self._families, storage=self._storage)
+            attempt.run = JobRun(await in_store_thread(plan), attempt.standing, args=self._args, storage=self._storage, handles=handles)
+            attempt.run.dispatcher = self._replica
+            attempt.run.places = self._places if job.job_class is JobClass.BATCH else None
+            record_assigning(job, began)
+        return None if (kept := await in_store_thread(attempt.run.pin)) is None else (attempt.run, kept)
+
+    async def _fail(self, attempt: Attempt, *, code: str, message: str) -> None:
+        await self._settle(attempt, partial(self._storage.jobs.fail, attempt.claim, {"code": code, "message": message}, attempt.receipts))
+
+    async def _try_again(self, attempt: Attempt, error: Exception) -> bool:
+        """Wait and return False when this attempt goes on; else return the job to the queue, or fail it after its last try."""
+        job, jobs = attempt.job, self._storage.jobs
+        retry = retry_after(error, job.job_class, attempt=job.attempt, tries=attempt.failed_tries, config=self.config)
+        code = error.code if isinstance(error, AiprodError) and failure_of(error) is not Failure.LOSS else "worker_lost"
+        for family in self._families_of(job):
+            self._weights[family].forget()
+        if isinstance(error, WeightsChangedError):
+            self._weights[error.family or job.family].note_refusal(error)
+        if not retry.counts and self._is_overdue(job, pause=retry.seconds):
+            await self._fail(attempt, code=code, message=f"the video could not be made in {self.config.max_wait_hours:g} hours: {error}")
+            return True
+        is_last = retry.counts and attempt.workers_lost + 1 >= self.config.max_attempts
+        if retry.is_here and not is_last:
+            log.warning("job %s tries again in %.1f s: %s", job.id, retry.seconds, error)
+            attempt.failed_tries += 1
+            if retry.counts:
+                attempt.workers_lost += 1
+                with suppress(UnavailableError):  # a count that the database misses is no reason to end the attempt
+                    await in_database_thread(jobs.count_lost_worker, attempt.claim)
+            await asyncio.sleep(retry.seconds)
+            return False
+        if is_last:
+            log.warning("job %s failed in its last try: %s", job.id, error)
+        else:
+            log.info("job %s requeued for %.1f s: %s", job.id, retry.seconds, error)
+        if retry.counts:
+            last_error = {"code": code, "message": str(error)}
+            await self._settle(attempt, partial(jobs.retry, attempt.claim, last_error, self.config.max_attempts, retry.seconds))
+        else:
+            await self._settle(attempt, partial(jobs.release, attempt.claim, retry.seconds))
+        return True
+
+    def _is_overdue(self, job: Job, *, pause: float) -> bool:
+        """Return whether a job's next try would come too late. The time in which the server did not run is not counted."""
+        waited = time.time() - max(job.started_at or 0.0, self._started_at)
+        return job.job_class is JobClass.INTERACTIVE and waited + pause > self.config.max_wait_hours * 3600
+
+    async def _settle(self, attempt: Attempt, write: Callable[[], Job | None]) -> None:
+        """Write how the attempt ended. If the database will never take that, fail the job."""
+        attempt.begin_end()
+        claim = attempt.claim
+        try:
+            attempt.settled = await _outlast_outage(claim, write)
+        except Exception as error:
+            log.exception("job %s: its end cannot be written", claim.id)
+            failure = {"code": "internal", "message": f"the result of this job cannot be stored: {_reason(error)}"}
+            attempt.settled = await _outlast_outage(claim, partial(self._storage.jobs.fail, claim, failure, attempt.job.receipts))
+        if attempt.settled is None:
+            attempt.state = State.LOST
+            log.warning("job %s: attempt %d has lost its claim, and its result is discarded", claim.id, claim.attempt)
+            if attempt.run is not None and attempt.run.unrecorded:
+                with suppress(UnavailableError):  # then its files go with the job
+                    await in_store_thread(record_late_reports, attempt.run.unrecorded, self._storage)
+        self._on_settled(attempt)
+
+    async def _find_family(self, attempt: Attempt) -> tuple[dict[str, DeploymentHandle], Weights]:
+        """Return the stages that a job may need, and their weights, by the `place` of its steps."""
+        job = attempt.job
+        handles = self._stages.handles(job.family)
+        weights = await self._fetch_weights(attempt, job.family, handles)
+        for other in self._families_of(job)[1:]:
+            theirs = self._stages.handles(other)
+            weights = weights.beside(other, await self._fetch_weights(attempt, other, theirs), stages=theirs)
+            handles = {**handles, **{f"{other}.{stage}": handle for stage, handle in theirs.items()}}
+        return {**handles, **self._moderator}, weights
+
+    async def _fetch_weights(self, attempt: Attempt, family: str, handles: Mapping[str, DeploymentHandle]) -> Weights:
+        attempt.asked = f"{family}.{asked_stage(handles)}"
+        try:
+            return await self._weights[family].fetch(handles)
+        finally:
+            attempt.asked = None
+
+    def _families_of(self, job: Job) -> list[str]:
+        """Return the job's family, and the one that makes its first frame, if that is another. Planning refuses one that is not served."""
+        other: str = job.record.get(FIRST_FRAME_MODEL) or ""
+        return [job.family, *([other] if other in self._families and other != job.family else [])]
+
+
+async def _outlast_outage(claim: Claim, write: Callable[[], Job | None]) -> Job | None:
+    """Repeat a write while the database is away: without it the job can neither fail nor go to another dispatcher."""
+    while True:
+        try:
+            return await in_database_thread(write)
+        except Exception as error:
+            if not is_transient(error):
+                raise
+            log_retry(f"job {claim.id}: its end could not be written", error)
+        await asyncio.sleep(RETRY_SECONDS)
+
+
+def _reason(error: Exception) -> str:
+    """Say why a write has failed, without the statement and its values."""
+    if isinstance(error.__cause__ or error, ValueError):  # JSON has no such numbers
+        return "it holds a number that is not finite, such as a score"
+    return "the database refuses it, and the server's log says why under the job's id"
+
+
+def log_retry(what: str, error: Exception) -> None:
+    log.error("%s; trying again in %g s: %s", what, RETRY_SECONDS, error, exc_info=not is_transient(error))

@@ -1,0 +1,79 @@
+"""Fail queued jobs that wait for a model or a stage which does not come.
+
+Another cluster may share the queue and have what this one lacks, as during an upgrade. So a wait counts only while no such job is
+worked on anywhere. It also counts only while this dispatcher runs, so a server that was stopped for days fails nothing at its start.
+"""
+
+import time
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass
+
+from sqlalchemy import ColumnElement, Connection, and_, exists, or_, select
+
+from aiprod_components.errors import NotReadyError, UnknownModelError
+from deployments.config.settings import DispatcherConfig
+from deployments.dispatcher.known_stages import Stages
+from deployments.jobs.claiming import needs_stage
+from deployments.jobs.clock import Clock
+from deployments.jobs.records import COMPLETED, Job
+from deployments.jobs.tables import is_claimed, is_queued, jobs
+from deployments.storage.stores import Storage
+from deployments.telemetry.logs import logger
+
+log = logger(__name__)
+
+AT_ONCE = 200
+
+
+@dataclass(frozen=True)
+class Lack:
+    """Something that this cluster lacks, the jobs that need it, and the hours after which they fail."""
+
+    code: str
+    reason: str
+    needed_by: ColumnElement[bool]
+    hours: float
+
+
+class StrandedJobs:
+    """Knows since when each model or stage has been lacking."""
+
+    def __init__(self, storage: Storage, *, configured: Collection[str]) -> None:
+        self._storage = storage
+        self._configured = configured
+        self._since: dict[str, float] = {}
+
+    def fail_overdue(self, stages: Stages, config: DispatcherConfig) -> list[Job]:
+        """Fail the jobs that have waited too long, and return them. Blocks."""
+        now = time.monotonic()
+        with self._storage.database.read() as connection:
+            families = connection.scalars(select(jobs.c.family).where(is_queued).distinct()).all()
+            lacks = list(self._find_lacks(families, stages, config))
+            self._since = {lack.reason: self._since.get(lack.reason, now) for lack in lacks}
+            lasting = [lack for lack in lacks if now - self._since[lack.reason] >= lack.hours * 3600]
+            overdue = [lack for lack in lasting if not _is_served_elsewhere(connection, lack)]
+        return [job for lack in overdue for job in self._fail(lack)]
+
+    def _find_lacks(self, families: Collection[str], stages: Stages, config: DispatcherConfig) -> Iterator[Lack]:
+        for family in families:
+            of_family = jobs.c.family == family
+            if family not in self._configured:
+                yield Lack(UnknownModelError.code, f"model {family} is not served any more", of_family, config.unserved_hours)
+            elif family not in stages.families:
+                yield Lack(NotReadyError.code, f"model {family} does not start", of_family, config.max_wait_hours)
+        for place in stages.missing:
+            yield Lack(NotReadyError.code, f"stage {place} has no replica", needs_stage(place), config.max_wait_hours)
+
+    def _fail(self, lack: Lack) -> Iterator[Job]:
+        error = {"code": lack.code, "message": f"{lack.reason}, and this job has waited {lack.hours:g} h for it; ask the server's operator"}
+        overdue = and_(lack.needed_by, jobs.c.created_at <= Clock() - lack.hours * 3600)
+        if lack.code == NotReadyError.code:  # that may pass within a batch's window
+            overdue &= jobs.c.deadline.is_(None)
+        while failed := self._storage.jobs.fail_queued(overdue, error, AT_ONCE):
+            log.warning("%d queued jobs failed: %s", len(failed), lack.reason)
+            yield from failed
+
+
+def _is_served_elsewhere(connection: Connection, lack: Lack) -> bool:
+    is_recent = and_(jobs.c.completed_at > Clock() - lack.hours * 3600, jobs.c.status == COMPLETED)
+    return bool(connection.scalar(select(or_(exists().where(lack.needed_by, is_claimed), exists().where(lack.needed_by, is_recent)))))

@@ -1,0 +1,50 @@
+"""All that the ingress, dispatchers and replicas need of Ray Serve, as one interface. Each gets it when it is made."""
+
+from collections.abc import Iterable, Mapping
+
+import ray
+from ray.serve.handle import DeploymentHandle
+
+from deployments.autoscaling.live_work import LiveWork, write_live_work
+from deployments.head.drain import is_draining
+from deployments.head.own_replica import replica_context
+from deployments.head.peer import Peer, connected
+from deployments.head.stages import find_stages
+from deployments.head.survey import Survey, take_survey
+from deployments.messages.weights import StageWeights, fetch_weights, publish_weights
+
+
+class Cluster:
+    """The Ray cluster of this process. All methods but `peer` wait for its head, so call them at the start or in a thread."""
+
+    def survey(self) -> Survey:
+        return take_survey()
+
+    def is_draining(self) -> bool:
+        return is_draining()
+
+    def count_machines(self) -> int:
+        """Count machines by address: one can be several nodes, one for each pool of its GPUs."""
+        return len({node["NodeManagerAddress"] for node in ray.nodes() if node["Alive"]})
+
+    def find_stages(self, family: str, *, stages: Iterable[str], hosts: Mapping[str, str]) -> dict[str, DeploymentHandle]:
+        return find_stages(family, stages=stages, hosts=hosts)
+
+    def peer(self, name: str) -> Peer:
+        return Peer(name)
+
+    def connected(self, handle: DeploymentHandle) -> DeploymentHandle:
+        return connected(handle)
+
+    def fetch_weights(self, family: str, stages: Iterable[str]) -> dict[str, StageWeights]:
+        return fetch_weights(family, stages)
+
+    def publish_weights(self, family: str, stage: str, weights: StageWeights) -> None:
+        if replica_context() is not None:  # a replica that was made by hand serves no job
+            publish_weights(family, stage, weights)
+
+    def publish_work(self, family: str, work: LiveWork) -> None:
+        write_live_work(family, work)
+
+
+RAY = Cluster()

@@ -1,0 +1,30 @@
+"""the name of a family -> handles to its stages"""
+
+from collections.abc import Iterable, Mapping
+
+from ray import serve
+from ray.serve.exceptions import RayServeException
+from ray.serve.handle import DeploymentHandle
+
+from aiprod_components.errors import NotReadyError
+from deployments.config.defaults import SHARED
+from deployments.head.peer import connected
+
+NO_HOSTS: Mapping[str, str] = {}
+
+
+def find_stages(family: str, *, stages: Iterable[str], hosts: Mapping[str, str] = NO_HOSTS) -> dict[str, DeploymentHandle]:
+    """Return handles to these stages of a family. Asks Serve's controller. Raises NotReadyError when the family is not deployed.
+
+    `hosts` has the application of each stage that is in a shared process.
+    """
+    places = {stage: (SHARED, hosts[stage]) if stage in hosts else (stage, family) for stage in stages}
+    try:
+        handles = {(name, app): connected(serve.get_deployment_handle(name, app_name=app)) for name, app in set(places.values())}
+        return {stage: handles[place] for stage, place in places.items()}
+    except (RayServeException, KeyError) as error:  # no Serve, or no such application
+        raise not_running(family) from error
+
+
+def not_running(family: str) -> NotReadyError:
+    return NotReadyError(f"model {family} is not running yet; wait until /readyz answers 200")

@@ -1,0 +1,92 @@
+"""Remove jobs with all that only they own, results beyond the cache's size, and files without an owner."""
+
+from collections.abc import Callable, Sequence
+
+from deployments.failures import Failure, failure_of
+from deployments.results.index import STEPS, ResultIndex
+from deployments.storage.artifacts import BATCH_FILES, batch_file_key, job_folder
+from deployments.storage.stores import Storage
+from deployments.telemetry.logs import logger
+
+log = logger(__name__)
+
+AT_ONCE = 200  # rows of one transaction
+JOBS_AT_ONCE = 20  # a long video has hundreds of results
+
+
+class Eraser:
+    """Removes files and their rows. All processes may do so at once: what another has removed already is no error."""
+
+    def __init__(self, storage: Storage) -> None:
+        self._storage = storage
+        self._index = ResultIndex(storage.database)
+        self._loose: set[str] = set()
+
+    def erase(self, ids: Sequence[str]) -> None:
+        """Remove ended jobs. Their rows go last, so that a deletion which fails halfway can be repeated."""
+        storage = self._storage
+        for job in ids:  # before any write to the database, for which a full disk has no room
+            storage.artifacts.delete_under(job_folder(job))
+        with storage.database.write(lasts=False):
+            storage.jobs.expire(ids)
+            self._index.release(ids)
+        storage.artifacts.delete(*self._index.drop_released(ids))
+        with storage.database.write():
+            storage.jobs.purge(ids)
+            self._index.disown(ids)
+
+    def sweep(self, *, max_bytes: int) -> None:
+        """Remove expired jobs and surplus results, until nothing is due."""
+        stuck: set[str] = set()
+        while True:
+            expired = [job.id for job in self._storage.jobs.expired(AT_ONCE + len(stuck)) if job.id not in stuck]
+            for start in range(0, len(expired), JOBS_AT_ONCE):
+                stuck |= self._try_to_erase(expired[start : start + JOBS_AT_ONCE])
+            surplus = self._index.drop_surplus(max_bytes, AT_ONCE)
+            self._storage.artifacts.delete(*surplus)
+            if not (expired or surplus) or len(stuck) >= AT_ONCE:  # then the store refuses all deletions
+                return
+
+    def _try_to_erase(self, ids: Sequence[str]) -> set[str]:
+        """Remove jobs, and return those that cannot be removed: they must not keep the others."""
+        try:
+            self.erase(ids)
+        except Exception as error:
+            if failure_of(error) is Failure.OUTAGE:
+                raise  # each of the others would wait as long
+            if len(ids) > 1:
+                return {stuck for job in ids for stuck in self._try_to_erase([job])}
+            log.exception("job %s has expired, and its files could not be removed yet", ids[0])
+            return set(ids)
+        return set()
+
+    def clear(self) -> None:
+        """Remove old batches, expired files, and what has no owner: a process died between a file and its row, or a report was lost."""
+        storage = self._storage
+        artifacts = storage.artifacts
+        storage.batches.purge()
+        artifacts.delete(*map(batch_file_key, storage.files.purge()))
+        while gone := self._index.gone_owners(JOBS_AT_ONCE):
+            self.erase(gone)
+        while ownerless := self._index.drop_ownerless(AT_ONCE):
+            artifacts.delete(*ownerless)
+        self._clear_loose()
+
+    def _clear_loose(self) -> None:
+        """Remove what no row names, and none did at the last look: an upload is there a moment before its job."""
+        storage = self._storage
+        artifacts = storage.artifacts
+        gone = _among(artifacts.folders("videos"), lambda ids: storage.jobs.changed(dict.fromkeys(ids, 0)).gone)
+        folders = set(map(job_folder, gone))
+        file_ids = [key.rpartition("/")[2] for key in artifacts.keys_under(BATCH_FILES)]
+        files = set(map(batch_file_key, _among(file_ids, storage.files.unnamed)))
+        files |= _among(artifacts.keys_under(STEPS), self._index.loose)
+        for folder in folders & self._loose:
+            artifacts.delete_under(folder)
+        artifacts.delete(*(files & self._loose))
+        self._loose = (folders | files) - self._loose
+
+
+def _among(names: Sequence[str], unowned: Callable[[Sequence[str]], set[str]]) -> set[str]:
+    """Return the names that nobody owns. Asks the database about AT_ONCE names at a time."""
+    return {name for start in range(0, len(names), AT_ONCE) for name in unowned(names[start : start + AT_ONCE])}

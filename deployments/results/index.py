@@ -1,0 +1,201 @@
+"""The index of results: where each one is, and which jobs own it.
+
+A job owns the results of its plan before any is computed, so no file is written without an owner.
+The row of a result is written after its file, and deleted before it.
+
+Whoever finds results locks their rows, and so does whoever drops them. So either the finder's ownership
+is seen and the result stays, or the finder does not find it.
+"""
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Any, NamedTuple
+
+from sqlalchemy import ColumnElement, Connection, and_, bindparam, delete, exists, insert, literal, or_, select, update
+
+from deployments.jobs.clock import Clock
+from deployments.jobs.database import Database, Upsert
+from deployments.jobs.records import Claim
+from deployments.jobs.tables import cached_bytes, jobs, kept_steps, owns_result
+from deployments.jobs.tables import result_owners as owners
+from deployments.storage.artifacts import job_folder, state_key, step_key
+
+STEPS = "steps/"  # results below this prefix may have several owners; others lie in their job's folder
+HIGHEST = "\U0010ffff"
+IN_USE_SECONDS = 600.0  # for which a result without an owner stays: an older release, which notes no owners, may be reading it
+
+
+class Role(StrEnum):
+    """Why a job owns a result. No result is evicted while one of its owners is live."""
+
+    USED = "used"  # its plan has the step
+    INHERITED = "inherited"  # the draft or video that it goes on from had the step
+    LASTING = "lasting"  # it is a draft, and needs the result until it is deleted
+    RELEASED = "released"  # it is being deleted
+
+
+class Key(NamedTuple):
+    """The name of a result. Its scope says whose requests it may answer: a tenant's, all, or one job's."""
+
+    scope: str
+    identity: str
+
+    @classmethod
+    def of_file(cls, location: str) -> "Key":
+        scope, _, name = location.removeprefix(STEPS).partition("/")
+        return cls(scope, name.removesuffix(".state"))
+
+    @property
+    def files(self) -> tuple[str, str]:
+        """Return where the result is stored, and the sampler's state on the way to it."""
+        return step_key(*self), state_key(*self)
+
+
+@dataclass(frozen=True)
+class Kept:
+    """The location of a result, and its bytes in the step cache: none where it lies in a job's folder."""
+
+    location: str
+    bytes: int
+    meta: dict[str, Any]
+
+
+def _below(prefix: Any) -> ColumnElement[bool]:
+    return and_(kept_steps.c.location >= prefix, kept_steps.c.location < prefix + HIGHEST)
+
+
+_key = (kept_steps.c.scope, kept_steps.c.identity)
+_owned_key = (owners.c.scope, owners.c.identity)
+_of_job = owners.c.job == bindparam("owner")
+_of_jobs = owners.c.job.in_(bindparam("jobs", expanding=True))
+_at = kept_steps.c.location.in_(bindparam("locations", expanding=True))
+_is_live = exists().where(jobs.c.id == owners.c.job, jobs.c.completed_at.is_(None))
+_holds = or_(owners.c.role == Role.LASTING, _is_live)
+_has_owner = exists().where(owns_result)
+_is_idle = kept_steps.c.used_at <= Clock() - bindparam("idle_seconds")
+_is_evictable = and_(kept_steps.c.bytes > 0, ~exists().where(owns_result, _holds), or_(_is_idle, _has_owner))
+_is_ownerless = and_(_below(STEPS), _is_idle, ~_has_owner)
+_other = owners.alias("other")
+_is_shared = exists().where(_other.c.scope == owners.c.scope, _other.c.identity == owners.c.identity, _other.c.role != Role.RELEASED)
+_owned = select(*_key, kept_steps.c.location, kept_steps.c.bytes, kept_steps.c.meta).join_from(owners, kept_steps, owns_result)
+_in_order = _owned.order_by(*_owned_key)  # of locks, so that two jobs with the same steps do not wait for each other
+_unlocked = select(kept_steps.c.location).where(_at).with_for_update(skip_locked=True, key_share=True)
+
+RECORD = Upsert(kept_steps, lambda new: {name: new[name] for name in ("location", "bytes", "meta", "used_at")}, used_at=Clock())
+OWN = Upsert(owners, lambda new: {"attempt": new.attempt})
+FIND = _in_order.where(_of_job).with_for_update(read=True, key_share=True, of=kept_steps)
+USE = update(kept_steps).where(kept_steps.c.location.in_(_unlocked.correlate(None))).values(used_at=Clock())
+INHERITED = select(*_owned_key).where(_of_job, owners.c.role == Role.INHERITED)
+RELEASE = update(owners).where(_of_jobs).values(role=Role.RELEASED)
+LOCK = _in_order.where(_of_jobs).with_for_update(of=kept_steps)
+ONLY_THEIRS = select(*_owned_key).where(_of_jobs, ~_is_shared)
+DROP = delete(kept_steps).where(_at)
+DROP_BELOW = delete(kept_steps).where(_below(bindparam("folder", type_=kept_steps.c.location.type)))
+DISOWN = delete(owners).where(_of_jobs)
+
+
+class ResultIndex:
+    """Results by their keys, and their owners. Methods that drop results return the files that the caller must delete."""
+
+    def __init__(self, database: Database) -> None:
+        self._database = database
+
+    def own(self, claim: Claim, roles: Mapping[Key, Role]) -> dict[Key, Kept]:
+        """Make a job an owner of results. Return all of its results that exist, those of earlier attempts too."""
+        rows = [{"job": claim.id, "attempt": claim.attempt, "role": role.value, **key._asdict()} for key, role in roles.items()]
+        with self._database.write(lasts=False) as connection:
+            OWN(connection, rows)
+            found = {Key(*row[:2]): Kept(*row[2:]) for row in connection.execute(FIND, {"owner": claim.id})}
+            if found:
+                connection.execute(USE, {"locations": [kept.location for kept in found.values()]})
+        return found
+
+    def inherit(self, job: str, *, source: str) -> None:
+        """Make a new job an owner of the results from which another job's video was made."""
+        last_attempt = select(jobs.c.attempt).where(jobs.c.id == source).scalar_subquery()
+        theirs = select(literal(job), *_owned_key, literal(Role.INHERITED.value), literal(0))
+        theirs = theirs.where(owners.c.job == source, owners.c.attempt == last_attempt, owners.c.scope != source)
+        with self._database.write(lasts=False) as connection:
+            connection.execute(insert(owners).from_select(list(owners.c), theirs))
+
+    def inherited(self, job: str) -> set[Key]:
+        with self._database.read() as connection:
+            return {Key(*row) for row in connection.execute(INHERITED, {"owner": job})}
+
+    def record(self, results: Mapping[Key, Kept]) -> None:
+        """Add results whose files are in the store. Each replaces an earlier result of the same step."""
+        if rows := [{**key._asdict(), **vars(results[key])} for key in sorted(results)]:
+            with self._database.write(lasts=False) as connection:
+                RECORD(connection, rows)
+
+    def forget(self, locations: Collection[str]) -> None:
+        """Drop the rows of results whose files are gone or damaged."""
+        with self._database.write(lasts=False) as connection:
+            connection.execute(DROP, {"locations": list(locations)})
+
+    def release(self, ids: Collection[str]) -> None:
+        """Note that jobs are being deleted.
+
+        Commit this before `drop_released`: else two last owners could each leave a result to the other.
+        """
+        with self._database.write(lasts=False) as connection:
+            connection.execute(RELEASE, {"jobs": list(ids)})
+
+    def drop_released(self, ids: Collection[str]) -> list[str]:
+        """Drop the results that no other jobs own than these, which were released."""
+        with self._database.write(lasts=False) as connection:
+            connection.execute(LOCK, {"jobs": list(ids)}).all()
+            keys = {Key(*row) for row in connection.execute(ONLY_THEIRS, {"jobs": list(ids)})}
+            connection.execute(DROP, {"locations": [step_key(*key) for key in keys]})
+            connection.execute(DROP_BELOW, [{"folder": f"{job_folder(job)}/"} for job in ids])
+        return [file for key in keys if key.scope not in ids for file in key.files]
+
+    def disown(self, ids: Collection[str]) -> None:
+        """Forget what jobs have owned, once their files are deleted."""
+        with self._database.write(lasts=False) as connection:
+            connection.execute(DISOWN, {"jobs": list(ids)})
+
+    def gone_owners(self, limit: int) -> list[str]:
+        """Return owners whose jobs are gone: an older release has deleted them."""
+        gone = select(owners.c.job).where(~exists().where(jobs.c.id == owners.c.job)).distinct().limit(limit)
+        with self._database.read() as connection:
+            return list(connection.scalars(gone))
+
+    def drop_surplus(self, max_bytes: int, limit: int) -> list[str]:
+        """Drop the longest unused results, at most `limit`, until the step cache takes at most `max_bytes`."""
+        with self._database.read() as connection:
+            excess = int(connection.scalar(cached_bytes) or 0) - max_bytes
+        return self._drop_oldest(_is_evictable, limit, enough_bytes=excess) if excess > 0 else []
+
+    def drop_ownerless(self, limit: int) -> list[str]:
+        """Drop at most `limit` unused results that no job owns."""
+        return self._drop_oldest(_is_ownerless, limit, enough_bytes=float("inf"))
+
+    def _drop_oldest(self, which: ColumnElement[bool], limit: int, *, enough_bytes: float) -> list[str]:
+        oldest = select(kept_steps.c.location, kept_steps.c.bytes).where(which).order_by(kept_steps.c.used_at).limit(limit)
+        idle = {"idle_seconds": IN_USE_SECONDS}
+        locations: list[str] = []
+        with self._database.write(lasts=False) as connection:
+            for location, size in connection.execute(oldest.with_for_update(skip_locked=True, of=kept_steps), idle).all():
+                if enough_bytes > 0:
+                    locations.append(location)
+                    enough_bytes -= size
+            # The condition again: a job may have found a result just before it was locked.
+            return list(connection.scalars(DROP.where(which).returning(kept_steps.c.location), {"locations": locations, **idle}))
+
+    def owned(self, keys: Collection[Key]) -> set[Key]:
+        """Return those results that have an owner which is not being deleted."""
+        with self._database.read() as connection:
+            return {key for key in keys if _has(connection, key, owners.c.role != Role.RELEASED)}
+
+    def loose(self, locations: Collection[str]) -> set[str]:
+        """Return those files below STEPS that are not indexed, and that neither a live job nor a draft owns."""
+        with self._database.read() as connection:
+            indexed = set(connection.scalars(select(kept_steps.c.location).where(_at), {"locations": list(locations)}))
+            return {file for file in locations if file not in indexed and not _has(connection, Key.of_file(file), _holds)}
+
+
+def _has(connection: Connection, key: Key, owner: ColumnElement[bool]) -> bool:
+    """Return whether a result has such an owner."""
+    return bool(connection.scalar(select(exists().where(owners.c.scope == key.scope, owners.c.identity == key.identity, owner))))

@@ -1,0 +1,22 @@
+"""a job's row -> its request; a request's plan -> the plan with the operator's checks"""
+
+from aiprod_components.families.base import Family
+from aiprod_components.pipelines.moderation import with_checks
+from aiprod_components.pipelines.storage import load_request
+from aiprod_components.pipelines.video_request import VideoRequest
+from aiprod_components.plan import Plan
+from deployments.config.settings import ApiArgs
+from deployments.jobs.records import Job
+from deployments.storage.artifacts import upload_key
+from deployments.storage.stores import Storage
+
+
+def moderated(plan: Plan, request: VideoRequest, *, args: ApiArgs) -> Plan:
+    """Return the plan with the checks that the operator has asked for."""
+    if args.moderation is None:
+        return plan
+    return with_checks(plan, request, of_text=args.moderation.text is not None, of_pictures=args.checks_frames)
+
+
+def load_job_request(job: Job, *, family: Family, storage: Storage) -> VideoRequest:
+    return load_request(job.record, media=lambda digest: storage.artifacts.get(upload_key(job.id, digest)), family=family)
