@@ -12,8 +12,6 @@ from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.drafts import sampled_step
 from deployments.service.request_reader import RequestReader
-from deployments.stage import replica
-from deployments.storage.artifacts import draft_key
 from testbed.servers.api import FAMILY
 from testbed.servers.one_process import OneProcess, Replicas
 from tests.support.api.asking import NOBODY, SMALL, asked, made
@@ -85,12 +83,10 @@ def test_the_draft_may_be_deleted_once_its_video_is_asked_for(server):
     assert computed(finished).isdisjoint({"prompt", "first_frame_half"})
 
 
-def test_a_draft_keeps_what_it_found_in_the_step_cache(server, replicas, monkeypatch):
-    monkeypatch.setattr(replica, "is_worth_keeping", lambda sealed, seconds: sealed.kind.__name__ in ("PromptEmbeds", "Latents"))
-    monkeypatch.setattr("deployments.stage.reporter.QUIET_SECONDS", 600.0)  # so that each step waits for its file
-    server.make(DRAFT)
-    second = server.make(DRAFT)
-    assert computed(second) == {"draft", "video"}
+def test_a_draft_keeps_what_it_found_in_the_step_cache(server, replicas):
+    first, second = server.make(DRAFT), server.make(DRAFT)
+    assert computed(second) == {"video"}
+    server.client.delete(f"/v1/videos/{first['id']}")
     server.empty_step_cache()
     before, paused_after = replicas.sampler_steps(), sampled_step(asked(**DRAFT).plan).call.steps
     assert "prompt" not in computed(server.finish(second))
@@ -110,7 +106,7 @@ def test_with_other_weights_the_video_is_theirs_alone_and_says_so(server, tmp_pa
 @pytest.mark.slow
 def test_a_damaged_state_is_made_again(server):
     draft, store = server.make(DRAFT), server.api.storage.artifacts
-    (state,) = (key for key in store.keys_under(draft_key(draft["id"])) if key.endswith(".state"))
+    (state,) = (key for key in store.keys_under("steps") if key.endswith(".paused"))
     store.put(state, store.get(state)[:-4] + b"harm")
     finished = server.finish(draft)
     server.empty_step_cache()
@@ -168,13 +164,13 @@ def test_only_a_completed_draft_is_finished_and_none_is_built_on(api):
     assert f"uploads of video {draft}" in refusal(f"{draft}/finish", 404)
 
 
-def test_a_repeated_finish_leaves_one_job_and_a_refused_one_no_files(replicas, tmp_path):
+def test_a_repeated_finish_leaves_one_job_and_copies_no_files(replicas, tmp_path):
     add_empty_database(tmp_path)
     server = OneProcess(tmp_path, replicas, queue={"max_queued": 1})
     draft = server.make(DRAFT)["id"]
     first, again, third = (server.client.post(f"/v1/videos/{draft}/finish", headers={"idempotency-key": key}) for key in "aab")
     assert (again.json()["id"], third.status_code) == (first.json()["id"], 429)
-    assert set(server.api.storage.artifacts.folders("videos")) == {draft, first.json()["id"]}
+    assert set(server.api.storage.artifacts.folders("videos")) == {draft}
 
 
 def test_what_cannot_be_a_draft_is_refused(make_api):

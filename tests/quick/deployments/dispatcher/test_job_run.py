@@ -5,29 +5,20 @@ import asyncio
 import pytest
 
 from deployments.config.settings import ApiArgs
-from deployments.dispatcher.job_files import JobFiles
-from deployments.dispatcher.job_run import merge_receipts
-from deployments.jobs.records import Claim
+from deployments.dispatcher.job_run import JobRun, merge_receipts
 from deployments.messages.orders import Report
-from deployments.storage.artifacts import state_key
-from deployments.storage.stores import open_storage
+from deployments.scheduling.standing import Standing
 from tests.support.api.databases import add_empty_database
-from tests.support.deployments.stages_here import FAMILY, new_job
+from tests.support.deployments.results import Jobs
 from tests.support.receipts import receipt
 
 
 @pytest.fixture
-def files(tmp_path):
+def run(tmp_path):
     add_empty_database(tmp_path)
     args = ApiArgs.model_validate({"families": [{"name": "miniature"}], "data": str(tmp_path)})
-    return JobFiles(args, {"miniature": FAMILY}, open_storage(args))
-
-
-@pytest.fixture
-def run(files):
-    files.storage.jobs.create(new_job(1))
-    job = files.storage.jobs.claim("tester", 60, ["miniature"])
-    return files.planner.plan(job, "f")
+    jobs = Jobs(args)
+    return JobRun(jobs.begin(), Standing(), args=args, storage=jobs.storage, handles={})
 
 
 def say(run, step, **what):
@@ -102,12 +93,3 @@ def test_a_step_that_ran_twice_has_two_receipts_and_one_found_again_has_one():
     assert merge_receipts([first], [first, found]) == [first]
     assert merge_receipts([first], [again]) == [first, again]
     assert merge_receipts([], [found]) == [found]
-
-
-def test_a_removed_job_leaves_no_state_of_a_step_that_has_not_ended(files, run):
-    store, claim = files.storage.artifacts, Claim.of(run.job)
-    store.put(state_key(run.scopes["draft"], run.identities["draft"]), b"latents")
-    assert files.storage.jobs.pin(claim, "f") and files.storage.jobs.fail(claim, {"code": "x", "message": "x"}, [])
-    job = files.storage.jobs.get(claim.id)
-    files.remove(job)
-    assert store.keys_under("steps") == []

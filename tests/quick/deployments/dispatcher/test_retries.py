@@ -1,18 +1,28 @@
 """the error that ended a try -> who tries again, when, and whether the try counts"""
 
+import asyncio
+
 import pytest
-from ray.serve.exceptions import BackPressureError, RayServeException
 
 from aiprod_components.errors import (
     DatabaseUnavailableError,
     MissingArtifactError,
+    ModeratorBusyError,
+    ModeratorError,
+    NotReadyError,
+    StorageFullError,
     StoreRefusedError,
     StoreUnavailableError,
     UnavailableError,
     WeightsChangedError,
 )
-from deployments.config.settings import DispatcherConfig
-from deployments.dispatcher.retry_rules import RETRIED, NotReadyError, Retry, retry_after
+from aiprod_components.values import Finding
+from deployments.config.settings import ApiArgs, DispatcherConfig
+from deployments.dispatcher.retry_rules import Retry, retry_after
+from deployments.failures import is_transient
+from deployments.scheduling.standing import JobClass
+from tests.support.deployments import stages_here
+from tests.support.deployments.stages_here import Stages, ask, ended, working
 
 CONFIG = DispatcherConfig(refused_seconds=30)
 
@@ -27,19 +37,47 @@ CONFIG = DispatcherConfig(refused_seconds=30)
         (StoreUnavailableError("503"), Retry(3.0, counts=False)),
         (DatabaseUnavailableError("read-only"), Retry(3.0, counts=False)),
         (NotReadyError("the database is away"), Retry(3.0, counts=False)),
-        (BackPressureError(1, 1), Retry(3.0, counts=False)),
-        (RayServeException("not deployed"), Retry(3.0, counts=False)),
+        (StorageFullError("no room"), Retry(30.0, counts=True)),
+        (ModeratorError("it is away"), Retry(1.0, counts=True, is_here=True)),
+        (ModeratorBusyError("429", retry_after=60), Retry(60.0, counts=False, is_here=True)),
     ],
     ids=lambda value: type(value).__name__,
 )
 def test_each_cause_has_its_own_retry(error, retry):
-    assert isinstance(error, RETRIED)
-    assert retry_after(error, attempt=1, workers_lost=0, config=CONFIG) == retry
+    assert is_transient(error)
+    assert retry_after(error, JobClass.INTERACTIVE, attempt=1, tries=0, config=CONFIG) == retry
+
+
+def test_only_lost_work_counts_against_a_batch():
+    errors = [kind("") for kind in (StoreRefusedError, StorageFullError, ModeratorError, UnavailableError)]
+    assert [retry_after(error, JobClass.BATCH, attempt=1, tries=0, config=CONFIG).counts for error in errors] == [False, False, False, True]
+
+
+def test_a_result_that_cannot_be_written_fails_its_job_and_frees_its_slot(tmp_path, monkeypatch):
+    monkeypatch.setattr(stages_here, "FINDINGS", (Finding("cut", float("nan"), ""),))
+
+    async def work():
+        async with working(ApiArgs(families=[{"name": "miniature"}], data=str(tmp_path)), Stages(), monkeypatch, slots=1) as dispatcher:
+            return [await ended(dispatcher, job) for job in [ask(dispatcher, number, seed=number) for number in range(2)]]
+
+    assert [(job.error["code"], "not finite" in job.error["message"]) for job in asyncio.run(work())] == [("internal", True)] * 2
+
+
+def test_a_job_does_not_wait_for_an_outage_beyond_max_wait_hours(tmp_path, monkeypatch):
+    async def away(order, stop):
+        raise StoreUnavailableError("503")
+
+    async def work():
+        args = ApiArgs(families=[{"name": "miniature"}], data=str(tmp_path))
+        async with working(args, Stages(away), monkeypatch, max_wait_hours=1 / 3600) as dispatcher:
+            return await ended(dispatcher, ask(dispatcher, 1))
+
+    assert asyncio.run(work()).error["code"] == "store_unavailable"
 
 
 def test_waits_grow_to_a_limit():
     def seconds(error, **tried):
-        return retry_after(error, **{"attempt": 1, "workers_lost": 0, **tried}, config=CONFIG).seconds
+        return retry_after(error, JobClass.INTERACTIVE, **{"attempt": 1, "tries": 0, **tried}, config=CONFIG).seconds
 
-    assert [seconds(UnavailableError("gone"), workers_lost=number) for number in range(5)] == [1.0, 3.0, 9.0, 27.0, 30.0]
+    assert [seconds(UnavailableError("gone"), tries=number) for number in range(5)] == [1.0, 3.0, 9.0, 27.0, 30.0]
     assert [seconds(WeightsChangedError("a rollout"), attempt=number) for number in (1, 2, 99)] == [0.2, 0.4, 3.0]

@@ -1,0 +1,64 @@
+"""A dispatcher removes old records, and fails the queued jobs that nobody can take."""
+
+import asyncio
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+from sqlalchemy import update
+
+from deployments.config.settings import DispatcherConfig
+from deployments.dispatcher import stranded
+from deployments.dispatcher.known_stages import KnownStages, Stages
+from deployments.dispatcher.maintenance import Maintenance
+from deployments.dispatcher.telemetry import DispatcherTelemetry
+from deployments.head.cluster import RAY
+from deployments.jobs.tables import ended_jobs
+from tests.support.deployments.jobs.samples import pass_time
+from tests.support.deployments.stages_here import new_job
+
+NO_REFINER = Stages(families=("miniature",), missing=frozenset({"miniature.refiner"}))
+
+
+def test_a_sweep_removes_expired_videos_and_records_older_than_kept_days(jobs, database):
+    for days in (0, 399, 400):
+        job = jobs.make(retention=-1).job
+        with database.write() as connection:
+            connection.execute(update(ended_jobs).where(ended_jobs.c.id == job.id).values(day=ended_jobs.c.day - days))
+    asyncio.run(Maintenance(jobs.args, jobs.storage, DispatcherTelemetry("one"), cluster=RAY, stages=KnownStages({}, RAY)).sweep())
+    assert jobs.files == [] and sum(day.completed for day in jobs.storage.ended.analyse(1000).days) == 2
+
+
+@pytest.fixture
+def fail_after(jobs, database, monkeypatch):
+    """Two jobs have waited for a week, the second for a batch. Return the codes of those that fail at each of some hours."""
+    for number, deadline in enumerate((None, 2e10)):
+        job, _ = jobs.storage.jobs.create(replace(new_job(100 + number, with_work=True), deadline=deadline))
+        pass_time(database, job.id, 7 * 86_400, "created_at")
+
+    def fail_after(hours, stages, configured=("miniature",)):
+        watch = stranded.StrandedJobs(jobs.storage, configured=configured)
+        monkeypatch.setattr(stranded, "time", SimpleNamespace(monotonic=(hour * 3600 for hour in hours).__next__))
+        return [[job.error["code"] for job in watch.fail_overdue(stages, DispatcherConfig())] for _ in hours]
+
+    return fail_after
+
+
+def test_the_jobs_of_a_model_that_is_not_configured_fail_an_hour_after_the_start(fail_after):
+    assert fail_after([0, 0.9, 1], Stages(), configured=["other"]) == [[], [], ["model_not_found"] * 2]
+
+
+@pytest.mark.parametrize("stages", [Stages(), NO_REFINER], ids=["model", "stage"])
+def test_only_a_batch_waits_longer_than_a_day_for_a(fail_after, stages):
+    assert fail_after([0, 23, 24, 100], stages) == [[], [], ["unavailable"], []]
+
+
+def test_jobs_that_need_nothing_missing_go_on_waiting(fail_after):
+    assert fail_after([0, 100], replace(NO_REFINER, missing=frozenset({"miniature.reward"}))) == [[], []]
+
+
+def test_the_jobs_of_a_model_that_another_cluster_serves_go_on_waiting(fail_after, jobs):
+    theirs = jobs.claim()
+    assert fail_after([0, 2], Stages(), configured=["other"]) == [[], []]
+    jobs.finish(theirs)
+    assert fail_after([0, 2], Stages(), configured=["other"]) == [[], []]
