@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     import torch
 
     from aiprod_components.plan import Step
-    from deployments.service.request_reader import PlannedRequest
+    from deployments.service.reading.request_reader import PlannedRequest
 
 OnProgress = Callable[[JobProgress], object]
 
@@ -48,7 +48,7 @@ class VideoGenerator:
         device: "str | torch.device | None" = None,
         **options: Any,
     ) -> None:
-        from deployments.service.request_reader import RequestReader
+        from deployments.service.reading.request_reader import RequestReader
 
         folder = _expand_path(weights)
         name, self._pipeline = split_model(_expand_path(model), folder)

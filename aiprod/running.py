@@ -14,8 +14,8 @@ from aiprod_client.video import GeneratedVideo, StageTime
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.plan import Plan, Step
-from deployments.service.body import parse_json
-from deployments.service.request_reader import PlannedRequest, RequestReader
+from deployments.service.reading.body import parse_json
+from deployments.service.reading.request_reader import PlannedRequest, RequestReader
 
 if TYPE_CHECKING:
     # torch takes seconds to import, and planning needs none.

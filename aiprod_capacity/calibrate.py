@@ -26,8 +26,8 @@ from aiprod_components.calls.checks import MODERATOR
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.written_values import describe
 from deployments.jobs.work import Graph, Task, graph_of
-from deployments.service.body import Body
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.body import Body
+from deployments.service.reading.request_reader import RequestReader
 
 COMPLETED = "completed"
 # How a job's overhead is split: before it can be claimed, and in its slot. The rest comes after its end.

@@ -9,8 +9,8 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.plan import Call, Plan
 from deployments.jobs.work import Graph, graph_of
-from deployments.service.body import Body
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.body import Body
+from deployments.service.reading.request_reader import RequestReader
 
 
 def plan_of(request: Mapping[str, Any], *, reader: RequestReader) -> Plan:

@@ -14,7 +14,7 @@ from aiprod_components.catalogue import CATALOGUE
 from aiprod_components.families.base import RANDOM, Family
 from aiprod_components.plan import Plan
 from deployments.service.catalogue import list_models
-from deployments.service.request_reader import PlannedRequest, RequestReader
+from deployments.service.reading.request_reader import PlannedRequest, RequestReader
 
 if TYPE_CHECKING:
     from aiprod.device_stages import DeviceStages  # which imports torch; planning needs none

@@ -25,10 +25,10 @@ from benchmarks.measuring import read_options, save
 from deployments.jobs.admission import INITIAL
 from deployments.jobs.records import Claim, NewJob
 from deployments.jobs.tables import jobs
-from deployments.service.body import Body
 from deployments.service.new_job import new_job
-from deployments.service.queue_places import QueuePlaces
-from deployments.service.request_reader import RequestReader
+from deployments.service.queue_positions import QueuePositions
+from deployments.service.reading.body import Body
+from deployments.service.reading.request_reader import RequestReader
 from deployments.storage.stores import Storage, open_storage
 
 SHORT, TENANTS, WATCHED = 100, [f"tenant{number}" for number in range(10)], 100
@@ -71,7 +71,7 @@ def fill(storage: Storage, number: int) -> list[str]:
 
 async def _measure(storage: Storage, watched: list[str], *, repeats: int) -> dict[str, float]:
     """Return the median milliseconds of each operation. A job is created for each that ends, so the queue keeps its length."""
-    store, places, times = storage.jobs, QueuePlaces(storage.jobs), defaultdict[str, list[float]](list)
+    store, places, times = storage.jobs, QueuePositions(storage.jobs), defaultdict[str, list[float]](list)
 
     @contextmanager
     def timed(name: str) -> Iterator[None]:

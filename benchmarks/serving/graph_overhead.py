@@ -26,8 +26,8 @@ from aiprod_components.plan import Plan
 from benchmarks.measuring import RESULTS, circumstances, medians, serve_running
 from benchmarks.serving.forms import BOTH, compare
 from deployments.dispatcher.plan_runner import run_plan
-from deployments.service.body import Body
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.body import Body
+from deployments.service.reading.request_reader import RequestReader
 from deployments.stage.core_share import usable_cores
 from testbed.servers.big_tensors import deploy, make_plan
 

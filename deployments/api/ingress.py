@@ -28,7 +28,7 @@ from deployments.head.own_replica import deployment_options
 from deployments.head.survey import Survey
 from deployments.jobs.threads import in_database_thread
 from deployments.messages.weights import StageWeights
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.request_reader import RequestReader
 from deployments.service.videos import Dispatchers, VideoService
 from deployments.storage.stores import check_shared_storage, open_storage
 from deployments.telemetry.logs import logger

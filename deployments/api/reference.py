@@ -11,7 +11,7 @@ from deployments.api.http.app import ClusterStatus, make_app
 from deployments.api.http.documents import ALWAYS, MEANINGS, PROBLEM
 from deployments.config.settings import ApiArgs
 from deployments.service.catalogue import UPLOAD_LIMITS
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.request_reader import RequestReader
 from deployments.service.videos import Dispatchers, VideoService
 from deployments.storage.stores import open_storage
 

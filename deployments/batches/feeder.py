@@ -24,10 +24,10 @@ from deployments.jobs.batches import EXPIRED, Batch, LiveBatch, OpenLine
 from deployments.jobs.records import FAILED, NewJob
 from deployments.jobs.threads import in_database_thread
 from deployments.outgoing import Outgoing
-from deployments.service.media_downloads import download_media
 from deployments.service.new_job import new_job
-from deployments.service.request_reader import RequestReader
-from deployments.service.stored_media import read_stored_media
+from deployments.service.reading.media_downloads import download_media
+from deployments.service.reading.request_reader import RequestReader
+from deployments.service.reading.stored_media import read_stored_media
 from deployments.storage.artifacts import upload_key
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread

@@ -12,7 +12,7 @@ from pydantic_core import from_json
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.text_files import MARKS
 from deployments.jobs.batches import Batch
-from deployments.service.body import MAX_BYTES, Body, check_count, check_marks
+from deployments.service.reading.body import MAX_BYTES, Body, check_count, check_marks
 from deployments.storage.artifacts import ArtifactStore, batch_file_key
 
 ENDPOINT = "/v1/videos"

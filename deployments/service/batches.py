@@ -18,9 +18,9 @@ from deployments.jobs.threads import in_database_thread
 from deployments.service.answers import page_object
 from deployments.service.auth import Caller
 from deployments.service.batch_documents import BatchFields, FileForm, batch_object, file_object
-from deployments.service.body import MAX_BYTES
-from deployments.service.body_threads import WAITING_PER_TENANT, BodyThreads
 from deployments.service.content import Content
+from deployments.service.reading.body import MAX_BYTES
+from deployments.service.reading.body_threads import WAITING_PER_TENANT, BodyThreads
 from deployments.storage.artifacts import batch_file_key
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread

@@ -15,7 +15,7 @@ from aiprod_components.pipelines.ic_lora import controls_of
 from aiprod_components.pipelines.mixins import TEMPORAL
 from aiprod_components.plan import describe
 from deployments.service.answers import describe_request
-from deployments.service.request_reader import PlannedRequest, RequestReader
+from deployments.service.reading.request_reader import PlannedRequest, RequestReader
 
 UPLOAD_LIMITS = {
     "picture_bytes": picture_decoder.MAX_BYTES,

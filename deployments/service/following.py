@@ -12,7 +12,7 @@ from aiprod_components.errors import InvalidRequestError
 from deployments.jobs.store import JobStore
 from deployments.jobs.threads import in_database_thread
 from deployments.service.answers import video_object
-from deployments.service.body import Body
+from deployments.service.reading.body import Body
 
 MOST_IN_FLIGHT = 1000  # ids of one HTTP request; results that one gRPC stream may owe its client
 MOST_ANSWERED = 100  # videos in one answer: gRPC clients take 4 MB

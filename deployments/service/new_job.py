@@ -9,7 +9,7 @@ from aiprod_components.plan import Plan, cost_of
 from deployments.jobs.records import EXTENDED_FROM, FINISHED_FROM, NewJob
 from deployments.jobs.work import graph_of, to_text
 from deployments.service.answers import describe_request
-from deployments.service.request_reader import PlannedRequest
+from deployments.service.reading.request_reader import PlannedRequest
 
 
 def new_job(planned: PlannedRequest, *, tenant: str) -> tuple[NewJob, dict[str, bytes]]:

@@ -33,18 +33,18 @@ from deployments.results.index import ResultIndex
 from deployments.service.answers import page_object, video_object
 from deployments.service.auth import ADMIN, Authenticator, Caller
 from deployments.service.batches import BatchService
-from deployments.service.body import Body
-from deployments.service.body_threads import BodyThreads, has_media
 from deployments.service.catalogue import describe_plan, list_models
 from deployments.service.content import Content, find_content, not_completed
-from deployments.service.derived_requests import DerivedRequests, split_source
 from deployments.service.following import Followed
 from deployments.service.job_plans import moderated
-from deployments.service.media_downloads import download_media
 from deployments.service.new_job import new_job
-from deployments.service.queue_places import QueuePlaces
-from deployments.service.request_reader import PlannedRequest, RequestReader
-from deployments.service.stored_media import read_stored_media
+from deployments.service.queue_positions import QueuePositions
+from deployments.service.reading.body import Body
+from deployments.service.reading.body_threads import BodyThreads, has_media
+from deployments.service.reading.derived_requests import DerivedRequests, split_source
+from deployments.service.reading.media_downloads import download_media
+from deployments.service.reading.request_reader import PlannedRequest, RequestReader
+from deployments.service.reading.stored_media import read_stored_media
 from deployments.service.streaming import Piece, Streams
 from deployments.service.watching import Watcher
 from deployments.storage.artifacts import preview_key, upload_key
@@ -99,7 +99,7 @@ class VideoService:
         self._outgoing = Outgoing(args.outgoing)
         self._authenticator = Authenticator(storage.keys, are_needed=args.keys, rate=args.rate)
         self._derived = DerivedRequests(reader, storage)
-        self._places = QueuePlaces(storage.jobs)
+        self._places = QueuePositions(storage.jobs)
         self._watcher = Watcher(storage, self._places)
         self._threads = BodyThreads()
         self._streams: Counter[str] = Counter()

@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 
 from aiprod_components.errors import AiprodError, NotFoundError, UnwatchedError
 from deployments.service.auth import Caller
-from deployments.service.body import Body
+from deployments.service.reading.body import Body
 from deployments.service.videos import Created, VideoService
 from deployments.telemetry.logs import logger
 

@@ -13,7 +13,7 @@ from aiprod_components.errors import UnavailableError
 from deployments.jobs.notifications import CHANGED, SURE_SECONDS, Listener
 from deployments.jobs.records import QUEUED, Job
 from deployments.jobs.threads import in_database_thread
-from deployments.service.queue_places import QueuePlaces
+from deployments.service.queue_positions import QueuePositions
 from deployments.storage.stores import Storage
 from deployments.telemetry.logs import logger
 
@@ -41,7 +41,7 @@ class _Watched:
 class Watcher:
     """Polls the watched jobs, and stops when there are none."""
 
-    def __init__(self, storage: Storage, places: QueuePlaces) -> None:
+    def __init__(self, storage: Storage, places: QueuePositions) -> None:
         self._jobs, self._places = storage.jobs, places
         self._watched: dict[str, _Watched] = {}
         self._due: set[str] = set()

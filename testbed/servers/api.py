@@ -14,7 +14,7 @@ from deployments.api.http.app import ClusterStatus, health_of, make_app
 from deployments.api.metrics_page import page
 from deployments.config.settings import ApiArgs
 from deployments.jobs.records import Claim, Job
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.request_reader import RequestReader
 from deployments.service.videos import Dispatchers, VideoService
 from deployments.storage.artifacts import file_key, video_prefix
 from deployments.storage.stores import Storage, open_storage

@@ -12,7 +12,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.stage_table import STAGES
 from deployments.jobs.records import Claim
 from deployments.messages.orders import KeptStep, Order, Report, Wanted
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.request_reader import RequestReader
 from deployments.stage.replica import Replica
 from testbed.servers.api import make_api
 from testbed.servers.responses import Response

@@ -38,7 +38,7 @@ from deployments.api.reference import describe_miniature
 from deployments.config.autoscaling import POLICY, PolicyArgs
 from deployments.config.serve_config import BUILDERS
 from deployments.service.catalogue import list_models
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.request_reader import RequestReader
 from deployments.telemetry.metric_table import METRICS
 from k8s.render import Pools as WorkerPools
 from tests.promises import packages

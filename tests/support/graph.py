@@ -47,7 +47,7 @@ ENVIRONMENT = {
 MODULES = (  # slow imports that the workers of a server have in common
     *("fastapi", "grpc", "pandas", "pyarrow.json", "pydantic.v1", "opentelemetry.sdk.trace"),
     *("aiohttp", "requests", "yaml", "uvicorn", "httpcore2"),
-    *("deployments.service.request_reader", "deployments.storage.stores"),
+    *("deployments.service.reading.request_reader", "deployments.storage.stores"),
     "aiprod_components.stages.reward",
     *ARCHITECTURES["aiprod"].preloads,
 )

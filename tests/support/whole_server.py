@@ -18,7 +18,7 @@ from deployments.config.settings import ApiArgs, FamilyArgs
 from deployments.dispatcher import dispatcher as dispatching
 from deployments.dispatcher import retry_rules
 from deployments.moderation.moderator import Moderator
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.request_reader import RequestReader
 from deployments.stage import progress, replica
 from testbed.servers.api import make_api
 from testbed.servers.responses import Response

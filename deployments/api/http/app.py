@@ -30,10 +30,10 @@ from deployments.config.settings import MOST_DAYS
 from deployments.jobs.records import COMPLETED
 from deployments.service.answers import FILE_HEADERS, video_headers, video_object
 from deployments.service.auth import METRICS, READ, WRITE, Caller
-from deployments.service.body import read_body
 from deployments.service.content import Content, parse_range
 from deployments.service.following import read_ids
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.body import read_body
+from deployments.service.reading.request_reader import RequestReader
 from deployments.service.streaming import StreamResponse
 from deployments.service.videos import LONGEST_KEY, MOST_LISTED, Created, Event, VideoService
 from deployments.service.waiting import created_for_waiting

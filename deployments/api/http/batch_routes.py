@@ -15,7 +15,7 @@ from deployments.batches.lines import MOST_BYTES, MOST_LINES
 from deployments.jobs.files import MOST_FILES
 from deployments.service.auth import READ, WRITE, Caller
 from deployments.service.batches import BYTES, JSON_LINES, LONGEST_NAME, MOST_BATCHES, BatchService
-from deployments.service.body import parse_form, read_body
+from deployments.service.reading.body import parse_form, read_body
 from deployments.storage.file_names import describe_name
 
 JSON, FORM = "application/json", "multipart/form-data"

@@ -11,10 +11,10 @@ from pydantic.json_schema import models_json_schema
 from aiprod_components.pipelines.video_request import MAX_SEED
 from deployments.jobs.analytics import Analytics
 from deployments.service.batch_documents import BATCH_DOCUMENTS
-from deployments.service.derived_requests import ExtensionFields, FinishFields, RemixFields
 from deployments.service.following import LONGEST_ID, MOST_ANSWERED, MOST_IN_FLIGHT
-from deployments.service.request_reader import RequestReader
-from deployments.service.uploads import URL_KEYS
+from deployments.service.reading.derived_requests import ExtensionFields, FinishFields, RemixFields
+from deployments.service.reading.request_reader import RequestReader
+from deployments.service.reading.uploads import URL_KEYS
 
 PROBLEM = "application/problem+json"
 REF = "#/components/schemas/"

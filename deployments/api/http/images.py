@@ -12,7 +12,7 @@ from aiprod_components.pipelines.video_request import MAX_SEED
 from deployments.api.http.documents import ImageFields
 from deployments.jobs.records import Job
 from deployments.service.auth import Caller
-from deployments.service.body import Body, drop_blanks
+from deployments.service.reading.body import Body, drop_blanks
 from deployments.service.videos import VideoService
 from deployments.service.waiting import created_for_waiting
 

@@ -11,7 +11,16 @@ from google.protobuf.struct_pb2 import ListValue, Struct, Value
 
 from aiprod_components.errors import InvalidRequestError
 from deployments.api.proto.aiprod.v1.video_pb2 import Model, Preview, Video
-from deployments.service.body import MAX_BYTES, MAX_TRACK_VALUES, MAX_VALUES, TRACKS, Body, check_count, too_many_points, whole_numbers
+from deployments.service.reading.body import (
+    MAX_BYTES,
+    MAX_TRACK_VALUES,
+    MAX_VALUES,
+    TRACKS,
+    Body,
+    check_count,
+    too_many_points,
+    whole_numbers,
+)
 
 TIMES = ("created_at", "completed_at", "expires_at")
 

@@ -11,7 +11,7 @@ from aiprod_components.local import LocalStages
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.drafts import sampled_step
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.request_reader import RequestReader
 from testbed.servers.api import FAMILY
 from testbed.servers.one_process import OneProcess, Replicas
 from tests.support.api.asking import NOBODY, SMALL, asked, made

@@ -16,7 +16,7 @@ from deployments.dispatcher.telemetry import DispatcherTelemetry
 from deployments.jobs import tables
 from deployments.jobs.batches import MONTH, BatchStore
 from deployments.jobs.tenants import Tenant
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.request_reader import RequestReader
 from tests.support.batches.fixtures import SMALL, line, on_both_databases, until
 
 

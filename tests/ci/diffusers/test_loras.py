@@ -17,9 +17,9 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.models.lora_fuser import LoraFuser
 from aiprod_components.stages.stage_loras import StageLoras
-from deployments.service.body import parse_json
 from deployments.service.catalogue import list_models
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.body import parse_json
+from deployments.service.reading.request_reader import RequestReader
 from tests.support.diffusers.apart import Request, serve_apart
 from tests.support.diffusers.fixtures import FolderOf
 from tests.support.diffusers.loras import OTHER_MODELS, factors_for, write_lora

@@ -17,9 +17,9 @@ from aiprod_components.pipelines import parse_request
 from aiprod_components.stages import make_stage
 from deployments.config.families import load_families
 from deployments.config.settings import ApiArgs, FamilyArgs
-from deployments.service.body import Body, parse_json
 from deployments.service.catalogue import list_models
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.body import Body, parse_json
+from deployments.service.reading.request_reader import RequestReader
 from tests.support.bodies import image_url, picture
 from tests.support.diffusers.damage import with_json
 from tests.support.diffusers.fixtures import FolderOf

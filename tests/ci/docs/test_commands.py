@@ -26,7 +26,7 @@ from aiprod_components.architectures import make_family
 from aiprod_components.catalogue import CATALOGUE
 from aiprod_components.media.encode import encode_chunks, encode_sound, encode_still
 from aiprod_components.tensors import Waveform
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.request_reader import RequestReader
 from testbed.servers.api import READER, make_api
 from tests.support.docs.pages import BLOCKS, PAGES, ROOT, blocks, commands
 from tests.support.graph import Graph

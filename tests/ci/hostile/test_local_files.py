@@ -17,8 +17,8 @@ from aiprod_components.media import video_probe
 from aiprod_components.media.video_probe import measure_video
 from aiprod_components.pipelines.ic_lora import ICLora
 from aiprod_components.values import FootageShape
-from deployments.service.body import parse_form, parse_json
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.body import parse_form, parse_json
+from deployments.service.reading.request_reader import RequestReader
 from tests.support.bodies import footage, picture
 from tests.support.hostile.forged_videos import box, changed, elsewhere, film, manifest, playlist, script
 from tests.support.media.clips import CODECS, corner, encoded

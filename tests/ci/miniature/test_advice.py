@@ -19,7 +19,7 @@ from aiprod_components.media.encode import encode_chunks, encode_still
 from aiprod_components.miniature.advice import warn_of_prompts
 from aiprod_components.miniature.prompts import read_prompt
 from deployments.api.playground.greetings import GREETINGS, write_ideas
-from deployments.service.body import Body
+from deployments.service.reading.body import Body
 from testbed.servers.api import READER
 from tests.support.footage import CLIPS, footage
 

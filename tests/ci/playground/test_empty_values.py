@@ -8,7 +8,7 @@ import pytest
 from aiprod_cli.videos.inprocess import family_named
 from aiprod_components.pipelines.field_types import ProjectedGuidance
 from deployments.dispatcher.planning import load_job_request
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.request_reader import RequestReader
 from testbed.servers.api import make_api
 from tests.support.playground.actions import create, expect, fill
 from tests.support.playground.fixtures import Open

@@ -15,7 +15,7 @@ from aiprod_components.local import run_plan
 from aiprod_components.media.decode import decode_video
 from deployments.api.playground.greetings import write_ideas
 from deployments.api.playground.samples import FOLDER, SAMPLES
-from deployments.service.body import Body
+from deployments.service.reading.body import Body
 from testbed.servers.api import READER
 from tests.support.judged import faults, stated
 

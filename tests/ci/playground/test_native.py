@@ -8,7 +8,7 @@ import pytest
 
 from aiprod_components.architectures.diffusers.family import describe_model
 from aiprod_components.architectures.diffusers.kinds import KINDS
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.request_reader import RequestReader
 from tests.support.playground.actions import ask_for, choose, expect, fill, play
 from tests.support.playground.fixtures import Open, drawing_server, picture
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.request_reader import RequestReader
 from tests.support.playground.actions import ask_for, choose, create, expect, fill, play, violations
 from tests.support.playground.fixtures import Open, drawing_server
 from tests.support.served import SOUNDING, Server

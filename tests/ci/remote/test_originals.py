@@ -19,8 +19,8 @@ from aiprod_cli.serving.local_server import LOOPBACK
 from aiprod_components.architectures.remote import overlaps
 from aiprod_components.errors import CancelledError, EngineError
 from aiprod_components.media.decode import decode_video
-from deployments.service.body import Body
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.body import Body
+from deployments.service.reading.request_reader import RequestReader
 from tests.support.graph import Graph
 from tests.support.remote import originals
 from tests.support.remote.asking import Notes, Then, Until, family_at, make, start, until

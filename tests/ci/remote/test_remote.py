@@ -20,9 +20,9 @@ from aiprod_components.pipelines.storage import dump_request, load_request
 from aiprod_components.stages import make_stage
 from aiprod_components.values import Picture
 from deployments.graph import check_config
-from deployments.service.body import Body
 from deployments.service.catalogue import list_models
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.body import Body
+from deployments.service.reading.request_reader import RequestReader
 from tests.support.bodies import picture
 from tests.support.graph import ROOT
 from tests.support.remote.asking import ASKED, Notes, Until, family_at, make, start, until

@@ -3,12 +3,12 @@
 import json
 
 import pytest
+from deployments.dispatcher.job_files import JobFiles
 from fastapi.testclient import TestClient
 
 from aiprod_components.errors import ConfigError
 from deployments.api.local_clients import check_exposure
 from deployments.config.settings import ApiArgs
-from deployments.dispatcher.job_files import JobFiles
 from testbed.servers.api import READER, Api
 from tests.support.api.asking import NOBODY, SMALL
 from tests.support.api.fixtures import MakeApi

@@ -12,8 +12,8 @@ from starlette.exceptions import HTTPException
 from aiprod_components.errors import InvalidRequestError
 from deployments.api.proto.aiprod.v1.video_pb2 import CreateVideoRequest
 from deployments.api.proto.messages import read_body
-from deployments.service import body, request_reader
-from deployments.service.body import MAX_VALUES, MOST_MARKS, PARSED_AT_ONCE, Body, check_marks, parse_form, parse_json
+from deployments.service.reading import body, request_reader
+from deployments.service.reading.body import MAX_VALUES, MOST_MARKS, PARSED_AT_ONCE, Body, check_marks, parse_form, parse_json
 from testbed.servers.api import READER
 from tests.support.api.asking import data_url, received
 from tests.support.bodies import picture

@@ -11,10 +11,10 @@ import pytest
 
 from aiprod_components.errors import RateLimitedError
 from aiprod_components.media.uploads import Media, check_media
-from deployments.service import body_threads, uploads
 from deployments.service.auth import Caller
-from deployments.service.body import Body
-from deployments.service.body_threads import MEDIA_PER_TENANT, MEDIA_THREADS
+from deployments.service.reading import body_threads, uploads
+from deployments.service.reading.body import Body
+from deployments.service.reading.body_threads import MEDIA_PER_TENANT, MEDIA_THREADS
 from testbed.servers.api import Api
 from tests.support.api.asking import SMALL
 from tests.support.api.fixtures import MakeApi

@@ -13,9 +13,9 @@ from aiprod_components.families.base import Family
 from aiprod_components.pipelines import PIPELINES, pipelines_of
 from aiprod_components.pipelines.mixins import Chunked
 from aiprod_components.plan import PlanBuilder
-from deployments.service.body import parse_json
 from deployments.service.catalogue import describe_plan, list_models
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.body import parse_json
+from deployments.service.reading.request_reader import RequestReader
 from testbed.servers.api import FAMILY, READER
 from tests.support.api.asking import asked
 

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.request_reader import RequestReader
 from testbed.servers.api import FILES, Api
 from tests.support.api.asking import made
 from tests.support.bodies import footage

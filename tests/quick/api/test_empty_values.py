@@ -16,7 +16,7 @@ from aiprod_client.grpc_client import GrpcClient, ask_for
 from aiprod_components.calls import EncodePrompt
 from aiprod_components.pipelines.field_types import AudioGuidance, ProjectedGuidance
 from deployments.dispatcher.planning import load_job_request
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.request_reader import RequestReader
 from testbed.servers.api import FILES, make_api
 from tests.support.api.asking import asked
 from tests.support.api.grpc.serving import serving_grpc

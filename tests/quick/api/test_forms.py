@@ -3,7 +3,7 @@
 import pytest
 
 from aiprod_components.errors import InvalidRequestError
-from deployments.service.body import Body, parse_form
+from deployments.service.reading.body import Body, parse_form
 from tests.support.api.asking import received
 
 

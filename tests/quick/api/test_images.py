@@ -7,7 +7,7 @@ import openai
 import pytest
 
 from aiprod_components.architectures import make_family
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.request_reader import RequestReader
 from testbed.servers.api import make_api
 from tests.support import served
 

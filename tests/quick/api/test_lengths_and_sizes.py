@@ -13,9 +13,9 @@ from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import RANDOM, Limits
 from aiprod_components.values import VideoShape
-from deployments.service.body import Body
 from deployments.service.catalogue import describe_plan
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.body import Body
+from deployments.service.reading.request_reader import RequestReader
 from testbed.servers.api import FAMILY
 from tests.support.api.asking import asked, asked_by_form, data_url
 from tests.support.bodies import footage, picture

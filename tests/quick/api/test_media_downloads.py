@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from deployments.service.auth import Caller
-from deployments.service.body import Body
+from deployments.service.reading.body import Body
 from testbed.servers.api import Api
 from tests.support.api.asking import SMALL
 from tests.support.api.fixtures import MakeApi

@@ -9,8 +9,8 @@ from PIL import Image
 
 from aiprod_components.errors import InvalidMediaError, InvalidRequestError
 from aiprod_components.media import sandbox
-from deployments.service.body import parse_form, parse_json
-from deployments.service.request_reader import PlannedRequest, RequestReader
+from deployments.service.reading.body import parse_form, parse_json
+from deployments.service.reading.request_reader import PlannedRequest, RequestReader
 from testbed.servers.api import READER
 from tests.support.api.asking import asked, asked_by_form, data_url
 from tests.support.bodies import footage, picture

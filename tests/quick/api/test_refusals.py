@@ -5,8 +5,8 @@ from typing import Any
 import pytest
 
 from aiprod_components.errors import InvalidRequestError, UnknownModelError
-from deployments.service.body import Body, parse_json
-from deployments.service.request_reader import client_names
+from deployments.service.reading.body import Body, parse_json
+from deployments.service.reading.request_reader import client_names
 from testbed.servers.api import READER
 from tests.support.api.asking import asked, asked_by_form, data_url
 from tests.support.bodies import picture

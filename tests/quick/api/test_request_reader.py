@@ -7,8 +7,8 @@ import pytest
 from aiprod_components.architectures import make_family
 from aiprod_components.pipelines import pipelines_of
 from aiprod_components.pipelines.guided_request import GuidedRequest
-from deployments.service.body import Body, parse_json
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.body import Body, parse_json
+from deployments.service.reading.request_reader import RequestReader
 from testbed.servers.api import FAMILY, READER
 from tests.support.api.asking import asked, asked_by_form, data_url
 from tests.support.bodies import body_for, picture

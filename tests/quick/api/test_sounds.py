@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from deployments.api.proto.messages import video_message
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.request_reader import RequestReader
 from testbed.servers.api import READER, Api
 from tests.support.api.fixtures import MakeApi
 from tests.support.bodies import image_url

@@ -9,9 +9,9 @@ import openai
 import pytest
 
 from deployments.service import batches as batch_service
-from deployments.service import stored_media
 from deployments.service.auth import WRITE
-from deployments.service.body_threads import WAITING_PER_TENANT
+from deployments.service.reading import stored_media
+from deployments.service.reading.body_threads import WAITING_PER_TENANT
 from tests.support.batches.fixtures import SMALL, line, until
 from tests.support.bodies import image_url, picture
 

@@ -18,8 +18,8 @@ from aiprod_capacity.traffic import Traffic
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
 from deployments.jobs.work import graph_of
-from deployments.service.body import Body
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.body import Body
+from deployments.service.reading.request_reader import RequestReader
 from tests.support.capacity.settings import DRAFT, STAGES, cpu_pools, gpu_pools, setting, times
 
 FAMILY = make_family("miniature").without_sound()

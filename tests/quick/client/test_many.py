@@ -13,7 +13,8 @@ import pytest
 
 from aiprod_client import AiprodClientError, AsyncClient, NoAnswerError, Retries, VideoSettings, http_exchanges, many
 from aiprod_client.grpc_client import SENT_AHEAD, AsyncGrpcClient, GrpcClient
-from deployments.service import body, following
+from deployments.service import following
+from deployments.service.reading import body
 from testbed.servers.api import Api, make_api
 from tests.support.api.asking import NOBODY, eventually
 from tests.support.api.grpc.serving import serving_grpc

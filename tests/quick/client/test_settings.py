@@ -8,8 +8,8 @@ from aiprod_client import Keyframe, VideoSettings
 from aiprod_client.grpc_client import ask_for
 from aiprod_client.settings import FILES
 from aiprod_components.pipelines import PIPELINES, fields_of
-from deployments.service.request_reader import PART_OF, RENAMED, VideoFields
-from deployments.service.uploads import MEDIA_NAMES
+from deployments.service.reading.request_reader import PART_OF, RENAMED, VideoFields
+from deployments.service.reading.uploads import MEDIA_NAMES
 from tests.support.bodies import picture
 
 

@@ -19,9 +19,9 @@ from aiprod_components.local import LocalStages, run_plan
 from aiprod_components.media.encode import encode_chunks, encode_sound
 from aiprod_components.pipelines.drafts import draft_shape
 from aiprod_components.tensors import Waveform
-from deployments.service.body import parse_json
 from deployments.service.catalogue import list_models
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.body import parse_json
+from deployments.service.reading.request_reader import RequestReader
 from testbed.models.tiny_ltx2 import VERSIONS, make_lora
 from tests.support.bodies import footage, image_url, picture, video_url
 from tests.support.pairs import cover_pairs, name_of

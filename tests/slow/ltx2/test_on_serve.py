@@ -19,8 +19,8 @@ import pytest
 from aiprod_components.architectures import make_family
 from aiprod_components.stages import stages_of
 from deployments.config.settings import FamilyArgs
-from deployments.service.body import Body
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.body import Body
+from deployments.service.reading.request_reader import RequestReader
 from testbed.references.ltx2_two_stages import Shown, TwoStages
 from tests.support.graph import PATIENCE, THREADS, Graph
 from tests.support.ltx2.fixtures import FolderOf

@@ -9,8 +9,8 @@ from typing import Any
 
 from starlette.requests import Request
 
-from deployments.service.body import Body, parse_form, parse_json, read_body
-from deployments.service.request_reader import PlannedRequest
+from deployments.service.reading.body import Body, parse_form, parse_json, read_body
+from deployments.service.reading.request_reader import PlannedRequest
 from testbed.servers.api import READER, Api
 
 SMALL = {"prompt": "a red ball", "num_frames": 5, "size": "64x64", "num_inference_steps": 2, "seed": 3}

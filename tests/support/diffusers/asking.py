@@ -13,8 +13,8 @@ from PIL import Image
 from aiprod_components.architectures import make_family
 from aiprod_components.local import LocalStages, run_plan
 from aiprod_components.media.encode import encode_chunks
-from deployments.service.body import parse_json
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.body import parse_json
+from deployments.service.reading.request_reader import RequestReader
 from tests.support.bodies import image_url
 from tests.support.small_videos import run_steps
 

@@ -19,8 +19,8 @@ from aiprod_components.media.frames import digest_of
 from aiprod_components.plan import Plan, identify
 from aiprod_components.tensors import Frames, Latents
 from deployments.messages.step_file import from_bytes
-from deployments.service.body import parse_json
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.body import parse_json
+from deployments.service.reading.request_reader import RequestReader
 from tests.support.faults.chaos import Blow, await_all, request, strike
 from tests.support.faults.counting import steps_of
 from tests.support.graph import PATIENCE, THREADS, Graph

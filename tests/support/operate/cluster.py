@@ -181,7 +181,7 @@ def _call_family(body: Mapping[str, Any], count: int) -> list[Any]:
 
     from aiprod_capacity.graph import plan_of
     from aiprod_components.architectures import make_family
-    from deployments.service.request_reader import RequestReader
+    from deployments.service.reading.request_reader import RequestReader
 
     plan = plan_of(dict(body), reader=RequestReader({"miniature": make_family("miniature")}))
     family = serve.get_app_handle("miniature")

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from PIL import Image
 
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.request_reader import RequestReader
 from testbed.servers.api import READER, make_api
 from tests.support.playground.drawing import draw
 from tests.support.served import Server, serving

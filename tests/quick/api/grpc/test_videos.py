@@ -14,8 +14,8 @@ from aiprod_client.settings import Keyframe, VideoSettings
 from aiprod_components.families.trained_loras import publish
 from deployments.api.proto.aiprod.v1.video_pb2 import CreateVideoRequest, DownloadVideoRequest, EditVideoRequest, ExtendVideoRequest, Video
 from deployments.api.proto.messages import read_body
-from deployments.service.body import MAX_BYTES, MAX_VALUES
 from deployments.service.catalogue import describe_plan
+from deployments.service.reading.body import MAX_BYTES, MAX_VALUES
 from testbed.servers.api import FAMILY, FILES, VIDEO, Api, make_api
 from tests.support.api.databases import add_empty_database
 from tests.support.api.grpc.serving import serving_grpc

@@ -6,7 +6,7 @@ from aiprod_capacity.graph import plan_of
 from aiprod_components.architectures import make_family
 from deployments.autoscaling.demand import Rates, group, seconds_left
 from deployments.jobs.work import from_text, graph_of, to_text
-from deployments.service.request_reader import RequestReader
+from deployments.service.reading.request_reader import RequestReader
 from tests.support.receipts import receipt
 
 DRAFT = {"model": "miniature", "pipeline": "ti2vid_two_stages", "size": "64x64", "num_frames": 5}

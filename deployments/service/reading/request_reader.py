@@ -35,8 +35,8 @@ from aiprod_components.pipelines.first_frame import makes_stills, plan_video
 from aiprod_components.pipelines.streaming import with_parts
 from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.plan import Plan
-from deployments.service.body import Body, check_count, check_marks, drop_blanks, drop_unknown_empty, whole_numbers
-from deployments.service.uploads import MEDIA, MEDIA_NAMES, Uploads, unwrap_media
+from deployments.service.reading.body import Body, check_count, check_marks, drop_blanks, drop_unknown_empty, whole_numbers
+from deployments.service.reading.uploads import MEDIA, MEDIA_NAMES, Uploads, unwrap_media
 
 # A request's field -> the client's field, where they differ.
 RENAMED = {"frame_rate": "fps", "image": "input_reference", "extends": "video"}

@@ -10,8 +10,8 @@ from typing import Any, Protocol, TypeVar
 
 from aiprod_components.errors import RateLimitedError
 from deployments.messages.threads import await_thread
-from deployments.service.body import Body
-from deployments.service.uploads import MEDIA_NAMES
+from deployments.service.reading.body import Body
+from deployments.service.reading.uploads import MEDIA_NAMES
 
 TEXT_THREADS, MEDIA_THREADS = 2, 3
 MEDIA_PER_TENANT = 2  # bodies with media that are read at a time: one thread is always left for other tenants

@@ -21,7 +21,7 @@ SHORT = 200  # jobs, which are counted for each request: it takes no longer than
 REUSE = 30  # a count of more is renewed after so many times as long as it took, and used until it is twice as old
 
 
-class QueuePlaces:
+class QueuePositions:
     """Counts the queue when somebody asks for a place in it."""
 
     def __init__(self, jobs: JobStore) -> None:

@@ -6,8 +6,8 @@ from dataclasses import replace
 from typing import Any
 
 from aiprod_components.errors import InvalidRequestError, MissingArtifactError, NotFoundError, shown
-from deployments.service.body import MAX_BYTES, Body
-from deployments.service.uploads import PICTURE_LISTS, URL_KEYS
+from deployments.service.reading.body import MAX_BYTES, Body
+from deployments.service.reading.uploads import PICTURE_LISTS, URL_KEYS
 from deployments.storage.artifacts import batch_file_key
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread

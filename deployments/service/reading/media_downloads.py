@@ -11,8 +11,8 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.media.video_probe import MAX_BYTES
 from aiprod_components.pipelines.keyframe_interpolation import MOST_KEYFRAMES
 from deployments.outgoing import Outgoing
-from deployments.service.body import Body
-from deployments.service.uploads import PICTURE_LISTS, URL_KEYS
+from deployments.service.reading.body import Body
+from deployments.service.reading.uploads import PICTURE_LISTS, URL_KEYS
 
 WEB_URL = re.compile("https?://", re.IGNORECASE)
 MOST_DOWNLOADS, AT_ONCE = 3 + MOST_KEYFRAMES, 4  # for one body

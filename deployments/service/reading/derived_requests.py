@@ -14,9 +14,9 @@ from aiprod_components.pipelines.first_frame import plan_video
 from aiprod_components.pipelines.fitting import nearest
 from aiprod_components.pipelines.video_request import VideoRequest
 from deployments.jobs.records import Job
-from deployments.service.body import Body, drop_blanks, drop_unknown_empty
 from deployments.service.job_plans import load_job_request
-from deployments.service.request_reader import (
+from deployments.service.reading.body import Body, drop_blanks, drop_unknown_empty
+from deployments.service.reading.request_reader import (
     JobFields,
     PlannedRequest,
     RequestReader,
@@ -27,7 +27,7 @@ from deployments.service.request_reader import (
     describe_changes,
     plan_request,
 )
-from deployments.service.uploads import unwrap_medium
+from deployments.service.reading.uploads import unwrap_medium
 from deployments.storage.artifacts import file_key
 from deployments.storage.stores import Storage
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from deployments.jobs.claiming import SAMPLED
-from deployments.service import queue_places
+from deployments.service import queue_positions
 from deployments.service.auth import Caller
 from testbed.servers.api import Api
 from tests.support.deployments.jobs.samples import create, multiply
@@ -35,8 +35,8 @@ def test_a_page_without_waiting_videos_counts_no_queue(api: Api, counts: list[in
 
 
 def test_many_clients_share_a_count_of_a_long_queue(api: Api, counts: list[int], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(queue_places, "SHORT", 5)
-    monkeypatch.setattr(queue_places, "REUSE", 1e6)
+    monkeypatch.setattr(queue_positions, "SHORT", 5)
+    monkeypatch.setattr(queue_positions, "REUSE", 1e6)
     for _ in range(6):
         create(api.storage.jobs, "another")
     mine = [create(api.storage.jobs, "local") for _ in range(3)]
@@ -56,7 +56,7 @@ def test_a_place_behind_the_front_of_a_long_queue_is_estimated_from_samples(api:
     first = create(api.storage.jobs, "local")
     multiply(api.storage.database, first, 3000)
     every = api.storage.jobs.list("local", None, 3001, "asc")[0]
-    places = asyncio.run(queue_places.QueuePlaces(api.storage.jobs).find(every))
+    places = asyncio.run(queue_positions.QueuePositions(api.storage.jobs).find(every))
     in_order = sorted(every, key=lambda job: (job.rank, job.id))
     assert max(abs(places[job.id] - place) for place, job in enumerate(in_order, 1)) < SAMPLED and counts[0] < 1100
 
@@ -65,9 +65,9 @@ def test_a_place_behind_the_front_of_a_long_queue_is_estimated_from_samples(api:
 def test_requests_that_come_together_to_a_new_ingress_share_a_count(
     api: Api, counts: list[int], monkeypatch: pytest.MonkeyPatch, short: int, most: int
 ) -> None:
-    monkeypatch.setattr(queue_places, "SHORT", short)
-    monkeypatch.setattr(queue_places, "REUSE", 1e6)
-    jobs, places = [create(api.storage.jobs) for _ in range(20)], queue_places.QueuePlaces(api.storage.jobs)
+    monkeypatch.setattr(queue_positions, "SHORT", short)
+    monkeypatch.setattr(queue_positions, "REUSE", 1e6)
+    jobs, places = [create(api.storage.jobs) for _ in range(20)], queue_positions.QueuePositions(api.storage.jobs)
 
     async def run() -> list[dict[str, int]]:
         return await asyncio.gather(*(places.find([job]) for job in jobs))
@@ -76,7 +76,7 @@ def test_requests_that_come_together_to_a_new_ingress_share_a_count(
 
 
 def test_a_job_that_comes_during_a_count_of_a_short_queue_has_its_exact_place(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    first, places, count = create(api.storage.jobs), queue_places.QueuePlaces(api.storage.jobs), api.storage.jobs.queue_order
+    first, places, count = create(api.storage.jobs), queue_positions.QueuePositions(api.storage.jobs), api.storage.jobs.queue_order
     has_read, may_answer = threading.Event(), threading.Event()
 
     def slow() -> Any:

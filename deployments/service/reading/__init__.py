@@ -1,0 +1,1 @@
+"""a body -> its media, fetched and decoded -> a validated request and its plan. Nothing here stores anything."""
