@@ -11,13 +11,13 @@ from pydantic import BaseModel, ValidationError
 
 from aiprod_components.errors import InvalidRequestError, NotFoundError, QuotaError, RateLimitedError
 from aiprod_components.pipelines.field_errors import explain
-from deployments.batches.lines import copy_lines
 from deployments.jobs.batches import NewBatch
 from deployments.jobs.files import INPUT, MOST_FILES, OUTPUT, File, NewFile, new_file_id
 from deployments.jobs.threads import in_database_thread
 from deployments.service.answers import page_object
 from deployments.service.auth import Caller
 from deployments.service.batch_documents import BatchFields, FileForm, batch_object, file_object
+from deployments.service.batch_input import copy_lines
 from deployments.service.content import Content
 from deployments.service.reading.body import MAX_BYTES
 from deployments.service.reading.body_threads import WAITING_PER_TENANT, BodyThreads

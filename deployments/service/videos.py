@@ -24,30 +24,25 @@ from aiprod_components.errors import (
 from aiprod_components.pipelines.storage import needs_media
 from deployments.config.settings import ApiArgs
 from deployments.jobs.analytics import Analytics
-from deployments.jobs.records import COMPLETED, FINAL, LIVE, Job, NewJob
+from deployments.jobs.records import COMPLETED, FINAL, LIVE, Job
 from deployments.jobs.spans import record_job
 from deployments.jobs.threads import database_limit, in_database_thread
-from deployments.outgoing import Outgoing
 from deployments.results.erasing import Eraser
-from deployments.results.index import ResultIndex
 from deployments.service.answers import page_object, video_object
 from deployments.service.auth import ADMIN, Authenticator, Caller
 from deployments.service.batches import BatchService
 from deployments.service.catalogue import describe_plan, list_models
 from deployments.service.content import Content, find_content, not_completed
 from deployments.service.following import Followed
+from deployments.service.intake import Intake, Origin
 from deployments.service.job_plans import moderated
-from deployments.service.new_job import new_job
 from deployments.service.queue_positions import QueuePositions
 from deployments.service.reading.body import Body
-from deployments.service.reading.body_threads import BodyThreads, has_media
 from deployments.service.reading.derived_requests import DerivedRequests, split_source
-from deployments.service.reading.media_downloads import download_media
 from deployments.service.reading.request_reader import PlannedRequest, RequestReader
-from deployments.service.reading.stored_media import read_stored_media
 from deployments.service.streaming import Piece, Streams
 from deployments.service.watching import Watcher
-from deployments.storage.artifacts import preview_key, upload_key
+from deployments.storage.artifacts import preview_key
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
 from deployments.telemetry.traces import current
@@ -96,12 +91,12 @@ class VideoService:
         self._reader, self._storage, self._dispatchers, self._most_streams = reader, storage, dispatchers, most_streams
         self._args = args
         self._eraser = Eraser(storage)
-        self._outgoing = Outgoing(args.outgoing)
+        self._intake = Intake(args, reader, storage)
         self._authenticator = Authenticator(storage.keys, are_needed=args.keys, rate=args.rate)
         self._derived = DerivedRequests(reader, storage)
         self._places = QueuePositions(storage.jobs)
         self._watcher = Watcher(storage, self._places)
-        self._threads = BodyThreads()
+        self._threads = self._intake.threads
         self._streams: Counter[str] = Counter()
         self._analysing = asyncio.Lock()
         self.batches = BatchService(storage, dispatchers.wake)
@@ -116,10 +111,7 @@ class VideoService:
         return await self._authenticator.caller(authorization, scope=scope, count=count)
 
     async def plan(self, body: Body, *, caller: Caller) -> PlannedRequest:
-        """Fetch the media that a body names by URL or by a file's id, then validate and plan the request."""
-        async with self._threads.reserve(caller.tenant, media=has_media(body)) as run:
-            body = await download_media(await run(self._reader.as_json, body), self._outgoing)
-            return await run(self._reader.plan, await read_stored_media(body, self._storage, tenant=caller.tenant))
+        return await self._intake.plan(body, tenant=caller.tenant)
 
     async def describe_plan(self, body: Body, *, caller: Caller) -> dict[str, Any]:
         """Describe the plan that a dispatcher would run for a body."""
@@ -349,42 +341,17 @@ class VideoService:
             if job is not None:
                 return Created(await self._describe(job), replayed=True)
         planned, source = await plan()
-        if planned.webhook_url is not None:
-            self._outgoing.check(planned.webhook_url, field="webhook_url")
-        new, media = new_job(planned, tenant=caller.tenant)
-        new = replace(new, remixed_from=source and source.id, idempotency_key=key, body_hash=body_hash, traceparent=str(current()))
-        job, replayed = await asyncio.shield(self._write(new, media))  # a client that leaves must not separate a job from its uploads
+        origin = Origin(
+            caller.tenant,
+            remixed_from=source and source.id,
+            idempotency_key=key,
+            body_hash=body_hash,
+            traceparent=str(current()),
+        )
+        job, replayed = await self._intake.submit(planned, origin)
         if not replayed:
             await self._dispatchers.wake()
         return Created(await self._describe(job) if with_place else video_object(job, position=None), replayed)
-
-    async def _write(self, new: NewJob, media: dict[str, bytes]) -> tuple[Job, bool]:
-        """Write the uploads, then the row: a dispatcher may claim the job as soon as the row exists.
-
-        Where it is not known how far this came, the files stay: dispatchers remove those that no job names.
-        """
-        keys = {upload_key(new.id, digest): data for digest, data in media.items()}
-        for key, data in keys.items():
-            await in_store_thread(self._storage.artifacts.put, key, data)
-        is_used = False
-        try:
-            job, replayed = await in_database_thread(self._create_job, new)
-            is_used = not replayed
-            return job, replayed
-        except DatabaseUnavailableError:
-            is_used = True  # perhaps: only the answer to the commit may be lost
-            raise
-        finally:
-            if keys and not is_used:
-                await in_store_thread(self._storage.artifacts.delete_under, f"videos/{new.id}")
-
-    def _create_job(self, new: NewJob) -> tuple[Job, bool]:
-        """Create the row. The job owns its source's results from then on, so the source may be deleted before it runs."""
-        with self._storage.database.write():
-            job, replayed = self._storage.jobs.create(new)
-            if new.source is not None and not replayed:
-                ResultIndex(self._storage.database).inherit(job.id, source=new.source)
-        return job, replayed
 
     async def _find_job(self, video_id: str, caller: Caller, *, field: str | None = None) -> Job:
         job = await in_database_thread(self._storage.jobs.get_owned, caller.tenant, _check_id(video_id))

@@ -28,9 +28,9 @@ from deployments.api.proto.aiprod.v1 import video_pb2 as pb
 from deployments.api.proto.messages import model_message, preview_message, read_body, struct_message, video_message
 from deployments.api.tracing import RPCS as RPCS_TRACED
 from deployments.api.tracing import TRACEPARENT
-from deployments.batches.lines import ENDPOINT, MOST_BYTES
 from deployments.jobs.records import CANCELLED, COMPLETED
 from deployments.service.auth import READ, WRITE, Caller
+from deployments.service.batch_input import ENDPOINT, MOST_BYTES
 from deployments.service.content import Content
 from deployments.service.videos import Created, Event, VideoService
 from deployments.service.waiting import created_for_waiting

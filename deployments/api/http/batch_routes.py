@@ -11,9 +11,9 @@ from starlette.formparsers import MultiPartException, MultiPartParser
 
 from aiprod_components.errors import InvalidRequestError
 from deployments.api.http.documents import answers, ref, takes
-from deployments.batches.lines import MOST_BYTES, MOST_LINES
 from deployments.jobs.files import MOST_FILES
 from deployments.service.auth import READ, WRITE, Caller
+from deployments.service.batch_input import MOST_BYTES, MOST_LINES
 from deployments.service.batches import BYTES, JSON_LINES, LONGEST_NAME, MOST_BATCHES, BatchService
 from deployments.service.reading.body import parse_form, read_body
 from deployments.storage.file_names import describe_name

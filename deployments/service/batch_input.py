@@ -1,0 +1,41 @@
+"""an uploaded file of requests -> the same in UTF-8 with Unix line ends, counted"""
+
+import io
+from typing import IO
+
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.text_files import MARKS
+from deployments.service.reading.body import MAX_BYTES
+
+ENDPOINT = "/v1/videos"
+# The limits of a file, as with OpenAI.
+MOST_LINES = 50_000
+MOST_BYTES = 200_000_000
+MOST_BLANK = 4 * MOST_LINES
+EXAMPLE = '{"custom_id": "ball", "method": "POST", "url": "/v1/videos", "body": {"prompt": "a red ball"}}'
+
+
+def copy_lines(source: IO[bytes], target: IO[bytes]) -> int:
+    """Copy a text in UTF-8 with \\n and without byte order marks, and return how many of its lines are not blank.
+
+    Raises InvalidRequestError as soon as it meets a limit. Bytes that are not UTF-8 stay, so that their line fails alone.
+    """
+    head = source.read(4)
+    encoding = next((name for mark, name in MARKS.items() if head.startswith(mark)), "utf-8")
+    source.seek(0)
+    text = io.TextIOWrapper(source, encoding, errors="surrogateescape" if encoding.startswith("utf-8") else "replace")  # pyright: ignore
+    number = count = 0
+    while line := text.readline(MAX_BYTES + 1):
+        data = line.lstrip("\ufeff").encode(errors="surrogateescape")
+        number += 1
+        count += bool(data.strip())
+        if len(line) > MAX_BYTES or len(data) > MAX_BYTES:
+            raise InvalidRequestError(f"file: line {number} has more than {MAX_BYTES} bytes; send smaller media", field="file")
+        if count > MOST_LINES:
+            raise InvalidRequestError(f"file has more than {MOST_LINES} requests; split it into several batches", field="file")
+        if number - count > MOST_BLANK:
+            raise InvalidRequestError(f"file has more than {MOST_BLANK} blank lines; leave them out", field="file")
+        target.write(data)
+    if not count:
+        raise InvalidRequestError(f"file has no requests; write one on each line, such as {EXAMPLE}", field="file")
+    return count

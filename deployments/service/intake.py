@@ -1,0 +1,111 @@
+"""body -> planned request -> stored uploads -> the job's row
+
+Requests by HTTP and gRPC take this path, and so do the lines of batches.
+The uploads come first, since a dispatcher may claim a job as soon as its row exists.
+"""
+
+import asyncio
+from dataclasses import dataclass, replace
+
+from aiprod_components.errors import DatabaseUnavailableError
+from deployments.config.settings import ApiArgs
+from deployments.jobs.records import Job, NewJob
+from deployments.jobs.threads import in_database_thread
+from deployments.outgoing import Outgoing
+from deployments.results.index import ResultIndex
+from deployments.service.new_job import new_job
+from deployments.service.reading.body import Body
+from deployments.service.reading.body_threads import BodyThreads, has_media
+from deployments.service.reading.media_downloads import download_media
+from deployments.service.reading.request_reader import PlannedRequest, RequestReader
+from deployments.service.reading.stored_media import read_stored_media
+from deployments.storage.artifacts import upload_key
+from deployments.storage.stores import Storage
+from deployments.storage.threads import in_store_thread
+
+
+@dataclass(frozen=True)
+class Origin:
+    """The fields of a NewJob that say who asks for it, and how."""
+
+    tenant: str
+    remixed_from: str | None = None
+    idempotency_key: str | None = None
+    body_hash: str | None = None
+    traceparent: str | None = None
+    deadline: float | None = None
+
+
+@dataclass(frozen=True)
+class PreparedJob:
+    """A job that has no row yet, and the keys of its stored uploads."""
+
+    job: NewJob
+    uploads: tuple[str, ...]
+
+
+class Intake:
+    """Turns bodies into jobs: `plan`, then `submit`.
+
+    To write several rows in one transaction, call `prepare`, then `create` or `discard`.
+    """
+
+    def __init__(self, args: ApiArgs, reader: RequestReader, storage: Storage) -> None:
+        self._reader = reader
+        self._storage = storage
+        self._outgoing = Outgoing(args.outgoing)
+        self.threads = BodyThreads()
+
+    async def plan(self, body: Body, *, tenant: str) -> PlannedRequest:
+        """Fetch the media that a body names by URL or file id, then validate and plan it."""
+        async with self.threads.reserve(tenant, media=has_media(body)) as run:
+            body = await run(self._reader.as_json, body)
+            body = await download_media(body, self._outgoing)
+            body = await read_stored_media(body, self._storage, tenant=tenant)
+            return await run(self._reader.plan, body)
+
+    async def submit(self, planned: PlannedRequest, origin: Origin) -> tuple[Job, bool]:
+        """Store a job. Return it, and whether its idempotency key had created it before."""
+        # A client that leaves must not separate a job from its uploads.
+        return await asyncio.shield(self._submit(planned, origin))
+
+    async def _submit(self, planned: PlannedRequest, origin: Origin) -> tuple[Job, bool]:
+        prepared = await self.prepare(planned, origin)
+        is_used = False
+        try:
+            job, replayed = await in_database_thread(self.create, prepared)
+            is_used = not replayed
+            return job, replayed
+        except DatabaseUnavailableError:
+            is_used = True  # perhaps: only the answer to the commit may be lost
+            raise
+        finally:
+            if not is_used:
+                await self.discard(prepared)
+
+    async def prepare(self, planned: PlannedRequest, origin: Origin) -> PreparedJob:
+        """Store a job's uploads. If neither a row nor `discard` follows, a sweep removes them."""
+        if planned.webhook_url is not None:
+            self._outgoing.check(planned.webhook_url, field="webhook_url")
+        job, media = new_job(planned, tenant=origin.tenant)
+        uploads = {upload_key(job.id, digest): data for digest, data in media.items()}
+        for key, data in uploads.items():
+            await in_store_thread(self._storage.artifacts.put, key, data)
+        return PreparedJob(replace(job, **vars(origin)), tuple(uploads))
+
+    def create(self, prepared: PreparedJob) -> tuple[Job, bool]:
+        """Write the row as `JobStore.create` does, in the caller's transaction if it has one.
+
+        The job owns its source's results from then on, so the source may be deleted before it runs.
+        """
+        source = prepared.job.source
+        with self._storage.database.write():
+            job, replayed = self._storage.jobs.create(prepared.job)
+            if source is not None and not replayed:
+                ResultIndex(self._storage.database).inherit(job.id, source=source)
+        return job, replayed
+
+    async def discard(self, prepared: PreparedJob) -> None:
+        """Delete the uploads of a job that has got no row."""
+        if prepared.uploads:
+            await in_store_thread(self._storage.artifacts.delete_under, f"videos/{prepared.job.id}")

@@ -1,0 +1,152 @@
+"""an error -> what its client is told: a status, a code, a message, and whether to try again
+
+HTTP answers, gRPC's details and the result lines of batches all carry the same problem.
+"""
+
+import math
+from collections.abc import Mapping
+from dataclasses import dataclass
+from http.client import responses
+from typing import TypeVar
+
+from typing_extensions import TypedDict
+
+from aiprod_components import errors
+from deployments.failures import Failure, asked_pause, failure_of
+from deployments.jobs.records import Job
+
+T = TypeVar("T")
+
+UNEXPECTED = "the server failed on this request; its log has the details under this request's id"
+
+# An error has the row of its nearest class.
+STATUS: Mapping[type[Exception], int] = {
+    Exception: 500,
+    errors.InvalidRequestError: 400,
+    errors.UnauthenticatedError: 401,
+    errors.ForbiddenError: 403,
+    errors.UnknownModelError: 404,
+    errors.NotFoundError: 404,
+    errors.ConflictError: 409,
+    errors.UnsatisfiableRangeError: 416,
+    errors.IdempotencyError: 422,
+    errors.BusyError: 429,
+    errors.CancelledError: 499,
+    errors.UnavailableError: 503,
+    errors.StorageFullError: 507,
+}
+# The code in a failed job's row -> the status for a client that has waited for it. Others: 500.
+JOB_STATUS: Mapping[str, int] = {
+    errors.InvalidRequestError.code: 400,
+    errors.InvalidMediaError.code: 400,
+    errors.NumericalError.code: 400,
+    errors.DeviceMemoryError.code: 400,
+    errors.ModerationError.code: 400,
+    errors.UnknownModelError.code: 404,
+    "worker_lost": 503,
+    errors.UnavailableError.code: 503,
+    errors.ModeratorError.code: 503,
+    errors.StoreUnavailableError.code: 503,
+    errors.StoreRefusedError.code: 503,
+    errors.WeightsChangedError.code: 503,
+    errors.StorageFullError.code: 507,
+}
+# The seconds until another try, unless the error asks for its own.
+PAUSES: Mapping[Failure, int | None] = {
+    Failure.PERMANENT: None,
+    Failure.OUTAGE: 5,
+    Failure.LOSS: 5,
+    Failure.OBSTACLE: 120,
+}
+TYPES = {
+    401: "authentication_error",
+    403: "permission_error",
+    404: "not_found_error",
+    429: "rate_limit_error",
+}
+
+
+class ErrorPart(TypedDict):
+    """The error as OpenAI's clients expect it."""
+
+    message: str
+    type: str
+    param: str | None
+    code: str
+
+
+class ProblemDocument(TypedDict):
+    """An error (RFC 9457)."""
+
+    type: str
+    title: str
+    status: int
+    detail: str
+    error: ErrorPart
+
+
+@dataclass(frozen=True)
+class Problem:
+    """An error as a client sees it.
+
+    `retry_after` is None where no later try can succeed. `should_retry` says whether a client
+    should try again by itself: an obstacle outlasts its tries.
+    """
+
+    status: int
+    message: str
+    code: str
+    param: str | None = None
+    retry_after: int | None = None
+    should_retry: bool = False
+
+    def error_part(self) -> ErrorPart:
+        usual = "invalid_request_error" if self.status < 500 else "server_error"
+        kind = TYPES.get(self.status, usual)
+        return ErrorPart(message=self.message, type=kind, param=self.param, code=self.code)
+
+    def document(self) -> ProblemDocument:
+        return ProblemDocument(
+            type=f"urn:aiprod:error:{self.code}",
+            title=responses.get(self.status, "Client Closed Request"),
+            status=self.status,
+            detail=self.message,
+            error=self.error_part(),
+        )
+
+
+def problem_of(error: Exception, *, unexpected: str = UNEXPECTED) -> Problem:
+    """Describe an error. If it `is_unexpected`, the client gets only the message `unexpected`."""
+    failure = failure_of(error)
+    is_told = isinstance(error, errors.AiprodError) and not is_unexpected(error)
+    told = error if is_told else errors.AiprodError(unexpected)
+    return Problem(
+        status=status_of(error),
+        message=told.message,
+        code=told.code,
+        param=told.field,
+        retry_after=math.ceil(asked_pause(error)) or PAUSES[failure],
+        should_retry=failure in (Failure.OUTAGE, Failure.LOSS),
+    )
+
+
+def problem_of_job(job: Job) -> Problem:
+    """Describe a job that failed or was cancelled. Its dispatcher has done the retrying."""
+    if job.error is None:
+        return Problem(409, f"video {job.id} was cancelled", errors.CancelledError.code)
+    code = job.error["code"]
+    return Problem(JOB_STATUS.get(code, 500), job.error["message"], code)
+
+
+def is_unexpected(error: Exception) -> bool:
+    """Return whether an error is the server's own fault, whose details belong in the log alone."""
+    return status_of(error) == 500 and not isinstance(error, errors.VideoFailedError)
+
+
+def status_of(error: Exception) -> int:
+    return nearest(STATUS, error)
+
+
+def nearest(table: Mapping[type[Exception], T], error: Exception) -> T:
+    """Return the row of an error's class, or of its nearest ancestor that has one."""
+    return next(table[kind] for kind in type(error).__mro__ if kind in table)
