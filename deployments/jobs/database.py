@@ -8,21 +8,31 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
 from functools import partial
-from typing import Any
+from pathlib import Path
+from typing import Any, TypeVar
 
-from sqlalchemy import URL, Column, Connection, CursorResult, Engine, Executable, Table, make_url
+from sqlalchemy import URL, Column, Connection, CursorResult, Engine, Executable, Table
 from sqlalchemy.dialects import postgresql, sqlite
-from sqlalchemy.exc import ArgumentError, DBAPIError, InterfaceError, OperationalError
-from sqlalchemy.exc import TimeoutError as PoolTimeoutError
+from sqlalchemy.exc import DBAPIError
 
-from aiprod_components.errors import ConfigError, DatabaseUnavailableError
+from aiprod_components.errors import ConfigError, DatabaseUnavailableError, StorageFullError
+from deployments.disks import WAY_OUT
+from deployments.jobs.database_errors import first_line, is_full, is_outage
+from deployments.jobs.database_url import parse_url, show_url
 from deployments.jobs.migrations import migrate
+from deployments.jobs.pool import CONNECTIONS
 from deployments.jobs.postgresql_engine import make_postgresql_engine
 from deployments.jobs.sqlite_engine import make_sqlite_engine
+from deployments.jobs.sqlite_space import SqliteSpace
+from deployments.telemetry.logs import logger
 
-# Classes and codes of PostgreSQL's errors that pass: no connection, a read-only or restarting server, a conflict, no resources, a time
-# limit, a lock that another process holds, and a pooler that changed the connection between two statements.
-PASSING = ("08", "25", "40", "53", "55P03", "57", "58", "26000", "42P05")
+log = logger(__name__)
+
+T = TypeVar("T")
+
+CONNECTION_SECONDS = 30.0  # to wait for one of this process's connections
+LOG_SECONDS = 60.0  # between two lines about the database's trouble
+FULL = f"the disk of the server's job database is full; {WAY_OUT}"
 UNREACHABLE = "the job database cannot be reached or is too busy; try again in a few seconds"
 # By `time.monotonic`. A caller who was told that the database is away must be able to rely on it that nothing was written.
 COMMIT_BY = ContextVar("commit_by", default=math.inf)
@@ -30,18 +40,28 @@ _migrating = threading.Lock()  # alembic has the current migration in a global v
 
 
 class Database:
-    """Transactions on one database."""
+    """Transactions on one database. Only SQLite has a `space`: a server's disk cannot be seen from here."""
 
     def __init__(self, engine: Engine) -> None:
         self.engine = engine
         self._writers = {lasts: engine.execution_options(writes=True, lasts=lasts) for lasts in (True, False)}
         self._open = threading.local()
         self.notifies: bool = engine.get_execution_options().get("notifies", False)
+        self._connections = threading.Semaphore(engine.get_execution_options().get("connections", CONNECTIONS))
+        self._logged_at = -math.inf
+        self.space = SqliteSpace(Path(str(engine.url.database))) if engine.name == "sqlite" else None
 
     @contextmanager
     def read(self) -> Iterator[Connection]:
-        """Run a transaction that only reads. Raises UnavailableError if the database cannot be reached."""
-        with _explained(), self.engine.begin() as connection:
+        """Run a transaction that only reads. Raises UnavailableError if the database cannot be reached.
+
+        Inside a write of this thread it is a part of that: threads that each hold a connection
+        and wait for a second one could use up the pool.
+        """
+        if (outer := getattr(self._open, "connection", None)) is not None:
+            yield outer
+            return
+        with self._transaction(self.engine) as connection:
             yield connection
 
     @contextmanager
@@ -55,7 +75,7 @@ class Database:
         if (outer := getattr(self._open, "connection", None)) is not None:
             yield outer
             return
-        with _explained(), self._writers[lasts].begin() as connection:
+        with self._transaction(self._writers[lasts]) as connection:
             self._open.connection = connection
             try:
                 yield connection
@@ -64,27 +84,83 @@ class Database:
             if time.monotonic() > COMMIT_BY.get():
                 raise DatabaseUnavailableError(UNREACHABLE)
 
+    def run_deletion(self, delete: Callable[..., T], /, *arguments: object) -> T:
+        """Call a function that deletes or cancels, and must work on a full disk too.
+
+        There it is called a second time, with SQLite's spare space. Use this outside any transaction.
+        """
+        try:
+            return delete(*arguments)
+        except StorageFullError:
+            if self.space is None:
+                raise
+        with self.space.lend_spare():
+            return delete(*arguments)
+
     def close(self) -> None:
         self.engine.dispose()
+
+    @contextmanager
+    def _transaction(self, engine: Engine) -> Iterator[Connection]:
+        """Run a transaction, and translate the driver's transient errors."""
+        if not self._connections.acquire(timeout=CONNECTION_SECONDS):
+            raise DatabaseUnavailableError(UNREACHABLE)
+        try:
+            with engine.begin() as connection:
+                yield connection
+        except DBAPIError as error:
+            if is_full(error, self.space):
+                self._log_trouble("the disk of the job database is full", error)
+                if self.space is not None:
+                    self.space.recover()
+                raise StorageFullError(FULL) from error
+            if is_outage(error):
+                self._log_trouble("the job database cannot be used", error)
+                raise DatabaseUnavailableError(UNREACHABLE) from error
+            raise
+        finally:
+            self._connections.release()
+
+    def _log_trouble(self, trouble: str, error: DBAPIError) -> None:
+        """Log the reason that clients are not told, such as a password that has expired."""
+        if time.monotonic() - self._logged_at >= LOG_SECONDS:
+            self._logged_at = time.monotonic()
+            log.warning("%s: %s", trouble, first_line(error))
 
 
 def open_database(url: str) -> Database:
     """Open a database and migrate its tables. Processes that start together do this one after the other.
 
-    `sqlite:///jobs.db` is a file in the current folder, `postgresql+psycopg://user@host/name` a server. Raises ConfigError.
+    `sqlite:///jobs.db` is a file in the current folder, `postgresql://user@host/name` a server. Raises ConfigError.
     """
-    parsed = _parse(url)
-    shown = parsed.render_as_string(hide_password=True)
+    parsed = parse_url(url)
+    shown = show_url(parsed)
     with ExitStack() as undo:
         try:
             engine = BACKENDS[parsed.get_backend_name()](parsed, _to_json)
             undo.callback(engine.dispose)
+            database = Database(engine)
             with _migrating:
-                migrate(engine.execution_options(writes=True), shown=shown)
+                _prepare(database, shown=shown)
         except DBAPIError as error:
-            raise ConfigError(f"the job database {shown} cannot be used: {_first_line(error)}") from error
+            raise ConfigError(f"the job database {shown} cannot be used: {first_line(error)}") from error
         undo.pop_all()
-    return Database(engine)
+    return database
+
+
+def _prepare(database: Database, *, shown: str) -> None:
+    """Migrate the tables. A server must start on a full disk too, or nobody could delete anything."""
+    writer = database.engine.execution_options(writes=True)
+    space = database.space
+    try:
+        migrate(writer, shown=shown)
+    except DBAPIError as error:
+        if space is None or not is_full(error, space):
+            raise
+        with space.lend_spare():
+            migrate(writer, shown=shown)
+    if space is not None:
+        space.keep_spare()
 
 
 class Upsert:
@@ -102,38 +178,5 @@ class Upsert:
         return connection.execute(self._statements[connection.dialect.name], rows)
 
 
-def _parse(url: str) -> URL:
-    known = "use sqlite:///FILE or postgresql+psycopg://USER:PASSWORD@HOST/NAME"
-    try:
-        parsed = make_url(url)
-    except (ArgumentError, ValueError) as error:
-        raise ConfigError(f"the job database's URL is invalid; {known}") from error  # not shown, because it may contain a password
-    if parsed.drivername not in ("sqlite", "postgresql", "postgresql+psycopg"):
-        raise ConfigError(f"the job database cannot be {parsed.drivername}; {known}")
-    if parsed.get_backend_name() == "sqlite" and parsed.database in (None, "", ":memory:"):
-        raise ConfigError("the job database cannot be in memory, where it would be lost; use a file: sqlite:///jobs.db")
-    return parsed
-
-
 _to_json = partial(json.dumps, allow_nan=False, separators=(",", ":"))  # PostgreSQL's JSON has no NaN
 BACKENDS: dict[str, Callable[[URL, Callable[[Any], str]], Engine]] = {"sqlite": make_sqlite_engine, "postgresql": make_postgresql_engine}
-
-
-@contextmanager
-def _explained() -> Iterator[None]:
-    try:
-        yield
-    except (DBAPIError, PoolTimeoutError) as error:
-        if not _passes(error):
-            raise
-        raise DatabaseUnavailableError(UNREACHABLE) from error
-
-
-def _passes(error: DBAPIError | PoolTimeoutError) -> bool:
-    """Return whether the same transaction may succeed later. Drivers' classes alone do not tell: a read-only server is an InternalError."""
-    state = getattr(error.orig, "sqlstate", None) if isinstance(error, DBAPIError) else None
-    return isinstance(error, (OperationalError, InterfaceError, PoolTimeoutError)) or (state is not None and state.startswith(PASSING))
-
-
-def _first_line(error: DBAPIError) -> str:
-    return str(error.orig).strip().partition("\n")[0]

@@ -1,7 +1,53 @@
-"""How many connections a process has to the job database."""
+"""How many connections a process has to the job database, and for how long."""
 
+import threading
 from typing import Any
+from weakref import WeakSet
 
+from sqlalchemy import Engine, event
+
+CONNECTIONS = 15
 # All stay open: SQLAlchemy's default closes those beyond the fifth, and a busy server would connect anew every few jobs. The one that was
 # used last is taken first, since it has the statements prepared.
-POOL: dict[str, Any] = {"pool_size": 15, "max_overflow": 0, "pool_use_lifo": True}
+POOL: dict[str, Any] = {"pool_size": CONNECTIONS, "max_overflow": 0, "pool_use_lifo": True}
+
+# By default PgBouncer admits 100 clients, and has 20 connections to the server. In session mode a
+# client keeps one of these until it disconnects. A client cannot ask for the mode.
+POOLER_CONNECTIONS = 8
+HOLD_SECONDS = 0.5
+POOL_BEHIND_POOLER: dict[str, Any] = {
+    "pool_size": POOLER_CONNECTIONS,
+    "pool_use_lifo": True,
+    "pool_recycle": HOLD_SECONDS,
+    # The pool loses count when its idle connections are closed, so `Database` keeps the limit.
+    "max_overflow": -1,
+    "execution_options": {"connections": POOLER_CONNECTIONS},
+}
+
+
+def close_idle_connections(engine: Engine) -> None:
+    """From now on, close the engine's connections within HOLD_SECONDS of their last use."""
+    open_connections = WeakSet[object]()
+    scheduled = threading.Lock()
+
+    def close() -> None:
+        engine.pool.dispose()
+        scheduled.release()
+        if open_connections:  # they are in use, or on their way back to the pool
+            schedule()
+
+    def schedule() -> None:
+        if scheduled.acquire(blocking=False):
+            timer = threading.Timer(HOLD_SECONDS, close)
+            timer.daemon = True
+            timer.start()
+
+    def note_opened(connection: object, record: object) -> None:
+        open_connections.add(connection)
+        schedule()
+
+    def note_closed(connection: object, record: object) -> None:
+        open_connections.discard(connection)
+
+    event.listen(engine, "connect", note_opened)
+    event.listen(engine, "close", note_closed)

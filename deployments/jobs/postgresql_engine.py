@@ -9,9 +9,8 @@ from sqlalchemy import URL, Connection, Engine, create_engine, event, func, sele
 from sqlalchemy.engine import ExceptionContext
 from sqlalchemy.exc import OperationalError
 
-from aiprod_components.errors import ConfigError
-from aiprod_components.extras import install_command
-from deployments.jobs.pool import POOL
+from deployments.jobs.database_url import POOLED
+from deployments.jobs.pool import POOL, POOL_BEHIND_POOLER, close_idle_connections
 
 SETTINGS = {
     # A process that hangs in a transaction must not hold its locks for long.
@@ -35,7 +34,7 @@ TIMES = {
     "tcp_user_timeout": "5000",  # milliseconds
 }
 MARK = "aiprod.direct"  # a setting of our own, which a connection has if it leads to the server itself
-OPTION = re.compile(r"(?:-c\s*|--)([\w.]+)=(\S+)")
+OPTION = re.compile(r"(?<!\S)(?:-c\s*|--)([\w.-]+)=((?:\\.|\S)+)")  # a backslash escapes a space
 NO_SETTINGS = re.compile("startup parameter|command-line options")  # how PgBouncer and Amazon's RDS Proxy refuse a connection with settings
 READ_ONLY = "25006"
 
@@ -44,28 +43,42 @@ def make_postgresql_engine(url: URL, to_json: Callable[[Any], str]) -> Engine:
     """Connect once, to find out whether connections keep their settings. A pooler's do not, so there each transaction begins with them."""
     asked = {"application_name": "aiprod", **TIMES, **url.query}
     own = str(asked.pop("options", ""))
-    settings = SETTINGS | dict(OPTION.findall(own))
-    options = " ".join([*(f"-c {name}={value}" for name, value in {**SETTINGS, MARK: "on"}.items()), own])
-    engine = _create(url, {**asked, "options": options}, to_json)
-    if not _is_direct(engine):
-        engine.dispose()
-        # A statement that is prepared on one of the pooler's connections is unknown on the next.
-        engine = _create(url, asked, to_json, prepare_threshold=None)
-        event.listen(engine, "begin", partial(_set_locally, settings))
-    else:
-        engine.update_execution_options(notifies=True)  # a pooler hands a listening connection to others
+    is_pooled = asked.pop(POOLED, None) == "true"
+    url = url.set(query=asked)
+    engine = None if is_pooled else _direct_engine(url, own, to_json)
+    if engine is None:
+        engine = _pooled_engine(url, own, to_json)
     event.listen(engine, "handle_error", _leave_read_only_server)
     return engine
 
 
-def _create(url: URL, query: Mapping[str, Any], to_json: Callable[[Any], str], **driver: Any) -> Engine:
-    url = url.set(drivername="postgresql+psycopg", query=query)
-    try:
-        return create_engine(
-            url, isolation_level="READ COMMITTED", pool_pre_ping=True, json_serializer=to_json, connect_args=driver, **POOL
-        )
-    except ImportError as error:
-        raise ConfigError(f"PostgreSQL's driver is not installed; {install_command('postgresql')}") from error
+def _direct_engine(url: URL, own_options: str, to_json: Callable[[Any], str]) -> Engine | None:
+    """Return an engine whose connections keep their settings, or None if the URL leads to a pooler."""
+    settings = [f"-c {name}={value}" for name, value in {**SETTINGS, MARK: "on"}.items()]
+    engine = _create(url, " ".join([*settings, own_options]), to_json, **POOL)
+    if not _is_direct(engine):
+        engine.dispose()
+        return None
+    engine.update_execution_options(notifies=True)  # a pooler hands a listening connection to others
+    return engine
+
+
+def _pooled_engine(url: URL, own_options: str, to_json: Callable[[Any], str]) -> Engine:
+    settings = dict(SETTINGS)
+    for name, value in OPTION.findall(own_options):
+        settings[name.replace("-", "_")] = re.sub(r"\\(.)", r"\1", value)
+    routing = OPTION.sub("", own_options).strip()  # for the pooler itself, such as Neon's endpoint=ID
+    # A statement that is prepared on one of the pooler's connections is unknown on the next.
+    engine = _create(url, routing, to_json, connect_args={"prepare_threshold": None}, **POOL_BEHIND_POOLER)
+    event.listen(engine, "begin", partial(_set_locally, settings))
+    close_idle_connections(engine)
+    return engine
+
+
+def _create(url: URL, options: str, to_json: Callable[[Any], str], **more: Any) -> Engine:
+    if options:
+        url = url.update_query_dict({"options": options})
+    return create_engine(url, isolation_level="READ COMMITTED", pool_pre_ping=True, json_serializer=to_json, **more)
 
 
 def _is_direct(engine: Engine) -> bool:

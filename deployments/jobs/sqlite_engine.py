@@ -5,12 +5,15 @@ import re
 import sqlite3
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from sqlalchemy import URL, Connection, Engine, create_engine, event
 
 from aiprod_components.errors import ConfigError
+from deployments.disks import measure_space
+from deployments.jobs.database_errors import SQLITE_LOCKS, sqlite_code
 from deployments.jobs.pool import POOL
 from deployments.telemetry.logs import logger
 
@@ -18,6 +21,9 @@ log = logger(__name__)
 
 BUSY_SECONDS = 30.0  # how long a writer waits for another one
 SQLITE_NEEDED = (3, 35)  # has RETURNING
+PAGE_BYTES = 4096
+LOG_PAGES = 1000  # after which SQLite reuses its log by default
+LOG_SHARE = 0.05  # of a disk that is too small for those
 MOUNTS = Path("/proc/self/mounts")
 NETWORK = re.compile(r"(nfs|cifs|smb|ceph|lustre|gpfs|beegfs|afs|fuse\.)")  # how the names of such file systems begin
 
@@ -44,7 +50,7 @@ def make_sqlite_engine(url: URL, to_json: Callable[[Any], str]) -> Engine:
         )
     # Without an isolation level the driver starts no transactions by itself; `_begin` does.
     engine = create_engine(url, connect_args={"isolation_level": None, "timeout": BUSY_SECONDS}, json_serializer=to_json, **POOL)
-    event.listen(engine, "connect", _set_up)
+    event.listen(engine, "connect", partial(_set_up, _log_pages(file)))
     event.listen(engine, "begin", _begin)
     return engine
 
@@ -61,9 +67,16 @@ def file_system(path: Path) -> str | None:
     return max(around)[2] if around else None
 
 
-def _set_up(connection: sqlite3.Connection, record: object) -> None:
+def _log_pages(file: Path) -> int:
+    if (space := measure_space(file.parent)) is None:
+        return LOG_PAGES
+    return min(int(space.total * LOG_SHARE / PAGE_BYTES), LOG_PAGES)
+
+
+def _set_up(log_pages: int, connection: sqlite3.Connection, record: object) -> None:
     _use_write_ahead_log(connection)
     connection.execute("PRAGMA foreign_keys = ON")
+    connection.execute(f"PRAGMA wal_autocheckpoint = {log_pages}")
 
 
 def _use_write_ahead_log(connection: sqlite3.Connection) -> None:
@@ -72,8 +85,8 @@ def _use_write_ahead_log(connection: sqlite3.Connection) -> None:
     while True:
         try:
             (mode,) = connection.execute("PRAGMA journal_mode = WAL").fetchone()
-        except sqlite3.OperationalError:  # another process is switching; SQLite does not wait here by itself
-            if time.monotonic() > deadline:
+        except sqlite3.OperationalError as error:  # another process is switching; SQLite does not wait here by itself
+            if sqlite_code(error) not in SQLITE_LOCKS or time.monotonic() > deadline:
                 raise
             time.sleep(0.02)
             continue

@@ -28,6 +28,7 @@ from obstore.exceptions import BaseError, NotSupportedError, PermissionDeniedErr
 from obstore.store import LocalStore, ObjectStore
 
 from aiprod_components.errors import ConfigError, MissingArtifactError, StoreRefusedError, StoreUnavailableError
+from deployments.disks import Space, measure_space
 from deployments.storage.buckets import LONG, Patience, open_bucket
 from deployments.storage.file_names import describe_name, with_extension
 from deployments.telemetry.logs import logger
@@ -106,8 +107,9 @@ class ArtifactStore:
     later try may succeed. `links`: whether clients may be sent to the bucket, or the address at which they reach it.
     """
 
-    def __init__(self, url: str, *, patience: Patience = LONG, links: bool | str = True) -> None:
+    def __init__(self, url: str, *, patience: Patience = LONG, links: bool | str = True, reserve_bytes: int | None = None) -> None:
         self.url = url
+        self._reserve_bytes = reserve_bytes
         self._folder = Path(url.removeprefix("file://")) if url.startswith("file://") else None
         self._linked: ObjectStore | None = None
         try:
@@ -144,6 +146,10 @@ class ArtifactStore:
         if self._folder is not None:
             with _translate_errors(", ".join(files)):
                 sync(self._folder, *files)
+
+    def measure_space(self) -> Space | None:
+        """Return the space of the folder's disk. A bucket has none."""
+        return None if self._folder is None else measure_space(self._folder, self._reserve_bytes)
 
     def check(self, prefix: str) -> None:
         """Write and delete an empty file, to find out whether the store accepts files."""

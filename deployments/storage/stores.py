@@ -9,6 +9,7 @@ from pathlib import Path
 
 from aiprod_components.errors import ConfigError
 from deployments.config.settings import ApiArgs
+from deployments.disks import Space
 from deployments.jobs.analytics import EndedJobs
 from deployments.jobs.batches import BatchStore
 from deployments.jobs.database import Database, open_database
@@ -42,6 +43,24 @@ class Storage:
     tenants: TenantStore
     artifacts: ArtifactStore
     pepper: bytes
+    reserve_bytes: int | None = None
+
+    def measure_disks(self) -> dict[str, Space]:
+        """Return the space of `database` and `artifacts`, where they are on this machine's disks."""
+        sqlite = self.database.space
+        spaces = {
+            "database": None if sqlite is None else sqlite.measure(self.reserve_bytes),
+            "artifacts": self.artifacts.measure_space(),
+        }
+        return {store: space for store, space in spaces.items() if space is not None}
+
+    def check_space(self, upload_bytes: int = 0) -> None:
+        """Raise StorageFullError if new work, with its uploads, would take from a disk's reserve."""
+        if self.database.space is not None:
+            self.database.space.keep_spare()
+        for store, space in self.measure_disks().items():
+            added = upload_bytes if store == "artifacts" else 0
+            space.require(space.reserve + added, store=store)
 
     def webhook_secret(self, tenant: str) -> str:
         return webhook_secret(self.pepper, tenant)
@@ -51,7 +70,7 @@ def open_storage(args: ApiArgs) -> Storage:
     """Open the stores that the arguments name, and create what is missing. Raises ConfigError."""
     with data_errors(args.folder):
         args.folder.mkdir(parents=True, exist_ok=True)
-    pepper = _pepper(args.folder)
+        pepper = _pepper(args.folder)
     database = open_database(args.database_url)
     files = FileStore(database, max_bytes=args.queue.max_file_bytes)
     return Storage(

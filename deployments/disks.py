@@ -1,0 +1,45 @@
+"""Measure the free space of a disk, and say how much of it is kept in reserve."""
+
+import errno
+import os
+from dataclasses import dataclass
+from pathlib import Path
+
+from aiprod_components.errors import StorageFullError
+
+NO_SPACE = (errno.ENOSPC, errno.EDQUOT)
+RESERVE_SHARE = 0.1  # of the disk, by default
+LARGEST_RESERVE = 1_000_000_000  # by default
+WAY_OUT = "delete videos or files, or ask the server's operator for more space"
+
+
+@dataclass(frozen=True)
+class Space:
+    """The bytes of a disk. New work is refused while fewer are `free` than the `reserve`."""
+
+    total: int
+    free: int
+    reserve: int
+
+    def require(self, needed: int, *, store: str) -> None:
+        """Raise StorageFullError unless so many bytes are free."""
+        if self.free < needed:
+            raise StorageFullError(
+                f"the disk of the server's {store} is full, or nearly so: {self.free} bytes are free, and {needed} are needed; {WAY_OUT}"
+            )
+
+
+def measure_space(folder: Path, reserve_bytes: int | None = None) -> Space | None:
+    """Return the space of a folder's disk, or None if its file system does not tell."""
+    try:
+        disk = os.statvfs(folder)
+    except OSError:
+        return None
+    total = disk.f_blocks * disk.f_frsize
+    if total == 0:  # as a bucket that is mounted as a folder may say
+        return None
+    lacks_inodes = disk.f_files > 0 and disk.f_favail == 0
+    free = 0 if lacks_inodes else disk.f_bavail * disk.f_frsize
+    if reserve_bytes is None:
+        reserve_bytes = min(int(total * RESERVE_SHARE), LARGEST_RESERVE)
+    return Space(total, free, reserve_bytes)

@@ -1,0 +1,58 @@
+"""Tell from a driver's error whether the database is full, is away, or refuses the statement itself.
+
+The drivers' classes do not tell: a missing table of SQLite is an OperationalError,
+and a read-only PostgreSQL gives an InternalError.
+"""
+
+import sqlite3
+
+from sqlalchemy.exc import DBAPIError, InterfaceError, OperationalError
+
+from deployments.jobs.sqlite_space import SqliteSpace
+
+POSTGRESQL_FULL = "53100"
+# Codes, and classes of codes by their first two characters.
+POSTGRESQL_OUTAGES = (
+    "08",  # no connection
+    "25006",  # a read-only server, as after a failover
+    "25P03",  # a transaction was idle for too long
+    "25P04",  # a transaction took too long
+    "26000",  # a pooler has changed the connection between two statements
+    "42P05",  # the same
+    "40",  # a conflict with another transaction
+    "53",  # no memory, or too many connections
+    "55P03",  # another process holds a lock
+    "57",  # a time limit, or a restart
+    "58",  # a fault of the server's disk
+)
+SQLITE_LOCKS = (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED, sqlite3.SQLITE_PROTOCOL)
+SQLITE_DISK_FAULTS = (sqlite3.SQLITE_IOERR, sqlite3.SQLITE_CANTOPEN)
+SQLITE_OUTAGES = (*SQLITE_LOCKS, *SQLITE_DISK_FAULTS, sqlite3.SQLITE_READONLY)
+
+
+def is_full(error: DBAPIError, space: SqliteSpace | None) -> bool:
+    if space is None:
+        return getattr(error.orig, "sqlstate", None) == POSTGRESQL_FULL
+    code = sqlite_code(error.orig)
+    return code == sqlite3.SQLITE_FULL or (code in SQLITE_DISK_FAULTS and space.is_full())
+
+
+def is_outage(error: DBAPIError) -> bool:
+    """Return whether the same transaction may succeed later."""
+    if error.connection_invalidated:
+        return True
+    if isinstance(error.orig, sqlite3.Error):
+        return sqlite_code(error.orig) in SQLITE_OUTAGES
+    if (state := getattr(error.orig, "sqlstate", None)) is not None:
+        return state.startswith(POSTGRESQL_OUTAGES)
+    # Without a statement, connecting has failed. With one, the driver has refused to send it.
+    return error.statement is None and isinstance(error, OperationalError | InterfaceError)
+
+
+def sqlite_code(error: BaseException | None) -> int:
+    """Return the primary result code, without the details in its higher bits."""
+    return getattr(error, "sqlite_errorcode", 0) & 0xFF
+
+
+def first_line(error: DBAPIError) -> str:
+    return str(error.orig).strip().partition("\n")[0]
