@@ -1,44 +1,79 @@
-"""The real API, job runs and replicas in this process, without Ray. Jobs run when a test asks for it."""
+"""The real API, dispatcher and replicas on the stand-in for Serve. Jobs run when a test asks for it."""
 
 import asyncio
-from contextlib import closing
+import time
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
-from deployments.dispatcher.job_files import JobFiles
+from deployments.service.request_reader import RequestReader
+from sqlalchemy import select
 
 from aiprod_components.families.base import Family
-from aiprod_components.stage_table import STAGES
-from deployments.jobs.records import Claim
-from deployments.messages.orders import KeptStep, Order, Report, Wanted
-from deployments.service.reading.request_reader import RequestReader
-from deployments.stage.replica import Replica
+from aiprod_components.stages import stages_of
+from deployments.config.settings import FamilyArgs, SharedArgs
+from deployments.jobs.tables import jobs, kept_steps, result_owners
+from deployments.messages.envelope import Sealed
+from deployments.messages.orders import Order
+from deployments.results.index import STEPS, Key, ResultIndex, Role
+from deployments.stage.replica import Replica, SharedReplica, StageReplica
 from testbed.servers.api import make_api
-from testbed.servers.responses import Response
+from testbed.servers.serve_stand_in import ServeStandIn
+
+
+def args_of(family: Family) -> FamilyArgs:
+    """Return args that make this very family."""
+
+    class Made(FamilyArgs):
+        def make(self) -> Family:
+            return family
+
+    return Made(name=family.name)
 
 
 class Replicas(dict[str, Replica]):
-    """A replica for each stage of a family, loaded at its first use."""
+    """The replicas of a family by their stages, each loaded at its first use. With `shared`, one replica has all stages.
 
-    def __init__(self, family: Family) -> None:
+    They keep their weights from one server to the next, so only one server may use their `cluster` at a time.
+    """
+
+    def __init__(self, family: Family, *, shared: bool = False) -> None:
         self.family = family
+        self.args = args_of(family)
+        self.cluster = ServeStandIn()
+        self._is_shared = shared
+        if shared:
+            replica = SharedReplica(SharedArgs(families=[self.args]), self.cluster)
+            self.update(dict.fromkeys(stages_of(family), replica))
 
     def __missing__(self, stage: str) -> Replica:
-        self[stage] = Replica(stage, [(self.family, stage)])
-        return self[stage]
+        return self.setdefault(stage, StageReplica(self.args, stage, self.cluster))
+
+    def deploy(self) -> None:
+        """Serve all stages until the cluster is shut down."""
+        if self._is_shared:
+            self.cluster.share(self.family.name, stages_of(self.family)).start(self)
+            return
+        for stage in stages_of(self.family):
+            self.cluster.deployment(self.family.name, stage).start(self)
+
+    async def run(self, order: Order, /, **inputs: Any) -> Sealed:
+        return await self[order.call.stage].run(order, **inputs)
+
+    async def fingerprint(self, family: str) -> str:
+        return self.family.fingerprint
 
     def sampler_steps(self) -> int:
         return sum(asyncio.run(replica.steps()) for stage, replica in self.items() if stage.startswith("denoiser"))
 
 
 class OneProcess:
-    """A server with its data in a folder. `settings` are fields of ApiArgs. It stands in for the dispatcher's loops and Serve's handles."""
+    """A server with its data in a folder, which has a dispatcher only during `run`. `settings` are fields of ApiArgs."""
 
     def __init__(self, folder: Path, replicas: Replicas, **settings: Any) -> None:
-        family = replicas.family
-        self.api, self._replicas = make_api(folder, RequestReader({family.name: family}), **settings), replicas
-        self.client, self._files = self.api.client(), JobFiles(self.api.args, {family.name: family}, self.api.storage)
+        reader = RequestReader({replicas.family.name: replicas.family})
+        self.api = make_api(folder, reader, families=[replicas.args], **settings)
+        self.client = self.api.client()
+        self._replicas = replicas
 
     def post(self, path: str, body: dict[str, Any] | None = None) -> dict[str, Any]:
         answer = self.client.post(f"/v1/videos{path}", json=body)
@@ -52,34 +87,25 @@ class OneProcess:
         return self.run(self.post(f"/{draft['id']}/finish"))
 
     def run(self, video: dict[str, Any]) -> dict[str, Any]:
-        """Run the next job, which is this video's, and return the video."""
-        with closing(asyncio.new_event_loop()) as loop:
-            loop.run_until_complete(self._run())
+        """Run the queued jobs until this video's has ended, and return the video."""
+        cluster = self._replicas.cluster
+        self._replicas.deploy()
+        try:
+            cluster.start_dispatcher(self.api.args, slots=1, lease_seconds=600)
+            while (job := self.api.storage.jobs.get(video["id"])) and job.completed_at is None:
+                time.sleep(0.05)
+        finally:
+            cluster.shutdown()
         return self.client.get(f"/v1/videos/{video['id']}").json()
 
     def empty_step_cache(self) -> None:
-        self.api.storage.kept.forget_location("")
-        self.api.storage.artifacts.delete_under("steps")
-
-    async def _run(self) -> None:
-        job, handles = self.api.claim(), dict.fromkeys(STAGES, SimpleNamespace(run=self))
-        run = self._files.planner.plan(job, self._replicas.family.fingerprint, handles=handles)
-        kept = run.pin()
-        assert kept is not None
-        self._files.finish(Claim.of(job), run, await run.walk(kept))
-        await asyncio.gather(*asyncio.all_tasks() - {asyncio.current_task()})
-
-    def remote(self, order: Order, **inputs: Any) -> Response:
-        async def work() -> Any:
-            replica: Any = self._replicas[order.call.stage]
-            replica._dispatcher = self
-            return await replica.run(order, **{name: each if isinstance(each, KeptStep) else await each for name, each in inputs.items()})
-
-        return Response(work())
-
-    async def handle(self) -> Any:
-        async def report(*reports: Report) -> Wanted:
-            self._files.record(reports)
-            return Wanted.RESULT
-
-        return SimpleNamespace(report=SimpleNamespace(remote=report))
+        """Forget all results, whole videos too, except those that a draft needs or a queued job has inherited."""
+        storage = self.api.storage
+        owners = result_owners.c
+        is_live = owners.job.in_(select(jobs.c.id).where(jobs.c.completed_at.is_(None)))
+        with storage.database.read() as connection:
+            held = connection.execute(select(owners.scope, owners.identity).where((owners.role == Role.LASTING) | is_live))
+            needed = {file for key in held for file in Key(*key).files}
+            indexed = set(connection.scalars(select(kept_steps.c.location)))
+        ResultIndex(storage.database).forget(indexed - needed)
+        storage.artifacts.delete(*set(storage.artifacts.keys_under(STEPS)) - needed)

@@ -1,10 +1,8 @@
-"""the real API, dispatcher, moderator and replicas of the miniature in this process; only Ray Serve's handles are stood in for"""
+"""The real API on its ports, with a real dispatcher, moderator and replicas on the stand-in for Serve."""
 
 import asyncio
-import threading
 from contextlib import ExitStack, contextmanager
 from functools import cache
-from types import SimpleNamespace
 
 import httpx2
 import pytest
@@ -12,19 +10,17 @@ from ray.exceptions import RayActorError
 
 from aiprod_client import Client
 from aiprod_client.grpc_client import GrpcClient
-from aiprod_components.stages import stages_of
-from deployments.config.families import load_families
-from deployments.config.settings import ApiArgs, FamilyArgs
+from deployments.config.defaults import API, MODERATOR
+from deployments.config.settings import FamilyArgs
 from deployments.dispatcher import dispatcher as dispatching
 from deployments.dispatcher import retry_rules
 from deployments.moderation.moderator import Moderator
 from deployments.service.reading.request_reader import RequestReader
-from deployments.stage import progress, replica
+from deployments.stage import progress
 from testbed.servers.api import make_api
-from testbed.servers.responses import Response
+from testbed.servers.one_process import Replicas
 from tests.support.api.databases import add_empty_database
 from tests.support.api.grpc.serving import serving_grpc
-from tests.support.deployments.stages_here import stand_in_for_serve
 from tests.support.loopback import LOOPBACK
 from tests.support.served import Server
 
@@ -32,81 +28,73 @@ SHORT = {"prompt": "a red ball", "pipeline": "ti2vid_one_stage", "size": "32x32"
 LONG = {**SHORT, "num_frames": 65, "stream": True}  # chunks of 33, 24 and 8 new frames
 
 
-class _Dispatchers:
-    """Stands for the handle by which replicas report, and dispatchers wake ingresses."""
-
-    current = None
-
-    async def handle(self):
-        ask = {name: SimpleNamespace(remote=getattr(self.current, name)) for name in ("report", "is_over")}
-        return SimpleNamespace(**ask, broadcast=lambda *_: SimpleNamespace(results_async=lambda: asyncio.sleep(0)))
-
-
-DISPATCHERS = _Dispatchers()
-
-
 @cache
-def _replica(family, stage):
-    return replica.StageReplica(FamilyArgs.model_validate_json(family), stage)
+def _shipped_replicas():
+    return Replicas(FamilyArgs(name="miniature").make())
 
 
 class WholeServer:
-    """`runs` are the steps that were begun. Steps in `held` wait, and each in `lost` loses its replica once."""
+    """`runs` are the steps that were sent to replicas. Steps in `held` wait before that, and each in `lost` loses its replica once.
 
-    def __init__(self, folder, stack, patch, settings):
-        self.runs, self.held, self.lost = [], set(), set()
-        settings = {"families": [{"name": "miniature"}], "rate": "100000/second", **settings}
-        args = ApiArgs.model_validate(settings)
-        (family,) = load_families(args).families.values()
-        reader = RequestReader({family.name: family})
+    `replicas` has the replica of each stage. With `keys`, `http`, `client` and `grpc` are those of tenant "a".
+    """
+
+    def __init__(self, folder, stack, replicas, config, settings):
+        self.runs = []
+        self.held = set()
+        self.lost = set()
+        self.replicas = replicas
+        self.cluster = replicas.cluster
+        self._stack = stack
+        self._config = {"max_attempts": 2, **config}
+        settings = {"rate": "100000/second", **settings, "families": [replicas.args]}
+        reader = RequestReader({replicas.family.name: replicas.family})
         add_empty_database(folder)
-        self.api = make_api(folder, reader, **settings)
-        stages = {name: self._handle(lambda name=name: _replica(args.families[0].model_dump_json(), name)) for name in stages_of(family)}
-        stand_in_for_serve(patch, lambda: stages, [family.name])
-        moderator = args.moderation and Moderator(self.api.args)
-        self._moderator = moderator and self._handle(lambda: moderator)
-        self._loop = asyncio.new_event_loop()
-        thread = threading.Thread(target=self._loop.run_forever)
-        thread.start()
-        for end in (thread.join, lambda: self._loop.call_soon_threadsafe(self._loop.stop), lambda: self._wait(self._stop())):
-            stack.callback(end)
-        self._wait(self._start())
+        self.api = self.cluster.connect(make_api(folder, reader, **settings))
+        stack.callback(self.cluster.shutdown)
+        self._deploy()
         self.server = Server(self.api)
         self.server.start()
         stack.callback(self.server.stop)
-        self.http = stack.enter_context(httpx2.Client(base_url=self.server.url, **LOOPBACK, timeout=120))
-        self.client = stack.enter_context(Client(self.server.url))
-        self.grpc = stack.enter_context(GrpcClient(stack.enter_context(serving_grpc(make_api(folder, reader, **settings)))))
+        key = self.api.key("a") if self.api.args.keys else None
+        address = stack.enter_context(serving_grpc(self.cluster.connect(make_api(folder, reader, **settings))))
+        self.http = self.http_of("a")
+        self.client = stack.enter_context(Client(self.server.url, api_key=key))
+        self.grpc = stack.enter_context(GrpcClient(address, api_key=key))
 
-    def _handle(self, find):
-        async def run(order, **inputs):
-            there = {name: await each if isinstance(each, Response) else each for name, each in inputs.items()}
-            while order.step in self.held:
-                await asyncio.sleep(0.01)
-            if order.step in self.lost:
-                self.lost.remove(order.step)
-                raise RayActorError
-            self.runs.append(order.step)
-            return await find().run(order, **there)
+    def _deploy(self):
+        self.cluster.on_the_way = self._intercept
+        self.replicas.deploy()
+        if self.api.args.moderation is not None:
+            self.cluster.deployment(API, MODERATOR).start(Moderator(self.api.args))
+        self._process = self.cluster.start_dispatcher(self.api.args, **self._config)
 
-        return SimpleNamespace(
-            run=SimpleNamespace(remote=lambda order, **inputs: Response(run(order, **inputs))),
-            fingerprint=SimpleNamespace(remote=lambda family: find().fingerprint(family)),
-        )
+    async def _intercept(self, request):
+        if request.method != "run":
+            return
+        step = request.arguments[0].step
+        while step in self.held:
+            await asyncio.sleep(0.01)
+        if step in self.lost:
+            self.lost.remove(step)
+            raise RayActorError
+        self.runs.append(step)
 
-    def _wait(self, work):
-        return asyncio.run_coroutine_threadsafe(work, self._loop).result(120)
+    @property
+    def dispatcher(self):
+        return self._process.instance
 
-    async def _start(self):
-        DISPATCHERS.current = dispatching.Dispatcher(self.api.args, self._moderator)
-        await DISPATCHERS.current.reconfigure({"max_attempts": 2})
-
-    async def _stop(self):
-        await DISPATCHERS.current.__del__()
+    def run(self, coroutine):
+        """Run a coroutine in the dispatcher's event loop, and return its result."""
+        return self._process.run(coroutine)
 
     def replace_dispatcher(self):
-        self._wait(self._stop())
-        self._wait(self._start())
+        self._process.stop()
+        self._process = self.cluster.start_dispatcher(self.api.args, **self._config)
+
+    def http_of(self, tenant):
+        headers = {"authorization": f"Bearer {self.api.key(tenant)}"} if self.api.args.keys else {}
+        return self._stack.enter_context(httpx2.Client(base_url=self.server.url, headers=headers, **LOOPBACK, timeout=120))
 
     def ask(self, body):
         return self.http.post("/v1/videos", json=body).raise_for_status().json()["id"]
@@ -122,13 +110,19 @@ class WholeServer:
 
 
 @contextmanager
-def whole_server(folder, **settings):
-    """`settings` are fields of ApiArgs. Every sampler step of a watched job makes a preview, and a job has two tries."""
+def whole_server(folder, *, shared=False, loras=None, dispatcher=None, **settings):
+    """Serve one family, in pools or in a `shared` process. `dispatcher` is its `user_config`, and `settings` are fields of ApiArgs.
+
+    Every sampler step of a watched job makes a preview, and a job has two tries.
+    Servers without `shared`, `loras` and `families` all use the same replicas, so a test must not change those.
+    """
+    if shared or loras or "families" in settings:
+        (family,) = settings.get("families", [{"name": "miniature", "loras": loras and str(loras)}])
+        replicas = Replicas(FamilyArgs.model_validate(family).make(), shared=shared)
+    else:
+        replicas = _shipped_replicas()
     with pytest.MonkeyPatch.context() as patch, ExitStack() as stack:
-        for module in (dispatching, replica):
-            patch.setattr(module, "Peer", lambda name: DISPATCHERS)
-        patch.setattr(dispatching, "connected", lambda handle: handle)
         for module, name in ((dispatching, "POLL_SECONDS"), (dispatching, "FLUSH_SECONDS"), (retry_rules, "REPLICA_SECONDS")):
             patch.setattr(module, name, 0.02)
         patch.setattr(progress, "REPORT_SECONDS", 0)
-        yield WholeServer(folder, stack, patch, settings)
+        yield WholeServer(folder, stack, replicas, dispatcher or {}, settings)

@@ -4,18 +4,16 @@ import asyncio
 from itertools import count
 
 import pytest
-from deployments.dispatcher.job_files import JobFiles
 from sqlalchemy import event, func, select, update
 
 from aiprod_client import Client, VideoSettings
 from aiprod_components.errors import DatabaseUnavailableError, UnavailableError
 from deployments.batches import feeder, turns
 from deployments.dispatcher import known_stages
-from deployments.dispatcher.maintenance import Maintenance
-from deployments.dispatcher.telemetry import DispatcherTelemetry
 from deployments.jobs import tables
 from deployments.jobs.batches import MONTH, BatchStore
 from deployments.jobs.tenants import Tenant
+from deployments.results.erasing import Eraser
 from deployments.service.reading.request_reader import RequestReader
 from tests.support.batches.fixtures import SMALL, line, on_both_databases, until
 
@@ -163,7 +161,7 @@ def test_lines_beyond_the_quota_fail_and_a_lost_file_fails_its_batch(make_world)
 
 @on_both_databases
 def test_old_files_and_batches_are_removed_but_not_the_file_that_a_batch_reads(world):
-    storage, args = world.storage, world.api.args
+    storage = world.storage
     world.start_dispatcher()
     world.ended(world.send([line("a"), "no JSON"]))
     world.stop_dispatchers()
@@ -171,9 +169,9 @@ def test_old_files_and_batches_are_removed_but_not_the_file_that_a_batch_reads(w
     storage.artifacts.put("files/file-without-a-row", b"{}")
     pass_time(world, tables.files, "expires_at", MONTH + 1)
     pass_time(world, tables.batches, "ended_at", MONTH + 1)
-    maintenance = Maintenance(args, JobFiles(args, {}, storage), DispatcherTelemetry("one"))
+    eraser = Eraser(storage)
     for _ in range(2):
-        asyncio.run(maintenance.clear())
+        eraser.clear()
     with storage.database.read() as connection:
         assert connection.scalar(select(func.count()).select_from(tables.batch_lines)) == 0
     assert (list(world.openai.batches.list()), storage.artifacts.keys_under("files")) == ([live], [f"files/{live.input_file_id}"])

@@ -14,6 +14,7 @@ from aiprod_components.stages import stages_of
 from deployments.config.autoscaling import POLICY
 from deployments.config.settings import ApiArgs
 from deployments.graph import check_config
+from deployments.head.cluster import RAY
 from deployments.head.unplaced import matches, unplaced
 from deployments.storage import stores as storage
 from k8s.render import OVERLAYS, POOL
@@ -145,7 +146,9 @@ def reach(monkeypatch, addresses, **args):
     nodes = [{"Alive": address != "gone", "NodeManagerAddress": address} for address in addresses]
     monkeypatch.setattr("ray.nodes", lambda: nodes)
     monkeypatch.delenv("AIPROD_PEPPER", raising=False)
-    return lambda: storage.check_shared_storage(ApiArgs.model_validate({"families": [{"name": "miniature"}], **args}))
+    return lambda: storage.check_shared_storage(
+        ApiArgs.model_validate({"families": [{"name": "miniature"}], **args}), machines=RAY.count_machines()
+    )
 
 
 def test_several_machines_need_shared_stores_and_several_nodes_of_one_do_not(monkeypatch):

@@ -1,7 +1,7 @@
 """a job of a model on another server -> a real dispatcher and a real replica, without a cluster"""
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import SimpleNamespace
@@ -18,19 +18,12 @@ from deployments.dispatcher import dispatcher as dispatching
 from deployments.dispatcher.dispatcher import Dispatcher
 from deployments.jobs.records import CANCELLED, COMPLETED, NewJob
 from deployments.service.answers import describe_request, video_object
-from deployments.stage import replica as staging
 from deployments.stage import reporter
 from deployments.stage.replica import StageReplica
 from deployments.storage.artifacts import file_key
-from testbed.servers.responses import Response
-from tests.support.deployments.stages_here import ended, stand_in_for_serve
+from testbed.servers.serve_stand_in import ServeStandIn
+from tests.support.deployments.stages_here import ended
 from tests.support.remote.engines import VIDEO, SglangDiffusion, VllmOmni, running
-
-
-def handle(**methods: Callable[..., Awaitable[Any]]) -> Any:
-    return SimpleNamespace(
-        **{name: SimpleNamespace(remote=lambda *a, act=act, **k: Response(act(*a, **k))) for name, act in methods.items()}
-    )
 
 
 class World:
@@ -42,20 +35,15 @@ class World:
         self.dispatcher: Any = None
         monkeypatch.setattr(module, "POLL_SECONDS", 0.02)
         monkeypatch.setattr(dispatching, "POLL_SECONDS", 0.05)
-        stand_in_for_serve(monkeypatch, lambda: {"engine": self.stage}, ["h3"])
-        monkeypatch.setattr(staging, "Peer", lambda name: self)
 
     async def start(self) -> Dispatcher:
-        replica = StageReplica(self.family, "engine")
-        self.stage = handle(run=replica.run, fingerprint=replica.fingerprint)
-        self.dispatcher = Dispatcher(self.args)
-        self.is_over = handle(is_over=self.dispatcher.is_over).is_over
-        self.report = SimpleNamespace(remote=self.dispatcher.report)
+        cluster = ServeStandIn()
+        loop = asyncio.get_running_loop()
+        cluster.deployment("h3", "engine").start(StageReplica(self.family, "engine", cluster), loop)
+        self.dispatcher = Dispatcher(self.args, cluster=cluster)
+        cluster.dispatchers.start(self.dispatcher, loop)
         await self.dispatcher.reconfigure({"slots": 2})
         return self.dispatcher
-
-    async def handle(self) -> "World":
-        return self
 
     def ask(self, number: int, prompt: str, **fields: Any) -> str:
         family = self.family.make()

@@ -3,12 +3,13 @@
 import json
 
 import pytest
-from deployments.dispatcher.job_files import JobFiles
 from fastapi.testclient import TestClient
 
 from aiprod_components.errors import ConfigError
 from deployments.api.local_clients import check_exposure
 from deployments.config.settings import ApiArgs
+from deployments.dispatcher.planning import plan_job
+from deployments.messages.weights import Weights
 from testbed.servers.api import READER, Api
 from tests.support.api.asking import NOBODY, SMALL
 from tests.support.api.fixtures import MakeApi
@@ -119,6 +120,6 @@ def test_the_result_of_one_tenant_answers_no_other_s_request(make_api: MakeApi) 
     api = make_api(keys=True)
     for tenant in ("alice", "bob"):
         api.client(api.key(tenant)).post("/v1/videos", json=SMALL)
-    files = JobFiles(ApiArgs.model_validate({"families": [{"name": "miniature"}]}), READER.families, api.storage)
-    one, other = (files.planner.plan(api.claim(), "f") for _ in range(2))
-    assert one.identities == other.identities and set(one.scopes.values()).isdisjoint(other.scopes.values())
+    planned = [plan_job(api.claim(), Weights("f"), args=api.args, families=READER.families, storage=api.storage) for _ in range(2)]
+    for one, other in zip(*(results.keys.values() for results in planned), strict=True):
+        assert one.identity == other.identity and one.scope != other.scope

@@ -45,16 +45,15 @@ def test_in_a_shared_process_batches_wait_a_moment_for_another_jobs_next_call(pl
 
 
 @on_both_databases
-def test_autoscaling_spreads_all_lines_of_a_batch_over_the_time_until_its_deadline(world, monkeypatch):
+def test_autoscaling_spreads_all_lines_of_a_batch_over_the_time_until_its_deadline(world):
     storage, told = world.storage, {}
-    monkeypatch.setattr(publisher, "write_live_work", lambda family, work: told.update(text=to_text(work, at=0)))
     create(storage.jobs, work=WORK)
     storage.jobs.finish(Claim.of(claim(storage.jobs)), {}, LINES, None)  # 8 s of the denoiser
     batch = storage.batches.get("local", world.send(["{}"] * 2025, completion_window="1h").id)
     storage.batches.advance(batch, read_bytes=3, read_lines=1, taken=1)
     for deadline in (batch.deadline, None):
         create(storage.jobs, work=WORK, deadline=deadline)
-    publisher.LiveWorkPublisher(storage.live, ["miniature"]).publish()
+    publisher.LiveWorkPublisher(storage.live, ["miniature"], lambda family, work: told.update(text=to_text(work, at=0))).publish()
     need = needs_of(from_text(told["text"]), dict.fromkeys(("text_encoder", "denoiser", "refiner"), 100), horizon=32)["denoiser"]
     assert need == pytest.approx(2025 * 8 / (0.9 * 3600) + 8 / 32, rel=0.05)  # the clock goes on meanwhile
     assert [len(group) for group in json.loads(told["text"])["work"]] == [2], "as an older controller reads it"

@@ -7,14 +7,16 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from functools import partial
 from itertools import count
-from types import SimpleNamespace
 
 import httpx2
 import pytest
+from ray.exceptions import ActorDiedError
 from sqlalchemy import event
 
 from aiprod_components.errors import NumericalError, UnavailableError
+from aiprod_components.stage_table import STAGES
 from aiprod_components.values import Video, VideoShape
+from deployments.config.defaults import API, INGRESS
 from deployments.config.settings import FamilyArgs
 from deployments.dispatcher import dispatcher as dispatching
 from deployments.dispatcher import retry_rules
@@ -22,9 +24,8 @@ from deployments.dispatcher.dispatcher import Dispatcher
 from deployments.service import watching
 from deployments.stage import progress, replica, reporter, step_cache
 from testbed.servers.api import make_api
-from testbed.servers.responses import Response
+from testbed.servers.serve_stand_in import ServeStandIn
 from tests.support.api.databases import add_empty_database
-from tests.support.deployments.stages_here import stand_in_for_serve
 from tests.support.stage_classes import stand_in
 
 FAMILY = FamilyArgs(name="miniature")
@@ -73,18 +74,23 @@ class Endless:
 
 
 class World:
-    """`calls` counts what would be Serve's calls."""
-
     def __init__(self):
-        self.calls, self.runs, self.transactions = Counter(), [], 0
+        self.cluster = ServeStandIn()
         self.act = lambda stage, progress: None
+        self.forget()
 
-    def remote(self, name, method):
-        async def call(*arguments, **inputs):
-            self.calls[name] += 1
-            return await method(*arguments, **{key: await each if isinstance(each, Response) else each for key, each in inputs.items()})
+    def forget(self):
+        self.runs = []
+        self.transactions = 0
+        for deployment in self.cluster.deployments.values():
+            deployment.counts.clear()
 
-        return SimpleNamespace(remote=lambda *arguments, **inputs: Response(call(*arguments, **inputs)))
+    @property
+    def calls(self):
+        """Count Serve's calls, without the question for the fingerprint, which a timer repeats."""
+        calls = sum((deployment.counts for deployment in self.cluster.deployments.values()), Counter())
+        del calls["fingerprint"]
+        return calls
 
     def begin(self, connection):
         self.transactions += 1
@@ -109,40 +115,28 @@ def running(tmp_path, monkeypatch):
     monkeypatch.setattr(type(FAMILY.make()), "fingerprint", "weights")
     for name in USED:
         stand_in(monkeypatch, name, partial(Idle, world))
-    stages = world.stages = {name: replica.StageReplica(FAMILY, name) for name in USED}
-
-    def peer(**methods):
-        return SimpleNamespace(handle=lambda: asyncio.sleep(0, SimpleNamespace(**methods)))
-
-    def broadcast(name, ids):
-        world.calls[name] += 1
-        api.service.look_at_jobs(ids)
-        return SimpleNamespace(results_async=lambda: asyncio.sleep(0))
-
-    handles = {
-        name: SimpleNamespace(run=world.remote("run", each.run), fingerprint=SimpleNamespace(remote=each.fingerprint))
-        for name, each in stages.items()
-    }
-    stand_in_for_serve(monkeypatch, lambda: handles, [FAMILY.name])
-    monkeypatch.setattr(dispatching, "Peer", lambda name: peer(broadcast=broadcast))
+    cluster = world.cluster
+    world.stages = {name: replica.StageReplica(FAMILY, name, cluster) for name in USED}
     add_empty_database(tmp_path)
-    api = make_api(tmp_path)
-    dispatcher = world.dispatcher = Dispatcher(api.args)
-    api.service._dispatchers.wake = world.remote("wake", dispatcher.wake).remote
-    for each in stages.values():
-        monkeypatch.setattr(each, "_dispatcher", peer(report=world.remote("report", dispatcher.report)))
+    api = cluster.connect(make_api(tmp_path))
+    dispatcher = world.dispatcher = Dispatcher(api.args, cluster=cluster)
     for storage in (api.storage, dispatcher.storage):
         event.listen(storage.database.engine, "begin", world.begin)
 
     @asynccontextmanager
     async def run():
+        loop = asyncio.get_running_loop()
+        for name in STAGES:
+            cluster.deployment(FAMILY.name, name).start(world.stages.get(name), loop)
+        cluster.deployment(API, INGRESS).start(api.service, loop)
+        cluster.dispatchers.start(dispatcher, loop)
         await dispatcher.reconfigure({"slots": 16})
         transport = httpx2.ASGITransport(api.app, client=("127.0.0.1", 1))
         try:
             async with httpx2.AsyncClient(transport=transport, base_url="http://127.0.0.1") as world.client:
                 await world.make()  # with which the dispatcher learns the weights
                 await asyncio.sleep(0.1)
-                world.calls, world.runs, world.transactions = Counter(), [], 0
+                world.forget()
                 yield world
         finally:
             await dispatcher.__del__()
@@ -207,8 +201,12 @@ def test_stored_steps_are_not_run_again_though_their_reports_were_lost_with_a_re
             if stage == "refiner" and world.runs.count(stage) == 1:
                 raise UnavailableError("a stage stopped")
 
+        async def lose_reports(request):
+            if request.method == "report":
+                raise ActorDiedError
+
         world.act = lose_once
-        monkeypatch.setattr(world.stages["refiner"]._dispatcher, "handle", lambda: asyncio.wait_for(asyncio.sleep(1), 0))
+        world.cluster.on_the_way = lose_reports
         return (await world.make())["status"], world.runs[:5]
 
     assert running(scene) == ("completed", ["text_encoder", "denoiser", "upsampler", "refiner", "refiner"])

@@ -13,7 +13,6 @@ from aiprod_components.calls import EnhancePrompt
 from aiprod_components.errors import ConfigError
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 from deployments.config.settings import FamilyArgs
-from deployments.dispatcher import plan_runner as runner
 from deployments.graph import check_config, family
 from deployments.head.stages import find_stages
 from deployments.messages.orders import Order
@@ -94,7 +93,7 @@ def test_options_of_an_optional_stage_that_nobody_asked_for_are_named(tmp_path):
 
 
 def test_handles_are_made_only_for_the_familys_stages(monkeypatch):
-    monkeypatch.setattr(runner.serve, "get_deployment_handle", lambda stage, app_name: SimpleNamespace(options=lambda: (app_name, stage)))
+    monkeypatch.setattr("ray.serve.get_deployment_handle", lambda stage, app_name: SimpleNamespace(options=lambda: (app_name, stage)))
     assert find_stages("miniature", stages=REQUIRED) == {stage: ("miniature", stage) for stage in REQUIRED}
     assert find_stages("miniature", stages=["prompt_enhancer"])["prompt_enhancer"] == ("miniature", "prompt_enhancer")
 

@@ -19,7 +19,7 @@ from deployments.telemetry.span_export import exporter, flush
 from deployments.telemetry.spans import Span, TraceContext
 from deployments.telemetry.traces import record
 from tests.support.deployments.logged import server_messages
-from tests.support.deployments.stages_here import Stages, ask, claim_nothing, ended, working
+from tests.support.deployments.stages_here import Stages, abandon, ask, ended, working
 
 CONTEXT = TraceContext.new(sampled=True)
 WHOLE = "generate_content miniature"
@@ -70,12 +70,8 @@ def test_the_span_of_a_lost_attempt_is_written_by_the_next_dispatcher(args, here
     """The row alone is left of the first: a claim that nobody renews."""
 
     async def run():
+        video_id = abandon(args, 1, traceparent=str(CONTEXT))
         async with working(args, Stages(), monkeypatch) as dispatcher:
-            # While it has no room, another one takes the job and is never heard of again.
-            with pytest.MonkeyPatch.context() as patch:
-                claim_nothing(patch, dispatcher)
-                video_id = ask(dispatcher, 1, traceparent=str(CONTEXT))
-                assert dispatcher.storage.jobs.claim("gone", 0.0, ["miniature"]) is not None
             assert (await ended(dispatcher, video_id)).attempt == 2
 
     asyncio.run(run())

@@ -4,21 +4,22 @@ import asyncio
 import threading
 
 import pytest
-from deployments.dispatcher.job_files import JobFiles
 from prometheus_client.parser import text_string_to_metric_families
 
 from aiprod_components.errors import NumericalError, WeightsChangedError
 from deployments.api.metrics_page import VERSION, page
 from deployments.config.settings import ApiArgs
 from deployments.dispatcher.dispatcher import Dispatcher
+from deployments.dispatcher.job_run import JobRun
 from deployments.jobs.records import COMPLETED, Claim
 from deployments.messages.orders import ForJob, Report
 from deployments.telemetry.metric_table import METRICS
 from deployments.version import RELEASE
 from testbed.servers.api import make_api
+from testbed.servers.serve_stand_in import ServeStandIn
 from tests.support.api.databases import add_empty_database
 from tests.support.deployments.listening import saying, serving
-from tests.support.deployments.stages_here import Stages, ask, claim_nothing, ended, working
+from tests.support.deployments.stages_here import Stages, abandon, ask, ended, working
 from tests.support.nobody import NOBODY
 from tests.support.receipts import receipt
 
@@ -114,8 +115,9 @@ def test_a_requeued_attempt_and_a_refused_webhook_are_counted(args, monkeypatch)
 
 def test_what_waits_is_read_from_the_database(args, monkeypatch):
     async def run():
-        async with working(args, Stages(), monkeypatch) as dispatcher:
-            claim_nothing(monkeypatch, dispatcher)
+        stages = Stages()
+        stages.cluster.draining = True
+        async with working(args, stages, monkeypatch) as dispatcher:
             for number in range(3):
                 ask(dispatcher, number)
             job = dispatcher.storage.jobs.claim("somebody", 60, ["miniature"])
@@ -137,11 +139,8 @@ def test_what_waits_is_read_from_the_database(args, monkeypatch):
 
 def test_an_expired_lease_is_counted_once(args, monkeypatch):
     async def run():
+        video_id = abandon(args, 1)
         async with working(args, Stages(), monkeypatch) as dispatcher:
-            with pytest.MonkeyPatch.context() as patch:
-                claim_nothing(patch, dispatcher)
-                video_id = ask(dispatcher, 1)
-                assert dispatcher.storage.jobs.claim("gone", 0.0, ["miniature"]) is not None
             await ended(dispatcher, video_id)
             return await page_of(args, dispatcher)
 
@@ -155,7 +154,7 @@ def test_a_finished_step_is_counted_also_when_its_job_is_over(args, monkeypatch)
 
     async def run():
         async with working(args, Stages(), monkeypatch) as one:
-            two = Dispatcher(args)
+            two = Dispatcher(args, cluster=ServeStandIn())
             job = ForJob(Claim("video_1", 1, one.owner), "file:///nowhere", "f", "i", "s", family="miniature")
             await one.report(Report(job, "draft", "denoiser", receipt=made, batches=(1, 2, 2)))
             return await page_of(args, one, two)
@@ -203,7 +202,7 @@ def test_a_completed_attempt_is_counted_even_if_the_databases_answer_is_lost(mea
     async def run():
         async with working(args, Stages(), monkeypatch) as dispatcher:
             jobs, written, answered, unheld = dispatcher.storage.jobs, threading.Event(), threading.Event(), threading.Semaphore(0)
-            finish, heartbeat = JobFiles.finish, jobs.heartbeat
+            finish, heartbeat = JobRun.finish, jobs.heartbeat
 
             def slow(*given):
                 is_written = finish(*given)
@@ -216,7 +215,7 @@ def test_a_completed_attempt_is_counted_even_if_the_databases_answer_is_lost(mea
                     unheld.release()
                 return held
 
-            monkeypatch.setattr(JobFiles, "finish", slow)
+            monkeypatch.setattr(JobRun, "finish", slow)
             monkeypatch.setattr(jobs, "heartbeat", counted)
             video = ask(dispatcher, 1)
             assert await asyncio.to_thread(written.wait, 30)

@@ -1,31 +1,27 @@
-"""stages without weights and without a cluster, in this process -> a real dispatcher over a real database and folder works on jobs"""
+"""A real dispatcher, database and folder on the stand-in for Serve, with stages that do what a test tells them."""
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Container, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import Any
 
 import pytest
-from ray.exceptions import TaskCancelledError
 
 from aiprod_components.architectures import make_family
 from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.storage import dump_request
 from aiprod_components.stage_table import STAGES
-from aiprod_components.stages import stages_of
 from aiprod_components.values import Finding
 from deployments.config.settings import ApiArgs
-from deployments.dispatcher import dispatcher as module
-from deployments.dispatcher import known_stages
 from deployments.dispatcher.dispatcher import Dispatcher
-from deployments.head.survey import Survey
 from deployments.jobs.records import Job, NewJob
 from deployments.jobs.work import graph_of, to_text
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import KeptStep, Order, Published, Report
 from deployments.stage.step_cache import StepCache
 from deployments.storage.artifacts import file_key
-from testbed.servers.responses import Response
+from deployments.storage.stores import open_storage
+from testbed.servers.serve_stand_in import ServeStandIn
 from tests.support.api.databases import add_empty_database
 from tests.support.receipts import receipt
 
@@ -47,20 +43,29 @@ class Stages:
         self.act, self.runs = act, list[str]()
         self.cache = StepCache()
         self.dispatcher: Dispatcher | None = None
-        self.absent: set[str] = set()  # stages without a node: calls to them wait
+        self.cluster = ServeStandIn()
+        self.absent = self.cluster.absent  # stages without a node: calls to them wait
         self.late_by = 0.0  # seconds that the message of a step's end takes
         self._later: list[asyncio.Future[None]] = []
         self.failures: list[Exception] = []  # of the question for the fingerprint, one each time
-
-    def handles(self) -> dict[str, Any]:
-        return {name: _Handle(name, self) for name in stages_of(FAMILY)}
 
     async def fingerprint(self, family: str) -> str:
         if self.failures:
             raise self.failures.pop(0)
         return "weights"
 
-    async def run(self, stage: str, order: Order, inputs: dict[str, Any], stop: asyncio.Event) -> Sealed:
+    async def run(self, order: Order, /, **inputs: Sealed | KeptStep) -> Sealed:
+        """Answer a call. When cancelled, tell `act` to stop and wait for it, as a replica waits for its thread."""
+        stop = asyncio.Event()
+        work = asyncio.create_task(self._work(order.call.stage, order, inputs, stop))
+        try:
+            return await asyncio.shield(work)
+        except asyncio.CancelledError:
+            stop.set()
+            await asyncio.gather(work, return_exceptions=True)
+            raise
+
+    async def _work(self, stage: str, order: Order, inputs: dict[str, Any], stop: asyncio.Event) -> Sealed:
         assert order.job is not None
         for source in inputs.values():
             await asyncio.to_thread(self.cache.fetch, source, order.job)
@@ -100,59 +105,21 @@ async def _after(seconds: float, report: Awaitable[None]) -> None:
     await report
 
 
-class _Handle:
-    def __init__(self, name: str, stages: Stages) -> None:
-        self._name, self._stages = name, stages
-        self.run, self.fingerprint = self, _Question(stages.fingerprint)
-
-    def remote(self, order: Order, **inputs: Any) -> "Response":
-        stop = asyncio.Event()
-
-        async def work() -> Sealed:
-            while self._name in self._stages.absent:
-                if stop.is_set():
-                    raise TaskCancelledError
-                await asyncio.sleep(0.01)
-            there = {name: source if isinstance(source, KeptStep) else await source for name, source in inputs.items()}
-            return await self._stages.run(self._name, order, there, stop)
-
-        return Response(work(), stop.set)
-
-
-class _Question:
-    def __init__(self, ask: Callable[[str], Awaitable[str]]) -> None:
-        self.remote = ask
-
-
-def stand_in_for_serve(
-    patch: pytest.MonkeyPatch, handles: Callable[[], dict[str, Any]], families: Iterable[str], *, absent: Container[str] = ()
-) -> None:
-    """Let dispatchers find these handles for each family, and all stages serving but those that are `absent` at the time."""
-
-    def survey() -> Survey:
-        serving = frozenset(f"{family}.{stage}" for family in families for stage in STAGES if stage not in absent)
-        return Survey(dict.fromkeys(families, "RUNNING"), dict.fromkeys(serving, 1), serving=serving)
-
-    patch.setattr(module, "check_shared_storage", lambda args: None)
-    patch.setattr(known_stages, "take_survey", survey)
-    patch.setattr(known_stages, "find_stages", lambda family, stages, hosts: handles())
-
-
-def claim_nothing(patch: pytest.MonkeyPatch, dispatcher: Dispatcher) -> None:
-    """As if all slots were taken: jobs wait until the patch is undone."""
-    patch.setattr(dispatcher, "_free_slots", dict)
-
-
 @asynccontextmanager
 async def working(args: ApiArgs, stages: Stages, monkeypatch: pytest.MonkeyPatch, **config: Any) -> AsyncIterator[Dispatcher]:
     """A dispatcher that works on the jobs of these arguments."""
     monkeypatch.setattr(
         "aiprod_components.architectures.aiprod.sizes._with_sound", lambda family: family
     )  # steps are a chain, as in `FAMILY`
-    stand_in_for_serve(monkeypatch, stages.handles, [family.name for family in args.families], absent=stages.absent)
+    cluster = stages.cluster
+    loop = asyncio.get_running_loop()
+    cluster.deployments.clear()  # those of an earlier dispatcher may belong to another event loop
+    for family in args.families:
+        for stage in STAGES:
+            cluster.deployment(family.name, stage, ongoing=1000).start(stages, loop)
     if args.database is None:
         add_empty_database(args.folder)
-    dispatcher = stages.dispatcher = Dispatcher(args)
+    dispatcher = stages.dispatcher = Dispatcher(args, cluster=cluster)
     await dispatcher.reconfigure({"slots": 2, "lease_seconds": 15, **config})
     try:
         yield dispatcher
@@ -171,6 +138,16 @@ def new_job(
         "work": to_text(graph_of(request.plan(FAMILY))) if with_work else None,
     }
     return NewJob(f"video_{number:032x}", "a", "miniature", request.pipeline, record, {}, 1.0, 0, **known)
+
+
+def abandon(args: ApiArgs, number: int, **known: Any) -> str:
+    """Return the id of a new job that a dispatcher has claimed, which is never heard of again."""
+    add_empty_database(args.folder)
+    jobs = open_storage(args).jobs
+    jobs.create(new_job(number, **known))
+    job = jobs.claim("gone", 0.0, ["miniature"])
+    assert job is not None
+    return job.id
 
 
 def ask(dispatcher: Dispatcher, number: int, **known: Any) -> str:

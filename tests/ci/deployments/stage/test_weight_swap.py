@@ -26,6 +26,7 @@ from deployments.messages.orders import ForJob, Order
 from deployments.stage import replica as module
 from deployments.stage.replica import StageReplica
 from deployments.stage.weight_swap import SwappableStage
+from testbed.servers.serve_stand_in import ServeStandIn
 from tests.support.families.other_weights import perturbed
 from tests.support.stage_classes import stand_in
 
@@ -128,9 +129,8 @@ def test_a_replica_that_cannot_load_new_weights_serves_the_old_and_publishes_the
         "weights that there is no room for": {"weights": str(other)},
     }
     monkeypatch.setattr(NamesItsFolder, "fails", staticmethod(lambda family: family.folder_of("denoiser") == other))
-    told = []
-    monkeypatch.setattr(module, "replica_context", lambda: "Serve's")
-    monkeypatch.setattr(module, "publish_weights", lambda *what: told.append(what))
+    cluster = ServeStandIn()
+    replica = StageReplica(FamilyArgs(name="miniature"), "denoiser", cluster)
 
     async def spoil():
         await replica.reconfigure({})
@@ -141,10 +141,10 @@ def test_a_replica_that_cannot_load_new_weights_serves_the_old_and_publishes_the
 
     assert asyncio.run(spoil()) == str(FAMILY.weights)
     assert any("goes on with the weights" in record.message for record in caplog.records)
-    family, stage, last = told[-1]
-    assert (family, stage, last.fingerprint) == ("miniature", "denoiser", FAMILY.fingerprint) and "/nowhere/at" not in last.fault
+    last = cluster.weights["miniature", "denoiser"]
+    assert last.fingerprint == FAMILY.fingerprint and "/nowhere/at" not in last.fault
     asyncio.run(replica.reconfigure({"threads": 1}))
-    assert told[-1][2].fault is None
+    assert cluster.weights["miniature", "denoiser"].fault is None
 
 
 def test_a_new_replica_raises_when_it_cannot_load_its_weights(replica):
@@ -158,8 +158,7 @@ def test_a_new_replica_raises_when_it_cannot_load_its_weights(replica):
 def test_a_replica_without_a_config_keeps_serving_when_its_first_config_is_wrong(said, serves_on, replica, monkeypatch):
     context = SimpleNamespace(_deployment_config=SimpleNamespace(user_config=said), replica_id=SimpleNamespace(unique_id="a"))
     monkeypatch.setattr("ray.serve.get_replica_context", lambda: context)
-    monkeypatch.setattr(module, "publish_weights", lambda *what: None)
-    begun = StageReplica(FamilyArgs(name="miniature"), "denoiser")
+    begun = StageReplica(FamilyArgs(name="miniature"), "denoiser", ServeStandIn())
     with nullcontext() if serves_on else pytest.raises(CheckpointError):
         asyncio.run(begun.reconfigure({"weights": "/nowhere"}))
     assert asyncio.run(asked(begun)) == str(FAMILY.weights)

@@ -2,7 +2,6 @@
 
 import pytest
 
-from deployments.autoscaling import publisher as telling
 from deployments.autoscaling.publisher import LiveWorkPublisher
 from deployments.config.settings import QueueArgs
 from deployments.jobs.database import open_database
@@ -25,10 +24,8 @@ def store(database):
 
 
 @pytest.fixture
-def told(monkeypatch):
-    found = {}
-    monkeypatch.setattr(telling, "write_live_work", found.__setitem__)
-    return found
+def told():
+    return {}
 
 
 def test_times_of_completed_jobs_predict_live_ones(database, store, told):
@@ -38,7 +35,7 @@ def test_times_of_completed_jobs_predict_live_ones(database, store, told):
         create(store, work=WORK)
     job = Claim.of(claim(store))
     store.report(job, progress={"step": "draft", "done": 3, "total": 4}, receipts=LINES[:1])
-    LiveWorkPublisher(LiveJobs(database), ["miniature"]).publish()
+    LiveWorkPublisher(LiveJobs(database), ["miniature"], told.__setitem__).publish()
     waiting, at_work = sorted(told["miniature"], key=lambda group: group.jobs, reverse=True)
     assert (waiting.jobs, at_work.jobs) == (2, 1)
     assert waiting.seconds == {"text_encoder": pytest.approx(0.2), "denoiser": pytest.approx(16.0), "refiner": pytest.approx(4.0)}
@@ -46,7 +43,7 @@ def test_times_of_completed_jobs_predict_live_ones(database, store, told):
 
 
 def test_a_family_without_a_completed_job_has_no_record(database, store, told):
-    publisher = LiveWorkPublisher(LiveJobs(database), ["miniature", "ltx2"])
+    publisher = LiveWorkPublisher(LiveJobs(database), ["miniature", "ltx2"], told.__setitem__)
     publisher.publish()
     for _ in range(2):
         create(store, work=WORK)
@@ -60,12 +57,12 @@ def test_a_family_without_a_completed_job_has_no_record(database, store, told):
 def test_a_family_without_live_jobs_has_an_empty_record(database, store, told):
     create(store, work=WORK)
     store.finish(Claim.of(claim(store)), {}, LINES, None)
-    LiveWorkPublisher(LiveJobs(database), ["miniature"]).publish()
+    LiveWorkPublisher(LiveJobs(database), ["miniature"], told.__setitem__).publish()
     assert told == {"miniature": ()}
 
 
 def test_each_completed_job_is_learned_from_once(database, store, told):
-    publisher = LiveWorkPublisher(LiveJobs(database), ["miniature"])
+    publisher = LiveWorkPublisher(LiveJobs(database), ["miniature"], told.__setitem__)
     for seconds in (8.0, 800.0):
         create(store, work=WORK)
         store.finish(Claim.of(claim(store)), {}, [receipt("draft", run_seconds=seconds)], None)

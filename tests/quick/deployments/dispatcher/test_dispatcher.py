@@ -17,6 +17,7 @@ from deployments.dispatcher import retry_rules
 from deployments.jobs.records import COMPLETED, FAILED, Claim
 from deployments.messages.orders import ForJob, Report
 from deployments.messages.weights import Weights
+from deployments.results.erasing import Eraser
 from deployments.storage.stores import open_storage
 from tests.support.deployments.stages_here import Stages, ask, ended, new_job, working
 
@@ -206,7 +207,7 @@ def test_an_equal_request_copies_the_finished_video(args, monkeypatch):
             first = await ended(dispatcher, ask(dispatcher, 1))
             stages.runs = []
             second = await ended(dispatcher, ask(dispatcher, 2))
-            dispatcher.files.remove(first)
+            Eraser(dispatcher.storage).erase([first.id])
             return second, dispatcher.storage.artifacts.get(f"{second.output['prefix']}/video"), stages.runs
 
     second, video, runs = asyncio.run(run())
@@ -259,9 +260,7 @@ def test_a_video_deleted_while_it_is_made_leaves_no_files(args, monkeypatch):
             storage = dispatcher.storage
             await asyncio.to_thread(storage.jobs.cancel, "a", video_id)
             was_here = await dispatcher.cancel(video_id)
-            cancelled = storage.jobs.get(video_id)
-            dispatcher.files.remove(cancelled)
-            await asyncio.to_thread(storage.jobs.delete, "a", video_id)
+            Eraser(storage).erase([video_id])
             stages.act, stages.runs = None, []
             again = await ended(dispatcher, ask(dispatcher, 2))
             assert again.status == COMPLETED
@@ -280,8 +279,7 @@ def test_a_report_for_a_deleted_job_is_refused_and_its_files_are_removed(args, m
         stages = Stages(remember)
         async with working(args, stages, monkeypatch) as dispatcher:
             job = await ended(dispatcher, ask(dispatcher, 1))
-            dispatcher.files.remove(job)
-            dispatcher.storage.jobs.delete("a", job.id)
+            Eraser(dispatcher.storage).erase([job.id])
             await stages.end("vae_decoder", orders[-1])  # the decoder publishes once more, and says so
             assert orders[-1].job is not None
             still_wanted = await dispatcher.report(Report(orders[-1].job, "video", "vae_decoder"))

@@ -9,52 +9,51 @@ from ray.serve.exceptions import BackPressureError, RequestCancelledError
 
 from aiprod_components.architectures import make_family
 from aiprod_components.calls import Denoise
-from aiprod_components.errors import CancelledError, InvalidMediaError, StoreUnavailableError, UnavailableError
+from aiprod_components.errors import CancelledError, InvalidMediaError, NotReadyError, StoreUnavailableError, UnavailableError
 from aiprod_components.pipelines import parse_request
 from aiprod_components.stage_table import STAGES
 from deployments.dispatcher.plan_runner import run_plan, steps_to_run
 from deployments.messages.orders import KeptStep
-from testbed.servers.responses import Response
+from testbed.servers.serve_calls import Deployment
 
 
 class Graph:
-    """Stand-ins for handles to every stage. `act` answers a step; `fetched` are the steps whose results the runner has read."""
+    """Stands in for every stage. `act` answers a step, and `inputs` has what each step was sent with."""
 
     def __init__(self, act=None):
-        self.act, self.inputs, self.fetched, self.cancelled, self.running = act, {}, [], [], set()
-        self.handles = {stage: SimpleNamespace(run=SimpleNamespace(remote=self._remote)) for stage in STAGES}
+        self.act = act
+        self.inputs = {}
+        self.cancelled = []
+        self.running = set()
 
-    def _remote(self, order, **inputs):
-        graph, step = self, order.step
+    @property
+    def fetched(self):
+        """Return the inputs that the runner has read itself."""
+        return [name for inputs in self.inputs.values() for name, response in inputs.items() if response.is_fetched]
 
-        class Noted(Response):
-            name = step
+    async def _note(self, request):
+        self.inputs[request.arguments[0].step] = request.named
 
-            def __await__(self):
-                graph.fetched.append(step)
-                return super().__await__()
+    async def _answer(self, order, **inputs):
+        self.running.add(order.step)
+        try:
+            if self.act is not None:
+                await self.act(order)
+        except asyncio.CancelledError:
+            await asyncio.sleep(0.01)  # a stage ends its current step
+            self.cancelled.append(order.step)
+            raise
+        finally:
+            self.running.remove(order.step)
+        return f"result of {order.step}"
 
-        async def work():
-            for source in inputs.values():
-                if isinstance(source, Response):
-                    await source.task  # and fail as it did
-            self.running.add(step)
-            try:
-                if self.act is not None:
-                    await self.act(order)
-            except asyncio.CancelledError:
-                await asyncio.sleep(0.01)  # a stage ends its current step
-                self.cancelled.append(step)
-                raise
-            finally:
-                self.running.remove(step)
-            return f"result of {step}"
-
-        self.inputs[step] = inputs
-        return Noted(work())
+    async def walk(self, plan, **options):
+        deployment = Deployment("stages", on_the_way=self._note)
+        deployment.start(SimpleNamespace(run=self._answer), asyncio.get_running_loop())
+        return await run_plan(plan, handles=dict.fromkeys(STAGES, deployment), **options)
 
     def run(self, plan, **options):
-        return asyncio.run(run_plan(plan, handles=self.handles, **options))
+        return asyncio.run(self.walk(plan, **options))
 
 
 def make_plan(**fields):
@@ -74,13 +73,15 @@ def test_responses_go_from_step_to_step_and_only_the_last_is_fetched():
     graph, plan = Graph(), make_plan()
     assert graph.run(plan) == "result of video"
     for step in plan.steps:
-        assert {name: response.name for name, response in graph.inputs[step.name].items()} == {name: name for name in step.inputs}
-    assert (graph.fetched, graph.cancelled) == (["video"], [])
+        assert {name: response.request.arguments[0].step for name, response in graph.inputs[step.name].items()} == {
+            name: name for name in step.inputs
+        }
+    assert (graph.fetched, graph.cancelled) == ([], [])
 
 
 def test_cancelling_the_caller_waits_for_the_running_step_and_fetches_nothing():
     async def cancel():
-        task = asyncio.ensure_future(run_plan(make_plan(), handles=graph.handles))
+        task = asyncio.ensure_future(graph.walk(make_plan()))
         while "refined" not in graph.running:
             await asyncio.sleep(0)
         task.cancel()
@@ -127,7 +128,7 @@ FAILURES = [
     (ACTOR_DIED, UnavailableError),
     (remote_error(ACTOR_DIED), UnavailableError),
     (OWNER_DIED, UnavailableError),
-    (BackPressureError(9, 8), BackPressureError),
+    (BackPressureError(9, 8), NotReadyError),
     (RequestCancelledError("id"), CancelledError),
 ]
 

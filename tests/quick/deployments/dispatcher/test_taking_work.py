@@ -1,7 +1,6 @@
 """A dispatcher takes only jobs that its cluster can do, and waits for neither the head nor the database without a limit."""
 
 import asyncio
-import threading
 
 import pytest
 
@@ -12,6 +11,7 @@ from deployments.dispatcher import known_stages, known_weights, retry_rules
 from deployments.head import last_answer
 from deployments.head.survey import Survey
 from deployments.jobs.records import COMPLETED, IN_PROGRESS, QUEUED
+from testbed.servers.serve_stand_in import ServeStandIn
 from tests.support.deployments.stages_here import FAMILY, Stages, ask, ended, new_job, working
 
 
@@ -70,7 +70,7 @@ def test_a_job_that_waits_for_a_stage_without_a_node_is_given_back_with_its_fini
 
 def test_a_stage_that_loads_holds_back_claims_only_until_it_has_served_once(monkeypatch):
     def missing(**survey):
-        monkeypatch.setattr(known_stages, "take_survey", lambda: Survey({"miniature": "DEPLOYING"}, **survey))
+        monkeypatch.setattr(cluster, "survey", lambda: Survey({"miniature": "DEPLOYING"}, **survey))
 
         async def look():
             stages = await known.get()
@@ -78,18 +78,18 @@ def test_a_stage_that_loads_holds_back_claims_only_until_it_has_served_once(monk
 
         return asyncio.run(look())
 
-    monkeypatch.setattr(known_stages, "find_stages", lambda family, stages, hosts: {})
-    known, denoiser = known_stages.KnownStages({"miniature": FAMILY}), frozenset({"miniature.denoiser"})
+    cluster = ServeStandIn()
+    known, denoiser = known_stages.KnownStages({"miniature": FAMILY}, cluster), frozenset({"miniature.denoiser"})
     seen = [missing(), missing(loading=denoiser), missing(serving=denoiser), missing(loading=denoiser), missing()]
     assert seen == [(True, True), (True, False), (False, False), (False, False), (True, True)]
 
 
 def test_without_the_head_a_stage_that_is_scaled_to_zero_is_absent(monkeypatch):
+    cluster = ServeStandIn()
     surveys = [Survey({"miniature": "RUNNING"}, {"miniature.denoiser": 1}, serving=frozenset({"miniature.denoiser", "miniature.reward"}))]
-    monkeypatch.setattr(known_stages, "take_survey", surveys.pop)  # and then it fails
-    monkeypatch.setattr(known_stages, "find_stages", lambda family, stages, hosts: {})
+    monkeypatch.setattr(cluster, "survey", surveys.pop)  # and then it fails
     monkeypatch.setattr(known_stages, "SILENT_SECONDS", 1e-9)
-    known = known_stages.KnownStages({"miniature": FAMILY})
+    known = known_stages.KnownStages({"miniature": FAMILY}, cluster)
 
     async def look():
         await known.get()
@@ -99,8 +99,7 @@ def test_without_the_head_a_stage_that_is_scaled_to_zero_is_absent(monkeypatch):
 
 
 def test_a_draining_dispatcher_finishes_its_job_and_claims_no_other(args, monkeypatch):
-    go_on, draining = asyncio.Event(), []
-    monkeypatch.setattr(known_stages, "is_draining", lambda: bool(draining))
+    go_on = asyncio.Event()
 
     async def state_becomes(dispatcher, state):
         async with asyncio.timeout(60):
@@ -112,50 +111,44 @@ def test_a_draining_dispatcher_finishes_its_job_and_claims_no_other(args, monkey
         async with working(args, stages, monkeypatch) as dispatcher:
             held = ask(dispatcher, 1)
             await until(lambda: stages.runs)
-            draining.append(True)
+            stages.cluster.draining = True
             await state_becomes(dispatcher, (True, 1))
             later = ask(dispatcher, 2, seed=4)
             go_on.set()
             await state_becomes(dispatcher, (True, 0))
             seen = [dispatcher.storage.jobs.get(each).status for each in (held, later)]
-            draining.clear()
+            stages.cluster.draining = False
             return seen, (await ended(dispatcher, later)).status
 
     assert asyncio.run(run()) == ([COMPLETED, QUEUED], COMPLETED)
 
 
 def test_jobs_are_planned_and_completed_while_the_head_does_not_answer(args, monkeypatch):
-    is_gone, is_back = threading.Event(), threading.Event()
-
-    def head(answer):
-        return lambda *_: (is_gone.is_set() and is_back.wait(), answer)[1]
-
-    monkeypatch.setattr(known_weights, "fetch_weights", head({}))
     monkeypatch.setattr(known_weights, "PUBLISHED_SECONDS", 0.0)
-    monkeypatch.setattr(known_stages, "is_draining", head(False))
-    monkeypatch.setattr("deployments.autoscaling.publisher.LiveWorkPublisher.publish", head(None))
+    stages = Stages()
 
     async def run():
-        async with working(args, Stages(), monkeypatch) as dispatcher:
+        async with working(args, stages, monkeypatch) as dispatcher:
             await ended(dispatcher, ask(dispatcher, 1))
-            is_gone.set()
+            stages.cluster.has_head.clear()
             return [(await ended(dispatcher, ask(dispatcher, seed, seed=seed))).status for seed in range(4, 8)]
 
     try:
         assert asyncio.run(run()) == [COMPLETED] * 4
     finally:
-        is_back.set()
+        stages.cluster.has_head.set()
 
 
 def test_after_the_database_was_away_others_get_time_to_renew_their_leases(args, monkeypatch):
     async def run():
-        async with working(args, Stages(), monkeypatch, lease_seconds=600) as dispatcher:
+        stages = Stages()
+        stages.cluster.draining = True
+        async with working(args, stages, monkeypatch, lease_seconds=600) as dispatcher:
             jobs, calls = dispatcher.storage.jobs, []
             reap, counts = jobs.reap, jobs.counts
 
             def away(_):
                 monkeypatch.setattr(jobs, "reap", reap)
-                monkeypatch.setattr(dispatcher, "_free_slots", dict)
                 jobs.create(new_job(1))
                 jobs.claim("another dispatcher", -1, ["miniature"])
                 raise DatabaseUnavailableError("away")

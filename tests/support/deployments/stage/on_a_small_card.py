@@ -10,7 +10,6 @@ import tempfile
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -21,16 +20,14 @@ from aiprod_components.architectures.hf.family import FolderFamily
 from aiprod_components.errors import CheckpointError
 from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.storage import dump_request
-from aiprod_components.stage_table import STAGES
 from aiprod_components.stages import stages_of
 from deployments.config.settings import ApiArgs, FamilyArgs, SharedArgs
-from deployments.dispatcher import known_stages
 from deployments.dispatcher.dispatcher import Dispatcher
 from deployments.jobs.records import Job, NewJob
 from deployments.stage import replica as staging
 from deployments.stage.replica import Replica, SharedReplica, StageReplica
-from testbed.servers.responses import Response
-from tests.support.deployments.stages_here import ended, stand_in_for_serve
+from testbed.servers.serve_stand_in import ServeStandIn
+from tests.support.deployments.stages_here import ended
 from tests.support.pretend_device import MEMORY, PRETEND
 from tests.support.stages import on_a_device  # it lets the device compute as the CPU does
 
@@ -92,18 +89,6 @@ def _load_too_large_lora(family: DiffusersFamily, file: Path) -> None:
         MEMORY.limit = limit
 
 
-def _handle(replica: Replica) -> Any:
-    """Return a stand-in for Serve's handle, which gives a call the results of the responses among its inputs."""
-
-    async def run(order: Any, inputs: Mapping[str, Any]) -> Any:
-        return await replica.run(order, **{name: await each if isinstance(each, Response) else each for name, each in inputs.items()})
-
-    return SimpleNamespace(
-        run=SimpleNamespace(remote=lambda order, **inputs: Response(run(order, inputs))),
-        fingerprint=SimpleNamespace(remote=replica.fingerprint),
-    )
-
-
 async def _make(
     families: Sequence[FamilyArgs],
     requests: Sequence[Request],
@@ -114,24 +99,26 @@ async def _make(
     pools: bool,
     config: Any,
 ) -> Outcome:
-    async def find_dispatcher() -> Any:
-        return SimpleNamespace(report=SimpleNamespace(remote=dispatcher.report))
-
-    patch.setattr(staging, "Peer", lambda name: SimpleNamespace(handle=find_dispatcher))
     patch.setattr(staging, "granted_device", lambda: PRETEND)
     patch.setattr(FolderFamily, "load", load_with_ballast)
     built = {args.name: args.make() for args in families}
-    shared = None if pools else SharedReplica(SharedArgs(families=list(families)))
+    cluster = ServeStandIn()
+    loop = asyncio.get_running_loop()
+    shared = None if pools else SharedReplica(SharedArgs(families=list(families)), cluster)
     replicas: dict[tuple[str, str], Replica] = {
-        (args.name, stage): shared or StageReplica(args, stage) for args in families for stage in stages_of(built[args.name])
+        (args.name, stage): shared or StageReplica(args, stage, cluster) for args in families for stage in stages_of(built[args.name])
     }
     for replica in set(replicas.values()):
         await replica.reconfigure(config)
     weights = MEMORY.live
-    handles = {place: _handle(replica) for place, replica in replicas.items()}
-    stand_in_for_serve(patch, lambda: dict.fromkeys(STAGES), list(built))
-    patch.setattr(known_stages, "find_stages", lambda family, stages, hosts: {stage: handles[family, stage] for stage in stages})
-    dispatcher = Dispatcher(ApiArgs(families=list(families), data=str(data)))
+    if shared is None:
+        for (family, stage), replica in replicas.items():
+            cluster.deployment(family, stage).start(replica, loop)
+    else:
+        (deployment,) = {cluster.share(name, stages_of(family)) for name, family in built.items()}
+        deployment.start(shared, loop)
+    dispatcher = Dispatcher(ApiArgs(families=list(families), data=str(data)), cluster=cluster)
+    cluster.dispatchers.start(dispatcher, loop)
     ids = list[str]()
     for number, (model, fields) in enumerate(requests):
         request = parse_request(fields, family=built[model])
@@ -142,4 +129,5 @@ async def _make(
     await dispatcher.__del__()
     for replica in set(replicas.values()):
         await replica.reconfigure(config)  # which waits for its thread
+    cluster.shutdown()
     return Outcome(jobs, weights, MEMORY.live, MEMORY.reserved, 0 if shared is None else await shared.swaps())
