@@ -9,6 +9,7 @@ from prometheus_client.metrics_core import Metric as Family
 from prometheus_client.registry import Collector
 
 from deployments.config.settings import ApiArgs
+from deployments.disks import Space
 from deployments.jobs.gauges import Gauges
 from deployments.jobs.records import IN_PROGRESS, QUEUED
 from deployments.telemetry import metric_table
@@ -31,11 +32,13 @@ def page(
     graph: Mapping[str, Any],
     counters: Sequence[Iterable[Family]],
     head_silence: float = 0.0,
+    disks: Mapping[str, Space] | None = None,
 ) -> bytes:
     """Return the page in Prometheus' text format. `graph` is `families` of GET /v1/graph, `counters` has the metrics of each dispatcher."""
     gauges = {
         **_of_database(measured, families=list(graph)),
         **_of_graph(graph),
+        **_of_disks(disks or {}),
         metric_table.QUEUE_LIMIT: {(): args.queue.max_queued_of_all},
         metric_table.KEPT_LIMIT: {(): args.cache.max_bytes},
         metric_table.RUNNING: {(name,): float(status == "RUNNING") for name, status in applications.items()},
@@ -49,13 +52,23 @@ def page(
 def _of_database(measured: Gauges, *, families: Sequence[str]) -> dict[Metric, Values]:
     """Families without jobs get a zero, because a series that comes and goes has gaps in a graph."""
     counts = {(family, status): 0 for family in families for status in (QUEUED, IN_PROGRESS)} | measured.jobs
+    zeros = dict.fromkeys(families, 0.0)
     return {
         metric_table.QUEUE_JOBS: counts,
-        metric_table.OLDEST_WAIT: {(family,): seconds for family, seconds in (dict.fromkeys(families, 0.0) | measured.oldest).items()},
+        metric_table.OLDEST_WAIT: {(family,): seconds for family, seconds in (zeros | measured.oldest).items()},
+        metric_table.OLDEST_CLAIM: {(family,): seconds for family, seconds in (zeros | measured.oldest_claimed).items()},
         metric_table.WEBHOOKS: {(state,): number for state, number in measured.webhooks.items()},
         metric_table.KEPT_BYTES: {(): measured.kept_bytes},
         metric_table.BATCH_LINES: {(): measured.batch_lines},
         metric_table.FILE_BYTES: {(): measured.file_bytes},
+    }
+
+
+def _of_disks(disks: Mapping[str, Space]) -> dict[Metric, Values]:
+    return {
+        metric_table.DISK_FREE: {(store,): space.free for store, space in disks.items()},
+        metric_table.DISK_SIZE: {(store,): space.total for store, space in disks.items()},
+        metric_table.DISK_RESERVE: {(store,): space.reserve for store, space in disks.items()},
     }
 
 

@@ -75,14 +75,25 @@ class Database:
         if (outer := getattr(self._open, "connection", None)) is not None:
             yield outer
             return
+        after_commit: list[Callable[[], None]] = []
         with self._transaction(self._writers[lasts]) as connection:
             self._open.connection = connection
+            self._open.after_commit = after_commit
             try:
                 yield connection
             finally:
                 self._open.connection = None
             if time.monotonic() > COMMIT_BY.get():
                 raise DatabaseUnavailableError(UNREACHABLE)
+        for call in after_commit:
+            call()
+
+    def after_commit(self, call: Callable[[], None]) -> None:
+        """Call a function once this thread's transaction has committed, or now if it has none."""
+        if getattr(self._open, "connection", None) is None:
+            call()
+        else:
+            self._open.after_commit.append(call)
 
     def run_deletion(self, delete: Callable[..., T], /, *arguments: object) -> T:
         """Call a function that deletes or cancels, and must work on a full disk too.

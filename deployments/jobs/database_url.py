@@ -26,7 +26,7 @@ PARTS = re.compile(
     (?:
         (?P<user> [^:/?\[]* )
         (?: :
-            (?! \d+ [/,] [^@]* \?\w+= )  # a port, and the @ is in the query
+            (?! \d+ (?: [/,] [^@]* )? \?\w+= )  # a port, and the @ is in the query
             (?P<password> [^@]* (?: @ (?: (?!\?\w+=) . )* )? )  # to the last @ before the query
         )?
         @
@@ -45,7 +45,6 @@ NAMES = {
     "connectTimeout": "connect_timeout",
     "channelBinding": "channel_binding",
     "currentSchema": "schema",
-    "ssl": "sslmode",
 }
 SSL_MODES = {"true": "require", "false": "disable", "no-verify": "require"}
 # These tune another driver's pool and caches, or say who has handed out the URL.
@@ -106,7 +105,8 @@ def _read_options(rest: str) -> dict[str, str]:
 def _read_query(query: str) -> dict[str, str]:
     pairs = parse_qsl(query)
     options = {NAMES.get(name, name): value for name, value in pairs if name not in IGNORED}
-    if mode := options.get("sslmode"):
+    ssl = options.pop("ssl", None)
+    if mode := options.get("sslmode", ssl):
         options["sslmode"] = SSL_MODES.get(mode, mode)
     if schema := options.pop("schema", None):
         options["options"] = f"{options.get('options', '')} -c search_path={schema}".strip()

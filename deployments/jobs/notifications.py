@@ -1,4 +1,4 @@
-"""changes of jobs -> PostgreSQL's notifications -> a process that need not poll. Revision 0006 has the trigger that sends them.
+"""changes of jobs -> PostgreSQL's notifications -> a process that need not poll. `announcing.py` sends them.
 
 SQLite has none, and a pooler passes none on: there `is_listening` stays False.
 """

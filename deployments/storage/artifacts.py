@@ -14,9 +14,11 @@ A file appears whole or not at all, also in a folder.
 import errno
 import os
 import re
-from collections.abc import AsyncIterator, Iterator, Mapping
+import shutil
+import time
+from collections.abc import AsyncIterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import timedelta
 from pathlib import Path
@@ -24,13 +26,14 @@ from typing import IO, Any
 from urllib.parse import urlsplit
 
 import obstore
-from obstore.exceptions import BaseError, NotSupportedError, PermissionDeniedError, UnauthenticatedError
+from obstore.exceptions import BaseError
 from obstore.store import LocalStore, ObjectStore
 
-from aiprod_components.errors import ConfigError, MissingArtifactError, StoreRefusedError, StoreUnavailableError
+from aiprod_components.errors import ConfigError, MissingArtifactError
 from deployments.disks import Space, measure_space
 from deployments.storage.buckets import LONG, Patience, open_bucket
 from deployments.storage.file_names import describe_name, with_extension
+from deployments.storage.store_errors import refused, translate_errors
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)
@@ -38,16 +41,13 @@ log = logger(__name__)
 CHUNK_BYTES = 1 << 20
 PARTS_AT_ONCE = 2  # of 5 MB: each has to arrive before the bucket counts as silent, over a slow line too
 LINK_SECONDS = 600
+PROBE_BYTES = 1 << 20  # an empty file fits into a full store
+DELETES_AT_ONCE = 32
+UNFINISHED = re.compile(r"#\d+$")  # in a folder obstore writes KEY#1, and then renames it
+ABANDONED_SECONDS = 3600.0  # after which nobody writes to an unfinished file any more
 BATCH_FILES = "files"
 _syncing = ThreadPoolExecutor(32, "sync")
-
-# Errors that only the operator can repair. Some have a type; others are recognised by their text: EPERM, EACCES, EROFS, an invalid key, a
-# missing bucket, a wrong region.
-REFUSALS = (PermissionDeniedError, UnauthenticatedError, NotSupportedError, PermissionError)
-REFUSAL = re.compile(
-    r"\(os error (1|13|30)\)|status code: 40[13]|NoSuchBucket|InvalidBucketName|ContainerNotFound|bucket does not exist"
-    r"|AuthorizationHeaderMalformed|incorrectly configured region"
-)
+_deleting = ThreadPoolExecutor(2 * DELETES_AT_ONCE, "delete")
 
 
 def job_folder(job: str) -> str:
@@ -104,7 +104,8 @@ class ArtifactStore:
     """Files under a URL: file:///folder, s3://bucket/prefix, gs://… or az://…; credentials come from the environment.
 
     Besides the errors named below, every method raises StoreRefusedError if only the operator can help, and StoreUnavailableError if a
-    later try may succeed. `links`: whether clients may be sent to the bucket, or the address at which they reach it.
+    later try may succeed. Writes raise StorageFullError when a disk or a quota is used up.
+    `links`: whether clients may be sent to the bucket, or the address at which they reach it.
     """
 
     def __init__(self, url: str, *, patience: Patience = LONG, links: bool | str = True, reserve_bytes: int | None = None) -> None:
@@ -128,7 +129,7 @@ class ArtifactStore:
     def put(self, key: str, data: bytes | memoryview | IO[bytes], *, media_type: str | None = None, is_lasting: bool = True) -> None:
         """Write a file. A lasting one outlives a power cut from then on. A bucket sends it with its type and name."""
         try:
-            with _translate_errors(key):
+            with translate_errors(key):
                 if self._folder is None:
                     attributes: Any = None if media_type is None else _headers(key, media_type)
                     obstore.put(self._store, key, data, attributes=attributes, max_concurrency=PARTS_AT_ONCE)
@@ -137,40 +138,46 @@ class ArtifactStore:
                     if is_lasting:
                         sync(self._folder, key)
         except MissingArtifactError as error:  # a write misses the bucket, not the file
-            raise _refused(key, error) from error
+            raise refused(key, error) from error
 
     def put_lasting(self, files: Mapping[str, tuple[str, bytes]]) -> None:
         """Write files by key, each with its media type, in this order. All outlive a power cut from then on."""
         for key, (media_type, data) in files.items():
             self.put(key, data, media_type=media_type, is_lasting=False)
         if self._folder is not None:
-            with _translate_errors(", ".join(files)):
+            with translate_errors(", ".join(files)):
                 sync(self._folder, *files)
 
     def measure_space(self) -> Space | None:
         """Return the space of the folder's disk. A bucket has none."""
         return None if self._folder is None else measure_space(self._folder, self._reserve_bytes)
 
+    def check_space(self) -> None:
+        """Raise StorageFullError if no job should begin. Accepted jobs may use half of the reserve."""
+        if (space := self.measure_space()) is not None:
+            space.require(space.reserve // 2, store="artifacts")
+
     def check(self, prefix: str) -> None:
-        """Write and delete an empty file, to find out whether the store accepts files."""
+        """Write and delete a file, to find out whether the store accepts files and has space for them."""
+        self.check_space()
         key = file_key(prefix, "try")
-        self.put(key, b"", is_lasting=False)
+        self.put(key, os.urandom(PROBE_BYTES), is_lasting=False)
         self.delete(key)
 
     def get(self, key: str) -> bytes:
         """Return a file's content. Raises MissingArtifactError."""
-        with _translate_errors(key):
+        with translate_errors(key):
             return bytes(obstore.get(self._store, key).bytes())
 
     def get_range(self, key: str, *, start: int, end: int) -> bytes:
         """Return the bytes from `start` to before `end`. Raises MissingArtifactError."""
-        with _translate_errors(key):
+        with translate_errors(key):
             return bytes(obstore.get_range(self._store, key, start=start, end=end))
 
     def stat(self, key: str) -> Stat | None:
         """Return a file's size and tag, or None if there is no such file."""
         try:
-            with _translate_errors(key):
+            with translate_errors(key):
                 meta = obstore.head(self._store, key)
         except MissingArtifactError:
             return None
@@ -179,33 +186,49 @@ class ArtifactStore:
     async def read(self, key: str, *, start: int, end: int) -> AsyncIterator[bytes]:
         """Yield the bytes from `start` to before `end`, in chunks. Raises MissingArtifactError."""
         for at in range(start, end, CHUNK_BYTES):
-            with _translate_errors(key):
+            with translate_errors(key):
                 chunk = bytes(await obstore.get_range_async(self._store, key, start=at, end=min(at + CHUNK_BYTES, end)))
             yield chunk
 
     def copy(self, source: str, target: str) -> None:
         """Copy a file. Raises MissingArtifactError."""
-        with _translate_errors(source):
+        with translate_errors(source):
             obstore.copy(self._store, source, target)
             if self._folder is not None:
                 sync(self._folder, target)
 
     def delete(self, *keys: str) -> None:
         """Delete files. Missing ones are no error."""
-        for key in keys:
-            with suppress(MissingArtifactError), _translate_errors(key):
-                obstore.delete(self._store, key)
+        run = _deleting.map if self._folder is None else map
+        # In groups, so that a client's deletion does not wait behind all the keys of a sweep.
+        for start in range(0, len(keys), DELETES_AT_ONCE):
+            list(run(self._delete_one, keys[start : start + DELETES_AT_ONCE]))
+
+    def _delete_one(self, key: str) -> None:
+        with suppress(MissingArtifactError), translate_errors(key):
+            obstore.delete(self._store, key)
 
     def delete_under(self, prefix: str) -> None:
         self.delete(*self.keys_under(prefix))
+        if self._folder is not None:  # unfinished files and empty folders are not listed
+            shutil.rmtree(f"{self._folder}/{prefix}", ignore_errors=True)
+
+    def delete_abandoned(self) -> None:
+        """Delete the unfinished files of killed processes. In a bucket, a lifecycle rule does this."""
+        if self._folder is None:
+            return
+        for prefix in ("videos", "steps", BATCH_FILES):
+            for folder, _, names in os.walk(self._folder / prefix):
+                for name in filter(UNFINISHED.search, names):
+                    _delete_if_abandoned(Path(folder, name))
 
     def keys_under(self, prefix: str) -> list[str]:
-        with _translate_errors(prefix):
+        with translate_errors(prefix):
             return [meta["path"] for batch in obstore.list(self._store, f"{prefix.rstrip('/')}/") for meta in batch]
 
     def folders(self, prefix: str) -> list[str]:
         """Return the names of the folders directly under a prefix."""
-        with _translate_errors(prefix):
+        with translate_errors(prefix):
             found = obstore.list_with_delimiter(self._store, f"{prefix.rstrip('/')}/")
         return [str(folder).rstrip("/").rpartition("/")[2] for folder in found["common_prefixes"]]
 
@@ -227,6 +250,12 @@ class ArtifactStore:
         """Return the web origin of links, for the browser's content policy; None without links."""
         link = self.link("any")
         return None if link is None else "://".join(urlsplit(link)[:2])
+
+
+def _delete_if_abandoned(file: Path) -> None:
+    with suppress(FileNotFoundError):  # it was finished meanwhile
+        if time.time() - file.stat().st_mtime > ABANDONED_SECONDS:
+            file.unlink()
 
 
 def sync(root: Path, *keys: str) -> None:
@@ -257,22 +286,3 @@ def _headers(key: str, media_type: str) -> dict[str, str]:
     """Return the headers that a bucket keeps with a file. Links cannot name it anew: their signature covers no such parameter."""
     name = with_extension(key.rpartition("/")[2], media_type)
     return {"Content-Type": media_type, "Content-Disposition": describe_name(name)}
-
-
-@contextmanager
-def _translate_errors(key: str) -> Iterator[None]:
-    """Turn the store's many errors into three: missing, refused, unavailable."""
-    try:
-        yield
-    except (BaseError, OSError) as error:
-        if isinstance(error, REFUSALS) or REFUSAL.search(str(error)):
-            raise _refused(key, error) from error
-        if isinstance(error, FileNotFoundError):
-            raise MissingArtifactError(f"artifact {key} is not there any more") from error
-        raise StoreUnavailableError("the artifact store cannot be reached now; try again in a few seconds") from error
-
-
-def _refused(key: str, error: Exception) -> StoreRefusedError:
-    """Log the error, and return one for clients, who need not know the bucket."""
-    log.error("the artifact store refuses %s: %s", key, error)
-    return StoreRefusedError("the server's artifact store refuses to read or write files; only the server's operator can correct this")

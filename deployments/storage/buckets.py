@@ -64,8 +64,10 @@ def open_bucket(url: str, *, patience: Patience, endpoint: str | None = None) ->
         **_client_options(prefix),
     }
     retries: Any = {"retry_timeout": timedelta(seconds=patience.retry_seconds), "max_retries": MOST_RETRIES, "backoff": BACKOFF}
+    # Not every store has S3's bulk deletion, and its refusals come inside an answer of 200.
+    config = {"disable_bulk_delete": True} if kind == "s3" else {}
     if endpoint is None:
-        return from_url(url, client_options=options, retry_config=retries)  # type: ignore[call-overload]
+        return from_url(url, client_options=options, retry_config=retries, **config)  # type: ignore[call-overload]
     with _unset(S3_ADDRESS):
         return from_url(url, client_options=options, retry_config=retries, **{address_option: endpoint})  # type: ignore[call-overload]
 

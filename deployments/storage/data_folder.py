@@ -1,8 +1,9 @@
 """The folder of a server's database, files and secret: make it, and notice when two servers have the same"""
 
 import fcntl
+import os
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from aiprod_components.errors import ConfigError
@@ -39,7 +40,7 @@ def claim_folder(folder: Path, *, url: str) -> Iterator[str | None]:
         except OSError:  # a network file system without locks
             yield None
             return
-        owner.truncate(0)
-        owner.write(url)
-        owner.flush()
+        with suppress(OSError):  # a server must start on a full disk, so that videos can be deleted
+            owner.truncate(0)
+            os.write(owner.fileno(), url.encode())
         yield None

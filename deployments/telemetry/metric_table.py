@@ -26,12 +26,18 @@ class Metric:
 BUILD_INFO = Metric("aiprod_build_info", "gauge", "Always 1; the label is the version of the ingress that answered.", ("version",))
 QUEUE_JOBS = Metric("aiprod_queue_jobs", "gauge", "Live jobs by status: queued, in_progress.", ("family", "status"))
 OLDEST_WAIT = Metric("aiprod_queue_oldest_wait_seconds", "gauge", "Seconds that the oldest queued job has waited.", ("family",))
+OLDEST_CLAIM = Metric(
+    "aiprod_oldest_claimed_job_seconds", "gauge", "Seconds since the first claim of the oldest job that a dispatcher has.", ("family",)
+)
 QUEUE_LIMIT = Metric("aiprod_queue_limit_jobs", "gauge", "Largest number of queued jobs; more are refused.")
 WEBHOOKS = Metric("aiprod_webhooks", "gauge", "Webhook events by state: waiting for delivery, given_up.", ("state",))
 KEPT_BYTES = Metric("aiprod_kept_bytes", "gauge", "Bytes in the step cache.")
 KEPT_LIMIT = Metric("aiprod_kept_limit_bytes", "gauge", "Bytes that the step cache may take before old steps are deleted.")
 BATCH_LINES = Metric("aiprod_batch_lines", "gauge", "Lines of batches without a result. The queue's metrics leave their jobs out.")
 FILE_BYTES = Metric("aiprod_file_bytes", "gauge", "Bytes of the batches' files: requests and results.")
+DISK_FREE = Metric("aiprod_disk_free_bytes", "gauge", "Free bytes on the disk of a local store: database, artifacts.", ("store",))
+DISK_SIZE = Metric("aiprod_disk_size_bytes", "gauge", "Size of the disk of a local store.", ("store",))
+DISK_RESERVE = Metric("aiprod_disk_reserve_bytes", "gauge", "Free bytes below which new work is refused.", ("store",))
 RUNNING = Metric("aiprod_application_running", "gauge", "1 if Serve reports the application as RUNNING, otherwise 0.", ("application",))
 DISPATCHERS = Metric("aiprod_dispatchers", "gauge", "Dispatchers that answered the last scrape.")
 HEAD_SILENCE = Metric("aiprod_head_silent_seconds", "gauge", "Seconds since Ray's head last answered the ingress; 0 while it answers.")
@@ -85,4 +91,5 @@ METRICS = (
     *(QUEUE_JOBS, OLDEST_WAIT, QUEUE_LIMIT, WEBHOOKS, KEPT_BYTES, KEPT_LIMIT, RUNNING, DISPATCHERS, REPLICAS, STAGE_JOBS),
     *(JOBS_ENDED, ATTEMPTS, JOB_SECONDS, WAIT_SECONDS, STAGE_SECONDS, STAGE_WAIT, BATCH_SIZE, GPU_SECONDS, CACHE_HITS, STORED_BYTES),
     *(HEAD_SILENCE, FINDINGS, LEASE_LOSSES, DELIVERIES, BATCH_LINES, FILE_BYTES, BUILD_INFO),
+    *(OLDEST_CLAIM, DISK_FREE, DISK_SIZE, DISK_RESERVE),
 )

@@ -117,3 +117,28 @@ groups:
     annotations:
       summary: 'The step cache takes {{ $value | humanize1024 }}B, far above its limit: old steps are not deleted.'
       runbook: docs/runbook.md#aiprodkeptstepsoverflow
+  - alert: AiprodJobIsOld
+    expr: max by (family) (aiprod_oldest_claimed_job_seconds) > 7200
+    for: 5m
+    labels:
+      severity: ticket
+    annotations:
+      summary: A job of {{ $labels.family }} was claimed {{ $value | humanizeDuration }} ago, and has not ended.
+      runbook: docs/runbook.md#aiprodjobisold
+  - alert: AiprodDiskFillsUp
+    expr: min by (store) (aiprod_disk_free_bytes < aiprod_disk_reserve_bytes + 0.1 * aiprod_disk_size_bytes
+      or (aiprod_disk_free_bytes < 0.4 * aiprod_disk_size_bytes and predict_linear(aiprod_disk_free_bytes[6h], 86400) < aiprod_disk_reserve_bytes))
+    for: 15m
+    labels:
+      severity: ticket
+    annotations:
+      summary: The disk of the {{ $labels.store }} has {{ $value | humanize }}B free, and nears its reserve.
+      runbook: docs/runbook.md#aiproddiskfillsup
+  - alert: AiprodDiskIsFull
+    expr: min by (store) (aiprod_disk_free_bytes <= aiprod_disk_reserve_bytes)
+    for: 1m
+    labels:
+      severity: page
+    annotations:
+      summary: The disk of the {{ $labels.store }} has {{ $value | humanize }}B free; new work is refused.
+      runbook: docs/runbook.md#aiproddiskisfull

@@ -97,6 +97,17 @@ SERVICE = Dashboard(
         Panel("Undelivered webhooks", "short", (("max by (state) (aiprod_webhooks)", "{{state}}"),)),
         Panel("HTTP", "reqps", (("sum by (route) (rate(ray_serve_num_http_requests_total[$__rate_interval]))", "{{route}}"),)),
         Panel("Versions", "bool", (("max by (version) (aiprod_build_info)", "{{version}}"),)),
+        Panel("Oldest claimed job", "s", ((f"max by (family) (aiprod_oldest_claimed_job_seconds{{{FAMILY}}})", "{{family}}"),)),
+        Panel(
+            "Disks",
+            "bytes",
+            (
+                ("min by (store) (aiprod_disk_free_bytes)", "{{store}} free"),
+                ("max by (store) (aiprod_disk_reserve_bytes)", "{{store}} reserve"),
+                ("max by (store) (aiprod_disk_size_bytes)", "{{store}} size"),
+            ),
+            "Of SQLite and of an artifact folder. New work is refused while less than the reserve is free.",
+        ),
     ),
 )
 

@@ -69,6 +69,8 @@ FAILED = f'aiprod_jobs_ended_total{{family="m",status="failed",reason="internal"
 INVALID = f'aiprod_jobs_ended_total{{family="m",status="failed",reason="invalid_media",{DISPATCHER}}}'
 COMPLETED = f'aiprod_jobs_ended_total{{family="m",status="completed",reason="",{DISPATCHER}}}'
 WAIT = 'aiprod_stage_queued_seconds_bucket{family="m",stage="denoiser",dispatcher="a",le="%s"}'
+FREE = 'aiprod_disk_free_bytes{store="artifacts"}'
+DISK = {'aiprod_disk_size_bytes{store="artifacts"}': "1000x40", 'aiprod_disk_reserve_bytes{store="artifacts"}': "10x40"}
 CASES = [
     ("AiprodMetricsAbsent", {"aiprod_dispatchers": "1x40"}, False),
     ("AiprodMetricsAbsent", {"aiprod_dispatchers": "1x20 _x20"}, True),
@@ -133,6 +135,14 @@ CASES = [
     ("AiprodWebhooksPileUp", {'aiprod_webhooks{state="waiting"}': "0+10x40"}, True),
     ("AiprodKeptStepsOverflow", {"aiprod_kept_bytes": "2500000000x80", "aiprod_kept_limit_bytes": "2000000000x80"}, False),
     ("AiprodKeptStepsOverflow", {"aiprod_kept_bytes": "4100000000x80", "aiprod_kept_limit_bytes": "2000000000x80"}, True),
+    ("AiprodJobIsOld", {'aiprod_oldest_claimed_job_seconds{family="m"}': "0+60x40"}, False),
+    ("AiprodJobIsOld", {'aiprod_oldest_claimed_job_seconds{family="m"}': "7000+60x40"}, True),
+    ("AiprodDiskFillsUp", {**DISK, FREE: "300x40"}, False),
+    ("AiprodDiskFillsUp", {**DISK, FREE: "900-1x40"}, False),
+    ("AiprodDiskFillsUp", {**DISK, FREE: "300-1x40"}, True),
+    ("AiprodDiskFillsUp", {**DISK, FREE: "100x40"}, True),
+    ("AiprodDiskIsFull", {**DISK, FREE: "11x40"}, False),
+    ("AiprodDiskIsFull", {**DISK, FREE: "100x20 0x20"}, True),
 ]
 
 

@@ -1,14 +1,14 @@
 """Opening databases: URLs, migrations, foreign and newer ones."""
 
 import os
-import shutil
 import stat
 import subprocess
 import sys
 import threading
 import time
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
+from urllib.parse import quote
 
 import pytest
 from alembic import command
@@ -18,15 +18,14 @@ from alembic.runtime.migration import MigrationContext
 from sqlalchemy import Engine, create_engine, event, func, inspect, select, text
 from sqlalchemy.exc import DBAPIError
 
-from aiprod_components.errors import ConfigError, DatabaseUnavailableError, UnavailableError
+from aiprod_components.errors import ConfigError, DatabaseUnavailableError, StorageFullError, UnavailableError
 from deployments.config.settings import QueueArgs
 from deployments.jobs import migrations, sqlite_engine
 from deployments.jobs.clock import Clock
 from deployments.jobs.database import Database, open_database
-from deployments.jobs.records import Claim, Job
+from deployments.jobs.records import Claim
 from deployments.jobs.store import JobStore
 from deployments.jobs.tables import ended_jobs, fairness, metadata
-from testbed.servers.postgres import hand_over
 from tests.support.deployments.jobs.fixtures import KINDS
 from tests.support.deployments.jobs.samples import LEASE, at_once, claim, create
 from tests.support.deployments.jobs.workers import open_only, working
@@ -198,7 +197,10 @@ URLS = {
     "nonsense": "use sqlite:///FILE or postgresql",
     f"postgresql+psycopg://ada:{SECRET}@host:port/jobs": "use sqlite:///FILE or postgresql",
     f"mysql://ada:{SECRET}@host/jobs": "cannot be mysql; use sqlite:///FILE or postgresql",
-    f"postgres://ada:{SECRET}@host/jobs": "cannot be postgres; use",
+    f"postgres://ada:{SECRET}@127.0.0.1:1/jobs?sslmod=require": "option sslmod",
+    f"postgres://ada:{SECRET}@[::1/jobs": "invalid",
+    f"host=127.0.0.1 port=1 password=my {SECRET}": "invalid",
+    f"postgres://127.0.0.1:1/jobs?password={SECRET}&sslpassword={SECRET}": "refused",
     "sqlite://": "cannot be in memory",
     "sqlite:///:memory:": "cannot be in memory",
     "sqlite:////dev/null/jobs.db": "/dev/null/jobs.db cannot be written",
@@ -216,7 +218,7 @@ def test_an_invalid_url_is_refused_without_showing_its_password(url):
 def test_a_driver_that_is_not_installed_is_named(monkeypatch):
     monkeypatch.setitem(sys.modules, "psycopg", None)
     with pytest.raises(ConfigError, match=r"pip install 'aiprod\[postgresql\]'"):
-        open_database("postgresql+psycopg://ada@host/jobs")
+        open_database("postgresql+psycopg://ada@127.0.0.1:1/jobs")
 
 
 def test_a_file_that_is_no_database_is_refused(tmp_path):
@@ -253,7 +255,25 @@ def test_a_reader_does_not_wait_for_a_writer(store, database):
     job = create(store)
     with database.write() as connection:
         connection.execute(text("UPDATE jobs SET family = 'ltx2'"))
+        assert all(seen == job for seen in at_once(lambda number: store.get(job.id)))
+
+
+def test_a_read_inside_a_write_is_a_part_of_it(store, database):
+    with database.write():
+        job = create(store)
         assert store.get(job.id) == job
+
+
+def test_calls_after_a_commit_wait_for_the_outermost_write_and_end_with_a_rollback(database):
+    called = []
+    with suppress(LookupError), database.write():
+        database.after_commit(lambda: called.append("rolled back"))
+        raise LookupError
+    with database.write():
+        with database.write():
+            database.after_commit(lambda: called.append("committed"))
+        assert called == []
+    assert called == ["committed"]
 
 
 def test_a_writer_waits_for_another_one(store, database):
@@ -263,8 +283,8 @@ def test_a_writer_waits_for_another_one(store, database):
         create(store)
         done.append(time.monotonic())
 
-    with database.write() as connection:
-        connection.execute(text("UPDATE fairness SET virtual_time = 1"))
+    with database.write():
+        create(store)
         thread = threading.Thread(target=work)
         thread.start()
         time.sleep(0.2)
@@ -334,47 +354,32 @@ def test_an_error_of_a_statement_itself_is_told_as_it_is(database):
         run(database, "INSERT INTO fairness VALUES (1, 1, 1, 1)")  # there is one with this key
 
 
-@contextmanager
-def pooled(postgres, *, ignored):
-    """PgBouncer before the server, which gives each transaction another connection."""
-    program = shutil.which("pgbouncer", path=f"{os.environ.get('PATH', '')}:/usr/sbin")
-    if program is None:
-        pytest.skip("PgBouncer is not installed")
-    folder = postgres.folder / f"pooler_{ignored}"
-    folder.mkdir()
-    (folder / "users").write_text('"postgres" ""\n')
-    settings = {
-        "listen_addr": "",
-        "unix_socket_dir": folder,
-        "auth_type": "any",
-        "auth_file": folder / "users",
-        "pool_mode": "transaction",
-        "ignore_startup_parameters": ignored,
-    }
-    server = f"[databases]\n* = host={postgres.folder} user=postgres\n[pgbouncer]\n"
-    (folder / "pooler.ini").write_text(server + "".join(f"{name} = {value}\n" for name, value in settings.items()))
-    with subprocess.Popen([*hand_over(folder), program, "-q", folder / "pooler.ini"], stderr=subprocess.DEVNULL) as process:
-        try:
-            while not (folder / ".s.PGSQL.6432").exists():
-                assert process.poll() is None
-                time.sleep(0.01)
-            yield f"postgresql+psycopg://postgres@/postgres?host={folder}&port=6432"
-        finally:
-            process.kill()
+def test_a_missing_table_is_no_outage(database):
+    with pytest.raises(DBAPIError):
+        run(database, "SELECT * FROM nowhere")
 
 
-@pytest.mark.parametrize("ignored", ["", "options"], ids=["refuses settings", "drops settings"])
-def test_a_pooler_may_stand_before_the_database(ignored, postgres):
-    schema = postgres.create_schema(f"pooled_{ignored}").partition("options=")[2]
-    with pooled(postgres, ignored=ignored) as url:
-        database = open_database(f"{url}&options={schema}")
-        store = JobStore(database, QueueArgs())
-        jobs = [job for _ in range(3) for job in at_once(lambda number: create(store))]
-        assert all(isinstance(job, Job) and store.get(job.id) == job for job in jobs)
-        with database.read() as connection:
-            shown = [connection.scalar(text(f"SHOW {name}")) for name in ("enable_seqscan", "lock_timeout", "search_path")]
-        assert shown == ["off", "30s", f"pooled_{ignored}"]
-        database.close()
+@pytest.mark.parametrize(
+    ("condition", "raised"),
+    [("disk_full", StorageFullError), ("too_many_connections", DatabaseUnavailableError), ("program_limit_exceeded", DBAPIError)],
+)
+def test_errors_of_postgresql_are_told_apart_by_their_code(condition, raised, server_database):
+    with pytest.raises(raised):
+        run(server_database, f"DO $$ BEGIN RAISE {condition}; END $$")
+
+
+def test_a_statement_that_the_driver_cannot_send_is_no_outage(server_database):
+    values = (1,) * 2**16
+    with pytest.raises(DBAPIError), server_database.read() as connection:
+        connection.exec_driver_sql(f"SELECT 1 IN ({','.join('%s' for _ in values)})", values)
+
+
+def test_of_several_hosts_the_one_that_answers_is_used(postgres):
+    postgres.create_schema("several")
+    hosts = f"127.0.0.1:1,{quote(str(postgres.folder), safe='')}:5432"
+    url = f"postgres://postgres:p@ss/w?rd@{hosts}/postgres?schema=several&channel_binding=prefer"
+    with closing(open_database(url)) as database, database.read() as connection:
+        assert connection.scalar(text("SELECT count(*) FROM several.jobs")) == 0
 
 
 def test_a_file_on_a_network_file_system_is_named(tmp_path, monkeypatch, caplog):

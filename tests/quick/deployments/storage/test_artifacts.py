@@ -12,7 +12,7 @@ import obstore
 import pytest
 from obstore.exceptions import GenericError
 
-from aiprod_components.errors import ConfigError, MissingArtifactError, StoreRefusedError, StoreUnavailableError
+from aiprod_components.errors import ConfigError, MissingArtifactError, StorageFullError, StoreRefusedError, StoreUnavailableError
 from deployments.storage.artifacts import CHUNK_BYTES, ArtifactStore
 from deployments.storage.buckets import Patience
 from tests.support.deployments.logged import server_messages
@@ -137,18 +137,19 @@ def test_an_invalid_store_url_is_refused_with_examples():
 def test_errors_of_an_unusable_store_show_no_path(tmp_path):
     store = ArtifactStore(f"file://{tmp_path}/artifacts")
     store.put("steps/a", b"x")
-    with pytest.raises(StoreUnavailableError) as told:
+    with pytest.raises(StoreRefusedError) as told:
         store.put("steps/a/b", b"x")  # a file is where a folder would have to be
     assert str(tmp_path) not in told.value.message
 
 
 @contextmanager
-def answering(status, code, monkeypatch):
+def answering(status, code, monkeypatch, *, before=lambda method: None):
     """A bucket whose server answers everything like this, as S3 does."""
 
     class Answer(BaseHTTPRequestHandler):
         def answer(self):
             self.rfile.read(int(self.headers.get("content-length") or 0))
+            before(self.command)
             body = b"" if self.command == "HEAD" else f"<Error><Code>{code}</Code></Error>".encode()
             self.send_response(status)
             self.send_header("content-length", str(len(body)))
@@ -162,12 +163,12 @@ def answering(status, code, monkeypatch):
         setattr(Answer, f"do_{method}", Answer.answer)
 
     server = ThreadingHTTPServer(("127.0.0.1", 0), Answer)
-    threading.Thread(target=server.serve_forever, daemon=True).start()
+    threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
     access = {"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test", "AWS_REGION": "us-east-1", "AWS_ALLOW_HTTP": "true"}
     for name, value in (access | {"AWS_ENDPOINT_URL": f"http://127.0.0.1:{server.server_port}"}).items():
         monkeypatch.setenv(name, value)
     try:
-        yield ArtifactStore("s3://bucket/prefix")
+        yield ArtifactStore("s3://bucket/prefix", patience=Patience(silent_seconds=30, retry_seconds=0))
     finally:
         server.shutdown()
         server.server_close()
@@ -182,6 +183,9 @@ def answering(status, code, monkeypatch):
         (404, "NoSuchBucket"),
         (301, "PermanentRedirect"),
         (400, "AuthorizationHeaderMalformed"),
+        (400, "KMS.DisabledException"),
+        (405, "MethodNotAllowed"),
+        (501, "NotImplemented"),
     ],
 )
 def test_errors_that_need_the_operator_are_recognised(status, code, monkeypatch):
@@ -197,6 +201,64 @@ def test_errors_that_need_the_operator_are_recognised(status, code, monkeypatch)
             with pytest.raises(StoreRefusedError) as told:
                 ask()
             assert "bucket" not in told.value.message and told.value.code == "store_refused"
+
+
+@pytest.mark.parametrize(
+    ("status", "code", "ours"),
+    [
+        (403, "QuotaExceeded", "storage_full"),
+        (400, "XMinioAdminBucketQuotaExceeded", "storage_full"),
+        (507, "XMinioStorageFull", "storage_full"),
+        (429, "QuotaExceeded", "store_unavailable"),
+        (400, "RequestTimeout", "store_unavailable"),
+        (409, "OperationAborted", "store_unavailable"),
+    ],
+)
+def test_a_full_bucket_is_told_from_a_busy_one(status, code, ours, monkeypatch):
+    with answering(status, code, monkeypatch) as store, pytest.raises((StorageFullError, StoreUnavailableError)) as told:
+        store.check("videos/a")
+    assert told.value.code == ours
+
+
+def test_plain_http_that_was_not_allowed_needs_the_operator(monkeypatch):
+    with answering(200, "", monkeypatch) as store:
+        monkeypatch.delenv("AWS_ALLOW_HTTP")
+        with pytest.raises(StoreRefusedError):
+            ArtifactStore(store.url).get("videos/a")
+
+
+def test_files_of_a_bucket_are_deleted_at_once_and_without_bulk_deletion(monkeypatch):
+    methods = []
+    together = threading.Barrier(4, timeout=30)
+
+    def meet(method):
+        methods.append(method)
+        together.wait()
+
+    with answering(404, "NoSuchKey", monkeypatch, before=meet) as store:
+        store.delete(*(f"steps/{number}" for number in range(together.parties)))
+    assert methods == ["DELETE"] * together.parties
+
+
+def test_many_files_are_deleted_among_missing_ones(store):
+    keys = [f"many/{number}" for number in range(40)]
+    for key in keys[::13]:
+        store.put(key, b"x", is_lasting=False)
+    store.delete(*keys)
+    assert store.keys_under("many") == []
+
+
+def test_files_that_a_killed_writer_left_are_deleted(tmp_path):
+    store = ArtifactStore(f"file://{tmp_path}")
+    files = [tmp_path / key for key in ("steps/a/old#1", "steps/a/whole", "steps/a/new#1", "videos/a/1/video#1")]
+    for file in files:
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.touch()
+    for file in files[:2]:
+        os.utime(file, (0, 0))
+    store.delete_abandoned()
+    store.delete_under("videos/a")
+    assert [file.name for file in files if file.exists()] == ["whole", "new#1"]
 
 
 def test_an_artifact_that_is_not_there_is_no_refusal(monkeypatch):
@@ -221,9 +283,7 @@ def test_a_folder_that_may_not_be_written_refuses(number, tmp_path, monkeypatch)
         store.check("videos/a/1")
 
 
-@pytest.mark.parametrize(
-    "passing", ["status code: 503: SlowDown", "No space left on device (os error 28)", "connection reset (os error 104)"]
-)
+@pytest.mark.parametrize("passing", ["status code: 503: SlowDown", "connection reset (os error 104)"])
 def test_temporary_errors_can_be_retried(passing, tmp_path, monkeypatch):
     def put(*args):
         raise GenericError(passing)

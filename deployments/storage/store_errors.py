@@ -1,0 +1,82 @@
+"""Turn the artifact store's many errors into four: full, refused, missing, unavailable.
+
+obstore has types for only a few, so the others are recognised by their text.
+"""
+
+import errno
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from obstore.exceptions import BaseError, NotSupportedError, PermissionDeniedError, UnauthenticatedError
+
+from aiprod_components.errors import (
+    AiprodError,
+    MissingArtifactError,
+    StorageFullError,
+    StoreRefusedError,
+    StoreUnavailableError,
+)
+from deployments.disks import NO_SPACE, WAY_OUT
+from deployments.telemetry.logs import logger
+
+log = logger(__name__)
+
+OS_ERROR = re.compile(r"\(os error (\d+)\)")
+# These pass, although their status blames the client or their text names a quota.
+TRANSIENT = re.compile(r"code: (408|429|499)\b|\b(RequestTimeout|IncompleteBody|BadDigest|SlowDown)\b")
+FULL = re.compile(r"code: 507\b|QuotaExceeded|StorageFull|quota is reached|storage.cap.exceeded")
+REFUSAL = re.compile(
+    r"status code: (40[0-35-7]|41[0134]|451|501|505)\b"
+    r"|\(code: (40[13]|AccessDenied)\)"  # of one file in a bulk deletion
+    r"|NoSuchBucket|ContainerNotFound|bucket does not exist|incorrectly configured region"
+    r"|BlobImmutable|BlobArchived"  # Azure's, with the status of a conflict
+    r"|InvalidCertificate|BadScheme"  # the latter: http:// without AWS_ALLOW_HTTP
+)
+REFUSAL_TYPES = (PermissionDeniedError, UnauthenticatedError, NotSupportedError, PermissionError)
+REFUSAL_NUMBERS = (
+    errno.EACCES,
+    errno.EFBIG,
+    errno.EISDIR,
+    errno.ELOOP,
+    errno.ENAMETOOLONG,
+    errno.ENOSYS,
+    errno.ENOTDIR,
+    errno.ENOTSUP,
+    errno.EPERM,
+    errno.EROFS,
+    errno.EXDEV,
+)
+UNREACHABLE = "the artifact store cannot be reached now; try again in a few seconds"
+
+
+@contextmanager
+def translate_errors(key: str) -> Iterator[None]:
+    try:
+        yield
+    except (BaseError, OSError) as error:
+        raise _translate(key, error) from error
+
+
+def refused(key: str, error: Exception) -> StoreRefusedError:
+    """Log the error, and return one for clients, who need not know the bucket."""
+    log.error("the artifact store refuses %s: %s", key, error)
+    return StoreRefusedError(
+        "the server's artifact store refuses to read, write or delete files; only the server's operator can correct this"
+    )
+
+
+def _translate(key: str, error: Exception) -> AiprodError:
+    text = str(error)
+    found = OS_ERROR.search(text)
+    number = int(found[1]) if found else getattr(error, "errno", None)
+    if TRANSIENT.search(text):
+        return StoreUnavailableError(UNREACHABLE)
+    if number in NO_SPACE or FULL.search(text):
+        log.error("the artifact store is full, so %s was not written: %s", key, text.partition("\n")[0])
+        return StorageFullError(f"the disk or bucket of the server's artifacts is full; {WAY_OUT}")
+    if number in REFUSAL_NUMBERS or isinstance(error, REFUSAL_TYPES) or REFUSAL.search(text):
+        return refused(key, error)
+    if isinstance(error, FileNotFoundError):
+        return MissingArtifactError(f"artifact {key} is not there any more")
+    return StoreUnavailableError(UNREACHABLE)
