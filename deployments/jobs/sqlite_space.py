@@ -21,6 +21,7 @@ from deployments.disks import NO_SPACE, Space, measure_space
 MIB = 1 << 20
 LARGEST_SPARE = 64 * MIB
 SPARE_SHARE = 0.1  # of the disk, at most
+COPIES = 3  # of a page that a deletion may log: one for each of its transactions
 PIECE_BYTES = 1 << 16
 WAIT_SECONDS = 5.0  # for another user of the spare file, and for readers of the log
 
@@ -85,8 +86,8 @@ class SqliteSpace:
 
     def _wanted_bytes(self) -> int:
         """Return the spare file's size. A larger database has more jobs to end, and larger deletions."""
-        used = _size(self._file) + _size(self._log)
-        wanted = min(math.ceil(used / MIB) * MIB, LARGEST_SPARE)
+        needed = COPIES * _size(self._file) + _size(self._log)
+        wanted = min(math.ceil(needed / MIB) * MIB, LARGEST_SPARE)
         space = measure_space(self._file.parent)
         return wanted if space is None else min(wanted, int(space.total * SPARE_SHARE))
 
