@@ -67,9 +67,10 @@ def test_what_a_job_finds_while_its_other_owner_is_deleted_stays(jobs):
 
 def test_a_sweep_completes_a_deletion_that_was_interrupted(jobs, monkeypatch):
     made = jobs.make()
-    with monkeypatch.context() as patch, pytest.raises(StoreRefusedError):
+    with monkeypatch.context() as patch:
         refuse_to_delete(patch, jobs, "steps/")
-        jobs.delete(made)
+        with pytest.raises(StoreRefusedError):
+            jobs.delete(made)
     jobs.eraser.sweep(max_bytes=10**9)
     assert_empty(jobs)
 
