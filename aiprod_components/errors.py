@@ -1,6 +1,6 @@
 """All errors of the product. Messages name the value at fault and the way out.
 
-`deployments.api.http.errors` maps them to HTTP and gRPC.
+`deployments.service.problems` maps them to HTTP and gRPC.
 """
 
 from collections.abc import Iterator
@@ -70,6 +70,21 @@ class ModerationError(InvalidRequestError):
     """The moderator has refused the prompt, an upload or a frame."""
 
     code = "moderation_blocked"
+
+
+class HostUnavailableError(InvalidRequestError):
+    """The `host` of a client's URL is away or busy, and may answer after `retry_after` seconds. Clients see its parent's code.
+
+    `is_rate_limit`: the pause is meant for all of its URLs.
+    """
+
+    def __init__(
+        self, message: str, *, field: str | None = None, host: str = "", retry_after: float = 0, is_rate_limit: bool = False
+    ) -> None:
+        super().__init__(message, field=field)
+        self.host = host
+        self.retry_after = retry_after
+        self.is_rate_limit = is_rate_limit
 
 
 class CancelledError(AiprodError):
@@ -226,6 +241,10 @@ class QuotaError(BusyError):
     """The tenant has used up its quota."""
 
     code = "quota_exceeded"
+
+
+class QuotaTooSmallError(QuotaError):
+    """The request alone exceeds the tenant's whole quota, so waiting does not help."""
 
 
 class MissingArtifactError(AiprodError):

@@ -18,12 +18,14 @@ class Failure(Enum):
 # An error has the row of its nearest class. Errors of libraries are translated where they arise.
 FAILURES: Mapping[type[BaseException], Failure] = {
     BaseException: Failure.PERMANENT,
+    errors.QuotaTooSmallError: Failure.PERMANENT,
     errors.BusyError: Failure.OUTAGE,
     errors.DatabaseUnavailableError: Failure.OUTAGE,
     errors.ModeratorBusyError: Failure.OUTAGE,
     errors.NotReadyError: Failure.OUTAGE,
     errors.StoreUnavailableError: Failure.OUTAGE,
     errors.WeightsChangedError: Failure.OUTAGE,
+    errors.HostUnavailableError: Failure.OBSTACLE,
     errors.ModeratorError: Failure.OBSTACLE,
     errors.QuotaError: Failure.OBSTACLE,
     errors.StorageFullError: Failure.OBSTACLE,
@@ -43,4 +45,4 @@ def is_transient(error: BaseException) -> bool:
 
 def asked_pause(error: BaseException) -> float:
     """Return the seconds that the error's sender has asked to wait, as by `Retry-After`, or 0."""
-    return error.retry_after if isinstance(error, errors.BusyError | errors.ModeratorBusyError) else 0.0
+    return error.retry_after if isinstance(error, errors.BusyError | errors.HostUnavailableError | errors.ModeratorBusyError) else 0.0

@@ -129,6 +129,7 @@ class JobRun:
 
         Raises UnavailableError when the database or the store is away.
         """
+        self._storage.artifacts.check_space()
         if self.job.attempt > 1:  # what ended the last attempt may have been the store: ask it before anything is computed
             self._storage.artifacts.check(self.prefix)
         found = self._results.find(is_repeated=self.job.attempt > 1 or self._tries > 0)
@@ -139,8 +140,11 @@ class JobRun:
         """Complete the job, and index the results that were not reported, in one transaction. None: the claim is lost."""
         hours = self._args.draft_hours if self.job.is_draft else self._args.retention_hours
         seconds = None if hours is None else hours * 3600
+        output = output | shape_in(self.receipts)
+        if self.job.is_streamed:  # by which a reader tells the stream's end from its deletion
+            output["parts"] = self._results.part_count
         with self._storage.database.write():
-            if job := self._storage.jobs.finish(Claim.of(self.job), output | shape_in(self.receipts), self.receipts, seconds):
+            if job := self._storage.jobs.finish(Claim.of(self.job), output, self.receipts, seconds):
                 record_reports(self.unrecorded, self._storage)
         return job
 

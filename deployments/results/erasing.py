@@ -27,6 +27,10 @@ class Eraser:
         storage = self._storage
         for job in ids:  # before any write to the database, for which a full disk has no room
             storage.artifacts.delete_under(job_folder(job))
+        storage.database.run_deletion(self._erase_results, ids)
+
+    def _erase_results(self, ids: Sequence[str]) -> None:
+        storage = self._storage
         with storage.database.write(lasts=False):
             storage.jobs.expire(ids)
             self._index.release(ids)
@@ -42,7 +46,7 @@ class Eraser:
             expired = [job.id for job in self._storage.jobs.expired(AT_ONCE + len(stuck)) if job.id not in stuck]
             for start in range(0, len(expired), JOBS_AT_ONCE):
                 stuck |= self._try_to_erase(expired[start : start + JOBS_AT_ONCE])
-            surplus = self._index.drop_surplus(max_bytes, AT_ONCE)
+            surplus = self._storage.database.run_deletion(self._index.drop_surplus, max_bytes, AT_ONCE)
             self._storage.artifacts.delete(*surplus)
             if not (expired or surplus) or len(stuck) >= AT_ONCE:  # then the store refuses all deletions
                 return
@@ -64,11 +68,12 @@ class Eraser:
         """Remove old batches, expired files, and what has no owner: a process died between a file and its row, or a report was lost."""
         storage = self._storage
         artifacts = storage.artifacts
-        storage.batches.purge()
-        artifacts.delete(*map(batch_file_key, storage.files.purge()))
+        artifacts.delete_abandoned()
+        storage.database.run_deletion(storage.batches.purge)
+        artifacts.delete(*map(batch_file_key, storage.database.run_deletion(storage.files.purge)))
         while gone := self._index.gone_owners(JOBS_AT_ONCE):
             self.erase(gone)
-        while ownerless := self._index.drop_ownerless(AT_ONCE):
+        while ownerless := storage.database.run_deletion(self._index.drop_ownerless, AT_ONCE):
             artifacts.delete(*ownerless)
         self._clear_loose()
 

@@ -92,6 +92,7 @@ LOCK = _in_order.where(_of_jobs).with_for_update(of=kept_steps)
 ONLY_THEIRS = select(*_owned_key).where(_of_jobs, ~_is_shared)
 DROP = delete(kept_steps).where(_at)
 DROP_BELOW = delete(kept_steps).where(_below(bindparam("folder", type_=kept_steps.c.location.type)))
+DISOWN_ENDED = delete(owners).where(owners.c.scope == bindparam("scope"), owners.c.identity == bindparam("identity"), ~_holds)
 DISOWN = delete(owners).where(_of_jobs)
 
 
@@ -133,6 +134,7 @@ class ResultIndex:
         """Drop the rows of results whose files are gone or damaged."""
         with self._database.write(lasts=False) as connection:
             connection.execute(DROP, {"locations": list(locations)})
+            _disown_ended(connection, locations)
 
     def release(self, ids: Collection[str]) -> None:
         """Note that jobs are being deleted.
@@ -182,7 +184,9 @@ class ResultIndex:
                     locations.append(location)
                     enough_bytes -= size
             # The condition again: a job may have found a result just before it was locked.
-            return list(connection.scalars(DROP.where(which).returning(kept_steps.c.location), {"locations": locations, **idle}))
+            dropped = list(connection.scalars(DROP.where(which).returning(kept_steps.c.location), {"locations": locations, **idle}))
+            _disown_ended(connection, dropped)
+        return dropped
 
     def owned(self, keys: Collection[Key]) -> set[Key]:
         """Return those results that have an owner which is not being deleted."""
@@ -194,6 +198,12 @@ class ResultIndex:
         with self._database.read() as connection:
             indexed = set(connection.scalars(select(kept_steps.c.location).where(_at), {"locations": list(locations)}))
             return {file for file in locations if file not in indexed and not _has(connection, Key.of_file(file), _holds)}
+
+
+def _disown_ended(connection: Connection, dropped: Collection[str]) -> None:
+    """Take dropped results from their ended owners: one that is made again is not what their videos were made from."""
+    if keys := [Key.of_file(location)._asdict() for location in dropped if location.startswith(STEPS)]:
+        connection.execute(DISOWN_ENDED, keys)
 
 
 def _has(connection: Connection, key: Key, owner: ColumnElement[bool]) -> bool:

@@ -51,6 +51,7 @@ class JobResults:
         # A part belongs to the job and not to an attempt: its clients go on at the same byte, whoever dies.
         numbers = {step.name: step.call.number for step in plan.steps if isinstance(step.call, EncodePart)}
         self._parts = {name: part_key(job.id, number, is_checked=args.checks_frames) for name, number in numbers.items()}
+        self.part_count = len(self._parts)
         self.keys = self._name_results(plan, args)
         self._sampled = sampled_step(plan) if job.is_draft or job.finished_from else None
         self._paused: Key | None = None  # the state between two sampler steps in which a draft ends

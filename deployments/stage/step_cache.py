@@ -44,14 +44,14 @@ class StepCache:
         if isinstance(source, Sealed):
             return source
         assert job is not None, "only a job's steps are kept"
-        known = self._memory.get(source.identity)
+        known = self._memory.get(source.location)
         if known is None:
             try:
                 known = from_bytes(self.store(job.artifacts).get(source.location))
             except MissingArtifactError as error:
                 error.location = source.location
                 raise
-            self._memory.put(source.identity, known)
+            self._memory.put(source.location, known)
         return known
 
     def keep(self, sealed: Sealed, job: ForJob) -> Future[int]:
@@ -60,7 +60,7 @@ class StepCache:
         When it could not be written, the future has 0; or the error, if a draft needs the result.
         """
         # Without receipts, as it will be read from the store: they are this job's, not those of another that finds the result.
-        self._memory.put(job.identity, replace(sealed, receipts=()))
+        self._memory.put(job.location, replace(sealed, receipts=()))
         return self._results.submit(self._write, sealed, job)
 
     def _write(self, sealed: Sealed, job: ForJob) -> int:

@@ -44,6 +44,14 @@ def test_lost_results_are_warned_of_once_and_for_all_attempts(jobs, source):
     assert source.job.id in warning
 
 
+def test_an_extension_warns_where_another_job_has_made_its_evicted_source_again(jobs):
+    source = jobs.make(num_frames=13)
+    jobs.eraser.sweep(max_bytes=0)
+    jobs.make(num_frames=13)
+    (warning,) = warnings(jobs, jobs.begin(shown={EXTENDED_FROM: source.job.id}, num_frames=21, extends=(13,)))
+    assert source.job.id in warning
+
+
 def test_a_stream_goes_on_after_its_stored_parts(jobs):
     first = jobs.compute(jobs.begin(**LONG))
     first.add_part(PART)
