@@ -17,9 +17,9 @@ from aiprod_components.stage_table import STAGES
 from aiprod_components.stages import stages_of
 from deployments.config.moderation import ModerationArgs
 from deployments.outgoing import OutgoingPolicy
+from deployments.scheduling.state import JOBS_PER_ROUND
 
 MOST_DAYS = 400  # of analytics
-JOBS_PER_ROUND = 8
 ORIGIN = re.compile(r"https?://[^/\s?#@,*]+")
 
 
@@ -148,7 +148,7 @@ class ApiArgs(_Strict):
 
     families         args of the families' applications; the first is the default model
     data             folder of database and artifacts; default: $AIPROD_DATA, then ~/.local/share/aiprod
-    database         postgresql+psycopg://…, needed on several machines
+    database         postgresql://…, as the provider hands it out; needed on several machines
     artifacts        s3://…, gs://… or az://…, needed on several machines
     links            false: files go through the API instead of from the bucket; or the bucket's address for clients (https://HOST)
     keys             true: every request needs an API key
@@ -156,6 +156,7 @@ class ApiArgs(_Strict):
     rate             requests that one key may send to each ingress replica (without keys: all clients together)
     retention_hours  how long finished videos are kept; null: until they are deleted, as `aiprod serve` does for one person
     draft_hours      how long drafts are kept, with what it takes to finish them
+    reserve_bytes    new work is refused while the disk of SQLite or of the artifacts has less free; default: a tenth of it, at most 1 GB
     outgoing         whether requests may name URLs, of media and webhooks
     """
 
@@ -169,6 +170,7 @@ class ApiArgs(_Strict):
     rate: str = "1200/minute"
     retention_hours: float | None = Field(default=24.0, gt=0)
     draft_hours: float = Field(default=168.0, gt=0)
+    reserve_bytes: int | None = Field(default=None, ge=0)
     queue: QueueArgs = QueueArgs()
     cache: CacheArgs = CacheArgs()
     outgoing: OutgoingPolicy = OutgoingPolicy()
@@ -258,12 +260,15 @@ class StageConfig(_Strict):
     `batch` is how many requests may take a sampler step together where that pays; default: 8 on a GPU, 1 otherwise. The last bits of a
     video depend on both, so with a number of threads and `batch: 1` the same request gives the same frames, whatever else is going on.
     `prompts` are encoded by each replica of `text_encoder` before it serves.
+    A replica is replaced when its work shows no sign of advance for `hung_seconds`, or when a single step takes `max_step_seconds`.
     """
 
     threads: Annotated[int, Field(ge=1, le=1024)] | Literal["auto"] = 1
     batch: int | None = Field(default=None, ge=1, le=64)
     weights: str | None = Field(default=None, min_length=1)
     prompts: list[Annotated[str, Field(min_length=1)]] = Field(default=[], max_length=256)
+    hung_seconds: float = Field(default=600.0, gt=0)
+    max_step_seconds: float = Field(default=7200.0, gt=0)
 
     @field_validator("threads", mode="wrap")
     @classmethod

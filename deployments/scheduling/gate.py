@@ -1,0 +1,73 @@
+"""Let a number of tasks work at a time, and choose the next one by the policy."""
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Hashable
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field
+
+from deployments.scheduling.policy import charge, choose
+from deployments.scheduling.standing import Standing
+from deployments.scheduling.state import Device, History
+
+
+@dataclass(frozen=True, eq=False)
+class _Waiter:
+    standing: Standing
+    since: float
+    expected: float
+    admitted: asyncio.Event = field(default_factory=asyncio.Event)
+    job: Hashable = field(default_factory=object)
+    place: str = ""
+
+
+class Gate:
+    """A semaphore for `size` tasks of one event loop. Tenants share it by cost and weight."""
+
+    def __init__(self, size: int) -> None:
+        self._size = size
+        self._inside = 0
+        self._waiters = list[_Waiter]()
+        self._history = History()
+
+    @asynccontextmanager
+    async def turn(self, standing: Standing, *, cost: float = 1.0) -> AsyncIterator[None]:
+        """Surround a piece of work. Its `cost` is positive, in any unit that all callers use."""
+        await self.enter(standing, cost=cost)
+        try:
+            yield
+        finally:
+            self.leave()
+
+    async def enter(self, standing: Standing, *, cost: float = 1.0) -> None:
+        """Wait for a turn, which lasts until `leave`."""
+        waiter = _Waiter(standing, time.monotonic(), cost)
+        self._waiters.append(waiter)
+        self._admit()
+        try:
+            await waiter.admitted.wait()
+        except asyncio.CancelledError:
+            if waiter.admitted.is_set():
+                self.leave()
+            else:
+                self._waiters.remove(waiter)
+            raise
+
+    def leave(self) -> None:
+        self._inside -= 1
+        # Not at once: a task that asks for its next turn right away takes part in the choice.
+        asyncio.get_running_loop().call_soon(self._admit)
+
+    def resize(self, size: int) -> None:
+        """Admit so many from now on. Those that are inside stay."""
+        self._size = size
+        self._admit()
+
+    def _admit(self) -> None:
+        while self._waiters and self._inside < self._size:
+            now = time.monotonic()
+            (first, *_), history = choose(self._waiters, self._history, Device(), now=now)
+            self._history = charge(history, first, seconds=first.expected, now=now)
+            self._waiters.remove(first)
+            self._inside += 1
+            first.admitted.set()

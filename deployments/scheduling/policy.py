@@ -1,0 +1,211 @@
+"""waiting calls and steps, the device, the history -> whose work goes next
+
+Each rule chooses among what the rule before has left:
+
+1. Class. The calls of batches go on only while no interactive call waits.
+2. Loaded weights. While a call needs weights moved, one family has the device for a round of jobs.
+3. Tenant. The one goes first that has had the fewest seconds for its weight.
+4. Urgency, within that tenant: the time waited, with the priority's head start, over the work left.
+
+All functions are pure. A caller asks `choose`, does one piece of work, and books it with `charge`.
+"""
+
+import math
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from typing import TypeVar
+
+from deployments.scheduling.state import Account, Device, History, Round, Served, Waiting
+
+SLICE_SECONDS = 0.5  # of lead before a job is interrupted: that moves states and changes LoRAs
+LINGER_SECONDS = 1.0  # that a shared device waits for the next call, which is on its way
+PATIENCE_SECONDS = 30.0
+PATIENCE_MOVES = 10  # so that exchanges of weights take about a tenth of the time at most
+
+W = TypeVar("W", bound=Waiting)
+
+
+def choose(
+    calls: Sequence[W],
+    history: History,
+    device: Device,
+    *,
+    now: float,
+) -> tuple[list[W], History]:
+    """Return the call that goes next, then those that may share its step; and the new history.
+
+    The list is empty while the device should wait for a call that is on its way.
+    """
+    first_class = min(call.standing.job_class for call in calls)
+    calls = [call for call in calls if call.standing.job_class == first_class]
+    after = _level_leads(calls, history)
+    if any(call.place in device.unloaded for call in calls):
+        calls, after = _choose_in_round(calls, after, device, now=now)
+        changes_family = after.round.family != history.round.family
+    else:
+        calls = rank(calls, after, now=now)
+        after = replace(after, round=Round(_family_of(calls[0])))
+        changes_family = False
+    first, *others = calls
+    if device.is_shared and _lingers(first, history.last, changes_family=changes_family, now=now):
+        return [], history
+    sharing = [call for call in others if _lead_over(call, first, after) <= _patience(device)]
+    return [first, *sharing], after
+
+
+def rank(calls: Sequence[W], history: History, *, now: float) -> list[W]:
+    """Sort calls whose weights are loaded by class, tenant and urgency."""
+    by_urgency = sorted(calls, key=lambda call: -_urgency(call, now))
+    return _sort_by_account(by_urgency, history)
+
+
+def charge(history: History, call: Waiting, *, seconds: float, now: float) -> History:
+    """Return the history after so many seconds of work for a call."""
+    lead = _lead_of(call, history) + seconds / call.standing.weight
+    return History(
+        leads={**history.leads, _account_of(call): lead},
+        worked_at={**history.worked_at, call.place: now},
+        round=Round(history.round.family, history.round.jobs | {call.job}),
+        last=Served(call.job, call.standing.job_class, now),
+    )
+
+
+def _urgency(call: Waiting, now: float) -> float:
+    """Return a number that grows without limit while a call waits, and faster for a short one."""
+    waited = now - call.since + call.standing.head_start
+    if waited < 0:  # by a negative priority; dividing would put long calls first
+        return waited * call.expected
+    return waited / call.expected if call.expected else math.inf
+
+
+def _sort_by_account(calls: list[W], history: History) -> list[W]:
+    """Sort by class and tenant, and keep the order within each. No priority counts here."""
+    if all(call.standing is calls[0].standing for call in calls):
+        return calls  # as in the capacity planner, which asks millions of times
+    leads = dict[Account, float]()
+    oldest = dict[Account, float]()
+    for call in calls:
+        account = _account_of(call)
+        lead = _lead_of(call, history)
+        if history.last is not None and call.job == history.last.job:
+            lead -= SLICE_SECONDS / call.standing.weight
+        leads[account] = min(lead, leads.get(account, math.inf))
+        oldest[account] = min(call.since, oldest.get(account, math.inf))
+
+    def order(call: W) -> tuple[int, float, float, str]:
+        account = _account_of(call)
+        return call.standing.job_class, leads[account], oldest[account], call.standing.tenant
+
+    return sorted(calls, key=order)
+
+
+def _level_leads(calls: Sequence[Waiting], history: History) -> History:
+    """Measure the leads in the calls' class from the least served tenant that waits.
+
+    So a tenant saves nothing up while it is away, and owes nothing for having used an idle device.
+    """
+    least = min(_lead_of(call, history) for call in calls)
+    leads = dict[Account, float]()
+    for (job_class, tenant), lead in history.leads.items():
+        if job_class != calls[0].standing.job_class:
+            leads[job_class, tenant] = lead
+        elif lead > least:
+            leads[job_class, tenant] = lead - least
+    return replace(history, leads=leads)
+
+
+def _choose_in_round(
+    calls: list[W],
+    history: History,
+    device: Device,
+    *,
+    now: float,
+) -> tuple[list[W], History]:
+    """Rank the calls that may go on in this round, or in the next if this one has none left.
+
+    Rounds are counted in jobs: seconds that suit pictures would swap models within one video.
+    """
+    calls = _drop_outranked(calls, now=now)
+    if not any(_is_in_round(call, history, device) for call in calls):
+        by_age = sorted(calls, key=lambda call: call.since - call.standing.head_start)
+        opener = _sort_by_account(by_age, history)[0]
+        history = replace(history, round=Round(_family_of(opener), frozenset({opener.job})))
+    calls = [call for call in calls if _is_in_round(call, history, device)]
+    calls = _prefer_loaded(calls, history, device, now=now)
+    ranked = rank(calls, history, now=now)
+    return list(_fill_round(ranked, history.round, device)), history
+
+
+def _drop_outranked(calls: list[W], *, now: float) -> list[W]:
+    """Put a priority before loaded weights, unless another tenant would wait for the exchange."""
+    if len({call.standing.tenant for call in calls}) > 1:
+        return calls
+    highest = max(call.standing.head_start for call in calls)
+    return [call for call in calls if now - call.since + call.standing.head_start >= highest]
+
+
+def _is_in_round(call: Waiting, history: History, device: Device) -> bool:
+    """Return whether a call's job belongs to the round, or may join it."""
+    if _family_of(call) != history.round.family:
+        return False
+    has_room = len(history.round.jobs) < device.jobs_per_round
+    is_ahead = _lead_of(call, history) * call.standing.weight > _patience(device)
+    return call.job in history.round.jobs or (has_room and not is_ahead)
+
+
+def _prefer_loaded(calls: list[W], history: History, device: Device, *, now: float) -> list[W]:
+    """Return the calls of the loaded stages, or those of the stage whose turn it is to be loaded."""
+    loaded = [call for call in calls if call.place not in device.unloaded]
+    others = [call for call in calls if call.place in device.unloaded]
+    due = now - _patience(device)
+    overdue = [call for call in others if max(call.since, device.moved_at) <= due]
+    if loaded and not overdue:
+        return loaded
+
+    def idle_since(call: W) -> float:
+        # By arrival alone, two long calls would keep a third stage out until one of them ends.
+        return max(call.since, history.worked_at.get(call.place, call.since))
+
+    place = min(overdue or others, key=idle_since).place
+    return [call for call in others if call.place == place]
+
+
+def _fill_round(ranked: list[W], current: Round, device: Device) -> Iterator[W]:
+    """Yield the calls that the round has room for, even if all of them share a step."""
+    jobs = set(current.jobs)
+    for call in ranked:
+        if len(jobs) < device.jobs_per_round:
+            jobs.add(call.job)
+        if call.job in jobs:
+            yield call
+
+
+def _lingers(call: Waiting, last: Served | None, *, changes_family: bool, now: float) -> bool:
+    """Return whether it is too early to hand the device to a batch, or to another family."""
+    if last is None or now - last.at >= LINGER_SECONDS:
+        return False
+    if call.standing.job_class == last.job_class:
+        return changes_family
+    return call.standing.job_class > last.job_class
+
+
+def _patience(device: Device) -> float:
+    """Return the seconds for which throughput may go before fairness."""
+    return max(PATIENCE_SECONDS, PATIENCE_MOVES * device.move_seconds)
+
+
+def _lead_over(call: Waiting, other: Waiting, history: History) -> float:
+    """Return the seconds of work by which a call's tenant is ahead of another's."""
+    return (_lead_of(call, history) - _lead_of(other, history)) * call.standing.weight
+
+
+def _lead_of(call: Waiting, history: History) -> float:
+    return history.leads.get(_account_of(call), 0.0)
+
+
+def _account_of(call: Waiting) -> Account:
+    return call.standing.job_class, call.standing.tenant
+
+
+def _family_of(call: Waiting) -> str:
+    return call.place.rpartition(".")[0]

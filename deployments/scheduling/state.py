@@ -1,0 +1,84 @@
+"""Describe what the policy decides by: the waiting calls, the device, and the work so far."""
+
+from collections.abc import Hashable, Mapping
+from dataclasses import dataclass, field
+from typing import Protocol
+
+from deployments.scheduling.standing import JobClass, Standing
+
+JOBS_PER_ROUND = 8
+
+Account = tuple[JobClass, str]  # a tenant's work in one class
+
+
+class Waiting(Protocol):
+    """A call that waits to begin, or for its next sampler step."""
+
+    @property
+    def standing(self) -> Standing: ...
+
+    @property
+    def job(self) -> Hashable: ...
+
+    @property
+    def place(self) -> str:
+        """The call's FAMILY.STAGE."""
+        ...
+
+    @property
+    def since(self) -> float:
+        """The time of its arrival."""
+        ...
+
+    @property
+    def expected(self) -> float:
+        """The estimated seconds of work that it has left."""
+        ...
+
+
+@dataclass(frozen=True)
+class Device:
+    """The device that the calls wait for.
+
+    is_shared     it serves several stages, so a job's next call comes here too
+    unloaded      the places that cannot compute unless weights are moved
+    moved_at      when weights were last moved
+    move_seconds  how long that exchange took
+    """
+
+    is_shared: bool = False
+    unloaded: frozenset[str] = frozenset()
+    moved_at: float = 0.0
+    move_seconds: float = 0.0
+    jobs_per_round: int = JOBS_PER_ROUND
+
+
+@dataclass(frozen=True)
+class Round:
+    """The family that has the device, and the jobs that have used it while others waited."""
+
+    family: str = ""
+    jobs: frozenset[Hashable] = frozenset()
+
+
+@dataclass(frozen=True)
+class Served:
+    """The job that the device has worked for, and when that work ended."""
+
+    job: Hashable
+    job_class: JobClass
+    at: float
+
+
+@dataclass(frozen=True)
+class History:
+    """What the policy remembers between two choices.
+
+    leads      seconds of work, over its weight, that an account is ahead of the least served one
+    worked_at  when each place last computed
+    """
+
+    leads: Mapping[Account, float] = field(default_factory=dict[Account, float])
+    worked_at: Mapping[str, float] = field(default_factory=dict[str, float])
+    round: Round = Round()
+    last: Served | None = None
