@@ -84,8 +84,9 @@ def open_storage(args: ApiArgs) -> Storage:
         gauges=GaugeReader(database),
         keys=KeyStore(database, pepper),
         tenants=TenantStore(database),
-        artifacts=ArtifactStore(args.artifacts_url, patience=BRIEF, links=args.links),
+        artifacts=ArtifactStore(args.artifacts_url, patience=BRIEF, links=args.links, reserve_bytes=args.reserve_bytes),
         pepper=pepper,
+        reserve_bytes=args.reserve_bytes,
     )
 
 
