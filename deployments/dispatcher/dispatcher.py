@@ -1,14 +1,12 @@
 """job table -> a claimed job -> its plan run on the stages -> where its video is, written into its row
 
-A dispatcher claims only as many jobs as it has slots for, and only those whose stages are there, so the others wait in the table.
-The jobs of batches have slots of their own, and are claimed only while others could be too.
+`claim_loop.py` claims the jobs of a dispatcher, and `job_worker.py` makes its attempts at them.
 Heartbeats renew its claims. Once a claim is lost, the database refuses what the dispatcher writes, and the job's calls are cancelled.
 """
 
 import asyncio
 import os
 import time
-from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -18,15 +16,14 @@ from typing import Any
 from prometheus_client.metrics_core import Metric
 from ray.serve.handle import DeploymentHandle
 
-from aiprod_components.errors import (
-    UnavailableError,
-)
+from aiprod_components.errors import UnavailableError
 from aiprod_components.plan import split_place
 from deployments.batches.feeder import Feeder
 from deployments.config.defaults import INGRESS
 from deployments.config.families import load_families
 from deployments.config.settings import ApiArgs, DispatcherConfig
 from deployments.dispatcher.attempt import Attempt, State
+from deployments.dispatcher.claim_loop import ClaimLoop
 from deployments.dispatcher.job_run import JobRun
 from deployments.dispatcher.job_worker import RETRY_SECONDS, JobWorker, log_retry
 from deployments.dispatcher.known_stages import KnownStages
@@ -35,12 +32,11 @@ from deployments.dispatcher.telemetry import DispatcherTelemetry
 from deployments.head.cluster import RAY, Cluster
 from deployments.head.drain import DrainState
 from deployments.head.notices import Notices
-from deployments.jobs.notifications import QUEUED, SURE_SECONDS, Listener
 from deployments.jobs.records import Claim, Job
 from deployments.jobs.threads import in_database_thread
 from deployments.messages.orders import Report, Wanted
 from deployments.results.reports import record_late_reports, record_reports
-from deployments.scheduling.standing import Standing
+from deployments.scheduling.standing import JobClass, Standing
 from deployments.stage.signing import check_provenance
 from deployments.storage.stores import Storage, check_shared_storage, open_storage
 from deployments.storage.threads import in_store_thread
@@ -64,24 +60,28 @@ class Dispatcher:
         check_shared_storage(args, machines=cluster.count_machines())
         if args.provenance is not None:
             check_provenance(args.provenance)
-        self._args = args
         self.storage: Storage = open_storage(args)
         loaded = load_families(args)
         self._stages = KnownStages(loaded.families, cluster)
         self._config = DispatcherConfig()
         self.owner = f"{os.uname().nodename}-{os.getpid()}-{os.urandom(4).hex()}"
         self._attempts: dict[Claim, Attempt] = {}
-        self._wake = asyncio.Event()
         self._loops: list[asyncio.Task[None]] = []
         self._heart: asyncio.Task[None] | None = None
         self._heart_thread = ThreadPoolExecutor(1, "heart")  # of its own: whatever else hangs, claims are renewed
         self._telemetry = DispatcherTelemetry(self.owner)
         self._ingress = cluster.peer(INGRESS)
         self._notices = Notices(self._tell_ingresses, about="ended jobs")
-        self._queued = Listener(self.storage.database, QUEUED, self._hear_of_job)
-        self._some_wait, self._looked_at = True, 0.0  # in the queue, for all that this dispatcher knows
         self._maintenance = Maintenance(args, self.storage, self._telemetry, cluster=cluster, stages=self._stages)
-        self._feeder = Feeder(args, loaded, self.storage, self._wake.set)
+        self._feeder = Feeder(args, loaded, self.storage, self._wake_claims)
+        self._claims = ClaimLoop(
+            self.owner,
+            self.storage,
+            args.queue,
+            stages=lambda: self._stages.now,
+            begin=self._begin,
+            notice_batches=self._feeder.notice,
+        )
         self._worker = JobWorker(
             args,
             loaded.families,
@@ -94,22 +94,21 @@ class Dispatcher:
         )
 
     async def reconfigure(self, user_config: Mapping[str, Any]) -> None:
-        self._config = self._maintenance.config = self._worker.config = DispatcherConfig.model_validate(user_config)
+        self._config = DispatcherConfig.model_validate(user_config)
+        self._claims.config = self._maintenance.config = self._worker.config = self._config
         if not self._loops:
             rounds = (self._claim_due, 0), (self._flush, FLUSH_SECONDS), (self._watch, 0), (self._feeder.feed, 0), *self._maintenance.rounds
             self._loops = [asyncio.create_task(self._repeat(act, pause)) for act, pause in rounds]
             self._heart = asyncio.create_task(self._repeat(self._beat, 0))
-            self._queued.start()
+            self._claims.listener.start()
             self._feeder.wake()
 
     async def wake(self) -> None:
         """Look at the queue now: a job has come."""
-        self._some_wait = True
-        self._wake.set()
+        self._claims.wake()
 
-    def _hear_of_job(self, payload: str | None) -> None:
-        """Look at the queue with the next poll. All dispatchers hear of each job, and one of them is woken for it."""
-        self._some_wait = True
+    def _wake_claims(self) -> None:
+        self._claims.wake()
 
     async def report(self, *reports: Report) -> Wanted:
         """Take a stage's messages about the steps of one job."""
@@ -179,10 +178,10 @@ class Dispatcher:
         return self._end(loops)
 
     async def _end(self, loops: Sequence[asyncio.Task[None]]) -> None:
-        self._queued.stop()
         self._feeder.stop()
         for task in loops:
             task.cancel()
+        await self._claims.stop(LAST_SECONDS)
         attempts = dict(self._attempts)
         ending = [attempt.task for attempt in attempts.values() if attempt.state is State.ENDING]
         for attempt in attempts.values():
@@ -214,65 +213,29 @@ class Dispatcher:
 
     async def _claim_due(self) -> None:
         """Claim as many jobs as there are slots for, then wait for a `wake` or POLL_SECONDS."""
-        # Noted here, where no claim is under way: who is told that this dispatcher drains can rely on its count of jobs.
-        if (is_draining := self._stages.now.is_draining) != self._maintenance.is_draining:
+        # Noted only while no claim is under way: who is told that this dispatcher drains can rely on its count of jobs.
+        is_draining = self._stages.now.is_draining
+        if is_draining != self._maintenance.is_draining and not self._claims.under_way:
             log.warning("the dispatcher %s", "claims no jobs until `aiprod drain --undo`" if is_draining else "claims jobs again")
             self._maintenance.is_draining = self._feeder.is_paused = is_draining
-        self._wake.clear()
-        if not self._queued.is_listening or time.monotonic() - self._looked_at > SURE_SECONDS:
-            self._some_wait = True
-        while self._some_wait and (slots := self._free_slots()):
-            self._some_wait, self._looked_at = False, time.monotonic()  # before the look, during which a job may come
-            claim = partial(self.storage.jobs.claim_some, self.owner, self._config.lease_seconds, slots, self._stages.now.missing)
-            try:
-                claimed = await in_database_thread(claim)
-            except UnavailableError:
-                self._some_wait = True  # no notification comes twice
-                raise
-            self._some_wait |= claimed.has_left_some
-            for job in claimed.jobs:
-                self._begin(job)
-            if claimed.has_batches:
-                self._feeder.notice()
-            if not claimed.jobs:
-                break
-        await self._claim_of_batches()
-        with suppress(TimeoutError):
-            async with asyncio.timeout(POLL_SECONDS):
-                await self._wake.wait()
+        await self._claims.fill_slots()
+        await self._claims.wait(POLL_SECONDS)
 
-    async def _claim_of_batches(self) -> None:
-        while self._feeder.has_jobs:
-            taken = Counter(attempt.job.family for attempt in self._attempts.values() if attempt.job.deadline is not None)
-            families = [family for family in self._free_slots() if taken[family] < self._config.slots]
-            claim = partial(self.storage.jobs.claim_of_batches, self.owner, self._config.lease_seconds, families, self._stages.now.missing)
-            if not families or (job := await in_database_thread(claim)) is None:
-                return
-            self._begin(job)
-            self._feeder.wake()
-
-    def _begin(self, job: Job) -> None:
-        standing = Standing(job.tenant, job_class=job.job_class, head_start=job.priority * self._args.queue.seconds_per_priority)
+    def _begin(self, job: Job, standing: Standing) -> None:
         attempt = self._attempts[Claim.of(job)] = Attempt(job, standing, self._worker.work)
         attempt.task.add_done_callback(lambda task: self._leave(attempt.claim))
-
-    def _free_slots(self) -> dict[str, int]:
-        """Each family has slots of its own: one whose stages do not answer holds up no other."""
-        taken = Counter(attempt.job.family for attempt in self._attempts.values() if attempt.job.deadline is None)
-        stages = self._stages.now
-        return (
-            {} if stages.is_draining else {family: free for family in stages.families if (free := self._config.slots - taken[family]) > 0}
-        )
+        if job.job_class is JobClass.BATCH:
+            self._feeder.wake()
 
     def _leave(self, claim: Claim) -> None:
-        if self._attempts.pop(claim).job.deadline is not None:
+        job = self._attempts.pop(claim).job
+        self._claims.free_slot(job)
+        if job.job_class is JobClass.BATCH:
             self._feeder.wake()
-        if self._some_wait:
-            self._wake.set()
 
     def _note_end(self, attempt: Attempt) -> None:
         if attempt.settled is not None and attempt.settled.completed_at is None:
-            self._some_wait = True
+            self._claims.expect_jobs()
         if not self.storage.database.notifies:
             self._notices.send(attempt.claim.id)
 
@@ -300,9 +263,9 @@ class Dispatcher:
         for attempt in self._attempts.values():
             for place in attempt.awaited & stages.absent.keys():
                 attempt.give_back(f"stage {place} has no replica: {stages.absent[place]}")
-        if not self._free_slots():  # then no look at the queue tells of batches, which must still be cancelled and expire
+        if not self._claims.free_slots():  # then no look at the queue tells of batches, which must still be cancelled and expire
             self._feeder.notice()
-        self._wake.set()
+        self._claims.wake()
         await asyncio.sleep(MISSING_SECONDS if stages.missing or not stages.families else SURVEY_SECONDS)
 
     async def _flush(self) -> None:

@@ -2,9 +2,10 @@
 
     store.py        JobStore, the interface for the rest of the server
     admission.py    create a job, within the limits of the queue and its tenant
-    claiming.py     claim the next job, in fair order
+    claiming.py     read the front of the queue, and claim a tenant's next jobs
     transitions.py  change a claimed job, if the claim still holds
-    notifications.py  what PostgreSQL says of changed jobs
+    announcing.py   tell other processes of changed jobs, through PostgreSQL; notifications.py: listen to that
+    pages.py        list jobs, files and batches
     outbox.py       webhooks to deliver
     batches.py      batches and their lines; files.py: the files of their requests and results
     keys.py         API keys and webhook secrets; tenants.py: limits of tenants

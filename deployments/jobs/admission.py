@@ -1,40 +1,48 @@
 """Create jobs: once for each idempotency key, and within the limits of the queue and the tenant.
 
-Each creation first locks the queue's one row. So counts are exact, a key is used once, and no job is older than one that a client has
-already listed. Counting reads the queue, so it is left out while a bound shows that there is room: each creation raises the bound, and each
-count sets it to the number of live jobs. The jobs of batches are outside these limits, but not outside the quota.
+Each creation first locks its tenant's row, and nothing that another tenant needs. So the tenant's
+limits are exact, a key is used once, and no job is older than one that the tenant has listed.
+
+Counting reads the queue, so it is left out while a bound shows that the tenant has room: each
+creation raises the bound, and each count sets it to the number of live jobs.
+The jobs of batches are outside the queue's limits, but not outside the quota.
 """
 
 import math
+import threading
+import time
 from typing import Any
 
-from sqlalchemy import ColumnElement, Connection, ScalarSelect, Table, bindparam, case, delete, func, insert, select, update
+from sqlalchemy import Connection, bindparam, delete, func, insert, select, update
 
 from aiprod_components.errors import IdempotencyError, QueueFullError, QuotaError
 from deployments.config.settings import QueueArgs
 from deployments.jobs.clock import Clock
 from deployments.jobs.database import Upsert
 from deployments.jobs.records import QUEUED, Job, NewJob
-from deployments.jobs.tables import fairness, is_claimed, is_ordinary, is_queued, jobs, spending, tenants
+from deployments.jobs.tables import is_claimed, is_interactive, is_queued, jobs, spending, tenants
+from deployments.jobs.tenants import NEXT_TIME
 from deployments.jobs.transitions import JOB
+from deployments.scheduling.standing import JobClass
 
 HOURS = 24  # that a quota covers
 QUOTA_RETRY_SECONDS = 120  # the longest `Retry-After` of the API; the quota itself takes hours
-TICK = 1e-6  # seconds between two jobs at least, so that no two have the same time
+UNCOUNTED_SHARE = 0.01  # of the room in the whole queue, which a process may fill before it counts again
+UNCOUNTED_SECONDS = 10.0
 INITIAL: dict[str, Any] = {"status": QUEUED, "attempt": 0, "lost": 0, "begun": False, "progress": {}, "stages": [], "version": 1}
 
-_after = fairness.c.last_created_at + TICK
-LOCK_QUEUE = (  # and take a creation time that is later than every earlier one
-    update(fairness)
-    .values(last_created_at=case((Clock() > _after, Clock()), else_=_after), live_bound=fairness.c.live_bound + 1)
-    .returning(fairness.c.last_created_at, fairness.c.live_bound)
-)
-ADD_TO_TENANT = Upsert(
+ADD_TO_TENANT = Upsert(  # `lock_tenant` and the tenant's limits in one statement
     tenants,
-    lambda new: {"live_bound": tenants.c.live_bound + 1},
-    returning=(tenants.c.live_bound, tenants.c.max_queued, tenants.c.max_cost_per_day),
+    lambda new: {**NEXT_TIME, "live_bound": tenants.c.live_bound + 1},
+    returning=(tenants.c.last_created_at, tenants.c.live_bound, tenants.c.max_queued, tenants.c.max_cost_per_day),
     finish_tag=0.0,
+    last_created_at=Clock(),
 )
+_count = select(func.count()).select_from(jobs).where(is_interactive)
+_count_own = _count.where(jobs.c.tenant == bindparam("of_tenant"))
+COUNT_ALL = _count.where(is_queued)
+COUNT_OWN = select(_count_own.where(is_queued).scalar_subquery(), _count_own.where(is_claimed).scalar_subquery())
+SET_BOUND = update(tenants).where(tenants.c.tenant == bindparam("of_tenant"))
 BY_KEY = select(*JOB).where(jobs.c.tenant == bindparam("tenant"), jobs.c.idempotency_key == bindparam("key"))
 SPEND = Upsert(spending, lambda new: {"cost": spending.c.cost + new.cost}, returning=(spending.c.cost,))
 _own = spending.c.tenant == bindparam("tenant")
@@ -43,19 +51,47 @@ SPENT = select(func.sum(spending.c.cost)).where(_own, spending.c.hour > bindpara
 ADD_JOB = insert(jobs).returning(*JOB)
 
 
-def admit(connection: Connection, job: NewJob, *, limits: QueueArgs) -> tuple[Job, bool]:
+class QueueRoom:
+    """Keeps one process to the limit of all tenants' queued jobs, without a lock in the database.
+
+    The queue can exceed it by UNCOUNTED_SHARE for each process, and by the jobs that are being
+    committed during a count: one for each other tenant.
+    """
+
+    def __init__(self, limit: int) -> None:
+        self._limit = limit
+        self._allowance = 0
+        self._valid_until = 0.0
+        self._lock = threading.Lock()
+
+    def take(self, connection: Connection) -> None:
+        """Take the room for one job. Raises QueueFullError."""
+        with self._lock:
+            if self._allowance > 0 and time.monotonic() < self._valid_until:
+                self._allowance -= 1
+                return
+        room = self._limit - connection.scalars(COUNT_ALL).one()
+        with self._lock:
+            self._allowance = int(room * UNCOUNTED_SHARE)
+            self._valid_until = time.monotonic() + UNCOUNTED_SECONDS
+        if room <= 0:
+            raise QueueFullError(f"queue limit reached: {self._limit} videos are waiting; try again when some have started")
+
+
+def admit(connection: Connection, job: NewJob, *, limits: QueueArgs, room: QueueRoom) -> tuple[Job, bool]:
     """Create a job. Return it, and whether it existed before. Raises IdempotencyError, QueueFullError or QuotaError."""
-    created_at, bound = connection.execute(LOCK_QUEUE).one()
+    own = ADD_TO_TENANT(connection, {"tenant": job.tenant}).one()
     if job.idempotency_key is not None and (known := find_by_key(connection, job.tenant, job.idempotency_key, job.body_hash)) is not None:
         return known, True
-    own = ADD_TO_TENANT(connection, {"tenant": job.tenant}).one()
-    most, max_cost = limits.max_queued if own.max_queued is None else own.max_queued, own.max_cost_per_day
-    if job.deadline is None:
-        if (own.live_bound is None or own.live_bound > most) and _count_queued(connection, tenants, tenant=job.tenant) >= most:
+    if job.job_class is JobClass.INTERACTIVE:
+        most = limits.max_queued if own.max_queued is None else own.max_queued
+        may_be_full = own.live_bound is None or own.live_bound > most
+        if may_be_full and _count_queued(connection, job.tenant) >= most:
             raise QueueFullError(f"queue limit reached: {most} of your videos are waiting; try again when one has started, or cancel one")
-        if (bound is None or bound > limits.max_queued_of_all) and _count_queued(connection, fairness) >= limits.max_queued_of_all:
-            raise QueueFullError(f"queue limit reached: {limits.max_queued_of_all} videos are waiting; try again when some have started")
-    _spend(connection, job, hour=_hour(created_at), max_cost=limits.max_cost_per_day if max_cost is None else max_cost)
+        room.take(connection)
+    created_at = own.last_created_at
+    max_cost = limits.max_cost_per_day if own.max_cost_per_day is None else own.max_cost_per_day
+    _spend(connection, job, hour=_hour(created_at), max_cost=max_cost)
     rank = created_at - job.priority * limits.seconds_per_priority
     values = vars(job) | INITIAL | {"created_at": created_at, "not_before": created_at, "rank": rank}
     return Job(*connection.execute(ADD_JOB, values).one()), False
@@ -80,17 +116,10 @@ def find_by_key(connection: Connection, tenant: str, key: str, body_hash: str | 
     return Job(**row)
 
 
-def _count_queued(connection: Connection, bounded: Table, *, tenant: str | None = None) -> int:
-    """Count the queued jobs of a tenant or of all, and store their bound. It includes the new job, and those that may be requeued."""
-
-    def own(table: Table) -> list[ColumnElement[bool]]:
-        return [] if tenant is None else [table.c.tenant == tenant]
-
-    def count(status: ColumnElement[bool]) -> ScalarSelect[int]:
-        return select(func.count()).select_from(jobs).where(status, is_ordinary, *own(jobs)).scalar_subquery()
-
-    queued, claimed = connection.execute(select(count(is_queued), count(is_claimed))).one()
-    connection.execute(update(bounded).where(*own(bounded)).values(live_bound=queued + claimed + 1))
+def _count_queued(connection: Connection, tenant: str) -> int:
+    """Count a tenant's queued jobs, and store their bound. It includes the new job, and those that may be requeued."""
+    queued, claimed = connection.execute(COUNT_OWN, {"of_tenant": tenant}).one()
+    connection.execute(SET_BOUND, {"of_tenant": tenant, "live_bound": queued + claimed + 1})
     return queued
 
 
@@ -108,5 +137,5 @@ def _spend(connection: Connection, job: NewJob, *, hour: int, max_cost: float) -
         connection.execute(FORGET_SPENT, old)
 
 
-def _hour(time: float) -> int:
-    return int(time // 3600)
+def _hour(seconds: float) -> int:
+    return int(seconds // 3600)

@@ -15,6 +15,7 @@ from deployments.jobs.clock import Clock
 from deployments.jobs.database import Database
 from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, Job, StepReceipt
 from deployments.jobs.tables import ended_findings, ended_jobs, ended_steps
+from deployments.scheduling.standing import JobClass
 
 DAY, HOUR = 86_400, 3600
 EPOCH = date(1970, 1, 1)
@@ -131,7 +132,7 @@ def _job_row(job: Job) -> dict[str, Any]:
         "pipeline": job.pipeline,
         "status": job.status,
         "error": (job.error or {}).get("code"),
-        "wait_seconds": None if job.started_at is None or job.deadline is not None else job.started_at - job.created_at,
+        "wait_seconds": None if job.started_at is None or job.job_class is JobClass.BATCH else job.started_at - job.created_at,
         "total_seconds": job.ended_at - job.created_at,
         # A failed job may have been tried several times, and counts whole.
         "cost": job.cost * job.progress.get("percent", 0) / 100 if job.status == CANCELLED else job.cost,

@@ -1,204 +1,152 @@
-"""Claim the next job, so that tenants share the replicas by cost and weight.
+"""the front of the queue -> turns, by `scheduling/queue.py` -> a transaction for each turn
 
-This is start-time fair queueing (Goyal, Vin and Cheng, 1997):
+Reading the queue takes no lock. A turn locks its tenant's account and jobs, and nothing that
+another tenant needs. So dispatchers that read at the same moment may give the same tenant a turn.
+Each then claims that tenant's next jobs and charges it, and the other tenants catch up afterwards.
 
-    virtual time  start tag of the job that was claimed last
-    start tag     of a tenant: the virtual time, or the finish tag of its last job if that is later; the smallest is served next
-    finish tag    of a job: its tenant's start tag + cost / weight
-
-A new tenant is served next, and nobody collects turns by staying away. Tags are computed when a job is claimed, not when it is created. So
-no tags of waiting jobs change when a tenant comes, or a job gets another priority or is cancelled. Within a tenant jobs are ordered by
-rank: creation time minus a head start in seconds for their priority.
-
-The jobs of batches have no part in this. They are claimed for slots of their own: of the tenant that has the fewest jobs running for its
-weight, the one with the earliest deadline.
+The virtual time has no row of its own: it is the latest that any account of the class has noted.
 """
 
-from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Collection, Sequence
 from functools import cache, lru_cache
 from typing import Any, NamedTuple
 
 from sqlalchemy import (
     CTE,
+    Column,
     ColumnElement,
+    CompoundSelect,
     Connection,
     Double,
-    Row,
+    FromClause,
+    Integer,
     ScalarSelect,
     Select,
     and_,
     bindparam,
     case,
     func,
-    literal,
     literal_column,
     or_,
     select,
     true,
-    type_coerce,
     union_all,
     update,
 )
 from sqlalchemy.sql.dml import ReturningUpdate
 
 from deployments.config.settings import QueueArgs
-from deployments.jobs.clock import Clock
+from deployments.jobs.clock import Clock, later
 from deployments.jobs.database import Upsert
-from deployments.jobs.records import IN_PROGRESS, Claimed, Job
-from deployments.jobs.tables import batches, fairness, is_claimed, is_ordinary, is_queued, is_unended, jobs, tenants
+from deployments.jobs.records import IN_PROGRESS, Job
+from deployments.jobs.tables import IS_OF_CLASS, accounts, batches, is_claimed, is_interactive, is_queued, is_unended, jobs, tenants
 from deployments.jobs.transitions import apply, change
 from deployments.jobs.work import mark_of
+from deployments.scheduling.queue import Account, Candidate, ClassQueue, Slots, Turn
+from deployments.scheduling.standing import JobClass
 
-VIRTUAL_TIME = select(fairness.c.virtual_time).with_for_update()
-SET_TIME = update(fairness)
-CHARGE = Upsert(tenants, lambda new: {"finish_tag": new.finish_tag})
-WEIGHT = func.coalesce(tenants.c.weight, 1.0)  # a tenant's share, relative to the others
-_latest = select(func.max(tenants.c.finish_tag)).scalar_subquery()
-# Whether a job waits, the latest finish tag if it is ahead of the virtual time, and whether a batch is live.
-BACKLOG = select(
-    select(literal_column("1")).select_from(jobs).where(is_queued, is_ordinary).exists(),
-    case((_latest > fairness.c.virtual_time, _latest)),
-    select(batches.c.id).where(is_unended).exists(),
-).select_from(fairness)
-FRONT, SAMPLED = 1000, 100  # of a long queue the first so many jobs are listed, and then each so-manieth of a tenant
+AT_ONCE = 16  # jobs that a dispatcher claims after one look at the queue
+FRONT = 1000  # of a long queue, so many jobs are listed
+SAMPLED = 100  # and behind them, one in so many of each tenant
+
+ONE = literal_column("1", Integer)  # as a parameter, a limit makes PostgreSQL plan at each call
+WEIGHT = func.coalesce(tenants.c.weight, 1.0)
+FINISH_TAG = func.coalesce(accounts.c.finish_tag, 0.0)
+UNPAID = case((jobs.c.attempt == 0, jobs.c.cost), else_=0.0)  # no tenant pays for lost workers
+# The order of a tenant's jobs, as `Candidate` and the indexes of queued jobs have it.
+ORDER: dict[JobClass, tuple[Column[Any], ...]] = {
+    JobClass.INTERACTIVE: (jobs.c.rank, jobs.c.id),
+    JobClass.BATCH: (jobs.c.deadline, jobs.c.rank, jobs.c.id),
+}
+
+_of_class = accounts.c.job_class == bindparam("of_class")
+LOCK_ACCOUNT = Upsert(accounts, lambda new: {"finish_tag": accounts.c.finish_tag}, finish_tag=0.0, virtual_time=0.0)
+CHARGE = (
+    update(accounts)
+    .where(_of_class, accounts.c.tenant == bindparam("of_tenant"))
+    .values(
+        finish_tag=later(accounts.c.finish_tag, bindparam("start", type_=Double)) + bindparam("charge", type_=Double),
+        virtual_time=later(accounts.c.virtual_time, bindparam("time", type_=Double)),
+    )
+)
+_last = select(accounts.c.tenant).where(_of_class, accounts.c.finish_tag == bindparam("tag")).limit(ONE)
+END_BUSY_PERIOD = (
+    update(accounts)
+    .where(_of_class, accounts.c.tenant == _last.with_for_update(skip_locked=True).scalar_subquery())
+    .values(virtual_time=later(accounts.c.virtual_time, accounts.c.finish_tag))
+)
 
 
 class Waiting(NamedTuple):
-    """A queued job. The next one has place 1."""
+    """A queued job. The next one has position 1."""
 
     id: str
     tenant: str
     rank: float
-    place: int
+    position: int
 
 
-def claim_some(
+def read_queues(
     connection: Connection,
-    owner: str,
+    slots: Slots,
     *,
-    lease_seconds: float,
-    slots: Mapping[str, int],
+    missing: frozenset[str],
+    without: Collection[str],
     limits: QueueArgs,
-    most: int,
-    missing: frozenset[str] = frozenset(),
-) -> Claimed:
-    """Claim for `owner` the next jobs that need no `missing` FAMILY.STAGE: of each family as many as it has `slots`, in all `most`."""
-    free, claimed = Counter(slots), list[Job]()
+) -> tuple[dict[JobClass, ClassQueue], bool]:
+    """Return the front of each class's queue, and whether a batch is live.
 
-    def turns(virtual_time: float) -> Sequence[Row[str, str, float, float]]:
-        statement = _turns(tuple(sorted(+free)), missing, limits.max_running)
-        return connection.execute(statement, {"virtual_time": virtual_time}).all()
-
-    # Most looks find nothing, and take no lock: a dispatcher whose host vanishes while it has this one holds up all claims and creations.
-    waits, debt, has_batches = connection.execute(BACKLOG).one()
-    if not (turns(0.0) if waits else debt):
-        return Claimed([], bool(waits), bool(has_batches))
-    virtual_time = before = connection.scalars(VIRTUAL_TIME).one()
-    while +free and len(claimed) < most:
-        for turn in turns(virtual_time):
-            whose = {"of_tenant": turn.tenant, "of_family": turn.family}
-            if found := apply(connection, _claim_first(missing), **whose, owner=owner, seconds=lease_seconds):
-                break
-        else:
-            break
-        (job,) = found
-        if job.attempt == 1:  # the tenant does not pay for lost workers
-            CHARGE(connection, {"tenant": job.tenant, "finish_tag": turn.start + job.cost / turn.weight})
-            virtual_time = turn.start
-        claimed.append(job)
-        free[job.family] -= 1
-    waits, debt, has_batches = connection.execute(BACKLOG).one()
-    if not waits and debt and +free and len(claimed) < most:
-        # A busy period ends, and all start equally. Else a tenant that had used an idle machine would wait behind another's whole backlog.
-        virtual_time = debt
-    if virtual_time != before:
-        connection.execute(SET_TIME, {"virtual_time": virtual_time})
-    return Claimed(claimed, bool(waits), bool(has_batches))
+    Candidates need no `missing` FAMILY.STAGE, and are of no tenant in `without`.
+    """
+    queues: dict[JobClass, ClassQueue] = {}
+    rows = connection.execute(_overview()).all()
+    for row in rows:
+        job_class = JobClass(row.job_class)
+        candidates = defaultdict[Account, list[Candidate]](list)
+        if row.length and (free := slots.get(job_class)):
+            families = tuple(sorted(free))
+            front = _front(job_class, families, missing, limits.max_running, connection.dialect.name)
+            lengths = {f"slots_{index}": min(free[family], AT_ONCE) for index, family in enumerate(families)}
+            for tenant, weight, finish_tag, may_start, *job in connection.execute(front, lengths).all():
+                if tenant not in without:
+                    candidates[Account(tenant, weight, finish_tag, may_start)].append(Candidate(*job))
+        queues[job_class] = ClassQueue(row.length, row.virtual_time, row.last_finish_tag, candidates)
+    return queues, bool(rows[0].has_batches)
 
 
-def claim_of_batches(
-    connection: Connection, owner: str, *, lease_seconds: float, families: Sequence[str], limits: QueueArgs, missing: frozenset[str]
-) -> Job | None:
-    """Claim for `owner` the next job of a batch that is of one of the `families`, and needs no `missing` FAMILY.STAGE."""
-    for turn in connection.execute(_turns(tuple(sorted(families)), missing, limits.max_running, of_batches=True)).all():
-        whose = {"of_tenant": turn.tenant, "of_family": turn.family}
-        if found := apply(connection, _claim_first(missing, of_batches=True), **whose, owner=owner, seconds=lease_seconds):
-            return found[0]
-    return None
+def claim_turn(
+    connection: Connection,
+    turn: Turn,
+    *,
+    owner: str,
+    lease_seconds: float,
+    missing: frozenset[str],
+    limits: QueueArgs,
+) -> list[Job]:
+    """Claim a tenant's next jobs, and charge them to its account."""
+    # First, so that the count of its running jobs includes those of other dispatchers.
+    LOCK_ACCOUNT(connection, {"tenant": turn.tenant, "job_class": turn.job_class.value})
+    claim = _claim_first(turn.job_class, missing, limits.max_running)
+    claimed: list[Job] = []
+    for family in turn.families:
+        claimed += apply(connection, claim, of_tenant=turn.tenant, of_family=family, owner=owner, seconds=lease_seconds)
+    if cost := sum(job.cost for job in claimed if job.attempt == 1):
+        account = {"of_tenant": turn.tenant, "of_class": turn.job_class.value}
+        tags = {"start": turn.start_tag, "charge": cost / turn.weight, "time": turn.virtual_time}
+        connection.execute(CHARGE, account | tags)
+    return claimed
+
+
+def end_busy_period(connection: Connection, job_class: JobClass, last_finish_tag: float) -> None:
+    """Advance the virtual time of an empty queue, so that all tenants start equally."""
+    connection.execute(END_BUSY_PERIOD, {"of_class": job_class.value, "tag": last_finish_tag})
 
 
 def count_waiting_for(connection: Connection, places: Sequence[str]) -> dict[str, int]:
     """Count the queued jobs that need each FAMILY.STAGE."""
     counts = select(*(func.count().filter(needs_stage(place)) for place in places)).select_from(jobs).where(is_queued)
     return dict(zip(places, connection.execute(counts).one(), strict=True))
-
-
-def queue_order(connection: Connection) -> list[Waiting]:
-    """Return queued jobs in the order of claims, if no other job is created: the FRONT, and of each tenant samples and both ends."""
-    return [Waiting(*row) for row in connection.execute(_queue_order())]
-
-
-@cache
-def _queue_order() -> Select[str, str, float, int]:
-    own: dict[str, Any] = {"partition_by": jobs.c.tenant, "order_by": (jobs.c.rank, jobs.c.id)}
-    before = func.sum(case((jobs.c.attempt == 0, jobs.c.cost), else_=0.0)).over(**own, rows=(None, -1))
-    start = _later(fairness.c.virtual_time, func.coalesce(tenants.c.finish_tag, 0.0)) + func.coalesce(before, 0.0) / WEIGHT
-    is_sample = or_(func.row_number().over(**own) % SAMPLED == 1, func.lead(jobs.c.id).over(**own).is_(None))
-    queue = jobs.outerjoin(tenants, tenants.c.tenant == jobs.c.tenant).join(fairness, true())
-    tagged = select(jobs.c.id, jobs.c.tenant, jobs.c.rank, start.label("start"), is_sample.label("is_sample"))
-    job = tagged.select_from(queue).where(is_queued, is_ordinary).subquery().c
-    place = func.row_number().over(order_by=(job.start, job.rank, job.tenant, job.id)).label("place")
-    placed = select(job.id, job.tenant, job.rank, job.is_sample, place).subquery().c
-    return select(placed.id, placed.tenant, placed.rank, placed.place).where(or_(placed.place <= FRONT, placed.is_sample)).order_by("place")
-
-
-@lru_cache
-def _turns(
-    families: Sequence[str], missing: frozenset[str], max_running: int, *, of_batches: bool = False
-) -> Select[str, str, float, float]:
-    """Select the tenants and families that have a job which may run, the next one first. Reads one job of each, not the whole backlog.
-
-    Unless it is `of_batches`, it has the parameter `virtual_time`.
-    """
-    backlogged, wanted = _backlogged_tenants(), union_all(*(select(literal(family).label("family")) for family in families)).cte("wanted")
-    order = _order(of_batches=of_batches)
-    rank = select(order[0]).where(_waiting(backlogged.c.tenant, wanted.c.family, missing, of_batches=of_batches)).order_by(*order).limit(1)
-    heads = (
-        select(backlogged.c.tenant, wanted.c.family, rank.correlate(backlogged, wanted).scalar_subquery().label("rank"))
-        .select_from(backlogged.join(wanted, true()))
-        .where(backlogged.c.tenant.is_not(None))
-        .cte("heads")
-    )
-    running = _running(heads.c.tenant, of_batches=of_batches)
-    tag = _later(bindparam("virtual_time", type_=Double), func.coalesce(tenants.c.finish_tag, 0.0))
-    start = (type_coerce(running / WEIGHT, Double[float]()) if of_batches else tag).label("start")
-    return (
-        select(heads.c.tenant, heads.c.family, start, WEIGHT.label("weight"))
-        .select_from(heads.outerjoin(tenants, tenants.c.tenant == heads.c.tenant))
-        .where(heads.c.rank.is_not(None), running < func.coalesce(tenants.c.max_running, max_running))
-        .order_by(start, heads.c.rank, heads.c.tenant)
-    )
-
-
-def _backlogged_tenants() -> CTE:
-    """Select the tenants with queued jobs, with one index lookup for each; the last row is null."""
-    # All columns of the partial index of queued jobs, so that the planner takes none that also has the ended jobs.
-    order = (jobs.c.tenant, jobs.c.family, jobs.c.rank, jobs.c.id)
-    in_order = select(jobs.c.tenant).where(is_queued).order_by(*order).limit(1)
-    backlogged = select(in_order.scalar_subquery().label("tenant")).cte("backlogged", recursive=True)
-    following = in_order.where(jobs.c.tenant > backlogged.c.tenant).correlate(backlogged).scalar_subquery()
-    return backlogged.union_all(select(following).where(backlogged.c.tenant.is_not(None)))
-
-
-def _order(*, of_batches: bool) -> list[ColumnElement[Any]]:
-    """Return the columns that order the jobs of one tenant."""
-    return [*([jobs.c.deadline] if of_batches else []), jobs.c.rank, jobs.c.id]
-
-
-def _waiting(tenant: Any, family: Any, missing: frozenset[str], *, of_batches: bool) -> ColumnElement[bool]:
-    kind, can_run = ~is_ordinary if of_batches else is_ordinary, (~needs_stage(place) for place in sorted(missing))
-    return and_(is_queued, kind, jobs.c.tenant == tenant, jobs.c.family == family, jobs.c.not_before <= Clock(), *can_run)
 
 
 def needs_stage(place: str) -> ColumnElement[bool]:
@@ -209,26 +157,128 @@ def needs_stage(place: str) -> ColumnElement[bool]:
     return or_(is_own, work.contains(mark_of(place), autoescape=True))
 
 
-def _running(tenant: ColumnElement[str], *, of_batches: bool) -> ScalarSelect[int]:
-    """Count a tenant's claimed jobs. Those of batches count only against batches."""
-    counted = select(func.count()).select_from(jobs).where(is_claimed, jobs.c.tenant == tenant)
-    return (counted if of_batches else counted.where(is_ordinary)).scalar_subquery()
+def queue_order(connection: Connection) -> list[Waiting]:
+    """Return interactive jobs in the order of claims, if no other is created: the FRONT, and of each tenant samples and both ends."""
+    return [Waiting(*row) for row in connection.execute(_queue_order())]
+
+
+@cache
+def _queue_order() -> Select[str, str, float, int]:
+    job_class = JobClass.INTERACTIVE
+    own: dict[str, Any] = {"partition_by": jobs.c.tenant, "order_by": ORDER[job_class]}
+    before = func.coalesce(func.sum(UNPAID).over(**own, rows=(None, -1)), 0.0)
+    start = later(_latest(accounts.c.virtual_time, job_class), FINISH_TAG) + before / WEIGHT
+    is_sample = or_(func.row_number().over(**own) % SAMPLED == 1, func.lead(jobs.c.id).over(**own).is_(None))
+    tagged = select(jobs.c.id, jobs.c.tenant, jobs.c.rank, jobs.c.created_at, start.label("start"), is_sample.label("is_sample"))
+    job = tagged.select_from(_with_accounts(jobs, job_class)).where(is_queued, is_interactive).subquery().c
+    # A job that was charged before has the start tag of its tenant's next one, and must stay ahead of it.
+    since = func.max(job.created_at).over(partition_by=(job.tenant, job.start), order_by=(job.rank, job.id))
+    job = select(*job, since.label("since")).subquery().c
+    position = func.row_number().over(order_by=(job.start, job.since, job.tenant, job.rank, job.id))
+    job = select(job.id, job.tenant, job.rank, job.is_sample, position.label("position")).subquery().c
+    is_listed = or_(job.position <= FRONT, job.is_sample)
+    return select(job.id, job.tenant, job.rank, job.position).where(is_listed).order_by(job.position)
+
+
+@cache
+def _overview() -> CompoundSelect[Any]:
+    """Select a row for each class. Its queue is counted only as far as to see that jobs will be left."""
+
+    def of(job_class: JobClass) -> Select[Any]:
+        queued = select(ONE).select_from(jobs).where(is_queued, IS_OF_CLASS[job_class])
+        in_order = queued.order_by(jobs.c.tenant, jobs.c.family, *ORDER[job_class])  # of the class's index
+        front = in_order.limit(literal_column(str(AT_ONCE + 1))).subquery()
+        return select(
+            literal_column(str(job_class.value)).label("job_class"),
+            select(func.count()).select_from(front).label("length"),
+            _latest(accounts.c.virtual_time, job_class).label("virtual_time"),
+            _latest(accounts.c.finish_tag, job_class).label("last_finish_tag"),
+            select(batches.c.id).where(is_unended).exists().label("has_batches"),
+        )
+
+    return union_all(*map(of, JobClass))
 
 
 @lru_cache
-def _claim_first(missing: frozenset[str], *, of_batches: bool = False) -> ReturningUpdate[Any]:
+def _front(
+    job_class: JobClass,
+    families: Sequence[str],
+    missing: frozenset[str],
+    max_running: int,
+    dialect: str,
+) -> CompoundSelect[Any]:
+    """Select the fields of Account and Candidate for each tenant's first `slots_N` jobs of family N."""
+    backlogged = _backlogged_tenants(job_class)
+    may_start = func.coalesce(tenants.c.max_running, max_running) - _running(backlogged.c.tenant, job_class)
+    account = (
+        select(backlogged.c.tenant, WEIGHT.label("weight"), FINISH_TAG.label("finish_tag"), may_start.label("may_start"))
+        .select_from(_with_accounts(backlogged, job_class))
+        .where(backlogged.c.tenant.is_not(None))
+        .cte("account")
+        .prefix_with("MATERIALIZED")  # else a tenant's running jobs are counted for each candidate
+    )
+    candidate = (func.coalesce(jobs.c.deadline, 0.0), jobs.c.rank, jobs.c.created_at, jobs.c.family, UNPAID)
+
+    def of(index: int, family: str) -> Select[Any]:
+        first = _runnable(account.c.tenant, family, job_class, missing).limit(bindparam(f"slots_{index}")).correlate(account)
+        if dialect == "sqlite":  # it has no LATERAL, and PostgreSQL would test this condition for all jobs
+            return select(account, *candidate).join_from(account, jobs, jobs.c.id.in_(first))
+        found = first.with_only_columns(*candidate).lateral()
+        return select(account, found).join_from(account, found, true())
+
+    return union_all(*(of(index, family) for index, family in enumerate(families)))
+
+
+@lru_cache
+def _claim_first(job_class: JobClass, missing: frozenset[str], max_running: int) -> ReturningUpdate[Any]:
     """Build the claim of the first job `of_tenant` and `of_family`, by an `owner` for some `seconds`."""
-    waiting = _waiting(bindparam("of_tenant"), bindparam("of_family"), missing, of_batches=of_batches)
+    tenant = bindparam("of_tenant", type_=jobs.c.tenant.type)
     # `skip_locked`: somebody may be cancelling the job right now.
-    first = select(jobs.c.id).where(waiting).order_by(*_order(of_batches=of_batches)).limit(1).with_for_update(skip_locked=True)
+    first = _runnable(tenant, bindparam("of_family"), job_class, missing).limit(ONE).with_for_update(skip_locked=True)
+    own_limit = select(tenants.c.max_running).where(tenants.c.tenant == tenant).scalar_subquery()
+    may_start = _running(tenant, job_class) < func.coalesce(own_limit, max_running)
     claimed = {
         "status": IN_PROGRESS,
         "attempt": jobs.c.attempt + 1,
         "started_at": func.coalesce(jobs.c.started_at, Clock()),
         "lease_until": Clock() + bindparam("seconds", type_=Double),
     }
-    return change(jobs.c.id == first.scalar_subquery(), claimed)
+    return change(and_(jobs.c.id == first.scalar_subquery(), may_start), claimed)
 
 
-def _later(one: ColumnElement[float], other: ColumnElement[float]) -> ColumnElement[float]:
-    return case((one > other, one), else_=other)
+def _backlogged_tenants(job_class: JobClass) -> CTE:
+    """Select the tenants with queued jobs, with one index lookup for each; the last row is null."""
+    # All columns of the partial index of queued jobs, so that the planner takes none that also has the ended jobs.
+    order = (jobs.c.tenant, jobs.c.family, *ORDER[job_class])
+    in_order = select(jobs.c.tenant).where(is_queued, IS_OF_CLASS[job_class]).order_by(*order).limit(ONE)
+    backlogged = select(in_order.scalar_subquery().label("tenant")).cte("backlogged", recursive=True)
+    following = in_order.where(jobs.c.tenant > backlogged.c.tenant).correlate(backlogged).scalar_subquery()
+    return backlogged.union_all(select(following).where(backlogged.c.tenant.is_not(None)))
+
+
+def _runnable(tenant: Any, family: Any, job_class: JobClass, missing: frozenset[str]) -> Select[str]:
+    """Select the ids of a tenant's jobs that could run now, the next one first."""
+    return (
+        select(jobs.c.id)
+        .where(is_queued, IS_OF_CLASS[job_class], jobs.c.tenant == tenant, jobs.c.family == family)
+        .where(jobs.c.not_before <= Clock(), *(~needs_stage(place) for place in sorted(missing)))
+        .order_by(*ORDER[job_class])
+    )
+
+
+def _running(tenant: ColumnElement[str], job_class: JobClass) -> ScalarSelect[int]:
+    """Count a tenant's claimed jobs that hold back a class: its own, and those of the classes before it."""
+    holds_back = or_(*(IS_OF_CLASS[each] for each in JobClass if each <= job_class))
+    counted = select(func.count()).select_from(jobs).where(is_claimed, jobs.c.tenant == tenant, holds_back)
+    return counted.correlate_except(jobs).scalar_subquery()
+
+
+def _with_accounts(rows: FromClause, job_class: JobClass) -> FromClause:
+    """Join rows with the settings and the account of their tenant, which may have neither."""
+    is_theirs = and_(accounts.c.tenant == rows.c.tenant, accounts.c.job_class == job_class.value)
+    return rows.outerjoin(tenants, tenants.c.tenant == rows.c.tenant).outerjoin(accounts, is_theirs)
+
+
+def _latest(tag: Column[float], job_class: JobClass) -> ColumnElement[float]:
+    latest = select(tag).where(accounts.c.job_class == job_class.value).order_by(tag.desc()).limit(ONE)
+    return func.coalesce(latest.correlate(None).scalar_subquery(), 0.0)

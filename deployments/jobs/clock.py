@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from sqlalchemy import Double
+from sqlalchemy import ColumnElement, Double, case
 from sqlalchemy.ext.compiler import compiles
 from sqlalchemy.sql.functions import FunctionElement
 
@@ -23,3 +23,8 @@ def _sqlite(element: Clock, compiler: Any, **options: Any) -> str:
 @compiles(Clock, "postgresql")
 def _postgresql(element: Clock, compiler: Any, **options: Any) -> str:
     return "CAST(extract(epoch FROM clock_timestamp()) AS DOUBLE PRECISION)"
+
+
+def later(one: ColumnElement[float], other: ColumnElement[float]) -> ColumnElement[float]:
+    """Return the later of two times; the `other` if `one` is null."""
+    return case((one > other, one), else_=other)

@@ -8,10 +8,12 @@ from typing import Any
 from sqlalchemy import Connection, Row, Select, Table, and_, delete, func, insert, select, tuple_
 
 from aiprod_components.errors import ConflictError, NotFoundError, QuotaError, shown
+from deployments.jobs import pages
 from deployments.jobs.admission import QUOTA_RETRY_SECONDS
 from deployments.jobs.clock import Clock
 from deployments.jobs.database import Database, Upsert
 from deployments.jobs.tables import batches, files, is_unended, tenants
+from deployments.jobs.tenants import lock_tenant
 
 INPUT, OUTPUT = "batch", "batch_output"  # purposes; any other is that of a medium
 MOST_FILES = 10_000  # of a tenant
@@ -56,15 +58,16 @@ class FileStore:
     def create(self, file: NewFile, kept_seconds: int) -> File:
         """Add a file. Raises QuotaError for an upload beyond its tenant's limits; results count, but are never refused."""
         with self._database.write() as connection:
+            now = lock_tenant(connection, file.tenant)
             if file.purpose != OUTPUT:
                 self.check_room(file.tenant, file)
-            added = insert(files).values(**vars(file), created_at=Clock(), expires_at=Clock() + kept_seconds).returning(*FILE)
+            added = insert(files).values(**vars(file), created_at=now, expires_at=now + kept_seconds).returning(*FILE)
             return File(*connection.execute(added).one())
 
     def check_room(self, tenant: str, new: NewFile | None = None) -> None:
         """Raises QuotaError if the tenant's files are beyond its limits, or would be with a `new` one."""
         with self._database.write() as connection:
-            LOCK_TENANT(connection, {"tenant": tenant})
+            lock_tenant(connection, tenant)
             count, size = connection.execute(select(func.count(), func.coalesce(func.sum(files.c.bytes), 0)).where(_kept(tenant))).one()
         more, more_bytes, said = (0, 0, "") if new is None else (1, new.bytes, f" and this one {new.bytes}")
         if count + more > MOST_FILES or size + more_bytes > self._max_bytes:
@@ -83,13 +86,13 @@ class FileStore:
         """Return a page of the tenant's files, and whether there are more."""
         wanted = select(*FILE).where(_kept(tenant), *([] if purpose is None else [files.c.purpose == purpose]))
         with self._database.read() as connection:
-            rows = read_page(connection, files, wanted, tenant=tenant, after=after, limit=limit + 1, order=order)
-        return [File(*row) for row in rows[:limit]], len(rows) > limit
+            rows, has_more = pages.read_page(connection, files, wanted, tenant=tenant, after=after, limit=limit, order=order)
+        return [File(*row) for row in rows], has_more
 
     def delete(self, tenant: str, id: str) -> None:
         """Delete a file's row. Raises ConflictError while a batch reads the file."""
         with self._database.write() as connection:
-            LOCK_TENANT(connection, {"tenant": tenant})
+            lock_tenant(connection, tenant)
             find_file(connection, tenant, id)
             if not connection.execute(delete(files).where(files.c.id == id, ~_is_read)).rowcount:
                 raise ConflictError(f"file {id} is the input of a batch that has not ended; wait for its end, or cancel it")

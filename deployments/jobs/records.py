@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 from typing import Any, NotRequired, TypedDict
 
+from deployments.scheduling.queue import Turn
 from deployments.scheduling.standing import JobClass
 
 QUEUED, IN_PROGRESS, COMPLETED, FAILED, CANCELLED = "queued", "in_progress", "completed", "failed", "cancelled"
@@ -70,6 +71,10 @@ class NewJob:
     deadline: float | None = None  # of its batch
 
     @property
+    def job_class(self) -> JobClass:
+        return _stored_class(self.deadline)
+
+    @property
     def source(self) -> str | None:
         """Return the id of the draft that the job finishes, or of the video that it extends."""
         return self.shown.get(FINISHED_FROM) or self.shown.get(EXTENDED_FROM)
@@ -114,7 +119,7 @@ class Job:
 
     @property
     def job_class(self) -> JobClass:
-        return JobClass.INTERACTIVE if self.deadline is None else JobClass.BATCH
+        return _stored_class(self.deadline)
 
     @property
     def is_draft(self) -> bool:
@@ -169,12 +174,12 @@ class Claim:
 
 
 @dataclass(frozen=True)
-class Claimed:
-    """The jobs that a dispatcher got, whether others still wait, and whether a batch is live."""
+class Look:
+    """The turns that a dispatcher should claim, whether other jobs will still wait, and whether a batch is live."""
 
-    jobs: list[Job]
-    has_left_some: bool
-    has_batches: bool = False
+    turns: list[Turn]
+    leaves_jobs: bool
+    has_batches: bool
 
 
 @dataclass(frozen=True)
@@ -183,3 +188,8 @@ class Changes:
 
     jobs: list[Job]
     gone: set[str]
+
+
+def _stored_class(deadline: float | None) -> JobClass:
+    """Read a job's class from its row. It has no column of its own, which older releases would not write."""
+    return JobClass.INTERACTIVE if deadline is None else JobClass.BATCH

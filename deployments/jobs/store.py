@@ -6,12 +6,14 @@ from typing import Any, Literal
 from sqlalchemy import ColumnElement, Connection, Double, and_, bindparam, case, delete, func, not_, select, tuple_, update
 from sqlalchemy.sql.dml import ReturningUpdate
 
-from aiprod_components.errors import ConflictError, NotFoundError
+from aiprod_components.errors import ConflictError
 from deployments.config.settings import QueueArgs
-from deployments.jobs import claiming
-from deployments.jobs.admission import admit, find_by_key, refund
+from deployments.jobs import claiming, notifications
+from deployments.jobs.admission import QueueRoom, admit, find_by_key, refund
+from deployments.jobs.announcing import Announcer
 from deployments.jobs.clock import Clock
 from deployments.jobs.database import Database
+from deployments.jobs.pages import read_page
 from deployments.jobs.records import (
     CANCELLED,
     COMPLETED,
@@ -23,16 +25,17 @@ from deployments.jobs.records import (
     QUEUED,
     Changes,
     Claim,
-    Claimed,
     Job,
+    Look,
     NewJob,
     StepReceipt,
 )
 from deployments.jobs.tables import is_claimed, is_queued, jobs
-from deployments.jobs.transitions import HELD, JOB, WAITING, apply, change, conclude, end, ending, named
+from deployments.jobs.transitions import HELD, JOB, WAITING, apply, change, end, ending, named
+from deployments.scheduling.queue import Slots, Turn, choose_turns
+from deployments.scheduling.standing import JobClass
 
 shown_status = case((and_(is_claimed, not_(jobs.c.begun)), QUEUED), else_=jobs.c.status)  # as `Job.shown_status`
-AT_ONCE = 16  # claims in one transaction, for which all creations wait
 MOST_PARAMETERS = 10_000  # of a statement; SQLite takes 32,766
 _after_keeping = Clock() + bindparam("kept_seconds", type_=Double)
 FAILURE = {"status": FAILED, "expires_at": _after_keeping}
@@ -42,6 +45,7 @@ _claim = jobs.c.id, jobs.c.attempt, jobs.c.owner
 _all_held = and_(_among, tuple_(*_claim).in_(bindparam("claims", expanding=True)), jobs.c.status == IN_PROGRESS)  # ids: for the index
 GET, GET_ALL = select(*JOB).where(jobs.c.id == bindparam("job")), select(*JOB).where(_among)
 VERSIONS = select(jobs.c.id, jobs.c.version).where(_among)
+STATUSES = select(jobs.c.id, jobs.c.status).where(_among)
 IS_HELD = select(jobs.c.id).where(HELD)
 RENEW = update(jobs).where(_all_held).values(lease_until=_in_seconds).returning(*_claim)
 LOCK_HELD = select(*_claim, jobs.c.watched).where(_all_held).with_for_update(skip_locked=True)
@@ -61,7 +65,11 @@ class JobStore:
     """
 
     def __init__(self, database: Database, limits: QueueArgs, *, retention_hours: float | None = None) -> None:
-        self._database, self._limits = database, limits
+        self._database = database
+        self._limits = limits
+        self._room = QueueRoom(limits.max_queued_of_all)
+        self._to_dispatchers = Announcer(database, notifications.QUEUED)
+        self._to_watchers = Announcer(database, notifications.CHANGED)
         self._kept_seconds = KEPT_SECONDS if retention_hours is None else min(retention_hours * 3600, KEPT_SECONDS)
 
     def create(self, job: NewJob) -> tuple[Job, bool]:
@@ -70,7 +78,9 @@ class JobStore:
         Raises IdempotencyError, QueueFullError or QuotaError.
         """
         with self._database.write() as connection:
-            return admit(connection, job, limits=self._limits)
+            admitted = admit(connection, job, limits=self._limits, room=self._room)
+        self._to_dispatchers.announce([""])
+        return admitted
 
     def replayed(self, tenant: str, key: str, body_hash: str) -> Job | None:
         """Return the job that an idempotency key has created. Raises IdempotencyError if its body was another."""
@@ -100,6 +110,12 @@ class JobStore:
         """Note that a client wants the job's previews."""
         with self._database.write(lasts=False) as connection:
             connection.execute(WATCH, {"job": id})
+
+    def live_among(self, ids: Collection[str]) -> set[str]:
+        """Return those of the ids whose jobs have not ended."""
+        with self._database.read() as connection:
+            rows = [row for some in _pages(ids) for row in connection.execute(STATUSES, {"ids": some})]
+        return {row.id for row in rows if row.status in LIVE}
 
     def ended_among(self, tenant: str, ids: Collection[str], limit: int) -> tuple[list[Job], set[str]]:
         """Return the `limit` jobs with these ids that ended first, and all of the ids that are the tenant's."""
@@ -131,29 +147,33 @@ class JobStore:
         with self._database.read() as connection:
             return claiming.queue_order(connection)
 
-    def claim_some(
-        self, owner: str, lease_seconds: float, slots: Mapping[str, int], missing: frozenset[str], most: int = AT_ONCE
-    ) -> Claimed:
-        """Claim the next jobs in fair order that need no `missing` FAMILY.STAGE, of each family at most as many as it has `slots`.
+    def look(self, slots: Slots, missing: frozenset[str], without: Collection[str] = (), most: int = claiming.AT_ONCE) -> Look:
+        """Choose whose jobs get the free slots: none that needs a `missing` FAMILY.STAGE, and no tenant in `without`."""
+        with self._database.read() as connection:
+            queues, has_batches = claiming.read_queues(connection, slots, missing=missing, without=without, limits=self._limits)
+        for job_class, queue in queues.items():
+            if not queue.length and queue.virtual_time < queue.last_finish_tag:
+                with self._database.write(lasts=False) as connection:
+                    claiming.end_busy_period(connection, job_class, queue.last_finish_tag)
+        turns = choose_turns(queues, slots, most=most)
+        waiting = sum(queue.length for queue in queues.values())
+        chosen = sum(len(turn.families) for turn in turns)
+        return Look(turns, leaves_jobs=waiting > chosen, has_batches=has_batches)
 
-        `owner` must end them, or renew their leases in time.
-        """
+    def claim_turn(self, turn: Turn, owner: str, lease_seconds: float, missing: frozenset[str]) -> list[Job]:
+        """Claim the jobs of a turn, as far as they are still there. `owner` must end them, or renew their leases in time."""
         with self._database.write(lasts=False) as connection:
-            return claiming.claim_some(
-                connection, owner, lease_seconds=lease_seconds, slots=slots, missing=missing, limits=self._limits, most=most
-            )
-
-    def claim_of_batches(self, owner: str, lease_seconds: float, families: Sequence[str], missing: frozenset[str]) -> Job | None:
-        """Claim the next job of a batch, which no other method claims, or return None."""
-        with self._database.write(lasts=False) as connection:
-            return claiming.claim_of_batches(
-                connection, owner, lease_seconds=lease_seconds, families=families, missing=missing, limits=self._limits
-            )
+            return claiming.claim_turn(connection, turn, owner=owner, lease_seconds=lease_seconds, missing=missing, limits=self._limits)
 
     def claim(self, owner: str, lease_seconds: float, families: Collection[str], missing: frozenset[str] = frozenset()) -> Job | None:
-        """Claim one job of these families, or return None."""
-        claimed = self.claim_some(owner, lease_seconds, dict.fromkeys(families, 1), missing, most=1).jobs if families else []
-        return next(iter(claimed), None)
+        """Claim the next interactive job of these families, or return None."""
+        slots = {JobClass.INTERACTIVE: dict.fromkeys(families, 1)}
+        fruitless: set[str] = set()
+        while turns := self.look(slots, missing, fruitless, most=1).turns:
+            if claimed := self.claim_turn(turns[0], owner, lease_seconds, missing):
+                return claimed[0]
+            fruitless.add(turns[0].tenant)
+        return None
 
     def pin(self, claim: Claim, fingerprint: str) -> Job | None:
         """Store the fingerprint of the weights and code that this attempt uses."""
@@ -185,6 +205,7 @@ class JobStore:
             watched = {Claim(*claim): is_watched for *claim, is_watched in connection.execute(LOCK_HELD, _all_named(news))}
             if rows := [{**named(claim), "progress": news[claim][0], "stages": news[claim][1]} for claim in watched]:
                 connection.execute(WRITE_PROGRESS, rows)
+        self._to_watchers.announce([claim.id for claim in watched])
         return watched
 
     def finish(self, claim: Claim, output: dict[str, Any], receipts: list[StepReceipt], retention_seconds: float | None) -> Job | None:
@@ -206,6 +227,7 @@ class JobStore:
             failed = end(connection, ending(jobs.c.id.in_(ids), FAILURE), error=error, kept_seconds=self._kept_seconds)
             for job in sorted(failed, key=lambda job: (job.tenant, job.created_at)):
                 refund(connection, job)
+        self._announce(failed)
         return failed
 
     def release(self, claim: Claim, delay: float = 0.0) -> Job | None:
@@ -215,12 +237,11 @@ class JobStore:
     def retry(self, claim: Claim, error: dict[str, Any], max_attempts: int, delay: float) -> Job | None:
         """Requeue a job after an attempt that counts; after `max_attempts` of them fail it with `error`."""
         with self._database.write() as connection:
-            return next(
-                iter(
-                    _retry(connection, HELD, error, max_attempts=max_attempts, delay=delay, kept_seconds=self._kept_seconds, **named(claim))
-                ),
-                None,
+            changed = _retry(
+                connection, HELD, error, max_attempts=max_attempts, delay=delay, kept_seconds=self._kept_seconds, **named(claim)
             )
+        self._announce(changed)
+        return next(iter(changed), None)
 
     def count_lost_worker(self, claim: Claim) -> None:
         """Count a lost worker, while the dispatcher keeps its claim. Clients see no change."""
@@ -236,14 +257,10 @@ class JobStore:
         with self._database.write() as connection:
             if not (ids := connection.scalars(LEASE_EXPIRED).all()):
                 return []
-            return _retry(
-                connection,
-                and_(jobs.c.id.in_(ids), is_claimed),
-                error,
-                max_attempts=max_attempts,
-                delay=0.0,
-                kept_seconds=self._kept_seconds,
-            )
+            expired = and_(jobs.c.id.in_(ids), is_claimed)
+            reaped = _retry(connection, expired, error, max_attempts=max_attempts, delay=0.0, kept_seconds=self._kept_seconds)
+        self._announce(reaped)
+        return reaped
 
     def cancel(self, tenant: str, id: str) -> Job | None:
         """Cancel a job and return it. None: the tenant has no such job. Raises ConflictError if it is completed or failed.
@@ -256,22 +273,11 @@ class JobStore:
                 connection, ending(live, {"status": CANCELLED, "expires_at": _after_keeping}), kept_seconds=self._kept_seconds
             ):
                 refund(connection, cancelled[0])
+                self._announce(cancelled)
                 return cancelled[0]
         if (job := self.get_owned(tenant, id)) is not None and job.status != CANCELLED:
             raise ConflictError(f"video {id} is {job.status} and cannot be cancelled any more; delete it if it is not wanted")
         return job
-
-    def delete(self, tenant: str, id: str) -> Job | None:
-        """Delete a job's row and return it. A live job is cancelled."""
-        with self._database.write() as connection:
-            row = connection.execute(delete(jobs).where(_owned(tenant, id)).returning(*JOB, Clock().label("now"))).mappings().one_or_none()
-            if row is None:
-                return None
-            job = _job(row)
-            if job.status in LIVE:
-                refund(connection, job)
-                conclude(connection, [_job({**row, "status": CANCELLED, "completed_at": row["now"]})])
-            return job
 
     def expire(self, ids: Collection[str]) -> None:
         """Let ended jobs expire now, so that a sweep completes their deletion if it is interrupted."""
@@ -292,11 +298,21 @@ class JobStore:
 
     def _change(self, statement: ReturningUpdate[Any], claim: Claim, **values: Any) -> Job | None:
         with self._database.write(lasts=False) as connection:
-            return next(iter(apply(connection, statement, **named(claim), **values)), None)
+            changed = apply(connection, statement, **named(claim), **values)
+        self._announce(changed)
+        return next(iter(changed), None)
 
     def _end(self, statement: ReturningUpdate[Any], claim: Claim, **values: Any) -> Job | None:
         with self._database.write() as connection:
-            return next(iter(end(connection, statement, **named(claim), **values)), None)
+            changed = end(connection, statement, **named(claim), **values)
+        self._announce(changed)
+        return next(iter(changed), None)
+
+    def _announce(self, changed: Sequence[Job]) -> None:
+        """Tell other processes of changed jobs. Clients see nothing of an attempt until a stage has started."""
+        self._to_watchers.announce([job.id for job in changed if job.status != IN_PROGRESS or job.begun])
+        if any(job.status == QUEUED for job in changed):
+            self._to_dispatchers.announce([""])
 
     def list(
         self, tenant: str, after: str | None, limit: int, order: Literal["asc", "desc"], status: str | None = None
@@ -305,19 +321,10 @@ class JobStore:
 
         `status` is the one that clients see (None: any). Raises NotFoundError for an unknown `after`.
         """
-        place = tuple_(jobs.c.created_at, jobs.c.id)
-        page = select(*JOB).where(jobs.c.tenant == tenant).limit(limit + 1)
-        page = page.order_by(*((c.desc() if order == "desc" else c.asc()) for c in (jobs.c.created_at, jobs.c.id)))
-        if status is not None:
-            page = page.where(shown_status == status)
+        wanted = select(*JOB) if status is None else select(*JOB).where(shown_status == status)
         with self._database.read() as connection:
-            if after is not None:
-                last = connection.execute(select(jobs.c.created_at, jobs.c.id).where(_owned(tenant, after))).one_or_none()
-                if last is None:
-                    raise NotFoundError(f"there is no video {after} to continue after; start without `after`", field="after")
-                page = page.where(place < tuple_(*last) if order == "desc" else place > tuple_(*last))
-            found = [_job(row) for row in connection.execute(page).mappings()]
-        return found[:limit], len(found) > limit
+            rows, has_more = read_page(connection, jobs, wanted, tenant=tenant, after=after, limit=limit, order=order)
+        return [Job(*row) for row in rows], has_more
 
 
 def _retry(

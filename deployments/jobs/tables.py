@@ -29,6 +29,7 @@ from sqlalchemy import (
 )
 
 from deployments.jobs.records import FINAL, LIVE
+from deployments.scheduling.standing import JobClass
 
 NAMES = {"pk": "pk_%(table_name)s", "ix": "ix_%(table_name)s_%(column_0_N_name)s", "ck": "ck_%(table_name)s_%(constraint_name)s"}
 UNSTORABLE = re.compile("[\0\ud800-\udfff]")
@@ -97,16 +98,21 @@ jobs = Table(
     Column("traceparent", Words),  # of the request that asked for it
     Column("work", Words),  # what its plan takes, by step and stage; opaque here
     Column("watched", Boolean, nullable=False, server_default=false()),  # whether a client has asked for previews
-    Column("deadline", Real),  # of its batch; a job that has one yields to all others
+    Column("deadline", Real),  # of its batch; all releases store a job's class by this
     CheckConstraint(f"status IN {(*LIVE, *FINAL)}", name="status"),
     CheckConstraint("cost > 0", name="cost"),
     postgresql_with=_BUSY,
 )
 # Literals, not parameters: otherwise the planner does not see that the partial indexes below contain all these rows.
 is_queued, is_claimed = (jobs.c.status == literal_column(f"'{status}'") for status in LIVE)
-is_ordinary = jobs.c.deadline.is_(None)  # no index has it: each batch has only a few live jobs to read past
+is_interactive = jobs.c.deadline.is_(None)  # no index has it: each batch has only a few live jobs to read past
+is_ordinary = is_interactive
+IS_OF_CLASS = {JobClass.INTERACTIVE: is_interactive, JobClass.BATCH: ~is_interactive}
 _backlogs = (jobs.c.tenant, jobs.c.family, jobs.c.rank, jobs.c.id)
 Index("ix_jobs_queued", *_backlogs, sqlite_where=is_queued, postgresql_where=is_queued)
+_of_batches = and_(is_queued, IS_OF_CLASS[JobClass.BATCH])
+_by_deadline = (jobs.c.tenant, jobs.c.family, jobs.c.deadline, jobs.c.rank, jobs.c.id)
+Index("ix_jobs_queued_of_batches", *_by_deadline, sqlite_where=_of_batches, postgresql_where=_of_batches)
 # The status is redundant here. Without it SQLite counts a tenant's running jobs with the index of idempotency keys, through all its jobs.
 Index("ix_jobs_claimed", jobs.c.tenant, jobs.c.status, sqlite_where=is_claimed, postgresql_where=is_claimed)
 Index(None, jobs.c.tenant, jobs.c.created_at, jobs.c.id)  # pages
@@ -114,17 +120,17 @@ Index(None, jobs.c.tenant, jobs.c.idempotency_key, unique=True)
 Index(None, jobs.c.completed_at)
 Index(None, jobs.c.expires_at)
 
-# One row. Creating and claiming jobs locks it first.
+# One row, which only older releases use. They may share the database during an upgrade.
 fairness = Table(
     "fairness",
     metadata,
     Column("id", Integer, primary_key=True, autoincrement=False),
     Column("virtual_time", Real, nullable=False),
     Column("last_created_at", Real, nullable=False),
-    Column("live_bound", BigInteger),  # there are at most so many live jobs; null: unknown
+    Column("live_bound", BigInteger),
 )
 
-# Missing rows and values mean the defaults of `QueueArgs`.
+# Missing rows and values mean the defaults of `QueueArgs`. Creating a job, a file or a batch locks its tenant's row.
 tenants = Table(
     "tenants",
     metadata,
@@ -133,9 +139,22 @@ tenants = Table(
     Column("max_queued", Integer),
     Column("max_running", Integer),
     Column("max_cost_per_day", Real),
-    Column("finish_tag", Real, nullable=False),
-    Column("live_bound", BigInteger),  # as in `fairness`
+    Column("finish_tag", Real, nullable=False),  # of older releases
+    Column("live_bound", BigInteger),  # it has at most so many live jobs; null: unknown
+    Column("last_created_at", Real),
 )
+
+# `scheduling/queue.py` explains the tags. Claims lock these rows, so they wait for no creation.
+accounts = Table(
+    "accounts",
+    metadata,
+    Column("tenant", Words, primary_key=True),
+    Column("job_class", Integer, primary_key=True, autoincrement=False),
+    Column("finish_tag", Real, nullable=False),
+    Column("virtual_time", Real, nullable=False),  # after the tenant's last claim
+)
+Index(None, accounts.c.job_class, accounts.c.finish_tag)
+Index(None, accounts.c.job_class, accounts.c.virtual_time)
 
 # The cost of each tenant's jobs by the hour, for quotas. Not in `jobs`, because deleting a video does not give its cost back.
 spending = Table(
@@ -312,3 +331,15 @@ batch_lines = Table(
 )
 Index(None, batch_lines.c.batch, batch_lines.c.custom_id)
 Index(None, batch_lines.c.batch, batch_lines.c.place)
+
+# Cursors for `pages.py`, written by the triggers of revision 0009.
+deleted_rows = Table(
+    "deleted_rows",
+    metadata,
+    Column("id", Words, primary_key=True),
+    Column("of_table", Words, nullable=False),
+    Column("tenant", Words, nullable=False),
+    Column("created_at", Real, nullable=False),
+    Column("deleted_at", Real, nullable=False),
+)
+Index(None, deleted_rows.c.deleted_at)

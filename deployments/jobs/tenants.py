@@ -1,15 +1,17 @@
-"""Weights and limits of single tenants, and the defaults for the others."""
+"""Weights and limits of single tenants, and the lock that orders what a tenant creates."""
 
 import math
 from dataclasses import asdict, dataclass
 
-from sqlalchemy import select
+from sqlalchemy import Connection, select
 
 from aiprod_components.errors import ConfigError
+from deployments.jobs.clock import Clock, later
 from deployments.jobs.database import Database, Upsert
 from deployments.jobs.tables import api_keys, tenants
 
 LARGEST = 2**31 - 1  # that an integer column holds
+TICK = 1e-6  # seconds between two creations of a tenant at least, so that no two have the same time
 
 
 @dataclass(frozen=True)
@@ -25,6 +27,16 @@ class Tenant:
 
 TENANT = [tenants.c[name] for name in Tenant.__dataclass_fields__]
 PUT = Upsert(tenants, lambda new: {column.name: new[column.name] for column in TENANT}, finish_tag=0.0)
+NEXT_TIME = {"last_created_at": later(tenants.c.last_created_at + TICK, Clock())}
+LOCK = Upsert(tenants, lambda new: NEXT_TIME, returning=(tenants.c.last_created_at,), finish_tag=0.0, last_created_at=Clock())
+
+
+def lock_tenant(connection: Connection, tenant: str) -> float:
+    """Lock a tenant until the commit, and return a creation time later than all of its others.
+
+    So its limits are exact, and nothing new appears behind a page that it has listed.
+    """
+    return LOCK(connection, {"tenant": tenant}).scalar_one()
 
 
 class TenantStore:

@@ -8,7 +8,6 @@
 claim, the UPDATE matches nothing, and its caller knows that the job is lost.
 """
 
-from collections.abc import Sequence
 from dataclasses import fields
 from typing import Any
 
@@ -59,10 +58,6 @@ def apply(connection: Connection, statement: ReturningUpdate[Any], **parameters:
 def end(connection: Connection, statement: ReturningUpdate[Any], **parameters: Any) -> list[Job]:
     """End jobs, with their webhooks and analytics in the same transaction."""
     ended = apply(connection, statement, **parameters)
-    conclude(connection, ended)
-    return ended
-
-
-def conclude(connection: Connection, ended: Sequence[Job]) -> None:
     announce(connection, ended)
     record_ended(connection, ended)
+    return ended

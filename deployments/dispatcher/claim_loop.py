@@ -1,0 +1,150 @@
+"""free slots -> a look at the queue -> the tenants' turns, claimed side by side -> jobs to begin
+
+A dispatcher claims only as many jobs as it has slots for, and only those whose stages are there, so
+the others wait in the table. Each class has slots of its own, and so has each family: one whose
+stages do not answer holds up no other.
+"""
+
+import asyncio
+import time
+from collections import Counter
+from collections.abc import Callable
+from contextlib import suppress
+
+from deployments.config.settings import DispatcherConfig, QueueArgs
+from deployments.dispatcher.known_stages import Stages
+from deployments.failures import is_transient
+from deployments.jobs.notifications import QUEUED, SURE_SECONDS, Listener
+from deployments.jobs.records import Job
+from deployments.jobs.threads import in_database_thread
+from deployments.scheduling.queue import Slots, Turn
+from deployments.scheduling.standing import JobClass, Standing
+from deployments.storage.stores import Storage
+from deployments.telemetry.logs import logger
+
+log = logger(__name__)
+
+# The next look is fair only if it sees what the last one has charged. After so long it goes on
+# without the tenants whose claims have not committed.
+PATIENCE_SECONDS = 0.2
+
+
+class ClaimLoop:
+    """Claims the jobs of one dispatcher, and hands each to `begin`. Calls `notice_batches` when it sees a live batch."""
+
+    def __init__(
+        self,
+        owner: str,
+        storage: Storage,
+        limits: QueueArgs,
+        *,
+        stages: Callable[[], Stages],
+        begin: Callable[[Job, Standing], None],
+        notice_batches: Callable[[], None],
+    ) -> None:
+        self.config = DispatcherConfig()
+        self.listener = Listener(storage.database, QUEUED, lambda payload: self.expect_jobs())
+        self.under_way: dict[asyncio.Task[bool], Turn] = {}
+        self._owner = owner
+        self._jobs = storage.jobs
+        self._limits = limits
+        self._stages = stages
+        self._begin = begin
+        self._notice_batches = notice_batches
+        self._taken = {job_class: Counter[str]() for job_class in JobClass}
+        self._woken = asyncio.Event()
+        self._may_find_jobs = True
+        self._looked_at = 0.0
+
+    def expect_jobs(self) -> None:
+        """Look at the queue with the next poll. All dispatchers hear of each job, and one is woken for it."""
+        self._may_find_jobs = True
+
+    def wake(self) -> None:
+        """Look at the queue now."""
+        self._may_find_jobs = True
+        self._woken.set()
+
+    def free_slot(self, job: Job) -> None:
+        """Take back the slot of a job whose attempt is over."""
+        self._taken[job.job_class][job.family] -= 1
+        if self._may_find_jobs:
+            self._woken.set()
+
+    def free_slots(self) -> Slots:
+        """Return the free slots, or none if no job could be claimed."""
+        stages = self._stages()
+        every = Counter(dict.fromkeys(stages.families, self.config.slots))
+        free = {job_class: every - taken for job_class, taken in self._taken.items()}
+        return free if free[JobClass.INTERACTIVE] and not stages.is_draining else {}
+
+    async def wait(self, seconds: float) -> None:
+        """Wait until there is a reason to look at the queue, at most for `seconds`."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await self._woken.wait()
+
+    async def fill_slots(self) -> None:
+        """Claim jobs until no slot is free, or no job can run. Raises UnavailableError."""
+        self._woken.clear()
+        if not self.listener.is_listening or time.monotonic() - self._looked_at > SURE_SECONDS:
+            self._may_find_jobs = True
+        fruitless: set[str] = set()  # tenants whose turns gave nothing: their jobs may be locked
+        while self._may_find_jobs and (slots := self.free_slots()):
+            busy = {turn.tenant for turn in self.under_way.values()}
+            turns = await self._look(slots, without=fruitless | busy)
+            if not turns:
+                return
+            done, _ = await asyncio.wait([self._start(turn) for turn in turns], timeout=PATIENCE_SECONDS)
+            if any(task.result() for task in done):
+                fruitless.clear()
+            else:
+                fruitless.update(turn.tenant for turn in turns)
+
+    async def stop(self, seconds: float) -> None:
+        """Stop listening, and wait for the claims that are under way, at most for `seconds`."""
+        self.listener.stop()
+        if self.under_way:
+            await asyncio.wait(self.under_way, timeout=seconds)
+        for task in self.under_way:
+            task.cancel()
+
+    async def _look(self, slots: Slots, *, without: set[str]) -> list[Turn]:
+        self._may_find_jobs = False  # before the look, during which a job may come
+        self._looked_at = time.monotonic()
+        try:
+            look = await in_database_thread(self._jobs.look, slots, self._stages().missing, without)
+        except Exception:
+            self._may_find_jobs = True  # no notification comes twice
+            raise
+        self._may_find_jobs |= look.leaves_jobs
+        if look.has_batches:
+            self._notice_batches()
+        return look.turns
+
+    def _start(self, turn: Turn) -> asyncio.Task[bool]:
+        """Reserve a turn's slots, and start to claim its jobs."""
+        self._taken[turn.job_class].update(turn.families)
+        task = asyncio.create_task(self._claim(turn))
+        self.under_way[task] = turn
+        task.add_done_callback(self.under_way.pop)
+        return task
+
+    async def _claim(self, turn: Turn) -> bool:
+        """Claim and begin a turn's jobs, and return whether there were any."""
+        lease_seconds = self.config.lease_seconds
+        missing = self._stages().missing
+        try:
+            jobs = await in_database_thread(self._jobs.claim_turn, turn, self._owner, lease_seconds, missing)
+        except Exception as error:
+            log.error("jobs of tenant %s could not be claimed: %s", turn.tenant, error, exc_info=not is_transient(error))
+            jobs = []
+        unused = Counter(turn.families) - Counter(job.family for job in jobs)
+        self._taken[turn.job_class].subtract(unused)
+        self._may_find_jobs |= bool(unused)
+        for job in jobs:
+            head_start = job.priority * self._limits.seconds_per_priority
+            self._begin(job, Standing(job.tenant, turn.weight, job.job_class, head_start))
+        if jobs and self._may_find_jobs:  # a look may have gone on without this tenant
+            self._woken.set()
+        return bool(jobs)

@@ -1,0 +1,62 @@
+"""Read a tenant's jobs, files or batches page by page, in the order of their creation.
+
+A client continues `after` the last id that it got, which it may have deleted since. So a trigger
+notes the id and the creation time of each deleted row in `deleted_rows`, whoever deletes it.
+"""
+
+from collections.abc import Sequence
+from typing import Any
+
+from sqlalchemy import Connection, Row, Select, Table, delete, select, tuple_, union_all
+
+from aiprod_components.errors import NotFoundError, shown
+from deployments.jobs.clock import Clock
+from deployments.jobs.database import Database
+from deployments.jobs.tables import deleted_rows
+
+CURSOR_DAYS = 7  # for which a list can be continued after a deleted row
+NOUNS = {"jobs": "video", "files": "file", "batches": "batch"}  # by table
+
+
+def read_page(
+    connection: Connection,
+    table: Table,
+    wanted: Select[Any],
+    *,
+    tenant: str,
+    after: str | None,
+    limit: int,
+    order: str,
+) -> tuple[Sequence[Row[Any]], bool]:
+    """Return a page of the tenant's wanted rows, and whether there are more.
+
+    Raises NotFoundError for an `after` that is unknown, or another tenant's.
+    """
+    key = (table.c.created_at, table.c.id)
+    is_falling = order == "desc"
+    page = wanted.where(table.c.tenant == tenant).limit(limit + 1)
+    page = page.order_by(*(column.desc() if is_falling else column for column in key))
+    if after is not None:
+        cursor = tuple_(*_find_cursor(connection, table, tenant=tenant, id=after))
+        page = page.where(tuple_(*key) < cursor if is_falling else tuple_(*key) > cursor)
+    rows = connection.execute(page).all()
+    return rows[:limit], len(rows) > limit
+
+
+def purge_cursors(database: Database) -> None:
+    """Forget the rows that were deleted more than CURSOR_DAYS ago."""
+    oldest = select(Clock() - CURSOR_DAYS * 86_400).scalar_subquery()  # once, so that the index serves
+    with database.write(lasts=False) as connection:
+        connection.execute(delete(deleted_rows).where(deleted_rows.c.deleted_at < oldest))
+
+
+def _find_cursor(connection: Connection, table: Table, *, tenant: str, id: str) -> Row[Any]:
+    def find_in(rows: Table) -> Select[float, str]:
+        return select(rows.c.created_at, rows.c.id).where(rows.c.id == id, rows.c.tenant == tenant)
+
+    deleted = find_in(deleted_rows).where(deleted_rows.c.of_table == table.name)
+    cursor = connection.execute(union_all(find_in(table), deleted)).first()
+    if cursor is None:
+        message = f"there is no {NOUNS[table.name]} {shown(id)} to continue after; start without `after`"
+        raise NotFoundError(message, field="after")
+    return cursor

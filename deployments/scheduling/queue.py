@@ -1,0 +1,126 @@
+"""waiting jobs and a dispatcher's free slots -> the jobs that it claims next
+
+The order is: class, then tenant by weight, then priority within the tenant.
+In each class, tenants take turns by start-time fair queueing (Goyal, Vin and Cheng, 1997):
+
+    virtual time  the start tag of the job that was claimed last
+    start tag     the virtual time, or the tenant's finish tag if that is later; the least goes next
+    finish tag    the start tag of the tenant's last job + its cost / the tenant's weight
+
+A new tenant is served next, and nobody collects turns by staying away. A job is charged when it is
+claimed, so no tag changes when a waiting job is cancelled.
+"""
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import NamedTuple
+
+from deployments.scheduling.standing import JobClass
+
+Slots = Mapping[JobClass, Mapping[str, int]]  # the free ones, by class and family
+
+
+class Candidate(NamedTuple):
+    """A job that could run now. A tenant's candidates sort in the order of their claims."""
+
+    deadline: float  # of its batch, else 0
+    rank: float  # its creation time, less the head start of its priority
+    created_at: float
+    family: str
+    cost: float  # 0 if an earlier attempt was charged
+
+
+class Account(NamedTuple):
+    """A tenant in one class of jobs. Its limit of running jobs leaves room for `may_start` more."""
+
+    tenant: str
+    weight: float
+    finish_tag: float
+    may_start: int
+
+
+@dataclass(frozen=True)
+class ClassQueue:
+    """The front of one class's queue. `length` also counts jobs that cannot run now."""
+
+    length: int
+    virtual_time: float
+    last_finish_tag: float  # of all tenants, also those without a waiting job
+    candidates: Mapping[Account, Sequence[Candidate]]
+
+
+@dataclass(frozen=True)
+class Turn:
+    """A tenant's part of a dispatcher's claims: its next job for each entry of `families`."""
+
+    tenant: str
+    weight: float
+    job_class: JobClass
+    start_tag: float
+    families: tuple[str, ...] = ()
+    virtual_time: float = 0.0  # once these jobs are claimed
+
+
+def choose_turns(queues: Mapping[JobClass, ClassQueue], slots: Slots, *, most: int) -> list[Turn]:
+    """Divide free slots among the tenants, for at most `most` jobs.
+
+    A class gets jobs of a family only while the classes before it have a slot of that family left.
+    """
+    turns: list[Turn] = []
+    open_families = {family for free in slots.values() for family in free}
+    for job_class in JobClass:
+        own_slots = slots.get(job_class, {})
+        free = Counter({family: own_slots.get(family, 0) for family in open_families})
+        started = Counter(turn.tenant for turn in turns for _ in turn.families)
+        turns += _fill(job_class, queues[job_class], free=free, started=started, most=most)
+        open_families = set(+free)
+    return turns
+
+
+def _fill(
+    job_class: JobClass,
+    queue: ClassQueue,
+    *,
+    free: Counter[str],
+    started: Counter[str],
+    most: int,
+) -> list[Turn]:
+    """Return the turns of one class. Take their jobs off `free`, and add them to `started`."""
+    waiting = {account: sorted(jobs) for account, jobs in queue.candidates.items()}
+    tags = {account: max(account.finish_tag, queue.virtual_time) for account in waiting}
+    turns: dict[Account, Turn] = {}
+    left = queue.length
+    while started.total() < most and (heads := _next_jobs(waiting, free=free, started=started)):
+        account = min(heads, key=lambda each: (tags[each], heads[each].created_at, each.tenant))
+        job = heads[account]
+        turn = turns.get(account) or Turn(account.tenant, account.weight, job_class, tags[account])
+        virtual_time = tags[account] if job.cost else turn.virtual_time
+        turns[account] = replace(turn, families=(*turn.families, job.family), virtual_time=virtual_time)
+        tags[account] += job.cost / account.weight
+        waiting[account].remove(job)
+        free[job.family] -= 1
+        started[account.tenant] += 1
+        left -= 1
+    has_room = bool(+free) and started.total() < most
+    if left or not has_room:
+        return list(turns.values())
+    # A busy period ends, and all start equally. Else a tenant that had used an idle machine
+    # would later wait behind another's whole backlog.
+    end = max([queue.last_finish_tag, *tags.values()])
+    return [replace(turn, virtual_time=end) for turn in turns.values()]
+
+
+def _next_jobs(
+    waiting: Mapping[Account, Sequence[Candidate]],
+    *,
+    free: Counter[str],
+    started: Counter[str],
+) -> dict[Account, Candidate]:
+    """Return the first job with a free slot of each tenant that may start one."""
+    heads: dict[Account, Candidate] = {}
+    for account, jobs in waiting.items():
+        head = next((job for job in jobs if free[job.family] > 0), None)
+        if head is not None and started[account.tenant] < account.may_start:
+            heads[account] = head
+    return heads
