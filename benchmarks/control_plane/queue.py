@@ -25,6 +25,7 @@ from benchmarks.measuring import read_options, save
 from deployments.jobs.admission import INITIAL
 from deployments.jobs.records import Claim, NewJob
 from deployments.jobs.tables import jobs
+from deployments.scheduling.standing import JobClass
 from deployments.service.new_job import new_job
 from deployments.service.queue_positions import QueuePositions
 from deployments.service.reading.body import Body
@@ -87,7 +88,8 @@ async def _measure(storage: Storage, watched: list[str], *, repeats: int) -> dic
         with timed("place"):
             await places.find([job])
         with timed("claim"):
-            (claimed,) = store.claim_some("benchmark", 60, {FAMILY.name: 1}, frozenset()).jobs
+            (turn,) = store.look({job_class: {FAMILY.name: 1} for job_class in JobClass}, frozenset()).turns
+            (claimed,) = store.claim_turn(turn, "benchmark", 60, frozenset())
         with timed("finish"):
             store.finish(Claim.of(claimed), {}, [], None)
         watched = [*watched[1:], job.id]

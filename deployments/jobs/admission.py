@@ -15,7 +15,7 @@ from typing import Any
 
 from sqlalchemy import Connection, bindparam, delete, func, insert, select, update
 
-from aiprod_components.errors import IdempotencyError, QueueFullError, QuotaError
+from aiprod_components.errors import IdempotencyError, QueueFullError, QuotaError, QuotaTooSmallError
 from deployments.config.settings import QueueArgs
 from deployments.jobs.clock import Clock
 from deployments.jobs.database import Upsert
@@ -48,6 +48,7 @@ SPEND = Upsert(spending, lambda new: {"cost": spending.c.cost + new.cost}, retur
 _own = spending.c.tenant == bindparam("tenant")
 FORGET_SPENT = delete(spending).where(_own, spending.c.hour <= bindparam("until"))
 SPENT = select(func.sum(spending.c.cost)).where(_own, spending.c.hour > bindparam("until"))
+QUOTA = select(Clock(), select(tenants.c.max_cost_per_day).where(tenants.c.tenant == bindparam("tenant")).scalar_subquery())
 ADD_JOB = insert(jobs).returning(*JOB)
 
 
@@ -91,10 +92,17 @@ def admit(connection: Connection, job: NewJob, *, limits: QueueArgs, room: Queue
         room.take(connection)
     created_at = own.last_created_at
     max_cost = limits.max_cost_per_day if own.max_cost_per_day is None else own.max_cost_per_day
-    _spend(connection, job, hour=_hour(created_at), max_cost=max_cost)
+    _check_spent(connection, job.tenant, job.cost, hour=_hour(created_at), max_cost=max_cost)
+    _spend(connection, job, hour=_hour(created_at))
     rank = created_at - job.priority * limits.seconds_per_priority
     values = vars(job) | INITIAL | {"created_at": created_at, "not_before": created_at, "rank": rank}
     return Job(*connection.execute(ADD_JOB, values).one()), False
+
+
+def check_quota(connection: Connection, tenant: str, cost: float, *, limits: QueueArgs) -> None:
+    """Raise QuotaError if a job of this cost would be refused now."""
+    now, own = connection.execute(QUOTA, {"tenant": tenant}).one()
+    _check_spent(connection, tenant, cost, hour=_hour(now), max_cost=limits.max_cost_per_day if own is None else own)
 
 
 def refund(connection: Connection, job: Job) -> None:
@@ -123,18 +131,21 @@ def _count_queued(connection: Connection, tenant: str) -> int:
     return queued
 
 
-def _spend(connection: Connection, job: NewJob, *, hour: int, max_cost: float) -> None:
-    old = {"tenant": job.tenant, "until": hour - HOURS}
-    spent = 0.0 if math.isinf(max_cost) else connection.scalar(SPENT, old) or 0.0
-    if spent + job.cost > max_cost:
-        later = "try again in some hours, or " if job.cost <= max_cost else ""
-        raise QuotaError(
-            f"your videos of the last {HOURS} hours cost {spent:g} and this one would cost {job.cost:g}, beyond your {max_cost:g}; "
-            f"{later}ask for fewer frames, fewer steps or a smaller size",
-            retry_after=QUOTA_RETRY_SECONDS,
-        )
+def _check_spent(connection: Connection, tenant: str, cost: float, *, hour: int, max_cost: float) -> None:
+    if math.isinf(max_cost):
+        return
+    spent = connection.scalar(SPENT, {"tenant": tenant, "until": hour - HOURS}) or 0.0
+    fault = f"your videos of the last {HOURS} hours cost {spent:g} and this one would cost {cost:g}, beyond your {max_cost:g}"
+    way_out = "ask for fewer frames, fewer steps or a smaller size"
+    if cost > max_cost:
+        raise QuotaTooSmallError(f"{fault}; {way_out}", retry_after=QUOTA_RETRY_SECONDS)
+    if spent + cost > max_cost:
+        raise QuotaError(f"{fault}; try again in some hours, or {way_out}", retry_after=QUOTA_RETRY_SECONDS)
+
+
+def _spend(connection: Connection, job: NewJob, *, hour: int) -> None:
     if SPEND(connection, {"tenant": job.tenant, "hour": hour, "cost": job.cost}).scalar_one() == job.cost:  # the hour's first
-        connection.execute(FORGET_SPENT, old)
+        connection.execute(FORGET_SPENT, {"tenant": job.tenant, "until": hour - HOURS})
 
 
 def _hour(seconds: float) -> int:

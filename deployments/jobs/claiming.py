@@ -84,7 +84,7 @@ class Waiting(NamedTuple):
     id: str
     tenant: str
     rank: float
-    position: int
+    place: int
 
 
 def read_queues(

@@ -7,7 +7,7 @@ from sqlalchemy import func, select
 from deployments.jobs.clock import Clock
 from deployments.jobs.database import Database
 from deployments.jobs.records import IN_PROGRESS, QUEUED
-from deployments.jobs.tables import batches, cached_bytes, files, is_claimed, is_ordinary, is_queued, is_unended, jobs, outbox
+from deployments.jobs.tables import batches, cached_bytes, files, is_claimed, is_interactive, is_queued, is_unended, jobs, outbox
 
 WAITING, GIVEN_UP = "waiting", "given_up"
 
@@ -36,9 +36,9 @@ class GaugeReader:
         self._database = database
 
     def read(self) -> Gauges:
-        waiting = select(jobs.c.family, func.count(), Clock() - func.min(jobs.c.created_at)).where(is_queued, is_ordinary)
+        waiting = select(jobs.c.family, func.count(), Clock() - func.min(jobs.c.created_at)).where(is_queued, is_interactive)
         age = Clock() - func.min(jobs.c.started_at)
-        claimed = select(jobs.c.family, jobs.c.begun, func.count(), age).where(is_claimed, is_ordinary)
+        claimed = select(jobs.c.family, jobs.c.begun, func.count(), age).where(is_claimed, is_interactive)
         events = select(func.count(outbox.c.due_at), func.count())
         lines = select(func.sum(batches.c.total - batches.c.completed - batches.c.failed)).where(is_unended)
         sums = (cached_bytes, lines, select(func.sum(files.c.bytes)))

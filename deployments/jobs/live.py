@@ -9,14 +9,15 @@ from sqlalchemy import bindparam, func, literal_column, select
 from deployments.jobs.clock import Clock
 from deployments.jobs.database import Database
 from deployments.jobs.records import COMPLETED, StepReceipt
-from deployments.jobs.tables import batches, is_claimed, is_queued, is_unended, jobs
+from deployments.jobs.tables import batch_lines, batches, is_claimed, is_queued, is_unended, jobs
 
 _is_new, _known = jobs.c.attempt == literal_column("0"), jobs.c.work.is_not(None)
 _started = select(jobs.c.family, jobs.c.work, jobs.c.stages, jobs.c.progress, jobs.c.deadline).where(_known)
 _new = select(jobs.c.family, jobs.c.work, func.count(), jobs.c.deadline).where(is_queued, _is_new, _known)
 NEW = _new.group_by(jobs.c.family, jobs.c.work, jobs.c.deadline)
+_deferred = select(func.count()).where(batch_lines.c.batch == batches.c.id, batch_lines.c.place == 0).scalar_subquery()
 UNREAD = (
-    select(batches.c.deadline, func.sum(batches.c.total - batches.c.taken), batches.c.deadline - Clock())
+    select(batches.c.deadline, func.sum(batches.c.total - batches.c.taken + _deferred), batches.c.deadline - Clock())
     .where(is_unended, batches.c.outcome.is_(None))
     .group_by(batches.c.deadline)
 )
@@ -83,7 +84,7 @@ class LiveJobs:
     def unread(self) -> dict[float, Unread]:
         """Return what the batches in progress have not read, by their deadlines."""
         with self._database.read() as connection:
-            return {deadline: Unread(lines, float(seconds)) for deadline, lines, seconds in connection.execute(UNREAD)}
+            return {deadline: Unread(int(lines), float(seconds)) for deadline, lines, seconds in connection.execute(UNREAD)}
 
     def completed_since(self, at: float, *, limit: int) -> Sequence[CompletedJob]:
         """Return the latest jobs that were completed after this time, oldest first."""

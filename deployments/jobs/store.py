@@ -9,7 +9,7 @@ from sqlalchemy.sql.dml import ReturningUpdate
 from aiprod_components.errors import ConflictError
 from deployments.config.settings import QueueArgs
 from deployments.jobs import claiming, notifications
-from deployments.jobs.admission import QueueRoom, admit, find_by_key, refund
+from deployments.jobs.admission import QueueRoom, admit, check_quota, find_by_key, refund
 from deployments.jobs.announcing import Announcer
 from deployments.jobs.clock import Clock
 from deployments.jobs.database import Database
@@ -81,6 +81,11 @@ class JobStore:
             admitted = admit(connection, job, limits=self._limits, room=self._room)
         self._to_dispatchers.announce([""])
         return admitted
+
+    def check_quota(self, tenant: str, cost: float) -> None:
+        """Raise QuotaError if a job of this cost would be refused now. Writes nothing."""
+        with self._database.read() as connection:
+            check_quota(connection, tenant, cost, limits=self._limits)
 
     def replayed(self, tenant: str, key: str, body_hash: str) -> Job | None:
         """Return the job that an idempotency key has created. Raises IdempotencyError if its body was another."""

@@ -106,7 +106,6 @@ jobs = Table(
 # Literals, not parameters: otherwise the planner does not see that the partial indexes below contain all these rows.
 is_queued, is_claimed = (jobs.c.status == literal_column(f"'{status}'") for status in LIVE)
 is_interactive = jobs.c.deadline.is_(None)  # no index has it: each batch has only a few live jobs to read past
-is_ordinary = is_interactive
 IS_OF_CLASS = {JobClass.INTERACTIVE: is_interactive, JobClass.BATCH: ~is_interactive}
 _backlogs = (jobs.c.tenant, jobs.c.family, jobs.c.rank, jobs.c.id)
 Index("ix_jobs_queued", *_backlogs, sqlite_where=is_queued, postgresql_where=is_queued)
@@ -313,6 +312,9 @@ batches = Table(
     Column("ended_at", Real),
     Column("output_file", Words),
     Column("error_file", Words),
+    Column("obstacle", JSON(none_as_null=True)),
+    Column("hosts", JSON(none_as_null=True)),
+    Column("version", Integer, nullable=False, server_default="0"),
 )
 is_unended = batches.c.ended_at.is_(None)
 Index(None, batches.c.tenant, batches.c.created_at, batches.c.id)
@@ -326,9 +328,16 @@ batch_lines = Table(
     Column("number", Integer, primary_key=True, autoincrement=False),
     Column("custom_id", Words),
     Column("job", Words),
-    Column("place", Integer),  # among the ended lines of its batch, from 1; null while it is open
+    Column("place", Integer),  # among the ended lines of its batch, from 1; null while it is open; 0 while it is deferred
     Column("result", JSON(none_as_null=True)),
+    Column("obstacle", JSON(none_as_null=True)),
+    Column("host", Words),
+    Column("start_byte", BigInteger),
+    Column("end_byte", BigInteger),
+    Column("tries", Integer),
+    Column("retry_at", Real),
 )
+Index(None, batch_lines.c.batch, batch_lines.c.retry_at, batch_lines.c.tries)
 Index(None, batch_lines.c.batch, batch_lines.c.custom_id)
 Index(None, batch_lines.c.batch, batch_lines.c.place)
 

@@ -151,12 +151,12 @@ def running(tmp_path, monkeypatch):
     return play
 
 
-def test_a_short_job_takes_eight_calls_and_six_transactions(running):
+def test_a_short_job_takes_eight_calls_and_seven_transactions(running):
     async def scene(world):
         assert (await world.client.post("/v1/videos/sync", json=new_video())).status_code == 200
         return world.calls, world.transactions
 
-    assert running(scene) == ({"run": 6, "wake": 1, "look_at_jobs": 1}, 6)
+    assert running(scene) == ({"run": 6, "wake": 1, "look_at_jobs": 1}, 7)
 
 
 def test_a_step_that_is_cheaper_than_its_file_is_not_stored(running):

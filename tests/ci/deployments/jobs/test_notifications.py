@@ -15,7 +15,7 @@ from deployments.jobs.store import JobStore
 from deployments.service import watching
 from testbed.servers.api import make_api
 from tests.support.deployments.jobs.fixtures import empty
-from tests.support.deployments.jobs.samples import LEASE, claim, create
+from tests.support.deployments.jobs.samples import LEASE, claim, create, delete
 from tests.support.deployments.stages_here import Stages, ask, ended, working
 
 
@@ -36,7 +36,7 @@ def test_what_a_client_would_see_is_announced_and_a_cut_connection_is_made_anew(
         await until(lambda: all(heard.values()))
         job, held = create(store), Claim.of(claim(store))
         assert store.pin(held, "weights") and store.heartbeat([held], LEASE)
-        assert store.report(held) and store.release(held) and store.delete(job.tenant, job.id)
+        assert store.report(held) and store.release(held) and delete(store, job.tenant, job.id)
         await until(lambda: len(heard[CHANGED]) == 4 and len(heard[QUEUED]) == 3)
         with server_database.write() as connection:
             connection.execute(text("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE query LIKE 'LISTEN%'"))

@@ -9,7 +9,7 @@ from deployments.jobs.records import Claim
 from deployments.jobs.store import JobStore
 from deployments.jobs.tables import spending
 from deployments.jobs.tenants import Tenant, TenantStore
-from tests.support.deployments.jobs.samples import AT_ONCE, LOST, at_once, claim, create, new_job
+from tests.support.deployments.jobs.samples import AT_ONCE, LOST, at_once, claim, create, delete, new_job
 
 
 def test_another_body_with_the_same_key_is_refused(store):
@@ -26,7 +26,7 @@ def test_a_key_is_a_tenants_own(store):
 
 def test_a_key_is_free_again_when_its_job_is_deleted(store):
     first = create(store, idempotency_key="k", body_hash="h")
-    store.delete("ada", first.id)
+    delete(store, "ada", first.id)
     assert create(store, idempotency_key="k", body_hash="other").id != first.id
 
 
@@ -103,21 +103,20 @@ def test_deleted_and_failed_videos_still_count_towards_the_quota(database):
     store.finish(Claim.of(claim(store)), {}, [], None)
     store.fail(Claim.of(claim(store)), LOST, [])
     for job in (done, failed):
-        store.delete("ada", job.id)
+        delete(store, "ada", job.id)
     with pytest.raises(QuotaError):
         store.create(new_job())
 
 
-@pytest.mark.parametrize("end", ["cancel", "delete"])
-def test_only_jobs_that_were_never_started_are_refunded(database, end):
+def test_only_jobs_that_were_never_started_are_refunded(database):
     store = JobStore(database, QueueArgs(max_cost_per_day=2.0))
     ran = create(store)
     claim(store)
     waited = create(store)
     for job in (ran, waited):
-        getattr(store, end)("ada", job.id)
+        store.cancel("ada", job.id)
     store.cancel("ada", waited.id)
-    store.delete("ada", waited.id)
+    delete(store, "ada", waited.id)
     create(store)
     with pytest.raises(QuotaError):
         store.create(new_job())

@@ -13,7 +13,7 @@ from deployments.jobs.records import Claim
 from deployments.jobs.store import JobStore
 from deployments.jobs.tables import ended_findings, ended_jobs, ended_steps
 from tests.support.deployments.jobs.fixtures import KINDS
-from tests.support.deployments.jobs.samples import LOST, claim, create, expire_lease
+from tests.support.deployments.jobs.samples import LOST, claim, create, delete, expire_lease
 from tests.support.receipts import receipt
 
 NONE = Spread(0, None, None)
@@ -143,7 +143,7 @@ def test_every_way_to_end_is_counted_once(database, store, ended):
     assert store.cancel("ada", at_work.id) and store.cancel("ada", at_work.id)
     deleted = create(store)
     claim(store)
-    assert store.delete("ada", deleted.id) and store.delete("ada", at_work.id)
+    assert delete(store, "ada", deleted.id) and delete(store, "ada", at_work.id)
     found = ended.analyse(1)
     assert counted(found) == (1, 3, 2) and rows(database, ended_jobs) == 6
     assert found.failures == (Failure("miniature", "worker_lost", 2), Failure("miniature", "not_finite", 1))
@@ -168,7 +168,7 @@ def test_a_write_that_comes_too_late_counts_nothing(database, store, ended):
 
 def test_jobs_that_were_never_claimed_have_no_wait_and_no_cost(store, ended):
     store.cancel("ada", create(store, cost=5.0).id)
-    store.delete("ada", create(store, cost=5.0).id)
+    delete(store, "ada", create(store, cost=5.0).id)
     found = ended.analyse(1)
     assert counted(found) == (0, 0, 2) and found.families == ()
     assert found.usage == (Usage("ada", "miniature", 2, 0.0, 0.0, 0.0, 0.0),)
@@ -197,7 +197,7 @@ def test_a_video_that_is_deleted_or_out_of_time_counts_as_before(store, ended):
     kept, old = make(store, line("denoiser", 3.0)), create(store)
     store.finish(Claim.of(claim(store)), {}, [line("denoiser", 5.0)], -1.0)
     before = ended.analyse(1)
-    assert store.delete("ada", kept.id) and store.purge([old.id]) == 1
+    assert delete(store, "ada", kept.id) and store.purge([old.id]) == 1
     assert ended.analyse(1) == before and counted(before) == (2, 0, 0)
 
 

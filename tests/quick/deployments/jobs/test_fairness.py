@@ -8,7 +8,6 @@ import pytest
 from sqlalchemy import text
 
 from deployments.config.settings import QueueArgs
-from deployments.jobs.claiming import claim_some
 from deployments.jobs.records import Claim, Job
 from deployments.jobs.store import JobStore
 from deployments.jobs.tenants import Tenant, TenantStore
@@ -203,7 +202,7 @@ def steps_of_a_claim(database):
     with database.write() as connection:
         driver = connection.connection.driver_connection
         driver.set_progress_handler(lambda: steps.append(None), 10)
-        assert claim_some(connection, "one", lease_seconds=LEASE, slots=dict.fromkeys(FAMILIES, 1), limits=LIMITS, most=1).jobs
+        assert claim(JobStore(database, LIMITS))
         driver.set_progress_handler(None, 0)
     return 10 * len(steps)
 
@@ -212,5 +211,5 @@ def rows_of_a_claim(database):
     read = text("SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_xact_user_tables WHERE relname = 'jobs'")
     with database.write() as connection:
         before = connection.execute(read).scalar_one()  # of this connection's last transactions
-        assert claim_some(connection, "one", lease_seconds=LEASE, slots=dict.fromkeys(FAMILIES, 1), limits=LIMITS, most=1).jobs
+        assert claim(JobStore(database, LIMITS))
         return connection.execute(read).scalar_one() - before

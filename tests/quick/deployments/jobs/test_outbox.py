@@ -8,7 +8,7 @@ from sqlalchemy import event, select, update
 from deployments.jobs.outbox import Outbox, wait_after
 from deployments.jobs.records import Claim
 from deployments.jobs.tables import outbox
-from tests.support.deployments.jobs.samples import LEASE, LOST, claim, create, expire_lease
+from tests.support.deployments.jobs.samples import LEASE, LOST, claim, create, delete, expire_lease
 
 HOOK = "https://ada.example/hook"
 REFUSED = "503 Service Unavailable"
@@ -42,7 +42,7 @@ ENDS = {
     "silent": (lambda store, database: (expire_lease(database, claim(store).id), store.reap(max_attempts=1)), "failed"),
     "cancelled": (lambda store, _: store.cancel("ada", store.queue_order()[0].id), "cancelled"),
     "cancelled at work": (lambda store, _: store.cancel("ada", claim(store).id), "cancelled"),
-    "deleted": (lambda store, _: store.delete("ada", store.queue_order()[0].id), "cancelled"),
+    "deleted": (lambda store, _: delete(store, "ada", store.queue_order()[0].id), "cancelled"),
 }
 
 
@@ -63,7 +63,7 @@ def test_every_ended_job_has_one_event(store, database, deliveries, end, status)
 def test_a_job_that_goes_on_or_has_no_hook_has_no_event(store, database):
     create(store)
     store.finish(Claim.of(claim(store)), {}, [], None)
-    store.delete("ada", ended(store))
+    delete(store, "ada", ended(store))
     with database.write() as connection:
         connection.execute(outbox.delete())
     create(store, webhook_url=HOOK)
@@ -80,7 +80,7 @@ def test_a_job_that_has_ended_gets_no_second_event(store, database):
     store.cancel("ada", held.id)
     store.cancel("ada", held.id)
     store.finish(held, {}, [], None)
-    store.delete("ada", held.id)
+    delete(store, "ada", held.id)
     assert [payload["type"] for payload in events(database)] == ["video.cancelled"]
 
 

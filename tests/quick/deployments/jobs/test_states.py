@@ -15,7 +15,7 @@ from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, FINAL, IN_PRO
 from deployments.jobs.store import JobStore
 from deployments.jobs.tables import outbox
 from tests.support.deployments.jobs.fixtures import empty
-from tests.support.deployments.jobs.samples import FAMILIES, LEASE, LOST, create, expire_lease
+from tests.support.deployments.jobs.samples import FAMILIES, LEASE, LOST, create, delete, expire_lease
 
 MAX_ATTEMPTS = 2
 TENANTS = ("ada", "bob")
@@ -140,7 +140,7 @@ class JobStates(RuleBasedStateMachine):
     @rule(job=consumes(jobs))
     def delete(self, job):
         expected = self.model.pop(job)
-        deleted = self.store.delete(expected.tenant, job)
+        deleted = delete(self.store, expected.tenant, job)
         assert deleted.status == expected.status
         self.events += expected.status in LIVE
 

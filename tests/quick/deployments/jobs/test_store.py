@@ -7,7 +7,7 @@ import pytest
 
 from aiprod_components.errors import ConflictError, NotFoundError
 from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, IN_PROGRESS, KEPT_SECONDS, QUEUED, Changes, Claim
-from tests.support.deployments.jobs.samples import LEASE, LOST, claim, create, expire_lease, new_job, pass_time
+from tests.support.deployments.jobs.samples import LEASE, LOST, claim, create, delete, expire_lease, new_job, pass_time
 from tests.support.receipts import receipt
 
 RECEIPT = receipt("prompt", "text_encoder")
@@ -34,13 +34,12 @@ def test_another_tenants_job_is_not_found(store):
     job = create(store)
     assert store.get_owned("eve", job.id) is None
     assert store.cancel("eve", job.id) is None
-    assert store.delete("eve", job.id) is None
     assert store.get(job.id) == job
 
 
 def test_an_id_with_unstorable_characters_is_not_found(store):
     for name in ("video_\0", "\ud800"):
-        assert store.get(name) is store.get_owned(name, name) is store.cancel("ada", name) is store.delete("ada", name) is None
+        assert store.get(name) is store.get_owned(name, name) is store.cancel("ada", name) is None
     job = create(store, idempotency_key="a\0\ud800", body_hash="h")
     assert store.create(new_job(idempotency_key="a\0\ud800", body_hash="h")) == (job, True)
 
@@ -119,11 +118,11 @@ def test_a_job_that_has_ended_otherwise_is_not_cancelled(store):
         store.cancel("ada", held.id)
 
 
-def test_a_deleted_job_is_gone_and_handed_over_as_it_was(store):
+def test_a_deleted_job_is_gone_and_cannot_be_finished(store):
     job = create(store)
     working = claim(store)
-    assert store.delete("ada", job.id) == working
-    assert store.get(job.id) is None and store.delete("ada", job.id) is None
+    delete(store, "ada", job.id)
+    assert store.get(job.id) is None
     assert not store.finish(Claim.of(working), OUTPUT, [], None)
 
 
@@ -158,7 +157,7 @@ def test_changed_and_deleted_jobs_are_reported_once(store):
     same, moved, gone = create(store), create(store), create(store)
     versions = {job.id: job.version for job in (same, moved, gone)}
     store.cancel("ada", moved.id)
-    store.delete("ada", gone.id)
+    delete(store, "ada", gone.id)
     cancelled = store.get(moved.id)
     assert store.changed(versions) == Changes([cancelled], {gone.id})
     assert store.changed({same.id: same.version, cancelled.id: cancelled.version}) == store.changed({}) == Changes([], set())

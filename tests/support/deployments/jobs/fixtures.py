@@ -3,7 +3,7 @@
 import shutil
 
 import pytest
-from sqlalchemy import delete, text, update
+from sqlalchemy import delete, text
 
 from deployments.config.settings import QueueArgs
 from deployments.jobs.database import open_database
@@ -54,4 +54,3 @@ def empty(database):
             connection.execute(text(f"TRUNCATE {', '.join(table.name for table in tables)}"))
         for table in tables:
             connection.execute(delete(table))
-        connection.execute(update(fairness).values(virtual_time=0.0, last_created_at=0.0, live_bound=None))

@@ -10,7 +10,7 @@ from sqlalchemy import String, cast, insert, literal, select, update
 
 from aiprod_components.errors import AiprodError
 from deployments.jobs.database import Database
-from deployments.jobs.records import IN_PROGRESS, Job, NewJob
+from deployments.jobs.records import IN_PROGRESS, LIVE, Job, NewJob
 from deployments.jobs.store import JobStore
 from deployments.jobs.tables import jobs
 
@@ -44,6 +44,16 @@ def create(store: JobStore, tenant: str = "ada", **changes: Any) -> Job:
 def claim(store: JobStore, owner: str = "one", families: tuple[str, ...] = FAMILIES) -> Job:
     job = store.claim(owner, LEASE, families)
     assert job is not None
+    return job
+
+
+def delete(store: JobStore, tenant: str, id: str) -> Job | None:
+    """Delete a job's row in the steps that the service takes, and return the job as it was."""
+    if (job := store.get_owned(tenant, id)) is not None:
+        if job.status in LIVE:
+            store.cancel(tenant, id)
+        store.expire([id])
+        store.purge([id])
     return job
 
 
