@@ -13,12 +13,13 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from functools import cache
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
-from socket import SOCK_STREAM, getaddrinfo
+from socket import EAI_AGAIN, SOCK_STREAM, getaddrinfo
 
 import httpx2
 from pydantic import BaseModel, ConfigDict, Field, field_validator
 
-from aiprod_components.errors import ConfigError, InvalidRequestError, shown
+from aiprod_components.errors import ConfigError, HostUnavailableError, InvalidRequestError, shown
+from aiprod_components.retry_after import is_transient_status, read_retry_after
 
 Address = IPv4Address | IPv6Address
 Network = IPv4Network | IPv6Network
@@ -65,6 +66,19 @@ def resolve(host: str, port: int) -> Sequence[str]:
     return [str(found[4][0]) for found in getaddrinfo(host, port, type=SOCK_STREAM)]
 
 
+def host_of(url: str, *, field: str) -> str:
+    """Return a URL's host and port, as HostUnavailableError names them. Raises InvalidRequestError."""
+    return _host_and_port(_parse(url, field=field))
+
+
+@dataclass(frozen=True)
+class Reply:
+    """The status of an answer, and the seconds for which it asks not to be called again."""
+
+    status: int
+    retry_after: float
+
+
 @dataclass(frozen=True)
 class _Target:
     """A URL and the checked addresses of its host."""
@@ -101,30 +115,32 @@ class Outgoing:
             raise _no_public_address(host, field=field)
 
     async def fetch(self, url: str, *, field: str, max_bytes: int) -> bytes:
-        """Return the body of the URL's answer. Raises InvalidRequestError, naming the field and the way out."""
+        """Return the body of the URL's answer.
+
+        Raises InvalidRequestError, naming the field and the way out: a HostUnavailableError if a later try may succeed.
+        """
         most = min(max_bytes, self._policy.max_bytes)
-        async with self._in_time(field):
+        async with self._in_time(url, field=field):
             target = await self._target(url, field=field)
             async with self._answer(target, "GET", field=field) as answer:
-                _check_answer(answer, field=field)
+                _check_answer(answer, target.url, field=field)
                 return await _read(answer, field=field, most=most)
 
-    async def post(self, url: str, *, body: bytes, headers: Mapping[str, str], field: str = "webhook_url") -> int:
-        """Return the status of the answer, whose body is not read. Raises InvalidRequestError like `fetch`."""
-        async with self._in_time(field):
+    async def post(self, url: str, *, body: bytes, headers: Mapping[str, str], field: str = "webhook_url") -> Reply:
+        """Post a body. That of the answer is not read. Raises InvalidRequestError like `fetch`."""
+        async with self._in_time(url, field=field):
             target = await self._target(url, field=field)
             async with self._answer(target, "POST", field=field, headers=headers, body=body) as answer:
-                return answer.status_code
+                return Reply(answer.status_code, read_retry_after(answer.headers))
 
     @asynccontextmanager
-    async def _in_time(self, field: str) -> AsyncIterator[None]:
+    async def _in_time(self, url: str, *, field: str) -> AsyncIterator[None]:
         try:
             async with asyncio.timeout(self._policy.timeout_s):
                 yield
         except TimeoutError as error:
-            raise InvalidRequestError(
-                f"{field} did not answer in full within {self._policy.timeout_s:g} s; name a faster host", field=field
-            ) from error
+            message = f"{field} did not answer in full within {self._policy.timeout_s:g} s; name a faster host"
+            raise HostUnavailableError(message, field=field, host=host_of(url, field=field)) from error
 
     def _parsed(self, url: str, *, field: str) -> httpx2.URL:
         if not self._policy.enabled:
@@ -141,7 +157,10 @@ class Outgoing:
         try:
             found = await asyncio.get_running_loop().run_in_executor(self._threads, self._resolver, host, port)
         except (OSError, UnicodeError) as error:
-            raise _no_public_address(host, field=field) from error
+            refusal = _no_public_address(host, field=field)
+            if isinstance(error, OSError) and error.errno == EAI_AGAIN:  # the name server is away
+                raise HostUnavailableError(refusal.message, field=field, host=_host_and_port(parsed)) from error
+            raise refusal from error
         addresses = tuple(dict.fromkeys(ip_address(address) for address in found))
         if not addresses or not all(self._reachable(address) for address in addresses):
             raise _no_public_address(host, field=field)
@@ -169,10 +188,12 @@ class Outgoing:
             # httpx2 parses the target of a redirect that it does not follow: a bad host name raises idna's ValueError. A broken TLS record
             # raises an OSError that httpx2 does not wrap.
             except (httpx2.HTTPError, OSError, ValueError) as error:
-                raise InvalidRequestError(
-                    f"{field}: {shown(_host(target.url))} cannot be asked ({type(error).__name__}); see that it answers at that address",
-                    field=field,
-                ) from error
+                message = (
+                    f"{field}: {shown(_host(target.url))} cannot be asked ({type(error).__name__}); see that it answers at that address"
+                )
+                if _is_outage(error):
+                    raise HostUnavailableError(message, field=field, host=_host_and_port(target.url)) from error
+                raise InvalidRequestError(message, field=field) from error
 
     async def _send(self, client: httpx2.AsyncClient, requests: Sequence[httpx2.Request]) -> httpx2.Response:
         *others, last = requests
@@ -190,6 +211,16 @@ def _tls(authorities: str | None) -> ssl.SSLContext:
         return httpx2.create_ssl_context(trust_env=False) if authorities is None else ssl.create_default_context(cafile=authorities)
     except OSError as error:  # SSLError is one
         raise ConfigError(f"outgoing.authorities: {authorities} is no file of PEM certificates that can be read ({error})") from error
+
+
+def _is_outage(error: BaseException) -> bool:
+    """Return whether a connection has failed or broken. A bad certificate or redirect would come again."""
+    cause: BaseException | None = error
+    while cause is not None:
+        if isinstance(cause, ssl.SSLCertVerificationError | httpx2.InvalidURL):
+            return False
+        cause = cause.__cause__ or cause.__context__
+    return isinstance(error, httpx2.TransportError | OSError)
 
 
 def _no_public_address(host: str, *, field: str) -> InvalidRequestError:
@@ -229,6 +260,10 @@ def _host(url: httpx2.URL) -> str:
     return url.raw_host.decode("ascii")
 
 
+def _host_and_port(url: httpx2.URL) -> str:
+    return f"{_host(url)}:{_port(url)}"
+
+
 def _port(url: httpx2.URL) -> int:
     return PORTS[url.scheme] if url.port is None else url.port
 
@@ -247,7 +282,15 @@ def _is_public(address: Address) -> bool:
     return address.is_global and not address.is_multicast and (address.version == 4 or address in GLOBAL_UNICAST)
 
 
-def _check_answer(answer: httpx2.Response, *, field: str) -> None:
+def _check_answer(answer: httpx2.Response, url: httpx2.URL, *, field: str) -> None:
+    if is_transient_status(answer.status_code):
+        raise HostUnavailableError(
+            f"{field} answers {answer.status_code}; try again when {shown(_host(url))} answers 200, or send the file itself",
+            field=field,
+            host=_host_and_port(url),
+            retry_after=read_retry_after(answer.headers),
+            is_rate_limit=answer.status_code == httpx2.codes.TOO_MANY_REQUESTS,
+        )
     if 300 <= answer.status_code < 400:
         raise InvalidRequestError(
             f"{field} answers {answer.status_code} and redirects, which is not followed; name the address it leads to", field=field

@@ -107,7 +107,12 @@ def _download(client: Client, result: BatchResult, *, id: str, digest: str, fold
 
 
 def _state(now: Batch) -> str:
-    return f"{now.status}, {now.completed} of {now.total} made" + (f", {now.failed} not" if now.failed else "")
+    state = f"{now.status}, {now.completed} of {now.total} made"
+    if now.failed:
+        state += f", {now.failed} not"
+    if obstacle := now.record.get("obstacle"):
+        state += f", held up by {obstacle['code']}"
+    return state
 
 
 @batches.command("list")

@@ -1,62 +1,38 @@
-"""an uploaded file -> the same in UTF-8 with \\n, counted -> its lines from any place on -> the body of each line's request"""
+"""a stored file of requests -> its lines from any byte on -> the body of each line's request"""
 
 import io
 import re
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import IO, Any
+from typing import Any
 
 from pydantic_core import from_json
 
 from aiprod_components.errors import InvalidRequestError, shown
-from aiprod_components.text_files import MARKS
-from deployments.jobs.batches import Batch
-from deployments.service.reading.body import MAX_BYTES, Body, check_count, check_marks
+from deployments.jobs.batches import Batch, DeferredLine
+from deployments.service.batch_input import ENDPOINT, EXAMPLE
+from deployments.service.reading.body import Body, check_count, check_marks
 from deployments.storage.artifacts import ArtifactStore, batch_file_key
 
-ENDPOINT = "/v1/videos"
-MOST_LINES, MOST_BYTES = 50_000, 200_000_000  # of a file, as with OpenAI
-MOST_BLANK = 4 * MOST_LINES
 LONGEST_ID = 512
 CHUNK_BYTES = 1 << 18
 ROUTE = {"method": "POST", "url": ENDPOINT}
-EXAMPLE = '{"custom_id": "ball", "method": "POST", "url": "/v1/videos", "body": {"prompt": "a red ball"}}'
 CUSTOM_ID = re.compile(rb'"custom_id"\s*:\s*("(?:[^"\\]|\\.){1,%d}")' % LONGEST_ID)
-
-
-def copy_lines(source: IO[bytes], target: IO[bytes]) -> int:
-    """Copy a text in UTF-8 with \\n and without byte order marks, and return how many of its lines are not blank.
-
-    Raises InvalidRequestError as soon as it meets a limit. Bytes that are not UTF-8 stay, so that their line fails alone.
-    """
-    head = source.read(4)
-    encoding = next((name for mark, name in MARKS.items() if head.startswith(mark)), "utf-8")
-    source.seek(0)
-    text = io.TextIOWrapper(source, encoding, errors="surrogateescape" if encoding.startswith("utf-8") else "replace")  # pyright: ignore
-    number = count = 0
-    while line := text.readline(MAX_BYTES + 1):
-        data = line.lstrip("\ufeff").encode(errors="surrogateescape")
-        number, count = number + 1, count + bool(data.strip())
-        if len(line) > MAX_BYTES or len(data) > MAX_BYTES:
-            raise InvalidRequestError(f"file: line {number} has more than {MAX_BYTES} bytes; send smaller media", field="file")
-        if count > MOST_LINES:
-            raise InvalidRequestError(f"file has more than {MOST_LINES} requests; split it into several batches", field="file")
-        if number - count > MOST_BLANK:
-            raise InvalidRequestError(f"file has more than {MOST_BLANK} blank lines; leave them out", field="file")
-        target.write(data)
-    if not count:
-        raise InvalidRequestError(f"file has no requests; write one on each line, such as {EXAMPLE}", field="file")
-    return count
 
 
 @dataclass(frozen=True)
 class Line:
-    """A line that is not blank. `number` counts all lines from 1, and `end` is the byte after it."""
+    """A line that is not blank. `number` counts all lines from 1.
+
+    `start` is its first byte and `end` the byte after it. `tries` have failed to fetch its media.
+    """
 
     number: int
     end: int
     text: bytes
+    start: int = 0
+    tries: int = 0
 
     def custom_id(self) -> str | None:
         """Return the line's `custom_id`, if possible also where the line is not JSON."""
@@ -104,13 +80,24 @@ def _is_id(value: Any) -> bool:
 
 def unread_lines(batch: Batch, artifacts: ArtifactStore) -> Iterator[Line]:
     """Yield the lines that a batch has not taken, reading as little as that needs. Raises MissingArtifactError."""
-    number, end, parts = batch.read_lines, batch.read_bytes, list[bytes]()
+    number = batch.read_lines
+    end = batch.read_bytes
+    parts: list[bytes] = []
     for start in range(batch.read_bytes, batch.input_bytes, CHUNK_BYTES):
         stop = min(start + CHUNK_BYTES, batch.input_bytes)
         for part in io.BytesIO(artifacts.get_range(batch_file_key(batch.input_file), start=start, end=stop)):
             parts.append(part)
             end += len(part)
             if part.endswith(b"\n") or end == batch.input_bytes:
-                number, text, parts = number + 1, b"".join(parts).strip(), []
-                if text:
-                    yield Line(number, end, text)
+                number += 1
+                whole = b"".join(parts)
+                parts.clear()
+                if text := whole.strip():
+                    yield Line(number, end, text, start=end - len(whole))
+
+
+def read_deferred(batch: Batch, line: DeferredLine, artifacts: ArtifactStore) -> Line:
+    """Read a line again. Raises MissingArtifactError."""
+    key = batch_file_key(batch.input_file)
+    text = artifacts.get_range(key, start=line.start_byte, end=line.end_byte).strip()
+    return Line(line.number, line.end_byte, text, start=line.start_byte, tries=line.tries)

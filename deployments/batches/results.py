@@ -6,16 +6,17 @@ from contextlib import ExitStack, suppress
 from tempfile import TemporaryFile
 from typing import Any
 
-from aiprod_components.errors import AiprodError, MissingArtifactError
-from deployments.api.http.errors import problem, status_of
+from aiprod_components.errors import MissingArtifactError
 from deployments.batches.lines import unread_lines
 from deployments.jobs.batches import EXPIRED, Batch, OpenLine, Result
 from deployments.jobs.files import OUTPUT, NewFile, new_file_id
 from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, Job
 from deployments.service.answers import video_object
+from deployments.service.problems import problem_of
 from deployments.storage.artifacts import batch_file_key
 from deployments.storage.stores import Storage
 
+UNEXPECTED = "the server failed on this line; its log says why under the batch's id"
 # A batch's outcome -> the error of the lines that it has not finished.
 UNFINISHED: dict[str | None, dict[str, Any]] = {
     None: {"code": "cancelled", "message": "the video was cancelled or deleted; send the line again if it is wanted"},
@@ -25,18 +26,28 @@ UNFINISHED: dict[str | None, dict[str, Any]] = {
 }
 
 
-def refused(batch: Batch, line: OpenLine, error: AiprodError) -> Result:
+def refused(batch: Batch, line: OpenLine, error: Exception) -> Result:
     """Return the result of a line that got no job. It has the error twice: programs look for it in either place."""
-    status = status_of(error)
-    body = json.loads(bytes(problem(status, error.message, code=error.code, param=error.field).body))
-    return _result(batch, line, answer=(status, {"error": body["error"]}), error=body["error"])
+    problem = problem_of(error, unexpected=UNEXPECTED)
+    part = dict(problem.error_part())
+    return _result(batch, line, answer=(problem.status, {"error": part}), error=part)
 
 
 def ended(batch: Batch, line: OpenLine, job: Job | None) -> Result:
     """Return the result of a line whose job has ended, was deleted, or will never be created."""
     if job is not None and job.status == COMPLETED:
-        return _result(batch, line, answer=(200, video_object(job, position=None)), error=None)
-    return _result(batch, line, answer=None, error=(job and job.error) or UNFINISHED[batch.outcome])
+        return _result(batch, line, answer=(200, dict(video_object(job, position=None))), error=None)
+    return _result(batch, line, answer=None, error=(job and job.error) or _unfinished(batch, line))
+
+
+def _unfinished(batch: Batch, line: OpenLine) -> dict[str, Any]:
+    """Return the error of a line that was not finished. One that has expired says what it waited for."""
+    error = UNFINISHED[batch.outcome]
+    obstacle = line.obstacle or batch.obstacle
+    if batch.outcome != EXPIRED or obstacle is None:
+        return error
+    who = "It" if line.obstacle else "The batch"
+    return {**error, "message": f"{error['message']}. {who} was waiting: {obstacle['message']}"}
 
 
 def _result(batch: Batch, line: OpenLine, *, answer: tuple[int, dict[str, Any]] | None, error: dict[str, Any] | None) -> Result:

@@ -4,14 +4,14 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Sequence
 
-from aiprod_components.errors import UnavailableError
+from deployments.batches.pauses import batch_pause
+from deployments.failures import is_transient
 from deployments.jobs.batches import Batch
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
 AT_ONCE = 4  # batches, each of another tenant
-RETRY_SECONDS = 5.0
 
 Act = Callable[[], Awaitable[None]]
 
@@ -22,7 +22,9 @@ class Turns:
     def __init__(self, on_end: Callable[[], None]) -> None:
         self._on_end = on_end
         self._tasks: dict[str, asyncio.Task[None]] = {}
-        self._tenants, self._all = defaultdict[str, asyncio.Lock](asyncio.Lock), asyncio.Semaphore(AT_ONCE)
+        self._failures: dict[str, int] = {}  # in a row, by batch
+        self._tenants = defaultdict[str, asyncio.Lock](asyncio.Lock)
+        self._all = asyncio.Semaphore(AT_ONCE)
 
     def forget_ended(self) -> None:
         """Let the batches whose tasks have ended start again. Call it before reading their rows, which these tasks change."""
@@ -42,11 +44,14 @@ class Turns:
             task.cancel()
 
     async def _run(self, batch: Batch, acts: Sequence[Act]) -> None:
+        failures = self._failures.pop(batch.id, 0)
         try:
             async with self._tenants[batch.tenant], self._all:
                 for act in acts:
                     await act()
         except Exception as error:  # one batch must not end the others
-            log.error("batch %s goes on in %g s: %s", batch.id, RETRY_SECONDS, error, exc_info=not isinstance(error, UnavailableError))
-            await asyncio.sleep(RETRY_SECONDS)
+            self._failures[batch.id] = failures + 1
+            seconds = batch_pause(failures + 1)
+            log.error("batch %s goes on in %g s: %s", batch.id, seconds, error, exc_info=not is_transient(error))
+            await asyncio.sleep(seconds)
         self._on_end()

@@ -152,6 +152,9 @@ class JobWorker:
         if not retry.counts and self._is_overdue(job, pause=retry.seconds):
             await self._fail(attempt, code=code, message=f"the video could not be made in {self.config.max_wait_hours:g} hours: {error}")
             return True
+        if job.job_class is JobClass.BATCH and not retry.counts:
+            with suppress(UnavailableError):  # the database may be the obstacle
+                await in_database_thread(self._storage.batches.note_job_obstacle, job, code, str(error))
         is_last = retry.counts and attempt.workers_lost + 1 >= self.config.max_attempts
         if retry.is_here and not is_last:
             log.warning("job %s tries again in %.1f s: %s", job.id, retry.seconds, error)

@@ -13,7 +13,7 @@ from aiprod_components.errors import AiprodError
 from deployments.jobs.keys import WEBHOOK_SECRET_PREFIX
 from deployments.jobs.outbox import Delivery, Outbox
 from deployments.jobs.threads import in_database_thread
-from deployments.outgoing import Outgoing
+from deployments.outgoing import Outgoing, Reply
 from deployments.telemetry import span_names
 from deployments.telemetry.logs import logger
 from deployments.telemetry.spans import Span, TraceContext
@@ -24,7 +24,7 @@ log = logger(__name__)
 MOST_AT_ONCE = 128  # deliveries; a receiver that does not answer keeps its place until the timeout
 TIMEOUT_SECONDS = 15.0
 LEASE_SECONDS = 60.0  # for which no other dispatcher takes a delivery: the timeout, and time for the database
-MOST_TRIES = 12  # within about five hours
+MOST_TRIES = 12  # within about five hours, unless the receiver asks for longer pauses
 GONE = 410  # the status by which a receiver refuses all further events
 
 
@@ -69,13 +69,15 @@ class Deliverer:
     async def _deliver(self, delivery: Delivery) -> None:
         job = TraceContext.parse(delivery.traceparent)
         context, began = None if job is None else job.child(), time.time()
-        status, error = await self._post(delivery, context)
+        reply, error = await self._post(delivery, context)
+        status = None if reply is None else reply.status
         tries = 0 if status == GONE else MOST_TRIES
         result = "delivered" if error is None else "given_up" if delivery.tries >= tries else "put_off"
         if error is None:
             await in_database_thread(self._outbox.delivered, delivery.id)
         else:
-            await in_database_thread(self._outbox.undelivered, delivery.id, error, tries)
+            asked_pause = 0.0 if reply is None else reply.retry_after
+            await in_database_thread(self._outbox.undelivered, delivery.id, error, tries, asked_pause)
         self._note(result)
         if context is not None:
             facts: dict[str, Any] = {
@@ -87,14 +89,14 @@ class Deliverer:
                 Span(span_names.WEBHOOK, context, job, began, time.time(), facts, error=None if error is None else result, kind="client")
             )
 
-    async def _post(self, delivery: Delivery, context: TraceContext | None) -> tuple[int | None, str | None]:
-        """Return the receiver's status, None without an answer; and why the event was not delivered, None if it was."""
+    async def _post(self, delivery: Delivery, context: TraceContext | None) -> tuple[Reply | None, str | None]:
+        """Return the receiver's reply, if any; and why the event was not delivered, None if it was."""
         try:
             body = json.dumps(delivery.payload, ensure_ascii=False, separators=(",", ":")).encode()
             headers = sign(body, id=delivery.id, timestamp=int(time.time()), secret=self._secret_of(delivery.tenant))
             headers |= {"traceparent": str(context)} if context is not None and is_recorded(context) else {}
             async with asyncio.timeout(TIMEOUT_SECONDS):
-                status = await self._outgoing.post(delivery.url, body=body, headers={**headers, "content-type": "application/json"})
+                reply = await self._outgoing.post(delivery.url, body=body, headers={**headers, "content-type": "application/json"})
         except TimeoutError:
             return None, f"did not answer within {TIMEOUT_SECONDS:g} s"
         except AiprodError as error:
@@ -103,7 +105,7 @@ class Deliverer:
             # Counted as a failed try: raised, it would come again at the end of every lease, for ever.
             log.exception("webhook %s could not be posted", delivery.id)
             return None, f"could not be posted ({type(error).__name__}); the server's log says why"
-        return status, None if 200 <= status < 300 else f"answered {status}"
+        return reply, None if 200 <= reply.status < 300 else f"answered {reply.status}"
 
     def _ended(self, task: asyncio.Task[None]) -> None:
         self._deliveries.discard(task)

@@ -1,28 +1,51 @@
 """The rows of batches: how far each has read its file, and what became of the lines that it has taken.
 
     line in the file ──► taken: open, with a job ──► ended, with a result
+                           ▲ ▼                        ▲
+                         deferred ────────────────────┘
 
-Lines are taken, and their jobs created, in the transaction that moves the batch's place in the file. So none is lost or taken twice,
-whoever dies. Transactions that change a batch's lines lock its row first.
+A line is taken, and its job created, in the transaction that raises the batch's version. So none is lost or taken twice,
+whoever dies. Transactions that take or end a batch's lines lock its row first.
 """
 
 import secrets
-from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, fields
-from typing import Any, TypedDict
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, fields, replace
+from typing import Any, Self, TypedDict
 
 from sqlalchemy import ColumnElement, Connection, and_, bindparam, delete, func, insert, or_, select, update
 
 from aiprod_components.errors import ConflictError, IdempotencyError, InvalidRequestError, NotFoundError, QueueFullError, shown
 from deployments.jobs.clock import Clock
 from deployments.jobs.database import Database
-from deployments.jobs.files import INPUT, LOCK_TENANT, FileStore, find_file, read_page
-from deployments.jobs.records import CANCELLED, COMPLETED, FINAL, IN_PROGRESS, QUEUED
+from deployments.jobs.files import INPUT, FileStore, find_file
+from deployments.jobs.pages import read_page
+from deployments.jobs.records import CANCELLED, COMPLETED, FINAL, IN_PROGRESS, QUEUED, Job
 from deployments.jobs.tables import batch_lines, batches, is_unended, jobs
+from deployments.jobs.tenants import lock_tenant
 
 EXPIRED = "expired"
 MONTH = 30 * 86_400  # seconds that ended batches are kept, and files at most
 AT_ONCE = 500  # lines that are read or deleted in one transaction
+# The `place` of a deferred line. An older release takes it neither for open nor for ended, and leaves it alone.
+DEFERRED = 0
+
+
+class Obstacle(TypedDict):
+    """A transient error, as the client sees it. `line` has met it; None: the batch as a whole."""
+
+    code: str
+    message: str
+    param: str | None
+    line: int | None
+
+
+class FailingHost(TypedDict):
+    """A host of a batch's media, with its `failures` in a row and the last of them."""
+
+    failures: int
+    paused_until: float
+    obstacle: Obstacle
 
 
 class Response(TypedDict):
@@ -74,6 +97,18 @@ class Batch(NewBatch):
     ended_at: float | None
     output_file: str | None
     error_file: str | None
+    version: int  # raised whenever a line is taken
+    hosts: dict[str, FailingHost] | None
+    obstacle: Obstacle | None
+
+    @property
+    def failing_hosts(self) -> Mapping[str, FailingHost]:
+        return self.hosts or {}
+
+    def without_hosts(self, names: Collection[str]) -> Self:
+        """Return the batch as it is once these hosts have answered."""
+        hosts = {name: host for name, host in self.failing_hosts.items() if name not in names}
+        return replace(self, hosts=hosts or None)
 
     @property
     def status(self) -> str:
@@ -93,9 +128,19 @@ class LiveBatch:
     """A batch that has not ended, and how many jobs of its open lines are `queued`, and how many are `over`: ended or deleted."""
 
     batch: Batch
-    is_late: bool
+    now: float
     queued: int
     over: int
+    next_retry_at: float | None  # of its deferred lines
+
+    @property
+    def is_late(self) -> bool:
+        return self.batch.deadline <= self.now
+
+    @property
+    def has_due_lines(self) -> bool:
+        is_retry_due = self.next_retry_at is not None and self.next_retry_at <= self.now
+        return is_retry_due or self.batch.taken < self.batch.total
 
 
 @dataclass(frozen=True)
@@ -105,10 +150,35 @@ class OpenLine:
     number: int
     custom_id: str | None
     job: str | None
+    obstacle: Obstacle | None = None
+
+
+@dataclass(frozen=True)
+class Deferral:
+    """Why and until when a line waits for a host of its media, after so many `tries`."""
+
+    host: str
+    retry_at: float
+    tries: int
+    obstacle: Obstacle
+
+
+@dataclass(frozen=True)
+class DeferredLine:
+    """Where a deferred line stands in its file."""
+
+    number: int
+    start_byte: int
+    end_byte: int
+    tries: int
 
 
 BATCH = [batches.c[field.name] for field in fields(Batch)]
-_is_open, _of_batch = batch_lines.c.place.is_(None), batch_lines.c.batch == bindparam("of_batch")
+OPEN_LINE = [batch_lines.c[field.name] for field in fields(OpenLine)]
+DEFERRED_LINE = [batch_lines.c[field.name] for field in fields(DeferredLine)]
+_is_open = batch_lines.c.place.is_(None)
+_is_deferred = batch_lines.c.place == DEFERRED
+_of_batch = batch_lines.c.batch == bindparam("of_batch")
 _with_jobs = batch_lines.outerjoin(jobs, jobs.c.id == batch_lines.c.job)
 _is_over = or_(jobs.c.id.is_(None), jobs.c.status.in_(FINAL))
 
@@ -118,11 +188,40 @@ def _count_open(condition: ColumnElement[bool]) -> Any:
     return select(func.count().filter(condition)).select_from(_with_jobs).where(batch_lines.c.batch == batches.c.id, _is_open)
 
 
+def _obstacle_of_any(condition: ColumnElement[bool]) -> Any:
+    obstacle = batch_lines.c.obstacle
+    found = select(obstacle).where(batch_lines.c.batch == batches.c.id, condition, obstacle.is_not(None))
+    return found.limit(1).correlate(batches).scalar_subquery()
+
+
+# Where the batch as a whole has no obstacle, clients see that of a line.
+_any_obstacle = func.coalesce(batches.c.obstacle, _obstacle_of_any(_is_open), _obstacle_of_any(_is_deferred))
+SHOWN = [_any_obstacle.label("obstacle") if column is batches.c.obstacle else column for column in BATCH]
 _counts = (_count_open(condition).scalar_subquery() for condition in (jobs.c.status == QUEUED, _is_over))
-LIVE = select(*BATCH, batches.c.deadline <= Clock(), *_counts).where(is_unended)
-OPEN = select(batch_lines.c.number, batch_lines.c.custom_id, batch_lines.c.job, _is_over).select_from(_with_jobs).where(_of_batch, _is_open)
-USED_BY = select(batch_lines.c.number).where(_of_batch, batch_lines.c.custom_id == bindparam("custom_id")).limit(1)
-END_LINE = update(batch_lines).where(_of_batch, batch_lines.c.number == bindparam("line"), _is_open)
+_next_retry = select(func.min(batch_lines.c.retry_at)).where(batch_lines.c.batch == batches.c.id, batch_lines.c.retry_at.is_not(None))
+LIVE = select(*BATCH, Clock(), *_counts, _next_retry.scalar_subquery()).where(is_unended)
+OPEN = select(*OPEN_LINE, _is_over).select_from(_with_jobs).where(_of_batch, _is_open)
+DUE = (
+    select(*DEFERRED_LINE)
+    .where(_of_batch, batch_lines.c.retry_at <= bindparam("now"))
+    .order_by(batch_lines.c.retry_at, batch_lines.c.tries)  # so a dead URL is not always the first to try its host
+    .limit(bindparam("most"))
+)
+USED_BY = (
+    select(batch_lines.c.number)
+    # With "+ 0" a database searches by the id, and does not read all earlier lines.
+    .where(_of_batch, batch_lines.c.custom_id == bindparam("custom_id"), batch_lines.c.number + 0 < bindparam("line"))
+    .limit(1)
+)
+ADVANCE = (
+    update(batches)
+    .where(batches.c.id == bindparam("of_batch"), batches.c.outcome.is_(None), is_unended)
+    # An older release reads on without raising the version.
+    .where(batches.c.version == bindparam("of_version"), batches.c.read_bytes == bindparam("of_bytes"))
+    .returning(*BATCH)
+)
+CHANGE_LINE = update(batch_lines).where(_of_batch, batch_lines.c.number == bindparam("line"))
+END_LINE = CHANGE_LINE.where(or_(_is_open, _is_deferred)).values(retry_at=None)
 
 
 class BatchStore:
@@ -138,7 +237,7 @@ class BatchStore:
         """
         own = batches.c.tenant == new.tenant
         with self._database.write() as connection:
-            LOCK_TENANT(connection, {"tenant": new.tenant})
+            created_at = lock_tenant(connection, new.tenant)
             if (key := new.idempotency_key) is not None and (known := _find(connection, and_(own, batches.c.idempotency_key == key))):
                 if not vars(new).items() <= vars(known).items():
                     message = f"idempotency key {key!r} was used before with another body; send that body again, or use a new key"
@@ -151,10 +250,16 @@ class BatchStore:
             self._files.check_room(new.tenant)  # since its results will be stored in any case
             if connection.scalars(select(func.count()).where(own, is_unended)).one() >= self._max_live:
                 raise QueueFullError(f"batch limit reached: {self._max_live} of your batches have not ended; wait for one, or cancel one")
-            zeros = dict.fromkeys(("read_bytes", "read_lines", "taken", "completed", "failed"), 0)
-            times = {"created_at": Clock(), "deadline": Clock() + 3600 * new.hours}
+            zeros = dict.fromkeys(("read_bytes", "read_lines", "taken", "completed", "failed", "version"), 0)
+            times = {"created_at": created_at, "deadline": created_at + 3600 * new.hours}
             row = {**vars(new), **zeros, **times, "id": f"batch_{secrets.token_hex(16)}", "input_bytes": file.bytes, "total": file.lines}
             return Batch(*connection.execute(insert(batches).values(row).returning(*BATCH)).one())
+
+    def has_key(self, tenant: str, key: str) -> bool:
+        """Return whether a batch was created with this idempotency key."""
+        known = select(batches.c.id).where(batches.c.tenant == tenant, batches.c.idempotency_key == key)
+        with self._database.read() as connection:
+            return connection.scalar(known) is not None
 
     def get(self, tenant: str, id: str) -> Batch:
         with self._database.read() as connection:
@@ -164,10 +269,10 @@ class BatchStore:
 
     def page(self, tenant: str, after: str | None, limit: int) -> tuple[list[Batch], bool]:
         """Return a page of the tenant's batches, the newest first, and whether there are more."""
-        wanted = select(*BATCH).where(batches.c.tenant == tenant)
+        wanted = select(*SHOWN).where(batches.c.tenant == tenant)
         with self._database.read() as connection:
-            rows = read_page(connection, batches, wanted, tenant=tenant, after=after, limit=limit + 1, order="desc")
-        return [Batch(*row) for row in rows[:limit]], len(rows) > limit
+            rows, has_more = read_page(connection, batches, wanted, tenant=tenant, after=after, limit=limit, order="desc")
+        return [Batch(*row) for row in rows], has_more
 
     def cancel(self, tenant: str, id: str) -> Batch:
         """Stop a batch as cancelled, and return it. Raises ConflictError if it has stopped for another reason."""
@@ -178,33 +283,87 @@ class BatchStore:
 
     def stop(self, id: str, outcome: str) -> None:
         """Let a batch take no more lines, unless it has stopped or ended before."""
+        obstacle = _any_obstacle if outcome == EXPIRED else None
         with self._database.write() as connection:
-            connection.execute(update(batches).where(_in_progress(id)).values(outcome=outcome, stopped_at=Clock()))
+            connection.execute(update(batches).where(_in_progress(id)).values(outcome=outcome, stopped_at=Clock(), obstacle=obstacle))
 
     def live(self) -> list[LiveBatch]:
         with self._database.read() as connection:
-            return [LiveBatch(Batch(*row), bool(is_late), queued, over) for *row, is_late, queued, over in connection.execute(LIVE)]
+            rows = connection.execute(LIVE).all()
+        return [LiveBatch(Batch(*row[: len(BATCH)]), *row[len(BATCH) :]) for row in rows]
 
-    def advance(self, batch: Batch, *, read_bytes: int, read_lines: int, taken: int) -> bool:
-        """Move a batch's place in its file past `taken` more lines. False: it has stopped, or another process has moved it.
+    def now(self) -> float:
+        """Return the time by the database's clock."""
+        with self._database.read() as connection:
+            return connection.scalars(select(Clock())).one()
 
-        Add these lines and their jobs in the same transaction.
+    def take_line(self, batch: Batch, line: OpenLine, *, start: int, end: int) -> Batch | None:
+        """Open the next line of the file, or a deferred one, and store the batch's `hosts`.
+
+        Return the batch after that. None: it has stopped, or another process has taken a line.
+        In the same transaction, create the line's job, or end or defer the line.
         """
-        moved = update(batches).where(_in_progress(batch.id), batches.c.read_bytes == batch.read_bytes)
+        is_new = line.number > batch.read_lines
+        known = {"of_batch": batch.id, "of_version": batch.version, "of_bytes": batch.read_bytes}
+        changes: dict[str, Any] = {"version": batch.version + 1, "hosts": batch.hosts, "obstacle": None}
+        if is_new:
+            changes |= {"read_bytes": end, "read_lines": line.number, "taken": batch.taken + 1}
         with self._database.write() as connection:
-            return connection.execute(moved.values(read_bytes=read_bytes, read_lines=read_lines, taken=batch.taken + taken)).rowcount == 1
+            if (after := connection.execute(ADVANCE, known | changes).one_or_none()) is None:
+                return None
+            if is_new:
+                row = {"batch": batch.id, **vars(line), "start_byte": start, "end_byte": end}
+                connection.execute(insert(batch_lines), row)
+            else:
+                self._change_line(batch.id, line.number, job=line.job, place=None, retry_at=None, obstacle=None)
+            return Batch(*after)
 
-    def check_unused(self, id: str, custom_id: str | None) -> None:
-        """Raises InvalidRequestError if a line of the batch has this `custom_id`."""
+    def check_unused(self, id: str, line: OpenLine) -> None:
+        """Raises InvalidRequestError if an earlier line of the batch has the same `custom_id`."""
+        wanted = {"of_batch": id, "custom_id": line.custom_id, "line": line.number}
         with self._database.write() as connection:
-            if (number := connection.scalar(USED_BY, {"of_batch": id, "custom_id": custom_id})) is not None:
-                raise InvalidRequestError(
-                    f"custom_id {shown(custom_id)} is that of line {number}; give each line its own", field="custom_id"
-                )
+            if (number := connection.scalar(USED_BY, wanted)) is not None:
+                message = f"custom_id {shown(line.custom_id)} is that of line {number}; give each line its own"
+                raise InvalidRequestError(message, field="custom_id")
 
-    def add_line(self, id: str, line: OpenLine) -> None:
+    def defer_line(self, id: str, number: int, deferral: Deferral) -> None:
+        self._change_line(id, number, place=DEFERRED, **vars(deferral))
+
+    def _change_line(self, id: str, number: int, **values: Any) -> None:
         with self._database.write() as connection:
-            connection.execute(insert(batch_lines), {"batch": id, **vars(line)})
+            connection.execute(CHANGE_LINE, {"of_batch": id, "line": number, **values})
+
+    def postpone_lines(self, id: str, host: str, until: float) -> None:
+        """Let no line that waits for this host be due before a time."""
+        early = update(batch_lines).where(_of_batch, batch_lines.c.host == host, batch_lines.c.retry_at < until)
+        with self._database.write() as connection:
+            connection.execute(early.values(retry_at=until), {"of_batch": id})
+
+    def due_lines(self, id: str, limit: int) -> list[DeferredLine]:
+        """Return the deferred lines whose next try is due."""
+        wanted = {"of_batch": id, "now": self.now(), "most": limit}
+        with self._database.read() as connection:
+            return [DeferredLine(*row) for row in connection.execute(DUE, wanted)]
+
+    def deferred_lines(self, id: str) -> list[OpenLine]:
+        """Return up to AT_ONCE deferred lines, due or not."""
+        some = select(*OPEN_LINE).where(_of_batch, _is_deferred).limit(AT_ONCE)
+        with self._database.read() as connection:
+            return [OpenLine(*row) for row in connection.execute(some, {"of_batch": id})]
+
+    def note_obstacle(self, batch: Batch, obstacle: Obstacle) -> None:
+        """Store why a batch takes no lines, unless it has taken one meanwhile."""
+        unchanged = update(batches).where(_in_progress(batch.id), batches.c.version == batch.version)
+        with self._database.write(lasts=False) as connection:
+            connection.execute(unchanged.values(obstacle=obstacle))
+
+    def note_job_obstacle(self, job: Job, code: str, message: str) -> None:
+        """Store why the job of a line waits. Clients see that until the line has ended."""
+        live = select(batches.c.id).where(batches.c.tenant == job.tenant, is_unended)
+        its_line = (batch_lines.c.batch.in_(live), _is_open, batch_lines.c.job == job.id)
+        with self._database.write(lasts=False) as connection:
+            for batch_id, number in connection.execute(select(batch_lines.c.batch, batch_lines.c.number).where(*its_line)).all():
+                self._change_line(batch_id, number, obstacle=Obstacle(code=code, message=message, param=None, line=number))
 
     def open_lines(self, id: str, are_over: bool) -> list[OpenLine]:
         """Return the open lines whose jobs are over, or the others."""
@@ -262,7 +421,7 @@ class BatchStore:
 
 
 def _find(connection: Connection, where: ColumnElement[bool]) -> Batch | None:
-    row = connection.execute(select(*BATCH).where(where)).one_or_none()
+    row = connection.execute(select(*SHOWN).where(where)).one_or_none()
     return None if row is None else Batch(*row)
 
 

@@ -2,6 +2,7 @@
 
 import io
 import os
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -14,12 +15,13 @@ from aiprod_components.architectures.remote.family import RemoteFamily
 from aiprod_components.calls import RequestVideo
 from aiprod_components.errors import ConfigError, EngineError
 from aiprod_components.media.pictures import as_picture, read_picture
+from aiprod_components.retry_after import is_transient_status, read_retry_after
 from aiprod_components.values import Picture, VideoShape
 
 CONNECT_SECONDS, ANSWER_SECONDS = 5.0, 60.0
 TIMEOUT = httpx2.Timeout(ANSWER_SECONDS, connect=CONNECT_SECONDS)
 NOT_TAKEN = (429, 503)  # the server is full or still loading, and has begun nothing
-NOT_DELETED_YET = (409, 429)
+NOT_DELETED_YET = 409
 KEY_REFUSED = (401, 403)
 ENDED_BADLY = ("failed", "cancelled", "canceled", "deleted", "expired")
 MOST_QUOTED = 500  # characters of another server's message
@@ -61,11 +63,29 @@ class ListedJob:
     completed_at: int | None
 
 
+class Pauses:
+    """Remembers what servers have asked for by `Retry-After`.
+
+    Each method has its own pause: a server that takes no more videos still reports on those it has.
+    """
+
+    def __init__(self) -> None:
+        self._until: dict[tuple[str, str], float] = {}
+
+    def is_paused(self, server: str, method: str) -> bool:
+        return time.monotonic() < self._until.get((server, method), 0.0)
+
+    def note(self, server: str, answer: httpx2.Response) -> None:
+        if answer.is_error and (seconds := read_retry_after(answer.headers)):
+            self._until[server, answer.request.method] = time.monotonic() + seconds
+
+
 class EngineClient:
     """Knows the routes, the fields and the errors of a family's servers."""
 
     def __init__(self, family: RemoteFamily) -> None:
         self._family = family
+        self._pauses = Pauses()
         headers = {"user-agent": "aiprod"}
         if (variable := family.options.key_variable) is not None:
             if not (key := os.environ.get(variable)):
@@ -77,9 +97,11 @@ class EngineClient:
         self._requests = httpx2.Client(**options, limits=httpx2.Limits(max_keepalive_connections=0))
 
     def is_ready(self, server: str) -> bool:
-        with suppress(httpx2.RequestError):
-            return self._http.get(f"{server.removesuffix('/v1')}/health", timeout=CONNECT_SECONDS).is_success
-        return False
+        if self._pauses.is_paused(server, "POST"):
+            return False
+        url = f"{server.removesuffix('/v1')}/health"
+        answer = self._ask(server, "GET", lambda: self._http.get(url, timeout=CONNECT_SECONDS))
+        return answer is not None and answer.is_success
 
     def create(self, server: str, call: RequestVideo, *, is_free: Callable[[], bool]) -> str | None:
         """Ask for a video, and return its job's id; None: the server takes none now. Raises EngineError.
@@ -96,6 +118,7 @@ class EngineClient:
         except httpx2.RequestError as error:
             raise answer_lost(name) from error
         if answer.status_code in NOT_TAKEN:
+            self._pauses.note(server, answer)
             return None
         self._check(answer)
         if not isinstance(job := _record(answer).get("id"), str) or not job:
@@ -104,12 +127,12 @@ class EngineClient:
 
     def look(self, server: str, id: str) -> Status | None:
         """Return how far a job is; None: there is no answer now. Raises EngineError."""
-        if (answer := self._get(f"{server}/videos/{id}")) is None:
+        if (answer := self._get(server, f"videos/{id}")) is None:
             return None
         record = _record(answer)
         if (status := record.get("status")) in ENDED_BADLY:  # vLLM-Omni answers with the status of the error, which may be any
             return Status(100, failure=_quote(record.get("error")) or status)
-        if answer.status_code >= 500:
+        if is_transient_status(answer.status_code):
             return None
         if answer.status_code == 404:
             return Status(0, is_known=False)
@@ -120,8 +143,8 @@ class EngineClient:
 
     def list_newest(self, server: str) -> list[ListedJob] | None:
         """Return the server's newest jobs in the order of their creation; None: there is no answer now. Raises EngineError."""
-        answer = self._get(f"{server}/videos?limit={MOST_LISTED}")
-        if answer is None or answer.status_code >= 500:
+        answer = self._get(server, f"videos?limit={MOST_LISTED}")
+        if answer is None or is_transient_status(answer.status_code):
             return None
         self._check(answer)
         try:
@@ -135,19 +158,16 @@ class EngineClient:
 
     def fetch(self, server: str, id: str) -> bytes | None:
         """Return a finished job's file; None: there is no answer now. Raises EngineError."""
-        answer = self._get(f"{server}/videos/{id}/content")
-        if answer is None or answer.status_code >= 500:
+        answer = self._get(server, f"videos/{id}/content")
+        if answer is None or is_transient_status(answer.status_code):
             return None
         self._check(answer)
         return answer.content
 
     def fetch_uploaded(self, url: str) -> bytes | None:
         """Return a file from the server's bucket, which gets no key; None: there is no answer now. Raises EngineError."""
-        try:
-            answer = httpx2.get(url, timeout=TIMEOUT)
-        except httpx2.RequestError:
-            return None
-        if answer.status_code >= 500:
+        answer = self._ask(httpx2.URL(url).host, "GET", lambda: httpx2.get(url, timeout=TIMEOUT))
+        if answer is None or is_transient_status(answer.status_code):
             return None
         if not answer.is_success:
             raise EngineError(
@@ -158,20 +178,26 @@ class EngineClient:
 
     def delete(self, server: str, id: str) -> bool:
         """Delete a job, running or not, and return whether it is gone; False: try again later. Raises EngineError."""
-        try:
-            answer = self._http.delete(f"{server}/videos/{id}")
-        except httpx2.RequestError:
-            return False
-        if answer.status_code >= 500 or answer.status_code in NOT_DELETED_YET:
+        answer = self._ask(server, "DELETE", lambda: self._http.delete(f"{server}/videos/{id}"))
+        if answer is None or is_transient_status(answer.status_code) or answer.status_code == NOT_DELETED_YET:
             return False
         if answer.status_code != 404:
             self._check(answer)
         return True
 
-    def _get(self, url: str) -> httpx2.Response | None:
-        with suppress(httpx2.RequestError):
-            return self._http.get(url)
-        return None
+    def _get(self, server: str, path: str) -> httpx2.Response | None:
+        return self._ask(server, "GET", lambda: self._http.get(f"{server}/{path}"))
+
+    def _ask(self, server: str, method: str, send: Callable[[], httpx2.Response]) -> httpx2.Response | None:
+        """Send a request that may be repeated. None: there is no answer, or the server has asked for a pause."""
+        if self._pauses.is_paused(server, method):
+            return None
+        try:
+            answer = send()
+        except httpx2.RequestError:
+            return None
+        self._pauses.note(server, answer)
+        return answer
 
     def _form(self, call: RequestVideo) -> dict[str, Any]:
         video = call.video

@@ -4,7 +4,7 @@ import asyncio
 from itertools import count
 
 import pytest
-from sqlalchemy import event, func, select, update
+from sqlalchemy import event, func, select
 
 from aiprod_client import Client, VideoSettings
 from aiprod_components.errors import DatabaseUnavailableError, UnavailableError
@@ -14,13 +14,11 @@ from deployments.jobs import tables
 from deployments.jobs.batches import MONTH, BatchStore
 from deployments.jobs.tenants import Tenant
 from deployments.results.erasing import Eraser
+from deployments.scheduling.standing import JobClass
+from deployments.service import intake
 from deployments.service.reading.request_reader import RequestReader
-from tests.support.batches.fixtures import SMALL, line, on_both_databases, until
-
-
-def pass_time(world, table, column, seconds):
-    with world.storage.database.write() as connection:
-        connection.execute(update(table).values({column: table.c[column] - seconds}))
+from tests.support.batches.fixtures import SMALL, line, on_both_databases, pass_time, until
+from tests.support.deployments.jobs.samples import delete
 
 
 @pytest.mark.parametrize("database", ["sqlite", "postgresql"], indirect=True)
@@ -36,7 +34,7 @@ def test_no_line_is_lost_or_doubled_by_two_feeders_that_break_off_and_restart(wo
 
         return call
 
-    for name in ("add_line", "end_lines", "close"):
+    for name in ("take_line", "end_lines", "close"):
         monkeypatch.setattr(BatchStore, name, breaking(getattr(BatchStore, name)))
     prompts = [f"wait {number}" if number == 8 else f"ball {number}" for number in range(16)]
     batch = world.send([line(prompt, prompt) for prompt in prompts])
@@ -63,7 +61,10 @@ def test_a_batch_takes_neither_slots_nor_the_queues_limits_from_other_jobs(make_
         other = client.create("a ball", VideoSettings(**SMALL))
         assert other.queue_position in (1, None) and client.wait(other, timeout=60).status == "completed"
     assert len(world.videos()) <= feeder.AHEAD + 3, "the other lines stay in their file"
-    assert {order.job.claim.id == other.id: order.job.yields for order in world.orders} == {True: False, False: True}
+    assert {order.job.claim.id == other.id: order.job.standing.job_class is JobClass.BATCH for order in world.orders} == {
+        True: False,
+        False: True,
+    }
     gauges = world.storage.gauges.read()
     assert (gauges.jobs, gauges.batch_lines, gauges.file_bytes) == ({}, 5000, next(iter(world.openai.files.list())).bytes)
 
@@ -93,7 +94,7 @@ def test_batch_jobs_take_only_their_share_of_a_stage_and_tenants_take_turns(make
 def test_lines_expire_with_their_window_and_a_deleted_video_fails_alone(world):
     world.start_dispatcher()
     batch = world.send([line(str(number), f"wait {number}") for number in range(20)], completion_window="1h")
-    world.storage.jobs.delete("local", until(world.videos)[5].id)
+    delete(world.storage.jobs, "local", until(world.videos)[5].id)
     until(lambda: world.openai.batches.retrieve(batch.id).request_counts.failed)
     pass_time(world, tables.batches, "deadline", 3600)
     batch, _, errors = world.ended(batch)
@@ -111,7 +112,7 @@ def test_slow_media_hold_up_neither_other_tenants_nor_a_cancellation(make_world,
         return body
 
     world, asked = make_world(keys=True), []
-    monkeypatch.setattr(feeder, "download_media", download)
+    monkeypatch.setattr(intake, "download_media", download)
     ada, eve = (world.client_of(world.api.key(name)) for name in ("ada", "eve"))
     slow = [world.send([line("a", "slow")], eve) for _ in range(turns.AT_ONCE + 1)]
     world.start_dispatcher()
@@ -149,7 +150,7 @@ def test_the_times_of_waiting_leave_out_batches(world):
     assert "aiprod_gpu_seconds" in observed and not observed & {"aiprod_stage_queued_seconds", "aiprod_job_seconds"}
 
 
-def test_lines_beyond_the_quota_fail_and_a_lost_file_fails_its_batch(make_world):
+def test_lines_beyond_the_whole_quota_fail_and_a_lost_file_fails_its_batch(make_world):
     world = make_world(queue={"max_cost_per_day": 1e-6})
     lost, dear = world.send([line("a")]), world.send([line("a")])
     world.storage.artifacts.delete(f"files/{lost.input_file_id}")
@@ -184,7 +185,7 @@ def test_an_idle_dispatcher_learns_of_batches_from_its_look_at_the_queue_alone(w
 
     def only_looks():
         asked = [text for text in statements if "batch" in text][-20:]
-        return len(asked) == 20 and all("fairness" in text for text in asked)
+        return len(asked) == 20 and all("accounts" in text for text in asked)
 
     until(only_looks)
 

@@ -15,7 +15,7 @@ def test_a_batch_shows_its_progress_and_is_cancelled(open_page: Open) -> None:
         row = page.get_by_role("region", name="Batches").get_by_role("listitem")
         expect(row).to_contain_text("Running: 0 of 3 made")
         store, result = server.api.storage.batches, dict[str, Any](line=1, error=None)
-        store.add_line(batch.id, OpenLine(1, "0", None))  # in place of a dispatcher
+        store.take_line(store.get("local", batch.id), OpenLine(1, "0", None), start=0, end=1)  # in place of a dispatcher
         store.end_lines(batch.id, [result])
         expect(row).to_contain_text("1 of 3 made")
         assert violations(page, within=".batches") == []

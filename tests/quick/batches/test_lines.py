@@ -13,7 +13,9 @@ from hypothesis import strategies as st
 from aiprod_client import batches as client
 from aiprod_components.errors import InvalidRequestError
 from deployments.batches import lines
-from deployments.batches.lines import Line, copy_lines, unread_lines
+from deployments.batches.lines import Line, unread_lines
+from deployments.service import batch_input
+from deployments.service.batch_input import copy_lines
 from tests.support.batches.fixtures import line
 
 quickly = settings(max_examples=100, deadline=None, database=None, derandomize=True)
@@ -52,12 +54,12 @@ def test_a_damaged_line_is_read_or_refused(at, removed, put):
 
 
 def test_a_line_or_blank_lines_beyond_their_limits_are_refused(monkeypatch):
-    monkeypatch.setattr(lines, "MAX_BYTES", 10)
-    monkeypatch.setattr(lines, "MOST_BLANK", 3)
+    monkeypatch.setattr(batch_input, "MAX_BYTES", 10)
+    monkeypatch.setattr(batch_input, "MOST_BLANK", 3)
     for content, message in {b"{}\n" + b" " * 11: "line 2 has more than 10 bytes", b"\n" * 4: "more than 3 blank lines"}.items():
         with pytest.raises(InvalidRequestError, match=message):
             copy_lines(io.BytesIO(content), io.BytesIO())
 
 
 def test_the_client_knows_the_servers_limits():
-    assert (client.MOST_LINES, client.MOST_BYTES) == (lines.MOST_LINES, lines.MOST_BYTES)
+    assert (client.MOST_LINES, client.MOST_BYTES) == (batch_input.MOST_LINES, batch_input.MOST_BYTES)

@@ -219,7 +219,7 @@ def test_a_post_sends_its_body_and_headers_and_returns_the_status() -> None:
         async with serving(saying(b"x" * 100_000, status="202 Accepted")) as server, serving(saying(b"", status="307 On")) as redirect:
             outgoing, headers = Outgoing(LOCAL), {"webhook-id": "msg_1", "content-type": "application/json"}
             urls = [f"http://127.0.0.1:{at.port}/hook" for at in (server, redirect)]
-            return [await outgoing.post(url, body=b'{"a": 1}', headers=headers) for url in urls], server.heads[0]
+            return [(await outgoing.post(url, body=b'{"a": 1}', headers=headers)).status for url in urls], server.heads[0]
 
     statuses, head = asyncio.run(run())
     assert statuses == [202, 307]

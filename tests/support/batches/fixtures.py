@@ -9,10 +9,11 @@ from contextlib import AsyncExitStack
 
 import pytest
 from openai import DefaultHttpxClient, OpenAI
+from sqlalchemy import update
 
 from aiprod_client import batches as client_batches
 from aiprod_components.errors import NumericalError
-from deployments.batches import feeder, turns
+from deployments.batches import feeder, pauses
 from deployments.dispatcher import dispatcher, known_stages
 from testbed.servers.api import make_api
 from tests.support.api.databases import add_empty_database
@@ -34,6 +35,11 @@ def until(condition):
         assert time.monotonic() < deadline
         time.sleep(0.05)  # many conditions are requests, which take the processor from the work
     return found
+
+
+def pass_time(world, table, column, amount):
+    with world.storage.database.write() as connection:
+        connection.execute(update(table).values({column: table.c[column] - amount}))
 
 
 class World:
@@ -106,7 +112,8 @@ def make_world(tmp_path, monkeypatch, database):
     """Takes fields of ApiArgs."""
     for module in (dispatcher, feeder, client_batches):
         monkeypatch.setattr(module, "POLL_SECONDS", 0.05)
-    monkeypatch.setattr(turns, "RETRY_SECONDS", 0.05)
+    for name in ("BATCH_PAUSE", "LONGEST_BATCH_PAUSE"):
+        monkeypatch.setattr(pauses, name, 0.05)
     monkeypatch.setattr(known_stages, "_spare", lambda place, survey: 100)  # or a video that waits would hold up the others
     add_empty_database(tmp_path / "data")
     worlds = []

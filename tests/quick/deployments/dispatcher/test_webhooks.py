@@ -129,6 +129,12 @@ def test_a_second_try_has_the_same_id_and_a_new_time(database):
     assert int(first["webhook-timestamp"]) < int(second["webhook-timestamp"])
 
 
+def test_a_receiver_gets_the_pause_that_it_asks_for(database):
+    delivered(database, saying(status="429 Slow Down", headers="retry-after: 7200\r\n"))
+    with database.read() as connection:
+        assert 3600 < connection.scalar(select(table.c.due_at - Clock())) <= 7200
+
+
 def test_a_receiver_that_is_gone_is_not_asked_again(database):
     delivered(database, saying(status="410 Gone"))
     assert waiting(database) == {"evt_1": (1, True, "answered 410")}

@@ -1,0 +1,33 @@
+"""Read from another server's answer whether and when to ask it again."""
+
+from collections.abc import Mapping
+from datetime import UTC, datetime
+from email.utils import parsedate_to_datetime
+
+LONGEST_PAUSE = 86_400.0  # seconds; a mistaken header must not stop the asking for good
+TRANSIENT_REFUSALS = (408, 429)
+
+
+def is_transient_status(status: int) -> bool:
+    """Return whether the same request may get a better answer later."""
+    return status in TRANSIENT_REFUSALS or status >= 500
+
+
+def read_retry_after(headers: Mapping[str, str]) -> float:
+    """Return the seconds that `Retry-After` asks for, as a number or a date. Without either, 0."""
+    value = headers.get("retry-after", "")
+    try:
+        seconds = float(value)
+    except ValueError:
+        # The sender's clock may differ from ours.
+        now = _read_date(headers.get("date", "")) or datetime.now(UTC)
+        seconds = ((_read_date(value) or now) - now).total_seconds()
+    return min(seconds, LONGEST_PAUSE) if seconds > 0 else 0.0
+
+
+def _read_date(text: str) -> datetime | None:
+    try:
+        date = parsedate_to_datetime(text)
+    except (ValueError, OverflowError):
+        return None
+    return date.replace(tzinfo=date.tzinfo or UTC)

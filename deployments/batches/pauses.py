@@ -1,0 +1,47 @@
+"""Decide how long a batch, one of its lines, or a host of its media is left alone after a failure."""
+
+from collections.abc import Mapping
+
+from aiprod_components.errors import HostUnavailableError
+from deployments.jobs.batches import FailingHost, Obstacle
+
+# Each pause is twice the one before, up to the longest. All are in seconds.
+BATCH_PAUSE = 5.0
+LONGEST_BATCH_PAUSE = 300.0
+MEDIA_PAUSE = 15.0
+LONGEST_MEDIA_PAUSE = 1800.0
+
+DOWN_AFTER = 3  # failures in a row, after which the host is taken for the cause, and not the URL
+MOST_HOSTS = 32  # that a batch remembers
+
+
+def batch_pause(failures: int) -> float:
+    """Return the seconds for which a batch rests after so many failures in a row."""
+    return min(BATCH_PAUSE * _doubling(failures), LONGEST_BATCH_PAUSE)
+
+
+def media_pause(failures: int, error: HostUnavailableError) -> float:
+    """Return the seconds until a URL or a host is asked again."""
+    own = min(MEDIA_PAUSE * _doubling(failures), LONGEST_MEDIA_PAUSE)
+    return max(own, error.retry_after)
+
+
+def add_failure(
+    hosts: Mapping[str, FailingHost],
+    error: HostUnavailableError,
+    obstacle: Obstacle,
+    *,
+    now: float,
+) -> dict[str, FailingHost]:
+    """Return a batch's failing hosts after one more failure."""
+    others = dict(hosts)
+    before = others.pop(error.host, None)
+    failures = 1 if before is None else before["failures"] + 1
+    is_paused = error.is_rate_limit or failures >= DOWN_AFTER
+    pause = media_pause(failures, error) if is_paused else 0.0
+    failing = FailingHost(failures=failures, paused_until=now + pause, obstacle=obstacle)
+    return dict([*others.items(), (error.host, failing)][-MOST_HOSTS:])
+
+
+def _doubling(failures: int) -> int:
+    return 2 ** min(failures - 1, 20)
