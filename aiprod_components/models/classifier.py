@@ -1,21 +1,32 @@
 """Score a text or a picture with a classifier from a `transformers` folder."""
 
+import json
 from functools import partial
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
 import torch
 from PIL import Image
 
+from aiprod_components.errors import UnsupportedOptionError
 from aiprod_components.models.pretrained import load_pretrained
 
 WINDOW, SHARED_TOKENS = 512, 32  # tokens that are read at once, at most; that two windows of a longer text have in common
 
 
 class Classifier:
-    """Making it raises CheckpointError, which names the `option`."""
+    """Making it raises CheckpointError or UnsupportedOptionError, which name the `option`.
+
+    `is_exclusive`: exactly one of the labels holds, so their scores add up to 1.
+    """
 
     def __init__(self, folder: Path, *, reads_text: bool, option: str, device: torch.device) -> None:
+        if not reads_text and _is_timm_model(folder) and find_spec("timm") is None:
+            raise UnsupportedOptionError(
+                f"{option} {folder} is a timm model, and timm is not installed; run `pip install timm torchvision` "
+                "where the moderator runs, with torchvision from the same index as torch"
+            )
         # Slow to import.
         from transformers import AutoImageProcessor, AutoModelForImageClassification, AutoModelForSequenceClassification, AutoTokenizer
 
@@ -26,15 +37,16 @@ class Classifier:
         self._network: Any = loaded.to(device, torch.float32)
         config = self._network.config
         self.labels: list[str] = [config.id2label[number] for number in range(config.num_labels)]
-        self._is_one_of = config.problem_type != "multi_label_classification" and config.num_labels > 1
+        self.is_exclusive = config.problem_type != "multi_label_classification" and config.num_labels > 1
 
     @torch.inference_mode()
-    def score(self, item: str | Image.Image) -> dict[str, float]:
-        """Return each label's score from 0 to 1. A long text is read in windows, of which the highest score counts."""
+    def score(self, item: str | Image.Image) -> list[dict[str, float]]:
+        """Return each label's score from 0 to 1, for a picture or for each window of a text."""
         inputs = ({name: part.to(self._network.device) for name, part in window.items()} for window in self._windows(item))
         logits = torch.cat([self._network(**window).logits for window in inputs])
-        scores = logits.softmax(dim=-1) if self._is_one_of else logits.sigmoid()
-        return dict(zip(self.labels, scores.amax(dim=0).tolist(), strict=True))
+        logits = logits.where(logits.isfinite(), torch.nan)  # an overflow must not look like a score of 0
+        scores = logits.softmax(dim=-1) if self.is_exclusive else logits.sigmoid()
+        return [dict(zip(self.labels, window, strict=True)) for window in scores.tolist()]
 
     def _windows(self, item: str | Image.Image) -> list[dict[str, torch.Tensor]]:
         """Return each window as a batch of its own: not every tokenizer can pad."""
@@ -45,3 +57,10 @@ class Classifier:
         cut = self._read(item, truncation=True, max_length=length, stride=min(SHARED_TOKENS, length // 4), return_overflowing_tokens=True)
         names = [name for name in self._read.model_input_names if name in cut]
         return [{name: torch.tensor([cut[name][number]]) for name in names} for number in range(len(cut["input_ids"]))]
+
+
+def _is_timm_model(folder: Path) -> bool:
+    try:
+        return "pretrained_cfg" in json.loads((folder / "config.json").read_bytes())
+    except (OSError, TypeError, ValueError):
+        return False  # loading says what is wrong

@@ -12,7 +12,7 @@ class ScorerArgs(BaseModel):
     refuse        labels, each with the score from which it is refused; with `url`, in addition to what the server flags
     url           the server's address up to /v1
     key_variable  the environment variable with its API key
-    timeout_s     for its whole answer on one text or picture
+    timeout_s     for its whole answer on one text or picture; a classifier counts as hung after ten times as long
     """
 
     model_config = ConfigDict(extra="forbid", frozen=True)

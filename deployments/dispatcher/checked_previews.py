@@ -9,12 +9,10 @@ from ray.exceptions import RayError
 from ray.serve.exceptions import RayServeException
 from ray.serve.handle import DeploymentHandle
 
-from aiprod_components.calls.checks import CheckFrames
 from aiprod_components.errors import AiprodError
 from aiprod_components.values import Picture
-from deployments.jobs.records import Job
-from deployments.messages.envelope import Sealed
-from deployments.messages.orders import Order
+from deployments.jobs.records import Job, Verdict
+from deployments.scheduling.standing import Standing
 from deployments.storage.artifacts import ArtifactStore, preview_key
 from deployments.storage.threads import in_store_thread
 
@@ -22,8 +20,14 @@ from deployments.storage.threads import in_store_thread
 class CheckedPreviews:
     """Checks one preview of a job at a time, and skips those that come meanwhile. `on_shown` is called for each that has passed."""
 
-    def __init__(self, job: Job, artifacts: ArtifactStore, moderator: DeploymentHandle, on_shown: Callable[[], None]) -> None:
-        self._job, self._artifacts, self._moderator, self._on_shown = job, artifacts, moderator, on_shown
+    def __init__(
+        self, job: Job, standing: Standing, artifacts: ArtifactStore, moderator: DeploymentHandle, on_shown: Callable[[], None]
+    ) -> None:
+        self._job = job
+        self._standing = standing
+        self._artifacts = artifacts
+        self._moderator = moderator
+        self._on_shown = on_shown
         self._checking: asyncio.Task[None] | None = None
 
     def look(self) -> None:
@@ -39,8 +43,8 @@ class CheckedPreviews:
         job = self._job
         with suppress(AiprodError, RayError, RayServeException):
             data = await in_store_thread(self._artifacts.get, preview_key(job.id, job.attempt))
-            sealed: Sealed = await self._moderator.run.remote(Order("check_preview", CheckFrames(Picture(data))))  # type: ignore[misc]
-            if (verdict := sealed.receipts[-1].get("verdict")) is not None and not verdict["flagged"]:
+            verdict: Verdict = await self._moderator.check_preview.remote(Picture(data), self._standing)  # type: ignore[misc]
+            if not verdict["flagged"]:
                 # These bytes, and not a copy of the file: the replica may have written the next one.
                 await in_store_thread(self._artifacts.put, preview_key(job.id, job.attempt, is_checked=True), data)
                 self._on_shown()

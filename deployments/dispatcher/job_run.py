@@ -184,7 +184,7 @@ class JobRun:
             self._carriers.pop(name, None)  # `_take` gets their reports
         if self._args.checks_frames:
             self._checked_previews = CheckedPreviews(
-                self.job, self._storage.artifacts, self._handles[MODERATOR], self._count_checked_preview
+                self.job, self._standing, self._storage.artifacts, self._handles[MODERATOR], self._count_checked_preview
             )
         try:
             await run_plan(self.plan, handles=self._handles, order=send, kept=kept, ended=self._end, take=self._take, places=self.places)

@@ -87,14 +87,13 @@ class KnownStages:
         self._started |= there & survey.serving
         # A stage that has served and loads again is waited for: without calls, autoscaling could stop it before it is ready.
         usable = there & self._started
-        checks = [f"{family}.{MODERATOR}" for family in self._stages]
         return Stages(
             absent={place: survey.why_unplaced(place) or "it is not deployed, or fails to start" for place in places.keys() - there},
             missing=frozenset(places.keys() - usable),
             empty=frozenset(there - survey.replicas.keys()),
             families=tuple(sorted({places[place] for place in usable})),
             is_draining=self._cluster.is_draining(),
-            spare={place: _spare(place, survey) for place in places} | dict.fromkeys(checks, _spare(f"{API}.{MODERATOR}", survey)),
+            spare={place: _spare(place, survey) for place in (*places, f"{API}.{MODERATOR}")},
         )
 
 

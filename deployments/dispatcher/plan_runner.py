@@ -13,6 +13,7 @@ from ray.serve.handle import DeploymentHandle
 from aiprod_components.errors import CancelledError, NotReadyError, UnavailableError
 from aiprod_components.plan import Plan, Step, split_place
 from deployments import ray_internals
+from deployments.config.defaults import API, MODERATOR
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import KeptStep, Order
 from deployments.scheduling.places import BatchPlaces
@@ -54,7 +55,7 @@ async def run_plan(
             # No input whose replica was lost: Serve's router would take that for an outage of the next one, and resend for ever.
             for step in [step for step in unsent if results.keys() >= {*step.inputs, *step.after}]:
                 unsent.remove(step)
-                place = ".".join(split_place(step.place, family=plan.family))
+                place = _deployment_of(step, plan)
                 if places is not None:
                     await places.wait(place)
                 response = handles[step.place].run.remote(order(step), **{name: results[name] for name in step.inputs})
@@ -90,6 +91,12 @@ def steps_to_run(plan: Plan, *, kept: Iterable[str]) -> list[Step]:
         if step.name in needed and step.name not in there:
             needed.update(step.inputs)
     return [step for step in plan.steps if step.name in needed and step.name not in there]
+
+
+def _deployment_of(step: Step, plan: Plan) -> str:
+    """Return APPLICATION.DEPLOYMENT for a step. All families share the API's moderator."""
+    application = API if step.place == MODERATOR else plan.family
+    return ".".join(split_place(step.place, family=application))
 
 
 async def _end_of(response: Any) -> BaseException | None:

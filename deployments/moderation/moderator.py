@@ -1,8 +1,9 @@
 """a check of a plan -> its texts and sampled frames -> their scores -> a receipt with the verdict"""
 
 import asyncio
+import hashlib
 import time
-from collections.abc import Iterator
+from collections.abc import Hashable, Iterator
 from typing import Any, cast
 
 from aiprod_components.calls.checks import MODERATOR, CheckFrames, CheckRequest
@@ -15,11 +16,15 @@ from deployments.head.own_replica import replica_id
 from deployments.jobs.records import StepReceipt, Verdict
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import Order, Published
-from deployments.moderation.scorers import Item, make_scorer
+from deployments.moderation.scorers import Item, Scores, make_scorer
+from deployments.scheduling.gate import Gate
+from deployments.scheduling.standing import Standing
 from deployments.storage.artifacts import ArtifactStore, file_key
 from deployments.telemetry.starting import start
 
 Items = Iterator[tuple[str, Item]]  # each with what a message calls it
+
+MOST_REMEMBERED = 4096  # scored items
 
 
 class Moderator:
@@ -28,20 +33,33 @@ class Moderator:
     def __init__(self, args: ApiArgs) -> None:
         start()
         assert args.moderation is not None, "without moderation the graph has no moderator"
-        self._per_second, self._artifacts, self._replica = (
-            args.moderation.frames_per_second,
-            ArtifactStore(args.artifacts_url),
-            replica_id(),
-        )
+        self._per_second = args.moderation.frames_per_second
+        self._artifacts = ArtifactStore(args.artifacts_url)
+        self._replica = replica_id()
         given = {"text": args.moderation.text, "pictures": args.moderation.pictures}
-        self._scorers = {kind: (make_scorer(each, kind), each.refuse) for kind, each in given.items() if each is not None}
+        self._scorers = {kind: make_scorer(each, kind) for kind, each in given.items() if each is not None}
+        self._gates = {kind: Gate(scorer.at_once) for kind, scorer in self._scorers.items()}
+        self._remembered: dict[Hashable, Scores] = {}
+
+    async def check_health(self) -> None:
+        """Raise if a classifier hangs, so that Serve replaces this replica."""
+        for scorer in self._scorers.values():
+            scorer.check_health()
+
+    async def check_preview(self, preview: Picture, standing: Standing) -> Verdict:
+        """Return the verdict on a preview, which is no step of a plan. Raises ModeratorError."""
+        return await self._check(self._frames(preview), standing, step=None)
 
     async def run(self, order: Order, /, **inputs: Sealed) -> Sealed:
         """Return the file that was checked, with the verdict in its receipt. Raises ModeratorError where there is no verdict."""
         began = time.time()
         call = cast(CheckRequest | CheckFrames, fill(order.call, {name: sealed.open() for name, sealed in inputs.items()}))
         file = call.file if isinstance(call, CheckFrames) else ""
-        verdict = await self._check(self._request_items(call) if isinstance(call, CheckRequest) else self._frames(file))
+        items = self._request_items(call) if isinstance(call, CheckRequest) else self._frames(file)
+        if order.job is None:
+            verdict = await self._check(items, Standing(), step=None)
+        else:
+            verdict = await self._check(items, order.job.standing, step=(order.job.claim.id, order.step))
         receipt: StepReceipt = {
             "step": order.step,
             "stage": MODERATOR,
@@ -55,23 +73,38 @@ class Moderator:
         }
         return Sealed.of(file, receipts=(receipt,))
 
-    async def _check(self, items: Items) -> Verdict:
-        """Score items until one is refused. They are decoded one at a time."""
-        checked, highest = 0, dict[str, float]()
+    async def _check(self, items: Items, standing: Standing, *, step: tuple[str, str] | None) -> Verdict:
+        """Score items until one is refused. They are decoded one at a time. `step` has its job's id and its name."""
+        checked = 0
+        highest: dict[str, float] = {}
         while (named := await asyncio.to_thread(next, items, None)) is not None:
             name, item = named
-            scorer, limits = self._scorers["text" if isinstance(item, str) else "pictures"]
-            result = await scorer.score(item)
+            key = None if step is None else (step, checked, _digest(item))
+            result = await self._score(item, standing, key=key)
             scores = {label: score for label, score in result.category_scores.items() if score is not None}
             highest |= {label: max(round(score, 4), highest.get(label, 0.0)) for label, score in scores.items()}
             checked += 1
-            found = {label for label, holds in result.categories.items() if holds}
-            found |= {label for label, limit in limits.items() if scores[label] >= limit}
-            if found or result.flagged:
-                return {"flagged": True, "subject": name, "categories": sorted(found), "scores": highest, "checked": checked}
+            if result.flagged:
+                return {"flagged": True, "subject": name, "categories": sorted(result.categories), "scores": highest, "checked": checked}
         if not checked:
             raise ModeratorError("the moderator found no frame to check, and nothing is shown unchecked; try again")
         return {"flagged": False, "subject": None, "categories": [], "scores": highest, "checked": checked}
+
+    async def _score(self, item: Item, standing: Standing, *, key: Hashable | None) -> Scores:
+        """Score an item in its job's turn, unless an earlier try of that job has.
+
+        If each try began anew, a video with more frames than a rate limit allows would never pass.
+        """
+        if key in self._remembered:
+            return self._remembered[key]
+        kind = "text" if isinstance(item, str) else "pictures"
+        async with self._gates[kind].turn(standing):
+            scores = await self._scorers[kind].score(item)
+        if key is not None:
+            self._remembered[key] = scores
+            if len(self._remembered) > MOST_REMEMBERED:
+                del self._remembered[next(iter(self._remembered))]
+        return scores
 
     def _request_items(self, call: CheckRequest) -> Items:
         for number, prompt in enumerate(call.prompts):
@@ -88,3 +121,8 @@ class Moderator:
             data, media_type = file.data, "image/webp" if isinstance(file, Picture) else "video/mp4"
         for at, picture in sample_made(data, media_type, per_second=self._per_second):
             yield f"the frame at {at:.1f} s", picture
+
+
+def _digest(item: Item) -> bytes:
+    data = item.encode(errors="surrogatepass") if isinstance(item, str) else item.tobytes()
+    return hashlib.sha256(data).digest()

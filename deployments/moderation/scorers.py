@@ -3,7 +3,9 @@
 import asyncio
 import base64
 import io
+import math
 import os
+import time
 from concurrent.futures import ThreadPoolExecutor
 from typing import Annotated, Any, Protocol
 
@@ -11,15 +13,20 @@ import httpx2
 from PIL import Image
 from pydantic import BaseModel, Field, ValidationError
 
-from aiprod_components.errors import ConfigError, ModeratorError
+from aiprod_components.errors import ConfigError, ModeratorBusyError, ModeratorError
 from aiprod_components.hub import fetch_folder
+from aiprod_components.retry_after import read_retry_after
 from aiprod_components.written_values import meant_or_all
 from deployments.config.moderation import ScorerArgs
+from deployments.moderation.limits import refused_alone, refused_together
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
 Item = str | Image.Image
+
+HUNG_TIMEOUTS = 10  # times `timeout_s` for one item: a classifier may share its cores or its card with stages
+NO_CREDIT = b"insufficient_quota"  # OpenAI's code in a 429 that no pause ends
 
 
 class Scores(BaseModel, strict=True):
@@ -36,10 +43,16 @@ class _Answer(BaseModel):
 
 
 class Scorer(Protocol):
-    """Scores texts, or pictures."""
+    """Scores texts, or pictures: up to `at_once` at a time."""
+
+    at_once: int
+
+    def check_health(self) -> None:
+        """Raises ModeratorError if only a new process can score again."""
+        ...
 
     async def score(self, item: Item) -> Scores:
-        """Raises ModeratorError where there are no scores that can be trusted."""
+        """Return the scores, and what is refused. Raises ModeratorError where none can be trusted."""
         ...
 
 
@@ -51,6 +64,8 @@ def make_scorer(args: ScorerArgs, kind: str) -> Scorer:
 class ClassifierScorer:
     """Scores one item at a time, on the GPU if Ray has granted one."""
 
+    at_once = 1
+
     def __init__(self, args: ScorerArgs, kind: str) -> None:
         from aiprod_components.models.classifier import Classifier  # loads torch
         from deployments.stage.device import granted_device
@@ -60,18 +75,44 @@ class ClassifierScorer:
         if unknown := sorted(args.refuse.keys() - set(self._model.labels)):
             known = meant_or_all(unknown[0], self._model.labels, others="the labels are")
             raise ConfigError(f"{option}.refuse names {unknown[0]!r}, which is no label of {args.model}; {known[:500]}")
-        self._labels, self._thread = list(args.refuse), ThreadPoolExecutor(1, "classifier")
+        self._args = args
+        self._option = option
+        self._thread = ThreadPoolExecutor(1, "classifier")
+        self._busy_since = math.inf
+
+    def check_health(self) -> None:
+        seconds = time.monotonic() - self._busy_since
+        if seconds >= HUNG_TIMEOUTS * self._args.timeout_s:
+            raise ModeratorError(
+                f"the classifier of {self._option} has worked on one item for {seconds:.0f} s, and counts as hung; "
+                f"if it needs that long, raise {self._option}.timeout_s"
+            )
 
     async def score(self, item: Item) -> Scores:
-        scores = await asyncio.get_running_loop().run_in_executor(self._thread, self._model.score, item)
+        windows = await asyncio.wrap_future(self._thread.submit(self._classify, item))
+        if any(math.isnan(score) for window in windows for score in window.values()):
+            raise _no_verdict("gave scores that are no numbers")
+        limits = self._args.refuse
+        find_refused = refused_together if self._model.is_exclusive else refused_alone
+        refused = {label for window in windows for label in find_refused(window, limits)}
+        return Scores(
+            flagged=bool(refused),
+            categories=dict.fromkeys(refused, True),
+            category_scores={label: max(window[label] for window in windows) for label in limits},
+        )
+
+    def _classify(self, item: Item) -> list[dict[str, float]]:
+        self._busy_since = time.monotonic()
         try:
-            return Scores(flagged=False, categories={}, category_scores={label: scores[label] for label in self._labels})
-        except ValidationError as error:
-            raise _no_verdict("gave scores that are no numbers") from error
+            return self._model.score(item)
+        finally:
+            self._busy_since = math.inf
 
 
 class ServerScorer:
     """Sends each item in a request of its own: OpenAI's API has one result for all parts of an input."""
+
+    at_once = 16
 
     def __init__(self, args: ScorerArgs, kind: str) -> None:
         key = "" if args.key_variable is None else os.environ.get(args.key_variable, "").strip()
@@ -79,8 +120,33 @@ class ServerScorer:
             raise ConfigError(f"moderation.{kind}.key_variable names no environment variable that is set; set it where the server runs")
         self._args = args
         self._http = httpx2.AsyncClient(base_url=args.url or "", headers={"authorization": f"Bearer {key}"} if key else {}, timeout=None)
+        self._paused_until = 0.0
+
+    def check_health(self) -> None:
+        """Do nothing: each request has its timeout."""
 
     async def score(self, item: Item) -> Scores:
+        result = await self._ask(item)
+        kind = "text" if isinstance(item, str) else "image"
+        scores = {label: score for label, score in result.category_scores.items() if score is not None}
+        # OpenAI gives the score 0 in categories for which it has not looked at this kind of input.
+        if (applied := result.category_applied_input_types) is not None:
+            scores = {label: score for label, score in scores.items() if kind in applied.get(label, ())}
+        if not scores:
+            raise _no_verdict(f"gave the {kind} no score")
+        if missing := [label for label in self._args.refuse if label not in scores]:
+            raise _no_verdict(f"gave the {kind} no score for {missing[0]}")
+        refused = refused_alone(scores, self._args.refuse)
+        refused |= {label for label, holds in result.categories.items() if holds}
+        return Scores(
+            flagged=result.flagged or bool(refused),
+            categories=dict.fromkeys(refused, True),
+            category_scores=result.category_scores,
+        )
+
+    async def _ask(self, item: Item) -> Scores:
+        if (seconds := self._paused_until - time.monotonic()) > 0:
+            raise _busy(seconds)
         model = {} if self._args.model is None else {"model": self._args.model}
         body = {**model, "input": item if isinstance(item, str) else [await asyncio.to_thread(_image_input, item)]}
         try:
@@ -90,26 +156,36 @@ class ServerScorer:
         except TimeoutError as error:
             raise _no_verdict(f"did not answer within {self._args.timeout_s:g} s") from error
         except httpx2.HTTPStatusError as error:
-            raise _no_verdict(f"answered with status {error.response.status_code}") from error
+            raise self._note_refusal(error.response) from error
         except httpx2.HTTPError as error:
             raise _no_verdict("cannot be reached") from error
         except ValidationError as error:
             raise _no_verdict("did not answer in the shape of OpenAI's moderations") from error
-        kind, applied = "text" if isinstance(item, str) else "image", scores.category_applied_input_types
-        # OpenAI gives the score 0 in categories for which it has not looked at this kind of input.
-        scored = {label for label, score in scores.category_scores.items() if score is not None}
-        scored = scored if applied is None else {label for label in scored if kind in applied.get(label, ())}
-        if not scored:
-            raise _no_verdict(f"gave the {kind} no score")
-        if missing := [label for label in self._args.refuse if label not in scored]:
-            raise _no_verdict(f"gave the {kind} no score for {missing[0]}")
         return scores
+
+    def _note_refusal(self, answer: httpx2.Response) -> ModeratorError:
+        """Return the error for a status other than 2xx, and begin the pause that it asks for."""
+        status = answer.status_code
+        if NO_CREDIT in answer.content:
+            return _no_verdict("has no credit left")
+        seconds = read_retry_after(answer.headers)
+        is_busy = status == httpx2.codes.TOO_MANY_REQUESTS or (answer.is_server_error and seconds > 0)
+        if not is_busy:
+            return _no_verdict(f"answered with status {status}")
+        log.warning("the moderator answered with status %d, and asks for a pause of %g s", status, seconds)
+        self._paused_until = max(self._paused_until, time.monotonic() + seconds)
+        return _busy(seconds)
 
 
 def _image_input(picture: Image.Image) -> dict[str, Any]:
     file = io.BytesIO()
     picture.save(file, "JPEG", quality=90)
     return {"type": "image_url", "image_url": {"url": f"data:image/jpeg;base64,{base64.b64encode(file.getvalue()).decode()}"}}
+
+
+def _busy(seconds: float) -> ModeratorBusyError:
+    message = "the server's moderator takes no more checks for now, and nothing is shown unchecked; try again later"
+    return ModeratorBusyError(message, retry_after=seconds)
 
 
 def _no_verdict(reason: str) -> ModeratorError:

@@ -25,7 +25,7 @@ from deployments.service.reading.body import Body
 from deployments.service.reading.request_reader import RequestReader
 from tests.support.bodies import picture
 from tests.support.graph import ROOT
-from tests.support.remote.asking import ASKED, Notes, Until, family_at, make, start, until
+from tests.support.remote.asking import ASKED, Notes, Then, Until, family_at, make, start, until
 from tests.support.remote.engines import STAND_INS, VIDEO, FastVideo, SglangDiffusion, VllmOmni, running
 from tests.support.scripted import Answer
 from tests.support.served import Server
@@ -169,6 +169,20 @@ def test_a_note_that_cannot_be_taken_back_does_not_end_the_request(engine: VllmO
     engine.jobs["video_1"] = {"id": "video_1", "prompt": "a red ball"}
     server.answers = {"POST /v1/videos": [Answer(b"{}", 503), Answer(b'{"id": "video_1"}')]}
     assert make(family_at(server.url), Stuck()).data == VIDEO
+
+
+@pytest.mark.parametrize("call", ["POST /v1/videos", "GET /v1/videos/video_1", "GET /v1/videos/video_1/content"])
+def test_a_server_gets_the_pause_that_it_asks_for_and_the_job_waits(call: str, server: Server) -> None:
+    waits = iter(range(8))
+
+    def wait() -> None:
+        if call in server.calls and next(waits, None) is None:
+            raise CancelledError("enough")
+
+    server.answers = {call: Answer(b"{}", 429, {"retry-after": "600"})}
+    with pytest.raises(CancelledError):
+        make(family_at(server.url), progress=Then(wait))
+    assert server.calls.count(call) == 1
 
 
 def test_an_address_of_several_servers_is_noticed_before_a_video_is_made_twice(engine: VllmOmni, server: Server) -> None:

@@ -89,6 +89,13 @@ def test_a_refused_request_reaches_no_stage_and_its_verdict_is_stored(tmp_path, 
     assert receipt["verdict"] | {"flagged": True, "subject": subject, "categories": ["violence"]} == receipt["verdict"]
 
 
+def test_a_rate_limit_costs_a_finished_video_no_attempt(tmp_path, moderator):
+    moderator.on_picture = lambda item: verdict(item) if len(moderator.pictures) > 3 else (429, b"{}")
+    moderator.headers = {"retry-after": "0.05"}
+    with whole_server(tmp_path, moderation=moderator.settings()) as server:
+        assert (server.make(SHORT)["status"], server.runs.count("video")) == ("completed", 1)
+
+
 def test_the_operator_can_refuse_lower_scores_than_the_server_flags(tmp_path, moderator):
     with whole_server(tmp_path, moderation=moderator.settings(refuse={"hate": 0.01})) as server:
         assert server.make(SHORT)["error"]["message"].startswith("moderation has refused the prompt (hate)")

@@ -35,6 +35,7 @@ class Moderations(ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), _Handler)
         self.url, self.items, self.requests = f"http://127.0.0.1:{self.server_port}/v1", [], []
         self.on_text = self.on_picture = verdict
+        self.headers = {}  # of every answer
         self.closing = threading.Event()
 
     def settings(self, **more):
@@ -60,6 +61,8 @@ class _Handler(BaseHTTPRequestHandler):
             self.send_response(answer[0])
             self.send_header("content-type", "application/json")
             self.send_header("content-length", str(len(answer[1])))
+            for name, value in self.server.headers.items():
+                self.send_header(name, value)
             self.end_headers()
             self.wfile.write(answer[1])
 

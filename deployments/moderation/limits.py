@@ -1,0 +1,27 @@
+"""Compare scores with the operator's limits."""
+
+from collections.abc import Mapping
+
+
+def refused_alone(scores: Mapping[str, float], limits: Mapping[str, float]) -> set[str]:
+    """Return the labels whose own score reaches their limit."""
+    return {label for label, limit in limits.items() if scores[label] >= limit}
+
+
+def refused_together(scores: Mapping[str, float], limits: Mapping[str, float]) -> set[str]:
+    """Return the highest of exclusive labels whose sum reaches a limit.
+
+    Such scores share one probability, so a model that wavers between two refused labels gives
+    neither a high one. A limit counts the labels that are refused at least as strictly.
+    """
+    highest_first = sorted(limits, key=lambda label: -scores[label])
+    refused: set[str] = set()
+    for limit in set(limits.values()):
+        counted = [label for label in highest_first if limits[label] <= limit]
+        total = 0.0
+        for count, label in enumerate(counted, 1):
+            total += scores[label]
+            if total >= limit:
+                refused.update(counted[:count])
+                break
+    return refused
