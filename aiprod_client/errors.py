@@ -16,13 +16,26 @@ class AiprodClientError(Exception):
       param: The field of the request that is wrong, if it is one.
       status: The HTTP status, None if there was no answer.
       request_id: The request's id in the server's log.
+      retry_after: The seconds that the server has asked to wait before another try, if it has.
     """
 
     def __init__(
-        self, message: str, *, code: str, param: str | None = None, status: int | None = None, request_id: str | None = None
+        self,
+        message: str,
+        *,
+        code: str,
+        param: str | None = None,
+        status: int | None = None,
+        request_id: str | None = None,
+        retry_after: float | None = None,
     ) -> None:
         super().__init__(message)
-        self.message, self.code, self.param, self.status, self.request_id = message, code, param, status, request_id
+        self.message = message
+        self.code = code
+        self.param = param
+        self.status = status
+        self.request_id = request_id
+        self.retry_after = retry_after
 
     @property
     def is_bad_input(self) -> bool:

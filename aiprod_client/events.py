@@ -12,7 +12,7 @@ from aiprod_client import routes
 from aiprod_client.connection import Connection
 from aiprod_client.errors import AiprodClientError, NoAnswerError
 from aiprod_client.responses import event_of, read_video
-from aiprod_client.retries import NO_DEADLINE, NO_RETRIES, Deadline
+from aiprod_client.retries import NO_DEADLINE, NO_RETRIES, Deadline, is_outage, pause_for
 from aiprod_client.video import Event, VideoEvent, VideoJob
 
 POLL_SECONDS = 1.0
@@ -52,12 +52,13 @@ async def follow(
                 log.warning("%s does not answer; waiting %g s for it to return", connection.server, patience)
             if gone_at is None or now - gone_at >= patience:
                 raise
-            await connection.backend.sleep(deadline.cap(POLL_SECONDS))
+            pause = pause_for(error, POLL_SECONDS, left=gone_at + patience - now)
+            await connection.backend.sleep(deadline.cap(pause))
 
 
 def is_away(error: AiprodClientError) -> bool:
     """Whether no AIPROD server answers, or one that is starting or ending: a proxy before it then answers in its own words."""
-    return isinstance(error, NoAnswerError) or error.code == "http_error" or (error.status or 0) >= 500
+    return isinstance(error, NoAnswerError) or error.code == "http_error" or is_outage(error)
 
 
 async def _follow_while_there(

@@ -26,7 +26,7 @@ from aiprod_client.backends import run_each
 from aiprod_client.errors import AiprodClientError, NoAnswerError
 from aiprod_client.many import IN_FLIGHT, PATIENCE, Items, Result, Sleep, Wanted
 from aiprod_client.playing import Failures
-from aiprod_client.retries import DEFAULT_RETRIES
+from aiprod_client.retries import DEFAULT_RETRIES, LONGEST_RETRY_AFTER, is_outage
 from aiprod_client.settings import FILES, VideoSettings, read_media
 from aiprod_client.transports import is_this_machine
 
@@ -121,7 +121,10 @@ class GrpcClient:
         return run_each(self._streams.follow(videos, in_flight=in_flight, patience=patience))
 
     def generate(self, request: pb.CreateVideoRequest, *, idempotency_key: str | None = None) -> Iterator[pb.GenerateVideoResponse]:
-        """Create a video and iterate over its events, then over its file in chunks. Leaving the iterator early cancels the job."""
+        """Create a video and iterate over its events, then over its file in chunks.
+
+        Leaving the iterator early cancels the job. With an `idempotency_key` it goes on, and a repeated call gets its video.
+        """
         return self._stream("GenerateVideo", request, idempotency_key)
 
     def remix(self, video_id: str, prompt: str, *, idempotency_key: str | None = None) -> pb.Video:
@@ -222,7 +225,9 @@ class GrpcClient:
                     return
             except AiprodClientError as error:
                 # Without a status the error is gRPC's, a proxy's or Serve's, as when the ingress is lost.
-                if error.code == "unimplemented" or (error.status is not None and error.status != 429 and error.status < 500):
+                may_pass = error.status is None or error.status == 429 or is_outage(error)
+                is_far_off = (error.retry_after or 0) >= LONGEST_RETRY_AFTER
+                if error.code == "unimplemented" or not may_pass or is_far_off:
                     raise
                 with suppress(AiprodClientError):
                     if error.status is None and self.get(video_id).status in (pb.Video.QUEUED, pb.Video.IN_PROGRESS):
@@ -366,8 +371,15 @@ def _explained(error: Any, *, target: str) -> AiprodClientError:
     code, details = error.code(), error.details() or ""
     try:
         document = json.loads(details)
-        problem, status, request_id = document["error"], document["status"], document.get("request_id")
-        return AiprodClientError(problem["message"], code=problem["code"], param=problem["param"], status=status, request_id=request_id)
+        problem = document["error"]
+        return AiprodClientError(
+            problem["message"],
+            code=problem["code"],
+            param=problem["param"],
+            status=document["status"],
+            request_id=document.get("request_id"),
+            retry_after=document.get("retry_after"),
+        )
     except (ValueError, KeyError, TypeError):
         if code == grpc.StatusCode.UNAVAILABLE:
             return NoAnswerError(f"{target} cannot be reached ({details})", code="unreachable")

@@ -14,6 +14,7 @@ import grpc
 from aiprod_client import video_pb2 as pb
 from aiprod_client.errors import AiprodClientError, NoAnswerError
 from aiprod_client.many import log, not_found
+from aiprod_client.retries import is_outage
 
 Q = TypeVar("Q")
 Results = list[tuple[str, pb.Video | None, AiprodClientError | None]]
@@ -85,7 +86,7 @@ class StreamExchange(ABC, Generic[Q]):
 
     def is_away(self, error: AiprodClientError) -> bool:
         """Without a status the error is gRPC's or Serve's. 429: the server may still count the stream that broke."""
-        return error.status is None or error.status == 429 or error.status >= 500
+        return error.status is None or error.status == 429 or is_outage(error)
 
     def close(self) -> None:
         if self._stream is not None:
@@ -112,9 +113,14 @@ class Creating(StreamExchange[pb.CreateVideoRequest]):
             case "created":
                 return [(key, answer.created.video, None)]
             case "refused":
-                return [
-                    (key, None, AiprodClientError(refused.message, code=refused.code, param=refused.param or None, status=refused.status))
-                ]
+                error = AiprodClientError(
+                    refused.message,
+                    code=refused.code,
+                    param=refused.param or None,
+                    status=refused.status,
+                    retry_after=refused.retry_after or None,
+                )
+                return [(key, None, error)]
             case _:
                 log.debug("request %s waits: %s", key, answer.waiting.message)
                 return []

@@ -11,9 +11,10 @@ from aiprod_client.errors import AiprodClientError, error_of_job
 from aiprod_client.events import is_away
 from aiprod_client.many import not_found
 from aiprod_client.responses import read_record, read_video, video_of
+from aiprod_client.retries import LONGEST_RETRY_AFTER, pause_for
 from aiprod_client.video import VideoJob
 
-BUSY_SECONDS = 1.0  # to pause after the client's own retries, which follow `retry-after`
+BUSY_SECONDS = 1.0  # to pause after the client's own retries, unless `retry-after` asks for more
 # Refusals of one request. 500 is one too: the same request would stop every later run at the same place.
 OF_THE_REQUEST = (400, 404, 409, 413, 415, 422, 429, 500)
 
@@ -38,7 +39,7 @@ class _Exchange:
                     self.answered_at = time.monotonic()
                 if error.status != 429 or error.code == "quota_exceeded":
                     raise
-                await self._connection.backend.sleep(BUSY_SECONDS)
+                await self._connection.backend.sleep(pause_for(error, BUSY_SECONDS, left=LONGEST_RETRY_AFTER))
             else:
                 self.answered_at = time.monotonic()
                 return answer

@@ -13,6 +13,7 @@ from uuid import uuid4
 
 from aiprod_client import routes
 from aiprod_client.errors import AiprodClientError
+from aiprod_client.retries import pause_for
 from aiprod_client.settings import VideoSettings
 
 IN_FLIGHT, MOST_IN_FLIGHT = 100, 1000  # videos that are followed at once: by default, and by the server's limit
@@ -151,9 +152,10 @@ async def _patiently(
             if exchange.answered_at > gone_at and patience:
                 gone_at = time.monotonic()
                 log.warning("%s; waiting %g s for the server to return", error, patience)
-            if time.monotonic() - gone_at >= patience:
+            left = gone_at + patience - time.monotonic()
+            if left <= 0:
                 raise
-            await sleep(AWAY_SECONDS)
+            await sleep(pause_for(error, AWAY_SECONDS, left=left))
 
 
 def _as_refusal(error: Exception) -> AiprodClientError:

@@ -12,7 +12,7 @@ from aiprod_client.errors import AiprodClientError, NoAnswerError, error_of_job
 from aiprod_client.events import is_away, log
 from aiprod_client.many import AWAY_SECONDS
 from aiprod_client.responses import error_of, read_video
-from aiprod_client.retries import NO_RETRIES, Retries
+from aiprod_client.retries import LONGEST_RETRY_AFTER, NO_RETRIES, Retries, pause_for
 from aiprod_client.video import VideoJob
 
 
@@ -31,13 +31,13 @@ class Failures:
         """Return the seconds until the next request, or raise the error."""
         self._count += 1
         if (delay := self._retries.delay(self._count, answer)) is not None:
-            return delay
+            return pause_for(error, delay)  # gRPC has no `answer`
         if is_away and self._patience and self._gone_at is None:
             self._gone_at = time.monotonic()
             log.warning("%s; waiting %g s for the server to return", error, self._patience)
         if not is_away or self._gone_at is None or time.monotonic() - self._gone_at >= self._patience:
             raise error
-        return AWAY_SECONDS
+        return pause_for(error, AWAY_SECONDS, left=self._gone_at + self._patience - time.monotonic())
 
 
 async def play(connection: Connection, video: str | VideoJob, *, offset: int, patience: float) -> AsyncGenerator[bytes, None]:
@@ -66,9 +66,10 @@ async def play(connection: Connection, video: str | VideoJob, *, offset: int, pa
                 job = read_video(await connection.send(routes.retrieve(video), retries=NO_RETRIES))
         if job is not None and (ended := error_of_job(job)) is not None:
             raise ended
-        if job is not None and not job.is_final and (answer is None or answer.is_server_error):
+        has_more = job is not None and not job.is_final and not job.stream_broken
+        if has_more and (answer is None or answer.is_server_error):
             # A stream is silent until its next chunk is made, and proxies end silent requests.
             failures.clear()
-            await connection.backend.sleep(connection.retries.first_delay)
+            await connection.backend.sleep(pause_for(error, connection.retries.first_delay, left=LONGEST_RETRY_AFTER))
         else:
             await connection.backend.sleep(failures.pause_after(error, answer, is_away=is_away(error)))

@@ -8,6 +8,7 @@ import httpx2
 from pydantic import TypeAdapter, ValidationError
 
 from aiprod_client.errors import AiprodClientError
+from aiprod_client.retries import read_retry_after
 from aiprod_client.video import Event, PreviewEvent, VideoEvent, VideoJob, VideoPage
 
 _JOB = TypeAdapter(VideoJob)
@@ -23,7 +24,14 @@ def error_of(answer: httpx2.Response) -> AiprodClientError:
     except (ValueError, KeyError, TypeError):
         message = f"the server answered {answer.status_code} {answer.reason_phrase} and gave no reason"
         code, param = "http_error", None
-    return AiprodClientError(message, code=code, param=param, status=answer.status_code, request_id=request_id)
+    return AiprodClientError(
+        message,
+        code=code,
+        param=param,
+        status=answer.status_code,
+        request_id=request_id,
+        retry_after=read_retry_after(answer),
+    )
 
 
 def read_record(answer: httpx2.Response, *, required: str) -> dict[str, Any]:

@@ -6,11 +6,12 @@ import time
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
+from http import HTTPStatus
 from typing import Self
 
 import httpx2
 
-from aiprod_client.errors import VideoTimeoutError
+from aiprod_client.errors import AiprodClientError, VideoTimeoutError
 
 LONGEST_RETRY_AFTER = 120.0  # seconds; a server that asks for a longer pause is not asked again
 
@@ -37,7 +38,7 @@ class Retries:
         """
         if failures > self.most or (answer is not None and not is_temporary(answer)):
             return None
-        asked = None if answer is None else _retry_after(answer)
+        asked = None if answer is None else read_retry_after(answer)
         if asked is not None:
             return asked if asked <= LONGEST_RETRY_AFTER else None
         # Random, so that clients that failed together do not come back together.
@@ -54,7 +55,17 @@ def is_temporary(answer: httpx2.Response) -> bool:
     return answer.status_code in (408, 429) or answer.status_code >= 500
 
 
-def _retry_after(answer: httpx2.Response) -> float | None:
+def pause_for(error: AiprodClientError, usual: float, *, left: float = math.inf) -> float:
+    """Return the `usual` seconds, or those that the server asks for, as far as patience is `left`."""
+    return max(usual, min(error.retry_after or 0.0, left))
+
+
+def is_outage(error: AiprodClientError) -> bool:
+    """Whether a status says that the server is in trouble which waiting may end. A full disk stays."""
+    return (error.status or 0) >= 500 and error.status != HTTPStatus.INSUFFICIENT_STORAGE
+
+
+def read_retry_after(answer: httpx2.Response) -> float | None:
     """Seconds from the `retry-after` header, which holds a number or a date; None if it holds neither."""
     value = answer.headers.get("retry-after", "")
     try:

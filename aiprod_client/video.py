@@ -82,7 +82,8 @@ class VideoJob:
     `warnings` are sentences: what differs from the request, or was not understood.
     `findings` is what the technical check noticed in the finished video (None: it was not made). `quality` is the score of the draft that
     was chosen, from 0 to 1 (None: drafts were not judged).
-    A `draft` can be finished; the new job names it in `finished_from_video_id`.
+    A `draft` can be finished; the new job names it in `finished_from_video_id`. An extension has `extended_from_video_id`.
+    With `stream_broken`, the video's beginning was made anew, so `play` fails: download the finished video instead.
     `record` is the server's whole answer, including fields that this version of the client does not know.
     """
 
@@ -116,6 +117,8 @@ class VideoJob:
     quality: float | None = None
     draft: bool = False
     finished_from_video_id: str | None = None
+    extended_from_video_id: str | None = None
+    stream_broken: bool = False
 
     @property
     def is_final(self) -> bool:

@@ -69,6 +69,7 @@ class Ingress:
         self._waking = Notices(lambda ids: self._dispatcher.wake.remote(), about="new jobs")
         storage = open_storage(args)
         self._args, self._gauges, self._jobs = args, storage.gauges, storage.jobs
+        self._measure_disks = storage.measure_disks
         self._service = VideoService(args, self._reader, storage, Dispatchers(self._wake, self._cancel), most_streams=_most_streams())
         self.grpc_service = GrpcService(self._service, health=self._health, local_only=not args.keys)
 
@@ -158,8 +159,15 @@ class Ingress:
     async def _metrics(self) -> bytes:
         reading = in_database_thread(self._gauges.read)
         gauges, (graph, applications), counters = await asyncio.gather(reading, self._survey(), self._ask("figures"))
+        disks = await in_database_thread(self._measure_disks)  # the store's threads may all wait for a bucket
         return page(
-            gauges, args=self._args, applications=applications, graph=graph, counters=counters, head_silence=self._head.silent_seconds
+            gauges,
+            args=self._args,
+            applications=applications,
+            graph=graph,
+            counters=counters,
+            head_silence=self._head.silent_seconds,
+            disks=disks,
         )
 
     async def _ask(self, method: str) -> list[Any]:

@@ -24,6 +24,9 @@ Generated from the server's OpenAPI document (`GET /openapi.json`) by `python -m
 Errors are `application/problem+json`: an RFC 9457 document with OpenAI's error object under `error` ([Problem](#problem)). Each route lists
 the errors that it may answer; those marked * apply to every route under `/v1/`.
 
+A transient error has the header `retry-after`, in seconds. The header `x-should-retry: false` tells clients not to try again by themselves.
+It comes with every permanent error, and with transient ones that take hours or an operator, such as a used-up quota or a full disk.
+
 | status | meaning |
 |---|---|"""
 VIDEO_FIELDS = """# Fields of a video request

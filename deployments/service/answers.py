@@ -1,33 +1,141 @@
-"""Make the JSON objects that clients get of jobs: OpenAI's Video object, extended."""
+"""a job -> the Video that its client gets: OpenAI's object, extended
 
-import json
+The types here are also the API's reference. They are typed dictionaries, so a poll validates nothing.
+"""
+
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import Any
+from typing import Annotated, Any, Literal, NotRequired, cast
+
+from pydantic import Field
+from typing_extensions import TypedDict
 
 from aiprod_components.pipelines.drafts import draft_shape
 from aiprod_components.pipelines.mixins import Chunked, WithDraft
 from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.plan import Plan
 from aiprod_components.values import VideoShape
-from deployments.jobs.records import COMPLETED, FINISHED_FROM, IN_PROGRESS, QUEUED, Job, StepReceipt
+from deployments.jobs.records import COMPLETED, IN_PROGRESS, QUEUED, Job
 
-# The headers of a video file that `POST /v1/videos/sync` returns.
-FILE_HEADERS = {
-    "x-aiprod-video-id": "The video's id.",
-    "x-aiprod-seed": "Its seed.",
-    "x-aiprod-pipeline": "Its pipeline.",
-    "x-aiprod-frames-sha256": "SHA-256 of the decoded frames.",
-    "x-aiprod-warnings": "The video's `warnings` as a JSON list in ASCII, long ones shortened. Absent without any.",
-    "server-timing": "Milliseconds of each step, of waiting for replicas (`queue`), and in total.",
-}
 RATE_SLACK = 0.0005  # a file has 23.976 as 24000/1001
-MOST_WARNINGS = 2000  # characters: proxies refuse an answer whose headers exceed some kilobytes
 
 
-def describe_request(request: VideoRequest, plan: Plan, *, warnings: Sequence[str] = ()) -> dict[str, Any]:
-    """The fields of the Video object that come from the request."""
+class JobError(TypedDict):
+    """Why a video job failed."""
+
+    code: str
+    message: str
+
+
+class CurrentStep(TypedDict):
+    """The step that runs now: `done` of its `total` iterations are complete (0 of 0: it has just started)."""
+
+    step: str
+    stage: str
+    done: int
+    total: int
+
+
+Status = Literal["queued", "in_progress", "completed", "failed", "cancelled"]
+
+
+class VerdictLine(TypedDict):
+    """What the moderator found in one check."""
+
+    flagged: bool
+    subject: Annotated[str | None, Field(description="What was refused, in words.")]
+    categories: Annotated[list[str], Field(description="The labels for which it was refused.")]
+    scores: Annotated[dict[str, float], Field(description="The highest score of each label, from 0 to 1.")]
+    checked: Annotated[int, Field(description="Number of texts and frames that were scored.")]
+
+
+class StageLine(TypedDict):
+    """The receipt of a finished step: where it ran, how long it waited and ran, or that its result came from the step cache."""
+
+    step: str
+    stage: str
+    replica: str
+    queued_seconds: float
+    run_seconds: float
+    gpus: NotRequired[Annotated[int, Field(default=0, description="Number of GPUs used; 0 on a CPU.")]]
+    cache_hit: bool
+    attempt: int
+    text: NotRequired[Annotated[str | None, Field(default=None, description="What a language model wrote: the enhanced prompt.")]]
+    warning: NotRequired[
+        Annotated[str | None, Field(default=None, description="Why the prompt was not enhanced; also in the video's `warnings`.")]
+    ]
+    verdict: NotRequired[Annotated[VerdictLine | None, Field(default=None, description="Of a check by the moderator.")]]
+    shape: NotRequired[
+        Annotated[dict[str, Any] | None, Field(default=None, description="Size, length and frame rate of a file that another server made.")]
+    ]
+
+
+class FindingLine(TypedDict):
+    """Something that the technical check noticed in a finished video. It may be what the prompt asked for."""
+
+    kind: Annotated[str, Field(description="black, no_motion, flicker, cut, silence, first_frame or low_quality.")]
+    at_seconds: Annotated[float, Field(description="Where it begins.")]
+    text: Annotated[str, Field(description="The same in words.")]
+
+
+class Requested(TypedDict):
+    """The fields of a Video that come from its request. A job stores them as `shown`."""
+
+    prompt: str
+    seconds: Annotated[str, Field(description="Exact length: num_frames / fps.")]
+    size: Annotated[str | None, Field(description="WIDTHxHEIGHT in pixels; null for sound only.")]
+    num_frames: int
+    fps: float
+    seed: int
+    warnings: Annotated[list[str], Field(description="What differs from the request, or was not understood, in sentences.")]
+    stream: NotRequired[Annotated[bool, Field(default=False, description="Whether it was asked for with `stream`; absent if not.")]]
+    draft: Annotated[
+        bool, Field(description="Whether it is a draft, which can be finished. Size and length are those of the draft's own file.")
+    ]
+
+
+class Video(Requested):
+    """A video job. Times are in seconds since 1970."""
+
+    id: str
+    object: Literal["video"]
+    model: str
+    pipeline: str
+    status: Status
+    progress: Annotated[int, Field(ge=0, le=100, description="Percent complete.")]
+    created_at: int
+    completed_at: int | None
+    expires_at: int | None
+    error: JobError | None
+    remixed_from_video_id: Annotated[str | None, Field(description="The video that this one was made from, by a remix, edit or extension.")]
+    finished_from_video_id: Annotated[str | None, Field(description="The draft that this video finishes.")]
+    extended_from_video_id: Annotated[str | None, Field(description="The video that this one extends.")]
+    stream_broken: Annotated[bool, Field(description="Whether its stream was broken off, since its beginning was made anew.")]
+    priority: int
+    queue_position: Annotated[int | None, Field(description="1 is next; null when the job does not wait. An estimate.")]
+    current: CurrentStep | None
+    stages: Annotated[list[StageLine], Field(description="The finished steps.")]
+    cost: Annotated[float, Field(description="Predicted work: thousands of tokens, each counted once per pass through the denoiser.")]
+    media_type: Annotated[str | None, Field(description="Content type of the finished file.")]
+    frames_sha256: Annotated[str | None, Field(description="SHA-256 of the decoded frames: equal frames have equal values.")]
+    quality: Annotated[
+        float | None, Field(description="Score of the draft that was chosen, from 0 to 1; null where drafts were not judged.")
+    ]
+    findings: Annotated[
+        list[FindingLine] | None, Field(description="What the technical check noticed in the finished video; null where it was not made.")
+    ]
+
+
+class DeletedVideo(TypedDict):
+    """Confirms that a video was deleted."""
+
+    id: str
+    object: Literal["video.deleted"]
+    deleted: Literal[True]
+
+
+def describe_request(request: VideoRequest, plan: Plan, *, warnings: Sequence[str] = ()) -> Requested:
     is_draft = isinstance(request, WithDraft) and request.draft
     video = draft_shape(plan) if is_draft else request.finished_video
     return {
@@ -46,23 +154,40 @@ def _length(video: VideoShape) -> str:
     return f"{video.seconds:.4f}".rstrip("0").rstrip(".")
 
 
-def _as_made(job: Job) -> dict[str, Any]:
-    """The fields that come from the request, corrected by the file where another server has made it. Each correction is a warning."""
-    asked = job.shown
+def requested_of(job: Job) -> Requested:
+    """Return what `describe_request` has said of a job, with defaults for what old rows lack."""
+    return cast(Requested, {"draft": False, "warnings": [], **job.shown})
+
+
+def _as_made(job: Job) -> Requested:
+    """Correct what was requested by the file, where another server has made it, and warn of each change."""
+    asked = requested_of(job)
     if (shape := (job.output or {}).get("shape")) is None:
         return asked
     video = VideoShape(**shape)
     if math.isclose(video.frame_rate, asked["fps"], rel_tol=RATE_SLACK):
         video = replace(video, frame_rate=asked["fps"])
-    made = {"size": f"{video.width}x{video.height}", "num_frames": video.num_frames, "fps": video.frame_rate}
-    changes = [f"{name}: {asked[name]} became {value} on {job.family}'s server" for name, value in made.items() if value != asked[name]]
-    return {**asked, **made, "seconds": _length(video), "warnings": [*asked.get("warnings", ()), *changes]}
+    made: Requested = {
+        **asked,
+        "size": f"{video.width}x{video.height}",
+        "num_frames": video.num_frames,
+        "fps": video.frame_rate,
+        "seconds": _length(video),
+    }
+    changes = [
+        f"{name}: {asked[name]} became {made[name]} on {job.family}'s server"
+        for name in ("size", "num_frames", "fps")
+        if made[name] != asked[name]
+    ]
+    return {**made, "warnings": [*asked["warnings"], *changes]}
 
 
-def video_object(job: Job, *, position: int | None) -> dict[str, Any]:
-    """Describe a job to its owner. `position`: its place in the queue."""
-    status, progress, output, shown = job.shown_status, job.progress, job.output or {}, _as_made(job)
-    current = {name: progress[name] for name in ("step", "stage", "done", "total")} if progress and status == IN_PROGRESS else None
+def video_object(job: Job, *, position: int | None) -> Video:
+    """Describe a job to its owner, with its `position` in the queue."""
+    status = cast(Status, job.shown_status)
+    progress = job.progress
+    output = job.output or {}
+    shown = _as_made(job)
     of_steps = dict.fromkeys(warning for receipt in job.receipts if (warning := receipt.get("warning")))
     return {
         "id": job.id,
@@ -72,18 +197,19 @@ def video_object(job: Job, *, position: int | None) -> dict[str, Any]:
         "status": status,
         "progress": 100 if status == COMPLETED else progress.get("percent", 0),
         "created_at": int(job.created_at),
-        "completed_at": _seconds(job.completed_at) if status == COMPLETED else None,
-        "expires_at": _seconds(job.expires_at),
-        "draft": False,  # of jobs that were stored without
-        FINISHED_FROM: None,
+        "completed_at": whole_seconds(job.completed_at) if status == COMPLETED else None,
+        "expires_at": whole_seconds(job.expires_at),
         **shown,
-        "warnings": [*shown.get("warnings", ()), *output.get("warnings", ()), *of_steps],
-        "error": job.error,
+        "warnings": [*shown["warnings"], *output.get("warnings", ()), *of_steps],
+        "error": cast("JobError | None", job.error),
         "remixed_from_video_id": job.remixed_from,
+        "finished_from_video_id": job.finished_from,
+        "extended_from_video_id": job.extended_from,
+        "stream_broken": job.is_stream_broken,
         "priority": job.priority,
         "queue_position": position if status == QUEUED else None,
-        "current": current,
-        "stages": job.receipts,
+        "current": _current_step(progress) if progress and status == IN_PROGRESS else None,
+        "stages": cast("list[StageLine]", job.receipts),
         "cost": round(job.cost, 3),
         "media_type": output["files"]["video"][0] if output else None,
         "frames_sha256": output.get("frames_digest"),
@@ -92,44 +218,14 @@ def video_object(job: Job, *, position: int | None) -> dict[str, Any]:
     }
 
 
-def page_object(videos: Sequence[Mapping[str, Any]], *, has_more: bool) -> dict[str, Any]:
+def _current_step(progress: Mapping[str, Any]) -> CurrentStep:
     return {
-        "object": "list",
-        "data": list(videos),
-        "first_id": videos[0]["id"] if videos else None,
-        "last_id": videos[-1]["id"] if videos else None,
-        "has_more": has_more,
+        "step": progress["step"],
+        "stage": progress["stage"],
+        "done": progress["done"],
+        "total": progress["total"],
     }
 
 
-def video_headers(video: Mapping[str, Any], *, seconds: float) -> dict[str, str]:
-    """Return the values of FILE_HEADERS."""
-    warnings = {"x-aiprod-warnings": _as_header(video["warnings"])} if video["warnings"] else {}
-    return {
-        **warnings,
-        "server-timing": _server_timing(video["stages"], seconds=seconds),
-        "x-aiprod-video-id": video["id"],
-        "x-aiprod-seed": str(video["seed"]),
-        "x-aiprod-pipeline": video["pipeline"],
-        "x-aiprod-frames-sha256": video["frames_sha256"],
-    }
-
-
-def _as_header(texts: Sequence[str]) -> str:
-    """Return texts as JSON, whose escapes are ASCII; the longest are cut until it fits."""
-    header, length = json.dumps(texts), MOST_WARNINGS
-    while len(header) > MOST_WARNINGS and length:
-        length //= 2
-        header = json.dumps([text if len(text) <= length else f"{text[:length]}…" for text in texts])
-    return header
-
-
-def _server_timing(receipts: Sequence[StepReceipt], *, seconds: float) -> str:
-    """A `server-timing` header in milliseconds: each step, the time that steps waited for a replica, and the whole request."""
-    steps = [f'{receipt["step"]};dur={receipt["run_seconds"] * 1000:.1f};desc="{receipt["stage"]}"' for receipt in receipts]
-    queue = sum(receipt["queued_seconds"] for receipt in receipts)
-    return ", ".join([*steps, f"queue;dur={queue * 1000:.1f}", f"total;dur={seconds * 1000:.1f}"])
-
-
-def _seconds(moment: float | None) -> int | None:
+def whole_seconds(moment: float | None) -> int | None:
     return None if moment is None else int(moment)

@@ -16,7 +16,7 @@ from deployments.jobs.threads import in_database_thread
 READ, WRITE, METRICS, ADMIN = "read", "write", "metrics", "admin"
 SCOPES = (READ, WRITE, METRICS, ADMIN)
 LOCAL_TENANT = "local"  # owns everything on a server without keys
-LONGEST_WAIT = 120  # the largest `retry-after`, in seconds
+LONGEST_WAIT = 120  # seconds that a caller is asked to wait, at most
 
 
 @dataclass(frozen=True)
@@ -37,9 +37,9 @@ class Authenticator:
         # every request, and the job queue has limits of its own.
         self._limiter = MovingWindowRateLimiter(MemoryStorage())
 
-    async def caller(self, authorization: str | None, *, scope: str, count: bool = True) -> Caller:
+    async def caller(self, key: str | None, *, scope: str, count: bool = True) -> Caller:
         """Return the caller, and `count` a request towards its rate. Raises UnauthenticatedError, ForbiddenError or RateLimitedError."""
-        caller = await self._identify(authorization)
+        caller = await self._identify(key)
         if count:
             self._count(caller.key_id or caller.tenant)
         if scope not in caller.scopes:
@@ -56,13 +56,12 @@ class Authenticator:
         wait = min(max(math.ceil(reset_at - time.time()), 1), LONGEST_WAIT)
         raise RateLimitedError(f"rate limit reached: {self._rate}; try again in {wait} s", retry_after=wait)
 
-    async def _identify(self, authorization: str | None) -> Caller:
+    async def _identify(self, key: str | None) -> Caller:
         if not self._are_needed:
             return Caller(LOCAL_TENANT, frozenset(SCOPES))
-        kind, _, secret = (authorization or "").partition(" ")
-        if kind.lower() != "bearer" or not secret:
+        if not key:
             raise UnauthenticatedError("an API key is required; send it as: Authorization: Bearer ap_…")
-        found = await in_database_thread(self._keys.find, secret.strip())
+        found = await in_database_thread(self._keys.find, key)
         if found is None:
             raise UnauthenticatedError("the API key is unknown, expired or revoked; make one with: aiprod keys create")
         return Caller(found.tenant, frozenset(found.scopes), found.id)

@@ -1,15 +1,20 @@
 """The bodies and answers of the routes of files and batches: OpenAI's objects. Times are in seconds since 1970."""
 
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, cast
 
 from pydantic import AfterValidator, BaseModel, Field, WithJsonSchema
+from typing_extensions import TypedDict
 
 from deployments.jobs import batches, files
 from deployments.jobs.batches import EXPIRED, MONTH
 from deployments.jobs.records import CANCELLED, COMPLETED, FAILED
+from deployments.service.answers import whole_seconds
 
 MOST_HOURS = 168
 LOST = {"code": "batch_failed", "message": "the server has lost the input file; send the lines without a result again"}
+
+Purpose = Literal["batch", "batch_output", "vision", "user_data"]
+BatchStatus = Literal["in_progress", "finalizing", "completed", "expired", "failed", "cancelling", "cancelled"]
 
 
 class ExpiresAfter(BaseModel, extra="forbid", frozen=True):
@@ -48,7 +53,7 @@ class BatchFields(BaseModel, extra="forbid"):
     output_expires_after: ExpiresAfter = ExpiresAfter()
 
 
-class File(BaseModel):
+class File(TypedDict):
     """The requests or the results of a batch, or a medium."""
 
     id: str
@@ -57,11 +62,11 @@ class File(BaseModel):
     created_at: int
     expires_at: int
     filename: str
-    purpose: Literal["batch", "batch_output", "vision", "user_data"]
+    purpose: Purpose
     status: Literal["processed"]
 
 
-class DeletedFile(BaseModel):
+class DeletedFile(TypedDict):
     """Confirms that a file was deleted."""
 
     id: str
@@ -69,7 +74,7 @@ class DeletedFile(BaseModel):
     deleted: Literal[True]
 
 
-class RequestCounts(BaseModel):
+class RequestCounts(TypedDict):
     """The lines of a batch. Once it has ended, all that have no video count as failed."""
 
     total: int
@@ -77,7 +82,16 @@ class RequestCounts(BaseModel):
     failed: int
 
 
-class Batch(BaseModel):
+class Obstacle(TypedDict):
+    """A transient error that lines of a batch wait out."""
+
+    code: str
+    message: str
+    param: str | None
+    line: Annotated[int | None, Field(description="The number of the line that has met it.")]
+
+
+class Batch(TypedDict):
     """A batch of videos."""
 
     id: str
@@ -85,15 +99,16 @@ class Batch(BaseModel):
     endpoint: str
     input_file_id: str
     completion_window: str
-    status: Literal["in_progress", "finalizing", "completed", "expired", "failed", "cancelling", "cancelled"]
+    status: BatchStatus
     request_counts: RequestCounts
-    output_file_id: str | None = Field(description="At the end: the lines whose videos were made, if any.")
-    error_file_id: str | None = Field(description="At the end: all other lines, if any.")
-    errors: dict[str, Any] | None = Field(description="Why the batch as a whole has failed.")
+    output_file_id: Annotated[str | None, Field(description="At the end: the lines whose videos were made, if any.")]
+    error_file_id: Annotated[str | None, Field(description="At the end: all other lines, if any.")]
+    errors: Annotated[dict[str, Any] | None, Field(description="Why the batch as a whole has failed.")]
+    obstacle: Annotated[Obstacle | None, Field(description="Why lines of the batch wait, or were waiting when it expired.")]
     metadata: dict[str, str] | None
     created_at: int
     in_progress_at: int
-    expires_at: int = Field(description="The end of the completion window.")
+    expires_at: Annotated[int, Field(description="The end of the completion window.")]
     finalizing_at: int | None
     cancelling_at: int | None
     completed_at: int | None
@@ -102,60 +117,52 @@ class Batch(BaseModel):
     cancelled_at: int | None
 
 
-class _Page(BaseModel):
-    object: Literal["list"]
-    first_id: str | None
-    last_id: str | None
-    has_more: bool
-
-
-class FilePage(_Page):
-    """A page of files. Pass `last_id` as `after` to get the next."""
-
-    data: list[File]
-
-
-class BatchPage(_Page):
-    """A page of batches, the newest first. Pass `last_id` as `after` to get the next."""
-
-    data: list[Batch]
-
-
-class BatchResults(BaseModel):
+class BatchResults(TypedDict):
     """Results of a batch that runs."""
 
     object: Literal["list"]
-    data: list[dict[str, Any]] = Field(description="Lines as its output and error files will have them, in the order of their ends.")
+    data: Annotated[
+        list[dict[str, Any]], Field(description="Lines as its output and error files will have them, in the order of their ends.")
+    ]
 
 
-BATCH_DOCUMENTS: tuple[type[BaseModel], ...] = (FileForm, FilePage, DeletedFile, BatchFields, BatchPage, BatchResults)
-
-
-def file_object(file: files.File) -> dict[str, Any]:
-    times = {"created_at": int(file.created_at), "expires_at": int(file.expires_at)}
-    own = {name: getattr(file, name) for name in ("id", "bytes", "filename", "purpose")}
-    return {**own, "object": "file", **times, "status": "processed"}
-
-
-def batch_object(batch: batches.Batch) -> dict[str, Any]:
-    times = {
-        **dict.fromkeys(("created_at", "in_progress_at"), batch.created_at),
-        "expires_at": batch.deadline,
-        "finalizing_at": None if batch.outcome == CANCELLED else batch.stopped_at or batch.ended_at,
-        "cancelling_at": batch.stopped_at if batch.outcome == CANCELLED else None,
-        **{f"{end}_at": batch.ended_at if batch.status == end else None for end in (COMPLETED, EXPIRED, FAILED, CANCELLED)},
+def file_object(file: files.File) -> File:
+    return {
+        "id": file.id,
+        "object": "file",
+        "bytes": file.bytes,
+        "created_at": int(file.created_at),
+        "expires_at": int(file.expires_at),
+        "filename": file.filename,
+        "purpose": cast(Purpose, file.purpose),
+        "status": "processed",
     }
+
+
+def batch_object(batch: batches.Batch) -> Batch:
+    is_cancelled = batch.outcome == CANCELLED
+    stopped_at = whole_seconds(batch.stopped_at)
+    ended_at = whole_seconds(batch.ended_at)
     return {
         "id": batch.id,
         "object": "batch",
         "endpoint": "/v1/videos",
         "input_file_id": batch.input_file,
         "completion_window": f"{batch.hours}h",
-        "status": batch.status,
+        "status": cast(BatchStatus, batch.status),
         "request_counts": {"total": batch.total, "completed": batch.completed, "failed": batch.failed},
         "output_file_id": batch.output_file,
         "error_file_id": batch.error_file,
         "errors": {"object": "list", "data": [LOST]} if batch.outcome == FAILED else None,
+        "obstacle": batch.obstacle,
         "metadata": batch.labels,
-        **{name: None if moment is None else int(moment) for name, moment in times.items()},
+        "created_at": int(batch.created_at),
+        "in_progress_at": int(batch.created_at),
+        "expires_at": int(batch.deadline),
+        "finalizing_at": None if is_cancelled else stopped_at or ended_at,
+        "cancelling_at": stopped_at if is_cancelled else None,
+        "completed_at": ended_at if batch.status == COMPLETED else None,
+        "expired_at": ended_at if batch.status == EXPIRED else None,
+        "failed_at": ended_at if batch.status == FAILED else None,
+        "cancelled_at": ended_at if batch.status == CANCELLED else None,
     }

@@ -9,25 +9,27 @@ from typing import IO, Any, TypeVar
 
 from pydantic import BaseModel, ValidationError
 
-from aiprod_components.errors import InvalidRequestError, NotFoundError, QuotaError, RateLimitedError
+from aiprod_components.errors import InvalidRequestError, NotFoundError, QuotaError, RateLimitedError, StorageFullError
 from aiprod_components.pipelines.field_errors import explain
 from deployments.jobs.batches import NewBatch
-from deployments.jobs.files import INPUT, MOST_FILES, OUTPUT, File, NewFile, new_file_id
+from deployments.jobs.files import INPUT, MOST_FILES, OUTPUT, NewFile, new_file_id
 from deployments.jobs.threads import in_database_thread
-from deployments.service.answers import page_object
 from deployments.service.auth import Caller
-from deployments.service.batch_documents import BatchFields, FileForm, batch_object, file_object
+from deployments.service.batch_documents import Batch, BatchFields, BatchResults, DeletedFile, File, FileForm, batch_object, file_object
 from deployments.service.batch_input import copy_lines
 from deployments.service.content import Content
+from deployments.service.idempotency import check_key
+from deployments.service.pages import USUAL_LIMIT, Page, check_page, page_of
 from deployments.service.reading.body import MAX_BYTES
 from deployments.service.reading.body_threads import WAITING_PER_TENANT, BodyThreads
+from deployments.service.temporary_space import temporary_space
 from deployments.storage.artifacts import batch_file_key
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
 
 JSON_LINES, BYTES = "application/jsonl", "application/octet-stream"
-MOST_BATCHES = MOST_RESULTS = 100  # on a page
-LONGEST_NAME = 255  # of a file, and of an idempotency key
+MOST_RESULTS = 100  # on a page
+LONGEST_NAME = 255  # of a file
 
 Fields = TypeVar("Fields", bound=BaseModel)
 
@@ -51,37 +53,37 @@ class BatchService:
         finally:
             self._uploads[caller.tenant] -= 1
 
-    async def create_file(self, content: IO[bytes], fields: Mapping[str, Any], *, filename: str, caller: Caller) -> dict[str, Any]:
+    async def create_file(self, content: IO[bytes], fields: Mapping[str, Any], *, filename: str, caller: Caller) -> File:
         form = _validate(FileForm, {**fields, "file": None})
         async with self._threads.reserve(caller.tenant, media=True) as run:
-            return file_object(await run(self._create_file, content, form, filename[:LONGEST_NAME], caller.tenant))
+            return await run(self._create_file, content, form, filename[:LONGEST_NAME], caller.tenant)
 
     def _create_file(self, content: IO[bytes], form: FileForm, filename: str, tenant: str) -> File:
         """Store the content, then its row. In one thread: else a client who leaves would store content outside its limits."""
-        with TemporaryFile() as copy:
+        with temporary_space(), TemporaryFile() as copy:
             lines, stored = (copy_lines(content, copy), copy) if form.purpose == INPUT else (0, content)
             file = NewFile(new_file_id(), tenant, filename, form.purpose, stored.seek(0, io.SEEK_END), lines)
             if form.purpose != INPUT and not 1 <= file.bytes <= MAX_BYTES:
                 raise InvalidRequestError(f"file must be a medium of 1 to {MAX_BYTES} bytes, got {file.bytes}; send another", field="file")
             self._storage.files.check_room(tenant, file)
+            self._storage.check_space(file.bytes)
             stored.seek(0)
             self._storage.artifacts.put(batch_file_key(file.id), stored)
         try:
-            return self._storage.files.create(file, form.expires_after.seconds)
-        except QuotaError:  # another upload has taken the room
+            return file_object(self._storage.files.create(file, form.expires_after.seconds))
+        except (QuotaError, StorageFullError):  # another upload has taken the room
             self._storage.artifacts.delete(batch_file_key(file.id))
             raise
 
-    async def get_file(self, file_id: str, *, caller: Caller) -> dict[str, Any]:
+    async def get_file(self, file_id: str, *, caller: Caller) -> File:
         return file_object(await in_database_thread(self._storage.files.get, caller.tenant, file_id))
 
     async def list_files(
         self, *, caller: Caller, after: str | None = None, limit: int = MOST_FILES, order: str = "desc", purpose: str | None = None
-    ) -> dict[str, Any]:
-        found, has_more = await in_database_thread(
-            self._storage.files.page, caller.tenant, after, _check(limit, MOST_FILES), order, purpose
-        )
-        return page_object(list(map(file_object, found)), has_more=has_more)
+    ) -> Page[File]:
+        check_page(after, limit, order, most=MOST_FILES)
+        found, has_more = await in_database_thread(self._storage.files.page, caller.tenant, after, limit, order, purpose)
+        return page_of(list(map(file_object, found)), has_more=has_more)
 
     async def content(self, file_id: str, *, caller: Caller) -> Content:
         file, artifacts = await in_database_thread(self._storage.files.get, caller.tenant, file_id), self._storage.artifacts
@@ -90,33 +92,41 @@ class BatchService:
         name, media_type = (f"{file.id}.jsonl", JSON_LINES) if file.purpose in (INPUT, OUTPUT) else (file.id, BYTES)
         return Content(name, key, media_type, stat.size, stat.etag, artifacts)
 
-    async def delete_file(self, file_id: str, *, caller: Caller) -> dict[str, Any]:
-        await in_database_thread(self._storage.files.delete, caller.tenant, file_id)
+    async def delete_file(self, file_id: str, *, caller: Caller) -> DeletedFile:
+        await in_database_thread(self._storage.database.run_deletion, self._storage.files.delete, caller.tenant, file_id)
         await in_store_thread(self._storage.artifacts.delete, batch_file_key(file_id))
         return {"id": file_id, "object": "file", "deleted": True}
 
-    async def create(self, fields: Mapping[str, Any], *, caller: Caller, idempotency_key: str | None = None) -> dict[str, Any]:
+    async def create(self, fields: Mapping[str, Any], *, caller: Caller, idempotency_key: str | None = None) -> Batch:
         asked = _validate(BatchFields, {name: value for name, value in fields.items() if value is not None})
-        if idempotency_key is not None and not 1 <= len(idempotency_key) <= LONGEST_NAME:
-            message = f"idempotency-key must have 1 to {LONGEST_NAME} characters, got {len(idempotency_key)}"
-            raise InvalidRequestError(message, field="idempotency-key")
+        if idempotency_key is not None:
+            check_key(idempotency_key)
         hours, kept = int(asked.completion_window.removesuffix("h")), asked.output_expires_after.seconds
         new = NewBatch(caller.tenant, asked.input_file_id, hours, asked.metadata, kept, idempotency_key)
-        batch = await in_database_thread(self._storage.batches.create, new)
+        batch = await in_database_thread(self._create_if_space, new)
         await self._wake()
-        return batch_object(batch)
+        return batch
 
-    async def get(self, batch_id: str, *, caller: Caller) -> dict[str, Any]:
+    def _create_if_space(self, new: NewBatch) -> Batch:
+        store = self._storage.batches
+        is_repeated = new.idempotency_key is not None and store.has_key(new.tenant, new.idempotency_key)
+        if not is_repeated:
+            self._storage.check_space()
+        return batch_object(store.create(new))
+
+    async def get(self, batch_id: str, *, caller: Caller) -> Batch:
         return batch_object(await in_database_thread(self._storage.batches.get, caller.tenant, batch_id))
 
-    async def list(self, *, caller: Caller, after: str | None = None, limit: int = 20) -> dict[str, Any]:
-        found, has_more = await in_database_thread(self._storage.batches.page, caller.tenant, after, _check(limit, MOST_BATCHES))
-        return page_object([batch_object(batch) for batch in found], has_more=has_more)
+    async def list(self, *, caller: Caller, after: str | None = None, limit: int = USUAL_LIMIT) -> Page[Batch]:
+        check_page(after, limit)
+        found, has_more = await in_database_thread(self._storage.batches.page, caller.tenant, after, limit)
+        return page_of([batch_object(batch) for batch in found], has_more=has_more)
 
-    async def cancel(self, batch_id: str, *, caller: Caller) -> dict[str, Any]:
-        return batch_object(await in_database_thread(self._storage.batches.cancel, caller.tenant, batch_id))
+    async def cancel(self, batch_id: str, *, caller: Caller) -> Batch:
+        run_deletion = self._storage.database.run_deletion
+        return batch_object(await in_database_thread(run_deletion, self._storage.batches.cancel, caller.tenant, batch_id))
 
-    async def results(self, batch_id: str, *, caller: Caller, after: int = 0) -> dict[str, Any]:
+    async def results(self, batch_id: str, *, caller: Caller, after: int = 0) -> BatchResults:
         """Return the next results of a batch that runs; none once it has ended, since its lines are then being deleted."""
         store = self._storage.batches
         found = await in_database_thread(store.results, batch_id, after, MOST_RESULTS)
@@ -129,9 +139,3 @@ def _validate(model: type[Fields], fields: Mapping[str, Any]) -> Fields:
         return model.model_validate(fields)
     except ValidationError as error:
         raise explain(error, known=list(model.model_fields)) from error
-
-
-def _check(limit: int, most: int) -> int:
-    if not 1 <= limit <= most:
-        raise InvalidRequestError(f"limit must be 1 to {most}, got {limit}", field="limit")
-    return limit

@@ -1,7 +1,6 @@
 """Find the file of a job that a client downloads: the video, its thumbnail or spritesheet, or a preview."""
 
 import hashlib
-import re
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 
@@ -11,17 +10,16 @@ from aiprod_components.errors import (
     MissingArtifactError,
     ModerationError,
     NotFoundError,
-    UnsatisfiableRangeError,
 )
 from aiprod_components.pipelines.moderation import VIDEO_CHECK
 from aiprod_components.values import SOUND_TYPES
 from deployments.jobs.records import COMPLETED, LIVE, Job
+from deployments.service.answers import requested_of
 from deployments.storage.artifacts import ArtifactStore, file_key, preview_key
 from deployments.storage.file_names import name_file
 from deployments.storage.stores import Storage
 
 VARIANTS = ("video", "thumbnail", "spritesheet", "preview")
-RANGE = re.compile(r"bytes=(\d{0,18})-(\d{0,18})", re.ASCII | re.IGNORECASE)
 
 
 @dataclass(frozen=True)
@@ -54,7 +52,7 @@ def find_content(job: Job, variant: str, storage: Storage, must_be_checked: bool
     if variant not in VARIANTS:
         raise InvalidRequestError(f"variant must be one of {', '.join(VARIANTS)}, got {variant[:60]!r}", field="variant")
     key, media_type = _locate(job, variant, must_be_checked=must_be_checked)
-    name = name_file(job.shown["prompt"], video_id=job.id, variant=variant, media_type=media_type)
+    name = name_file(requested_of(job)["prompt"], video_id=job.id, variant=variant, media_type=media_type)
     if variant == "preview":
         return _read_preview(name, key, media_type, storage.artifacts)
     stat = storage.artifacts.stat(key)
@@ -102,23 +100,3 @@ def _locate(job: Job, variant: str, *, must_be_checked: bool) -> tuple[str, str]
 def _has_passed(job: Job) -> bool:
     """Return whether the attempt that completed a job had its video checked. Had that been refused, the job would have failed."""
     return any(receipt["step"] == VIDEO_CHECK and receipt["attempt"] == job.attempt for receipt in job.receipts)
-
-
-def parse_range(header: str | None, *, size: int) -> tuple[int, int] | None:
-    """Return the start and end (not included) of a Range header. None: the whole file, also for several ranges or an invalid header.
-
-    Raises UnsatisfiableRangeError.
-    """
-    asked = RANGE.fullmatch(header or "")
-    if asked is None or asked.group() == "bytes=-":
-        return None
-    first, last = asked.groups()
-    if not first:
-        start, end = max(size - int(last), 0), size
-    else:
-        start, end = int(first), min(int(last) + 1 if last else size, size)
-        if last and int(last) < int(first):
-            return None
-    if start >= size or start >= end:
-        raise UnsatisfiableRangeError(f"the file has {size} bytes, and the range begins at {start}", field="range", size=size)
-    return start, end

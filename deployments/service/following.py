@@ -1,52 +1,51 @@
-"""Follow many jobs to their ends, with one query for all of them. Neither progress nor previews are read."""
+"""Follow many jobs to their ends. The watcher says which have ended, and only those are read."""
 
 import asyncio
-import math
 import re
-import time
 from collections.abc import Sequence
-from dataclasses import dataclass
-from typing import Any
+from contextlib import suppress
+from typing import Annotated
+
+from pydantic import Field
+from typing_extensions import TypedDict
 
 from aiprod_components.errors import InvalidRequestError
 from deployments.jobs.store import JobStore
 from deployments.jobs.threads import in_database_thread
-from deployments.service.answers import video_object
-from deployments.service.reading.body import Body
+from deployments.service.answers import Video, video_object
+from deployments.service.watching import Watcher
 
 MOST_IN_FLIGHT = 1000  # ids of one HTTP request; results that one gRPC stream may owe its client
 MOST_ANSWERED = 100  # videos in one answer: gRPC clients take 4 MB
 LONGEST_ID = 128
-SHORTEST_PAUSE, LONGEST_PAUSE = 0.25, 2.0  # seconds between two looks
-SHARE = 0.1  # of the time since the last end, by which the next one may be seen late
-REST = 10  # times as long as a look took: followers of a busy database look less often
 VIDEO_ID = re.compile(r"video_\w{32}", re.ASCII)
 
 
-@dataclass(frozen=True)
-class Ended:
-    """Video objects with a final status, and the ids of which the tenant has no video."""
+class EndedVideos(TypedDict):
+    """What became of the video jobs that were waited for. Both lists are empty if none has ended in time."""
 
-    videos: list[dict[str, Any]]
-    missing: list[str]
-
-    def __len__(self) -> int:
-        return len(self.videos) + len(self.missing)
+    ended: Annotated[
+        list[Video], Field(description=f"Completed, failed or cancelled videos: the {MOST_ANSWERED} that ended first, at most.")
+    ]
+    missing: Annotated[list[str], Field(description="The ids of which you have no video.")]
 
 
 class Followed:
     """The jobs of one tenant that one call follows. Each is reported once, and then forgotten."""
 
-    def __init__(self, jobs: JobStore, tenant: str) -> None:
-        self._jobs, self._tenant = jobs, tenant
+    def __init__(self, jobs: JobStore, watcher: Watcher, tenant: str) -> None:
+        self._jobs = jobs
+        self._watcher = watcher
+        self._tenant = tenant
         self._ids: dict[str, None] = {}  # in the order of their arrival
-        self._look_at = self._last_end = time.monotonic()
+        self._due: set[str] = set()
+        self.has_news = asyncio.Event()  # `take` may find something
 
     def __len__(self) -> int:
         return len(self._ids)
 
     def add(self, ids: Sequence[str]) -> None:
-        """Raises InvalidRequestError."""
+        """Follow these jobs too. Raises InvalidRequestError."""
         if not 1 <= len(ids) <= MOST_IN_FLIGHT:
             raise InvalidRequestError(
                 f"ids must have 1 to {MOST_IN_FLIGHT} ids, got {len(ids)}; send more when some have ended", field="ids"
@@ -54,41 +53,47 @@ class Followed:
         if len(longest := max(ids, key=len)) > LONGEST_ID:
             raise InvalidRequestError(f"ids has a text of {len(longest)} characters; send ids such as video_0123…", field="ids")
         self._ids |= dict.fromkeys(ids)
-        self._look_at = min(self._look_at, time.monotonic() + SHORTEST_PAUSE)
+        self._watcher.follow(filter(VIDEO_ID.fullmatch, ids), self._mark_due)
+        for job_id in ids:  # it may have ended already, or be another tenant's
+            self._mark_due(job_id)
 
-    @property
-    def pause(self) -> float:
-        """The seconds until the next look; infinite without jobs."""
-        return max(self._look_at - time.monotonic(), 0.0) if self._ids else math.inf
+    def close(self) -> None:
+        self._watcher.unfollow(self._ids, self._mark_due)
 
-    async def look(self) -> Ended:
+    async def take(self) -> EndedVideos:
         """Return up to MOST_ANSWERED jobs that have ended, and those that do not exist."""
-        began, ids = time.monotonic(), [each for each in self._ids if VIDEO_ID.fullmatch(each)]
-        jobs, known = await in_database_thread(self._jobs.ended_among, self._tenant, ids, MOST_ANSWERED)
-        ended = Ended([video_object(job, position=None) for job in jobs], [each for each in self._ids if each not in known])
-        for each in (*(job.id for job in jobs), *ended.missing):
-            del self._ids[each]
-        now = time.monotonic()
-        if ended:
-            self._last_end = now
-        pause = min(max(SHORTEST_PAUSE, SHARE * (now - self._last_end), REST * (now - began)), LONGEST_PAUSE)
-        self._look_at = now + (pause if self._ids and len(jobs) < MOST_ANSWERED else 0.0)
-        return ended
+        due = [job_id for job_id in self._ids if job_id in self._due]
+        self._due.clear()
+        valid = list(filter(VIDEO_ID.fullmatch, due))
+        jobs, known = await in_database_thread(self._jobs.ended_among, self._tenant, valid, MOST_ANSWERED)
+        if len(jobs) == MOST_ANSWERED:  # more may have ended
+            self._due.update(due)
+        missing = [job_id for job_id in due if job_id not in known]
+        self._forget([*(job.id for job in jobs), *missing])
+        return {"ended": [video_object(job, position=None) for job in jobs], "missing": missing}
 
-    async def wait(self, seconds: float) -> Ended:
-        """Look until a job has ended, for so many seconds at most."""
-        until = time.monotonic() + seconds
-        while True:
-            await asyncio.sleep(min(self.pause, until - time.monotonic()))
-            if (ended := await self.look()) or time.monotonic() >= until:
-                return ended
+    async def wait(self, seconds: float) -> EndedVideos:
+        """Take what has ended as soon as there is something, or nothing after so many seconds."""
+        found = await self.take()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                while not count_results(found):
+                    await self.has_news.wait()
+                    found = await self.take()
+        return found
+
+    def _mark_due(self, job_id: str) -> None:
+        self._due.add(job_id)
+        self.has_news.set()
+
+    def _forget(self, ids: Sequence[str]) -> None:
+        self._watcher.unfollow(ids, self._mark_due)
+        for job_id in ids:
+            del self._ids[job_id]
+        self._due.difference_update(ids)
+        if not self._due:
+            self.has_news.clear()
 
 
-def read_ids(body: Body) -> list[str]:
-    """Return the ids of a JSON body. Raises InvalidRequestError."""
-    ids = body.fields.get("ids")
-    if not body.is_json or not isinstance(ids, list) or not all(isinstance(each, str) for each in ids):
-        raise InvalidRequestError(f'ids must be a list of texts, got {str(ids)[:60]}; send JSON: {{"ids": ["video_0123…"]}}', field="ids")
-    if unknown := sorted(body.fields.keys() - {"ids"}):
-        raise InvalidRequestError(f"{unknown[0][:60]} is not a field of this body; send ids alone", field=unknown[0][:60])
-    return ids
+def count_results(found: EndedVideos) -> int:
+    return len(found["ended"]) + len(found["missing"])

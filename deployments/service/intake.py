@@ -7,7 +7,7 @@ The uploads come first, since a dispatcher may claim a job as soon as its row ex
 import asyncio
 from dataclasses import dataclass, replace
 
-from aiprod_components.errors import DatabaseUnavailableError
+from aiprod_components.errors import DatabaseUnavailableError, StorageFullError
 from deployments.config.settings import ApiArgs
 from deployments.jobs.records import Job, NewJob
 from deployments.jobs.threads import in_database_thread
@@ -48,6 +48,7 @@ class Intake:
     """Turns bodies into jobs: `plan`, then `submit`.
 
     To write several rows in one transaction, call `prepare`, then `create` or `discard`.
+    Call `Storage.check_space` before that transaction.
     """
 
     def __init__(self, args: ApiArgs, reader: RequestReader, storage: Storage) -> None:
@@ -73,7 +74,7 @@ class Intake:
         prepared = await self.prepare(planned, origin)
         is_used = False
         try:
-            job, replayed = await in_database_thread(self.create, prepared)
+            job, replayed = await in_database_thread(self._create_if_space, prepared)
             is_used = not replayed
             return job, replayed
         except DatabaseUnavailableError:
@@ -83,15 +84,26 @@ class Intake:
             if not is_used:
                 await self.discard(prepared)
 
+    def _create_if_space(self, prepared: PreparedJob) -> tuple[Job, bool]:
+        self._storage.check_space()
+        return self.create(prepared)
+
     async def prepare(self, planned: PlannedRequest, origin: Origin) -> PreparedJob:
         """Store a job's uploads. If neither a row nor `discard` follows, a sweep removes them."""
         if planned.webhook_url is not None:
             self._outgoing.check(planned.webhook_url, field="webhook_url")
         job, media = new_job(planned, tenant=origin.tenant)
         uploads = {upload_key(job.id, digest): data for digest, data in media.items()}
-        for key, data in uploads.items():
-            await in_store_thread(self._storage.artifacts.put, key, data)
-        return PreparedJob(replace(job, **vars(origin)), tuple(uploads))
+        prepared = PreparedJob(replace(job, **vars(origin)), tuple(uploads))
+        if uploads:
+            await in_store_thread(self._storage.check_space, sum(map(len, uploads.values())))
+        try:
+            for key, data in uploads.items():
+                await in_store_thread(self._storage.artifacts.put, key, data)
+        except StorageFullError:
+            await self.discard(prepared)
+            raise
+        return prepared
 
     def create(self, prepared: PreparedJob) -> tuple[Job, bool]:
         """Write the row as `JobStore.create` does, in the caller's transaction if it has one.

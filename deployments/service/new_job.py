@@ -15,13 +15,16 @@ from deployments.service.reading.request_reader import PlannedRequest
 def new_job(planned: PlannedRequest, *, tenant: str) -> tuple[NewJob, dict[str, bytes]]:
     """Return the job, and its uploads by their digests."""
     record, media = dump_request(planned.request)
+    requested = describe_request(planned.request, planned.plan, warnings=planned.warnings)
+    if planned.stream:
+        requested["stream"] = True
     job = NewJob(
         id=f"video_{secrets.token_hex(16)}",
         tenant=tenant,
         family=planned.family.name,
         pipeline=planned.request.pipeline,
         record=record,
-        shown=describe_request(planned.request, planned.plan, warnings=planned.warnings) | ({"stream": True} if planned.stream else {}),
+        shown=dict(requested),
         cost=cost_of(planned.plan),
         priority=planned.priority,
         webhook_url=planned.webhook_url,

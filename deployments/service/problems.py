@@ -7,15 +7,12 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 from http.client import responses
-from typing import TypeVar
 
 from typing_extensions import TypedDict
 
 from aiprod_components import errors
 from deployments.failures import Failure, asked_pause, failure_of
 from deployments.jobs.records import Job
-
-T = TypeVar("T")
 
 UNEXPECTED = "the server failed on this request; its log has the details under this request's id"
 
@@ -144,9 +141,4 @@ def is_unexpected(error: Exception) -> bool:
 
 
 def status_of(error: Exception) -> int:
-    return nearest(STATUS, error)
-
-
-def nearest(table: Mapping[type[Exception], T], error: Exception) -> T:
-    """Return the row of an error's class, or of its nearest ancestor that has one."""
-    return next(table[kind] for kind in type(error).__mro__ if kind in table)
+    return next(STATUS[kind] for kind in type(error).__mro__ if kind in STATUS)

@@ -1,6 +1,6 @@
-"""The places of waiting jobs in the queue.
+"""The positions of waiting jobs in the queue.
 
-A place depends on the jobs of all tenants, so one costs as much to find as all. In a long queue requests share a count, which is renewed
+A position depends on the jobs of all tenants, so one costs as much to find as all. In a long queue requests share a count, which is renewed
 behind their backs: a request costs the same however long the queue is, and counting takes a small part of the time.
 One count runs at a time: those of many requests would take all threads of the database.
 """
@@ -22,7 +22,7 @@ REUSE = 30  # a count of more is renewed after so many times as long as it took,
 
 
 class QueuePositions:
-    """Counts the queue when somebody asks for a place in it."""
+    """Counts the queue when somebody asks for a position in it."""
 
     def __init__(self, jobs: JobStore) -> None:
         self._jobs = jobs
@@ -30,18 +30,18 @@ class QueuePositions:
         self._counting: asyncio.Task[_Count] | None = None
 
     async def find(self, jobs: Iterable[Job]) -> dict[str, int]:
-        """Return the places of those jobs that wait, by id; 1 is next. The jobs of batches have none."""
+        """Return the positions of those jobs that wait, by id; 1 is next. The jobs of batches have none."""
         waiting = [job for job in jobs if job.status == QUEUED and job.deadline is None]
         if not waiting:
             return {}
         count = self._shared if self._shared.length > SHORT else await self._count_anew()
         if count.length <= SHORT:
-            return {job.id: count.places[job.id] for job in waiting if job.id in count.places}
+            return {job.id: count.positions[job.id] for job in waiting if job.id in count.positions}
         if (age := time.monotonic() - self._counted_at) > self._reuse_seconds:
             counting = self._join_count()
             if age > 2 * self._reuse_seconds:
                 count = await asyncio.shield(counting)
-        return {job.id: count.places.get(job.id) or count.estimate(job) for job in waiting}
+        return {job.id: count.positions.get(job.id) or count.estimate(job) for job in waiting}
 
     async def _count_anew(self) -> "_Count":
         """Return a count that began after this call, so that it has the caller's jobs; or an earlier one that finds a long queue."""
@@ -73,13 +73,13 @@ class _Count:
     """The queue as it was at one time: its front, and samples of the rest."""
 
     def __init__(self, order: Sequence[Waiting]) -> None:
-        self.places, self.length = {job.id: job.place for job in order}, order[-1].place if order else 0
+        self.positions, self.length = {job.id: job.place for job in order}, order[-1].place if order else 0
         self._samples = defaultdict[str, list[Waiting]](list)
         for job in order:
             self._samples[job.tenant].append(job)
 
     def estimate(self, job: Job) -> int:
-        """Return a place between those of the tenant's samples. A tenant's first job comes after one job of each other tenant."""
+        """Return a position between those of the tenant's samples. A tenant's first job comes after one job of each other tenant."""
         if not (samples := self._samples.get(job.tenant)):
             return len(self._samples) + 1
         index = bisect_left(samples, job.rank, key=lambda sample: sample.rank)

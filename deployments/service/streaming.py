@@ -7,10 +7,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
 from dataclasses import dataclass
 
-from fastapi.responses import StreamingResponse
-from starlette.types import Send
-
-from aiprod_components.errors import AiprodError, ConflictError, InvalidRequestError, NotFoundError, UnsatisfiableRangeError
+from aiprod_components.errors import ConflictError, InvalidRequestError, NotFoundError, UnsatisfiableRangeError
 from deployments.jobs.records import COMPLETED, LIVE, Job
 from deployments.service.content import Content
 from deployments.storage.artifacts import ArtifactStore, part_key
@@ -21,7 +18,7 @@ HEADER_BYTES = 2048  # of a fragmented mp4, at most
 
 @dataclass(frozen=True)
 class Piece:
-    """Bytes of a stream, and their place in it."""
+    """Bytes of a stream, and their offset in it."""
 
     data: bytes
     offset: int
@@ -71,6 +68,8 @@ class Streams:
                 if not number:
                     content = await self._content_of(job)
                     yield content.key, content.size, content.media_type
+                elif number < (job.output or {}).get("parts", 0):  # files are deleted before their job
+                    raise NotFoundError(f"video {job.id} was deleted")
                 return
             elif (changed := await anext(changes)) is None:
                 raise NotFoundError(f"video {job.id} was deleted")
@@ -84,23 +83,3 @@ def _media_type(header: bytes) -> str:
     """Name the codecs too, as a browser's MediaSource needs them. H.264's profile and level follow the version in the box `avcC`."""
     at = header.index(b"avcC") + 5
     return f'video/mp4; codecs="avc1.{header[at : at + 3].hex()}{", mp4a.40.2" if b"mp4a" in header else ""}"'
-
-
-class StreamResponse(StreamingResponse):
-    """Sends pieces. If their source fails, the answer is left without its end: any client then sees that the video is cut off."""
-
-    def __init__(self, first: Piece, rest: AsyncGenerator[Piece, None]) -> None:
-        super().__init__((), media_type=first.media_type, headers={"cache-control": "no-store", "x-accel-buffering": "no"})
-        self._first, self._rest = first, rest
-
-    async def stream_response(self, send: Send) -> None:
-        async with aclosing(self._rest) as rest:
-            await send({"type": "http.response.start", "status": self.status_code, "headers": self.raw_headers})
-            piece: Piece | None = self._first
-            while piece is not None:
-                await send({"type": "http.response.body", "body": piece.data, "more_body": True})
-                try:
-                    piece = await anext(rest, None)
-                except AiprodError:  # whoever asks again is told why
-                    return
-        await send({"type": "http.response.body", "body": b"", "more_body": False})

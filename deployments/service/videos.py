@@ -1,15 +1,12 @@
 """Every operation on videos, for HTTP and gRPC: plan and store requests, show, watch, cancel and delete jobs."""
 
 import asyncio
-import base64
-import hashlib
-import json
 import math
 from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator
-from contextlib import aclosing, contextmanager, suppress
+from contextlib import aclosing, closing, contextmanager, suppress
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import Any, ClassVar
 
 from aiprod_components.errors import (
     ConflictError,
@@ -18,6 +15,7 @@ from aiprod_components.errors import (
     MissingArtifactError,
     NotFoundError,
     RateLimitedError,
+    StorageFullError,
     StoreUnavailableError,
     UnavailableError,
 )
@@ -28,14 +26,16 @@ from deployments.jobs.records import COMPLETED, FINAL, LIVE, Job
 from deployments.jobs.spans import record_job
 from deployments.jobs.threads import database_limit, in_database_thread
 from deployments.results.erasing import Eraser
-from deployments.service.answers import page_object, video_object
+from deployments.service.answers import DeletedVideo, Video, video_object
 from deployments.service.auth import ADMIN, Authenticator, Caller
 from deployments.service.batches import BatchService
 from deployments.service.catalogue import describe_plan, list_models
 from deployments.service.content import Content, find_content, not_completed
 from deployments.service.following import Followed
+from deployments.service.idempotency import check_key, hash_request
 from deployments.service.intake import Intake, Origin
 from deployments.service.job_plans import moderated
+from deployments.service.pages import USUAL_LIMIT, Page, check_page, page_of
 from deployments.service.queue_positions import QueuePositions
 from deployments.service.reading.body import Body
 from deployments.service.reading.derived_requests import DerivedRequests, split_source
@@ -47,8 +47,6 @@ from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
 from deployments.telemetry.traces import current
 
-MOST_LISTED = 100
-LONGEST_KEY = 255
 PREVIEW_SECONDS = 2.0  # to read one: the job's next status must not wait for a bucket that hangs
 ANALYTICS_SECONDS = 60.0
 CONTENT_SECONDS = 10.0  # to find a file, however many requests wait for a bucket that hangs
@@ -59,18 +57,28 @@ MOST_STREAMS = 200  # of one tenant, with requests that wait for a video: each t
 class Created:
     """A video job. `replayed`: an earlier request with the same idempotency key created it."""
 
-    video: dict[str, Any]
+    video: Video
     replayed: bool
 
 
 @dataclass(frozen=True)
-class Event:
-    """`video` has the Video object as data, `preview` {"image": a data URL}."""
+class VideoEvent:
+    """A job's state after a change."""
 
-    kind: str
-    data: dict[str, Any]
+    kind: ClassVar[str] = "video"
+    data: Video
 
 
+@dataclass(frozen=True)
+class PreviewEvent:
+    """A small picture of the unfinished video."""
+
+    kind: ClassVar[str] = "preview"
+    data: bytes
+    media_type: str = "image/webp"
+
+
+Event = VideoEvent | PreviewEvent
 # A request to store, and the job of the video that it is made from.
 Planned = tuple[PlannedRequest, Job | None]
 
@@ -88,14 +96,17 @@ class VideoService:
     def __init__(
         self, args: ApiArgs, reader: RequestReader, storage: Storage, dispatchers: Dispatchers, *, most_streams: float = math.inf
     ) -> None:
-        self._reader, self._storage, self._dispatchers, self._most_streams = reader, storage, dispatchers, most_streams
+        self._reader = reader
+        self._storage = storage
+        self._dispatchers = dispatchers
+        self._most_streams = most_streams
         self._args = args
         self._eraser = Eraser(storage)
         self._intake = Intake(args, reader, storage)
         self._authenticator = Authenticator(storage.keys, are_needed=args.keys, rate=args.rate)
         self._derived = DerivedRequests(reader, storage)
-        self._places = QueuePositions(storage.jobs)
-        self._watcher = Watcher(storage, self._places)
+        self._positions = QueuePositions(storage.jobs)
+        self._watcher = Watcher(storage, self._positions)
         self._threads = self._intake.threads
         self._streams: Counter[str] = Counter()
         self._analysing = asyncio.Lock()
@@ -107,8 +118,8 @@ class VideoService:
         origin = self._storage.artifacts.origin
         return [] if origin is None else [origin]
 
-    async def authenticate(self, authorization: str | None, *, scope: str, count: bool = True) -> Caller:
-        return await self._authenticator.caller(authorization, scope=scope, count=count)
+    async def authenticate(self, key: str | None, *, scope: str, count: bool = True) -> Caller:
+        return await self._authenticator.caller(key, scope=scope, count=count)
 
     async def plan(self, body: Body, *, caller: Caller) -> PlannedRequest:
         return await self._intake.plan(body, tenant=caller.tenant)
@@ -118,11 +129,11 @@ class VideoService:
         asked = await self.plan(body, caller=caller)
         return describe_plan(replace(asked, plan=moderated(asked.plan, asked.request, args=self._args)))
 
-    async def create(self, body: Body, *, caller: Caller, idempotency_key: str | None = None, with_place: bool = True) -> Created:
+    async def create(self, body: Body, *, caller: Caller, idempotency_key: str | None = None, with_position: bool = True) -> Created:
         async def plan() -> Planned:
             return await self.plan(body, caller=caller), None
 
-        return await self._create_once(plan, caller, idempotency_key, sent=("create", body), with_place=with_place)
+        return await self._create_once(plan, caller, idempotency_key, sent=("create", body), with_position=with_position)
 
     async def remix(self, video_id: str, body: Body, *, caller: Caller, idempotency_key: str | None = None) -> Created:
         """Create a video with the seed and settings of another one and a new prompt."""
@@ -174,7 +185,7 @@ class VideoService:
 
         return await self._create_once(plan, caller, idempotency_key, sent=("extend", body))
 
-    async def get(self, video_id: str, *, caller: Caller, wait: float = 0.0) -> dict[str, Any]:
+    async def get(self, video_id: str, *, caller: Caller, wait: float = 0.0) -> Video:
         """Return a video; with `wait` once its status is final, or after so many seconds."""
         if wait:
             with self.reserve_stream(caller), suppress(TimeoutError):
@@ -183,19 +194,17 @@ class VideoService:
         return await self._describe(await self._find_job(video_id, caller))
 
     async def list(
-        self, *, caller: Caller, after: str | None = None, limit: int = 20, order: str = "desc", status: str | None = None
-    ) -> dict[str, Any]:
-        if not 1 <= limit <= MOST_LISTED:
-            raise InvalidRequestError(f"limit must be 1 to {MOST_LISTED}, got {limit}", field="limit")
-        if order not in ("asc", "desc"):
-            raise InvalidRequestError(f"order must be asc or desc, got {order!r}", field="order")
+        self, *, caller: Caller, after: str | None = None, limit: int = USUAL_LIMIT, order: str = "desc", status: str | None = None
+    ) -> Page[Video]:
+        check_page(after, limit, order)
         jobs, has_more = await in_database_thread(self._storage.jobs.list, caller.tenant, after, limit, order, status)
-        positions = await self._places.find(jobs)
-        return page_object([video_object(job, position=positions.get(job.id)) for job in jobs], has_more=has_more)
+        positions = await self._positions.find(jobs)
+        return page_of([video_object(job, position=positions.get(job.id)) for job in jobs], has_more=has_more)
 
-    async def cancel(self, video_id: str, *, caller: Caller) -> dict[str, Any]:
+    async def cancel(self, video_id: str, *, caller: Caller) -> Video:
         """Cancel a job. Returns once its computation has stopped."""
-        job = await in_database_thread(self._storage.jobs.cancel, caller.tenant, _check_id(video_id))
+        run_deletion = self._storage.database.run_deletion
+        job = await in_database_thread(run_deletion, self._storage.jobs.cancel, caller.tenant, _check_id(video_id))
         if job is None:
             raise _not_found(video_id)
         if job.owner is not None:
@@ -203,7 +212,7 @@ class VideoService:
         record_job(job)
         return await self._describe(job)
 
-    async def delete(self, video_id: str, *, caller: Caller) -> dict[str, Any]:
+    async def delete(self, video_id: str, *, caller: Caller) -> DeletedVideo:
         job = await self._find_job(video_id, caller)
         if job.status in LIVE:
             with suppress(ConflictError):  # it has just ended
@@ -239,13 +248,13 @@ class VideoService:
         last_preview = (0, 0)
         async with aclosing(self._watcher.changes(job)) as changes:
             while job is not None:
-                yield Event("video", await self._describe(job))
+                yield VideoEvent(await self._describe(job))
                 if job.status in FINAL:
                     return
                 preview = job.attempt, job.progress.get("preview", 0)
                 if previews and preview[1] and preview != last_preview and (picture := await self._preview(job)):
                     last_preview = preview
-                    yield Event("preview", {"image": picture})
+                    yield PreviewEvent(picture)
                 job = await anext(changes)
         raise _not_found(video_id)
 
@@ -265,9 +274,12 @@ class VideoService:
                         break
         return job
 
-    def follow(self, caller: Caller) -> Followed:
-        """Return an empty set of the caller's jobs to follow, for callers that have reserved a stream."""
-        return Followed(self._storage.jobs, caller.tenant)
+    @contextmanager
+    def follow(self, caller: Caller) -> Iterator[Followed]:
+        """Reserve a stream, and give an empty set of the caller's jobs to follow."""
+        followed = Followed(self._storage.jobs, self._watcher, caller.tenant)
+        with self.reserve_stream(caller), closing(followed):
+            yield followed
 
     async def content(self, video_id: str, *, caller: Caller, variant: str = "video") -> Content:
         job = await self._find_job(video_id, caller)
@@ -292,7 +304,7 @@ class VideoService:
 
     async def _want_previews(self, job: Job) -> None:
         if job.status in LIVE and not job.watched:
-            with suppress(DatabaseUnavailableError):  # a database that only reads can still show the job
+            with suppress(DatabaseUnavailableError, StorageFullError):  # a database that only reads can still show the job
                 await in_database_thread(self._storage.jobs.watch, job.id)
 
     async def models(self) -> dict[str, Any]:
@@ -322,7 +334,7 @@ class VideoService:
         return job, rest
 
     async def _create_once(
-        self, plan: Callable[[], Awaitable[Planned]], caller: Caller, key: str | None, *, sent: tuple[str, Body], with_place: bool = True
+        self, plan: Callable[[], Awaitable[Planned]], caller: Caller, key: str | None, *, sent: tuple[str, Body], with_position: bool = True
     ) -> Created:
         """Plan and store a request, unless its idempotency key has made a video already.
 
@@ -330,13 +342,8 @@ class VideoService:
         """
         body_hash = None
         if key is not None:
-            if not 1 <= len(key) <= LONGEST_KEY:
-                raise InvalidRequestError(
-                    f"idempotency-key must have 1 to {LONGEST_KEY} characters, got {len(key)}", field="idempotency-key"
-                )
-            if "\0" in key:  # a message of CreateVideos can have it, and PostgreSQL cannot store it
-                raise InvalidRequestError("idempotency-key contains the character NUL; leave it out", field="idempotency-key")
-            body_hash = await asyncio.to_thread(_hash_request, *sent)
+            check_key(key)
+            body_hash = await asyncio.to_thread(hash_request, *sent)
             job = await in_database_thread(self._storage.jobs.replayed, caller.tenant, key, body_hash)
             if job is not None:
                 return Created(await self._describe(job), replayed=True)
@@ -351,7 +358,7 @@ class VideoService:
         job, replayed = await self._intake.submit(planned, origin)
         if not replayed:
             await self._dispatchers.wake()
-        return Created(await self._describe(job) if with_place else video_object(job, position=None), replayed)
+        return Created(await self._describe(job) if with_position else video_object(job, position=None), replayed)
 
     async def _find_job(self, video_id: str, caller: Caller, *, field: str | None = None) -> Job:
         job = await in_database_thread(self._storage.jobs.get_owned, caller.tenant, _check_id(video_id))
@@ -359,23 +366,22 @@ class VideoService:
             raise _not_found(video_id, field=field)
         return job
 
-    async def _describe(self, job: Job) -> dict[str, Any]:
+    async def _describe(self, job: Job) -> Video:
         if job.shown_status != "queued":
             return video_object(job, position=None)
         try:
-            positions = await self._places.find([job])
+            positions = await self._positions.find([job])
         except UnavailableError:
             # The job is stored: an error here would let the client create a second one.
             positions = {}
         return video_object(job, position=positions.get(job.id))
 
-    async def _preview(self, job: Job) -> str | None:
+    async def _preview(self, job: Job) -> bytes | None:
         key = preview_key(job.id, job.attempt, is_checked=self._args.checks_frames)
         try:
-            data = await in_store_thread(self._storage.artifacts.get, key, seconds=PREVIEW_SECONDS)
+            return await in_store_thread(self._storage.artifacts.get, key, seconds=PREVIEW_SECONDS)
         except (MissingArtifactError, StoreUnavailableError):  # a missing preview must not end the stream
             return None
-        return f"data:image/webp;base64,{base64.b64encode(data).decode()}"
 
 
 def _check_id(video_id: str) -> str:
@@ -387,9 +393,3 @@ def _check_id(video_id: str) -> str:
 
 def _not_found(video_id: str, *, field: str | None = None) -> NotFoundError:
     return NotFoundError(f"there is no video {video_id[:60]!r}; GET /v1/videos lists those there are", field=field)
-
-
-def _hash_request(operation: str, body: Body) -> str:
-    """Hash a request. The order of its fields does not matter."""
-    files = {name: hashlib.sha256(data).hexdigest() for name, data in body.files.items()}
-    return hashlib.sha256(json.dumps([operation, body.fields, files], sort_keys=True).encode()).hexdigest()

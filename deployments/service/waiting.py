@@ -1,8 +1,9 @@
-"""Create a video and wait for it in one call; cancel it if the client leaves early."""
+"""Create a video and wait for it in one call, so that a repeated call makes no second video."""
 
 import asyncio
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Coroutine
 from contextlib import asynccontextmanager
+from typing import Any, TypeVar
 
 from aiprod_components.errors import AiprodError, NotFoundError, UnwatchedError
 from deployments.service.auth import Caller
@@ -12,49 +13,58 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-_cancelling: set["asyncio.Task[bool]"] = set()  # the event loop holds tasks only weakly
+T = TypeVar("T")
+
+_detached: set["asyncio.Task[Any]"] = set()  # the event loop holds tasks only weakly
 
 
 @asynccontextmanager
 async def created_for_waiting(
     service: VideoService, body: Body, *, caller: Caller, idempotency_key: str | None
 ) -> AsyncGenerator[Created, None]:
-    """Create a video for a client that waits inside this context. Leaving it by cancellation or an error cancels the video.
+    """Create a video for a client that waits inside this context.
 
-    A client retries after an error, which must not make a second video. So nothing is stored before there is a place to wait, and a later
-    error cancels the video, or is raised as UnwatchedError where cancelling fails. With an idempotency key the video goes on, since the
-    retry finds it.
+    With an idempotency key the video goes on whatever becomes of the call, since a retry finds it.
+    Without one, leaving by cancellation or an error cancels the video; where that fails, the error
+    becomes UnwatchedError. Nothing is stored before the client is allowed to wait.
     """
     with service.reserve_stream(caller):
-        creating = asyncio.ensure_future(service.create(body, caller=caller, idempotency_key=idempotency_key, with_place=False))
+        creating = _detach(service.create(body, caller=caller, idempotency_key=idempotency_key, with_position=False))
+        if idempotency_key is not None:
+            yield await asyncio.shield(creating)
+            return
+
+        async def cancel() -> bool:
+            return await asyncio.shield(_detach(_cancel(service, creating, caller)))
+
         try:
-            # Shielded: a client that disconnects now must not leave a video behind whose id nobody has.
             yield await asyncio.shield(creating)
         except (asyncio.CancelledError, GeneratorExit):
-            await _cancel_shielded(service, creating, caller)
+            await cancel()
             raise
         except Exception as error:
-            refused = creating.exception() is not None
-            if refused or idempotency_key is not None or await _cancel_shielded(service, creating, caller):
+            was_refused = creating.exception() is not None
+            if was_refused or await cancel():
                 raise
             video_id = creating.result().video["id"]
             log.exception("waiting for %s failed", video_id)
             raise UnwatchedError(f"video {video_id} was created, but waiting for it failed; poll GET /v1/videos/{video_id}") from error
 
 
-async def _cancel_shielded(service: VideoService, creating: "asyncio.Future[Created]", caller: Caller) -> bool:
-    """Cancel the video in a task of its own, since the caller may be cancelled at any moment. False: the video goes on."""
-    cancelling = asyncio.ensure_future(_cancel(service, creating, caller))
-    _cancelling.add(cancelling)
-    cancelling.add_done_callback(_cancelling.discard)
-    return await asyncio.shield(cancelling)
+def _detach(work: Coroutine[Any, Any, T]) -> "asyncio.Task[T]":
+    """Start work that must end although its client may disconnect at any moment."""
+    task = asyncio.create_task(work)
+    _detached.add(task)
+    task.add_done_callback(_detached.discard)
+    task.add_done_callback(lambda task: task.cancelled() or task.exception())  # nobody may be left to read it
+    return task
 
 
-async def _cancel(service: VideoService, creating: "asyncio.Future[Created]", caller: Caller) -> bool:
+async def _cancel(service: VideoService, creating: "asyncio.Task[Created]", caller: Caller) -> bool:
+    """Cancel a video once it has an id. Return False if it goes on."""
     try:
         created = await creating
-        if not created.replayed:  # else the client that created it may wait for it
-            await service.cancel(created.video["id"], caller=caller)
+        await service.cancel(created.video["id"], caller=caller)
     except NotFoundError:  # deleted meanwhile
         return True
     except AiprodError as error:

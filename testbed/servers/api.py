@@ -65,7 +65,7 @@ class Api:
         self.storage.jobs.finish(Claim.of(job), output, list(receipts), 3600)
 
 
-def make_api(folder: Path, reader: RequestReader = READER, **settings: Any) -> Api:
+def make_api(folder: Path, reader: RequestReader = READER, *, dispatchers: Dispatchers | None = None, **settings: Any) -> Api:
     """`settings` are fields of ApiArgs, such as keys=True."""
     args = ApiArgs.model_validate({"families": [{"name": "miniature"}], "data": str(folder), **settings})
     storage = open_storage(args)
@@ -87,9 +87,16 @@ def make_api(folder: Path, reader: RequestReader = READER, **settings: Any) -> A
         return {"miniature": {"status": "RUNNING", "stages": []}}
 
     async def metrics() -> bytes:
-        return page(storage.gauges.read(), args=args, applications=await applications(), graph=await graph(), counters=[])
+        return page(
+            storage.gauges.read(),
+            args=args,
+            applications=await applications(),
+            graph=await graph(),
+            counters=[],
+            disks=storage.measure_disks(),
+        )
 
-    service = VideoService(args, reader, storage, Dispatchers(wake, cancel))
+    service = VideoService(args, reader, storage, dispatchers or Dispatchers(wake, cancel))
     cluster = ClusterStatus(readiness, graph, metrics, keys=args.keys, allowed_origins=args.allowed_origins)
     api = Api(make_app(service, reader, cluster), service, storage, reader, args)
     return api

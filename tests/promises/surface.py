@@ -32,12 +32,13 @@ from aiprod_components.lab.objectives import COMPONENTS
 from aiprod_components.pipelines import PIPELINES, fields_of, parse_request
 from aiprod_components.plan import describe
 from deployments.api.http.documents import PROBLEM
-from deployments.api.http.errors import CODES, status_of
+from deployments.api.http.errors import CODES
 from deployments.api.proto.aiprod.v1 import video_pb2
 from deployments.api.reference import describe_miniature
 from deployments.config.autoscaling import POLICY, PolicyArgs
 from deployments.config.serve_config import BUILDERS
 from deployments.service.catalogue import list_models
+from deployments.service.problems import status_of
 from deployments.service.reading.request_reader import RequestReader
 from deployments.telemetry.metric_table import METRICS
 from k8s.render import Pools as WorkerPools

@@ -5,11 +5,9 @@ each calls `self.grpc_service`, and gives every exception a status, since Serve 
 """
 
 import io
-import json
 import re
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import aclosing, contextmanager, nullcontext
-from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, TypeVar
 from urllib.parse import unquote
@@ -17,54 +15,36 @@ from urllib.parse import unquote
 import grpc
 from google.protobuf.json_format import ParseDict
 from google.protobuf.message import Message
-from ray.serve.exceptions import BackPressureError
 from ray.serve.grpc_util import RayServegRPCContext
 
 from aiprod_components import errors
+from deployments.api.bearer import bearer_key
+from deployments.api.failed_requests import report_error
+from deployments.api.grpc.errors import details_of, status_code_of
 from deployments.api.grpc.streams import create_each, follow_each
-from deployments.api.http.errors import RETRY_AFTER_SECONDS, UNEXPECTED, nearest, problem, status_of
 from deployments.api.local_clients import check_local, is_loopback
 from deployments.api.proto.aiprod.v1 import video_pb2 as pb
-from deployments.api.proto.messages import model_message, preview_message, read_body, struct_message, video_message
+from deployments.api.proto.messages import model_message, read_body, struct_message, video_message
 from deployments.api.tracing import RPCS as RPCS_TRACED
 from deployments.api.tracing import TRACEPARENT
-from deployments.jobs.records import CANCELLED, COMPLETED
+from deployments.jobs.records import COMPLETED
+from deployments.service.answers import Video
 from deployments.service.auth import READ, WRITE, Caller
+from deployments.service.batch_documents import Batch
 from deployments.service.batch_input import ENDPOINT, MOST_BYTES
 from deployments.service.content import Content
-from deployments.service.videos import Created, Event, VideoService
+from deployments.service.pages import USUAL_LIMIT
+from deployments.service.videos import Created, Event, VideoEvent, VideoService
 from deployments.service.waiting import created_for_waiting
-from deployments.telemetry.logs import logger
 from deployments.telemetry.span_names import RPC_METHOD, RPC_STATUS, RPC_SYSTEM
 from deployments.telemetry.traces import answering
-
-log = logger(__name__)
 
 SERVICE = pb.DESCRIPTOR.services_by_name["VideoService"]
 RPCS = SERVICE.methods
 CHUNK_BYTES = 256 * 1024
 STREAM_BYTES = 4 * 2**20  # of one call of StreamVideo: Serve's proxy would hold all that a slow client has not read
-MOST_DETAILS = 4096  # characters; Serve cuts longer details, which would not be JSON any more
-PAGE = 20
 
 Deployment = TypeVar("Deployment", bound=type)
-
-# Rows are found by `nearest`. Details of INTERNAL errors go to the log only.
-GRPC_STATUS: dict[type[errors.AiprodError], grpc.StatusCode] = {
-    errors.AiprodError: grpc.StatusCode.INTERNAL,
-    errors.InvalidRequestError: grpc.StatusCode.INVALID_ARGUMENT,
-    errors.UnsatisfiableRangeError: grpc.StatusCode.OUT_OF_RANGE,
-    errors.UnknownModelError: grpc.StatusCode.NOT_FOUND,
-    errors.NotFoundError: grpc.StatusCode.NOT_FOUND,
-    errors.UnauthenticatedError: grpc.StatusCode.UNAUTHENTICATED,
-    errors.ForbiddenError: grpc.StatusCode.PERMISSION_DENIED,
-    errors.ConflictError: grpc.StatusCode.FAILED_PRECONDITION,
-    errors.IdempotencyError: grpc.StatusCode.FAILED_PRECONDITION,
-    errors.BusyError: grpc.StatusCode.RESOURCE_EXHAUSTED,
-    errors.UnavailableError: grpc.StatusCode.UNAVAILABLE,
-    errors.CancelledError: grpc.StatusCode.CANCELLED,
-    errors.VideoFailedError: grpc.StatusCode.ABORTED,
-}
 
 
 class GrpcService:
@@ -89,7 +69,7 @@ class GrpcService:
             with _traced(context, rpc="CreateVideos"):  # each request, and not the stream, which may last for days
                 return _created(await self._service.create(read_body(asked.request), caller=caller, idempotency_key=key))
 
-        results = create_each(requests, count_request=partial(self._caller, context, scope=WRITE), create=create, refusal=_refusal)
+        results = create_each(requests, count_request=partial(self._caller, context, scope=WRITE), create=create)
         with self._service.reserve_stream(caller):
             async with aclosing(results):
                 async for result in results:
@@ -120,7 +100,7 @@ class GrpcService:
         page = await self._service.list(
             caller=await self._caller(context, scope=READ),
             after=request.after if request.HasField("after") else None,
-            limit=request.limit if request.HasField("limit") else PAGE,
+            limit=request.limit if request.HasField("limit") else USUAL_LIMIT,
             order=request.order if request.HasField("order") else "desc",
         )
         videos = [video_message(record) for record in page["data"]]
@@ -137,15 +117,16 @@ class GrpcService:
 
     async def watch_video(self, request: pb.WatchVideoRequest, context: RayServegRPCContext) -> AsyncGenerator[pb.VideoEvent, None]:
         caller = await self._caller(context, scope=READ)
-        async for event in self._service.watch(request.id, caller=caller):
-            yield pb.VideoEvent(**_event(event))
+        async with aclosing(self._service.watch(request.id, caller=caller)) as events:
+            async for event in events:
+                yield pb.VideoEvent(**_event(event))
 
     async def follow_videos(
         self, requests: AsyncIterator[pb.FollowVideosRequest], context: RayServegRPCContext
     ) -> AsyncGenerator[pb.FollowVideosResponse, None]:
         caller = await self._caller(context, scope=READ, count=False)
-        answers = follow_each(requests, self._service.follow(caller), count_request=partial(self._caller, context, scope=READ))
-        with self._service.reserve_stream(caller):
+        with self._service.follow(caller) as followed:
+            answers = follow_each(requests, followed, count_request=partial(self._caller, context, scope=READ))
             async with aclosing(answers):
                 async for answer in answers:
                     yield answer
@@ -172,14 +153,16 @@ class GrpcService:
         caller, key = await self._caller(context, scope=WRITE), _metadata(context, "idempotency-key")
         content: Content | None = None
         async with created_for_waiting(self._service, read_body(request), caller=caller, idempotency_key=key) as created:
-            record = created.video
-            async for event in self._service.events(record["id"], caller=caller):
-                record = event.data if event.kind == "video" else record
-                yield pb.GenerateVideoResponse(**_event(event))
-            if record["status"] == COMPLETED:
-                content = await self._service.content(record["id"], caller=caller, variant="video")
+            video = created.video
+            async with aclosing(self._service.events(video["id"], caller=caller)) as events:
+                async for event in events:
+                    if isinstance(event, VideoEvent):
+                        video = event.data
+                    yield pb.GenerateVideoResponse(**_event(event))
+            if video["status"] == COMPLETED:
+                content = await self._service.content(video["id"], caller=caller, variant="video")
         if content is None:
-            raise _failure(record)
+            raise _failure(video)
         async with aclosing(_chunks(content, start=0, end=content.size)) as chunks:
             async for chunk in chunks:
                 yield pb.GenerateVideoResponse(chunk=chunk)
@@ -189,7 +172,7 @@ class GrpcService:
         if len(content := request.content) > MOST_BYTES:
             raise errors.InvalidRequestError(f"content must be at most {MOST_BYTES} bytes; split it into several batches", field="content")
         file = await self._service.batches.create_file(io.BytesIO(content), {"purpose": "batch"}, filename=request.filename, caller=caller)
-        return ParseDict(file, pb.File(), ignore_unknown_fields=True)
+        return ParseDict(dict(file), pb.File(), ignore_unknown_fields=True)
 
     async def download_file(self, request: pb.DownloadFileRequest, context: RayServegRPCContext) -> AsyncGenerator[pb.VideoChunk, None]:
         content = await self._service.batches.content(request.id, caller=await self._caller(context, scope=READ))
@@ -211,9 +194,9 @@ class GrpcService:
         return _batch(await self._service.batches.get(request.id, caller=await self._caller(context, scope=READ)))
 
     async def list_batches(self, request: pb.ListBatchesRequest, context: RayServegRPCContext) -> pb.ListBatchesResponse:
-        caller, limit = await self._caller(context, scope=READ), request.limit if request.HasField("limit") else PAGE
+        caller, limit = await self._caller(context, scope=READ), request.limit if request.HasField("limit") else USUAL_LIMIT
         page = await self._service.batches.list(caller=caller, after=request.after or None, limit=limit)
-        return ParseDict(page, pb.ListBatchesResponse(), ignore_unknown_fields=True)
+        return ParseDict(dict(page), pb.ListBatchesResponse(), ignore_unknown_fields=True)
 
     async def cancel_batch(self, request: pb.CancelBatchRequest, context: RayServegRPCContext) -> pb.Batch:
         return _batch(await self._service.batches.cancel(request.id, caller=await self._caller(context, scope=WRITE)))
@@ -235,7 +218,7 @@ class GrpcService:
     async def _caller(self, context: RayServegRPCContext, *, scope: str, count: bool = True) -> Caller:
         if self._local_only:
             check_local(is_local=is_local(context.peer()), headers=context.invocation_metadata())
-        return await self._service.authenticate(_metadata(context, "authorization"), scope=scope, count=count)
+        return await self._service.authenticate(bearer_key(_metadata(context, "authorization")), scope=scope, count=count)
 
 
 def add_grpc_methods(kind: Deployment) -> Deployment:
@@ -277,9 +260,10 @@ def _report_errors(context: RayServegRPCContext, *, rpc: str) -> Iterator[None]:
         with _traced(context, rpc=rpc) if rpc in RPCS_TRACED else nullcontext():
             yield
     except Exception as error:  # noqa: BLE001 the edge of the process: every error gets a status
-        code, details = _status(error, rpc=rpc)
+        problem = report_error(error, request=rpc)
+        code = status_code_of(problem)
         context.set_code(code)
-        context.set_details(_document(details, request_id=dict(context.trailing_metadata()).get("request_id")))
+        context.set_details(details_of(problem, request_id=dict(context.trailing_metadata()).get("request_id")))
         # A class of this package would make the proxy import the package, which takes seconds.
         raise RuntimeError(code.name) from None
 
@@ -291,45 +275,6 @@ def _traced(context: RayServegRPCContext, *, rpc: str) -> Iterator[None]:
     with answering(_metadata(context, TRACEPARENT), f"{SERVICE.full_name}/{rpc}", attributes) as request:
         yield
         request.attributes[RPC_STATUS] = grpc.StatusCode.OK.name
-
-
-@dataclass(frozen=True)
-class _Problem:
-    """The fields of a problem document, and `retry-after`."""
-
-    status: int
-    message: str
-    code: str
-    param: str | None = None
-    retry_after: int | None = None
-
-
-def _status(error: Exception, *, rpc: str) -> tuple[grpc.StatusCode, _Problem]:
-    if isinstance(error, BackPressureError):
-        busy = "the server has too many requests; try again later"
-        return grpc.StatusCode.RESOURCE_EXHAUSTED, _Problem(429, busy, "queue_full", retry_after=RETRY_AFTER_SECONDS)
-    if isinstance(error, errors.AiprodError) and (code := nearest(GRPC_STATUS, error)) != grpc.StatusCode.INTERNAL:
-        return code, _Problem(status_of(error), error.message, error.code, error.field, getattr(error, "retry_after", None))
-    log.error("%s failed", rpc, exc_info=error)
-    return grpc.StatusCode.INTERNAL, _Problem(500, UNEXPECTED, "internal")
-
-
-def _refusal(error: Exception) -> pb.Refusal:
-    """The error of one request of CreateVideos."""
-    _, details = _status(error, rpc="CreateVideos")
-    message, param = details.message[:MOST_DETAILS], details.param and details.param[:80]
-    return pb.Refusal(status=details.status, code=details.code, message=message, param=param)
-
-
-def _document(details: _Problem, *, request_id: str | None) -> str:
-    """The problem document with HTTP's headers in it, in ASCII, shortened until it fits. A % takes three characters on the wire."""
-    record = json.loads(bytes(problem(details.status, details.message, code=details.code, param=details.param).body))
-    headers = {"request_id": request_id and request_id[:80], "retry_after": details.retry_after}
-    text = json.dumps(record | {name: value for name, value in headers.items() if value is not None})
-    if len(text) + 2 * text.count("%") <= MOST_DETAILS:
-        return text
-    shorter = replace(details, message=details.message[: len(details.message) // 2] + "…", param=details.param and details.param[:80])
-    return _document(shorter, request_id=request_id)
 
 
 def is_local(peer: str) -> bool:
@@ -346,21 +291,22 @@ def _created(created: Created) -> pb.CreateVideoResponse:
     return pb.CreateVideoResponse(video=video_message(created.video), replayed=created.replayed)
 
 
-def _batch(record: dict[str, Any]) -> pb.Batch:
-    return ParseDict(record, pb.Batch(), ignore_unknown_fields=True)
+def _batch(batch: Batch) -> pb.Batch:
+    return ParseDict(dict(batch), pb.Batch(), ignore_unknown_fields=True)
 
 
 def _event(event: Event) -> dict[str, Any]:
-    """An event as a field of a stream's message."""
-    return {event.kind: video_message(event.data) if event.kind == "video" else preview_message(event.data)}
+    """Return an event as a field of a stream's message."""
+    if isinstance(event, VideoEvent):
+        return {"video": video_message(event.data)}
+    return {"preview": pb.Preview(data=event.data, media_type=event.media_type)}
 
 
-def _failure(record: dict[str, Any]) -> errors.AiprodError:
-    """The error of a video that failed or was cancelled."""
-    if record["status"] == CANCELLED:
-        return errors.CancelledError(f"{record['id']} was cancelled")
-    error = record.get("error") or {"code": "unknown", "message": f"its status is {record['status']}"}
-    return errors.VideoFailedError(f"{record['id']} failed ({error['code']}): {error['message']}")
+def _failure(video: Video) -> errors.AiprodError:
+    """Return the error of a video that failed or was cancelled."""
+    if (error := video["error"]) is None:
+        return errors.CancelledError(f"{video['id']} was cancelled")
+    return errors.VideoFailedError(f"{video['id']} failed ({error['code']}): {error['message']}")
 
 
 def _range(request: pb.DownloadVideoRequest, *, size: int) -> tuple[int, int]:

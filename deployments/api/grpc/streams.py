@@ -5,14 +5,16 @@ once, and keeps it until the client reads it. So each request says how many resu
 """
 
 import asyncio
-import math
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from itertools import count
+from typing import Any
 
 from aiprod_components import errors
+from deployments.api.grpc.errors import refusal_of
 from deployments.api.proto.aiprod.v1 import video_pb2 as pb
 from deployments.api.proto.messages import video_message
-from deployments.service.following import MOST_IN_FLIGHT, Followed
+from deployments.failures import Failure, failure_of
+from deployments.service.following import MOST_IN_FLIGHT, Followed, count_results
 
 FIRST_PAUSE = 0.1  # seconds before a request that met a limit is tried again; each further pause is twice as long
 OF_THE_STREAM = (errors.UnauthenticatedError, errors.ForbiddenError, errors.UnavailableError)  # the next request would fail too
@@ -26,7 +28,6 @@ async def create_each(
     *,
     count_request: Count,
     create: Callable[[pb.CreateVideosRequest], Awaitable[pb.CreateVideoResponse]],
-    refusal: Callable[[Exception], pb.Refusal],
 ) -> AsyncGenerator[pb.CreateVideosResponse, None]:
     """Yield one result for each request, in order, and before it at most one notice that it waits."""
     index = 0
@@ -42,12 +43,12 @@ async def create_each(
             except OF_THE_STREAM:
                 raise
             except Exception as error:  # noqa: BLE001 the edge of a request: it fails alone
-                if isinstance(error, errors.BusyError) and not isinstance(error, errors.QuotaError):  # a quota takes hours
+                if isinstance(error, errors.BusyError) and failure_of(error) is Failure.OUTAGE:
                     if not tries:
-                        yield pb.CreateVideosResponse(index=index, waiting=refusal(error))
+                        yield pb.CreateVideosResponse(index=index, waiting=refusal_of(error))
                     await _pause(error, tries=tries)
                     continue
-                result = pb.CreateVideosResponse(index=index, refused=refusal(error))
+                result = pb.CreateVideosResponse(index=index, refused=refusal_of(error))
             yield result
             break
         index += 1
@@ -64,25 +65,37 @@ async def follow_each(
             await _count_in_turn(count_request)
         return request
 
-    sent, is_first = 0, True
+    sent = 0
+    is_first = True
     coming: asyncio.Task[pb.FollowVideosRequest | None] | None = asyncio.create_task(read())
     try:
         while coming is not None or followed:
-            pause = followed.pause
-            if coming is None:
-                await asyncio.sleep(pause)
-            elif (await asyncio.wait([coming], timeout=None if math.isinf(pause) else pause))[0]:
-                request, coming = coming.result(), None
+            await _wait_for_either(followed.has_news, coming)
+            if coming is not None and coming.done():
+                request = coming.result()
+                coming = None
                 if request is not None:
                     followed.add(request.ids)
                     _check_window(results=sent + len(followed), read=request.results_read, sent=sent)
                     coming = asyncio.create_task(read())
-            if not followed.pause and ((ended := await followed.look()) or is_first):
-                sent, is_first = sent + len(ended), False
-                yield pb.FollowVideosResponse(ended=[video_message(video) for video in ended.videos], missing=ended.missing)
+            if not followed.has_news.is_set():
+                continue
+            found = await followed.take()
+            if count_results(found) or is_first:
+                sent += count_results(found)
+                is_first = False
+                yield pb.FollowVideosResponse(ended=map(video_message, found["ended"]), missing=found["missing"])
     finally:
         if coming is not None:
             coming.cancel()
+
+
+async def _wait_for_either(event: asyncio.Event, task: asyncio.Task[Any] | None) -> None:
+    waiting = asyncio.create_task(event.wait())
+    try:
+        await asyncio.wait({waiting, task or waiting}, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        waiting.cancel()
 
 
 def _check_window(*, results: int, read: int, sent: int) -> None:

@@ -1,52 +1,46 @@
 """All HTTP routes. Each calls one operation of the video service; requests and answers follow OpenAI's video API."""
 
-import asyncio
-import json
 import time
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Container, Sequence
-from contextlib import aclosing
+from collections.abc import Awaitable, Callable, Container, Sequence
 from dataclasses import dataclass
 from functools import cache, partial
 from typing import Annotated, Any, Literal
 
 from fastapi import FastAPI, Header, Path, Query, Request
 from fastapi.responses import JSONResponse, RedirectResponse, Response, StreamingResponse
-from fastapi.sse import format_sse_event
 
-from aiprod_components.errors import AiprodError, UnauthenticatedError
+from aiprod_components.errors import UnauthenticatedError
 from aiprod_components.values import SOUND_TYPES
 from deployments.api import explorer, playground
+from deployments.api.bearer import bearer_key
 from deployments.api.http import errors
 from deployments.api.http.batch_routes import BatchRoutes
-from deployments.api.http.documents import ANALYTICS, Status, answers, describe_api, ref, tag_of, takes
+from deployments.api.http.bodies import read_body, read_ids
+from deployments.api.http.documents import ANALYTICS, OF_BODIES, answers, describe_api, ref, tag_of, takes
+from deployments.api.http.downloads import cache_headers, file_response
 from deployments.api.http.etags import is_known
 from deployments.api.http.images import images_object, make_images, read_images
 from deployments.api.http.other_sites import allow_origins, refuse_origin
 from deployments.api.http.poll_hint import poll_after
+from deployments.api.http.streams import StreamResponse, event_stream
+from deployments.api.http.video_headers import FILE_HEADERS, video_headers
 from deployments.api.local_clients import check_local, is_loopback
 from deployments.api.metrics_page import CONTENT_TYPE_LATEST
 from deployments.api.tracing import TracedRequests
 from deployments.config.settings import MOST_DAYS
-from deployments.jobs.records import COMPLETED
-from deployments.service.answers import FILE_HEADERS, video_headers, video_object
+from deployments.jobs.records import COMPLETED, Job
+from deployments.service.answers import Status, Video, video_object
 from deployments.service.auth import METRICS, READ, WRITE, Caller
-from deployments.service.content import Content, parse_range
-from deployments.service.following import read_ids
-from deployments.service.reading.body import read_body
+from deployments.service.idempotency import LONGEST_KEY
+from deployments.service.pages import MOST_LISTED, USUAL_LIMIT
+from deployments.service.problems import Problem, problem_of_job
 from deployments.service.reading.request_reader import RequestReader
-from deployments.service.streaming import StreamResponse
-from deployments.service.videos import LONGEST_KEY, MOST_LISTED, Created, Event, VideoService
+from deployments.service.videos import Created, VideoService
 from deployments.service.waiting import created_for_waiting
 from deployments.storage.file_names import describe_name
 from deployments.version import RELEASE
 
 MOST_WAIT = 300.0  # seconds that a GET may wait
-HEARTBEAT_SECONDS = 15.0
-# A failed job's error code -> the status of `POST /v1/videos/sync`. Other codes: 500.
-FAILURES = {
-    **dict.fromkeys(("worker_lost", "store_refused", "moderation_unavailable"), 503),
-    **dict.fromkeys(("not_finite", "out_of_memory", "invalid_media", "invalid_request", "moderation_blocked"), 400),
-}
 
 SECURED = ("/v1/", "/metrics")
 
@@ -64,7 +58,7 @@ EVENT = {
     "required": ["event", "data"],
 }
 FILE_TYPES = ("video/mp4", "image/png", "image/webp", "image/jpeg", *SOUND_TYPES.values())
-REFUSED = (400, 404, 409, 413, 415, 422)  # what a request that creates a job may be answered
+REFUSED = (*OF_BODIES, 404, 409, 422, 507)  # what a request that creates a job may be answered
 CREATED = answers({JSON: ref("Video")}, *REFUSED)
 
 
@@ -131,7 +125,7 @@ class Routes:
         add("POST", "/v1/videos/sync", self.generate_video, made, **asks)
         add("POST", "/v1/videos/edits", self.edit_video, CREATED, **takes("EditRequest", "EditForm"))
         add("POST", "/v1/videos/extensions", self.extend_video, CREATED, **takes("ExtensionRequest", "ExtensionRequest"))
-        add("POST", "/v1/videos/wait", self.wait_for_videos, answers({JSON: ref("EndedVideos")}, 400, 413, 415), **takes("VideoIds"))
+        add("POST", "/v1/videos/wait", self.wait_for_videos, answers({JSON: ref("EndedVideos")}, *OF_BODIES), **takes("VideoIds"))
         absent = {status: answer for status, answer in answers({}, 404).items() if status != 200}
         add("POST", "/v1/videos/characters", self.create_character, absent)
         add("GET", "/v1/videos/characters/{character_id}", self.get_character, absent)
@@ -144,7 +138,7 @@ class Routes:
         add("POST", "/v1/videos/{video_id}/remix", self.remix_video, CREATED, **takes("RemixFields", "RemixFields"))
         add("POST", "/v1/videos/{video_id}/finish", self.finish_video, CREATED, **takes("FinishFields", required=False))
         add("POST", "/v1/images/generations", self.generate_images, answers({JSON: ref("Images")}, *REFUSED), **takes("ImageFields"))
-        add("POST", "/v1/plans", self.plan_video, answers({JSON: ANY_OBJECT}, 400, 404, 413, 415), **asks)
+        add("POST", "/v1/plans", self.plan_video, answers({JSON: ANY_OBJECT}, *OF_BODIES, 404), **asks)
         BatchRoutes(self._service.batches, self._caller).add_by(add)
         add("GET", "/v1/models", self.list_models, plain)
         add("GET", "/v1/graph", self.get_graph, plain)
@@ -180,8 +174,9 @@ class Routes:
         return await self._create(self._service.extend, request, idempotency_key)
 
     async def generate_video(self, request: Request, idempotency_key: IdempotencyKey = None) -> Response:
-        """Create a video, wait for it and return the file. Disconnecting cancels the job.
+        """Create a video, wait for it and return the file.
 
+        Disconnecting cancels the job, unless the request has an idempotency key: then the job goes on, and a retry gets its video.
         Proxies end requests that are silent for long, often after a minute: create longer videos by `POST /v1/videos`.
         """
         started = time.perf_counter()
@@ -189,31 +184,33 @@ class Routes:
         body = await read_body(request)
         async with created_for_waiting(self._service, body, caller=caller, idempotency_key=idempotency_key) as created:
             job = await self._service.ended(created.video["id"], caller=caller)
-            video = video_object(job, position=None)
-            if video["status"] != COMPLETED:
-                return _failure(video)
+            if job.status != COMPLETED:
+                return _failure(job)
             content = await self._service.content_of(job)
         headers = {
-            **video_headers(video, seconds=time.perf_counter() - started),
+            **video_headers(video_object(job, position=None), seconds=time.perf_counter() - started),
             "content-length": str(content.size),
             "content-disposition": describe_name(content.name),
         }
         return StreamingResponse(content.read(0, content.size), media_type=content.media_type, headers=headers)
 
     async def generate_images(self, request: Request, idempotency_key: IdempotencyKey = None) -> Response:
-        """Make pictures and wait for them, as OpenAI's images API does. Each is a job of one frame. Disconnecting cancels them."""
+        """Make pictures and wait for them, as OpenAI's images API does. Each is a job of one frame.
+
+        Disconnecting cancels the jobs, unless the request has an idempotency key: then they go on, and a retry gets their pictures.
+        """
         caller = await self._caller(request, WRITE)
         asked, bodies = read_images(await read_body(request))
         jobs = await make_images(self._service, bodies, caller=caller, idempotency_key=idempotency_key)
         if failed := next((job for job in jobs if job.status != COMPLETED), None):
-            return _failure(video_object(failed, position=None))
+            return _failure(failed)
         return JSONResponse(await images_object(self._service, jobs, asked, base_url=str(request.base_url)))
 
     async def list_videos(
         self,
         request: Request,
         after: Annotated[str | None, Query(description="Return the videos after this id: the previous page's `last_id`.")] = None,
-        limit: Annotated[int, Query(ge=1, le=MOST_LISTED, description="Videos per page.")] = 20,
+        limit: Annotated[int, Query(ge=1, le=MOST_LISTED, description="Videos per page.")] = USUAL_LIMIT,
         order: Annotated[Literal["asc", "desc"], Query(description="Sort order, by creation time.")] = "desc",
         status: Annotated[Status | None, Query(description="Return only videos with this status.")] = None,
     ) -> Response:
@@ -241,11 +238,10 @@ class Routes:
     ) -> Response:
         """Get those of many video jobs that have ended. Ask again with the other ids, and with new ones."""
         caller = await self._caller(request, READ)
-        followed = self._service.follow(caller)
-        followed.add(read_ids(await read_body(request)))
-        with self._service.reserve_stream(caller):
-            ended = await followed.wait(wait)
-        return JSONResponse({"ended": ended.videos, "missing": ended.missing})
+        ids = read_ids(await read_body(request))
+        with self._service.follow(caller) as followed:
+            followed.add(ids)
+            return JSONResponse(await followed.wait(wait))
 
     async def delete_video(self, request: Request, video_id: VideoId) -> Response:
         """Delete a video and its files. A running job is cancelled first."""
@@ -270,12 +266,12 @@ class Routes:
         content = await self._service.content(video_id, caller=await self._caller(request, READ), variant=variant)
         tag = f'"{content.etag}"'
         if is_known(tag, if_none_match=if_none_match):
-            return Response(status_code=304, headers=_cached(tag))
+            return Response(status_code=304, headers=cache_headers(tag))
         if request.method == "HEAD":  # answered here for a bucket's files too, whose links are signed for GET
-            return _file_response(content, None, tag=tag, is_head=True)
+            return file_response(content, None, tag=tag, is_head=True)
         if content.link:
             return RedirectResponse(content.link, 302)
-        return _file_response(content, wanted if if_range in (None, tag) else None, tag=tag)
+        return file_response(content, wanted if if_range in (None, tag) else None, tag=tag)
 
     async def stream_video(
         self,
@@ -287,6 +283,7 @@ class Routes:
         """Play a video while it is made: a fragmented mp4, from its first finished chunk on. The answer begins with the first byte.
 
         Of a video without `stream`, or in one chunk, this is the finished file. If the job fails, the connection is broken off.
+        So it is if the video's beginning had to be made anew (`stream_broken`). Asking again then answers 409.
         """
         caller = await self._caller(request, READ)
         pieces = self._service.stream(video_id, caller=caller, offset=offset, length=1 if request.method == "HEAD" else length)
@@ -304,7 +301,7 @@ class Routes:
         first = await anext(events)  # an unknown video is a 404, not a stream
         if request.method == "HEAD":
             await events.aclose()
-        stream = () if request.method == "HEAD" else _event_stream(first, events)
+        stream = () if request.method == "HEAD" else event_stream(first, events)
         return StreamingResponse(stream, media_type=EVENTS, headers={"cache-control": "no-store", "x-accel-buffering": "no"})
 
     async def create_character(self, request: Request) -> Response:
@@ -317,7 +314,9 @@ class Routes:
 
     async def _refuse_characters(self, request: Request) -> Response:
         await self._caller(request, READ)
-        return errors.problem(404, "characters are not supported; describe them in the prompt, or use a LoRA", code="not_supported")
+        return errors.respond(
+            Problem(404, "characters are not supported; describe them in the prompt, or use a LoRA", code="not_supported")
+        )
 
     async def plan_video(self, request: Request) -> Response:
         """Plan a request without running it: its steps, their work, the seed, and the size and exact length of the video."""
@@ -370,7 +369,7 @@ class Routes:
     async def _caller(self, request: Request, scope: str) -> Caller:
         if not self._cluster.keys:
             _check_local(request, self._cluster.allowed_origins)
-        return await self._service.authenticate(request.headers.get("authorization"), scope=scope)
+        return await self._service.authenticate(bearer_key(request.headers.get("authorization")), scope=scope)
 
 
 def _check_local(request: Request, allowed_origins: Sequence[str]) -> None:
@@ -390,49 +389,9 @@ def health_of(applications: dict[str, str], *, weakened: Container[str] = ()) ->
     return {"status": "ready" if is_ready else "starting", "applications": applications}
 
 
-def _poll_hint(video: dict[str, Any]) -> dict[str, str]:
+def _poll_hint(video: Video) -> dict[str, str]:
     return {"openai-poll-after-ms": str(round(1000 * poll_after(video, now=time.time())))}
 
 
-def _failure(video: dict[str, Any]) -> Response:
-    """The answer for a video that failed or was cancelled. It is not to be retried: the dispatcher has done that."""
-    error = video["error"] or {"code": "cancelled", "message": f"video {video['id']} was cancelled"}
-    status = FAILURES.get(error["code"], 409 if video["status"] == "cancelled" else 500)
-    return errors.problem(status, error["message"], code=error["code"], headers={"x-aiprod-video-id": video["id"], **errors.NO_RETRY})
-
-
-def _cached(tag: str) -> dict[str, str]:
-    """Headers for a client's cache: it keeps the file, and asks each time whether it is current."""
-    return {"etag": tag, "cache-control": "private, max-age=0, must-revalidate"}
-
-
-def _file_response(content: Content, wanted: str | None, *, tag: str, is_head: bool = False) -> Response:
-    headers = {**_cached(tag), "accept-ranges": "bytes", "content-disposition": describe_name(content.name)}
-    part = parse_range(wanted, size=content.size)
-    start, end = part or (0, content.size)
-    headers |= {"content-length": str(end - start)}
-    if part is not None:
-        headers["content-range"] = f"bytes {start}-{end - 1}/{content.size}"
-    body = content.read(start, start if is_head else end)
-    return StreamingResponse(body, 200 if part is None else 206, headers, media_type=content.media_type)
-
-
-async def _event_stream(first: Event, events: AsyncGenerator[Event, None]) -> AsyncIterator[bytes]:
-    """Format server-sent events, with a comment every HEARTBEAT_SECONDS so that proxies keep the connection.
-
-    FastAPI's EventSourceResponse has heartbeats too, but under Ray Serve it can raise when a client hangs up.
-    """
-    async with aclosing(events) as source:
-        event: Event | None = first
-        while event is not None:
-            yield format_sse_event(event=event.kind, data_str=json.dumps(event.data, ensure_ascii=False))
-            coming = asyncio.ensure_future(anext(source, None))
-            try:
-                while not (await asyncio.wait([coming], timeout=HEARTBEAT_SECONDS))[0]:
-                    yield format_sse_event(comment="still here")
-                event = coming.result()
-            except AiprodError:  # the video was deleted
-                return
-            finally:
-                coming.cancel()  # it must have ended before its source can be closed
-                await asyncio.wait([coming])
+def _failure(job: Job) -> Response:
+    return errors.respond(problem_of_job(job), headers={"x-aiprod-video-id": job.id})

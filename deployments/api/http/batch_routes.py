@@ -10,12 +10,16 @@ from starlette.exceptions import HTTPException
 from starlette.formparsers import MultiPartException, MultiPartParser
 
 from aiprod_components.errors import InvalidRequestError
-from deployments.api.http.documents import answers, ref, takes
+from deployments.api.http.bodies import read_body, time_limited
+from deployments.api.http.documents import OF_BODIES, answers, ref, takes
 from deployments.jobs.files import MOST_FILES
 from deployments.service.auth import READ, WRITE, Caller
 from deployments.service.batch_input import MOST_BYTES, MOST_LINES
-from deployments.service.batches import BYTES, JSON_LINES, LONGEST_NAME, MOST_BATCHES, BatchService
-from deployments.service.reading.body import parse_form, read_body
+from deployments.service.batches import BYTES, JSON_LINES, BatchService
+from deployments.service.idempotency import LONGEST_KEY
+from deployments.service.pages import MOST_LISTED, USUAL_LIMIT
+from deployments.service.reading.body import parse_form
+from deployments.service.temporary_space import temporary_space
 from deployments.storage.file_names import describe_name
 
 JSON, FORM = "application/json", "multipart/form-data"
@@ -24,7 +28,7 @@ FORM_BYTES = 10_000  # beside the file
 FileId = Annotated[str, Path(description="The file's id.")]
 BatchId = Annotated[str, Path(description="The batch's id.")]
 After = Annotated[str | None, Query(description="Return those after this id: the previous page's `last_id`.")]
-Key = Annotated[str | None, Header(min_length=1, max_length=LONGEST_NAME, description="The same key and body return the same batch.")]
+Key = Annotated[str | None, Header(min_length=1, max_length=LONGEST_KEY, description="The same key and body return the same batch.")]
 
 
 class BatchRoutes:
@@ -35,13 +39,13 @@ class BatchRoutes:
 
     def add_by(self, add: Callable[..., None]) -> None:
         form: dict[str, Any] = {"required": True, "content": {FORM: {"schema": ref("FileForm")}}}
-        add("POST", "/v1/files", self.create_file, answers({JSON: ref("File")}, 400, 413, 415), requestBody=form)
+        add("POST", "/v1/files", self.create_file, answers({JSON: ref("File")}, *OF_BODIES, 507), requestBody=form)
         add("GET", "/v1/files", self.list_files, answers({JSON: ref("FilePage")}, 400, 404))
         add("GET", "/v1/files/{file_id}", self.get_file, answers({JSON: ref("File")}, 404))
         add("DELETE", "/v1/files/{file_id}", self.delete_file, answers({JSON: ref("DeletedFile")}, 404, 409))
         contents = {kind: {"type": "string", "format": "binary"} for kind in (JSON_LINES, BYTES)}
         add("GET", "/v1/files/{file_id}/content", self.download_file, answers(contents, 404))
-        add("POST", "/v1/batches", self.create_batch, answers({JSON: ref("Batch")}, 400, 404, 413, 415, 422), **takes("BatchFields"))
+        add("POST", "/v1/batches", self.create_batch, answers({JSON: ref("Batch")}, *OF_BODIES, 404, 422, 507), **takes("BatchFields"))
         add("GET", "/v1/batches", self.list_batches, answers({JSON: ref("BatchPage")}, 400, 404))
         add("GET", "/v1/batches/{batch_id}", self.get_batch, answers({JSON: ref("Batch")}, 404))
         add("POST", "/v1/batches/{batch_id}/cancel", self.cancel_batch, answers({JSON: ref("Batch")}, 404, 409))
@@ -94,7 +98,10 @@ class BatchRoutes:
         return JSONResponse(await self._service.create((await read_body(request)).fields, caller=caller, idempotency_key=idempotency_key))
 
     async def list_batches(
-        self, request: Request, after: After = None, limit: Annotated[int, Query(ge=1, le=MOST_BATCHES, description="Per page.")] = 20
+        self,
+        request: Request,
+        after: After = None,
+        limit: Annotated[int, Query(ge=1, le=MOST_LISTED, description="Per page.")] = USUAL_LIMIT,
     ) -> Response:
         """List your batches, the newest first."""
         return JSONResponse(await self._service.list(caller=await self._caller(request, READ), after=after, limit=limit))
@@ -118,7 +125,7 @@ class BatchRoutes:
 
 
 async def _read_form(request: Request) -> FormData:
-    """Read a form whose one file goes to the disk. Raises InvalidRequestError, or HTTPException 413 or 415."""
+    """Read a form whose one file goes to the disk. Raises InvalidRequestError, or HTTPException 408, 413 or 415."""
     if not (kind := request.headers.get("content-type", "")).lower().startswith(FORM):
         raise HTTPException(415, f"content-type must be {FORM}, got {kind[:60]!r}")
     said = request.headers.get("content-length", "")
@@ -126,12 +133,13 @@ async def _read_form(request: Request) -> FormData:
 
     async def chunks() -> AsyncGenerator[bytes, None]:
         size = 0
-        async for chunk in request.stream():
+        async for chunk in Request(request.scope, time_limited(request.receive)).stream():
             _check_size(size := size + len(chunk))
             yield chunk
 
     try:
-        return await MultiPartParser(request.headers, chunks(), max_files=1, max_fields=10).parse()
+        with temporary_space():
+            return await MultiPartParser(request.headers, chunks(), max_files=1, max_fields=10).parse()
     except MultiPartException as error:
         raise InvalidRequestError(f"the body is not a valid form: {error.message}; send one file, and the field purpose") from error
 

@@ -4,13 +4,13 @@ import base64
 import hashlib
 from contextlib import AsyncExitStack
 from dataclasses import replace
-from typing import Any
 
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.pipelines.field_errors import validated
 from aiprod_components.pipelines.video_request import MAX_SEED
-from deployments.api.http.documents import ImageFields
+from deployments.api.http.documents import Image, ImageFields, Images
 from deployments.jobs.records import Job
+from deployments.service.answers import requested_of
 from deployments.service.auth import Caller
 from deployments.service.reading.body import Body, drop_blanks
 from deployments.service.videos import VideoService
@@ -36,7 +36,7 @@ def read_images(body: Body) -> tuple[ImageFields, list[Body]]:
 
 
 async def make_images(service: VideoService, bodies: list[Body], *, caller: Caller, idempotency_key: str | None) -> list[Job]:
-    """Create the jobs, and return them when all have ended. When one is refused, or the client leaves, the others are cancelled."""
+    """Create the jobs, and return them when all have ended. Without a key, a refusal or a disconnect cancels them all."""
     async with AsyncExitStack() as stack:
         ids: list[str] = []
         for number, body in enumerate(bodies):
@@ -51,18 +51,26 @@ async def make_images(service: VideoService, bodies: list[Body], *, caller: Call
         return [await service.ended(video_id, caller=caller) for video_id in ids]
 
 
-async def images_object(service: VideoService, jobs: list[Job], asked: ImageFields, *, base_url: str) -> dict[str, Any]:
+async def images_object(service: VideoService, jobs: list[Job], asked: ImageFields, *, base_url: str) -> Images:
     """Describe completed jobs as OpenAI describes images."""
 
-    async def image(job: Job) -> dict[str, Any]:
+    async def describe(job: Job) -> Image:
+        enhanced = next((receipt.get("text") for receipt in job.receipts if receipt["stage"] == "prompt_enhancer"), None)
+        image = Image(revised_prompt=enhanced, id=job.id, seed=requested_of(job)["seed"])
         if asked.response_format == "url":
-            file = {"url": f"{base_url}v1/videos/{job.id}/content"}
+            image["url"] = f"{base_url}v1/videos/{job.id}/content"
         else:
             content = await service.content_of(job)
-            file = {"b64_json": base64.b64encode(b"".join([part async for part in content.read(0, content.size)])).decode()}
-        enhanced = next((receipt.get("text") for receipt in job.receipts if receipt["stage"] == "prompt_enhancer"), None)
-        return {**file, "revised_prompt": enhanced, "id": job.id, "seed": job.shown["seed"]}
+            data = b"".join([part async for part in content.read(0, content.size)])
+            image["b64_json"] = base64.b64encode(data).decode()
+        return image
 
-    shown = jobs[0].shown
-    about = {"created": int(jobs[0].created_at), "size": shown["size"], "output_format": asked.output_format, "warnings": shown["warnings"]}
-    return {**about, "data": [await image(job) for job in jobs]}
+    requested = requested_of(jobs[0])
+    assert requested["size"] is not None, "only a sound has no size"
+    return {
+        "created": int(jobs[0].created_at),
+        "size": requested["size"],
+        "output_format": asked.output_format,
+        "warnings": requested["warnings"],
+        "data": [await describe(job) for job in jobs],
+    }

@@ -8,6 +8,7 @@ from starlette.middleware.cors import CORSMiddleware
 from starlette.responses import Response
 
 from deployments.api.http import errors
+from deployments.service.problems import Problem
 
 PREFLIGHT_SECONDS = 600  # for which a browser may remember what it was answered
 
@@ -40,5 +41,5 @@ def refuse_origin(origin: str) -> str:
 class _AllowedOrigins(CORSMiddleware):
     def preflight_response(self, request_headers: Headers) -> Response:
         if not self.is_allowed_origin(request_headers["origin"]):
-            return errors.problem(403, refuse_origin(request_headers["origin"]), code="forbidden")
+            return errors.respond(Problem(403, refuse_origin(request_headers["origin"]), code="forbidden"))
         return super().preflight_response(request_headers)

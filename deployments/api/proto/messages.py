@@ -1,6 +1,5 @@
 """Convert gRPC requests to the bodies that HTTP would have read, and JSON records to gRPC messages."""
 
-import base64
 import json
 from collections.abc import Mapping
 from typing import Any
@@ -10,7 +9,8 @@ from google.protobuf.message import Message
 from google.protobuf.struct_pb2 import ListValue, Struct, Value
 
 from aiprod_components.errors import InvalidRequestError
-from deployments.api.proto.aiprod.v1.video_pb2 import Model, Preview, Video
+from deployments.api.proto.aiprod.v1.video_pb2 import Model, Video
+from deployments.service import answers
 from deployments.service.reading.body import (
     MAX_BYTES,
     MAX_TRACK_VALUES,
@@ -21,8 +21,6 @@ from deployments.service.reading.body import (
     too_many_points,
     whole_numbers,
 )
-
-TIMES = ("created_at", "completed_at", "expires_at")
 
 
 def read_body(request: Message) -> Body:
@@ -90,16 +88,8 @@ def _python_value(value: Value) -> Any:
     return inner
 
 
-def video_message(record: Mapping[str, Any]) -> Video:
-    """Convert the HTTP API's Video object."""
-    times = {name: int(record[name]) for name in TIMES if record.get(name) is not None}
-    return ParseDict({**record, **times, "status": record["status"].upper()}, Video(), ignore_unknown_fields=True)
-
-
-def preview_message(record: Mapping[str, Any]) -> Preview:
-    """Convert {"image": "data:image/webp;base64,…"}."""
-    head, _, data = record["image"].partition(",")
-    return Preview(data=base64.b64decode(data), media_type=head.removeprefix("data:").removesuffix(";base64"))
+def video_message(video: answers.Video) -> Video:
+    return ParseDict({**video, "status": video["status"].upper()}, Video(), ignore_unknown_fields=True)
 
 
 def model_message(record: Mapping[str, Any]) -> Model:

@@ -1,6 +1,5 @@
-"""Parse an HTTP body, JSON or form, into fields and files. Bodies are limited in bytes and in values."""
+"""Parse a body, JSON or form, into fields and files. Bodies are limited in bytes and in values."""
 
-import asyncio
 import re
 from codecs import BOM_UTF8
 from collections import Counter
@@ -10,11 +9,6 @@ from itertools import chain, groupby, islice
 from typing import Any
 
 from pydantic_core import from_json
-from python_multipart.multipart import parse_options_header
-from starlette.exceptions import HTTPException
-from starlette.formparsers import MultiPartException, MultiPartParser
-from starlette.requests import Request
-from starlette.types import Message, Receive
 
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.pipelines.tracks import MOST_POINTS, MOST_TRACKS
@@ -24,9 +18,7 @@ MAX_VALUES = 2000  # in a body beside its tracks, at any depth; real requests ha
 TRACKS, MAX_TRACK_VALUES = "tracks", MOST_TRACKS * (1 + 4 * MOST_POINTS)  # a point is a list of three numbers
 MOST_MARKS = 3 * MAX_VALUES + MAX_TRACK_VALUES + 1  # texts, commas, lists and objects that JSON of so many values can have
 MARK = re.compile(rb'"[^"\\]*+(?:\\.[^"\\]*+)*+"?|[,\[{]', re.DOTALL)
-PARSED_AT_ONCE = 100_000  # bytes; larger bodies are parsed in a thread, so that other requests need not wait
 EXACT = 2**53  # larger doubles do not hold every integer
-FILE_KINDS = (b"image/", b"video/", b"audio/", b"application/octet-stream")
 BRACKETED = re.compile(r"[^\[\]]+(\[[^\[\]]*\]){1,4}")
 # Fields whose empty value is not their default: no negative prompt in place of the model's, and guidance with its own default settings.
 EMPTY_VALUES: Mapping[str, object] = {"negative_prompt": "", "projected_guidance": {}, "audio_guidance": {}}
@@ -39,65 +31,6 @@ class Body:
     fields: dict[str, Any]
     files: dict[str, bytes] = field(default_factory=dict)
     is_json: bool = False
-
-
-async def read_body(request: Request, *, may_be_empty: bool = False) -> Body:
-    """Read a request's body. Raises InvalidRequestError, or HTTPException 413 or 415.
-
-    JSON is told by its first byte under any other content type than multipart: `curl -d` calls it a form.
-    """
-    kind, charset = _media_type(request)
-    if charset not in ("utf-8", "us-ascii"):
-        raise HTTPException(415, f"the body must be in UTF-8, got {charset!r}")
-    bounded = Request(request.scope, _bounded(request.receive))
-    if kind == "multipart/form-data":
-        return parse_form(await _multipart_items(bounded))
-    data = await bounded.body()
-    if not data.strip():
-        if may_be_empty:
-            return parse_json(b"{}")
-        raise InvalidRequestError('the body is empty; send JSON, such as {"prompt": "a red ball"}')
-    if kind == "application/json" or data.removeprefix(BOM_UTF8).lstrip()[:1] == b"{":
-        return parse_json(data) if len(data) <= PARSED_AT_ONCE else await asyncio.to_thread(parse_json, data)
-    if kind == "application/x-www-form-urlencoded":
-        return parse_form([(name, value) for name, value in (await bounded.form()).multi_items() if isinstance(value, str)])
-    raise HTTPException(415, f"content-type must be application/json or multipart/form-data, got {kind!r}")
-
-
-class _PartsParser(MultiPartParser):
-    """Takes a part for a file if its type says so, also without a file name."""
-
-    def on_headers_finished(self) -> None:
-        part = self._current_part
-        kind = dict(part.item_headers).get(b"content-type", b"").lower()
-        disposition = part.content_disposition or b""
-        if kind.startswith(FILE_KINDS) and b"filename" not in parse_options_header(disposition)[1]:
-            part.content_disposition = disposition + b'; filename="unnamed"'
-        super().on_headers_finished()
-
-
-async def _multipart_items(request: Request) -> list[tuple[str, str | bytes]]:
-    """Return the names and values of a form's parts, without the file fields in which a browser's user chose no file."""
-    try:
-        form = await _PartsParser(request.headers, request.stream(), max_part_size=MAX_BYTES).parse()
-    except MultiPartException as error:
-        raise InvalidRequestError(f"the body is not a valid form: {error.message}; check its boundary and send it whole") from error
-    items: list[tuple[str, str | bytes]] = []
-    for sent_name, value in form.multi_items():
-        name = sent_name.replace("%22", '"')  # as browsers and HTTP clients write a quotation mark
-        if isinstance(value, str):
-            items.append((name, value))
-        elif value.filename or value.size:
-            items.append((name, await value.read()))
-    await form.close()
-    return items
-
-
-def _media_type(request: Request) -> tuple[str, str]:
-    """Return the body's content type and charset."""
-    kind, options = parse_options_header(request.headers.get("content-type") or "none/none")
-    charset = options.get(b"charset", b"utf-8").decode("latin-1").lower()
-    return kind.decode("latin-1"), charset.replace("utf8", "utf-8")
 
 
 def parse_json(data: bytes) -> Body:
@@ -292,17 +225,3 @@ def _make_object(parts: Parts, *, name: str) -> dict[str, Any]:
 def _twice(name: str) -> InvalidRequestError:
     field = name.partition("[")[0]
     return InvalidRequestError(f"{name} is given twice; give it once", field=field)
-
-
-def _bounded(receive: Receive) -> Receive:
-    size = 0
-
-    async def receive_within_limit() -> Message:
-        nonlocal size
-        message = await receive()
-        size += len(message.get("body", b""))
-        if size > MAX_BYTES:
-            raise HTTPException(413, f"the body must be at most {MAX_BYTES} bytes; send smaller files")
-        return message
-
-    return receive_within_limit

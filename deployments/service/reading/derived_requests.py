@@ -14,6 +14,7 @@ from aiprod_components.pipelines.first_frame import plan_video
 from aiprod_components.pipelines.fitting import nearest
 from aiprod_components.pipelines.video_request import VideoRequest
 from deployments.jobs.records import Job
+from deployments.service.answers import requested_of
 from deployments.service.job_plans import load_job_request
 from deployments.service.reading.body import Body, drop_blanks, drop_unknown_empty
 from deployments.service.reading.request_reader import (
@@ -110,14 +111,15 @@ class DerivedRequests:
 
     def edit_body(self, source: Job, body: Body) -> Body:
         """Return the body of a request whose reference video is the source."""
-        if source.shown["size"] is None:
+        requested = requested_of(source)
+        if requested["size"] is None:
             raise InvalidRequestError(
                 f"video {source.id} is a sound file; download it, and send it as sound of a new video instead", field="video"
             )
-        if source.shown["num_frames"] == 1:
+        if requested["num_frames"] == 1:
             raise InvalidRequestError(f"video {source.id} is a still; send it as input_reference of a new video instead", field="video")
         # Length and rate as they were asked for: at a doubled rate the model might not make as many.
-        own = {"size": source.shown["size"], "num_frames": source.record["num_frames"], "fps": source.record["frame_rate"]}
+        own = {"size": requested["size"], "num_frames": source.record["num_frames"], "fps": source.record["frame_rate"]}
         inherited = {name: own[name] for name, others in INHERITED.items() if body.fields.keys().isdisjoint(others)}
         defaults = {"model": source.family, **inherited}
         fields = {**(defaults if body.is_json else {name: str(value) for name, value in defaults.items()}), **body.fields}

@@ -20,7 +20,7 @@ MOST_DOWNLOADS, AT_ONCE = 3 + MOST_KEYFRAMES, 4  # for one body
 
 async def download_media(body: Body, outgoing: Outgoing) -> Body:
     """Return the body with data URLs in place of web URLs. Raises InvalidRequestError where the server may not fetch them."""
-    urls = {url: field for field, url in _web_urls(body.fields)}
+    urls = {url: field for field, url in web_urls(body.fields)}
     if len(urls) > MOST_DOWNLOADS:
         raise InvalidRequestError(f"the body names {len(urls)} addresses, and at most {MOST_DOWNLOADS} are fetched; send files")
     slots = asyncio.Semaphore(AT_ONCE)
@@ -30,12 +30,17 @@ async def download_media(body: Body, outgoing: Outgoing) -> Body:
             data = await outgoing.fetch(url, field=field, max_bytes=MAX_BYTES)
         return f"data:application/octet-stream;base64,{base64.b64encode(data).decode()}"
 
-    data_urls = await asyncio.gather(*(download(url, field) for url, field in urls.items()))
+    downloads = [asyncio.create_task(download(url, field)) for url, field in urls.items()]
+    try:
+        data_urls = await asyncio.gather(*downloads)
+    finally:
+        for task in downloads:  # when one fails, `gather` lets the others go on
+            task.cancel()
     return replace(body, fields=_replace_urls(body.fields, dict(zip(urls, data_urls, strict=True)))) if urls else body
 
 
-def _web_urls(fields: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
-    """Each field that names its medium by a web URL, with the URL."""
+def web_urls(fields: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    """Yield each field that names its medium by a web URL, with the URL."""
     media = {name: fields.get(name) for name in URL_KEYS}
     for name in PICTURE_LISTS:
         if isinstance(pictures := fields.get(name), list):

@@ -10,10 +10,12 @@ import pytest
 from starlette.exceptions import HTTPException
 
 from aiprod_components.errors import InvalidRequestError
+from deployments.api.http import bodies
+from deployments.api.http.bodies import PARSED_AT_ONCE
 from deployments.api.proto.aiprod.v1.video_pb2 import CreateVideoRequest
 from deployments.api.proto.messages import read_body
 from deployments.service.reading import body, request_reader
-from deployments.service.reading.body import MAX_VALUES, MOST_MARKS, PARSED_AT_ONCE, Body, check_marks, parse_form, parse_json
+from deployments.service.reading.body import MAX_VALUES, MOST_MARKS, Body, check_marks, parse_form, parse_json
 from testbed.servers.api import READER
 from tests.support.api.asking import data_url, received
 from tests.support.bodies import picture
@@ -112,7 +114,7 @@ def test_a_long_body_is_parsed_in_a_thread(size: int, elsewhere: bool, monkeypat
         threads.append(threading.get_ident())
         return parse_json(data)
 
-    monkeypatch.setattr(body, "parse_json", parse)
+    monkeypatch.setattr(bodies, "parse_json", parse)
     sent = {"prompt": "a" * size}
     assert received(json.dumps(sent).encode(), content_type="application/json").fields == sent
     assert [thread != threading.get_ident() for thread in threads] == [elsewhere]

@@ -175,7 +175,7 @@ def test_one_tenant_s_slow_addresses_stop_nobody_else_s(api: Api, door: Door, mo
                 await answered.wait()
             return QUICK
 
-        monkeypatch.setattr(api.service._outgoing, "fetch", fetch)
+        monkeypatch.setattr(api.service._intake._outgoing, "fetch", fetch)
         frames = [{"frame": frame, "image_url": f"https://slow.example/{frame}"} for frame in (0, 4)]
         slow = [api.service.plan(Body({**SMALL, "keyframes": frames}, is_json=True), caller=ADA) for _ in range(4)]
         async with begun(door, *slow) as tasks:

@@ -6,6 +6,8 @@ from urllib.parse import quote
 
 import pytest
 
+from deployments.jobs.records import Claim
+from deployments.storage.artifacts import part_key
 from testbed.servers.api import FILES, Api
 from tests.support.api.asking import made
 
@@ -82,3 +84,11 @@ def test_a_download_is_named_by_what_it_shows(api: Api) -> None:
             said = client.get(f"/v1/videos/{video['id']}/content", params={"variant": variant}).headers["content-disposition"]
             other = "" if plain == name else f"; filename*=UTF-8''{quote(name)}-{end}{rest}"
             assert said == f'inline; filename="{f"{plain}-{end}".lstrip("-")}{rest}"{other}'
+
+
+def test_a_stream_whose_later_parts_are_deleted_does_not_end_as_if_it_were_whole(api):
+    made(api, stream=True)
+    job = api.claim()
+    api.storage.artifacts.put(part_key(job.id, 0, is_checked=False), b"avcC1234")
+    api.storage.jobs.finish(Claim.of(job), {"parts": 2}, [], None)
+    assert api.client().get(f"/v1/videos/{job.id}/stream?offset=8").status_code == 404

@@ -4,11 +4,15 @@ import json
 from pathlib import Path
 
 import pytest
+from pydantic import TypeAdapter
 
-from deployments.api.http.documents import StageLine
+from aiprod_client.responses import video_of
+from deployments.api.proto.messages import video_message
 from deployments.api.reference import describe_miniature, make_reference
-from deployments.jobs.records import StepReceipt
+from deployments.jobs.records import STREAM_BROKEN, Claim, StepReceipt
+from deployments.service.answers import StageLine, Video
 from testbed.servers.api import Api
+from tests.support.api.asking import made
 
 PAGE = Path(__file__).parents[3] / "docs/api.md"
 
@@ -20,7 +24,7 @@ def test_the_page_is_written_from_the_document() -> None:
 
 
 def test_a_stored_receipt_is_shown_whole() -> None:
-    assert StageLine.model_fields.keys() == StepReceipt.__annotations__.keys()
+    assert StageLine.__annotations__.keys() == StepReceipt.__annotations__.keys()
 
 
 def test_the_document_is_valid(api: Api) -> None:
@@ -40,3 +44,17 @@ def test_the_document_names_every_route_and_every_answer_is_described(api: Api) 
     text = json.dumps(document)
     references = {part.split('"')[0] for part in text.split('"$ref": "')[1:]}
     assert {reference.rpartition("/")[2] for reference in references} <= document["components"]["schemas"].keys()
+
+
+def test_a_video_has_exactly_the_documented_fields_for_every_client(api):
+    source = made(api, stream=True)
+    api.finish(api.claim())
+    api.client().post("/v1/videos/extensions", json={"video": {"id": source["id"]}, "prompt": "a star", "seconds": 1})
+    job = api.claim()
+    api.storage.jobs.amend(Claim.of(job), {**job.shown, STREAM_BROKEN: True})
+    extension, finished = api.client().get("/v1/videos").json()["data"]
+    for video in (source, finished, extension):
+        assert TypeAdapter(Video).validate_python(video, strict=True) == video
+    for read in (video_of, video_message):
+        assert (read(extension).extended_from_video_id, read(extension).stream_broken) == (source["id"], True)
+        assert not read(finished).extended_from_video_id and not read(finished).stream_broken

@@ -6,17 +6,19 @@ from collections.abc import Callable, Iterator
 from contextlib import aclosing
 from typing import Any
 
+import httpx2
 import pytest
 
 from aiprod_client.errors import AiprodClientError
 from aiprod_client.grpc_client import GrpcClient, ask_for
 from aiprod_client.settings import VideoSettings
 from aiprod_components.errors import StoreUnavailableError, UnavailableError
+from deployments.api.http import bodies
 from deployments.jobs.records import Claim, Job
 from deployments.service import videos as service
 from deployments.service.auth import Caller
 from testbed.servers.api import Api
-from tests.support.api.asking import SMALL
+from tests.support.api.asking import SMALL, eventually
 from tests.support.api.grpc.serving import serving_grpc
 
 BALL = ask_for("a red ball", VideoSettings(num_frames=5, size="64x64", seed=3))
@@ -175,3 +177,63 @@ def test_a_picture_that_cannot_be_fetched_ends_no_stream(get: Callable[..., Any]
         return seen
 
     assert asyncio.run(asyncio.wait_for(watch(), 20)) == ["in_progress", "in_progress", "completed"]
+
+
+def client_in_this_loop(api):
+    """Cancelling one of its requests cancels the route, as Serve does when a client disconnects."""
+    return httpx2.AsyncClient(transport=httpx2.ASGITransport(api.app), base_url="http://127.0.0.1")
+
+
+@pytest.mark.parametrize("key", ["once", None])
+@pytest.mark.parametrize(
+    ("path", "body"),
+    [("/v1/videos/sync", SMALL), ("/v1/images/generations", {"prompt": "a red ball", "n": 2})],
+    ids=["sync", "images"],
+)
+def test_a_disconnect_cancels_a_video_unless_a_key_finds_it_again(api, path, body, key):
+    count = body.get("n", 1)
+    headers = {"idempotency-key": key} if key else {}
+
+    async def leave():
+        async with client_in_this_loop(api) as client:
+            asking = asyncio.create_task(client.post(path, json=body, headers=headers))
+            await asyncio.to_thread(eventually, lambda: api.woken == count)
+            asking.cancel()
+            await asyncio.wait([asking])
+
+    asyncio.run(leave())
+    assert stored(api) == ["queued" if key else "cancelled"] * count
+    if key:
+        for _ in range(count):
+            api.finish(api.claim())
+        assert api.client().post(path, json=body, headers=headers).status_code == 200
+        assert stored(api) == ["completed"] * count
+
+
+def test_a_call_over_grpc_that_is_repeated_with_its_key_gets_its_video(api, monkeypatch):
+    monkeypatch.setattr(service, "MOST_STREAMS", 1)
+    with serving_grpc(api) as target, GrpcClient(target) as client:
+        events = client.generate(BALL, idempotency_key="once")
+        next(events)
+        events.close()
+        # The only stream is free once the server has seen the disconnect.
+        eventually(lambda: api.client().get("/v1/videos/none?wait=1").status_code == 404)
+        api.finish(api.claim(), {"video": ("video/mp4", b"the video")})
+        again = list(client.generate(BALL, idempotency_key="once"))
+    assert (again[-1].chunk.data, stored(api)) == (b"the video", ["completed"])
+
+
+@pytest.mark.parametrize("path", ["/v1/videos", "/v1/files"])
+def test_a_body_that_stops_arriving_is_given_up(api, path, monkeypatch):
+    monkeypatch.setattr(bodies, "SILENT_SECONDS", 0.01)
+
+    async def stall():
+        yield b"--x\r\n"
+        await asyncio.Event().wait()
+
+    async def send():
+        async with client_in_this_loop(api) as client:
+            return await client.post(path, content=stall(), headers={"content-type": "multipart/form-data; boundary=x"})
+
+    answer = asyncio.run(send())
+    assert (answer.status_code, answer.json()["error"]["code"]) == (408, "request_timeout")

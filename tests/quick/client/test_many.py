@@ -68,7 +68,7 @@ class Site:
 
 @pytest.fixture(autouse=True)
 def brisk(monkeypatch: pytest.MonkeyPatch) -> None:
-    for module, name in ((following, "SHORTEST_PAUSE"), (many, "AWAY_SECONDS"), (http_exchanges, "BUSY_SECONDS")):
+    for module, name in ((http_exchanges, "LONGEST_RETRY_AFTER"), (many, "AWAY_SECONDS"), (http_exchanges, "BUSY_SECONDS")):
         monkeypatch.setattr(module, name, 0.02)
 
 

@@ -8,6 +8,7 @@ from fastapi import FastAPI
 from ray.serve.exceptions import BackPressureError
 from starlette.exceptions import HTTPException
 
+from aiprod_client.retries import is_temporary
 from aiprod_components import errors as tree
 from aiprod_components.errors import (
     AiprodError,
@@ -18,6 +19,8 @@ from aiprod_components.errors import (
     UnknownModelError,
 )
 from deployments.api.http import errors
+from deployments.failures import Failure, failure_of, is_transient
+from tests.support import error_kinds
 
 
 def answer_to(error):
@@ -57,6 +60,8 @@ STATUSES = [
     (InvalidRequestError("no"), 400, "invalid_request", None),
     (UnknownModelError("no"), 404, "model_not_found", None),
     (UnavailableError("later"), 503, "unavailable", "5"),
+    (tree.StorageFullError("full"), 507, "storage_full", "120"),
+    (tree.ModeratorBusyError("later", retry_after=1.5), 503, "moderation_unavailable", "2"),
     (BackPressureError(9, 8), 429, "queue_full", "5"),
     (HTTPException(413, "too much"), 413, "body_too_large", None),
     (HTTPException(415, "what"), 415, "unsupported_media_type", None),
@@ -79,9 +84,12 @@ def test_what_nobody_foresaw_is_a_500_that_tells_nothing(error):
     assert "secret" not in answer.text and "Traceback" not in answer.text
 
 
-def test_every_error_of_the_tree_has_a_status():
-    def below(kind):
-        return [kind, *(leaf for child in kind.__subclasses__() for leaf in below(child))]
-
-    statuses = {kind.__name__: errors.status_of(kind("x")) for kind in below(AiprodError)}
-    assert all(status >= 400 for status in statuses.values()) and len(statuses) >= len(errors.STATUS)
+def test_the_retry_hints_of_every_error_follow_the_table_of_failures():
+    for kind in [ValueError, *error_kinds.tree(AiprodError)]:
+        error = kind("x")
+        answer = answer_to(error)
+        is_lasting = failure_of(error) in (Failure.PERMANENT, Failure.OBSTACLE)
+        assert answer.is_error
+        assert ("retry-after" in answer.headers) == is_transient(error), kind
+        assert (answer.headers.get("x-should-retry") == "false") == is_lasting, kind
+        assert is_temporary(answer) != is_lasting, kind

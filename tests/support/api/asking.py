@@ -9,7 +9,8 @@ from typing import Any
 
 from starlette.requests import Request
 
-from deployments.service.reading.body import Body, parse_form, parse_json, read_body
+from deployments.api.http.bodies import read_body
+from deployments.service.reading.body import Body, parse_form, parse_json
 from deployments.service.reading.request_reader import PlannedRequest
 from testbed.servers.api import READER, Api
 

@@ -33,7 +33,7 @@ function Row({ batch, cancel }) {
     <li>
       <span title=${batch.id}>${name}</span>
       <progress max=${total} value=${isLive(batch) ? completed + failed : completed} aria-label="Progress of the batch of ${name}"></progress>
-      <span>${STATES[batch.status]}: ${completed} of ${total} made${failed ? `, ${failed} not` : ""}</span>
+      <span>${STATES[batch.status]}: ${completed} of ${total} made${failed ? `, ${failed} not` : ""}${batch.obstacle && ` (${batch.obstacle.message})`}</span>
       ${batch.status === "in_progress" && html`
         <${Button} class="quiet" aria-label="Cancel the batch of ${name}" onClick=${() => cancel(batch)}>Cancel<//>`}
     </li>`;

@@ -1,4 +1,5 @@
-// Play a long video while it is made: its stream goes into a MediaSource, and is continued at the same byte if the connection breaks
+// Play a long video while it is made: its stream goes into a MediaSource, and is continued at the same byte if the connection breaks.
+// A stream that the server has broken off gives way to the finished file
 import { call, pause } from "./api.js";
 import { isLive } from "./stream.js";
 import { useEffect, useState } from "./view.js";
@@ -9,13 +10,13 @@ const once = (target, name) => new Promise(resolve => target.addEventListener(na
 export function usePlaying(video) {
   const [url, setUrl] = useState(null);
   useEffect(() => {
-    if (!video.stream || !isLive(video) || !window.MediaSource) return undefined;
+    if (!video.stream || video.stream_broken || !isLive(video) || !window.MediaSource) return undefined;
     const stop = new AbortController();
     feed(video.id, setUrl, stop.signal).catch(() => { stop.abort(); setUrl(null); }); // the finished file takes its place
     return () => stop.abort();
-  }, [video.id]);
+  }, [video.id, video.stream_broken]);
   useEffect(() => () => url && URL.revokeObjectURL(url), [url]);
-  return url && (isLive(video) || video.status === "completed") ? { value: { url, type: "video/mp4" } } : null;
+  return url && !video.stream_broken && (isLive(video) || video.status === "completed") ? { value: { url, type: "video/mp4" } } : null;
 }
 
 async function feed(id, show, signal) {

@@ -12,9 +12,11 @@ from ray.serve.exceptions import BackPressureError
 from aiprod_client.errors import AiprodClientError
 from aiprod_client.grpc_client import GrpcClient, ask_for
 from aiprod_components.errors import AiprodError, CheckpointError, InvalidRequestError, RateLimitedError
-from deployments.api.grpc.servicer import MOST_DETAILS, RPCS, is_local
-from deployments.api.http.errors import status_of
+from deployments.api.grpc.errors import MOST_DETAILS
+from deployments.api.grpc.servicer import RPCS, is_local
 from deployments.api.proto.aiprod.v1.video_pb2 import CreateVideoRequest, Video
+from deployments.failures import Failure, failure_of, is_transient
+from deployments.service.problems import status_of
 from testbed.servers.api import Api, make_api
 from tests.support.api.grpc.fixtures import FailWith
 from tests.support.api.grpc.fuzzing import Answer, call
@@ -34,6 +36,7 @@ AS_HTTP = {
     429: "RESOURCE_EXHAUSTED",
     499: "CANCELLED",
     503: "UNAVAILABLE",
+    507: "RESOURCE_EXHAUSTED",
 }
 WRITING = {
     *("CreateVideo", "CreateVideos", "GenerateVideo", "RemixVideo", "FinishVideo", "EditVideo", "ExtendVideo"),
@@ -53,6 +56,17 @@ def test_each_kind_of_error_has_its_status_and_tells_what_http_tells(fail_with: 
         document = json.loads(answer.details)
         assert (answer.code, document["status"], document["detail"]) == (AS_HTTP[status], status, "the reason"), kind
         assert (document["error"]["code"], document["error"]["param"], document["error"]["message"]) == (kind.code, "seed", "the reason")
+
+
+def test_the_retry_hints_of_every_error_follow_the_table_of_failures(fail_with, client):
+    for kind in [ValueError, *tree(AiprodError)]:
+        error = kind("x")
+        fail_with(error)
+        with pytest.raises(AiprodClientError) as told:
+            client.get("video_1")
+        document = json.loads(told.value.__cause__.details())
+        assert (told.value.retry_after is not None) == is_transient(error), kind
+        assert document["should_retry"] == (failure_of(error) in (Failure.OUTAGE, Failure.LOSS)), kind
 
 
 def test_who_is_busy_says_when_to_come_again(fail_with: FailWith, target: str) -> None:

@@ -172,8 +172,9 @@ class VideoServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def GenerateVideo(self, request, context):
-        """Creates a video, streams its status and previews, then the file. Ending the call early cancels the job. If the video
-        fails, the last event says why and the call ends with ABORTED; if it is cancelled, with CANCELLED.
+        """Creates a video, streams its status and previews, then the file. Ending the call early cancels the job, unless
+        the call has an idempotency key: then the job goes on, and a retry gets its video.
+        If the video fails, the last event says why and the call ends with ABORTED; if it is cancelled, with CANCELLED.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

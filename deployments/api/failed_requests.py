@@ -1,0 +1,18 @@
+"""an error that has ended a request by HTTP or gRPC -> a line in the log, and the client's problem"""
+
+from ray.serve.exceptions import BackPressureError
+
+from aiprod_components.errors import QueueFullError
+from deployments.service.problems import Problem, is_unexpected, problem_of
+from deployments.telemetry.logs import logger
+
+log = logger(__name__)
+
+
+def report_error(error: Exception, *, request: str) -> Problem:
+    """Return what the client is told. The details of an unexpected error go to the log instead."""
+    if isinstance(error, BackPressureError):
+        error = QueueFullError("the server has too many requests; try again in a few seconds")
+    if is_unexpected(error):
+        log.error("%s failed", request, exc_info=error)
+    return problem_of(error)

@@ -1,0 +1,116 @@
+"""Read the body of an HTTP request, within limits of size and time."""
+
+import asyncio
+from codecs import BOM_UTF8
+
+from python_multipart.multipart import parse_options_header
+from starlette.exceptions import HTTPException
+from starlette.formparsers import MultiPartException, MultiPartParser
+from starlette.requests import Request
+from starlette.types import Message, Receive
+
+from aiprod_components.errors import InvalidRequestError
+from deployments.service.reading.body import MAX_BYTES, Body, parse_form, parse_json
+from deployments.service.temporary_space import temporary_space
+
+PARSED_AT_ONCE = 100_000  # bytes; larger bodies are parsed in a thread, so that other requests need not wait
+FILE_KINDS = (b"image/", b"video/", b"audio/", b"application/octet-stream")
+SILENT_SECONDS = 120.0  # between two parts of a body: a dead connection would count as an upload for ever
+
+
+async def read_body(request: Request, *, may_be_empty: bool = False) -> Body:
+    """Read a request's body. Raises InvalidRequestError, or HTTPException 408, 413 or 415.
+
+    JSON is told by its first byte under any other content type than multipart: `curl -d` calls it a form.
+    """
+    kind, charset = _media_type(request)
+    if charset not in ("utf-8", "us-ascii"):
+        raise HTTPException(415, f"the body must be in UTF-8, got {charset!r}")
+    bounded = Request(request.scope, _bounded(time_limited(request.receive)))
+    if kind == "multipart/form-data":
+        return parse_form(await _multipart_items(bounded))
+    data = await bounded.body()
+    if not data.strip():
+        if may_be_empty:
+            return parse_json(b"{}")
+        raise InvalidRequestError('the body is empty; send JSON, such as {"prompt": "a red ball"}')
+    if kind == "application/json" or data.removeprefix(BOM_UTF8).lstrip()[:1] == b"{":
+        return parse_json(data) if len(data) <= PARSED_AT_ONCE else await asyncio.to_thread(parse_json, data)
+    if kind == "application/x-www-form-urlencoded":
+        return parse_form([(name, value) for name, value in (await bounded.form()).multi_items() if isinstance(value, str)])
+    raise HTTPException(415, f"content-type must be application/json or multipart/form-data, got {kind!r}")
+
+
+class _PartsParser(MultiPartParser):
+    """Takes a part for a file if its type says so, also without a file name."""
+
+    def on_headers_finished(self) -> None:
+        part = self._current_part
+        kind = dict(part.item_headers).get(b"content-type", b"").lower()
+        disposition = part.content_disposition or b""
+        if kind.startswith(FILE_KINDS) and b"filename" not in parse_options_header(disposition)[1]:
+            part.content_disposition = disposition + b'; filename="unnamed"'
+        super().on_headers_finished()
+
+
+async def _multipart_items(request: Request) -> list[tuple[str, str | bytes]]:
+    """Return the names and values of a form's parts, without the file fields in which a browser's user chose no file."""
+    try:
+        with temporary_space():
+            form = await _PartsParser(request.headers, request.stream(), max_part_size=MAX_BYTES).parse()
+    except MultiPartException as error:
+        raise InvalidRequestError(f"the body is not a valid form: {error.message}; check its boundary and send it whole") from error
+    items: list[tuple[str, str | bytes]] = []
+    for sent_name, value in form.multi_items():
+        name = sent_name.replace("%22", '"')  # as browsers and HTTP clients write a quotation mark
+        if isinstance(value, str):
+            items.append((name, value))
+        elif value.filename or value.size:
+            items.append((name, await value.read()))
+    await form.close()
+    return items
+
+
+def _media_type(request: Request) -> tuple[str, str]:
+    """Return the body's content type and charset."""
+    kind, options = parse_options_header(request.headers.get("content-type") or "none/none")
+    charset = options.get(b"charset", b"utf-8").decode("latin-1").lower()
+    return kind.decode("latin-1"), charset.replace("utf8", "utf-8")
+
+
+def read_ids(body: Body) -> list[str]:
+    """Return the ids of a JSON body. Raises InvalidRequestError."""
+    ids = body.fields.get("ids")
+    if not body.is_json or not isinstance(ids, list) or not all(isinstance(each, str) for each in ids):
+        raise InvalidRequestError(f'ids must be a list of texts, got {str(ids)[:60]}; send JSON: {{"ids": ["video_0123…"]}}', field="ids")
+    if unknown := sorted(body.fields.keys() - {"ids"}):
+        raise InvalidRequestError(f"{unknown[0][:60]} is not a field of this body; send ids alone", field=unknown[0][:60])
+    return ids
+
+
+def time_limited(receive: Receive) -> Receive:
+    """Let the reading of a body raise HTTPException 408 when its client falls silent."""
+
+    async def receive_in_time() -> Message:
+        try:
+            async with asyncio.timeout(SILENT_SECONDS):
+                return await receive()
+        except TimeoutError as error:
+            message = f"no part of the body has come for {SILENT_SECONDS:g} s; send the request again"
+            raise HTTPException(408, message) from error
+
+    return receive_in_time
+
+
+def _bounded(receive: Receive) -> Receive:
+    size = 0
+
+    async def receive_within_limit() -> Message:
+        nonlocal size
+        message = await receive()
+        size += len(message.get("body", b""))
+        if size > MAX_BYTES:
+            raise HTTPException(413, f"the body must be at most {MAX_BYTES} bytes; send smaller files")
+        return message
+
+    return receive_within_limit

@@ -1,0 +1,65 @@
+"""Answer while a job runs: with its events, or with the bytes of its video."""
+
+import asyncio
+import base64
+import json
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import aclosing
+
+from fastapi.responses import StreamingResponse
+from fastapi.sse import format_sse_event
+from starlette.types import Send
+
+from aiprod_components.errors import AiprodError
+from deployments.service.streaming import Piece
+from deployments.service.videos import Event, VideoEvent
+
+HEARTBEAT_SECONDS = 15.0
+
+
+class StreamResponse(StreamingResponse):
+    """Sends pieces. If their source fails, the answer is left without its end: any client then sees that the video is cut off."""
+
+    def __init__(self, first: Piece, rest: AsyncGenerator[Piece, None]) -> None:
+        super().__init__((), media_type=first.media_type, headers={"cache-control": "no-store", "x-accel-buffering": "no"})
+        self._first, self._rest = first, rest
+
+    async def stream_response(self, send: Send) -> None:
+        async with aclosing(self._rest) as rest:
+            await send({"type": "http.response.start", "status": self.status_code, "headers": self.raw_headers})
+            piece: Piece | None = self._first
+            while piece is not None:
+                await send({"type": "http.response.body", "body": piece.data, "more_body": True})
+                try:
+                    piece = await anext(rest, None)
+                except AiprodError:  # whoever asks again is told why
+                    return
+        await send({"type": "http.response.body", "body": b"", "more_body": False})
+
+
+async def event_stream(first: Event, events: AsyncGenerator[Event, None]) -> AsyncIterator[bytes]:
+    """Format server-sent events, with a comment every HEARTBEAT_SECONDS so that proxies keep the connection.
+
+    FastAPI's EventSourceResponse has heartbeats too, but under Ray Serve it can raise when a client hangs up.
+    """
+    async with aclosing(events) as source:
+        event: Event | None = first
+        while event is not None:
+            yield format_sse_event(event=event.kind, data_str=_as_json(event))
+            coming = asyncio.ensure_future(anext(source, None))
+            try:
+                while not (await asyncio.wait([coming], timeout=HEARTBEAT_SECONDS))[0]:
+                    yield format_sse_event(comment="still here")
+                event = coming.result()
+            except AiprodError:  # whoever asks again is told why
+                return
+            finally:
+                coming.cancel()  # it must have ended before its source can be closed
+                await asyncio.wait([coming])
+
+
+def _as_json(event: Event) -> str:
+    if isinstance(event, VideoEvent):
+        return json.dumps(event.data, ensure_ascii=False)
+    picture = base64.b64encode(event.data).decode()
+    return json.dumps({"image": f"data:{event.media_type};base64,{picture}"})

@@ -1,0 +1,47 @@
+"""a Video -> the headers that describe it, where the answer's body is its file"""
+
+import json
+from collections.abc import Sequence
+
+from deployments.service.answers import StageLine, Video
+
+# The headers of a video file that `POST /v1/videos/sync` returns.
+FILE_HEADERS = {
+    "x-aiprod-video-id": "The video's id.",
+    "x-aiprod-seed": "Its seed.",
+    "x-aiprod-pipeline": "Its pipeline.",
+    "x-aiprod-frames-sha256": "SHA-256 of the decoded frames.",
+    "x-aiprod-warnings": "The video's `warnings` as a JSON list in ASCII, long ones shortened. Absent without any.",
+    "server-timing": "Milliseconds of each step, of waiting for replicas (`queue`), and in total.",
+}
+MOST_WARNINGS = 2000  # characters: proxies refuse an answer whose headers exceed some kilobytes
+
+
+def video_headers(video: Video, *, seconds: float) -> dict[str, str]:
+    """Return the values of FILE_HEADERS."""
+    warnings = {"x-aiprod-warnings": _as_header(video["warnings"])} if video["warnings"] else {}
+    return {
+        **warnings,
+        "server-timing": _server_timing(video["stages"], seconds=seconds),
+        "x-aiprod-video-id": video["id"],
+        "x-aiprod-seed": str(video["seed"]),
+        "x-aiprod-pipeline": video["pipeline"],
+        "x-aiprod-frames-sha256": video["frames_sha256"] or "",
+    }
+
+
+def _as_header(texts: Sequence[str]) -> str:
+    """Return texts as JSON, whose escapes are ASCII; the longest are cut until it fits."""
+    header = json.dumps(texts)
+    length = MOST_WARNINGS
+    while len(header) > MOST_WARNINGS and length:
+        length //= 2
+        header = json.dumps([text if len(text) <= length else f"{text[:length]}…" for text in texts])
+    return header
+
+
+def _server_timing(receipts: Sequence[StageLine], *, seconds: float) -> str:
+    """A `server-timing` header in milliseconds: each step, the time that steps waited for a replica, and the whole request."""
+    steps = [f'{receipt["step"]};dur={receipt["run_seconds"] * 1000:.1f};desc="{receipt["stage"]}"' for receipt in receipts]
+    queue = sum(receipt["queued_seconds"] for receipt in receipts)
+    return ", ".join([*steps, f"queue;dur={queue * 1000:.1f}", f"total;dur={seconds * 1000:.1f}"])

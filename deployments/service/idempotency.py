@@ -1,0 +1,26 @@
+"""Check idempotency keys, and recognize the request that a key was first sent with."""
+
+import hashlib
+import json
+
+from aiprod_components.errors import InvalidRequestError
+from deployments.service.reading.body import Body
+
+FIELD = "idempotency-key"
+LONGEST_KEY = 255
+
+
+def check_key(key: str) -> None:
+    """Raise InvalidRequestError for a key that cannot be stored."""
+    if not 1 <= len(key) <= LONGEST_KEY:
+        message = f"{FIELD} must have 1 to {LONGEST_KEY} characters, got {len(key)}"
+        raise InvalidRequestError(message, field=FIELD)
+    if "\0" in key:  # a message of CreateVideos can have it, and PostgreSQL cannot store it
+        raise InvalidRequestError(f"{FIELD} contains the character NUL; leave it out", field=FIELD)
+
+
+def hash_request(operation: str, body: Body) -> str:
+    """Hash a request. The order of its fields does not matter."""
+    files = {name: hashlib.sha256(data).hexdigest() for name, data in body.files.items()}
+    text = json.dumps([operation, body.fields, files], sort_keys=True)
+    return hashlib.sha256(text.encode()).hexdigest()

@@ -1,0 +1,43 @@
+"""Check a request for a page of videos, files or batches, and make its answer."""
+
+from collections.abc import Mapping
+from typing import Generic, Literal, TypeVar
+
+from typing_extensions import TypedDict
+
+from aiprod_components.errors import InvalidRequestError, shown
+
+USUAL_LIMIT = 20
+MOST_LISTED = 100
+
+Item = TypeVar("Item", bound=Mapping[str, object])
+
+
+class Page(TypedDict, Generic[Item]):
+    """A page, sorted by creation time. Pass `last_id` as `after` to get the next, even if that item was deleted within a week."""
+
+    object: Literal["list"]
+    data: list[Item]
+    first_id: str | None
+    last_id: str | None
+    has_more: bool
+
+
+def check_page(after: str | None, limit: int, order: str = "desc", *, most: int = MOST_LISTED) -> None:
+    """Raise InvalidRequestError unless these parameters can name a page."""
+    if not 1 <= limit <= most:
+        raise InvalidRequestError(f"limit must be 1 to {most}, got {limit}", field="limit")
+    if order not in ("asc", "desc"):
+        raise InvalidRequestError(f"order must be asc or desc, got {shown(order)}", field="order")
+    if after is not None and "\0" in after:  # PostgreSQL cannot compare it
+        raise InvalidRequestError(f"after must be a page's last_id, got {shown(after)}", field="after")
+
+
+def page_of(items: list[Item], *, has_more: bool) -> Page[Item]:
+    return {
+        "object": "list",
+        "data": items,
+        "first_id": str(items[0]["id"]) if items else None,
+        "last_id": str(items[-1]["id"]) if items else None,
+        "has_more": has_more,
+    }
