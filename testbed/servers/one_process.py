@@ -5,7 +5,6 @@ import time
 from pathlib import Path
 from typing import Any
 
-from deployments.service.request_reader import RequestReader
 from sqlalchemy import select
 
 from aiprod_components.families.base import Family
@@ -15,6 +14,7 @@ from deployments.jobs.tables import jobs, kept_steps, result_owners
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import Order
 from deployments.results.index import STEPS, Key, ResultIndex, Role
+from deployments.service.reading.request_reader import RequestReader
 from deployments.stage.replica import Replica, SharedReplica, StageReplica
 from testbed.servers.api import make_api
 from testbed.servers.serve_stand_in import ServeStandIn

@@ -11,6 +11,7 @@ import asyncio
 import threading
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
@@ -24,7 +25,9 @@ from deployments.dispatcher.dispatcher import Dispatcher
 from deployments.head.cluster import Cluster
 from deployments.head.survey import Survey
 from deployments.messages.weights import StageWeights
-from testbed.servers.api import Api
+from deployments.service.reading.request_reader import RequestReader
+from deployments.service.videos import Dispatchers
+from testbed.servers.api import READER, Api, make_api
 from testbed.servers.serve_calls import Deployment, Process, Request
 
 HOST = "shared"  # the application of the shared process
@@ -76,8 +79,8 @@ class ServeStandIn(Cluster):
         process.run(dispatcher.reconfigure(config))
         return process
 
-    def connect(self, api: Api) -> Api:
-        """Let an API tell the dispatchers of new and cancelled jobs, as the ingress does."""
+    def make_api(self, folder: Path, reader: RequestReader = READER, **settings: Any) -> Api:
+        """Make an API that tells the dispatchers of new and cancelled jobs, as the ingress does."""
 
         async def wake() -> None:
             self.dispatchers.wake.remote()
@@ -86,9 +89,7 @@ class ServeStandIn(Cluster):
             with suppress(RayError, RayServeException):
                 await self.dispatchers.broadcast("cancel", job_id).results_async()
 
-        api.service._dispatchers.wake = wake
-        api.service._dispatchers.cancel = cancel
-        return api
+        return make_api(folder, reader, dispatchers=Dispatchers(wake, cancel), **settings)
 
     def shutdown(self) -> None:
         """Stop the processes that have threads of their own, dispatchers first, and delete all deployments."""

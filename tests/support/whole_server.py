@@ -17,7 +17,6 @@ from deployments.dispatcher import retry_rules
 from deployments.moderation.moderator import Moderator
 from deployments.service.reading.request_reader import RequestReader
 from deployments.stage import progress
-from testbed.servers.api import make_api
 from testbed.servers.one_process import Replicas
 from tests.support.api.databases import add_empty_database
 from tests.support.api.grpc.serving import serving_grpc
@@ -50,14 +49,14 @@ class WholeServer:
         settings = {"rate": "100000/second", **settings, "families": [replicas.args]}
         reader = RequestReader({replicas.family.name: replicas.family})
         add_empty_database(folder)
-        self.api = self.cluster.connect(make_api(folder, reader, **settings))
+        self.api = self.cluster.make_api(folder, reader, **settings)
         stack.callback(self.cluster.shutdown)
         self._deploy()
         self.server = Server(self.api)
         self.server.start()
         stack.callback(self.server.stop)
         key = self.api.key("a") if self.api.args.keys else None
-        address = stack.enter_context(serving_grpc(self.cluster.connect(make_api(folder, reader, **settings))))
+        address = stack.enter_context(serving_grpc(self.cluster.make_api(folder, reader, **settings)))
         self.http = self.http_of("a")
         self.client = stack.enter_context(Client(self.server.url, api_key=key))
         self.grpc = stack.enter_context(GrpcClient(address, api_key=key))

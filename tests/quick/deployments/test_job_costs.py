@@ -23,7 +23,6 @@ from deployments.dispatcher import retry_rules
 from deployments.dispatcher.dispatcher import Dispatcher
 from deployments.service import watching
 from deployments.stage import progress, replica, reporter, step_cache
-from testbed.servers.api import make_api
 from testbed.servers.serve_stand_in import ServeStandIn
 from tests.support.api.databases import add_empty_database
 from tests.support.stage_classes import stand_in
@@ -118,7 +117,7 @@ def running(tmp_path, monkeypatch):
     cluster = world.cluster
     world.stages = {name: replica.StageReplica(FAMILY, name, cluster) for name in USED}
     add_empty_database(tmp_path)
-    api = cluster.connect(make_api(tmp_path))
+    api = cluster.make_api(tmp_path)
     dispatcher = world.dispatcher = Dispatcher(api.args, cluster=cluster)
     for storage in (api.storage, dispatcher.storage):
         event.listen(storage.database.engine, "begin", world.begin)
