@@ -55,9 +55,11 @@ def test_only_lost_work_counts_against_a_batch():
 
 def test_a_result_that_cannot_be_written_fails_its_job_and_frees_its_slot(tmp_path, monkeypatch):
     monkeypatch.setattr(stages_here, "FINDINGS", (Finding("cut", float("nan"), ""),))
+    stages = Stages()
+    stages.late_by = 1.0  # as from a replica, whose last report comes with the result
 
     async def work():
-        async with working(ApiArgs(families=[{"name": "miniature"}], data=str(tmp_path)), Stages(), monkeypatch, slots=1) as dispatcher:
+        async with working(ApiArgs(families=[{"name": "miniature"}], data=str(tmp_path)), stages, monkeypatch, slots=1) as dispatcher:
             return [await ended(dispatcher, job) for job in [ask(dispatcher, number, seed=number) for number in range(2)]]
 
     assert [(job.error["code"], "not finite" in job.error["message"]) for job in asyncio.run(work())] == [("internal", True)] * 2
