@@ -77,6 +77,7 @@ loadtest: $(DEVELOPMENT)  ## two minutes of traffic scaled to this machine: buil
 bench: $(DEVELOPMENT)  ## measure the speed on this machine, in about an hour: docs/speed.md; SGLANG=PROGRAM measures that too
 	$(BIN)/python -m benchmarks.control_plane costs
 	$(BIN)/python -m benchmarks.control_plane queue
+	$(BIN)/python -m benchmarks.control_plane tenants
 	$(BIN)/python -m benchmarks.control_plane load
 	$(BIN)/python -m benchmarks.servers
 	$(if $(SGLANG),$(BIN)/python -m benchmarks.rivals --sglang $(SGLANG))

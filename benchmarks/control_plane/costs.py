@@ -50,10 +50,14 @@ def main() -> None:
 @contextmanager
 def database_server() -> Iterator[str]:
     """Run a PostgreSQL that waits for its disk, and give its URL."""
+    with running_postgres(postgres_programs(), **DURABLE) as postgres:
+        yield postgres.url()
+
+
+def postgres_programs() -> Path:
     if (programs := find_programs()) is None:
         sys.exit("PostgreSQL is not installed; install it, as by: apt-get install postgresql")
-    with running_postgres(programs, **DURABLE) as postgres:
-        yield postgres.url()
+    return programs
 
 
 def _measure(make: Callable[..., None], walk: Callable[[int], None], *, jobs: int, repeats: int) -> dict[str, Any]:

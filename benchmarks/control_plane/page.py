@@ -16,8 +16,17 @@ Jobs of six steps whose stages return at once, by `POST /v1/videos/sync`, in tur
 QUEUE = """
 ## A long queue
 
-Milliseconds in the job store, with ten tenants; one look serves {watched} watchers. The count of places runs in the background, for at
+Milliseconds in the job store, with ten tenants; one look serves {watched} watchers. The count of positions runs in the background, for at
 most a thirtieth of the time. {measured}
+
+"""
+TENANTS = """
+## Tenants side by side
+
+Creating or claiming a job locks only rows of its tenant. Here {tenants} tenants each create one job after the other for {seconds:g} s,
+while {dispatchers} dispatchers claim them. Each commit that has written holds its locks for {delay} ms more, because PostgreSQL waits for a
+delayed standby. In the first row, every such transaction also takes one lock that all share. However claims are grouped, such a
+lock admits at most {ceiling:.0f} jobs a second. The command is `python -m benchmarks.control_plane tenants`. {measured}
 
 """
 LOAD = """
@@ -39,17 +48,17 @@ replica of each to survive a loss.
 
 """
 FIRST = """
-A dispatcher gives way first, since it is one Python thread, and more replicas mend that. What cannot be multiplied is one row of the
-database, which each creation and each claim locks. With the times of the long queue above, the two together fill it at about {rate:.0f}
-jobs a second; a slower disk or network lowers that. Beyond it, divide tenants among clusters with a database each. No run had more than
-eight dispatchers, so the limits of Ray's head are not known.
+A dispatcher gives way first, since it is one Python thread, and more replicas mend that. No lock is shared by all jobs. The creations
+of one tenant do wait for each other: with the times of the long queue above, a tenant can create about {rate:.0f} jobs a second, and a
+slower disk or network lowers that. No run had more than eight dispatchers, so the limits of Ray's head are not known.
 """
 GPU_SECONDS, BUSY = 30, 0.5
 
 
 def sections() -> str:
     costs, queue = read("control_plane"), read("control_plane_queue")
-    return _costs(costs) + _queue(queue) + _load(read("control_plane_load")) + _needs(costs, queue)
+    tenants = _tenants(read("control_plane_tenants"))
+    return _costs(costs) + _queue(queue) + tenants + _load(read("control_plane_load")) + _needs(costs, queue)
 
 
 def _costs(result: Mapping[str, Any]) -> str:
@@ -68,13 +77,23 @@ def _costs(result: Mapping[str, Any]) -> str:
 
 
 def _queue(result: Mapping[str, Any]) -> str:
-    kinds = {"create": "create", "place": "place", "claim": "claim", "finish": "finish", "watch": "look", "count": "count of places"}
+    kinds = {"create": "create", "place": "position", "claim": "claim", "finish": "finish", "watch": "look", "count": "count of positions"}
     rows = [
         (database, f"{int(length):,}", *(f"{times[kind]:.1f}" for kind in kinds))
         for database, lengths in result["milliseconds"].items()
         for length, times in lengths.items()
     ]
     return QUEUE.format(**result, measured=measured(result)) + table(("", "waiting", *kinds.values()), rows)
+
+
+def _tenants(result: Mapping[str, Any]) -> str:
+    one_lock, *_ = rates = [min(case["created"], case["claimed"]) for case in result["cases"].values()]
+    rows = [
+        (name, f"{case['created']:.0f}", f"{case['claimed']:.0f}", f"{case['fewest']:.0f} to {case['most']:.0f}", f"{rate / one_lock:.1f}")
+        for (name, case), rate in zip(result["cases"].items(), rates, strict=True)
+    ]
+    text = TENANTS.format(**result, ceiling=1000 / result["delay"], measured=measured(result))
+    return text + table(("", "created a second", "claimed a second", "claimed of one tenant", "relative"), rows)
 
 
 def _load(result: Mapping[str, Any]) -> str:
@@ -96,4 +115,4 @@ def _needs(costs: Mapping[str, Any], queue: Mapping[str, Any]) -> str:
         for gpus in (100, 1000, 10_000)
     ]
     heads = ("GPUs", "jobs a second", "ingresses", "dispatchers", "PostgreSQL's cores", "transactions a second")
-    return NEEDS.format(seconds=GPU_SECONDS) + table(heads, rows) + FIRST.format(rate=1000 / (longest["create"] + longest["claim"]))
+    return NEEDS.format(seconds=GPU_SECONDS) + table(heads, rows) + FIRST.format(rate=1000 / longest["create"])

@@ -12,7 +12,7 @@ claimed, so no tag changes when a waiting job is cancelled.
 """
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
@@ -104,11 +104,17 @@ def _fill(
         left -= 1
     has_room = bool(+free) and started.total() < most
     if left or not has_room:
-        return list(turns.values())
+        return [_behind_others(turn, turns.values()) for turn in turns.values()]
     # A busy period ends, and all start equally. Else a tenant that had used an idle machine
     # would later wait behind another's whole backlog.
     end = max([queue.last_finish_tag, *tags.values()])
     return [replace(turn, virtual_time=end) for turn in turns.values()]
+
+
+def _behind_others(turn: Turn, turns: Iterable[Turn]) -> Turn:
+    """Keep a turn's virtual time from passing the others, which may commit later and would lose their share."""
+    starts = [other.start_tag for other in turns if other is not turn]
+    return replace(turn, virtual_time=min([turn.virtual_time, *starts]))
 
 
 def _next_jobs(

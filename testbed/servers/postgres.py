@@ -39,7 +39,12 @@ class Postgres:
         self._execute(sql.SQL("CREATE SCHEMA {}").format(sql.Identifier(name)))
         return f"{self.url()}&options=-csearch_path%3D{name}"
 
-    def _execute(self, statement: sql.Composed) -> None:
+    def configure(self, name: str, value: str) -> None:
+        """Change a setting of the running server."""
+        self._execute(sql.SQL("ALTER SYSTEM SET {} = {}").format(sql.Identifier(name), value))
+        self._execute(sql.SQL("SELECT pg_reload_conf()"))
+
+    def _execute(self, statement: sql.SQL | sql.Composed) -> None:
         with psycopg.connect(f"host={self.folder} user=postgres dbname=postgres", autocommit=True) as connection:
             connection.execute(statement)
 
@@ -57,15 +62,43 @@ def running_postgres(programs: Path, **changed: str) -> Iterator[Postgres]:
         folder, data, as_owner = Path(name), Path(name) / "data", hand_over(Path(name))
         initdb = [*as_owner, programs / "initdb", "-D", data, "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-locale", "--no-sync"]
         subprocess.run(initdb, check=True, capture_output=True, cwd=folder)
-        settings = [word for name, value in (HASTY | changed).items() for word in ("-c", f"{name}={value}")]
-        server = [*as_owner, programs / "postgres", "-D", data, "-k", folder, *settings]
-        with (folder / "log").open("w") as log, subprocess.Popen(server, text=True, stdout=log, stderr=log, cwd=folder) as process:
+        with _serving(programs, folder, as_owner, HASTY | changed):
+            yield Postgres(folder)
+
+
+@contextmanager
+def delayed_commits(programs: Path, primary: Postgres, *, milliseconds: int) -> Iterator[None]:
+    """Let each commit that has written wait, with its locks held, for a standby that applies it so much later.
+
+    The primary must run with `synchronous_commit` at `remote_apply`.
+    """
+    with tempfile.TemporaryDirectory(prefix="pg", dir="/tmp") as name:
+        folder = Path(name)
+        as_owner = hand_over(folder)
+        source = ["-h", primary.folder, "-U", "postgres", "--checkpoint=fast"]
+        copy = [*as_owner, programs / "pg_basebackup", *source, "-D", folder / "data", "--write-recovery-conf", "--no-sync"]
+        subprocess.run(copy, check=True, capture_output=True, cwd=folder)
+        # A standby needs at least as many connections as its primary.
+        settings = {"recovery_min_apply_delay": f"{milliseconds}ms", "max_connections": "200"}
+        with _serving(programs, folder, as_owner, HASTY | settings):
+            primary.configure("synchronous_standby_names", "*")
             try:
-                _wait_for(folder, process)
-                yield Postgres(folder)
+                yield
             finally:
-                process.send_signal(signal.SIGQUIT)  # at once: nobody will need the data
-                process.wait(PATIENCE)
+                primary.configure("synchronous_standby_names", "")
+
+
+@contextmanager
+def _serving(programs: Path, folder: Path, as_owner: list[str], settings: dict[str, str]) -> Iterator[None]:
+    options = [word for name, value in settings.items() for word in ("-c", f"{name}={value}")]
+    server = [*as_owner, programs / "postgres", "-D", folder / "data", "-k", folder, *options]
+    with (folder / "log").open("w") as log, subprocess.Popen(server, text=True, stdout=log, stderr=log, cwd=folder) as process:
+        try:
+            _wait_for(folder, process)
+            yield
+        finally:
+            process.send_signal(signal.SIGQUIT)  # at once: nobody will need the data
+            process.wait(PATIENCE)
 
 
 def _wait_for(folder: Path, process: "subprocess.Popen[str]") -> None:

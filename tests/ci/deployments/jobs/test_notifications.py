@@ -3,19 +3,21 @@
 import asyncio
 from dataclasses import replace
 
+import pytest
 from sqlalchemy import text
 
 from aiprod_components.errors import DatabaseUnavailableError
 from deployments.config.settings import ApiArgs, QueueArgs
+from deployments.dispatcher import claim_loop
 from deployments.dispatcher import dispatcher as dispatching
 from deployments.jobs import notifications
+from deployments.jobs.database import open_database
 from deployments.jobs.notifications import CHANGED, QUEUED, Listener
 from deployments.jobs.records import Claim
 from deployments.jobs.store import JobStore
 from deployments.service import watching
 from testbed.servers.api import make_api
-from tests.support.deployments.jobs.fixtures import empty
-from tests.support.deployments.jobs.samples import LEASE, claim, create, delete
+from tests.support.deployments.jobs.samples import LEASE, claim, create
 from tests.support.deployments.stages_here import Stages, ask, ended, working
 
 
@@ -25,31 +27,42 @@ async def until(condition):
             await asyncio.sleep(0.01)
 
 
-def test_what_a_client_would_see_is_announced_and_a_cut_connection_is_made_anew(server_database, monkeypatch):
+def only_listens(claims):
+    return claims.listener.is_listening and not claims._may_find_jobs
+
+
+def test_what_a_client_would_see_is_announced_and_a_cut_connection_is_made_anew(postgres, monkeypatch):
     monkeypatch.setattr(notifications, "RECONNECT_SECONDS", 0.01)
-    empty(server_database)
-    store, heard = JobStore(server_database, QueueArgs()), {QUEUED: [], CHANGED: []}
+    database = open_database(postgres.create_database("announced"))  # other tests' notifications may still be on their way
+    store, heard = JobStore(database, QueueArgs()), {QUEUED: [], CHANGED: []}
 
     async def run():
         for channel, payloads in heard.items():
-            Listener(server_database, channel, payloads.append).start()
+            Listener(database, channel, payloads.append).start()
         await until(lambda: all(heard.values()))
-        job, held = create(store), Claim.of(claim(store))
+        job = create(store)
+        held = Claim.of(claim(store))
         assert store.pin(held, "weights") and store.heartbeat([held], LEASE)
-        assert store.report(held) and store.release(held) and delete(store, job.tenant, job.id)
-        await until(lambda: len(heard[CHANGED]) == 4 and len(heard[QUEUED]) == 3)
-        with server_database.write() as connection:
+        assert store.report_all({held: ({}, [])})
+        await until(lambda: len(heard[CHANGED]) == 2 and len(heard[QUEUED]) == 2)
+        assert store.release(held)
+        await until(lambda: len(heard[CHANGED]) == 3 and len(heard[QUEUED]) == 3)
+        assert store.cancel(job.tenant, job.id)
+        await until(lambda: len(heard[CHANGED]) == 4)
+        with database.write() as connection:
             connection.execute(text("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE query LIKE 'LISTEN%'"))
         await until(lambda: len(heard[CHANGED]) == 5 and len(heard[QUEUED]) == 4)
         return job.id
 
     job_id = asyncio.run(run())
+    database.close()
     assert heard == {QUEUED: [None, "", "", None], CHANGED: [None, job_id, job_id, job_id, None]}
 
 
 def test_a_job_is_claimed_and_its_end_is_seen_without_a_poll_or_a_call(postgres, tmp_path, monkeypatch):
-    for module in (watching, dispatching):
+    for module in (watching, claim_loop):
         monkeypatch.setattr(module, "SURE_SECONDS", 600)
+    monkeypatch.setattr(dispatching, "SURVEY_SECONDS", 600)
     monkeypatch.setattr(dispatching, "POLL_SECONDS", 0.02)
     api = make_api(tmp_path, database=postgres.create_database("notified"))
 
@@ -58,7 +71,7 @@ def test_a_job_is_claimed_and_its_end_is_seen_without_a_poll_or_a_call(postgres,
 
     async def run():
         async with working(api.args, Stages(hold), monkeypatch) as dispatcher:
-            await until(lambda: dispatcher._queued.is_listening and dispatcher._looked_at and not dispatcher._some_wait)
+            await until(lambda: only_listens(dispatcher._claims))
             caller = await api.service.authenticate(None, scope="read")
             video_id = ask(dispatcher, 1)
             return await asyncio.wait_for(api.service.ended(video_id, caller=replace(caller, tenant="a")), 60)
@@ -66,22 +79,25 @@ def test_a_job_is_claimed_and_its_end_is_seen_without_a_poll_or_a_call(postgres,
     assert asyncio.run(run()).status == "completed"
 
 
-def test_a_job_is_claimed_although_the_claim_after_its_notification_failed(postgres, tmp_path, monkeypatch):
-    monkeypatch.setattr(dispatching, "SURE_SECONDS", 600)
+@pytest.mark.parametrize("method", ["look", "claim_turn"])
+def test_a_job_is_claimed_although_the_claim_after_its_notification_failed(method, postgres, tmp_path, monkeypatch):
+    monkeypatch.setattr(claim_loop, "SURE_SECONDS", 600)
+    monkeypatch.setattr(dispatching, "SURVEY_SECONDS", 600)
     for pause in ("POLL_SECONDS", "RETRY_SECONDS"):
         monkeypatch.setattr(dispatching, pause, 0.02)
-    args = ApiArgs.model_validate({"families": [{"name": "miniature"}], "data": str(tmp_path), "database": postgres.create_schema("again")})
+    args = ApiArgs.model_validate({"families": [{"name": "miniature"}], "data": str(tmp_path), "database": postgres.create_schema(method)})
 
     async def run():
         async with working(args, Stages(), monkeypatch) as dispatcher:
-            await until(lambda: dispatcher._queued.is_listening and dispatcher._looked_at and not dispatcher._some_wait)
-            jobs, claim_some = dispatcher.storage.jobs, dispatcher.storage.jobs.claim_some
+            await until(lambda: only_listens(dispatcher._claims))
+            jobs = dispatcher.storage.jobs
+            real = getattr(jobs, method)
 
             def away_once(*arguments):
-                monkeypatch.setattr(jobs, "claim_some", claim_some)
+                monkeypatch.setattr(jobs, method, real)
                 raise DatabaseUnavailableError("away")
 
-            monkeypatch.setattr(jobs, "claim_some", away_once)
+            monkeypatch.setattr(jobs, method, away_once)
             return await ended(dispatcher, ask(dispatcher, 1))
 
     assert asyncio.run(run()).status == "completed"

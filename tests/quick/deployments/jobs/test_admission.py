@@ -9,7 +9,7 @@ from deployments.jobs.records import Claim
 from deployments.jobs.store import JobStore
 from deployments.jobs.tables import spending
 from deployments.jobs.tenants import Tenant, TenantStore
-from tests.support.deployments.jobs.samples import AT_ONCE, LOST, at_once, claim, create, delete, new_job
+from tests.support.deployments.jobs.samples import AT_ONCE, LOST, at_once, claim, create, delete, multiply, new_job
 
 
 def test_another_body_with_the_same_key_is_refused(store):
@@ -59,6 +59,21 @@ def test_the_queue_of_all_is_full_for_everybody(database):
     create(store, "bob")
     with pytest.raises(QueueFullError, match="2 videos are waiting"):
         store.create(new_job("eve"))
+
+
+def test_the_queue_of_all_is_exceeded_by_a_hundredth_for_each_ingress_at_most(database):
+    ingresses = [JobStore(database, QueueArgs(max_queued_of_all=300)) for _ in range(2)]
+    counted = [create(store) for store in ingresses]
+    multiply(database, counted[0], 298)
+    for store in ingresses:
+        with pytest.raises(QueueFullError):
+            [create(store, "bob") for _ in range(4)]
+
+
+def test_the_queue_of_all_is_exceeded_by_one_job_of_each_other_tenant_at_most(database):
+    store = JobStore(database, QueueArgs(max_queued_of_all=3))
+    answers = at_once(lambda number: store.create(new_job(f"tenant{number % 2}")))
+    assert sum(isinstance(answer, tuple) for answer in answers) in (3, 4)
 
 
 def test_a_tenants_own_limits_go_before_the_usual_ones(database):

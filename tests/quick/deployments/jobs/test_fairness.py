@@ -11,6 +11,7 @@ from deployments.config.settings import QueueArgs
 from deployments.jobs.records import Claim, Job
 from deployments.jobs.store import JobStore
 from deployments.jobs.tenants import Tenant, TenantStore
+from deployments.scheduling.standing import JobClass
 from tests.support.deployments.jobs.fixtures import empty
 from tests.support.deployments.jobs.samples import AT_ONCE, FAMILIES, LEASE, LOST, at_once, claim, create, multiply, pass_time, running
 
@@ -20,6 +21,16 @@ LIMITS = QueueArgs()
 def serve(store, number):
     """The tenants of the next jobs."""
     return [claim(store).tenant for _ in range(number)]
+
+
+def look(store, interactive, batch=0):
+    """The turns for so many free slots of each class."""
+    slots = {JobClass.INTERACTIVE: {"miniature": interactive}, JobClass.BATCH: {"miniature": batch}}
+    return store.look(slots, frozenset()).turns
+
+
+def take(store, turns):
+    return [job for turn in turns for job in store.claim_turn(turn, "one", LEASE, frozenset())]
 
 
 def test_a_newcomer_is_next_behind_a_thousand_jobs_of_another(store, database):
@@ -65,6 +76,57 @@ def test_backlogged_tenants_never_drift_apart_by_more_than_a_job_each(store, dat
             assert abs(got[one] - got[other]) <= largest / weights[one] + largest / weights[other]
 
 
+def test_shares_hold_within_the_tolerance_when_dispatchers_commit_in_any_order(store, database):
+    draw = random.Random(7)
+    weights = {"ada": 1.0, "bob": 4.0, "eve": 2.0}
+    for tenant, weight in weights.items():
+        TenantStore(database).put(Tenant(tenant, weight=weight))
+        multiply(database, create(store, tenant), 150)
+    slots = 2
+    dispatchers = [[], [], []]
+    got = Counter()
+    while got.total() < 140:
+        turns = draw.choice(dispatchers)
+        if turns:
+            got.update(job.tenant for job in take(store, [turns.pop(draw.randrange(len(turns)))]))
+        else:
+            turns.extend(look(store, slots))
+        shares = [got[tenant] / weight for tenant, weight in weights.items()]
+        assert max(shares) - min(shares) <= 2 + slots * len(dispatchers)
+
+
+def test_several_slots_are_filled_with_the_front_of_the_queue(store):
+    draw = random.Random(4)
+    for _ in range(20):
+        create(store, draw.choice(["ada", "bob", "eve"]), cost=draw.randint(1, 8), priority=draw.randint(-5, 5))
+    front = {job.id for job in store.queue_order()[:9]}
+    assert {job.id for job in take(store, look(store, 9))} == front
+
+
+def test_a_batchs_job_is_claimed_only_while_an_interactive_slot_stays_free(store):
+    create(store, deadline=2e9, priority=100)
+    create(store, "bob")
+    assert [turn.job_class for turn in look(store, 1, batch=1)] == [JobClass.INTERACTIVE]
+    assert [turn.job_class for turn in look(store, 2, batch=1)] == list(JobClass)
+
+
+def test_batches_share_by_weight_and_a_tenants_earliest_deadline_goes_first(store, database):
+    TenantStore(database).put(Tenant("bob", weight=3.0))
+    for tenant, deadline in (("ada", 2e9), ("bob", 4e9), ("bob", 3e9)):
+        multiply(database, create(store, tenant, deadline=deadline), 9)
+    claimed = [job for _ in range(8) for job in take(store, look(store, 1, batch=1))]
+    assert Counter(job.deadline for job in claimed) == {2e9: 2, 3e9: 6}
+
+
+def test_a_tenants_batch_does_not_count_against_its_interactive_jobs(store, database):
+    TenantStore(database).put(Tenant("ada", max_running=1))
+    multiply(database, create(store, deadline=2e9, cost=1000.0), 1)
+    assert len(take(store, look(store, 1, batch=2))) == 1
+    create(store)
+    create(store, "bob")
+    assert serve(store, 2) == ["ada", "bob"]
+
+
 def test_an_absent_tenant_collects_no_turns(store, database):
     create(store, "bob")
     multiply(database, create(store), 20)
@@ -78,6 +140,14 @@ def test_work_on_an_idle_machine_does_not_count_later(store, database):
     serve(store, 1)
     assert store.claim("nobody", LEASE, FAMILIES) is None  # the queue is empty
     multiply(database, create(store), 999)
+    create(store, "bob")
+    assert "bob" in serve(store, 2)
+
+
+def test_a_claim_that_empties_the_queue_and_leaves_a_slot_resets_the_accounts(store, database):
+    create(store, "bob", cost=1000.0)
+    take(store, look(store, 2))
+    multiply(database, create(store), 9)
     create(store, "bob")
     assert "bob" in serve(store, 2)
 
@@ -98,7 +168,7 @@ def test_a_priority_is_a_head_start_that_waiting_outweighs(store, database):
 def test_a_priority_overtakes_nobody_else(store):
     for tenant, priority in (("ada", 0), ("ada", 0), ("bob", 100), ("bob", 100)):
         create(store, tenant, priority=priority)
-    assert Counter(serve(store, 2)) == {"ada": 1, "bob": 1}
+    assert serve(store, 4) == ["ada", "bob", "ada", "bob"]
 
 
 def test_a_tenant_at_its_limit_of_running_jobs_is_passed_over(store, database):
