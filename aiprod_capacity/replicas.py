@@ -1,6 +1,6 @@
 """calls of a stage -> a replica with room -> turns on its device -> answers
 
-The order of turns and the sizes of batches are decided by the code that real replicas use (`deployments/stage/stage_thread.py`).
+The order of turns and the sizes of batches are decided by the code that real replicas use.
 """
 
 from collections import deque
@@ -10,16 +10,22 @@ from typing import Any
 
 from aiprod_capacity.clock import Clock, Happen
 from aiprod_capacity.model import Line, Visit
+from deployments.scheduling.policy import rank
+from deployments.scheduling.standing import Standing
+from deployments.scheduling.state import History
 from deployments.stage.batch_sizes import BatchSizes
-from deployments.stage.urgency import urgency
+
+# Simulated traffic has one tenant, and its weights stay loaded. So earlier work changes no rank.
+ONE_TENANT = Standing()
+NO_HISTORY = History()
 
 
 @dataclass(slots=True, eq=False)
 class Call:
-    """A job's visit number `place`, with `left` steps of `step_seconds`. Its replica has had it `since` that time."""
+    """A job's visit of that `number`, with `left` steps of `step_seconds`. Its replica has had it `since` that time."""
 
     job: Any
-    place: int
+    number: int
     visit: Visit
     left: int
     step_seconds: float
@@ -27,6 +33,8 @@ class Call:
     since: float = 0.0
     worked: float = 0.0
     replica: "Replica | None" = None
+    standing: Standing = ONE_TENANT
+    place: str = ""
 
     @property
     def expected(self) -> float:
@@ -130,7 +138,7 @@ class Replicas:
         first = calls[0]
         together, steps, seconds = [first], first.left, first.step_seconds
         if len(calls) > 1:
-            ranked = sorted(calls, key=lambda call: -urgency(waited=now - call.since, left=call.expected))
+            ranked = rank(calls, NO_HISTORY, now=now)
             first = ranked[0]
             alike = [call for call in ranked if call.visit.kind == first.visit.kind] if first.visit.shared else [first]
             together = alike[: self._sizes.choose(first.visit.kind, len(alike))]

@@ -38,8 +38,8 @@ class Simulation:
         self._api_clock = self._clocks[1 if model.machines else 0]  # the API runs on the first shared machine
         clocks = [self._clocks[0 if line.machine is None else line.machine + 1] for line in model.lines]
         self._lines = [
-            Replicas(line, clock, self._answer, seed=model.seed * len(clocks) + place)
-            for place, (line, clock) in enumerate(zip(model.lines, clocks, strict=True))
+            Replicas(line, clock, self._answer, seed=model.seed * len(clocks) + number)
+            for number, (line, clock) in enumerate(zip(model.lines, clocks, strict=True))
         ]
         # For each class and visit: the visits that need its result, as often as they use it.
         self._feeds = [
@@ -96,13 +96,13 @@ class Simulation:
             self._api_clock.delay(self._model.overhead.held, now, self._begin, job)
 
     def _begin(self, job: Job, now: float) -> None:
-        for place, visit in enumerate(self._model.jobs[job.kind]):
+        for number, visit in enumerate(self._model.jobs[job.kind]):
             if not visit.inputs:
-                self._send(job, place, now)
+                self._send(job, number, now)
 
-    def _send(self, job: Job, place: int, now: float) -> None:
-        visit = self._model.jobs[job.kind][place]
-        call = Call(job, place, visit, visit.steps, job.seconds[place] / visit.steps)
+    def _send(self, job: Job, number: int, now: float) -> None:
+        visit = self._model.jobs[job.kind][number]
+        call = Call(job, number, visit, visit.steps, job.seconds[number] / visit.steps)
         self._lines[visit.line].clock.delay(visit.hop, now, self._reach, call)
 
     def _reach(self, call: Call, now: float) -> None:
@@ -115,7 +115,7 @@ class Simulation:
         job: Job = call.job
         assert job.missing is not None
         self._leave(call, now)
-        for fed in self._feeds[job.kind][call.place]:
+        for fed in self._feeds[job.kind][call.number]:
             job.missing[fed] -= 1
             if not job.missing[fed]:
                 self._send(job, fed, now)

@@ -59,7 +59,7 @@ class Elastic(Simulation):
         tasks = self._graphs[job.kind].tasks
         turns = {call: turn for call in job.calls if call.replica and (turn := call.replica.turn) and call in turn.calls}
         worked = {call: call.worked + (self.now - turns[call].began if call in turns else 0.0) for call in job.calls}
-        shares = {tasks[call.place].step: seconds / job.seconds[call.place] for call, seconds in worked.items() if seconds}
+        shares = {tasks[call.number].step: seconds / job.seconds[call.number] for call, seconds in worked.items() if seconds}
         return seconds_left(tasks, self._rates, ended=self._ended[job], progress=shares)
 
     def _tick(self, _: None, now: float) -> None:
@@ -80,7 +80,7 @@ class Elastic(Simulation):
         super()._queue(job, now)
 
     def _answer(self, call: Call, now: float) -> None:
-        task = self._graphs[call.job.kind].tasks[call.place]
+        task = self._graphs[call.job.kind].tasks[call.number]
         self._rates.note(task.family, task.stage, units=task.units, seconds=call.worked)
         self._ended[call.job].append(task.step)
         super()._answer(call, now)

@@ -45,6 +45,7 @@ class Card:
         self._away = defaultdict[str, list[tuple[UntypedStorage, UntypedStorage]]](list)  # emptied storages, and their bytes
         self._working = defaultdict[str, dict[bool, int]](dict)  # bytes beside the weights, in the last step and the last other work
         self._family = ""  # whose weights came back last
+        self._copies = 0  # of storages, to and from main memory
         self.swaps, self.moved_at, self.moving_seconds = 0, 0.0, 0.0
 
     def add(self, place: str, stage: Callable[[], Any]) -> None:
@@ -52,12 +53,27 @@ class Card:
         self._stages[place] = stage
 
     @property
+    def is_shared(self) -> bool:
+        return len(self._stages) > 1
+
+    @property
     def _can_move(self) -> bool:
-        return self.memory is not None and len(self._stages) > 1
+        return self.memory is not None and self.is_shared
 
     def free_bytes(self) -> int:
         """Return what this process can still allocate."""
         return self.memory.mem_get_info()[0] + self.memory.memory_reserved() - self.memory.memory_allocated()
+
+    def count_operations(self) -> int | None:
+        """Return a number that grows while the device is given work; None where nothing counts that.
+
+        Nearly every kernel allocates its result. Call this from any thread.
+        """
+        if not hasattr(self.memory, "memory_stats"):
+            return None
+        stats = self.memory.memory_stats(self._device)
+        allocations = stats.get("allocation.all.allocated")  # 0 with `backend:cudaMallocAsync`
+        return allocations + self._copies if allocations else None
 
     def is_ready(self, place: str) -> bool:
         """Return whether a stage can compute without any weights being moved."""
@@ -115,6 +131,7 @@ class Card:
         self.synchronize()  # `offload: group` copies in a stream of its own
         for storage in find_storages(self._stages[place](), self._device):
             self._away[place].append((storage, storage.cpu()))
+            self._copies += 1
             storage.resize_(0)
         size = sum(copy.nbytes() for _, copy in self._away[place])
         self.memory.empty_cache()
@@ -131,6 +148,7 @@ class Card:
             raise
         for storage, copy in self._away.pop(place):
             storage.copy_(copy)
+            self._copies += 1
         log.info("stage %s is back on the device after %.1f s", place, self._end_move(began))
 
     def _end_move(self, began: float) -> float:

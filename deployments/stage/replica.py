@@ -35,7 +35,6 @@ from deployments.messages.envelope import LARGE_BYTES, Sealed, is_small, merge_r
 from deployments.messages.orders import ForJob, KeptStep, Order, Publish, Published
 from deployments.messages.threads import await_thread
 from deployments.messages.weights import StageWeights
-from deployments.scheduling.standing import JobClass
 from deployments.stage.card import Card
 from deployments.stage.core_share import yield_to_later_stages
 from deployments.stage.device import granted_device, granted_room
@@ -47,8 +46,9 @@ from deployments.stage.progress import CallProgress
 from deployments.stage.publish import publish
 from deployments.stage.rank_actors import ranks_here
 from deployments.stage.reporter import JobReporter
-from deployments.stage.stage_thread import StageThread, Turn
+from deployments.stage.stage_thread import StageThread
 from deployments.stage.step_cache import StepCache, is_worth_keeping
+from deployments.stage.turn import Turn
 from deployments.stage.weight_swap import SwappableStage
 from deployments.storage.artifacts import note_key
 from deployments.telemetry.logs import log_context, logger
@@ -181,10 +181,9 @@ class Replica:
             progress=progress,
             place=stage.place,
             job=None if job is None else job.claim.id,
-            head_start=0.0 if job is None else job.standing.head_start,
+            standing=None if job is None else job.standing,
             cost=call_cost(order.call, order.call.work(stage.family.grid)) or 1.0,
             kept=state,
-            yields=job is not None and job.standing.job_class is JobClass.BATCH,
         )
         if job is not None and reporter is not None:
             turn.notes = StepNotes(partial(self._cache.store, job.artifacts), note_key(job.claim.id, order.step), is_over=reporter.is_over)
@@ -298,6 +297,7 @@ class Replica:
 
     async def apply_config(self, config: StageConfig) -> None:
         self._thread.sizes.most = config.batch or self._usual_batch
+        self._thread.watchdog.config = config
         await asyncio.wrap_future(self._thread.set_threads(config.threads))
         for stage in (each for each in self._stages if each.name == EncodePrompt.stage):
             encode = partial(self._presets[stage].encode, config.prompts)
@@ -317,6 +317,7 @@ class Replica:
                 log.warning("stage %s could not publish which weights it has: %s", stage.name, error)
 
     async def check_health(self) -> None:
+        self._thread.check()
         for each in self._stages:
             if failure := self._failure or each.failure or (each.stage.failure if isinstance(each.stage, SharedStage) else None):
                 raise RuntimeError(f"stage {each.name} is broken: {failure}")
@@ -324,7 +325,9 @@ class Replica:
     def __del__(self) -> None:
         """End the other processes that share a stage. Serve calls this when it stops the replica."""
         for stage in getattr(self, "_stages", ()):
-            stage.close()
+            # Leaving the ranks would wait for a hung device. Ray ends them with this process.
+            if not self._thread.is_hung:
+                stage.close()
         flush()
 
 
@@ -370,7 +373,7 @@ class SharedReplica(Replica):
 
     async def apply_config(self, config: StageConfig) -> None:
         assert isinstance(config, SharedConfig)
-        self._thread.rounds.jobs = config.jobs_per_round
+        self._thread.order.jobs_per_round = config.jobs_per_round
         await super().apply_config(config)
 
 

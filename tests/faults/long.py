@@ -2,7 +2,7 @@
 
 Every stage, the dispatcher and the ingress are killed and stopped beyond the lease, and Serve's controller is killed, while jobs run. A few
 are long drafts, which go on from kept states, and a few are urgent and come later. Some are made again alone, to compare their frames. On
-SQLite each request takes its sampler steps alone, on PostgreSQL up to eight share them.
+SQLite each request takes its sampler steps alone, on PostgreSQL up to eight share them. Before that, one sampler step hangs.
 
 python -m tests.faults.long [sqlite] [postgresql]
 """
@@ -36,6 +36,7 @@ from tests.support.api.receiver import Receiver, receiving
 from tests.support.faults.chaos import CONTROLLER, Blow, Outcome, await_all, beaten, last_attempt, request, submit
 from tests.support.faults.counting import SLOW, steps_of, wait_for
 from tests.support.faults.drafts import LONG, Losses, compare_with_lone, kill_in_draft, shows_mix_up, watch_drafts
+from tests.support.faults.hanging import hang_a_step
 from tests.support.graph import ROOT, Graph, deployment_of, graph_config, running_graph
 
 JOBS = 200
@@ -144,6 +145,7 @@ def cancel_times(graph: Graph, *, count: int = 10) -> tuple[list[float], list[in
 def run(database: str | None, *, batch: int) -> dict[str, Any]:
     with running_graph(config_for(database, batch=batch)) as graph:
         killed = kill_in_draft(graph, number=JOBS + 1)
+        hung = hang_a_step(graph, number=JOBS + 2)
         seconds, steps = cancel_times(graph)
         measured = beat(graph)
     outcome, losses = measured.outcome, measured.losses
@@ -167,6 +169,7 @@ def run(database: str | None, *, batch: int) -> dict[str, Any]:
             "sampler_steps_taken_again": losses.taken_again,
         },
         "killed_draft": killed,
+        "hung_step": hung,
         "urgent": {
             "jobs": len(urgent),
             "before_the_first_long_draft": sum(video["completed_at"] < first_draft for video in urgent if video["completed_at"]),
@@ -194,7 +197,9 @@ def find_faults(result: dict[str, Any]) -> list[str]:
     """Say what of the promises did not hold."""
     drafts, levels = result["long_drafts"], result["levels_from_the_request_alone"]
     killed = result["killed_draft"]
+    hung = result["hung_step"]
     held = {
+        f"a hung step kept its job or its replica: {hung}": hung["status"] == "completed" and hung["is_replaced"],
         f"a draft did not go on from its state: {killed}": killed["taken_again"] <= killed["killed_after"] - killed["kept_after"],
         f"a draft that went on has other frames: {killed}": killed["levels_from_the_request_alone"] == 0,
         f"of {JOBS} jobs these ended: {result['statuses']}": result["statuses"] == {"completed": JOBS},

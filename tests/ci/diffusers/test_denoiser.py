@@ -20,7 +20,8 @@ from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import fill
 from aiprod_components.stages import make_stage
 from deployments.stage.progress import CallProgress
-from deployments.stage.stage_thread import StageThread, Turn
+from deployments.stage.stage_thread import StageThread
+from deployments.stage.turn import Turn
 from tests.support.diffusers.decoding import LATENTS
 from tests.support.diffusers.fixtures import FolderOf
 

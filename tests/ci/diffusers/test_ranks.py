@@ -6,7 +6,8 @@ import torch
 
 from aiprod_components.errors import ConfigError
 from deployments.stage.progress import CallProgress
-from deployments.stage.stage_thread import StageThread, Turn
+from deployments.stage.stage_thread import StageThread
+from deployments.stage.turn import Turn
 from tests.support.diffusers.asking import Served
 from tests.support.diffusers.drafts import distance, draft_of, drawn, latents_in
 from tests.support.diffusers.ranks import ROUNDING, on_ranks

@@ -11,9 +11,11 @@ from aiprod_components.architectures import make_family
 from aiprod_components.architectures.diffusers.network import Transformers
 from aiprod_components.errors import ConfigError
 from aiprod_components.stages import make_stage
+from deployments.scheduling.standing import Standing
 from deployments.stage.parked_state import ParkedState
 from deployments.stage.progress import CallProgress
-from deployments.stage.stage_thread import StageThread, Turn
+from deployments.stage.stage_thread import StageThread
+from deployments.stage.turn import Turn
 from testbed.models.tiny_diffusers import MODELS, VARIANTS
 from tests.support.diffusers.apart import CPU
 from tests.support.diffusers.asking import Served, pattern, sent
@@ -74,14 +76,15 @@ def test_a_batch_may_have_requests_on_both_sides_of_the_boundary(folder_of):
     assert all(torch.equal(latents_in(denoiser.finish(state)), drawn(denoiser, state.call)) for state in states)
 
 
-def test_a_short_request_does_not_wait_for_the_end_of_a_long_one(folder_of):
+def test_an_urgent_request_does_not_wait_for_the_end_of_a_long_one(folder_of):
     served, thread, order = Served(folder_of("wan-2.1")), StageThread("denoiser"), []
     denoiser, short = served.stages["denoiser"], draft_of(served, steps=2, num_frames=1)
 
     def count_long():
         order.append("long")
         if len(order) == 3:
-            thread.answer(Turn(short, lambda: denoiser, progress=CallProgress(count=lambda: order.append("short"))))
+            progress = CallProgress(count=lambda: order.append("short"))
+            thread.answer(Turn(short, lambda: denoiser, progress=progress, standing=Standing(head_start=3600)))
 
     thread.answer(Turn(draft_of(served, steps=12), lambda: denoiser, progress=CallProgress(count=count_long))).result()
     assert order[:6] == ["long", "long", "long", "short", "short", "long"]

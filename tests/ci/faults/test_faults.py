@@ -10,6 +10,7 @@ import pytest
 from tests.support.api.receiver import receiving
 from tests.support.faults.chaos import Blow, await_all, beaten, pids_of, request, strike, submit
 from tests.support.faults.counting import SLOW, steps_of, wait_for
+from tests.support.faults.hanging import hang_a_step
 from tests.support.graph import PATIENCE, Graph
 
 pytestmark = pytest.mark.timeout(2 * PATIENCE + 60)
@@ -35,6 +36,11 @@ def test_jobs_survive_the_death_of_what_works_on_them(graph: Graph):
                 events.add(headers["webhook-id"])
                 announced[httpx2.Response(200, content=payload).json()["data"]["id"]] += 1
         assert set(announced) == set(ids) and set(announced.values()) == {1}
+
+
+def test_a_replica_with_a_hung_step_is_replaced_and_its_job_completes(graph: Graph):
+    hung = hang_a_step(graph, number=JOBS + 1)
+    assert hung["status"] == "completed" and hung["is_replaced"], hung
 
 
 @pytest.mark.slow

@@ -19,7 +19,8 @@ from aiprod_components.pipelines import parse_request
 from aiprod_components.tensors import Latents, PromptEmbeds
 from aiprod_components.values import Video, VideoShape
 from deployments.stage.progress import CallProgress
-from deployments.stage.stage_thread import StageThread, Turn
+from deployments.stage.stage_thread import StageThread
+from deployments.stage.turn import Turn
 
 FAMILY = make_family("miniature")
 

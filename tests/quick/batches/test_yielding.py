@@ -1,7 +1,6 @@
 """In a replica the calls of batches wait for all others, and autoscaling gives them until their deadline."""
 
 import json
-from types import SimpleNamespace
 
 import pytest
 
@@ -9,7 +8,7 @@ from deployments.autoscaling import publisher
 from deployments.autoscaling.live_work import from_text, to_text
 from deployments.autoscaling.policy import needs_of
 from deployments.jobs.records import Claim
-from deployments.stage import yielding
+from deployments.scheduling.standing import JobClass
 from deployments.stage.stage_thread import StageThread
 from tests.support.batches.fixtures import on_both_databases
 from tests.support.deployments.jobs.samples import claim, create
@@ -24,24 +23,14 @@ def test_another_call_takes_over_after_the_running_step_however_long_it_is_and_s
 
     stage, thread = Counter(arrive), StageThread("counter")
     thread.sizes.most = 8
-    assert answered(thread, turn_of(stage, Counting("b", 4), head_start=3600, yields=True)) == ["b took 4"]
+    assert answered(thread, turn_of(stage, Counting("b", 4), head_start=3600, job_class=JobClass.BATCH)) == ["b took 4"]
     assert stage.steps == [*"bbb", *"o" * 20, "b"]
 
 
 def test_whole_calls_of_batches_come_last():
     stage = Whole()
-    answered(StageThread("whole"), *(turn_of(stage, Counting(name, 1), yields=name == "b") for name in "bobo"))
+    answered(StageThread("whole"), *(turn_of(stage, Counting(name, 1), job_class=JobClass(name == "b")) for name in "bobo"))
     assert stage.order == "oobb"
-
-
-@pytest.mark.parametrize(("place", "waits"), [("wan.denoiser", False), ("wan.vae_decoder", True)])
-def test_in_a_shared_process_batches_wait_a_moment_for_another_jobs_next_call(place, waits, monkeypatch):
-    now = SimpleNamespace(monotonic=lambda: 100.0)
-    monkeypatch.setattr(yielding, "time", now)
-    rule, other, batch = yielding.Yielding(), SimpleNamespace(place="wan.denoiser", yields=False), SimpleNamespace(place=place, yields=True)
-    assert (rule.choose([batch, other]), rule.choose([batch])) == ([other], [] if waits else [batch])
-    now.monotonic = lambda: 101.0
-    assert rule.choose([batch]) == [batch]
 
 
 @on_both_databases

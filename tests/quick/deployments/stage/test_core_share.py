@@ -14,7 +14,8 @@ from deployments.config.waiting_threads import spinning
 from deployments.stage import core_share
 from deployments.stage.core_share import CoreShare, usable_cores, yield_to_later_stages
 from deployments.stage.progress import CallProgress
-from deployments.stage.stage_thread import StageThread, Turn
+from deployments.stage.stage_thread import StageThread
+from deployments.stage.turn import Turn
 from tests.support.threads import torch_threads
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")  # the children only lock a file

@@ -2,13 +2,12 @@
 
 import threading
 import time
-from types import SimpleNamespace
 
 import pytest
 import torch
 
 from aiprod_components.errors import CancelledError, CheckpointError
-from deployments.stage import rounds
+from deployments.scheduling import policy
 from deployments.stage.card import Card, find_storages
 from deployments.stage.out_of_memory import is_out_of_memory
 from deployments.stage.progress import CallProgress
@@ -17,6 +16,8 @@ from tests.support.deployments.stage.counting import Counter, Counting, Whole, a
 
 
 class OneAtATime(Card):
+    is_shared = True
+
     def __init__(self, first):
         super().__init__(torch.device("cpu"))
         self.loaded = [first]
@@ -33,14 +34,14 @@ class OneAtATime(Card):
 
 @pytest.fixture
 def card(monkeypatch):
-    monkeypatch.setattr(rounds, "LINGER_SECONDS", 0.0)
+    monkeypatch.setattr(policy, "LINGER_SECONDS", 0.0)
     return OneAtATime("a.denoiser")
 
 
 def order_of(names, card, *, jobs=8, urgent=""):
     """Small letters are calls for model a, capitals for model b."""
     stage, thread = Whole(), StageThread("stages", card)
-    thread.rounds.jobs = jobs
+    thread.order.jobs_per_round = jobs
     places = {name: "a.denoiser" if name.islower() else "b.denoiser" for name in names}
     answered(thread, *(turn_of(stage, Counting(name, 1), place=places[name], head_start=36.0 * (name in urgent)) for name in names))
     return stage.order
@@ -54,17 +55,13 @@ def test_a_priority_goes_before_the_loaded_model(card):
     assert order_of("abAc", card, urgent="A") == "Aabc"
 
 
-def test_where_all_weights_are_on_the_card_calls_keep_their_order():
-    assert order_of("aAbBc", Card(torch.device("cpu"))) == "aAbBc"
-
-
 def test_a_round_waits_for_the_next_call_of_its_job(card, monkeypatch):
-    monkeypatch.setattr(rounds, "LINGER_SECONDS", 600.0)
+    monkeypatch.setattr(policy, "LINGER_SECONDS", 600.0)
     stage, thread = Whole(), StageThread("stages", card)
     answered(thread, turn_of(stage, Counting("a", 1), place="a.denoiser", job="1"))
     other = thread.answer(turn_of(stage, Counting("A", 1), place="b.denoiser", job="2"))
     thread.answer(turn_of(stage, Counting("b", 1), place="a.vae_decoder", job="1")).result(10)
-    monkeypatch.setattr(rounds, "LINGER_SECONDS", 0.0)
+    monkeypatch.setattr(policy, "LINGER_SECONDS", 0.0)
     other.result(10)
     assert stage.order == "abA"
 
@@ -77,7 +74,7 @@ def test_a_long_draft_lets_in_other_stages_of_its_model_but_no_other_model(place
         began.set()
         if states[0].done == 2:
             arrived.wait(10)
-            monkeypatch.setattr(rounds, "STAGE_SECONDS", 0.0)
+            monkeypatch.setattr(policy, "PATIENCE_SECONDS", 0.0)
 
     arrived = threading.Event()
     draft = thread.answer(turn_of(Counter(step), Counting("a", 6), place="a.denoiser"))
@@ -86,34 +83,6 @@ def test_a_long_draft_lets_in_other_stages_of_its_model_but_no_other_model(place
     arrived.set()
     assert draft.result(10) == "a took 6" and other.result(10) is None
     assert len(card.loaded) - 1 == moves
-
-
-def test_two_drafts_let_a_third_stage_in_and_spend_little_time_on_moves(card, monkeypatch):
-    """Steps take 35 s, and an exchange of weights 10 s."""
-    clock, order, taking = SimpleNamespace(now=1.0), [], rounds.Rounds(card)
-    monkeypatch.setattr(rounds, "time", SimpleNamespace(monotonic=lambda: clock.now))
-    places = ("a.denoiser", "a.denoiser_2", "a.text_encoder")
-    calls = [SimpleNamespace(place=place, job=place, since=number / 10, head_start=0.0) for number, place in enumerate(places)]
-    for _ in range(30):
-        (call,) = taking.choose(calls)
-        if not card.is_ready(call.place):
-            card.loaded.append(call.place)
-            card.moved_at = clock.now = clock.now + 10
-            card.moving_seconds += 10
-        clock.now += 35
-        taking.note(call)
-        order.append(call.place)
-        calls = calls[:2] if call.place == places[2] else calls
-    assert order.index(places[2]) <= 4 and card.moving_seconds < 0.12 * clock.now
-
-
-@pytest.mark.parametrize("is_small", [False, True])
-def test_a_draft_with_a_priority_keeps_other_stages_out_no_longer_than_its_head_start(is_small, card):
-    now, taking = time.monotonic(), rounds.Rounds(card if is_small else Card(torch.device("cpu")))
-    card.moved_at = now - 100
-    draft = SimpleNamespace(place="a.denoiser", job=1, since=now - 200, head_start=36.0)
-    waiting = SimpleNamespace(place="a.text_encoder", job=2, since=now - 40, head_start=0.0)
-    assert waiting in taking.choose([draft, waiting])
 
 
 def test_no_weights_are_moved_for_a_cancelled_call(card):

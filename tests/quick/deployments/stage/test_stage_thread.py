@@ -18,8 +18,9 @@ from deployments.stage import batch_sizes, kept_state
 from deployments.stage.card import Card
 from deployments.stage.kept_state import KeptState
 from deployments.stage.progress import CallProgress
-from deployments.stage.stage_thread import StageThread, Turn
+from deployments.stage.stage_thread import StageThread
 from deployments.stage.step_cache import StepCache
+from deployments.stage.turn import Turn
 from tests.support.deployments.stage.counting import STEP, Counter, Counting, Whole, answered, turn_of
 
 
@@ -31,7 +32,7 @@ def counting_steps(stage, card):
 
 def test_a_short_call_overtakes_a_long_one_and_the_long_one_still_ends():
     stage, thread = Counter(), StageThread("counter")
-    long, short = turn_of(stage, Counting("l", 60, "large")), turn_of(stage, Counting("s", 5))
+    long, short = turn_of(stage, Counting("l", 60, "large"), cost=60), turn_of(stage, Counting("s", 5), cost=5)
     assert answered(thread, long, short) == ["l took 60", "s took 5"]
     assert "".join(stage.steps).index("s" * 4) < 20 and stage.steps[-1] == "l"
 
@@ -40,6 +41,16 @@ def test_an_urgent_call_overtakes_its_equal():
     stage, thread = Counter(), StageThread("counter")
     answered(thread, turn_of(stage, Counting("a", 20)), turn_of(stage, Counting("b", 20), head_start=100))
     assert "".join(stage.steps).index("b" * 19) < 3
+
+
+def test_whole_calls_of_a_low_priority_wait_for_the_steps_of_an_urgent_video():
+    flow = Whole()
+    before_steps = []
+    denoiser = Counter(lambda states: before_steps.append(flow.order))
+    video = turn_of(denoiser, Counting("v", 8), place="a.denoiser", head_start=3600)
+    flows = [turn_of(flow, Counting("f", 1), place="a.optical_flow", head_start=-3600) for _ in range(30)]
+    answered(StageThread("stages"), video, *flows)
+    assert before_steps == [""] * 8
 
 
 def test_equal_calls_are_answered_one_after_the_other():
@@ -263,3 +274,19 @@ def test_a_call_is_answered_in_the_context_of_its_request():
     turn = Turn(Counting("a", 1), begin, progress=CallProgress())
     request.set("another")
     assert answered(StageThread("counter"), turn) == ["a took 1"] and seen == ["mine"]
+
+
+@pytest.mark.parametrize("head_start", [0, 3600])
+def test_no_priority_of_another_tenant_overtakes_a_running_video(head_start, monkeypatch):
+    def arrive(states):
+        if len(stage.steps) == 4:
+            theirs = [turn_of(stage, Counting("b", 12), tenant="b", head_start=head_start) for _ in range(6)]
+            answers.extend(map(thread.answer, theirs))
+
+    answers = []
+    stage = Counter(arrive)
+    thread = StageThread("counter")
+    monkeypatch.setattr(time, "perf_counter", lambda: len(stage.steps))  # a step takes a second
+    answered(thread, turn_of(stage, Counting("a", 12), tenant="a"))
+    wait(answers, 20)
+    assert stage.steps[:20].count("a") == 12 and "b" in stage.steps[:8]

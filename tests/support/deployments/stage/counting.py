@@ -8,8 +8,9 @@ from dataclasses import dataclass, replace
 import torch
 
 from aiprod_components.tensors import TensorTree
+from deployments.scheduling.standing import JobClass, Standing
 from deployments.stage.progress import CallProgress
-from deployments.stage.stage_thread import Turn
+from deployments.stage.turn import Turn
 
 STEP = 0.005  # seconds
 
@@ -66,8 +67,9 @@ class Whole:
         self.order += call.name
 
 
-def turn_of(stage, call, **more):
-    return Turn(call, lambda: stage, progress=more.pop("progress", CallProgress()), **more)
+def turn_of(stage, call, *, tenant="", job_class=JobClass.INTERACTIVE, head_start=0.0, **more):
+    standing = Standing(tenant, job_class=job_class, head_start=head_start)
+    return Turn(call, lambda: stage, progress=more.pop("progress", CallProgress()), standing=standing, **more)
 
 
 def answered(thread, *turns):

@@ -1,0 +1,38 @@
+"""Keep room in the replicas for interactive calls.
+
+A replica ranks only the calls that it has accepted. The rest wait in Serve's router, in the order
+of their arrival. So the calls of batches wait here instead, in the order of the policy.
+"""
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Callable
+
+from deployments.scheduling.gate import Gate
+from deployments.scheduling.standing import Standing
+
+LOOK_SECONDS = 1.0  # between two looks for new replicas
+
+
+class BatchGates:
+    """A dispatcher's gate before each FAMILY.STAGE. `size_of` says how many calls may pass it now."""
+
+    def __init__(self, size_of: Callable[[str], int]) -> None:
+        self._size_of = size_of
+        self._gates = defaultdict[str, Gate](lambda: Gate(0))
+
+    async def enter(self, standing: Standing, place: str, cost: float) -> Callable[[], None]:
+        """Wait until a call may be sent. Return the function to call when it has ended."""
+        gate = self._gates[place]
+        gate.resize(self._size_of(place))
+        following = asyncio.create_task(self._follow_size(place))
+        try:
+            await gate.enter(standing, cost=cost)
+        finally:
+            following.cancel()
+        return gate.leave
+
+    async def _follow_size(self, place: str) -> None:
+        while True:
+            await asyncio.sleep(LOOK_SECONDS)
+            self._gates[place].resize(self._size_of(place))

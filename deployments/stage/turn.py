@@ -1,0 +1,189 @@
+"""Hold one call while it is in a replica's thread: its state between two steps, and its answer."""
+
+import contextvars
+import time
+from collections.abc import Callable, Hashable
+from concurrent.futures import Future, InvalidStateError
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+import torch
+
+from aiprod_components.calls import ChooseDraft, DenoiseAgain, Pause
+from aiprod_components.plan import Call
+from aiprod_components.stages.base import NotedStage, Notes, SteppedStage, end_steps, last_step, start_steps
+from aiprod_components.tensors import TensorTree
+from deployments.scheduling.standing import Standing
+from deployments.stage.card import Card
+from deployments.stage.kept_state import KeptState
+from deployments.stage.out_of_memory import is_out_of_memory
+from deployments.stage.parked_state import ParkedState
+from deployments.stage.progress import CallProgress
+
+UNFINISHED = object()
+
+
+@dataclass(frozen=True)
+class _Pausing:
+    """The progress of a whole call, which lets the thread do something between its parts."""
+
+    progress: CallProgress
+    between: Callable[[], None]
+
+    def advance(self, done: int, total: int) -> None:
+        self.progress.advance(done, total)
+        self.between()
+
+
+class Turn:
+    """A call in the thread. `seconds` is how long the thread has worked for it: of a step that several share, each has its part.
+
+    `begin` returns the stage once the thread is ready for the call. `place` is its FAMILY.STAGE,
+    and calls of one `job` have the same id. `cost` is its estimated work.
+    `kept` holds the state of a long call, and `notes` are for a stage whose work goes on without this process.
+    """
+
+    def __init__(
+        self,
+        call: Call[Any],
+        begin: Callable[[], Any],
+        *,
+        progress: CallProgress,
+        place: str = "",
+        job: str | None = None,
+        standing: Standing | None = None,
+        cost: float = 1.0,
+        kept: KeptState | None = None,
+    ) -> None:
+        self.call = call
+        self.progress = progress
+        self.place = place
+        self.standing = standing or Standing()
+        self.cost = cost
+        self.since = time.monotonic()
+        self.expected = 0.0  # seconds left, as `TurnOrder` has last estimated them
+        self.job: Hashable = job or object()
+        self.answer = Future[Any]()
+        self.seconds = 0.0
+        self.stage: Any = None
+        self.state: Any = None  # of a stepped stage
+        self.paused: TensorTree | None = None  # the state in which a `Pause` has ended
+        self.notes: Notes | None = None
+        self._parked: ParkedState | None = None
+        self._begin = begin
+        self._kept = kept
+        self._context = contextvars.copy_context()  # carries the log's fields into the thread
+
+    def begin(self, card: Card | None = None, *, between: Callable[[], None] = lambda: None) -> None:
+        """Start the call of a stepped stage, and answer that of any other, with `between` after each of its parts.
+
+        The card makes room for the stage first.
+        """
+        self._work(partial(self._start, card, _Pausing(self.progress, between)))
+
+    def _start(self, card: Card | None, progress: _Pausing) -> Any:
+        self.progress.check()
+        self.stage = self._begin()
+        if isinstance(self.call, DenoiseAgain) and (known := self.call.answer()) is not None:
+            return known
+        if card is None:
+            return self._compute(progress)
+        moving = card.moving_seconds
+        try:
+            return card.run(self.place, partial(self._compute, progress))
+        finally:
+            self.seconds -= card.moving_seconds - moving  # that is waiting, not work
+
+    def _compute(self, progress: _Pausing) -> Any:
+        if isinstance(self.stage, SteppedStage) and self.can_step:
+            self.state = start_steps(self.stage, self.call)
+            if self._kept is not None and self._kept.found is not None:
+                self.state = self.stage.resume(self.state, self._kept.found)
+                self.progress.go_on_after(self.state.done)
+            return self._finish_if_done(self.state)
+        if isinstance(self.stage, NotedStage) and self.notes is not None:
+            return self.stage.run_noted(self.call, self.progress, notes=self.notes)
+        return self.stage.run(self.call, progress)
+
+    @property
+    def kind(self) -> Any:
+        """What calls have in common that take a step together."""
+        return self.place, self.stage.kind(self.state)
+
+    @property
+    def workload(self) -> tuple[Any, int]:
+        """What calls have in common whose steps take equally long."""
+        return self.kind, self.state.rows
+
+    @property
+    def can_step(self) -> bool:
+        """Whether a stepped stage takes the call in steps. A choice is only a few passes."""
+        return not isinstance(self.call, ChooseDraft)
+
+    @property
+    def steps(self) -> int:
+        """The number of steps after which a call that has begun is answered."""
+        return last_step(self.call, self.state)
+
+    def park(self) -> None:
+        """Leave the device's memory to other calls."""
+        if self._parked is None:
+            self._parked = ParkedState(self.state)
+            self.state = self._parked.state
+
+    def unpark(self) -> Any:
+        """Return the state as the device needs it."""
+        if self._parked is not None:
+            self.state = self._parked.restore()
+            self._parked = None
+        return self.state
+
+    def advance(self, state: Any, *, seconds: float, together: int) -> None:
+        """Take the state after a step, which so many requests took together. `seconds` is this call's part of it."""
+        self.seconds += seconds
+        self._work(partial(self._note, self.state, state, together))
+
+    def _note(self, before: Any, state: Any, together: int) -> Any:
+        self.state = state
+        self.progress.watch(partial(self.stage.preview, before, state), together=together)
+        self.progress.advance(state.done, self.steps)
+        if self._kept is not None and state.done < self.steps and self._kept.is_due(self.seconds):
+            self._kept.write(self.stage.keep(state), seconds=self.seconds)
+        return self._finish_if_done(before)
+
+    def _finish_if_done(self, before: Any) -> Any:
+        if self.state.done < self.steps:
+            return UNFINISHED
+        if isinstance(self.call, Pause):
+            self.paused = self.stage.keep(self.state)
+        return end_steps(self.stage, self.call, before, self.state)
+
+    def _work(self, function: Callable[[], Any]) -> None:
+        """Run a part of the work, and answer when it is the last one. The seconds are counted before."""
+        started = time.perf_counter()
+        failure = None
+        result = UNFINISHED
+        try:
+            result = self._context.run(function)
+        except Exception as error:  # noqa: BLE001 - it is raised where the answer is awaited
+            failure = error
+        self.seconds += time.perf_counter() - started
+        if failure is not None:
+            self.fail(failure)
+        elif result is not UNFINISHED:
+            self.state = None
+            with suppress(InvalidStateError):  # it was given up as hung
+                self.answer.set_result(result)
+
+    def fail(self, error: Exception) -> None:
+        """Answer with an error. That of a full device is made anew: its traceback would hold all that the work had there."""
+        self.state = self._parked = None
+        refuse(self.answer, torch.OutOfMemoryError(str(error)) if is_out_of_memory(error) else error)
+
+
+def refuse(answer: Future[Any], error: Exception) -> None:
+    """Answer with an error, unless another thread has answered or cancelled."""
+    with suppress(InvalidStateError):
+        answer.set_exception(error)

@@ -1,0 +1,65 @@
+"""turns and the card -> what the scheduling policy needs to know -> the turns that go next"""
+
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+
+from deployments.scheduling.policy import charge, choose
+from deployments.scheduling.state import JOBS_PER_ROUND, Device, History
+from deployments.stage.batch_sizes import StepTimes
+from deployments.stage.card import Card
+from deployments.stage.turn import Turn
+
+UNTIMED_RATE = 0.001  # seconds per unit of cost; low, so that a new kind of call is timed soon
+
+
+class TurnOrder:
+    """Keeps the policy's history for one thread, and times calls and steps to rank them together."""
+
+    def __init__(self, card: Card) -> None:
+        self.jobs_per_round = JOBS_PER_ROUND
+        self._card = card
+        self._history = History()
+        self._move_seconds = 0.0
+        self._steps = StepTimes()  # by workload, as a client sees them
+        self._rates = StepTimes()  # seconds per unit of cost, by place and type of call
+
+    def choose(self, turns: Sequence[Turn]) -> list[Turn]:
+        """Return the turn that goes next, then those that may share its step. Empty: wait."""
+        for turn in turns:
+            turn.expected = self._estimate(turn)
+        places = {turn.place for turn in turns}
+        device = Device(
+            is_shared=self._card.is_shared,
+            unloaded=frozenset(place for place in places if not self._card.is_ready(place)),
+            moved_at=self._card.moved_at,
+            move_seconds=self._move_seconds,
+            jobs_per_round=self.jobs_per_round,
+        )
+        chosen, self._history = choose(turns, self._history, device, now=time.monotonic())
+        return chosen
+
+    @contextmanager
+    def charging(self, turns: Sequence[Turn]) -> Iterator[None]:
+        """Surround work for turns, and charge each tenant its part."""
+        before = [(turn, turn.seconds) for turn in turns]
+        moving = self._card.moving_seconds
+        yield
+        now = time.monotonic()
+        self._move_seconds = (self._card.moving_seconds - moving) or self._move_seconds
+        for turn, seconds in reversed(before):  # so that the first counts as served last
+            self._history = charge(self._history, turn, seconds=turn.seconds - seconds, now=now)
+            if turn.answer.done() and turn.answer.exception() is None:
+                self._rates.note((turn.place, type(turn.call)), turn.seconds / turn.cost)
+
+    def note_step(self, turn: Turn, seconds: float) -> None:
+        """Note the time of a step that a turn has taken alone."""
+        self._steps.note(turn.workload, seconds)
+
+    def _estimate(self, turn: Turn) -> float:
+        """Return the seconds that a turn has left: by its steps once they are timed, else by its cost."""
+        rate = self._rates.shortest((turn.place, type(turn.call))) or UNTIMED_RATE
+        if turn.state is None:
+            return turn.cost * rate
+        step_seconds = self._steps.shortest(turn.workload) or turn.cost * rate / turn.steps
+        return (turn.steps - turn.state.done) * step_seconds

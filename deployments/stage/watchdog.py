@@ -1,0 +1,87 @@
+"""Tell a computing thread that hangs from one that takes a long step.
+
+The thread beats after each step, and after each part of a whole call. Between two beats it must
+show activity. On a GPU, CPU time is no sign of that: a wait for a stuck kernel or for NCCL spins.
+"""
+
+import threading
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+
+import torch
+
+from deployments.config.settings import StageConfig
+from deployments.stage.card import Card
+
+BUSY_SHARE = 0.02  # of a core; a thread that only polls takes less
+# Of `hung_seconds`, before activity is read at all: that takes the lock of the GPU's allocator.
+QUIET_SHARE = 0.1
+
+
+@dataclass(frozen=True)
+class _Beat:
+    at: float
+    is_loading: bool
+    cpu_clock: Callable[[], float]
+
+
+@dataclass(frozen=True)
+class _Reading:
+    beat: _Beat
+    at: float
+    cpu_seconds: float
+    operations: int | None
+
+
+class Watchdog:
+    """Watches the thread that calls `beat` and `rest`, with the limits of `config`."""
+
+    def __init__(self, card: Card) -> None:
+        self.config = StageConfig()
+        self._card = card
+        self._beat: _Beat | None = None
+        self._reading: _Reading | None = None
+        self._active_at = 0.0
+
+    def beat(self, *, is_loading: bool = False) -> None:
+        """Note that a piece of work begins. Loading may wait for a slow disk without activity."""
+        self._beat = _Beat(time.monotonic(), is_loading, _own_cpu_clock())
+
+    def rest(self) -> None:
+        """Note that the thread has no work."""
+        self._beat = None
+
+    def find_hang(self) -> str | None:
+        """Return why the thread counts as hung, or None. Call it regularly, from another thread."""
+        beat = self._beat
+        now = time.monotonic()
+        if beat is None:
+            return None
+        if now - beat.at >= self.config.max_step_seconds:
+            return f"a step took longer than max_step_seconds ({self.config.max_step_seconds:g})"
+        if beat.is_loading or now - beat.at < QUIET_SHARE * self.config.hung_seconds:
+            return None
+        reading = _Reading(beat, now, beat.cpu_clock(), self._card.count_operations())
+        if _shows_activity(self._reading, reading) or torch.compiler.is_compiling():
+            self._active_at = now
+        self._reading = reading
+        if now - self._active_at >= self.config.hung_seconds:
+            return f"its work has not advanced for hung_seconds ({self.config.hung_seconds:g})"
+        return None
+
+
+def _shows_activity(before: _Reading | None, after: _Reading) -> bool:
+    if before is None or before.beat is not after.beat:
+        return True
+    if after.operations is not None:
+        return after.operations != before.operations
+    return after.cpu_seconds - before.cpu_seconds > BUSY_SHARE * (after.at - before.at)
+
+
+def _own_cpu_clock() -> Callable[[], float]:
+    """Return a clock by which others can read this thread's CPU time; on macOS, the process's."""
+    if not hasattr(time, "pthread_getcpuclockid"):
+        return time.process_time
+    return partial(time.clock_gettime, time.pthread_getcpuclockid(threading.get_ident()))

@@ -1,0 +1,66 @@
+"""Gates admit a number of tasks at a time, in the order of the policy."""
+
+import asyncio
+
+import pytest
+
+from deployments.scheduling import batch_gates
+from deployments.scheduling.gate import Gate
+from deployments.scheduling.standing import JobClass, Standing
+
+
+def test_tenants_take_turns_a_priority_counts_within_one_and_batches_come_last():
+    gate = Gate(0)
+    order = []
+    standings = {
+        "batch": Standing("c", job_class=JobClass.BATCH),
+        "a1": Standing("a"),
+        "a2": Standing("a"),
+        "b": Standing("b"),
+        "urgent b": Standing("b", head_start=3600),
+    }
+
+    async def work(name):
+        async with gate.turn(standings[name]):
+            order.append(name)
+
+    async def run():
+        all_done = asyncio.gather(*map(work, standings))
+        await asyncio.sleep(0)
+        gate.resize(1)
+        await all_done
+
+    asyncio.run(run())
+    assert order == ["a1", "urgent b", "a2", "b", "batch"]
+
+
+@pytest.mark.parametrize("is_admitted", [False, True])
+def test_a_cancelled_task_leaves_its_turn_to_exactly_one_other(is_admitted):
+    async def run():
+        gate = Gate(0)
+        first, second, third = (asyncio.create_task(gate.enter(Standing())) for _ in range(3))
+        await asyncio.sleep(0)
+        gate.resize(int(is_admitted))
+        first.cancel()
+        await asyncio.wait([first])
+        gate.resize(1)
+        await asyncio.wait_for(second, 20)
+        assert not third.done()
+
+    asyncio.run(run())
+
+
+def test_a_waiting_call_of_a_batch_finds_a_new_replica(monkeypatch):
+    monkeypatch.setattr(batch_gates, "LOOK_SECONDS", 0.001)
+    sizes = {"x.denoiser": 1}
+
+    async def run():
+        gates = batch_gates.BatchGates(sizes.get)
+        await gates.enter(Standing(), "x.denoiser", 1)
+        second = asyncio.create_task(gates.enter(Standing(), "x.denoiser", 1))
+        await asyncio.sleep(0.01)
+        assert not second.done()
+        sizes["x.denoiser"] = 2
+        await asyncio.wait_for(second, 20)
+
+    asyncio.run(run())

@@ -1,0 +1,215 @@
+"""The policy on a simulated device with a clock of its own: examples, and seeded properties."""
+
+from collections import Counter
+from dataclasses import dataclass, field
+from random import Random
+
+import pytest
+
+from deployments.scheduling.policy import LINGER_SECONDS, PATIENCE_SECONDS, SLICE_SECONDS, charge, choose
+from deployments.scheduling.standing import JobClass, Standing
+from deployments.scheduling.state import Device, History
+
+PLACES = ("x.denoiser", "x.vae_decoder", "y.denoiser", "y.vae_decoder")
+BATCH = Standing(job_class=JobClass.BATCH)
+seeded = pytest.mark.parametrize("seed", range(8))
+
+
+@dataclass(eq=False)
+class Call:
+    standing: Standing
+    since: float
+    place: str = PLACES[0]
+    steps: int = 1
+    seconds: float = 1.0
+    job: object = field(default_factory=object)
+
+    @property
+    def expected(self):
+        return self.steps * self.seconds
+
+
+class Simulated:
+    """A shared device. With `move_seconds` it holds one stage at a time."""
+
+    def __init__(self, *, move_seconds=0.0, together=1, jobs_per_round=8):
+        self.move_seconds = move_seconds
+        self.together = together
+        self.jobs_per_round = jobs_per_round
+        self.now = self.moved_at = 0.0
+        self.loaded = [PLACES[0]]
+        self.history = History()
+        self.calls = []
+        self.ended = []
+        self.served = Counter()
+
+    def add(self, standing=None, **fields):
+        self.calls.append(Call(standing or Standing(), self.now, **fields))
+        self.now += 0.001
+        return self.calls[-1]
+
+    def count(self, tenant):
+        return sum(call.standing.tenant == tenant for call in self.calls)
+
+    def work(self):
+        unloaded = frozenset(call.place for call in self.calls if self.move_seconds) - {self.loaded[-1]}
+        device = Device(True, unloaded, self.moved_at, self.move_seconds, self.jobs_per_round)
+        chosen, self.history = choose(self.calls, self.history, device, now=self.now)
+        if not chosen:
+            self.now += LINGER_SECONDS / 2
+        for call in chosen[: self.together]:
+            if call.place in unloaded:
+                self.loaded.append(call.place)
+                self.moved_at = self.now = self.now + self.move_seconds
+            self.now += call.seconds
+            self.served[call.standing.tenant] += call.seconds
+            self.history = charge(self.history, call, seconds=call.seconds, now=self.now)
+            call.steps -= 1
+            if not call.steps:
+                self.calls.remove(call)
+                self.ended.append(call)
+
+    def finish(self, call):
+        """Work until a call has ended, and return how many ended before it."""
+        while call.steps:
+            self.work()
+        return self.ended.index(call)
+
+
+def any_work(random):
+    return {"place": random.choice(PLACES), "steps": random.randint(1, 4), "seconds": random.uniform(0.5, 2)}
+
+
+@seeded
+@pytest.mark.parametrize("move_seconds", [0, 2])
+@pytest.mark.parametrize("job_class", JobClass)
+def test_no_call_starves_among_ever_new_short_and_urgent_calls_of_its_class(seed, move_seconds, job_class):
+    random = Random(seed)
+    device = Simulated(move_seconds=move_seconds, jobs_per_round=random.randint(1, 8))
+    weights = {tenant: random.choice([0.5, 1, 4]) for tenant in "abc"[: 1 + seed % 3]}
+    slow = [device.add(Standing(*each, job_class, -36), **any_work(random)) for each in [*weights.items()] * 2]
+    while any(call.steps for call in slow):
+        for tenant, weight in weights.items():
+            while device.count(tenant) < 4:
+                device.add(Standing(tenant, weight, job_class, random.choice([0, 36])))
+        device.work()
+        assert device.now < 2000
+
+
+@seeded
+@pytest.mark.parametrize("move_seconds", [0, 2])
+@pytest.mark.parametrize("priorities", [[0], [100], [-100, 0, 100]])
+def test_tenants_share_by_weight_whatever_the_priorities_of_one(seed, move_seconds, priorities):
+    random = Random(seed)
+    device = Simulated(move_seconds=move_seconds, jobs_per_round=2)
+    weights = {tenant: random.choice([1, 2, 4]) for tenant in "abc"}
+    # A step takes at most 2 s, and a job 8 s.
+    tolerance = PATIENCE_SECONDS + 2 * 8 if move_seconds else SLICE_SECONDS + 2
+    for _ in range(400):
+        for tenant, weight in weights.items():
+            while device.count(tenant) < (6 if tenant == "a" else 2):
+                head_start = 36 * random.choice(priorities) if tenant == "a" else 0
+                device.add(Standing(tenant, weight, head_start=head_start), **any_work(random))
+        device.work()
+        shares = [device.served[tenant] / weight for tenant, weight in weights.items()]
+        assert max(shares) - min(shares) <= tolerance
+
+
+def test_a_video_ends_at_the_same_time_whatever_priority_another_tenant_sends():
+    ends = set()
+    for head_start in (-3600, 0, 3600):
+        device = Simulated()
+        video = device.add(Standing("a"), steps=12)
+        for _ in range(4):
+            device.work()
+        for _ in range(6):
+            device.add(Standing("b", head_start=head_start), steps=12)
+        assert device.finish(video) == 0
+        ends.add(device.now)
+    assert len(ends) == 1
+
+
+def test_whole_calls_of_another_tenant_take_only_their_share_from_sampler_steps():
+    device = Simulated()
+    video = device.add(Standing("a"), steps=8)
+    for _ in range(30):
+        device.add(Standing("b"), place="x.optical_flow")
+    assert device.finish(video) <= 8
+
+
+def test_a_tenant_owes_nothing_for_an_idle_device_and_saves_nothing_up():
+    device = Simulated()
+    device.finish(device.add(Standing("a"), steps=100))
+    device.add(Standing("b"), steps=100)
+    device.finish(device.add(Standing("a"), steps=10))
+    assert 9 <= device.served["b"] <= 11
+
+
+def test_joining_the_steps_of_another_tenant_brings_a_limited_lead():
+    device = Simulated(together=8)
+    video = device.add(Standing("a"), steps=50)
+    for _ in range(7):
+        device.add(Standing("b"), steps=50)
+    device.finish(video)
+    assert 7 < device.served["b"] - device.served["a"] <= PATIENCE_SECONDS + 7
+
+
+@pytest.mark.parametrize("head_start", [-3600, 0, 3600])
+def test_a_short_call_overtakes_a_long_one_of_its_priority(head_start):
+    device = Simulated()
+    device.add(Standing(head_start=head_start), steps=50)
+    device.work()
+    assert device.finish(device.add(Standing(head_start=head_start), steps=4)) == 0
+
+
+def test_equal_calls_keep_their_order_while_all_weights_are_loaded():
+    device = Simulated()
+    calls = [device.add(place=place) for place in PLACES * 2]
+    device.finish(calls[-1])
+    assert device.ended == calls
+
+
+@pytest.mark.parametrize("is_shared", [False, True])
+def test_only_a_shared_device_waits_for_the_next_call_before_it_turns_to_a_batch(is_shared):
+    history = charge(History(), Call(Standing(), 0), seconds=1, now=1)
+    device = Device(is_shared)
+    batch = [Call(BATCH, 0)]
+    assert choose(batch, history, device, now=1)[0] == ([] if is_shared else batch)
+    assert choose(batch, history, device, now=1 + LINGER_SECONDS)[0] == batch
+
+
+def test_an_interactive_call_ends_the_round_of_a_batch_at_once():
+    device = Simulated(move_seconds=2)
+    device.add(BATCH, steps=50)
+    device.work()
+    other = device.add(place="y.denoiser")
+    device.work()
+    assert device.ended == [other]
+
+
+@pytest.mark.parametrize("tenants", ["aa", "ab"])
+def test_requests_that_alternate_between_two_models_move_few_weights(tenants):
+    device = Simulated(move_seconds=5)
+    for _ in range(10):
+        device.add(Standing(tenants[0]), place="x.denoiser", steps=4)
+        device.add(Standing(tenants[1]), place="y.denoiser", steps=4)
+    while device.calls:
+        device.work()
+    assert len(device.loaded) - 1 <= 3
+
+
+def test_two_long_calls_let_a_third_stage_in_and_spend_little_time_on_moves():
+    device = Simulated(move_seconds=10)
+    long = device.add(place="x.denoiser", steps=20, seconds=35)
+    device.add(place="x.denoiser_2", steps=20, seconds=35)
+    device.finish(device.add(place="x.text_encoder"))
+    assert device.now < 7 * 35
+    device.finish(long)
+    assert 10 * len(device.loaded) < 0.12 * device.now
+
+
+def test_a_priority_keeps_other_stages_out_no_longer_than_its_head_start():
+    device = Simulated(move_seconds=1)
+    device.add(Standing(head_start=72), steps=500)
+    device.finish(device.add(place="x.text_encoder"))
+    assert 72 < device.now < 76
