@@ -111,7 +111,7 @@ class Machine:
 
     def _moderate(self, item):
         if self._is_moderator_busy:
-            return 503, b"{}"
+            return 429, b"{}"
         is_refused = item == invariants.FORBIDDEN if isinstance(item, str) else item.getpixel((0, 0))[0] > 128
         return verdict(item, flagged=is_refused)
 

@@ -322,7 +322,7 @@ def test_a_report_for_another_dispatchers_job_is_answered_and_writes_nothing(arg
     jobs = open_storage(args).jobs
     jobs.create(new_job(1))
     job = jobs.claim("another dispatcher", 60, ["miniature"])
-    message = Report(ForJob(Claim.of(job), "", "", "", ""), "draft", "denoiser", done=1, total=4)
+    message = Report(ForJob(Claim.of(job), "", "weights", "identity", "scope"), "draft", "denoiser", done=1, total=4)
 
     async def run():
         async with working(args, Stages(), monkeypatch) as dispatcher:
