@@ -98,15 +98,11 @@ class Database:
     def run_deletion(self, delete: Callable[..., T], /, *arguments: object) -> T:
         """Call a function that deletes or cancels, and must work on a full disk too.
 
-        There it is called a second time, with SQLite's spare space. Use this outside any transaction.
+        There it may be called several times, with SQLite's spare space. Use this outside any transaction.
         """
-        try:
+        if self.space is None:
             return delete(*arguments)
-        except StorageFullError:
-            if self.space is None:
-                raise
-        with self.space.lend_spare():
-            return delete(*arguments)
+        return self.space.run_with_spare(partial(delete, *arguments))
 
     def close(self) -> None:
         self.engine.dispose()
@@ -152,26 +148,25 @@ def open_database(url: str) -> Database:
             undo.callback(engine.dispose)
             database = Database(engine)
             with _migrating:
-                _prepare(database, shown=shown)
+                # A server must start on a full disk too, or nobody could delete anything.
+                database.run_deletion(_migrate, database, shown)
+        except StorageFullError as error:
+            raise ConfigError(f"the disk of the job database {shown} is full; free some space on it") from error
         except DBAPIError as error:
             raise ConfigError(f"the job database {shown} cannot be used: {first_line(error)}") from error
         undo.pop_all()
+    if database.space is not None:
+        database.space.keep_spare()
     return database
 
 
-def _prepare(database: Database, *, shown: str) -> None:
-    """Migrate the tables. A server must start on a full disk too, or nobody could delete anything."""
-    writer = database.engine.execution_options(writes=True)
-    space = database.space
+def _migrate(database: Database, shown: str) -> None:
     try:
-        migrate(writer, shown=shown)
+        migrate(database.engine.execution_options(writes=True), shown=shown)
     except DBAPIError as error:
-        if space is None or not is_full(error, space):
-            raise
-        with space.lend_spare():
-            migrate(writer, shown=shown)
-    if space is not None:
-        space.keep_spare()
+        if is_full(error, database.space):
+            raise StorageFullError(FULL) from error
+        raise
 
 
 class Upsert:

@@ -1,27 +1,33 @@
 """Keep SQLite able to delete on a full disk.
 
 Deleting a row is a write, which SQLite appends to its log. So a spare file beside the database
-holds some space. It is emptied while a deletion needs that space, and filled again at once,
-before whatever has filled the disk takes this too.
+holds some space. A deletion first reuses the space that the log has already. If that is too little,
+it borrows from the spare file in small steps, since whatever has filled the disk may take what is free.
 """
 
 import fcntl
 import math
 import os
 import sqlite3
+import threading
 import time
-from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryFile
+from typing import TypeVar
 
+from aiprod_components.errors import StorageFullError
 from deployments.disks import NO_SPACE, Space, measure_space
+
+T = TypeVar("T")
 
 MIB = 1 << 20
 LARGEST_SPARE = 64 * MIB
 SPARE_SHARE = 0.1  # of the disk, at most
 COPIES = 3  # of a page that a deletion may log: one for each of its transactions
+LOAN_SHARE = 0.8  # of the spare file, at most: the rest is for moving the log into the database
 PIECE_BYTES = 1 << 16
 WAIT_SECONDS = 5.0  # for another user of the spare file, and for readers of the log
 
@@ -33,6 +39,7 @@ class SqliteSpace:
         self._file = file.resolve()
         self._log = Path(f"{self._file}-wal")
         self._spare = Path(f"{self._file}-spare")
+        self._threads = threading.Lock()  # they queue here: one that polls the file's lock could starve
 
     def measure(self, reserve_bytes: int | None) -> Space | None:
         """Return the space of the disk.
@@ -66,23 +73,34 @@ class SqliteSpace:
 
         Half of the spare file is left to deletions.
         """
-        if not self._rewind_log() and _size(self._spare) > self._wanted_bytes() / 2:
-            with self.lend_spare(seconds=0):
-                pass  # it rewinds the log
+        with self._locked(seconds=0) as spare:
+            if spare is not None:
+                self._rewind_log(spare, keeping=self._wanted_bytes() // 2)
 
-    @contextmanager
-    def lend_spare(self, *, seconds: float = WAIT_SECONDS) -> Iterator[None]:
-        """Free the spare file's space for a block, unless another has it for more than `seconds`."""
-        with self._locked(seconds=seconds) as spare:
-            if spare is None:
-                yield
-                return
-            os.ftruncate(spare, 0)
+    def run_with_spare(self, write: Callable[[], T]) -> T:
+        """Call a function, and again with more spare space for as long as it raises StorageFullError."""
+        space = measure_space(self._file.parent)
+        if space is None or space.free >= MIB:
+            with suppress(StorageFullError):
+                return write()
+        # One at a time: together they would need a longer log, which never returns its space.
+        with self._locked(seconds=WAIT_SECONDS) as spare:
+            return write() if spare is None else self._run_with_loans(spare, write)
+
+    def _run_with_loans(self, spare: int, write: Callable[[], T]) -> T:
+        keeping = int(_size(self._spare) * (1 - LOAN_SHARE))
+        loan = 0
+        while True:
+            self._rewind_log(spare, keeping=0)
+            has_more = _shrink(spare, by=loan, keeping=keeping)
             try:
-                self._rewind_log()
-                yield
+                return write()
+            except StorageFullError:
+                if not has_more:
+                    raise
             finally:
                 self._fill(spare)
+            loan = max(2 * loan, PIECE_BYTES)
 
     def _wanted_bytes(self) -> int:
         """Return the spare file's size. A larger database has more jobs to end, and larger deletions."""
@@ -98,9 +116,12 @@ class SqliteSpace:
                 # Zeros would take no space on a file system that compresses.
                 missing -= os.write(spare, os.urandom(min(missing, PIECE_BYTES)))
 
-    def _rewind_log(self) -> bool:
-        """Move the log into the database, so that writes reuse its space. Return whether that worked."""
-        return self._ask("PRAGMA wal_checkpoint(RESTART)") == 0
+    def _rewind_log(self, spare: int, *, keeping: int) -> None:
+        """Move the log into the database, which may have to grow. Writes then reuse the log's space."""
+        has_more = True
+        while self._ask("PRAGMA wal_checkpoint(RESTART)") is None and has_more:
+            has_more = _shrink(spare, by=PIECE_BYTES, keeping=keeping)
+        self._fill(spare)
 
     def _ask(self, statement: str) -> int | None:
         """Run a statement outside any transaction. Return its first value, or None if it fails."""
@@ -113,15 +134,22 @@ class SqliteSpace:
     @contextmanager
     def _locked(self, *, seconds: float) -> Iterator[int | None]:
         """Give the spare file's descriptor to one caller at a time, or None if it is not to be had."""
-        try:
-            spare = os.open(self._spare, os.O_CREAT | os.O_WRONLY | os.O_APPEND, mode=0o600)
-        except OSError:
-            yield None
-            return
-        try:
-            yield spare if _lock(spare, seconds=seconds) else None
-        finally:
-            os.close(spare)
+        with ExitStack() as held:
+            spare = None
+            if self._threads.acquire(timeout=seconds):
+                held.callback(self._threads.release)
+                with suppress(OSError):
+                    spare = os.open(self._spare, os.O_CREAT | os.O_WRONLY | os.O_APPEND, mode=0o600)
+                    held.callback(os.close, spare)
+            yield spare if spare is not None and _lock(spare, seconds=seconds) else None
+
+
+def _shrink(descriptor: int, *, by: int, keeping: int) -> bool:
+    """Free the end of a file, but not its first `keeping` bytes. Return whether more could be freed."""
+    size = os.fstat(descriptor).st_size
+    if size > keeping:
+        os.ftruncate(descriptor, max(size - by, keeping))
+    return size - by > keeping
 
 
 def _lock(descriptor: int, *, seconds: float) -> bool:

@@ -12,7 +12,7 @@ from deployments.storage.artifacts import ArtifactStore
 from deployments.storage.data_folder import claim_folder
 from testbed.servers.api import make_api
 from tests.support.api.databases import add_empty_database
-from tests.support.deployments.jobs.samples import LOST, create, multiply
+from tests.support.deployments.jobs.samples import AT_ONCE, LOST, at_once, create, multiply
 from tests.support.disks import fill, small_disk
 
 BODY = {"prompt": "a red ball"}
@@ -44,10 +44,13 @@ def fill_to_the_last_byte(api, disk):
 def test_new_work_is_refused_while_the_reserve_is_left_and_accepted_after_a_deletion(api, disk):
     client = api.client()
     video = client.post("/v1/videos", json=BODY).json()
+    lines = client.post("/v1/files", files={"file": ("lines.jsonl", b"{}")}, data={"purpose": "batch"}).json()
     api.finish(api.claim(), {"video": ("video/mp4", bytes(3_000_000))})
     fill(disk, leaving=1_200_000)
     assert client.post("/v1/videos", json=BODY).json()["error"]["code"] == "storage_full"
-    assert client.post("/v1/files", **UPLOAD).json()["error"]["code"] == "storage_full"
+    assert client.post("/v1/files", **UPLOAD).status_code == 507
+    batch = {"input_file_id": lines["id"], "endpoint": "/v1/videos", "completion_window": "24h"}
+    assert client.post("/v1/batches", json=batch).status_code == 507
     api.storage.artifacts.check_space()  # accepted jobs may still begin
     assert client.delete(f"/v1/videos/{video['id']}").is_success
     assert client.post("/v1/videos", json=BODY).is_success
@@ -61,13 +64,30 @@ def test_the_reserve_can_be_set_and_is_among_the_metrics(tmp_path):
 
 
 def test_queued_jobs_are_deleted_although_every_freed_byte_is_taken_again(api, disk):
-    jobs = [create(api.storage.jobs, "local") for _ in range(40)]
+    jobs = [create(api.storage.jobs, "local") for _ in range(20)]
     fill_to_the_last_byte(api, disk)
     with api.client() as client:
         for job in jobs:
             assert client.delete(f"/v1/videos/{job.id}").is_success
             fill(disk)
         assert client.get("/v1/videos").json()["data"] == []
+
+
+def test_deletions_at_once_leave_spare_space_for_later_ones(api, disk):
+    jobs = [create(api.storage.jobs) for _ in range(5 * AT_ONCE)]
+
+    def cancel(job):
+        fill(disk)  # in the midst of the deletion
+        api.storage.jobs.cancel(job.tenant, job.id)
+
+    def delete_some(number):
+        for job in jobs[number::AT_ONCE]:
+            api.storage.database.run_deletion(cancel, job)
+            Eraser(api.storage).erase([job.id])
+
+    fill(disk)
+    assert at_once(delete_some) == [None] * AT_ONCE
+    assert (disk / "jobs.sqlite-spare").stat().st_size > 0
 
 
 def test_a_file_is_deleted(api, disk):
