@@ -39,7 +39,7 @@ def read_options():
 def main():
     options = read_options()
     settle()
-    logging.disable(logging.WARNING)  # which the faults cause all the time
+    logging.disable(logging.WARNING)
     gc.freeze()
     counts = Counter()
     failed = []

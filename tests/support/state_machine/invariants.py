@@ -110,21 +110,28 @@ def files_have_owners(server):
 
 def owners_have_files(server):
     jobs = tables.jobs.c
-    owners = tables.result_owners.c
     kept = tables.kept_steps.c
     needed = {batch_file_key(file) for (file,) in server.read(select(tables.files.c.id))}
     needed |= {location for (location,) in server.read(select(kept.location).where(kept.bytes > 0))}
     for (output,) in server.read(select(jobs.output).where(jobs.status == COMPLETED)):
         needed |= {file_key(output["prefix"], name) for name in output["files"]}
-    of_drafts = select(owners.scope, owners.identity).where(
+    yield from (f"the file {file} is missing" for file in needed - server.stored_files().keys())
+
+
+def drafts_have_results(server):
+    jobs = tables.jobs.c
+    owners = tables.result_owners.c
+    lasting = select(owners.job, owners.scope, owners.identity).where(
         owners.role == Role.LASTING,
         owners.job == jobs.id,
         owners.attempt == jobs.attempt,
         jobs.status == COMPLETED,
         ~owners.identity.endswith(".paused"),  # a draft that takes all sampler steps has no such state
     )
-    needed |= {step_key(*key) for key in server.read(of_drafts)}
-    yield from (f"the file {file} is missing" for file in needed - server.stored_files().keys())
+    stored = server.stored_files()
+    missing = Counter(job for job, *key in server.read(lasting) if step_key(*key) not in stored)
+    checks = int(server.api.args.moderation is not None)  # the check of its request is a step without a file
+    yield from (f"the draft {job} lacks {count - checks} results" for job, count in missing.items() if count > checks)
 
 
 def cache_fits(server):

@@ -32,6 +32,7 @@ PATIENCE_SECONDS = 60.0  # after which a wait counts as endless
 STORE_LOOKS = 50  # at a store that is not in order yet
 PROMPTS = {"a red ball": 8, "a blue star": 4, WHITE: 1, invariants.FORBIDDEN: 1}  # few, so that jobs share results
 CHUNKS = {13: 1, 37: 2, 65: 3}  # by the number of frames
+OPENING = ("create", "create_draft", "create")  # so that the next actions find videos
 # The methods of `Machine`, with their weights.
 USES = {
     "create": 10,
@@ -119,7 +120,7 @@ class Machine:
         weights = USES | FAULTS if self.setup.has_faults else USES
         for number in range(ACTIONS):
             random = Random(f"{self.outcome.seed}/{number}")
-            name = _draw(random, weights)
+            name = OPENING[number] if number < len(OPENING) else _draw(random, weights)
             self.outcome.actions.append(name)
             await getattr(self, name)(random)
 
@@ -378,7 +379,9 @@ class Machine:
             violations += invariants.stream_equals_video(video)
             violations += invariants.goes_on_or_warns(video)
             self.outcome.counts.update(_kinds_of(video))
-        await self._check_store(invariants.files_have_owners, invariants.owners_have_files, invariants.cache_fits)
+        await self._check_store(
+            invariants.files_have_owners, invariants.owners_have_files, invariants.drafts_have_results, invariants.cache_fits
+        )
         for video in self.videos[::2]:
             if not video.is_removed:
                 await self._ask(video.tenant, "DELETE", f"videos/{video.id}")
@@ -449,7 +452,7 @@ class _Tracebacks(logging.Handler):
 
 async def _run(outcome, folder, database):
     setup = Setup.of(outcome.seed)
-    log = logging.getLogger(SERVE_LOGGER)
+    log = logging.getLogger(f"{SERVE_LOGGER}.aiprod")
     with moderations() as moderator:
         moderation = moderator.settings() if setup.is_moderated else None
         settings = {"database": database, "cache": {"max_bytes": setup.cache_bytes}, "moderation": moderation}
@@ -457,6 +460,7 @@ async def _run(outcome, folder, database):
             invariants.record_history(server)
             machine = Machine(server, moderator, outcome)
             log.addHandler(handler := _Tracebacks(outcome))
+            log.propagate = False  # the faults cause errors all the time
             try:
                 async with asyncio.timeout(5 * PATIENCE_SECONDS):
                     await machine.act()
@@ -464,6 +468,7 @@ async def _run(outcome, folder, database):
                     await machine.check()
             finally:
                 log.removeHandler(handler)
+                log.propagate = True
 
 
 def run_machine(seed, folder, database=None):
