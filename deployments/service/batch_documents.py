@@ -1,5 +1,6 @@
 """The bodies and answers of the routes of files and batches: OpenAI's objects. Times are in seconds since 1970."""
 
+from collections.abc import Mapping, Sequence
 from typing import Annotated, Any, Literal, cast
 
 from pydantic import AfterValidator, BaseModel, Field, WithJsonSchema
@@ -122,7 +123,7 @@ class BatchResults(TypedDict):
 
     object: Literal["list"]
     data: Annotated[
-        list[dict[str, Any]], Field(description="Lines as its output and error files will have them, in the order of their ends.")
+        Sequence[Mapping[str, Any]], Field(description="Lines as its output and error files will have them, in the order of their ends.")
     ]
 
 

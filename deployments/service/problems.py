@@ -49,8 +49,7 @@ JOB_STATUS: Mapping[str, int] = {
     errors.StorageFullError.code: 507,
 }
 # The seconds until another try, unless the error asks for its own.
-PAUSES: Mapping[Failure, int | None] = {
-    Failure.PERMANENT: None,
+PAUSES: Mapping[Failure, int] = {
     Failure.OUTAGE: 5,
     Failure.LOSS: 5,
     Failure.OBSTACLE: 120,
@@ -115,14 +114,16 @@ class Problem:
 def problem_of(error: Exception, *, unexpected: str = UNEXPECTED) -> Problem:
     """Describe an error. If it `is_unexpected`, the client gets only the message `unexpected`."""
     failure = failure_of(error)
-    is_told = isinstance(error, errors.AiprodError) and not is_unexpected(error)
-    told = error if is_told else errors.AiprodError(unexpected)
+    asked = math.ceil(asked_pause(error))
+    told = errors.AiprodError(unexpected)
+    if isinstance(error, errors.AiprodError) and not is_unexpected(error):
+        told = error
     return Problem(
         status=status_of(error),
         message=told.message,
         code=told.code,
         param=told.field,
-        retry_after=math.ceil(asked_pause(error)) or PAUSES[failure],
+        retry_after=None if failure is Failure.PERMANENT else asked or PAUSES[failure],
         should_retry=failure in (Failure.OUTAGE, Failure.LOSS),
     )
 

@@ -16,6 +16,7 @@ from deployments.jobs.claiming import Waiting
 from deployments.jobs.records import QUEUED, Job
 from deployments.jobs.store import JobStore
 from deployments.jobs.threads import database_limit, in_database_thread
+from deployments.scheduling.standing import JobClass
 
 SHORT = 200  # jobs, which are counted for each request: it takes no longer than reading a page of videos
 REUSE = 30  # a count of more is renewed after so many times as long as it took, and used until it is twice as old
@@ -31,7 +32,7 @@ class QueuePositions:
 
     async def find(self, jobs: Iterable[Job]) -> dict[str, int]:
         """Return the positions of those jobs that wait, by id; 1 is next. The jobs of batches have none."""
-        waiting = [job for job in jobs if job.status == QUEUED and job.deadline is None]
+        waiting = [job for job in jobs if job.status == QUEUED and job.job_class is JobClass.INTERACTIVE]
         if not waiting:
             return {}
         count = self._shared if self._shared.length > SHORT else await self._count_anew()

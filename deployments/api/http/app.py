@@ -283,7 +283,7 @@ class Routes:
         """Play a video while it is made: a fragmented mp4, from its first finished chunk on. The answer begins with the first byte.
 
         Of a video without `stream`, or in one chunk, this is the finished file. If the job fails, the connection is broken off.
-        So it is if the video's beginning had to be made anew (`stream_broken`). Asking again then answers 409.
+        The same happens if the video's beginning had to be made anew (`stream_broken`). Asking again then answers 409.
         """
         caller = await self._caller(request, READ)
         pieces = self._service.stream(video_id, caller=caller, offset=offset, length=1 if request.method == "HEAD" else length)

@@ -19,6 +19,7 @@ from deployments.storage.artifacts import preview_key
 from testbed.servers.api import Api
 from tests.support.api.asking import NOBODY, SMALL, made
 from tests.support.bodies import image_url, picture
+from tests.support.deployments.jobs.samples import delete
 from tests.support.receipts import receipt
 from tests.support.served import Server, working
 
@@ -100,7 +101,8 @@ def test_a_stream_without_news_stays_open_until_its_video_is_deleted(api: Api, m
         for line in dropwhile(lambda line: line in ("", ": still here"), answer.iter_lines()):  # the first event may take a heartbeat
             lines.append(line)
             if lines.count(": still here") == 2:
-                api.storage.jobs.delete("local", video["id"])
+                with api.storage.database.write():  # so that its cancellation is not seen first
+                    delete(api.storage.jobs, "local", video["id"])
     server.stop()
     assert lines[0] == "event: video" and lines.count("event: video") == 1 and set(lines[2:]) == {"", ": still here"}
 

@@ -47,9 +47,9 @@ def test_the_document_names_every_route_and_every_answer_is_described(api: Api) 
 
 
 def test_a_video_has_exactly_the_documented_fields_for_every_client(api):
-    source = made(api, stream=True)
+    source = made(api, num_frames=13, stream=True)
     api.finish(api.claim())
-    api.client().post("/v1/videos/extensions", json={"video": {"id": source["id"]}, "prompt": "a star", "seconds": 1})
+    api.client().post("/v1/videos/extensions", json={"video": {"id": source["id"]}, "prompt": "a star", "seconds": 1}).raise_for_status()
     job = api.claim()
     api.storage.jobs.amend(Claim.of(job), {**job.shown, STREAM_BROKEN: True})
     extension, finished = api.client().get("/v1/videos").json()["data"]

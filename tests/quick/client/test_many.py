@@ -19,6 +19,7 @@ from testbed.servers.api import Api, make_api
 from tests.support.api.asking import NOBODY, eventually
 from tests.support.api.grpc.serving import serving_grpc
 from tests.support.client.either import Awaited, connect_async, connect_sync
+from tests.support.deployments.jobs.samples import delete
 from tests.support.nobody import PLACE
 from tests.support.served import ERROR, Server, working
 
@@ -166,7 +167,8 @@ def test_videos_come_as_they_end_and_only_so_many_are_followed(site: Site) -> No
     api.finish(jobs[1])
     assert [next(results).index, next(results).index] == [1, 2]
     assert unread.__length_hint__() == 4  # type: ignore[attr-defined]
-    api.storage.jobs.delete("local", ids[0])
+    with api.storage.database.write():  # so that its cancellation is not seen first
+        delete(api.storage.jobs, "local", ids[0])
     api.storage.jobs.cancel("local", ids[3])
     rest = [(result.index, result.error.code) for result in by_index(results)]
     assert rest == [(0, "not_found"), (3, "cancelled"), (4, "cancelled"), (5, "not_found"), (6, "invalid_request")]
