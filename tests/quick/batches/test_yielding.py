@@ -7,6 +7,7 @@ import pytest
 from deployments.autoscaling import publisher
 from deployments.autoscaling.live_work import from_text, to_text
 from deployments.autoscaling.policy import needs_of
+from deployments.jobs.batches import OpenLine
 from deployments.jobs.records import Claim
 from deployments.scheduling.standing import JobClass
 from deployments.stage.stage_thread import StageThread
@@ -39,7 +40,7 @@ def test_autoscaling_spreads_all_lines_of_a_batch_over_the_time_until_its_deadli
     create(storage.jobs, work=WORK)
     storage.jobs.finish(Claim.of(claim(storage.jobs)), {}, LINES, None)  # 8 s of the denoiser
     batch = storage.batches.get("local", world.send(["{}"] * 2025, completion_window="1h").id)
-    storage.batches.advance(batch, read_bytes=3, read_lines=1, taken=1)
+    storage.batches.take_line(batch, OpenLine(1, "a", None), start=0, end=3)
     for deadline in (batch.deadline, None):
         create(storage.jobs, work=WORK, deadline=deadline)
     publisher.LiveWorkPublisher(storage.live, ["miniature"], lambda family, work: told.update(text=to_text(work, at=0))).publish()
