@@ -1,6 +1,7 @@
 """a database of each kind, empty for every test -> what the service asks of it"""
 
 import shutil
+from itertools import count
 
 import pytest
 from sqlalchemy import delete, text
@@ -11,6 +12,7 @@ from deployments.jobs.store import JobStore
 from deployments.jobs.tables import fairness, metadata
 
 KINDS = ("sqlite", "postgresql")
+_numbers = count()  # each folder that offers `server_database` makes its own
 
 
 @pytest.fixture(scope="session")
@@ -23,7 +25,7 @@ def migrated(tmp_path_factory):
 
 @pytest.fixture(scope="session")
 def server_database(postgres):
-    database = open_database(postgres.create_database("jobs"))
+    database = open_database(postgres.create_database(f"jobs_{next(_numbers)}"))
     yield database
     database.close()
 
