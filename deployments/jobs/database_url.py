@@ -130,12 +130,12 @@ def _split_port(address: str) -> tuple[str, str]:
 
 def _ask_libpq(text: str, *, refusal: str = INVALID) -> dict[str, str]:
     try:
-        import psycopg
+        from psycopg import ProgrammingError, conninfo
     except ImportError as error:
         raise ConfigError(f"PostgreSQL's driver is not installed; {install_command('postgresql')}") from error
     try:
-        options = psycopg.conninfo.conninfo_to_dict(text)
-    except (psycopg.ProgrammingError, UnicodeError):
+        options = conninfo.conninfo_to_dict(text)
+    except (ProgrammingError, UnicodeError):
         raise ConfigError(refusal) from None
     return {name: str(value) for name, value in options.items()}
 

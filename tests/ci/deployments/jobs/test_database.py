@@ -296,7 +296,12 @@ def test_a_writer_waits_for_another_one(store, database):
 def test_creating_and_ending_a_job_wait_for_the_disk_and_a_heartbeat_does_not(tmp_path):
     database, waits = open_database(f"sqlite:///{tmp_path / 'jobs.db'}"), []
     store = JobStore(database, QueueArgs())
-    event.listen(database.engine, "commit", lambda connection: waits.append(connection.exec_driver_sql("PRAGMA synchronous").scalar() >= 2))
+
+    @event.listens_for(database.engine, "commit")
+    def note(connection):
+        if connection.get_execution_options().get("writes"):
+            waits.append(connection.exec_driver_sql("PRAGMA synchronous").scalar() >= 2)
+
     create(store)
     held = Claim.of(claim(store))
     store.heartbeat([held], LEASE)
