@@ -289,7 +289,7 @@ def _check_answer(answer: httpx2.Response, url: httpx2.URL, *, field: str) -> No
             field=field,
             host=_host_and_port(url),
             retry_after=read_retry_after(answer.headers),
-            is_rate_limit=answer.status_code == httpx2.codes.TOO_MANY_REQUESTS,
+            is_rate_limit=answer.status_code == 429,
         )
     if 300 <= answer.status_code < 400:
         raise InvalidRequestError(

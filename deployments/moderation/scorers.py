@@ -169,7 +169,7 @@ class ServerScorer:
         if NO_CREDIT in answer.content:
             return _no_verdict("has no credit left")
         seconds = read_retry_after(answer.headers)
-        is_busy = status == httpx2.codes.TOO_MANY_REQUESTS or (answer.is_server_error and seconds > 0)
+        is_busy = status == 429 or (answer.is_server_error and seconds > 0)
         if not is_busy:
             return _no_verdict(f"answered with status {status}")
         log.warning("the moderator answered with status %d, and asks for a pause of %g s", status, seconds)

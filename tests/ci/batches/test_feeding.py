@@ -78,7 +78,7 @@ def test_batch_jobs_take_only_their_share_of_a_stage_and_tenants_take_turns(make
     world.storage.tenants.put(Tenant("ada", max_running=0))
     world.storage.tenants.put(Tenant("eve", max_running=0))
     world.start_dispatcher(slots=4)
-    until(lambda: world.videos("ada") and world.videos("eve"))
+    until(lambda: len(world.videos("ada")) == len(world.videos("eve")) == feeder.AHEAD)
     with world.storage.database.write():
         for tenant in ("ada", "eve"):
             world.storage.tenants.put(Tenant(tenant))
@@ -95,7 +95,7 @@ def test_batch_jobs_take_only_their_share_of_a_stage_and_tenants_take_turns(make
 def test_lines_expire_with_their_window_and_a_deleted_video_fails_alone(world):
     world.start_dispatcher()
     batch = world.send([line(str(number), f"wait {number}") for number in range(20)], completion_window="1h")
-    delete(world.storage.jobs, "local", until(world.videos)[5].id)
+    delete(world.storage.jobs, "local", until(lambda: world.videos()[5:])[0].id)
     until(lambda: world.openai.batches.retrieve(batch.id).request_counts.failed)
     pass_time(world, tables.batches, "deadline", 3600)
     batch, _, errors = world.ended(batch)

@@ -17,7 +17,7 @@ def test_a_line_that_moderation_refuses_fails_alone(tmp_path):
     assert [(each.video.stages[-1].step, each.video.stages[-1].verdict.checked) for each in results.values()] == [("check_video", 2)] * 2
 
 
-@pytest.mark.parametrize("status", [429, 500])
+@pytest.mark.parametrize("status", [429, pytest.param(500, marks=pytest.mark.slow)])
 def test_a_batch_outlasts_its_moderators_trouble_and_says_why_it_waits(tmp_path, monkeypatch, status):
     monkeypatch.setattr(retry_rules, "MOST_SECONDS", 0.02)
     with moderations() as moderator, whole_server(tmp_path, moderation=moderator.settings()) as server:

@@ -63,8 +63,8 @@ def codes(results):
 
 @on_both_databases
 def test_a_batch_waits_for_the_next_days_quota_but_not_for_a_line_beyond_all_of_it(world, monkeypatch):
-    video = world.openai.videos.create(prompt="a red ball", extra_body=SMALL)
-    world.storage.tenants.put(Tenant("local", max_cost_per_day=2.5 * video.cost))
+    video = world.openai.post("/videos", body={"prompt": "a red ball", **SMALL}, cast_to=object)
+    world.storage.tenants.put(Tenant("local", max_cost_per_day=2.5 * video["cost"]))
     plans = record_calls(monkeypatch, RequestReader, "plan")
     looks = record_calls(monkeypatch, JobStore, "check_quota")
     world.start_dispatcher()
