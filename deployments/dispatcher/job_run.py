@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict
+from functools import partial
 from typing import Any
 
 from ray.serve.handle import DeploymentHandle
@@ -12,7 +13,7 @@ from aiprod_components.plan import Step
 from deployments.config.defaults import MODERATOR
 from deployments.config.settings import ApiArgs
 from deployments.dispatcher.checked_previews import CheckedPreviews
-from deployments.dispatcher.plan_runner import run_plan, steps_to_run
+from deployments.dispatcher.plan_runner import admit_at_once, run_plan, steps_to_run
 from deployments.jobs.records import Claim, Job, StepReceipt
 from deployments.jobs.spans import attempt_of
 from deployments.messages.envelope import Sealed
@@ -20,7 +21,7 @@ from deployments.messages.orders import ForJob, KeptStep, Order, Publish, Publis
 from deployments.results.index import Kept
 from deployments.results.of_job import JobResults
 from deployments.results.reports import record_reports, shape_in
-from deployments.scheduling.places import BatchPlaces
+from deployments.scheduling.batch_gates import BatchGates
 from deployments.scheduling.standing import Standing
 from deployments.storage.artifacts import file_key, video_prefix
 from deployments.storage.stores import Storage
@@ -53,7 +54,7 @@ class JobRun:
         self._carriers: dict[str, str] = {}  # of each step the first that takes its result, and with it its unsent reports
         self.unrecorded: list[Report] = []  # ends of steps that came with the last result
         self.is_watched, self.dispatcher = job.watched, ""
-        self.places: BatchPlaces | None = None  # for the job of a batch
+        self.gates: BatchGates | None = None  # for the job of a batch
         self._tries = 0
         self._output: dict[str, Any] | None = None  # once the video is published; a later try only checks it
         self._checked_previews: CheckedPreviews | None = None
@@ -187,7 +188,8 @@ class JobRun:
                 self.job, self._standing, self._storage.artifacts, self._handles[MODERATOR], self._count_checked_preview
             )
         try:
-            await run_plan(self.plan, handles=self._handles, order=send, kept=kept, ended=self._end, take=self._take, places=self.places)
+            admit = admit_at_once if self.gates is None else partial(self.gates.enter, self._standing)
+            await run_plan(self.plan, handles=self._handles, order=send, kept=kept, ended=self._end, take=self._take, admit=admit)
         finally:
             self._sent.clear()
             if self._checked_previews is not None:

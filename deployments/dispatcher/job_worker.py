@@ -38,7 +38,7 @@ from deployments.jobs.threads import in_database_thread
 from deployments.messages.weights import Weights
 from deployments.results.index import Kept
 from deployments.results.reports import record_late_reports
-from deployments.scheduling.places import BatchPlaces
+from deployments.scheduling.batch_gates import BatchGates
 from deployments.scheduling.standing import JobClass
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
@@ -73,7 +73,7 @@ class JobWorker:
         self._on_settled = on_settled
         self._moderator = {} if moderator is None else {MODERATOR: cluster.connected(moderator)}
         self._weights = {name: KnownWeights(name, stages_of(family), cluster) for name, family in families.items()}
-        self._places = BatchPlaces(lambda place: stages.now.spare.get(place, 1))
+        self._gates = BatchGates(lambda place: stages.now.spare.get(place, 1))
         self._replica = replica_id()
         self._started_at = time.time()
 
@@ -133,7 +133,7 @@ class JobWorker:
             plan = partial(plan_job, job, weights, args=self._args, families=self._families, storage=self._storage)
             attempt.run = JobRun(await in_store_thread(plan), attempt.standing, args=self._args, storage=self._storage, handles=handles)
             attempt.run.dispatcher = self._replica
-            attempt.run.places = self._places if job.job_class is JobClass.BATCH else None
+            attempt.run.gates = self._gates if job.job_class is JobClass.BATCH else None
             record_assigning(job, began)
         return None if (kept := await in_store_thread(attempt.run.pin)) is None else (attempt.run, kept)
 

@@ -11,12 +11,11 @@ from ray.serve.exceptions import BackPressureError, RayServeException, ReplicaUn
 from ray.serve.handle import DeploymentHandle
 
 from aiprod_components.errors import CancelledError, NotReadyError, UnavailableError
-from aiprod_components.plan import Plan, Step, split_place
+from aiprod_components.plan import Plan, Step, call_cost, split_place
 from deployments import ray_internals
 from deployments.config.defaults import API, MODERATOR
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import KeptStep, Order
-from deployments.scheduling.places import BatchPlaces
 
 REPLICA_LOST = (RayActorError, ObjectLostError, NodeDiedError, WorkerCrashedError, ReplicaUnavailableError)
 STOP_SECONDS = 30.0  # that cancelled stages have to end their current step
@@ -27,6 +26,11 @@ def plain_order(step: Step) -> Order:
     return Order(step.name, step.call)
 
 
+async def admit_at_once(place: str, cost: float) -> Callable[[], None]:
+    """Let a call pass without a gate. `BatchGates.enter` is the other way."""
+    return lambda: None
+
+
 async def run_plan(
     plan: Plan,
     *,
@@ -35,13 +39,13 @@ async def run_plan(
     kept: Mapping[str, KeptStep | Sealed] | None = None,
     ended: Callable[[Step], None] = lambda step: None,
     take: Callable[[Step, Sealed], Awaitable[None]] | None = None,
-    places: BatchPlaces | None = None,
+    admit: Callable[[str, float], Awaitable[Callable[[], None]]] = admit_at_once,
 ) -> Sealed:
     """Run a plan on Ray Serve, which chooses a replica for each call.
 
     `handles` are the stages by the `place` of their steps, `kept` the steps that were finished before. `order` is called when a step
-    is sent, which is when its inputs are there, and `ended` when its call has ended, perhaps with an error of its stage. The steps of a
-    batch's job wait for `places` first. `take` gets the results of the output and of the steps aside, before any step begins that waits
+    is sent, which is when its inputs are there, and `ended` when its call has ended, perhaps with an error of its stage. Each step
+    waits for `admit` first. `take` gets the results of the output and of the steps aside, before any step begins that waits
     for them; what it raises ends the plan.
 
     Raises what a stage raised, UnavailableError when any call has lost its replica, NotReadyError when a stage is full or not deployed.
@@ -56,12 +60,14 @@ async def run_plan(
             for step in [step for step in unsent if results.keys() >= {*step.inputs, *step.after}]:
                 unsent.remove(step)
                 place = _deployment_of(step, plan)
-                if places is not None:
-                    await places.wait(place)
-                response = handles[step.place].run.remote(order(step), **{name: results[name] for name in step.inputs})
+                leave = await admit(place, call_cost(step.call, plan.work_of(step)) or 1.0)
+                try:
+                    response = handles[step.place].run.remote(order(step), **{name: results[name] for name in step.inputs})
+                except BaseException:
+                    leave()
+                    raise
                 calls[end := asyncio.create_task(_end_of(response))] = step, response
-                if places is not None:
-                    places.hold(place, end)
+                end.add_done_callback(lambda _, leave=leave: leave())
             end = (await asyncio.wait(calls, return_when=asyncio.FIRST_COMPLETED))[0].pop()
             step, response = calls.pop(end)
             if (failure := end.result()) is None:

@@ -14,6 +14,7 @@ WAIT_SECONDS = 3.0
 REPLAN_SECONDS = 0.1  # doubled for every attempt
 REPLICA_SECONDS = 1.0  # tripled for every try: a lost replica is back after two seconds and the time to load its weights
 MOST_SECONDS = 30.0
+MOST_PAUSES = 20  # of `refused_seconds`, between two tries
 
 
 @dataclass(frozen=True)
@@ -35,6 +36,9 @@ def retry_after(error: Exception, job_class: JobClass, *, attempt: int, tries: i
         seconds = min(REPLICA_SECONDS * 3 ** min(tries, 10), MOST_SECONDS)
     elif isinstance(error, WeightsChangedError):
         seconds = min(REPLAN_SECONDS * 2 ** min(attempt, 10), WAIT_SECONDS)
+    elif failure is Failure.OBSTACLE:
+        # A batch's job may try for days, and each try may compute the video again.
+        seconds = config.refused_seconds * (1 if counts else min(attempt, MOST_PAUSES))
     else:
-        seconds = config.refused_seconds if failure is Failure.OBSTACLE else WAIT_SECONDS
+        seconds = WAIT_SECONDS
     return Retry(max(seconds, asked_pause(error)), counts, is_here)

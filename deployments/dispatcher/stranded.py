@@ -16,7 +16,7 @@ from deployments.dispatcher.known_stages import Stages
 from deployments.jobs.claiming import needs_stage
 from deployments.jobs.clock import Clock
 from deployments.jobs.records import COMPLETED, Job
-from deployments.jobs.tables import is_claimed, is_queued, jobs
+from deployments.jobs.tables import is_claimed, is_interactive, is_queued, jobs
 from deployments.storage.stores import Storage
 from deployments.telemetry.logs import logger
 
@@ -68,7 +68,7 @@ class StrandedJobs:
         error = {"code": lack.code, "message": f"{lack.reason}, and this job has waited {lack.hours:g} h for it; ask the server's operator"}
         overdue = and_(lack.needed_by, jobs.c.created_at <= Clock() - lack.hours * 3600)
         if lack.code == NotReadyError.code:  # that may pass within a batch's window
-            overdue &= jobs.c.deadline.is_(None)
+            overdue &= is_interactive
         while failed := self._storage.jobs.fail_queued(overdue, error, AT_ONCE):
             log.warning("%d queued jobs failed: %s", len(failed), lack.reason)
             yield from failed

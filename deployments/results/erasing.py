@@ -3,6 +3,7 @@
 from collections.abc import Callable, Sequence
 
 from deployments.failures import Failure, failure_of
+from deployments.jobs.pages import purge_cursors
 from deployments.results.index import STEPS, ResultIndex
 from deployments.storage.artifacts import BATCH_FILES, batch_file_key, job_folder
 from deployments.storage.stores import Storage
@@ -69,6 +70,7 @@ class Eraser:
         storage = self._storage
         artifacts = storage.artifacts
         artifacts.delete_abandoned()
+        storage.database.run_deletion(purge_cursors, storage.database)
         storage.database.run_deletion(storage.batches.purge)
         artifacts.delete(*map(batch_file_key, storage.database.run_deletion(storage.files.purge)))
         while gone := self._index.gone_owners(JOBS_AT_ONCE):

@@ -53,6 +53,11 @@ def test_only_lost_work_counts_against_a_batch():
     assert [retry_after(error, JobClass.BATCH, attempt=1, tries=0, config=CONFIG).counts for error in errors] == [False, False, False, True]
 
 
+def test_a_batch_tries_a_full_store_less_and_less_often():
+    retries = [retry_after(StorageFullError(""), JobClass.BATCH, attempt=number, tries=0, config=CONFIG) for number in (1, 2, 99)]
+    assert [retry.seconds for retry in retries] == [30, 60, 600]
+
+
 def test_a_result_that_cannot_be_written_fails_its_job_and_frees_its_slot(tmp_path, monkeypatch):
     monkeypatch.setattr(stages_here, "FINDINGS", (Finding("cut", float("nan"), ""),))
     stages = Stages()
