@@ -10,7 +10,7 @@ import traceback
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Coroutine, Generator
 from concurrent.futures import Future, InvalidStateError
-from contextlib import suppress
+from contextlib import closing, suppress
 from contextvars import Context
 from dataclasses import dataclass
 from functools import partial
@@ -143,8 +143,12 @@ class Process:
             self._thread.start()
 
     def _run_loop(self) -> None:
-        with asyncio.Runner(loop_factory=lambda: self.loop):  # which cancels the tasks that are left
+        with closing(self.loop):
             self.loop.run_forever()
+            while tasks := asyncio.all_tasks(self.loop):  # a cancelled task may start another
+                for task in tasks:
+                    task.cancel()
+                self.loop.run_until_complete(asyncio.wait(tasks))
 
     def run(self, work: Coroutine[Any, Any, Any]) -> Any:
         """Run a coroutine in the process, and wait for its result. Call it from another thread."""

@@ -88,7 +88,7 @@ def goes_on_or_warns(video):
 def _begins_with(chunks, seen, video):
     """Return whether chunks begin with those that a client has seen of a video. A draft's lack the refiner's sampling."""
     for new, old in zip(chunks, seen, strict=False):
-        is_alike = (new.prompt, new.seed, new.loras[:1]) == (old.prompt, old.seed, old.loras[:1])
+        is_alike = (new.prompt, new.seed, new.loras[: len(old.loras)]) == (old.prompt, old.seed, old.loras)
         is_same = new.samplings[: len(old.samplings)] == old.samplings
         if not (is_same or (is_alike and video.has_twin)):
             return False
