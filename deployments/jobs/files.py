@@ -5,20 +5,19 @@ from collections.abc import Collection
 from dataclasses import dataclass, fields
 from typing import Any
 
-from sqlalchemy import Connection, Row, Select, Table, and_, delete, func, insert, select, tuple_
+from sqlalchemy import Connection, and_, delete, func, insert, select
 
 from aiprod_components.errors import ConflictError, NotFoundError, QuotaError, shown
-from deployments.jobs import pages
 from deployments.jobs.admission import QUOTA_RETRY_SECONDS
 from deployments.jobs.clock import Clock
-from deployments.jobs.database import Database, Upsert
-from deployments.jobs.tables import batches, files, is_unended, tenants
+from deployments.jobs.database import Database
+from deployments.jobs.pages import read_page
+from deployments.jobs.tables import batches, files, is_unended
 from deployments.jobs.tenants import lock_tenant
 
 INPUT, OUTPUT = "batch", "batch_output"  # purposes; any other is that of a medium
 MOST_FILES = 10_000  # of a tenant
 
-LOCK_TENANT = Upsert(tenants, lambda new: {"tenant": new.tenant}, finish_tag=0.0)  # so that its limits are exact
 _is_read = select(batches.c.id).where(is_unended, batches.c.input_file == files.c.id).exists()
 
 
@@ -86,7 +85,7 @@ class FileStore:
         """Return a page of the tenant's files, and whether there are more."""
         wanted = select(*FILE).where(_kept(tenant), *([] if purpose is None else [files.c.purpose == purpose]))
         with self._database.read() as connection:
-            rows, has_more = pages.read_page(connection, files, wanted, tenant=tenant, after=after, limit=limit, order=order)
+            rows, has_more = read_page(connection, files, wanted, tenant=tenant, after=after, limit=limit, order=order)
         return [File(*row) for row in rows], has_more
 
     def delete(self, tenant: str, id: str) -> None:
@@ -112,18 +111,6 @@ def find_file(connection: Connection, tenant: str, id: str, *, field: str | None
     if (row := connection.execute(select(*FILE).where(_kept(tenant), files.c.id == id)).one_or_none()) is None:
         raise NotFoundError(f"there is no file {shown(id)}; GET /v1/files lists those there are", field=field)
     return File(*row)
-
-
-def read_page(
-    connection: Connection, table: Table, wanted: Select[Any], *, tenant: str, after: str | None, limit: int, order: str
-) -> list[Row[Any]]:
-    """Return wanted rows by their creation time. Raises NotFoundError if the tenant has no row `after`."""
-    place, is_falling = (table.c.created_at, table.c.id), order == "desc"
-    if after is not None:
-        if (last := connection.execute(select(*place).where(table.c.tenant == tenant, table.c.id == after)).one_or_none()) is None:
-            raise NotFoundError(f"{shown(after)} is none of your {table.name}; start without `after`", field="after")
-        wanted = wanted.where(tuple_(*place) < tuple_(*last) if is_falling else tuple_(*place) > tuple_(*last))
-    return list(connection.execute(wanted.order_by(*(column.desc() if is_falling else column for column in place)).limit(limit)))
 
 
 def _kept(tenant: str) -> Any:
