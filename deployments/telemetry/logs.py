@@ -18,7 +18,7 @@ _fields: ContextVar[Mapping[str, str]] = ContextVar("log_fields", default={})  #
 
 
 def logger(module: str) -> logging.Logger:
-    """Return a module's own logger, below Serve's: `log = logger(__name__)` in deployments/api/ingress.py is `ray.serve.aiprod.api.ingress`."""
+    """Return a module's own logger, below Serve's: `log = logger(__name__)` in api/ingress.py is `ray.serve.aiprod.api.ingress`."""
     return logging.getLogger(f"{SERVE_LOGGER}.aiprod.{module.removeprefix('deployments.')}")
 
 
