@@ -7,6 +7,7 @@ Each then claims that tenant's next jobs and charges it, and the other tenants c
 The virtual time has no row of its own: it is the latest that any account of the class has noted.
 """
 
+import math
 from collections import defaultdict
 from collections.abc import Collection, Sequence
 from functools import cache, lru_cache
@@ -61,14 +62,15 @@ ORDER: dict[JobClass, tuple[Column[Any], ...]] = {
 }
 
 _of_class = accounts.c.job_class == bindparam("of_class")
-LOCK_ACCOUNT = Upsert(accounts, lambda new: {"finish_tag": accounts.c.finish_tag}, finish_tag=0.0, virtual_time=0.0)
-CHARGE = (
-    update(accounts)
-    .where(_of_class, accounts.c.tenant == bindparam("of_tenant"))
-    .values(
-        finish_tag=later(accounts.c.finish_tag, bindparam("start", type_=Double)) + bindparam("charge", type_=Double),
-        virtual_time=later(accounts.c.virtual_time, bindparam("time", type_=Double)),
-    )
+_start = bindparam("start", type_=Double)
+_charge = bindparam("charge", type_=Double)
+CHARGE = Upsert(
+    accounts,
+    lambda new: {
+        "finish_tag": later(accounts.c.finish_tag, _start) + _charge,
+        "virtual_time": later(accounts.c.virtual_time, new.virtual_time),
+    },
+    finish_tag=_start + _charge,
 )
 _last = select(accounts.c.tenant).where(_of_class, accounts.c.finish_tag == bindparam("tag")).limit(ONE)
 END_BUSY_PERIOD = (
@@ -125,17 +127,21 @@ def claim_turn(
     limits: QueueArgs,
 ) -> list[Job]:
     """Claim a tenant's next jobs, and charge them to its account."""
-    # First, so that the count of its running jobs includes those of other dispatchers.
-    LOCK_ACCOUNT(connection, {"tenant": turn.tenant, "job_class": turn.job_class.value})
+    # First, since it locks the account: the count of running jobs then includes other dispatchers' claims.
+    _charge_account(connection, turn, turn.cost)
     claim = _claim_first(turn.job_class, missing, limits.max_running)
     claimed: list[Job] = []
     for family in turn.families:
         claimed += apply(connection, claim, of_tenant=turn.tenant, of_family=family, owner=owner, seconds=lease_seconds)
-    if cost := sum(job.cost for job in claimed if job.attempt == 1):
-        account = {"of_tenant": turn.tenant, "of_class": turn.job_class.value}
-        tags = {"start": turn.start_tag, "charge": cost / turn.weight, "time": turn.virtual_time}
-        connection.execute(CHARGE, account | tags)
+    cost = sum(job.cost for job in claimed if job.attempt == 1)
+    if not math.isclose(cost, turn.cost):
+        _charge_account(connection, turn, cost - turn.cost)
     return claimed
+
+
+def _charge_account(connection: Connection, turn: Turn, cost: float) -> None:
+    account = {"tenant": turn.tenant, "job_class": turn.job_class.value, "virtual_time": turn.virtual_time}
+    CHARGE(connection, {**account, "start": turn.start_tag, "charge": cost / turn.weight})
 
 
 def end_busy_period(connection: Connection, job_class: JobClass, last_finish_tag: float) -> None:

@@ -59,6 +59,7 @@ class Turn:
     job_class: JobClass
     start_tag: float
     families: tuple[str, ...] = ()
+    cost: float = 0.0  # of these jobs, unless another dispatcher claims some of them first
     virtual_time: float = 0.0  # once these jobs are claimed
 
 
@@ -96,7 +97,12 @@ def _fill(
         job = heads[account]
         turn = turns.get(account) or Turn(account.tenant, account.weight, job_class, tags[account])
         virtual_time = tags[account] if job.cost else turn.virtual_time
-        turns[account] = replace(turn, families=(*turn.families, job.family), virtual_time=virtual_time)
+        turns[account] = replace(
+            turn,
+            families=(*turn.families, job.family),
+            cost=turn.cost + job.cost,
+            virtual_time=virtual_time,
+        )
         tags[account] += job.cost / account.weight
         waiting[account].remove(job)
         free[job.family] -= 1

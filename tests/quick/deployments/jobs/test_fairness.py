@@ -95,6 +95,16 @@ def test_shares_hold_within_the_tolerance_when_dispatchers_commit_in_any_order(s
         assert max(shares) - min(shares) <= 2 + slots * len(dispatchers)
 
 
+def test_a_tenant_pays_for_the_job_that_was_claimed_and_not_for_the_one_that_was_seen(store, database):
+    seen = create(store, cost=1000.0)
+    multiply(database, create(store), 3)
+    multiply(database, create(store, "bob"), 3)
+    turns = look(store, 1)
+    store.cancel("ada", seen.id)
+    take(store, turns)
+    assert serve(store, 4) == ["bob", "ada", "bob", "ada"]
+
+
 def test_several_slots_are_filled_with_the_front_of_the_queue(store):
     draw = random.Random(4)
     for _ in range(20):
