@@ -62,7 +62,7 @@ ORDER: dict[JobClass, tuple[Column[Any], ...]] = {
 }
 
 _of_class = accounts.c.job_class == bindparam("of_class")
-_start = bindparam("start", type_=Double)
+_start = bindparam("start", type_=Double[float]())
 _charge = bindparam("charge", type_=Double)
 CHARGE = Upsert(
     accounts,
@@ -187,10 +187,10 @@ def _queue_order() -> Select[str, str, float, int]:
 
 
 @cache
-def _overview() -> CompoundSelect[Any]:
+def _overview() -> CompoundSelect[*tuple[Any, ...]]:
     """Select a row for each class. Its queue is counted only as far as to see that jobs will be left."""
 
-    def of(job_class: JobClass) -> Select[Any]:
+    def of(job_class: JobClass) -> Select[*tuple[Any, ...]]:
         queued = select(ONE).select_from(jobs).where(is_queued, IS_OF_CLASS[job_class])
         in_order = queued.order_by(jobs.c.tenant, jobs.c.family, *ORDER[job_class])  # of the class's index
         front = in_order.limit(literal_column(str(AT_ONCE + 1))).subquery()
@@ -212,7 +212,7 @@ def _front(
     missing: frozenset[str],
     max_running: int,
     dialect: str,
-) -> CompoundSelect[Any]:
+) -> CompoundSelect[*tuple[Any, ...]]:
     """Select the fields of Account and Candidate for each tenant's first `slots_N` jobs of family N."""
     backlogged = _backlogged_tenants(job_class)
     may_start = func.coalesce(tenants.c.max_running, max_running) - _running(backlogged.c.tenant, job_class)
@@ -225,7 +225,7 @@ def _front(
     )
     candidate = (func.coalesce(jobs.c.deadline, 0.0), jobs.c.rank, jobs.c.created_at, jobs.c.family, UNPAID)
 
-    def of(index: int, family: str) -> Select[Any]:
+    def of(index: int, family: str) -> Select[*tuple[Any, ...]]:
         first = _runnable(account.c.tenant, family, job_class, missing).limit(bindparam(f"slots_{index}")).correlate(account)
         if dialect == "sqlite":  # it has no LATERAL, and PostgreSQL would test this condition for all jobs
             return select(account, *candidate).join_from(account, jobs, jobs.c.id.in_(first))

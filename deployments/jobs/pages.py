@@ -50,7 +50,7 @@ def purge_cursors(database: Database) -> None:
         connection.execute(delete(deleted_rows).where(deleted_rows.c.deleted_at < oldest))
 
 
-def _find_cursor(connection: Connection, table: Table, *, tenant: str, id: str) -> Row[Any]:
+def _find_cursor(connection: Connection, table: Table, *, tenant: str, id: str) -> Row[float, str]:
     def find_in(rows: Table) -> Select[float, str]:
         return select(rows.c.created_at, rows.c.id).where(rows.c.id == id, rows.c.tenant == tenant)
 
