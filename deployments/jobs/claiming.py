@@ -86,7 +86,7 @@ class Waiting(NamedTuple):
     id: str
     tenant: str
     rank: float
-    place: int
+    position: int
 
 
 def read_queues(

@@ -74,7 +74,7 @@ class _Count:
     """The queue as it was at one time: its front, and samples of the rest."""
 
     def __init__(self, order: Sequence[Waiting]) -> None:
-        self.positions, self.length = {job.id: job.place for job in order}, order[-1].place if order else 0
+        self.positions, self.length = {job.id: job.position for job in order}, order[-1].position if order else 0
         self._samples = defaultdict[str, list[Waiting]](list)
         for job in order:
             self._samples[job.tenant].append(job)
@@ -85,6 +85,6 @@ class _Count:
             return len(self._samples) + 1
         index = bisect_left(samples, job.rank, key=lambda sample: sample.rank)
         if index in (0, len(samples)):
-            return samples[-1].place + 1 if index else samples[0].place
+            return samples[-1].position + 1 if index else samples[0].position
         before, after = samples[index - 1], samples[index]
-        return before.place + round((after.place - before.place) * (job.rank - before.rank) / (after.rank - before.rank))
+        return before.position + round((after.position - before.position) * (job.rank - before.rank) / (after.rank - before.rank))

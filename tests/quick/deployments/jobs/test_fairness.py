@@ -239,7 +239,7 @@ def test_the_order_of_the_queue_is_that_in_which_jobs_are_claimed(store, databas
         claim(store)
     order = store.queue_order()
     claimed = [claim(store) for _ in range(24)]
-    assert [(job.place, job.id) for job in order] == [(place, job.id) for place, job in enumerate(claimed, 1)]
+    assert [(job.position, job.id) for job in order] == [(place, job.id) for place, job in enumerate(claimed, 1)]
 
 
 def test_a_claim_reads_a_hundred_rows_of_a_hundred_thousand_at_most(database):
