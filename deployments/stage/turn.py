@@ -97,7 +97,7 @@ class Turn:
             self.seconds -= card.moving_seconds - moving  # that is waiting, not work
 
     def _compute(self, progress: _Pausing) -> Any:
-        if isinstance(self.stage, SteppedStage) and self.can_step:
+        if self.can_step and isinstance(self.stage, SteppedStage):
             self.state = start_steps(self.stage, self.call)
             if self._kept is not None and self._kept.found is not None:
                 self.state = self.stage.resume(self.state, self._kept.found)

@@ -1,6 +1,5 @@
 """a running graph -> a sampler step that never returns -> what became of its job and its replica"""
 
-import gc
 import os
 import tempfile
 import threading
@@ -9,6 +8,7 @@ from pathlib import Path
 
 import psutil
 import ray
+from ray import serve
 
 from tests.support.faults.chaos import await_all, pids_of, request
 from tests.support.graph import PATIENCE, serve_client
@@ -47,9 +47,8 @@ def _make_fault(marker):
 
     def install(actor):
         from deployments.config.settings import StageConfig
-        from deployments.stage.replica import StageReplica
 
-        (replica,) = (each for each in gc.get_objects() if issubclass(type(each), StageReplica))
+        replica = serve.get_replica_context().servable_object
         stage = replica._stage.stage
 
         def step(states):
