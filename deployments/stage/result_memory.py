@@ -1,4 +1,4 @@
-"""the latest results of a replica, in memory by identity, up to a number of bytes"""
+"""the latest results of a replica, in memory by location, up to a number of bytes"""
 
 from collections import OrderedDict
 from threading import Lock
@@ -6,7 +6,7 @@ from threading import Lock
 from deployments.messages.envelope import Sealed
 
 MAX_BYTES = 128_000_000
-ENTRY_BYTES = 2_000  # of each entry beside its value: the identity, the envelope and Python's own objects
+ENTRY_BYTES = 2_000  # of each entry beside its value: the location, the envelope and Python's own objects
 
 
 class ResultMemory:
@@ -17,17 +17,17 @@ class ResultMemory:
         self._bytes, self._max = 0, max_bytes
         self._lock = Lock()
 
-    def get(self, identity: str) -> Sealed | None:
+    def get(self, location: str) -> Sealed | None:
         with self._lock:
-            if identity in self._kept:
-                self._kept.move_to_end(identity)
-            return self._kept.get(identity)
+            if location in self._kept:
+                self._kept.move_to_end(location)
+            return self._kept.get(location)
 
-    def put(self, identity: str, sealed: Sealed) -> None:
+    def put(self, location: str, sealed: Sealed) -> None:
         with self._lock:
-            if identity in self._kept:
+            if location in self._kept:
                 return
-            self._kept[identity] = sealed
+            self._kept[location] = sealed
             self._bytes += _size(sealed)
             while self._bytes > self._max:
                 _, oldest = self._kept.popitem(last=False)

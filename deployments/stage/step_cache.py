@@ -1,10 +1,11 @@
-"""Keep a replica's results in memory and in the artifact store, and read those of earlier steps; `results/index.py` finds them."""
+"""Keep a replica's results in the artifact store, and read those of earlier steps; `results/index.py` finds them."""
 
 import time
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import replace
 
 from aiprod_components.errors import MissingArtifactError, UnavailableError
+from aiprod_components.tensors import PromptEmbeds
 from deployments.messages.envelope import LARGE_BYTES, Sealed
 from deployments.messages.orders import ForJob, KeptStep
 from deployments.messages.step_file import KINDS, from_bytes, to_bytes
@@ -51,7 +52,7 @@ class StepCache:
             except MissingArtifactError as error:
                 error.location = source.location
                 raise
-            self._memory.put(source.location, known)
+            self._remember(source.location, known)
         return known
 
     def keep(self, sealed: Sealed, job: ForJob) -> Future[int]:
@@ -60,8 +61,13 @@ class StepCache:
         When it could not be written, the future has 0; or the error, if a draft needs the result.
         """
         # Without receipts, as it will be read from the store: they are this job's, not those of another that finds the result.
-        self._memory.put(job.location, replace(sealed, receipts=()))
+        self._remember(job.location, replace(sealed, receipts=()))
         return self._results.submit(self._write, sealed, job)
+
+    def _remember(self, location: str, sealed: Sealed) -> None:
+        """Hold prompts in memory, which many jobs share. Latents may be evicted and sampled anew, so only their file counts."""
+        if sealed.kind in (PromptEmbeds, str):
+            self._memory.put(location, sealed)
 
     def _write(self, sealed: Sealed, job: ForJob) -> int:
         if sealed.nbytes > LARGE_BYTES:

@@ -65,7 +65,8 @@ def test_a_result_that_cannot_be_written_fails_its_job_and_frees_its_slot(tmp_pa
 
     async def work():
         async with working(ApiArgs(families=[{"name": "miniature"}], data=str(tmp_path)), stages, monkeypatch, slots=1) as dispatcher:
-            return [await ended(dispatcher, job) for job in [ask(dispatcher, number, seed=number) for number in range(2)]]
+            ids = [ask(dispatcher, number, seed=number) for number in range(2)]
+            return [await ended(dispatcher, job) for job in ids]
 
     assert [(job.error["code"], "not finite" in job.error["message"]) for job in asyncio.run(work())] == [("internal", True)] * 2
 

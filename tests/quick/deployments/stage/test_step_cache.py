@@ -3,6 +3,9 @@
 import time
 from concurrent.futures import Future
 
+import torch
+
+from aiprod_components.tensors import Latents
 from deployments.jobs.records import Claim
 from deployments.messages.envelope import LARGE_BYTES, Sealed
 from deployments.messages.orders import ForJob, KeptStep
@@ -19,6 +22,14 @@ def test_another_job_finds_a_result_without_receipts_in_memory_and_in_the_store(
     for place in (cache, StepCache()):
         found = place.fetch(KeptStep(made.location, "identity"), asking)
         assert (found.open(), found.receipts) == ("an enhanced prompt", ())
+
+
+def test_latents_that_another_replica_has_sampled_anew_are_read_from_their_file(tmp_path):
+    job = ForJob(Claim("video_a", 1, "owner"), f"file://{tmp_path}", "f", "identity", "tenant")
+    decoder = StepCache()
+    for value in (1.0, 2.0):
+        StepCache().keep(Sealed.of(Latents(torch.full((1, 1, 1, 1, 1), value)), receipts=()), job).result(timeout=60)
+        assert decoder.fetch(KeptStep(job.location, "identity"), job).open().video.item() == value
 
 
 def test_a_result_is_reported_once_its_file_is_complete(tmp_path):
