@@ -27,7 +27,7 @@ from deployments.api.proto.aiprod.v1 import video_pb2 as pb
 from deployments.api.proto.messages import model_message, read_body, struct_message, video_message
 from deployments.api.tracing import RPCS as RPCS_TRACED
 from deployments.api.tracing import TRACEPARENT
-from deployments.jobs.records import COMPLETED
+from deployments.jobs.records import CANCELLED, COMPLETED
 from deployments.service.answers import Video
 from deployments.service.auth import READ, WRITE, Caller
 from deployments.service.batch_documents import Batch
@@ -304,8 +304,9 @@ def _event(event: Event) -> dict[str, Any]:
 
 def _failure(video: Video) -> errors.AiprodError:
     """Return the error of a video that failed or was cancelled."""
-    if (error := video["error"]) is None:
+    if video["status"] == CANCELLED:
         return errors.CancelledError(f"{video['id']} was cancelled")
+    error = video["error"] or {"code": "unknown", "message": f"its status is {video['status']}"}
     return errors.VideoFailedError(f"{video['id']} failed ({error['code']}): {error['message']}")
 
 
