@@ -11,7 +11,7 @@ from aiprod_components.errors import NotReadyError
 from aiprod_components.plan import split_place
 from deployments.dispatcher.job_run import JobRun
 from deployments.jobs.records import Claim, Job, StepReceipt
-from deployments.scheduling.standing import Standing
+from deployments.scheduling.standing import JobClass, Standing
 
 
 class State(Enum):
@@ -68,6 +68,13 @@ class Attempt:
         if self._calling is not None and not self.task.cancelling():
             self._reason = reason
             self._calling.reschedule(0)
+
+    def limit_wait(self, hours: float) -> None:
+        """Give an interactive job back if no step has advanced for so long. It is overdue then, and fails."""
+        advanced_at = self.began_at if self.run is None else self.run.advanced_at
+        if self.job.job_class is JobClass.INTERACTIVE and time.monotonic() - advanced_at > hours * 3600:
+            silent = ", ".join(sorted(self.awaited)) or self.job.family
+            self.give_back(f"no answer has come from {silent}")
 
     def begin_end(self) -> None:
         if self.state is State.WORKING:

@@ -261,6 +261,7 @@ class Dispatcher:
         await self._stages.get()
         stages = self._stages.now
         for attempt in self._attempts.values():
+            attempt.limit_wait(self._config.max_wait_hours)
             for place in attempt.awaited & stages.absent.keys():
                 attempt.give_back(f"stage {place} has no replica: {stages.absent[place]}")
         if not self._claims.free_slots():  # then no look at the queue tells of batches, which must still be cancelled and expire

@@ -1,5 +1,6 @@
 """a planned job -> its plan walked over the stages, from the results that are kept -> its output; meanwhile its progress"""
 
+import time
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict
 from functools import partial
@@ -58,7 +59,7 @@ class JobRun:
         self._tries = 0
         self._output: dict[str, Any] | None = None  # once the video is published; a later try only checks it
         self._checked_previews: CheckedPreviews | None = None
-        self._has_missed = False  # whether a kept result was gone or damaged
+        self.advanced_at = time.monotonic()
 
     def order(self, step: Step) -> Order:
         """The message that asks a stage for a step."""
@@ -97,6 +98,8 @@ class JobRun:
             self._advance(step.name, step.call.stage, has_ended=True)
 
     def _advance(self, step: str, stage: str, *, done: int = 0, total: int = 0, has_ended: bool) -> None:
+        if has_ended or (step, done) != (self.progress.get("step"), self.progress.get("done")):
+            self.advanced_at = time.monotonic()
         self._begun.add(step)
         if has_ended:
             self._ended.add(step)
@@ -157,7 +160,7 @@ class JobRun:
             try:
                 self._output = await in_store_thread(self._copy_video, finished)
             except MissingArtifactError:  # it was removed a moment ago
-                await in_store_thread(self._results.forget, [finished.location])
+                await in_store_thread(self._results.forget, finished.location)
         needless = self._results.needless_parts(kept, has_video=self._output is not None)
         kept = {name: found for name, found in kept.items() if name not in needless}
         there: dict[str, KeptStep | Sealed] = dict.fromkeys(needless, Sealed.of("", receipts=()))
@@ -169,7 +172,8 @@ class JobRun:
             await self._call(there)
         except MissingArtifactError as error:
             self._output = None
-            await in_store_thread(self._forget, kept, error.location)
+            if error.location is not None:
+                await in_store_thread(self._results.forget, error.location)
             raise
         self._add_cache_hits(kept if output is None else {})
         assert self._output is not None, "the plan's output was taken"
@@ -207,12 +211,6 @@ class JobRun:
             raise ModerationError(f"moderation has refused {verdict['subject']}{reason}; ask for something else")
         elif sealed.kind is StreamPart and (step.place == MODERATOR or not self._args.checks_frames):
             await in_store_thread(self._results.add_part, sealed.open())
-
-    def _forget(self, kept: Mapping[str, Kept], location: str | None) -> None:
-        """Drop the result that is gone or damaged. A second time drop all: a power cut may damage more than a job has tries."""
-        is_only_one = location is not None and not self._has_missed
-        self._has_missed = True
-        self._results.forget([found.location for found in kept.values() if found.location == location or not is_only_one])
 
     def _copy_video(self, kept: Kept) -> dict[str, Any]:
         """Copy the files of another job's video, which is the same; the video itself last."""

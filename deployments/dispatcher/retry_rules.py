@@ -5,7 +5,7 @@ A job fails when `max_attempts` tries have counted, or when it has waited for `m
 
 from dataclasses import dataclass
 
-from aiprod_components.errors import ModeratorError, WeightsChangedError
+from aiprod_components.errors import MissingArtifactError, ModeratorError, WeightsChangedError
 from deployments.config.settings import DispatcherConfig
 from deployments.failures import Failure, asked_pause, failure_of
 from deployments.scheduling.standing import JobClass
@@ -28,6 +28,9 @@ class Retry:
 
 def retry_after(error: Exception, job_class: JobClass, *, attempt: int, tries: int, config: DispatcherConfig) -> Retry:
     """Return the next try of a job that has had so many failed `tries` before this one."""
+    if isinstance(error, MissingArtifactError) and error.location is not None:
+        # That result was dropped, so the next try gets further. A power cut may damage more than a job has attempts.
+        return Retry(REPLAN_SECONDS, counts=False, is_here=True)
     failure = failure_of(error)
     counts = failure is Failure.LOSS or (failure is Failure.OBSTACLE and job_class is JobClass.INTERACTIVE)
     # Only this attempt has the video that waits for its check.

@@ -133,6 +133,8 @@ class Job:
     @property
     def extended_from(self) -> str | None:
         """Return the id of the video that the job extends."""
+        if self.record.get("extends") and self.record.get("next_prompts"):  # a remix has none; older releases stored no other sign
+            return self.shown.get(EXTENDED_FROM, self.remixed_from)
         return self.shown.get(EXTENDED_FROM)
 
     @property

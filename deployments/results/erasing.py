@@ -1,7 +1,9 @@
 """Remove jobs with all that only they own, results beyond the cache's size, and files without an owner."""
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 
+from aiprod_components.errors import StorageFullError
 from deployments.failures import Failure, failure_of
 from deployments.jobs.pages import purge_cursors
 from deployments.results.index import STEPS, ResultIndex
@@ -26,7 +28,9 @@ class Eraser:
     def erase(self, ids: Sequence[str]) -> None:
         """Remove ended jobs. Their rows go last, so that a deletion which fails halfway can be repeated."""
         storage = self._storage
-        for job in ids:  # before any write to the database, for which a full disk has no room
+        with suppress(StorageFullError):  # the files below make room
+            storage.jobs.expire(ids)
+        for job in ids:
             storage.artifacts.delete_under(job_folder(job))
         storage.database.run_deletion(self._erase_results, ids)
 

@@ -79,7 +79,8 @@ _is_ownerless = and_(_below(STEPS), _is_idle, ~_has_owner)
 _other = owners.alias("other")
 _is_shared = exists().where(_other.c.scope == owners.c.scope, _other.c.identity == owners.c.identity, _other.c.role != Role.RELEASED)
 _owned = select(*_key, kept_steps.c.location, kept_steps.c.bytes, kept_steps.c.meta).join_from(owners, kept_steps, owns_result)
-_in_order = _owned.order_by(*_owned_key)  # of locks, so that two jobs with the same steps do not wait for each other
+# One order of locks, so that two jobs with the same steps do not deadlock. By the two columns, PostgreSQL would walk their whole index.
+_in_order = _owned.order_by(owners.c.scope + owners.c.identity)
 _unlocked = select(kept_steps.c.location).where(_at).with_for_update(skip_locked=True, key_share=True)
 
 RECORD = Upsert(kept_steps, lambda new: {name: new[name] for name in ("location", "bytes", "meta", "used_at")}, used_at=Clock())
@@ -92,7 +93,10 @@ LOCK = _in_order.where(_of_jobs).with_for_update(of=kept_steps)
 ONLY_THEIRS = select(*_owned_key).where(_of_jobs, ~_is_shared)
 DROP = delete(kept_steps).where(_at)
 DROP_BELOW = delete(kept_steps).where(_below(bindparam("folder", type_=kept_steps.c.location.type)))
-DISOWN_ENDED = delete(owners).where(owners.c.scope == bindparam("scope"), owners.c.identity == bindparam("identity"), ~_holds)
+_of_key = and_(owners.c.scope == bindparam("of_scope"), owners.c.identity == bindparam("of_identity"))
+DISOWN_ENDED = delete(owners).where(_of_key, ~_holds)
+STOP_BEQUEATHING = update(owners).where(_of_key, ~_is_live).values(attempt=0)
+DISINHERIT = update(owners).where(_of_key, owners.c.role == Role.INHERITED).values(role=Role.USED)
 DISOWN = delete(owners).where(_of_jobs)
 
 
@@ -123,6 +127,13 @@ class ResultIndex:
     def inherited(self, job: str) -> set[Key]:
         with self._database.read() as connection:
             return {Key(*row) for row in connection.execute(INHERITED, {"owner": job})}
+
+    def note_lost(self, keys: Collection[Key]) -> None:
+        """End the inheritance of results that are gone: what is made under their keys now is not what earlier videos were made from."""
+        if keys:
+            with self._database.write() as connection:
+                connection.execute(STOP_BEQUEATHING, _named(keys))
+                connection.execute(DISINHERIT, _named(keys))
 
     def record(self, results: Mapping[Key, Kept]) -> None:
         """Add results whose files are in the store. Each replaces an earlier result of the same step."""
@@ -202,8 +213,12 @@ class ResultIndex:
 
 def _disown_ended(connection: Connection, dropped: Collection[str]) -> None:
     """Take dropped results from their ended owners: one that is made again is not what their videos were made from."""
-    if keys := [Key.of_file(location)._asdict() for location in dropped if location.startswith(STEPS)]:
-        connection.execute(DISOWN_ENDED, keys)
+    if keys := [Key.of_file(location) for location in dropped if location.startswith(STEPS)]:
+        connection.execute(DISOWN_ENDED, _named(keys))
+
+
+def _named(keys: Collection[Key]) -> list[dict[str, str]]:
+    return [{"of_scope": key.scope, "of_identity": key.identity} for key in sorted(keys)]
 
 
 def _has(connection: Connection, key: Key, owner: ColumnElement[bool]) -> bool:

@@ -55,6 +55,7 @@ class JobResults:
         self.keys = self._name_results(plan, args)
         self._sampled = sampled_step(plan) if job.is_draft or job.finished_from else None
         self._paused: Key | None = None  # the state between two sampler steps in which a draft ends
+        self._has_paused_state = False
         if self._sampled is not None:
             whole = self._name_results(without_pause(plan), args)[self._sampled.name]
             self._paused = Key(whole.scope, f"{whole.identity}.paused")
@@ -70,7 +71,9 @@ class JobResults:
     def for_draft(self, step: Step) -> ForDraft:
         """Return what a step must keep for a draft, or may take from one."""
         state = step_key(*self._paused) if self._paused is not None and step is self._sampled else None
-        return ForDraft(lasts=step.name in self._lasting, paused=state) if self.job.is_draft else ForDraft(begun=state)
+        if self.job.is_draft:
+            return ForDraft(lasts=step.name in self._lasting, paused=state)
+        return ForDraft(begun=state if self._has_paused_state else None)
 
     def find(self, *, is_repeated: bool) -> dict[str, Kept] | None:
         """Own the plan's results, and return those that exist by their steps. None: the claim is lost.
@@ -89,12 +92,14 @@ class JobResults:
         found = {name: owned[key] for name, key in self.keys.items() if key in owned}
         if is_repeated or job.is_draft or job.finished_from or job.extended_from:
             found = self._compare_with_store(found)
+        if self._paused is not None:
+            self._has_paused_state = self._storage.artifacts.stat(step_key(*self._paused)) is not None
         if job.is_draft:
             return self._of_draft(found)
         if job.finished_from and not self._goes_on_from_draft(found):
-            self._warn(OTHER_DRAFT.format(job.finished_from))
+            self._leave_source(found, OTHER_DRAFT.format(job.finished_from))
         if job.extended_from and not self._goes_on_from_source(found):
-            self._warn(OTHER_BEGINNING.format(job.extended_from))
+            self._leave_source(found, OTHER_BEGINNING.format(job.extended_from))
         if job.is_streamed and is_repeated and not self._continues_stream(found, owned):
             self._warn(OTHER_STREAM, **{STREAM_BROKEN: True})
         return found
@@ -111,21 +116,18 @@ class JobResults:
         self._index.record({self.keys[name]: found[name] for name in found.keys() - indexed.keys() - self._parts.keys()})
         return found
 
-    def _has_paused_state(self) -> bool:
-        return self._paused is not None and self._storage.artifacts.stat(step_key(*self._paused)) is not None
-
     def _of_draft(self, found: Mapping[str, Kept]) -> dict[str, Kept]:
         """Return what a draft may take: with a later result it would skip the steps that finishing needs."""
         assert self._sampled is not None
         usable = set(self._lasting)
-        if isinstance(self._sampled.call, Pause) and not self._has_paused_state():
+        if isinstance(self._sampled.call, Pause) and not self._has_paused_state:
             usable.remove(self._sampled.name)
         return {name: kept for name, kept in found.items() if name in usable}
 
     def _goes_on_from_draft(self, found: Mapping[str, Kept]) -> bool:
         assert self._sampled is not None
         has_its_weights = self._paused in self._index.inherited(self.job.id)
-        return has_its_weights and (self._sampled.name in found or self._has_paused_state())
+        return has_its_weights and (self._sampled.name in found or self._has_paused_state)
 
     def _goes_on_from_source(self, found: Mapping[str, Kept]) -> bool:
         has_its_weights = self._index.inherited(self.job.id) >= {self.keys[name] for name in self._source_chunks}
@@ -137,6 +139,14 @@ class JobResults:
         indexed = {key for key in owned if key.scope == self.job.id}
         are_this_plans = {self.keys[name] for name in stored} <= indexed <= set(self.keys.values())
         return are_this_plans and not samples_anew(self.plan, stored, kept=found.keys() - stored)
+
+    def _leave_source(self, found: Mapping[str, Kept], warning: str) -> None:
+        """Warn that the source's results are made anew, and keep later jobs from taking these for the source's own."""
+        absent = {key for name, key in self.keys.items() if name not in found}
+        if self._paused is not None and not self._has_paused_state:
+            absent.add(self._paused)
+        self._warn(warning)
+        self._index.note_lost(absent & self._index.inherited(self.job.id))
 
     def _warn(self, warning: str, **flags: bool) -> None:
         """Store a warning at once: the next attempt would find what this one makes anew, and notice nothing."""
@@ -164,7 +174,8 @@ class JobResults:
             storage.artifacts.put(location, part.added, media_type="video/mp4")
         storage.jobs.report(self._claim)  # a new version of the row wakes the stream's clients
 
-    def forget(self, locations: Collection[str]) -> None:
-        """Drop results that are gone or damaged, so that they are made again. A video's files stay: they are its job's."""
-        self._index.forget(locations)
-        self._storage.artifacts.delete(*(location for location in locations if location.startswith(STEPS)))
+    def forget(self, location: str) -> None:
+        """Drop a result that is gone or damaged, so that it is made again. A video's files stay: they are its job's."""
+        self._index.forget([location])
+        if location.startswith(STEPS):
+            self._storage.artifacts.delete(location)

@@ -7,7 +7,7 @@ rounding in another batch, which a sampler magnifies.
 from collections.abc import Container, Iterable
 from typing import Any, cast
 
-from aiprod_components.calls import DecodeVideo, Denoise, DenoiseAgain, Refine
+from aiprod_components.calls import DecodeAudio, DecodeVideo, Denoise, Refine
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines.mixins import Chunked
 from aiprod_components.pipelines.video_request import VideoRequest
@@ -15,11 +15,15 @@ from aiprod_components.plan import Plan, Ref
 
 
 def source_chunks(plan: Plan, request: VideoRequest, family: Family) -> tuple[str, ...]:
-    """Return the steps of an extension that yield the chunks of the video which it extends."""
+    """Return the steps of an extension that yield the pictures and the sound of the video which it extends."""
     assert isinstance(request, Chunked), "only such a video is extended"
     source = request.model_copy(update={"num_frames": request.extends[-1], "extends": request.extends[:-1]})
-    video = next(cast(DecodeVideo, step.call) for step in plan.steps if step.name == plan.output)
-    return tuple(cast(Ref[Any], clip).step for clip in video.clips[: len(source.spans(family))])
+    count = len(source.spans(family))
+    calls = {step.name: step.call for step in plan.steps}
+    video = cast(DecodeVideo, calls[plan.output])
+    sound = calls[video.sound.step] if isinstance(video.sound, Ref) else None
+    heard = sound.clips if isinstance(sound, DecodeAudio) else ()
+    return tuple(cast(Ref[Any], clip).step for clip in (*video.clips[:count], *heard[:count]))
 
 
 def samples_anew(plan: Plan, names: Iterable[str], *, kept: Container[str]) -> bool:
@@ -27,8 +31,7 @@ def samples_anew(plan: Plan, names: Iterable[str], *, kept: Container[str]) -> b
     needed = set(names)
     for step in reversed(plan.steps):
         if step.name in needed and step.name not in kept:
-            # A further draft that was not needed has only passed on its input, which is not worth keeping.
-            if isinstance(step.call, Denoise | Refine) and not isinstance(step.call, DenoiseAgain):
+            if isinstance(step.call, Denoise | Refine):
                 return True
             needed.update(step.inputs)
     return False

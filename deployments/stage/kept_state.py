@@ -7,7 +7,7 @@ from aiprod_components.errors import MissingArtifactError, UnavailableError
 from aiprod_components.tensors import TensorTree
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import ForJob
-from deployments.messages.step_file import from_bytes, to_bytes
+from deployments.messages.step_file import to_bytes
 from deployments.stage.step_cache import StepCache
 from deployments.storage.artifacts import state_key
 
@@ -26,17 +26,14 @@ class KeptState:
     def find(self) -> None:
         """Look for what an earlier try at the job has left, or else the draft that the job finishes. Without both the call begins anew."""
         if self._is_there:
-            with suppress(UnavailableError):
+            with suppress(MissingArtifactError, UnavailableError):
                 self.found = self._read(self._key)
             self._is_there = self.found is not None
         if self.found is None and self._draft.begun is not None:
             self.found = self._read(self._draft.begun)
 
-    def _read(self, key: str) -> TensorTree | None:
-        try:
-            return from_bytes(self._cache.store(self._artifacts).get(key)).open()
-        except MissingArtifactError:
-            return None
+    def _read(self, key: str) -> TensorTree:
+        return self._cache.read(self._artifacts, key).open()
 
     def keep_for_draft(self, paused: TensorTree | None) -> None:
         """Write the state in which a draft ends, and wait for it."""

@@ -18,8 +18,8 @@ import ray
 import torch
 from ray.exceptions import RayError
 
-from aiprod_components.calls import EncodePrompt, RequestVideo
-from aiprod_components.errors import CancelledError, InvalidRequestError, UnavailableError, WeightsChangedError
+from aiprod_components.calls import DenoiseAgain, EncodePrompt, RequestVideo
+from aiprod_components.errors import CancelledError, InvalidRequestError, NotReadyError, UnavailableError, WeightsChangedError
 from aiprod_components.families.base import Family
 from aiprod_components.kernels.freed_memory import keep_freed_memory
 from aiprod_components.plan import Call, call_cost, fill
@@ -116,7 +116,7 @@ class Replica:
         if len(families := {each.family.name for each in found}) > 1:
             raise InvalidRequestError(f"this process serves {', '.join(sorted(families))}, and the call names none; send it as a job")
         if not found:  # an old replica, while the config changes
-            raise UnavailableError(f"this process does not serve {name or 'stages'} of {family} yet; try again")
+            raise NotReadyError(f"this process does not serve {name or 'stages'} of {family} yet; try again")
         return found[0]
 
     async def run(self, order: Order, /, **inputs: Sealed | KeptStep) -> Sealed:
@@ -207,7 +207,9 @@ class Replica:
             return sealed
         if job.draft.paused is not None:  # before the result, which says that the call is done
             await self._beside(state.keep_for_draft, turn.paused)
-        written = self._cache.keep(sealed, job) if is_worth_keeping(sealed, seconds=turn.seconds, lasts=job.draft.lasts) else None
+        # A draft that was not needed takes no time. If it were not kept, it would look like one that is lost.
+        is_needed = job.draft.lasts or isinstance(call, DenoiseAgain)
+        written = self._cache.keep(sealed, job) if is_worth_keeping(sealed, seconds=turn.seconds, is_needed=is_needed) else None
         if written is not None and job.draft.lasts:
             await self._beside(written.result)
         state.remove(after=written)

@@ -22,9 +22,9 @@ FILE_SECONDS, BYTES_A_SECOND = 0.002, 1e9  # what it takes to write, index and l
 WRITERS = 4  # of results: a bucket takes tens of milliseconds for each
 
 
-def is_worth_keeping(sealed: Sealed, *, seconds: float, lasts: bool = False) -> bool:
-    """Return whether a result can be stored, and either `lasts` or took longer to compute than that takes."""
-    return sealed.kind.__name__ in KINDS and (lasts or seconds > FILE_SECONDS + sealed.nbytes / BYTES_A_SECOND)
+def is_worth_keeping(sealed: Sealed, *, seconds: float, is_needed: bool = False) -> bool:
+    """Return whether a result can be stored, and either `is_needed` later or took longer to compute than that takes."""
+    return sealed.kind.__name__ in KINDS and (is_needed or seconds > FILE_SECONDS + sealed.nbytes / BYTES_A_SECOND)
 
 
 class StepCache:
@@ -47,13 +47,17 @@ class StepCache:
         assert job is not None, "only a job's steps are kept"
         known = self._memory.get(source.location)
         if known is None:
-            try:
-                known = from_bytes(self.store(job.artifacts).get(source.location))
-            except MissingArtifactError as error:
-                error.location = source.location
-                raise
+            known = self.read(job.artifacts, source.location)
             self._remember(source.location, known)
         return known
+
+    def read(self, artifacts: str, location: str) -> Sealed:
+        """Read a result or a state. Raises MissingArtifactError, with the location, when it is gone or damaged."""
+        try:
+            return from_bytes(self.store(artifacts).get(location))
+        except MissingArtifactError as error:
+            error.location = location
+            raise
 
     def keep(self, sealed: Sealed, job: ForJob) -> Future[int]:
         """Keep a result. The future has its bytes in the store once the file is complete.

@@ -104,11 +104,12 @@ def test_with_other_weights_the_video_is_theirs_alone_and_says_so(server, tmp_pa
 
 
 @pytest.mark.slow
-def test_a_damaged_state_is_made_again(server):
+def test_a_damaged_state_is_made_again_with_a_warning(server):
     draft, store = server.make(DRAFT), server.api.storage.artifacts
     (state,) = (key for key in store.keys_under("steps") if key.endswith(".paused"))
     store.put(state, store.get(state)[:-4] + b"harm")
     finished = server.finish(draft)
+    assert draft["id"] in finished["warnings"][-1]
     server.empty_step_cache()
     assert finished["frames_sha256"] == server.make(BODY)["frames_sha256"]
 

@@ -88,21 +88,20 @@ class Stages:
             published = Published(job.publish.prefix, {name: (kind, len(name)) for name, kind in FILES.items()}, "frames", FINDINGS)
         sealed = Sealed.of(published or value, receipts=(made,))
         kept = 0 if published else await asyncio.wrap_future(self.cache.keep(sealed, job))
-        report = self._report(Report(job, order.step, stage, receipt=made, kept_bytes=kept, published=published))
+        report = Report(job, order.step, stage, receipt=made, kept_bytes=kept, published=published)
         if self.late_by:
-            self._later.append(asyncio.ensure_future(_after(self.late_by, report)))
+            self._later.append(asyncio.ensure_future(self._report_late(report)))
         else:
-            await report
+            await self._report(report)
         return sealed
 
     async def _report(self, report: Report) -> None:
         assert self.dispatcher is not None
         await self.dispatcher.report(report)
 
-
-async def _after(seconds: float, report: Awaitable[None]) -> None:
-    await asyncio.sleep(seconds)
-    await report
+    async def _report_late(self, report: Report) -> None:
+        await asyncio.sleep(self.late_by)
+        await self._report(report)
 
 
 @asynccontextmanager

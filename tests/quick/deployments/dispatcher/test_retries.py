@@ -71,16 +71,24 @@ def test_a_result_that_cannot_be_written_fails_its_job_and_frees_its_slot(tmp_pa
     assert [(job.error["code"], "not finite" in job.error["message"]) for job in asyncio.run(work())] == [("internal", True)] * 2
 
 
-def test_a_job_does_not_wait_for_an_outage_beyond_max_wait_hours(tmp_path, monkeypatch):
-    async def away(order, stop):
-        raise StoreUnavailableError("503")
+async def away(order, stop):
+    raise StoreUnavailableError("503")
+
+
+async def silent(order, stop):
+    await stop.wait()
+
+
+@pytest.mark.parametrize(("act", "code"), [(away, "store_unavailable"), (silent, "unavailable")])
+def test_no_job_waits_beyond_max_wait_hours(act, code, tmp_path, monkeypatch):
+    monkeypatch.setattr("deployments.dispatcher.dispatcher.SURVEY_SECONDS", 0.05)
 
     async def work():
         args = ApiArgs(families=[{"name": "miniature"}], data=str(tmp_path))
-        async with working(args, Stages(away), monkeypatch, max_wait_hours=1 / 3600) as dispatcher:
+        async with working(args, Stages(act), monkeypatch, max_wait_hours=1 / 3600) as dispatcher:
             return await ended(dispatcher, ask(dispatcher, 1))
 
-    assert asyncio.run(work()).error["code"] == "store_unavailable"
+    assert asyncio.run(work()).error["code"] == code
 
 
 def test_waits_grow_to_a_limit():

@@ -65,10 +65,11 @@ def test_what_a_job_finds_while_its_other_owner_is_deleted_stays(jobs):
     assert all(jobs.stored(each) >= steps.keys() - {"video"} for each, steps in zip(later, found[::2], strict=True))
 
 
-def test_a_sweep_completes_a_deletion_that_was_interrupted(jobs, monkeypatch):
+@pytest.mark.parametrize("folder", ["videos/", "steps/"])
+def test_a_sweep_completes_a_deletion_that_was_interrupted(jobs, monkeypatch, folder):
     made = jobs.make()
     with monkeypatch.context() as patch:
-        refuse_to_delete(patch, jobs, "steps/")
+        refuse_to_delete(patch, jobs, folder)
         with pytest.raises(StoreRefusedError):
             jobs.delete(made)
     jobs.eraser.sweep(max_bytes=10**9)

@@ -2,8 +2,11 @@
 
 import pytest
 
+from aiprod_components.architectures import make_family
 from aiprod_components.calls.stream import StreamPart
+from aiprod_components.pipelines import parse_request
 from deployments.jobs.records import EXTENDED_FROM, FINISHED_FROM
+from deployments.results.seen import source_chunks
 from deployments.storage.artifacts import part_key, step_key
 
 LONG = {"num_frames": 65, "shown": {"stream": True}}
@@ -42,6 +45,23 @@ def test_lost_results_are_warned_of_once_and_for_all_attempts(jobs, source):
     jobs.storage.artifacts.delete_under("steps")
     (warning,) = warnings(jobs, jobs.again(jobs.compute(jobs.again(jobs.claim()))))
     assert source.job.id in warning
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_later_jobs_warn_too_of_what_the_first_has_made_anew(jobs, kind):
+    own, name, later = KINDS[kind]
+    fields = {"num_frames": 13, **later, "shown": {name: jobs.make(num_frames=13, **own).job.id}}
+    jobs.storage.artifacts.delete_under("steps")
+    for _ in range(2):
+        jobs.create(**fields)
+    made = [jobs.compute(jobs.claim()), jobs.claim(), jobs.begin(**fields)]
+    assert [len(warnings(jobs, each)) for each in made] == [1, 1, 1]
+
+
+def test_the_first_stage_counts_as_seen_where_it_has_made_the_sound():
+    family = make_family("miniature")
+    request = parse_request({"prompt": "a ball", "num_frames": 21, "extends": (13,)}, family=family)
+    assert source_chunks(request.plan(family), request, family) == ("refined", "draft")
 
 
 def test_an_extension_warns_where_another_job_has_made_its_evicted_source_again(jobs):
