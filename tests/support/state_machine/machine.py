@@ -24,7 +24,7 @@ from tests.support.bodies import image_url, picture
 from tests.support.moderation.stand_in import moderations, verdict
 from tests.support.state_machine import invariants
 from tests.support.state_machine.seen import Batch, Stream, Video
-from tests.support.state_machine.server import DISPATCHER, LORA, LORA_VERSIONS, TENANTS, traced_server
+from tests.support.state_machine.server import DISPATCHER, LORA, TENANTS, traced_server
 from tests.support.state_machine.traced import RESULT_BYTES, WHITE, read_traces
 
 ACTIONS = 40  # of a run
@@ -32,11 +32,12 @@ PATIENCE_SECONDS = 60.0  # after which a wait counts as endless
 STORE_LOOKS = 50  # at a store that is not in order yet
 PROMPTS = {"a red ball": 8, "a blue star": 4, WHITE: 1, invariants.FORBIDDEN: 1}  # few, so that jobs share results
 CHUNKS = {13: 1, 37: 2, 65: 3}  # by the number of frames
-OPENING = ("create", "create_draft", "create")  # so that the next actions find videos
+OPENING = ("create", "create_draft", "create", "repeat")  # so that the next actions find videos
 # The methods of `Machine`, with their weights.
 USES = {
     "create": 10,
     "create_draft": 4,
+    "repeat": 3,
     "finish": 4,
     "extend": 5,
     "send_batch": 2,
@@ -184,7 +185,7 @@ class Machine:
         chunks = CHUNKS[body["num_frames"]]
         twins = self._twins[tenant, body["prompt"], body["pipeline"], body["seed"], "loras" in body, chunks > 1]
         twins.append(job)
-        return Video(job, tenant, [body["prompt"]] * chunks, body["seed"], is_draft=body.get("draft", False), twins=twins)
+        return Video(job, tenant, [body["prompt"]] * chunks, body["seed"], is_draft=body.get("draft", False), body=body, twins=twins)
 
     def _follow(self, video, *, is_streamed):
         self.videos.append(video)
@@ -206,6 +207,9 @@ class Machine:
     async def create(self, random, *, draft=False):
         tenant = random.choice(TENANTS)
         body = _draw_body(random) | {"draft": draft, "stream": random.random() < 0.6, "priority": random.choice((-50, 0, 50))}
+        await self._create(tenant, body)
+
+    async def _create(self, tenant, body):
         self._note(tenant, _describe(body))
         if job := await self._add(tenant, "videos", json=body):
             self._follow(self._video_of(job, tenant, body), is_streamed=body["stream"])
@@ -213,15 +217,23 @@ class Machine:
     async def create_draft(self, random):
         await self.create(random, draft=True)
 
+    async def repeat(self, random):
+        """Send the request of a finished video again, mostly as another tenant."""
+        video = self._pick(random, lambda video: video.body)
+        if video and await self._completes(video):
+            await self._create(random.choice(TENANTS), video.body)
+
     async def finish(self, random):
         draft = self._pick(random, lambda video: video.is_draft)
         if draft and await self._completes(draft):
+            await self.replace_lora(random, chance=0.3)
             job = await self._add(draft.tenant, f"videos/{draft.id}/finish")
             self._follow(draft.continue_as(job), is_streamed=True)
 
     async def extend(self, random):
         source = self._pick(random, lambda video: not video.is_draft)
         if source and await self._completes(source):
+            await self.replace_lora(random, chance=0.3)
             prompt = _draw(random, PROMPTS)
             self._note(prompt)
             job = await self._add(source.tenant, "videos/extensions", json={"video": {"id": source.id}, "prompt": prompt, "seconds": 0.25})
@@ -257,6 +269,7 @@ class Machine:
         if video := self._pick(random, lambda video: video.streams and len(video.prompts) > 1):
             await self.repair()
             await self._until(lambda: video.streams[0].data or video.streams[0].error, f"the stream of {video.id}")
+            await self.replace_lora(random, chance=0.3)
 
     async def preview(self, random):
         if video := self._pick(random):
@@ -297,9 +310,9 @@ class Machine:
     async def _list(self, tenant, kind):
         return [each["id"] for each in (await self._ask(tenant, "GET", f"{kind}?limit=100")).json()["data"]]
 
-    async def replace_lora(self, random):
-        self._note(version := random.choice(LORA_VERSIONS))
-        self.server.install_lora(version)
+    async def replace_lora(self, random, chance=1.0):
+        if random.random() < chance:
+            self._note(f"(the LoRA becomes {self.server.install_next_lora()})")
 
     async def pause(self, random):
         await asyncio.sleep(random.uniform(0.0, 0.15))

@@ -22,6 +22,7 @@ class Video:
     prompts: list[str]
     seed: int
     is_draft: bool = False
+    body: dict | None = None  # unless it has a source
     source: "Video | None" = None
     twins: list = field(default_factory=list)  # an item for each job with the same first chunk, or the same source
     children: list = field(default_factory=list)

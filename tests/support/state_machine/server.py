@@ -5,6 +5,7 @@ import errno
 import os
 import shutil
 from contextlib import asynccontextmanager, suppress
+from itertools import cycle
 
 import httpx2
 import obstore
@@ -76,7 +77,8 @@ class TracedServer:
     def __init__(self, folder, patch, settings):
         self._loras = folder / "loras"
         self._loras.mkdir(parents=True)
-        self.install_lora(LORA_VERSIONS[0])
+        self._versions = cycle(LORA_VERSIONS)
+        self.install_next_lora()
         self.family = traced_family(self._loras)
         self.cluster = ServeStandIn()
         self.disk = DiskStandIn(patch)
@@ -118,9 +120,11 @@ class TracedServer:
     def start_dispatcher(self):
         self.cluster.start_dispatcher(self.api.args, **DISPATCHER)
 
-    def install_lora(self, version):
+    def install_next_lora(self):
+        version = next(self._versions)
         copied = shutil.copy(SHIPPED_WEIGHTS / f"loras/{version}.safetensors", self._loras / "copied")
         copied.replace(self._loras / f"{LORA}.safetensors")
+        return version
 
     def expire_leases(self, processes):
         if owners := [process.instance.owner for process in processes]:
