@@ -4,7 +4,7 @@ python -m tests.long_runs.flat_disk --jobs 20000
 python -m tests.long_runs.flat_disk --jobs 500 --retention-seconds 2 --sweep-seconds 1
 
 The server is that of the state machine, on SQLite. It prints the largest sizes during each tenth of the jobs.
-Analytics keep their rows for `analytics.kept_days`, so their tables are counted apart.
+Analytics keep their rows for `analytics.kept_days`, and lists the ids of deleted jobs for a week, so these tables are counted apart.
 """
 
 # ruff: noqa: T201
@@ -30,7 +30,7 @@ CLIENTS = 6
 CACHE_BYTES = 200_000
 GROWTH = 1.5  # that the second half may have over the first: what is stored follows the machine's speed
 FLAT = ("files", "store_bytes", "cache_bytes", "database_bytes")
-COLUMNS = (*FLAT, "analytics_bytes", "sqlite_file_bytes")
+COLUMNS = (*FLAT, "history_bytes", "sqlite_file_bytes")
 # Of each ten jobs, three have these fields.
 KINDS = {0: {"draft": True}, 1: {"stream": True, "num_frames": 37}, 2: {"input_reference": image_url(picture())}}
 TABLE_BYTES = text("SELECT tbl_name, pgsize FROM dbstat('main', 1) JOIN sqlite_master USING (name)")
@@ -41,7 +41,7 @@ def measure(server):
     sizes = Counter(files=len(files), store_bytes=sum(files.values()))
     sizes["cache_bytes"] = sum(size for key, size in files.items() if key.startswith("steps/"))
     for table, size in server.read(TABLE_BYTES):
-        sizes["analytics_bytes" if table.startswith("ended_") else "database_bytes"] += size
+        sizes["history_bytes" if table.startswith(("ended_", "deleted_")) else "database_bytes"] += size
     sizes["sqlite_file_bytes"] = sum(file.stat().st_size for file in server.api.args.folder.glob("jobs.sqlite*"))
     return sizes
 
