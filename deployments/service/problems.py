@@ -123,7 +123,7 @@ def problem_of(error: Exception, *, unexpected: str = UNEXPECTED) -> Problem:
         message=told.message,
         code=told.code,
         param=told.field,
-        retry_after=None if failure is Failure.PERMANENT else asked or PAUSES[failure],
+        retry_after=asked or PAUSES.get(failure),
         should_retry=failure in (Failure.OUTAGE, Failure.LOSS),
     )
 

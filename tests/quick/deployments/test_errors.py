@@ -12,6 +12,7 @@ from aiprod_client.retries import is_temporary
 from aiprod_components import errors as tree
 from aiprod_components.errors import (
     AiprodError,
+    BusyError,
     CheckpointError,
     InvalidMediaError,
     InvalidRequestError,
@@ -90,6 +91,6 @@ def test_the_retry_hints_of_every_error_follow_the_table_of_failures():
         answer = answer_to(error)
         is_lasting = failure_of(error) in (Failure.PERMANENT, Failure.OBSTACLE)
         assert answer.is_error
-        assert ("retry-after" in answer.headers) == is_transient(error), kind
+        assert ("retry-after" in answer.headers) == (is_transient(error) or isinstance(error, BusyError)), kind  # as each 429
         assert (answer.headers.get("x-should-retry") == "false") == is_lasting, kind
         assert is_temporary(answer) != is_lasting, kind

@@ -11,7 +11,7 @@ from ray.serve.exceptions import BackPressureError
 
 from aiprod_client.errors import AiprodClientError
 from aiprod_client.grpc_client import GrpcClient, ask_for
-from aiprod_components.errors import AiprodError, CheckpointError, InvalidRequestError, RateLimitedError
+from aiprod_components.errors import AiprodError, BusyError, CheckpointError, InvalidRequestError, RateLimitedError
 from deployments.api.grpc.errors import MOST_DETAILS
 from deployments.api.grpc.servicer import RPCS, is_local
 from deployments.api.proto.aiprod.v1.video_pb2 import CreateVideoRequest, Video
@@ -65,7 +65,7 @@ def test_the_retry_hints_of_every_error_follow_the_table_of_failures(fail_with, 
         with pytest.raises(AiprodClientError) as told:
             client.get("video_1")
         document = json.loads(told.value.__cause__.details())
-        assert (told.value.retry_after is not None) == is_transient(error), kind
+        assert (told.value.retry_after is not None) == (is_transient(error) or isinstance(error, BusyError)), kind  # as each 429
         assert document["should_retry"] == (failure_of(error) in (Failure.OUTAGE, Failure.LOSS)), kind
 
 
