@@ -7,6 +7,7 @@
 Each dispatcher keeps the last kind of wait to itself: another may have the model that it lacks.
 """
 
+import asyncio
 import time
 from collections.abc import Collection
 from contextlib import suppress
@@ -36,7 +37,7 @@ from deployments.service.intake import Intake, Origin, PreparedJob
 from deployments.service.problems import is_unexpected, problem_of
 from deployments.service.reading.body import Body
 from deployments.service.reading.media_downloads import web_urls
-from deployments.service.reading.request_reader import RequestReader
+from deployments.service.reading.request_reader import PlannedRequest, RequestReader
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
 from deployments.telemetry.logs import logger
@@ -180,6 +181,10 @@ class LineTaker:
 
     async def _submit(self, batch: Batch, line: Line, row: OpenLine, body: Body) -> Batch | None:
         planned = await self._intake.plan(body, tenant=batch.tenant)
+        # A batch that is stopped now must not leave uploads without a job.
+        return await asyncio.shield(self._store(batch, line, row, planned))
+
+    async def _store(self, batch: Batch, line: Line, row: OpenLine, planned: PlannedRequest) -> Batch | None:
         prepared = await self._intake.prepare(planned, Origin(batch.tenant, deadline=batch.deadline))
         self._wait_of(batch).cost = prepared.job.cost
         try:

@@ -35,7 +35,7 @@ from deployments.head.notices import Notices
 from deployments.jobs.records import Claim, Job
 from deployments.jobs.threads import in_database_thread
 from deployments.messages.orders import Report, Wanted
-from deployments.results.reports import record_late_reports, record_reports
+from deployments.results.reports import take_reports
 from deployments.scheduling.standing import JobClass, Standing
 from deployments.stage.signing import check_provenance
 from deployments.storage.stores import Storage, check_shared_storage, open_storage
@@ -119,7 +119,7 @@ class Dispatcher:
         if attempt is None or attempt.run is None or attempt.task.cancelling():
             # Nobody works on the job any more, or its dispatcher did not answer: only that one writes about it.
             is_held = await in_database_thread(self.storage.jobs.is_held, claim)
-            await in_store_thread(record_late_reports, reports, self.storage)
+            await in_store_thread(take_reports, reports, self.storage)
             return Wanted.RESULT if is_held else Wanted.NOTHING
         for report in reports:
             attempt.run.note(report)
@@ -127,7 +127,7 @@ class Dispatcher:
             attempt.has_reported = True
             await self._write({claim: attempt.run})
         if any(report.kept_bytes or report.published for report in reports):
-            await in_database_thread(record_reports, reports, self.storage)
+            await in_store_thread(take_reports, reports, self.storage)
         return Wanted.PREVIEWS if attempt.run.is_watched else Wanted.RESULT
 
     async def cancel(self, job_id: str) -> bool:

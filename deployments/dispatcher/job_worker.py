@@ -37,7 +37,7 @@ from deployments.jobs.spans import claim_fields, record_assigning
 from deployments.jobs.threads import in_database_thread
 from deployments.messages.weights import Weights
 from deployments.results.index import Kept
-from deployments.results.reports import record_late_reports
+from deployments.results.reports import take_reports
 from deployments.scheduling.batch_gates import BatchGates
 from deployments.scheduling.standing import JobClass
 from deployments.storage.stores import Storage
@@ -196,7 +196,7 @@ class JobWorker:
             log.warning("job %s: attempt %d has lost its claim, and its result is discarded", claim.id, claim.attempt)
             if attempt.run is not None and attempt.run.unrecorded:
                 with suppress(UnavailableError):  # then its files go with the job
-                    await in_store_thread(record_late_reports, attempt.run.unrecorded, self._storage)
+                    await in_store_thread(take_reports, attempt.run.unrecorded, self._storage)
         self._on_settled(attempt)
 
     async def _find_family(self, attempt: Attempt) -> tuple[dict[str, DeploymentHandle], Weights]:

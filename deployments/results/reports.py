@@ -25,8 +25,8 @@ def record_reports(reports: Iterable[Report], storage: Storage) -> None:
     ResultIndex(storage.database).record(results)
 
 
-def record_late_reports(reports: Sequence[Report], storage: Storage) -> None:
-    """Take the reports of an attempt that does not run here: index what still has an owner, and remove the rest."""
+def take_reports(reports: Sequence[Report], storage: Storage) -> None:
+    """Index what still has an owner, and remove the rest: a job may be deleted while its stages write and report."""
     claim = reports[0].job.claim
     job = storage.jobs.get(claim.id)
     if job is None:

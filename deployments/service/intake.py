@@ -19,7 +19,7 @@ from deployments.service.reading.body_threads import BodyThreads, has_media
 from deployments.service.reading.media_downloads import download_media
 from deployments.service.reading.request_reader import PlannedRequest, RequestReader
 from deployments.service.reading.stored_media import read_stored_media
-from deployments.storage.artifacts import upload_key
+from deployments.storage.artifacts import job_folder, upload_key
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
 
@@ -120,4 +120,4 @@ class Intake:
     async def discard(self, prepared: PreparedJob) -> None:
         """Delete the uploads of a job that has got no row."""
         if prepared.uploads:
-            await in_store_thread(self._storage.artifacts.delete_under, f"videos/{prepared.job.id}")
+            await in_store_thread(self._storage.artifacts.delete_under, job_folder(prepared.job.id))

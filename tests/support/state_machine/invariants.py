@@ -46,7 +46,7 @@ def ends_as_asked(video, *, is_moderated):
     if video.end is not None:
         code = (video.end["error"] or {}).get("code")
         expected = "moderation_blocked" if is_refused else None
-        if code != expected and not (video.was_cancelled and code == CANCELLED):
+        if code != expected and not (video.was_cancelled and video.end["status"] == CANCELLED):
             yield f"{video.id} of {shown} has ended as {video.end['status']} with {video.end['error']}"
     if video.chunks is not None and ([chunk.prompt for chunk in video.chunks], video.chunks[0].seed) != (shown, video.seed):
         yield f"{video.id} shows {video.chunks}, and not {shown} with seed {video.seed}"
