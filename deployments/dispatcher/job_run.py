@@ -164,7 +164,7 @@ class JobRun:
         needless = self._results.needless_parts(kept, has_video=self._output is not None)
         kept = {name: found for name, found in kept.items() if name not in needless}
         there: dict[str, KeptStep | Sealed] = dict.fromkeys(needless, Sealed.of("", receipts=()))
-        there |= {name: KeptStep(found.location, self._results.keys[name].identity) for name, found in kept.items()}
+        there |= {name: KeptStep(found.location) for name, found in kept.items()}
         if (output := self._output) is not None:
             there[self.plan.output] = Sealed.of(Published(output["prefix"], output["files"], output["frames_digest"]), receipts=())
         self._kept, self._begun, self._ended = set(there), set(), set()

@@ -74,10 +74,9 @@ class Order:
 
 @dataclass(frozen=True)
 class KeptStep:
-    """An input that was finished before: where its result is kept, and its identity."""
+    """An input that was finished before: where its result is kept."""
 
     location: str
-    identity: str
 
 
 @dataclass(frozen=True)

@@ -149,7 +149,7 @@ def test_a_stages_error_is_raised_unwrapped(raised, expected):
 
 def test_kept_results_are_passed_on_and_no_step_before_them_runs():
     graph, plan = Graph(), make_plan()
-    kept = {"draft": KeptStep("steps/t/d", "d"), "prompt": KeptStep("steps/t/p", "p")}
+    kept = {"draft": KeptStep("steps/t/d"), "prompt": KeptStep("steps/t/p")}
     graph.run(plan, kept=kept)
     assert list(graph.inputs) == ["doubled", "refined", "video"]
     assert graph.inputs["doubled"] == {"draft": kept["draft"]} and graph.inputs["refined"]["prompt"] is kept["prompt"]

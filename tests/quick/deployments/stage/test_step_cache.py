@@ -20,7 +20,7 @@ def test_another_job_finds_a_result_without_receipts_in_memory_and_in_the_store(
     written = cache.keep(Sealed.of("an enhanced prompt", receipts=(receipt("enhanced", "prompt_enhancer"),)), made)
     assert written.result(timeout=60) > 0
     for place in (cache, StepCache()):
-        found = place.fetch(KeptStep(made.location, "identity"), asking)
+        found = place.fetch(KeptStep(made.location), asking)
         assert (found.open(), found.receipts) == ("an enhanced prompt", ())
 
 
@@ -29,7 +29,7 @@ def test_latents_that_another_replica_has_sampled_anew_are_read_from_their_file(
     decoder = StepCache()
     for value in (1.0, 2.0):
         StepCache().keep(Sealed.of(Latents(torch.full((1, 1, 1, 1, 1), value)), receipts=()), job).result(timeout=60)
-        assert decoder.fetch(KeptStep(job.location, "identity"), job).open().video.item() == value
+        assert decoder.fetch(KeptStep(job.location), job).open().video.item() == value
 
 
 def test_a_result_is_reported_once_its_file_is_complete(tmp_path):
