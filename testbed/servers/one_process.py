@@ -1,6 +1,7 @@
 """The real API, dispatcher and replicas on the stand-in for Serve. Jobs run when a test asks for it."""
 
 import asyncio
+import threading
 import time
 from pathlib import Path
 from typing import Any
@@ -18,6 +19,9 @@ from deployments.service.reading.request_reader import RequestReader
 from deployments.stage.replica import Replica, SharedReplica, StageReplica
 from testbed.servers.api import make_api
 from testbed.servers.serve_stand_in import ServeStandIn
+
+# diffusers patches torch for the whole process while it loads. Two loads at once would leave that patch in place.
+_loading = threading.Lock()
 
 
 def args_of(family: Family) -> FamilyArgs:
@@ -46,7 +50,8 @@ class Replicas(dict[str, Replica]):
             self.update(dict.fromkeys(stages_of(family), replica))
 
     def __missing__(self, stage: str) -> Replica:
-        return self.setdefault(stage, StageReplica(self.args, stage, self.cluster))
+        with _loading:
+            return self.get(stage) or self.setdefault(stage, StageReplica(self.args, stage, self.cluster))
 
     def deploy(self) -> None:
         """Serve all stages until the cluster is shut down."""

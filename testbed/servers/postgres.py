@@ -17,7 +17,7 @@ from psycopg import sql
 
 PATIENCE = 30.0  # seconds to start
 # A server for tests may lose everything with the machine.
-HASTY = {"fsync": "off", "synchronous_commit": "off", "full_page_writes": "off", "listen_addresses": "", "max_connections": "60"}
+HASTY = {"fsync": "off", "synchronous_commit": "off", "full_page_writes": "off", "listen_addresses": ""}
 
 
 @dataclass(frozen=True)

@@ -47,7 +47,6 @@ def main():
     runs = ((seed, database) for seed in options.seeds or count(options.first_seed) for database in options.databases)
     with ExitStack() as stack:
         if "postgresql" in options.databases:
-            # Killed dispatchers keep their connections until the end of their run.
             postgres = stack.enter_context(running_postgres(find_programs(), max_connections="300"))
         for number, (seed, database) in enumerate(runs):
             url = postgres.create_schema(f"run_{number}") if database == "postgresql" else None

@@ -118,6 +118,9 @@ class TracedServer:
             pool.start(StageReplica(args.families[0], pool.name, self.cluster))
 
     def start_dispatcher(self):
+        for process in self.cluster.dispatchers.processes:
+            if not process.is_serving:  # a real process takes its connections with it
+                process.instance.storage.database.close()
         self.cluster.start_dispatcher(self.api.args, **DISPATCHER)
 
     def install_next_lora(self):
