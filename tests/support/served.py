@@ -44,7 +44,11 @@ class Worker:
             self._api.work.wait(0.25)  # jobs that the service did not make, it does not announce
             self._api.work.clear()
             while (job := self._api.storage.jobs.claim("worker", 600, list(self._api.reader.families))) is not None:
-                self._make(job)
+                try:
+                    self._make(job)
+                except Exception as error:  # noqa: BLE001 - as in the dispatcher, the next job goes on
+                    # A job that was deleted meanwhile has lost its uploads, and its claim: then this writes nothing.
+                    self._api.storage.jobs.fail(Claim.of(job), {"code": "internal_error", "message": repr(error)}, [])
 
     def end(self) -> None:
         self._ended.set()
