@@ -79,7 +79,7 @@ class Moderator:
         highest: dict[str, float] = {}
         while (named := await asyncio.to_thread(next, items, None)) is not None:
             name, item = named
-            key = None if step is None else (step, checked, _digest(item))
+            key = None if step is None else (step, checked, await asyncio.to_thread(_digest, item))
             result = await self._score(item, standing, key=key)
             scores = {label: score for label, score in result.category_scores.items() if score is not None}
             highest |= {label: max(round(score, 4), highest.get(label, 0.0)) for label, score in scores.items()}
