@@ -1,8 +1,14 @@
-"""The interfaces of stages, and of the progress that they report."""
+"""The interfaces of stages, and of the progress that they report.
 
-from collections.abc import Callable, Hashable, Iterable, Sequence
-from typing import Any, Protocol, TypeVar, cast, runtime_checkable
+A call has up to three phases: prepare, compute and finish. Only the second needs the device.
+`run` does all of them; a server gives the first and the last to other threads.
+"""
 
+from collections.abc import Callable, Generator, Hashable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import Any, Generic, Protocol, TypeVar, cast, runtime_checkable
+
+import torch
 from jaxtyping import UInt8
 from torch import Tensor
 
@@ -28,6 +34,64 @@ class Stage(Protocol[C, R]):
     """Holds the weights of some networks and answers calls."""
 
     def run(self, call: C, progress: Progress) -> R: ...
+
+
+@runtime_checkable
+class PreparingStage(Protocol):
+    """A stage that can read a call's uploads and LoRAs before its turn. It takes unprepared calls too."""
+
+    def prepared_bytes(self, call: Any) -> int:
+        """Return about how much main memory the prepared call holds; 0: there is nothing to prepare.
+
+        This must not wait for a file.
+        """
+        ...
+
+    def prepare(self, call: Any, progress: Progress) -> Any:
+        """Return what `run` or `start` takes in place of the call, and may take more than once.
+
+        This runs in any thread, beside other calls, and must not touch the device.
+        """
+        ...
+
+
+@dataclass(frozen=True)
+class Unfinished(Generic[R]):
+    """An answer that the host must finish, such as frames that are not encoded yet.
+
+    pieces  tensors in main memory that do not change later; taking the next may compute on the device
+    finish  makes the answer of these pieces, in any thread, and does not touch the device
+    nbytes  about how much main memory the pieces take together
+    """
+
+    pieces: Iterable[Tensor]
+    finish: Callable[[Iterator[Tensor]], R]
+    nbytes: int
+
+    def close(self) -> None:
+        """End the device's work. The garbage collector might do so during another call."""
+        if isinstance(self.pieces, Generator):
+            self.pieces.close()
+
+
+@runtime_checkable
+class FinishingStage(Protocol):
+    """A stage whose `run` is `finish_here(self.compute(call, progress))`."""
+
+    def compute(self, call: Any, progress: Progress) -> Any:
+        """Return the answer, or an `Unfinished` one."""
+        ...
+
+
+def finish_here(made: R | Unfinished[R]) -> R:
+    """Return the answer, finished in this thread if it is not yet."""
+    if not isinstance(made, Unfinished):
+        return made
+    with torch.inference_mode():
+        try:
+            return made.finish(iter(made.pieces))
+        finally:
+            made.close()
 
 
 @runtime_checkable

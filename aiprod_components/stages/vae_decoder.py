@@ -1,6 +1,7 @@
 """Decode the latents of a video's clips, join them, and encode the video piece by piece, so that raw frames never fill the memory."""
 
-from collections.abc import Generator, Iterator
+from collections.abc import Iterator
+from functools import partial
 from typing import overload
 
 import torch
@@ -8,7 +9,7 @@ import torch
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.calls.stream import EncodePart, StreamPart
 from aiprod_components.families.base import Family
-from aiprod_components.stages.base import Progress
+from aiprod_components.stages.base import Progress, Unfinished, finish_here
 from aiprod_components.stages.video_file import Pixels, make_part, make_video
 from aiprod_components.values import Video
 from aiprod_components.watermarks import make_watermark
@@ -29,16 +30,20 @@ class VideoDecoder:
 
     def run(self, call: DecodeVideo | EncodePart, progress: Progress) -> Video | StreamPart:
         """Decode and encode. A long video can be cancelled after every chunk."""
-        with torch.inference_mode():
-            frames = self.frames(call.chunk if isinstance(call, EncodePart) else call, progress)
-            try:
-                if isinstance(call, EncodePart):
-                    return make_part(frames, call, watermark=self._watermark)
-                return make_video(frames, call, watermark=self._watermark)
-            finally:
-                if isinstance(frames, Generator):  # the garbage collector might end its ranks' work during the next video
-                    frames.close()
+        return finish_here(self.compute(call, progress))
+
+    def compute(self, call: DecodeVideo | EncodePart, progress: Progress) -> Unfinished[Video | StreamPart]:
+        """Return the frames, which are decoded as they are taken, and the way to encode them."""
+        decode = call.chunk if isinstance(call, EncodePart) else call
+        video = decode.video
+        nbytes = 3 * video.num_frames * video.height * video.width
+        return Unfinished(self.frames(decode, progress), partial(self._encode, call), nbytes)
+
+    def _encode(self, call: DecodeVideo | EncodePart, frames: Iterator[Pixels]) -> Video | StreamPart:
+        if isinstance(call, EncodePart):
+            return make_part(frames, call, watermark=self._watermark)
+        return make_video(frames, call, watermark=self._watermark)
 
     def frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
-        """Yield decoded frames. The consumer asks for the next chunk when it has encoded the last, which then counts as done."""
+        """Yield decoded frames. A chunk counts as done when the consumer asks for the next one."""
         raise NotImplementedError

@@ -39,8 +39,9 @@ from deployments.stage.card import Card
 from deployments.stage.core_share import yield_to_later_stages
 from deployments.stage.device import granted_device, granted_room
 from deployments.stage.kept_state import KeptState
+from deployments.stage.loading import load_stages
 from deployments.stage.notes import StepNotes
-from deployments.stage.out_of_memory import call_error, is_out_of_memory, load_error
+from deployments.stage.out_of_memory import call_error
 from deployments.stage.preset_prompts import PresetPrompts
 from deployments.stage.progress import CallProgress
 from deployments.stage.publish import publish
@@ -85,9 +86,7 @@ class Replica:
         self._stages = [SwappableStage(family, stage, device=device, ranks=ranks, room=room(family, stage)) for family, stage in stages]
         self._cache, self._presets = StepCache(), {stage: PresetPrompts(stage) for stage in self._stages}
         configured = _read_user_config(self._config)
-        weights = (configured or StageConfig()).weights  # so that the family's are not loaded first
-        for stage in self._stages:
-            self._load(stage, weights)
+        load_stages(self._stages, configured, thread=self._thread, card=self._card)
         # After loading, which at a low priority would not end in time on a busy machine.
         if not self._gpus and configured is not None and configured.threads == "auto":
             self._thread.submit(yield_to_later_stages, [stage.name for stage in self._stages])
@@ -96,19 +95,7 @@ class Replica:
         self._answers = set[asyncio.Future[None]]()  # one for each call that is not answered yet
         self._is_configured = configured is None  # then Serve does not call `reconfigure` before the replica serves
         self._failure: str | None = None
-        self._publish_weights(weights)
-
-    def _load(self, stage: SwappableStage, weights: str | None) -> None:
-        log.info("stage %s/%s is loading", stage.family.name, stage.name)  # `aiprod serve` shows this and the line below
-        prepared = stage.prepare(weights)
-        self._card.add(stage.place, lambda: stage.stage)
-        # In the stage's own thread, since another would start a second OpenMP pool.
-        loaded = self._thread.submit(self._card.run, stage.place, partial(stage.load, prepared, weights))
-        _ = prepared.fingerprint  # which takes as long
-        if is_out_of_memory(error := loaded.exception()):
-            raise load_error(stage.family, stage.name) from error
-        loaded.result()
-        log.info("stage %s/%s is ready", stage.family.name, stage.name)
+        self._publish_weights(None if configured is None else configured.weights)
 
     def _find(self, family: str | None, name: str | None = None) -> SwappableStage:
         """Return the stage that a call means. One that names no family can only mean the process's only one."""

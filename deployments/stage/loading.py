@@ -1,0 +1,32 @@
+"""Load the stages of a replica before it is ready."""
+
+from collections.abc import Sequence
+from functools import partial
+
+from deployments.config.settings import StageConfig
+from deployments.stage.card import Card
+from deployments.stage.out_of_memory import is_out_of_memory, load_error
+from deployments.stage.stage_thread import StageThread
+from deployments.stage.weight_swap import SwappableStage
+from deployments.telemetry.logs import logger
+
+log = logger(__name__)
+
+
+def load_stages(stages: Sequence[SwappableStage], config: StageConfig | None, *, thread: StageThread, card: Card) -> None:
+    """Load each stage with the weights that `config` names, so that the family's are not loaded first."""
+    for stage in stages:
+        _load(stage, (config or StageConfig()).weights, thread=thread, card=card)
+
+
+def _load(stage: SwappableStage, weights: str | None, *, thread: StageThread, card: Card) -> None:
+    log.info("stage %s/%s is loading", stage.family.name, stage.name)  # `aiprod serve` shows this and the line below
+    prepared = stage.prepare(weights)
+    card.add(stage.place, lambda: stage.stage)
+    # In the stage's own thread, since another would start a second OpenMP pool.
+    loaded = thread.submit(card.run, stage.place, partial(stage.load, prepared, weights))
+    _ = prepared.fingerprint  # which takes as long
+    if is_out_of_memory(error := loaded.exception()):
+        raise load_error(stage.family, stage.name) from error
+    loaded.result()
+    log.info("stage %s/%s is ready", stage.family.name, stage.name)
