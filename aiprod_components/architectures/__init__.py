@@ -21,6 +21,7 @@ from aiprod_components.errors import ConfigError, UnknownModelError
 from aiprod_components.families.architecture import EXTRAS, Architecture, Lazy
 from aiprod_components.families.base import FLOW, HELPERS, REFINING, Family
 from aiprod_components.hub import fetch_headers, fetch_model, find_name, is_named, pinned
+from aiprod_components.media.encoding import ENCODING_ARGS, Encoding
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.models.raft_published import find_raft
 from aiprod_components.stages import stages_of
@@ -32,7 +33,7 @@ ADDED = "AIPROD_ARCHITECTURE"  # names the record of one more, which has no opti
 
 NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,62}")
 ON_THE_HUB = (
-    *(key for key in EXTRAS if key not in ("watermark", "flow_estimator")),
+    *(key for key in EXTRAS if key not in ("watermark", "flow_estimator", *ENCODING_ARGS)),
     *(key for each in ARCHITECTURES.values() for key in each.options.on_the_hub),
 )
 RESERVED = ("api",)  # the application of the API
@@ -47,12 +48,13 @@ def make_family(name: str, **args: Any) -> Family:
     given = pin_names(name, args)
     architecture = _architecture_for(name, given)
     options = architecture.options(**{key: value for key, value in given.items() if key not in EXTRAS})
+    encoding = Encoding(**{key: given[key] for key in ENCODING_ARGS if key in given})
     family = architecture.make.load()(name, given.get("weights"), options)
     if "loras" in given and (way_out := family.absent_fields.get("loras")):
         raise ConfigError(f"model {way_out}")
     if "reward" in given and "reward" not in architecture.stages:
         raise ConfigError(f"reward chooses between drafts, and {name} makes none; leave it out")
-    family = _with_helpers(replace(family, watermark=given.get("watermark")), given)
+    family = _with_helpers(replace(family, watermark=given.get("watermark"), encoding=encoding), given)
     family = _with_flow(family, given.get("flow_estimator"))
     missing = family.missing_for(REFINING)
     warnings = [family.warning, f"pipelines that refine are off: they need {missing}" if missing else None]

@@ -9,6 +9,7 @@ from pkgutil import resolve_name
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from aiprod_components.families.options import Options
+from aiprod_components.media.encoding import ENCODING_ARGS
 from aiprod_components.plan import Plan
 
 if TYPE_CHECKING:
@@ -18,7 +19,10 @@ F = TypeVar("F")
 T = TypeVar("T")
 
 # What an operator can add to any family, beside the options of its architecture.
-EXTRAS = ("weights", "loras", "prompt_enhancer", "depth_estimator", "pose_estimator", "flow_estimator", "reward", "watermark")
+EXTRAS = (
+    *("weights", "loras", "prompt_enhancer", "depth_estimator", "pose_estimator", "flow_estimator", "reward", "watermark"),
+    *ENCODING_ARGS,
+)
 # The pipelines for stages that take AIPROD's own samplers, conditioning and guidance.
 SAMPLED = (
     *("ti2vid_two_stages", "ti2vid_one_stage", "distilled", "ic_lora", "keyframe_interpolation"),

@@ -24,6 +24,7 @@ from aiprod_components.families.loras import COMPONENTS, LoraFile, Shapes, by_co
 from aiprod_components.families.options import IN_FLOAT8, Options
 from aiprod_components.families.trained_loras import published, version_named
 from aiprod_components.hub import HubName, fetch_model
+from aiprod_components.media.encoding import Encoding
 from aiprod_components.models.lora_headers import Layout, read_layout
 from aiprod_components.models.raft_published import PublishedRAFT
 from aiprod_components.models.token_counts import count_tokens
@@ -186,6 +187,7 @@ class Family:
     reward: Path | None = None  # a folder of VideoReward; None: the network `reward` of the weights scores drafts, if they have it
     lora_folder: Path | None = None  # NAME.safetensors in PEFT's or diffusers' format
     watermark: str | None = None  # a name that `make_watermark` knows; None: no watermark
+    encoding: Encoding = field(default_factory=Encoding)
     has_one_size: bool = False  # whether it makes only frames as large as those of `video`
     largest_size: tuple[int, int] | None = None  # the width and the height up to which it has positions, beside `limits`
     is_distilled: bool = False  # whether the denoiser samples in a few predefined steps without a LoRA

@@ -1,0 +1,45 @@
+"""What an operator chooses about the encoding of videos. Families read it without torch or FFmpeg."""
+
+from dataclasses import dataclass, fields
+
+from aiprod_components.errors import ConfigError
+
+CODECS = ("h264", "h265")
+# The presets of x264 and x265, from the fastest on -> the preset of NVENC that stands for each.
+PRESETS = {
+    "ultrafast": "p1",
+    "superfast": "p2",
+    "veryfast": "p4",
+    "faster": "p4",
+    "fast": "p4",
+    "medium": "p5",
+    "slow": "p6",
+    "slower": "p7",
+    "veryslow": "p7",
+}
+# At 0 x264 writes a lossless profile that few players know, and NVENC chooses the quality itself.
+BEST_CRF = 1
+WORST_CRF = 51
+
+
+@dataclass(frozen=True)
+class Encoding:
+    """How a family's videos are encoded, in the words of its `args`. Raises ConfigError."""
+
+    video_codec: str = "h264"
+    video_preset: str = "veryfast"
+    video_crf: float = 14.0
+    nvenc: bool = True
+
+    def __post_init__(self) -> None:
+        if self.video_codec not in CODECS:
+            raise ConfigError(f"video_codec {self.video_codec!r} is unknown; choose {' or '.join(CODECS)}")
+        if self.video_preset not in PRESETS:
+            raise ConfigError(f"video_preset {self.video_preset!r} is unknown; choose one of {', '.join(PRESETS)}")
+        if not BEST_CRF <= self.video_crf <= WORST_CRF:
+            raise ConfigError(
+                f"video_crf {self.video_crf:g} is out of range; choose from {BEST_CRF} (the best quality) to {WORST_CRF} (the smallest file)"
+            )
+
+
+ENCODING_ARGS = tuple(field.name for field in fields(Encoding))
