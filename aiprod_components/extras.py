@@ -5,7 +5,7 @@ import sys
 
 EXTRAS = {
     **dict.fromkeys(("diffusers", "accelerate", "peft", "gguf", "ftfy"), "diffusers"),
-    **dict.fromkeys(("scipy", "torchmetrics", "pandas", "pyarrow", "tensorboardX"), "train"),
+    **dict.fromkeys(("torchmetrics", "pandas", "pyarrow", "tensorboardX"), "train"),
     **dict.fromkeys(("locust", "gevent"), "loadtest"),
     "kubernetes": "k8s",
     "psycopg": "postgresql",

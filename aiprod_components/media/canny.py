@@ -1,29 +1,36 @@
-"""Detect the edges of frames (Canny 1986), in torch, so that the device of the frames does the work.
+"""Detect the edges of frames (Canny 1986) on the host.
+
+OpenCV's detector computes in integers, and finds other edges than those that LoRAs are trained on here.
 
 frames -> gradients -> ridges one pixel wide -> strong edges, and weak ones that are connected to them
 """
 
 import math
+from typing import cast
 
+import numpy as np
 import torch
 import torch.nn.functional as F
 from einops import rearrange, repeat
 from jaxtyping import Bool, Float, UInt8
+from scipy import ndimage
 from torch import Tensor
+
+from aiprod_components.media.frames import HOST_PIXELS, split_frames
 
 BLUR = 1.0  # standard deviation of the Gaussian, in pixels
 RADIUS = 3
-CHUNK = 16  # frames at a time, since the gradients of a long clip would fill the memory
-# Gradient magnitudes are rounded to 1/64 level per pixel, so that the two sides of an ideal step tie on every device.
+# Gradient magnitudes are rounded to 1/64 level per pixel, so that the two sides of an ideal step tie on every machine.
 FINENESS = 64
 # Direction of the gradient, in steps of 45 degrees modulo 180 -> offset (down, right) of the neighbour in that direction.
 AHEAD = ((0, 1), (1, 1), (1, 0), (1, -1))
+NEIGHBOURS = np.pad(np.ones((1, 3, 3), bool), ((1, 1), (0, 0), (0, 0)))  # eight, in the same frame
 
 
 def canny_edges(frames: UInt8[Tensor, "B T H W 3"], *, low: float = 5.0, high: float = 12.0) -> Float[Tensor, "B T H W"]:
     """Return edge maps (0 or 1). Thresholds are in levels per pixel after the blur: a step of 100 levels has a gradient of 32."""
-    flat = rearrange(frames, "b t h w c -> (b t) c h w")
-    edges = torch.cat([_edges(chunk, low=low, high=high) for chunk in flat.split(CHUNK)])
+    pieces = split_frames(rearrange(frames.cpu(), "b t h w c -> (b t) h w c"), pixels=HOST_PIXELS)
+    edges = torch.cat([_edges(piece, low=low, high=high) for piece in pieces]).to(frames.device)
     return rearrange(edges.float(), "(b t) h w -> b t h w", b=frames.shape[0])
 
 
@@ -42,59 +49,73 @@ def edge_f1(ours: Float[Tensor, "B T H W"], truth: Float[Tensor, "B T H W"], *, 
     return (2 * precision * recall / (precision + recall).clamp(min=1e-12)).item()
 
 
-def _edges(pixels: UInt8[Tensor, "N 3 H W"], *, low: float, high: float) -> Bool[Tensor, "N H W"]:
-    down, right = _gradient(_blur(pixels.float().contiguous()))
-    strength = (down.hypot(right) * FINENESS).round() / FINENESS
-    ridge = _is_ridge(strength, down=down, right=right)
-    return _keep_connected(ridge & (strength >= high), among=ridge & (strength >= low))
+def _edges(pixels: UInt8[Tensor, "N H W 3"], *, low: float, high: float) -> Bool[Tensor, "N H W"]:
+    down, right = _steepest_gradient(pixels)
+    strength = down.hypot(right).mul_(FINENESS).round_().div_(FINENESS)
+    ridges = _find_ridges(strength, down=down, right=right, low=low)
+    return _keep_connected(ridges & (strength >= high), among=ridges)
 
 
-def _blur(planes: Float[Tensor, "N 3 H W"]) -> Float[Tensor, "N 3 H W"]:
+def _blur(planes: Float[Tensor, "N H W"]) -> Float[Tensor, "N H W"]:
     bell = [math.exp(-(k**2) / (2 * BLUR**2)) for k in range(-RADIUS, RADIUS + 1)]
     weights = [weight / sum(bell) for weight in bell]
     return _filter(planes, down=weights, right=weights)
 
 
-def _gradient(planes: Float[Tensor, "N 3 H W"]) -> tuple[Float[Tensor, "N H W"], Float[Tensor, "N H W"]]:
-    """Sobel gradient in levels per pixel, of the channel where it is largest: shapes of equal luma have edges too."""
-    slope, smooth = [-0.5, 0.0, 0.5], [0.25, 0.5, 0.25]
-    down, right = _filter(planes, down=slope, right=smooth), _filter(planes, down=smooth, right=slope)
-    largest = (down.square() + right.square()).argmax(dim=1, keepdim=True)
-    return down.gather(1, largest)[:, 0], right.gather(1, largest)[:, 0]
+def _steepest_gradient(pixels: UInt8[Tensor, "N H W 3"]) -> tuple[Tensor, Tensor]:
+    """Return the gradient of the first channel where it is largest: shapes of equal luma have edges too."""
+    gradients = (_gradient(_blur(channel.float())) for channel in pixels.unbind(dim=-1))
+    down, right = next(gradients)
+    for other_down, other_right in gradients:
+        is_steeper = other_down.square() + other_right.square() > down.square() + right.square()
+        down = other_down.where(is_steeper, down)
+        right = other_right.where(is_steeper, right)
+    return down, right
 
 
-def _filter(planes: Float[Tensor, "N C H W"], *, down: list[float], right: list[float]) -> Float[Tensor, "N C H W"]:
-    """Apply a separable filter with replicated borders. Written as sums, since convolutions on a GPU round too much to keep ties."""
+def _gradient(planes: Float[Tensor, "N H W"]) -> tuple[Tensor, Tensor]:
+    """Return Sobel's gradient in levels per pixel, downwards and to the right."""
+    slope = [-0.5, 0.0, 0.5]
+    smooth = [0.25, 0.5, 0.25]
+    return _filter(planes, down=slope, right=smooth), _filter(planes, down=smooth, right=slope)
+
+
+def _filter(planes: Float[Tensor, "N H W"], *, down: list[float], right: list[float]) -> Float[Tensor, "N H W"]:
+    """Apply a separable filter with replicated borders, as sums in a fixed order, which keeps ties."""
+    planes = F.pad(planes, [len(right) // 2] * 2 + [len(down) // 2] * 2, mode="replicate")
     for dim, weights in ((-1, right), (-2, down)):
-        half, size = len(weights) // 2, planes.shape[dim]
-        padded = F.pad(planes, (half, half, 0, 0) if dim == -1 else (0, 0, half, half), mode="replicate")
-        planes = torch.zeros_like(planes)
-        for place, weight in enumerate(weights):
-            planes.add_(padded.narrow(dim, place, size), alpha=weight)
+        size = planes.shape[dim] - len(weights) + 1
+        total = planes.narrow(dim, 0, size) * weights[0]
+        for place, weight in enumerate(weights[1:], start=1):
+            if weight:
+                total.add_(planes.narrow(dim, place, size), alpha=weight)
+        planes = total
     return planes
 
 
-def _is_ridge(strength: Float[Tensor, "N H W"], *, down: Float[Tensor, "N H W"], right: Float[Tensor, "N H W"]) -> Bool[Tensor, "N H W"]:
-    """True where the gradient is largest along its own direction. Of two neighbours that tie, the one ahead wins."""
-    eighth = (torch.atan2(down, right) / (torch.pi / 4)).round().long() % 4
+def _find_ridges(strength: Float[Tensor, "N H W"], *, down: Tensor, right: Tensor, low: float) -> Bool[Tensor, "N H W"]:
+    """Return where the gradient is at least `low`, and largest along its own direction.
+
+    Of two neighbours that tie, the one ahead wins.
+    """
+    frame, row, column = places = (strength >= low).nonzero(as_tuple=True)
+    eighth = (torch.atan2(down[places], right[places]) / (torch.pi / 4)).round().long() % 4
+    y, x = torch.tensor(AHEAD).index_select(0, eighth).unbind(dim=1)
     padded = F.pad(strength, (1, 1, 1, 1))
-    height, width = strength.shape[-2:]
-    ridge = torch.zeros_like(strength, dtype=torch.bool)
-    for direction, (y, x) in enumerate(AHEAD):
-        ahead = padded[:, 1 + y : 1 + y + height, 1 + x : 1 + x + width]
-        behind = padded[:, 1 - y : 1 - y + height, 1 - x : 1 - x + width]
-        ridge |= (eighth == direction) & (strength > ahead) & (strength >= behind)
-    return ridge
+    ahead = padded[frame, row + 1 + y, column + 1 + x]
+    behind = padded[frame, row + 1 - y, column + 1 - x]
+    own = strength[places]
+    ridges = torch.zeros_like(strength, dtype=torch.bool)
+    ridges[places] = (own > ahead) & (own >= behind)
+    return ridges
 
 
 def _keep_connected(strong: Bool[Tensor, "N H W"], *, among: Bool[Tensor, "N H W"]) -> Bool[Tensor, "N H W"]:
-    """Hysteresis: grow the strong edges along `among` until nothing is added."""
-    grown = strong
-    while True:
-        wider = _dilate(grown, by=1) & among
-        if torch.equal(wider, grown):
-            return grown
-        grown = wider
+    """Return the connected lines of `among` that have a strong pixel (hysteresis)."""
+    lines, count = cast(tuple[np.ndarray, int], ndimage.label(among.numpy(), NEIGHBOURS))
+    is_kept = np.zeros(count + 1, bool)
+    is_kept[lines[strong.numpy()]] = True
+    return torch.from_numpy(is_kept.take(lines))
 
 
 def _dilate(edges: Bool[Tensor, "*B H W"], *, by: int) -> Bool[Tensor, "*B H W"]:

@@ -39,7 +39,9 @@ def draw_tracks(tracks: Sequence[Track], *, video: VideoShape, watch: Callable[[
 
     `watch` is called at every frame; what it raises stops the work.
     """
-    height, width, pictures = video.height, video.width, list[Tensor]()
+    height = video.height
+    width = video.width
+    pictures = torch.empty(video.num_frames, height, width, 3, dtype=torch.uint8)
     trails = torch.zeros(len(tracks), height, width)
     regions = [_around([(x, y) for _, x, y in track], HEAD * height) for track in tracks]
     first = min((int(min(track)[0]) for track in tracks), default=0)  # a track may have begun before the video
@@ -54,8 +56,8 @@ def draw_tracks(tracks: Sequence[Track], *, video: VideoShape, watch: Callable[[
                 _cover(drawn, now, now, radius=HEAD * height)
                 picture[region].lerp_(torch.tensor(colour).float(), drawn[region][..., None])
         if frame >= 0:
-            pictures.append(picture.round().to(torch.uint8))
-    return torch.stack(pictures)[None]
+            pictures[frame] = picture.round_()
+    return pictures[None]
 
 
 def draw_poses(middles: Float[Tensor, "T O 2"], tips: Float[Tensor, "T O 2"], *, height: int, width: int) -> UInt8[Tensor, "1 T H W 3"]:
@@ -98,17 +100,20 @@ def draw_skeletons(joints: Float[Tensor, "T 17 2"], *, height: int, width: int) 
     """Draw COCO's joints of a person on black, in OpenPose's colours. Those that are nan or outside of the frame are left out."""
     limbs = [(limb, hue, LIMB_BRIGHTNESS) for hue, limb in enumerate(limb for chain in CHAINS for limb in pairwise(chain))]
     lines = [*limbs, *(((joint, joint), joint, 1.0) for joint in range(len(JOINTS)))]
-    pictures, radius = list[Tensor](), LIMB * height
-    for places in joints[:, torch.tensor(JOINTS)].mean(dim=2).tolist():
+    pictures = torch.empty(len(joints), height, width, 3, dtype=torch.uint8)
+    drawn = torch.empty(height, width)
+    radius = LIMB * height
+    for frame, places in enumerate(joints[:, torch.tensor(JOINTS)].mean(dim=2).tolist()):
         picture = torch.zeros(height, width, 3)
         for (first, last), hue, brightness in lines:
             ends = tuple(places[first]), tuple(places[last])
             if all(0 <= x <= width and 0 <= y <= height for x, y in ends):
-                drawn, region = torch.zeros(height, width), _around(ends, radius)
+                region = _around(ends, radius)
+                drawn[region] = 0
                 _cover(drawn, *ends, radius=radius)
                 picture[region].lerp_(torch.tensor(colorsys.hsv_to_rgb(hue / len(JOINTS), 1, 255 * brightness)), drawn[region][..., None])
-        pictures.append(picture.round().to(torch.uint8))
-    return torch.stack(pictures)[None]
+        pictures[frame] = picture.round_()
+    return pictures[None]
 
 
 def _around(places: Sequence[tuple[float, float]], radius: float) -> tuple[slice, slice]:
@@ -185,8 +190,8 @@ def find_main_thing(frames: UInt8[Tensor, "1 T H W 3"]) -> Bool[Tensor, "T H W"]
 def draw_nearness(nearness: Float[Tensor, "B T H W"]) -> UInt8[Tensor, "B T H W 3"]:
     """Draw a clip's nearest thing white, its farthest black. A clip of one depth is black."""
     low, high = (bound(nearness, dim=(1, 2, 3), keepdim=True) for bound in (torch.amin, torch.amax))
-    greys = (nearness - low) / (high - low).clamp(min=1e-6)
-    return repeat((greys * 255).round().to(torch.uint8), "b t h w -> b t h w c", c=3).contiguous()
+    greys = (nearness - low).div_((high - low).clamp(min=1e-6))
+    return repeat(greys.mul_(255).round_().to(torch.uint8), "b t h w -> b t h w c", c=3).contiguous()
 
 
 def without_detail(frames: UInt8[Tensor, "B T H W 3"]) -> UInt8[Tensor, "B T H W 3"]:

@@ -3,6 +3,8 @@
 `CONTROLS`: name -> function that turns reference frames into control frames. `video` leaves them as they are, for references that already
 show the control signal (a video to restore), and `flow` is for pictures of optical flow. What the others show is not found in frames alone:
 `tracks` are drawn, `depth` and `pose` need a model.
+
+A function gets a few frames at a time, on the host, and must treat each frame by itself.
 """
 
 from collections.abc import Callable

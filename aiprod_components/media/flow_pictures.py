@@ -16,15 +16,15 @@ HUES = (0, 4, 2)  # where red, green and blue are on the circle of hues, in sixt
 
 
 def draw_flow(
-    flow: Float[Tensor, "B T 2 H W"], *, frame_rate: float, hidden: Bool[Tensor, "B T H W"] | None = None
+    flow: Float[Tensor, "B T 2 H W"], *, frame_rate: float, hidden: Bool[Tensor, "B T H W"] | None = None, height: int | None = None
 ) -> UInt8[Tensor, "B T H W 3"]:
     """Draw the flow from each frame to the next: the hue is the direction, the brightness the square root of the speed.
 
     Right is red, down yellow-green, left cyan, up violet; what stays still is black. The scale does not depend on the clip. `hidden` pixels
-    are white.
+    are white. `height` is that of the frames, if the flow is coarser.
     """
     right, down = flow.float().unbind(dim=2)
-    speed = torch.hypot(right, down) * frame_rate / flow.shape[3]
+    speed = torch.hypot(right, down) * frame_rate / (height or flow.shape[3])
     brightness = (speed / FULL_SPEED).clamp(max=1).sqrt()
     turn = torch.atan2(down, right) * 3 / math.pi  # in sixths
     colours = [((turn + hue) % 6 - 3).abs().sub(1).clamp(0, 1) * brightness for hue in HUES]
@@ -37,7 +37,10 @@ def draw_flow(
 def draw_grids(grids: Float[Tensor, "F h w 2"], *, start: int, video: VideoShape) -> UInt8[Tensor, "1 T H W 3"]:
     """Draw a coarse flow, whose cells share the frame evenly. The last frame moves as the one before."""
     flow = rearrange(torch.cat([grids, grids[-1:]])[start : start + video.num_frames], "t h w xy -> t xy h w")
-    return draw_flow(interpolate(flow, size=(video.height, video.width), mode="nearest-exact")[None], frame_rate=video.frame_rate)
+    cells = draw_flow(flow[None], frame_rate=video.frame_rate, height=video.height)
+    cells = rearrange(cells, "1 t h w c -> t c h w")
+    pictures = interpolate(cells, size=(video.height, video.width), mode="nearest-exact")
+    return rearrange(pictures, "t c h w -> 1 t h w c").contiguous()
 
 
 def brighten(pictures: UInt8[Tensor, "B T H W 3"]) -> UInt8[Tensor, "B T H W 3"]:

@@ -4,18 +4,21 @@ The sandbox reads the bytes (`video_probe`, `frame_picker`); this process sees o
 """
 
 from collections.abc import Callable, Iterator
-from math import isfinite
+from dataclasses import replace
+from math import ceil, isfinite
 from typing import cast
 
 import numpy as np
 from jaxtyping import UInt8
 
 from aiprod_components.errors import InvalidMediaError
-from aiprod_components.media.sandbox import CHECKING, READING, Answers, Task, read_in_sandbox, unreadable
+from aiprod_components.media.sandbox import CHECKING, READING, Answers, Limits, Task, read_in_sandbox, unreadable
+from aiprod_components.media.video_probe import MAX_DECODED
 from aiprod_components.values import Footage, FootageShape, exact_rate
 
 FIELD = "reference_video"  # named in errors about footage that was already checked
 REMEDY = "make it smaller or shorter, or save it again as mp4"
+READ_PIXELS = 5e9  # for which the time of `READING` is enough, several times over
 
 
 def check_footage(data: bytes, *, field: str) -> Footage:
@@ -62,35 +65,61 @@ def check_length(shape: FootageShape, *, num_frames: int, frame_rate: float, fie
 
 
 def read_footage(
-    footage: Footage, *, num_frames: int, height: int, width: int, frame_rate: float, watch: Callable[[], None] = lambda: None
+    footage: Footage,
+    *,
+    num_frames: int,
+    height: int,
+    width: int,
+    frame_rate: float,
+    start: int = 0,
+    watch: Callable[[], None] = lambda: None,
 ) -> UInt8[np.ndarray, "1 T H W 3"]:
     """Return frames at `frame_rate`, upright, cropped to the middle and resized: for each time the frame that is nearest to it.
 
+    The first `start` of these frames are left out, and do not count in `num_frames`.
     Raises InvalidMediaError when the footage is too short or damaged. `watch` is called at every frame; what it raises stops the work.
     """
-    check_length(probe_footage(footage), num_frames=num_frames, frame_rate=frame_rate, field=FIELD)
-    asked = {"num_frames": num_frames, "height": height, "width": width, "period": str(1 / exact_rate(frame_rate))}
-    task = Task("read_footage", FIELD, footage.data, REMEDY, asked)
+    shape = probe_footage(footage)
+    end = start + num_frames
+    check_length(shape, num_frames=end, frame_rate=frame_rate, field=FIELD)
+    asked = {"num_frames": end, "start": start, "height": height, "width": width}
+    period = str(1 / exact_rate(frame_rate))
+    task = Task("read_footage", FIELD, footage.data, REMEDY, {**asked, "period": period})
+    decoded = min(end / frame_rate * shape.frame_rate * shape.height * shape.width, MAX_DECODED)
+    limits = _limits_for(pixels=decoded + num_frames * height * width)
     clip = np.empty((num_frames, height, width, 3), np.uint8)
-    filled = 0
-    with read_in_sandbox([task], limits=READING) as answers:
-        for frame, times in receive_frames(task, answers, num_frames=num_frames, height=height, width=width):
-            clip[filled : filled + times] = frame
-            filled += times
+    with read_in_sandbox([task], limits=limits) as answers:
+        for span in _receive_spans(task, answers, num_frames=end):
+            if span.stop > start:
+                shown = clip[max(span.start - start, 0) : span.stop - start]
+                answers.fill(task, shown[0].reshape(-1).data)
+                shown[1:] = shown[0]
             watch()
     return clip[None]
+
+
+def _limits_for(*, pixels: float) -> Limits:
+    """Return the limits of a child that decodes and sends so many pixels together."""
+    times = ceil(pixels / READ_PIXELS)
+    return replace(READING, cpu_seconds=times * READING.cpu_seconds, wall_seconds=times * READING.wall_seconds)
 
 
 def receive_frames(
     task: Task, answers: Answers, *, num_frames: int, height: int, width: int
 ) -> Iterator[tuple[UInt8[np.ndarray, "H W 3"], int]]:
     """Yield the sandbox's frames, each with the number of consecutive output frames that show it; these add up to `num_frames`."""
-    left = num_frames
-    while left:
-        times = answers.header(task).get("times")
-        if not isinstance(times, int) or not 0 < times <= left:
-            raise unreadable(task, "it sent more frames than requested")
+    for span in _receive_spans(task, answers, num_frames=num_frames):
         frame = np.empty((height, width, 3), np.uint8)
         answers.fill(task, frame.reshape(-1).data)
-        left -= times
-        yield frame, times
+        yield frame, len(span)
+
+
+def _receive_spans(task: Task, answers: Answers, *, num_frames: int) -> Iterator[range]:
+    """Yield the output frames that show each of the sandbox's pictures. The caller reads its pixels."""
+    done = 0
+    while done < num_frames:
+        times = answers.header(task).get("times")
+        if not isinstance(times, int) or not 0 < times <= num_frames - done:
+            raise unreadable(task, "it sent more frames than requested")
+        yield range(done, done + times)
+        done += times

@@ -16,24 +16,37 @@ from aiprod_components.media.colours import as_rgb, as_shown
 from aiprod_components.media.picture_decoder import fit_picture, on_white
 from aiprod_components.media.video_probe import MAX_DECODED, damaged, decoder_of, display_matrix, is_turned, open_video, too_large
 
+Picked = Iterator[tuple[Image.Image, int]]
+SKIPPED = Image.new("RGB", (0, 0))
 
-def pick_frames(data: bytes, *, field: str, num_frames: int, period: Fraction, size: tuple[int, int]) -> Iterator[tuple[Image.Image, int]]:
+
+def pick_frames(data: bytes, *, field: str, num_frames: int, period: Fraction, size: tuple[int, int], start: int = 0) -> Picked:
     """Yield RGB pictures of `size` (width, height), each with the number of consecutive output frames that show it.
 
-    The numbers add up to `num_frames`. Raises InvalidMediaError when the video is damaged, MemoryError at the sandbox's limit.
+    The numbers add up to `num_frames`. A picture that only frames before `start` show is empty.
+    Raises InvalidMediaError when the video is damaged, MemoryError at the sandbox's limit.
     """
     with open_video(data, field=field) as (container, stream):
         frames = decode_frames(container, stream, field=field)
-        yield from pick_nearest(frames, stream, field=field, num_frames=num_frames, period=period, size=size)
+        yield from pick_nearest(frames, stream, field=field, num_frames=num_frames, period=period, size=size, start=start)
 
 
 def pick_nearest(
-    frames: Iterator[VideoFrame], stream: VideoStream, *, field: str, num_frames: int, period: Fraction, size: tuple[int, int]
-) -> Iterator[tuple[Image.Image, int]]:
+    frames: Iterator[VideoFrame],
+    stream: VideoStream,
+    *,
+    field: str,
+    num_frames: int,
+    period: Fraction,
+    size: tuple[int, int],
+    start: int = 0,
+) -> Picked:
     """Do what `pick_frames` does with decoded frames."""
     stretch = float(stream.sample_aspect_ratio or 1)
+    done = 0
     for frame, times in _nearest_frames(frames, field=field, num_frames=num_frames, period=period):
-        yield _fit(frame, size, stretch=stretch), times
+        done += times
+        yield (_fit(frame, size, stretch=stretch) if done > start else SKIPPED), times
 
 
 def _nearest_frames(frames: Iterator[VideoFrame], *, field: str, num_frames: int, period: Fraction) -> Iterator[tuple[VideoFrame, int]]:
@@ -83,7 +96,8 @@ def _fit(frame: VideoFrame, size: tuple[int, int], *, stretch: float) -> Image.I
 def as_picture(frame: VideoFrame, *, size: tuple[int | None, int | None] = (None, None)) -> Image.Image:
     """Convert a frame to RGB, with transparency on white. `size` is width and height."""
     if not any(component.is_alpha for component in frame.format.components):
-        return as_rgb(frame, size=size).to_image(threads=1)
+        (plane,) = as_rgb(frame, size=size).planes  # `to_image` would copy it three times
+        return Image.frombytes("RGB", (plane.width, plane.height), memoryview(plane), "raw", "RGB", plane.line_size, 1)
     (plane,) = as_rgb(frame, size=size, format="rgba").planes
     return on_white(Image.frombuffer("RGBA", (plane.width, plane.height), bytes(plane), "raw", "RGBA", plane.line_size, 1))
 

@@ -1,6 +1,7 @@
 """Convert frames between bytes (0 to 255) and floats (0 to 1)."""
 
 import hashlib
+from collections.abc import Iterable
 
 import torch
 from einops import rearrange
@@ -9,10 +10,33 @@ from torch import Tensor
 
 from aiprod_components.tensors import Frames
 
+SENT_PIXELS = 2**23  # that go to a device at a time: four frames of 1080p
+HOST_PIXELS = 2**19  # that the host computes with at a time, so that its caches hold them
+
+
+def split_frames(frames: UInt8[Tensor, "T H W C"], *, pixels: int) -> tuple[Tensor, ...]:
+    """Split frames into views of at most so many pixels, but at least one frame."""
+    return frames.split(max(pixels // (frames.shape[1] * frames.shape[2]), 1))
+
+
+def widen(pieces: Iterable[Tensor], *, into: Float[Tensor, "T H W C"]) -> None:
+    """Fill a tensor with values from -1 to 1. Each piece of frames travels to its device as bytes."""
+    done = 0
+    for piece in pieces:
+        unit = _as_fractions(piece.to(into.device))
+        into[done : done + len(piece)].copy_(unit.mul_(2).sub_(1))
+        done += len(piece)
+
+
+def _as_fractions(pixels: Tensor) -> Tensor:
+    wide = pixels.float()
+    # Given a plain number, CUDA multiplies by its reciprocal, which rounds unlike the host.
+    return wide.div_(wide.new_full((), 255))
+
 
 def to_unit(pixels: UInt8[Tensor, "B T H W 3"]) -> Float[Tensor, "B 3 T H W"]:
     """Bytes -> [0, 1], channels first in shape and last in memory, which convolutions are fastest with."""
-    return rearrange(pixels, "b t h w c -> b c t h w").float().div_(255).contiguous(memory_format=torch.channels_last_3d)
+    return _as_fractions(rearrange(pixels, "b t h w c -> b c t h w")).contiguous(memory_format=torch.channels_last_3d)
 
 
 def to_bytes(unit: Float[Tensor, "B 3 T H W"]) -> UInt8[Tensor, "B T H W 3"]:

@@ -15,12 +15,18 @@ from aiprod_components.values import Picture, Video
 
 FIELD = "image"  # named in errors about a picture that was already checked
 REMEDY = "make it smaller, or save it again as PNG or JPEG"
+PIXELS_PER_BYTE = 4  # in a photo's file, roughly
 
 
 def as_picture(given: Picture | Input[Video]) -> Picture:
     """Return the picture of a call, which another model may have made."""
     picture = cast(Picture | Video, given)
     return picture if isinstance(picture, Picture) else Picture(picture.data)
+
+
+def guess_pixels(given: Picture | Input[Video]) -> int:
+    """Guess how many pixels a picture has, by the size of its file."""
+    return min(PIXELS_PER_BYTE * len(as_picture(given).data), MAX_PIXELS)
 
 
 def check_picture(data: bytes, *, field: str) -> Picture:

@@ -13,7 +13,7 @@ import subprocess
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from threading import BoundedSemaphore, Event, Timer
 from typing import Any, cast
@@ -38,7 +38,7 @@ ENVIRONMENT = {"LC_ALL": "C.UTF-8", "MALLOC_ARENA_MAX": "1"}
 
 @dataclass(frozen=True)
 class Limits:
-    """What one child may use for all its tasks: CPU seconds, wall-clock seconds, bytes of memory."""
+    """What one child may use for all its tasks: CPU seconds, wall-clock seconds, bytes of memory beside their files."""
 
     cpu_seconds: int
     wall_seconds: float
@@ -113,7 +113,8 @@ class Answers:
 def read_in_sandbox(tasks: Sequence[Task], *, limits: Limits, descriptors: Sequence[int] = ()) -> Iterator[Answers]:
     """Start a child, which inherits the open files `descriptors`, and send it all tasks. Raises UnavailableError when it cannot start."""
     only_pictures = all(task.kind in PICTURE_TASKS for task in tasks)
-    with CHILD_SLOTS, start_child(limits, only_pictures=only_pictures, descriptors=descriptors) as process:
+    with_files = replace(limits, memory_bytes=limits.memory_bytes + sum(len(task.data) for task in tasks))
+    with CHILD_SLOTS, start_child(with_files, only_pictures=only_pictures, descriptors=descriptors) as process:
         with _kill_after(process, START_SECONDS):
             await_ready(process)
         with _kill_after(process, limits.wall_seconds) as late:

@@ -21,8 +21,10 @@ class Readers(PictureReaders):
         heard = measure_sound_of_video(upload.data, field=upload.field)
         yield {"width": width, "height": height, "seconds": seconds, "frame_rate": frame_rate, "sound_seconds": heard}, b""
 
-    def read_footage(self, upload: Upload, *, num_frames: int, height: int, width: int, period: str) -> Iterator[Answer]:
-        shown = pick_frames(upload.data, field=upload.field, num_frames=num_frames, period=Fraction(period), size=(width, height))
+    def read_footage(self, upload: Upload, *, num_frames: int, height: int, width: int, period: str, start: int = 0) -> Iterator[Answer]:
+        shown = pick_frames(
+            upload.data, field=upload.field, num_frames=num_frames, period=Fraction(period), size=(width, height), start=start
+        )
         for picture, times in shown:
             yield {"times": times}, picture.tobytes()
 

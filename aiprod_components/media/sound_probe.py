@@ -37,7 +37,7 @@ PCM_CODECS = (
 )
 MIN_SECONDS, MIN_SAMPLE_RATE = 0.01, 4000  # anything below is inaudible
 MAX_SAMPLE_RATE, MAX_CHANNELS = 192_000, 8
-MAX_SAMPLES = MAX_SECONDS * 48_000 * MAX_CHANNELS  # of all channels together
+MAX_SAMPLES = MAX_SECONDS * 48_000 * 2  # of all channels together
 # First bytes of a file -> name of FFmpeg's demuxer.
 STARTS: tuple[tuple[re.Pattern[bytes], str], ...] = (
     (MP4_START, "mov"),

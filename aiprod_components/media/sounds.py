@@ -5,7 +5,7 @@ The sandbox decodes the bytes (`sound_probe`); this process sees only numbers an
 
 from collections.abc import Callable, Iterator
 from fractions import Fraction
-from math import isfinite
+from math import inf, isfinite
 from typing import NamedTuple, cast
 
 import av
@@ -23,6 +23,7 @@ FIELD = "sound"  # named in errors about a sound that was already checked
 REMEDY = "make it shorter, or save it again as wav"
 STEREO = 2
 PAUSE = 0.05  # seconds between two blocks that count as silence; smaller gaps come from coarse timestamps
+MARGIN = 1.0  # seconds that are read beyond those asked for, since resampling looks ahead
 # Sample format -> NumPy type, the value of silence, and the distance from silence to full scale.
 SAMPLE_FORMATS: dict[str, tuple[type, float, float]] = {
     "u8": (np.uint8, 128.0, 128.0),
@@ -41,6 +42,10 @@ class Block(NamedTuple):
     layout: str
     rate: int
     start: float
+
+    @property
+    def seconds(self) -> float:
+        return self.samples.shape[1] / self.rate
 
 
 def check_sound(data: bytes, *, field: str) -> Sound:
@@ -80,8 +85,23 @@ def read_sound(
     field = FOOTAGE_FIELD if isinstance(sound, Footage) else FIELD
     task = Task("read_sound", field, sound.data, REMEDY, {})
     with read_in_sandbox([task], limits=READING) as answers:
-        blocks = list(receive_blocks(task, answers, watch=watch))
+        blocks = list(_take_until(receive_blocks(task, answers, watch=watch), start + seconds + MARGIN))
     return cut_sound(blocks, sample_rate=sample_rate, start=start, seconds=seconds, task=task)
+
+
+def _take_until(blocks: Iterator[Block], seconds: float) -> Iterator[Block]:
+    """Yield blocks until one ends after so many seconds. Blocks that overlap are played in turn."""
+    end = -inf
+    for block in blocks:
+        yield block
+        end = _place(block, after=end) + block.seconds
+        if end > seconds:
+            return
+
+
+def _place(block: Block, *, after: float) -> float:
+    """Return when a block is played, if the one before it ends at second `after`."""
+    return block.start if block.start > after + PAUSE else after
 
 
 def cut_sound(blocks: list[Block], *, sample_rate: int, start: float, seconds: float, task: Task) -> Float[np.ndarray, "2 N"]:
@@ -141,13 +161,13 @@ def _check_uniform(blocks: list[Block], *, task: Task) -> None:
 def _group_continuous(blocks: list[Block]) -> list[list[Block]]:
     """Group blocks that follow each other without a pause."""
     runs: list[list[Block]] = []
-    end = 0.0
+    end = -inf
     for block in blocks:
-        if not runs or block.start > end + PAUSE:
+        start = _place(block, after=end)
+        if not runs or start > end:
             runs.append([])
-            end = block.start
         runs[-1].append(block)
-        end += block.samples.shape[1] / block.rate
+        end = start + block.seconds
     return runs
 
 

@@ -37,15 +37,16 @@ ACCEPTED = "an mp4, mov or webm"
 CODECS = {"h264": "H.264", "hevc": "H.265", "vp8": "VP8", "vp9": "VP9", "av1": "AV1"}
 DECODERS = (*CODECS, "libdav1d")
 SEE_THROUGH = {"vp8": "libvpx", "vp9": "libvpx-vp9"}  # decoders for transparent videos: FFmpeg's own pass over what is transparent
-MAX_BYTES = 25_000_000
-MAX_SECONDS = 60
+# The limits admit the videos that the served models make.
+MAX_BYTES = 500_000_000  # a minute at 66 Mbit a second
+MAX_SECONDS = 600  # models make up to 481 frames at one a second
 MAX_RATE = 240
-MAX_FRAMES = MAX_SECONDS * MAX_RATE
-MAX_DECODED = MAX_SECONDS * 60 * 1920 * 1080  # pixels in all frames: a minute of full HD at 60 frames a second
+MAX_FRAMES = 60 * MAX_RATE
+MAX_DECODED = 60 * 120 * 4096 * 2304  # pixels in all frames: a minute of 4K at 120 frames a second
 MAX_PACKETS = 4 * MAX_FRAMES  # of all streams together
 MAX_BOXES = 10_000  # top-level boxes of an mp4 that are parsed; the rest of the file counts as headers
 MAX_STREAMS = 50  # cameras write ten at most
-MAX_ENTRIES = MAX_SECONDS * 48_000  # in an mp4's index; uncompressed sound has one for each sample
+MAX_ENTRIES = 60 * 48_000  # in an mp4's index; uncompressed sound has one for each sample
 END_SLACK = 0.5  # seconds by which a Matroska header may overstate the length
 IO_SECONDS = 10  # for one read by FFmpeg, which takes milliseconds; a last resort besides the limits above
 
@@ -257,7 +258,7 @@ def _check_announced(container: InputContainer, stream: VideoStream, *, field: s
 def _check_length(seconds: float, *, count: int, field: str) -> None:
     if seconds > MAX_SECONDS:
         raise InvalidMediaError(f"{field} must be at most {MAX_SECONDS} s long, got {seconds:.0f} s; cut it", field=field)
-    if count > MAX_FRAMES or (seconds > 0 and count / seconds > MAX_RATE):
+    if count > MAX_FRAMES or (seconds > 0 and round(count / seconds, 6) > MAX_RATE):
         limits = f"at most {MAX_FRAMES} frames and {MAX_RATE} a second"
         raise InvalidMediaError(f"{field} must have {limits}, got {count} in {seconds:.3f} s; lower its rate", field=field)
 

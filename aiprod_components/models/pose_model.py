@@ -2,7 +2,6 @@
 
 from collections.abc import Callable
 from functools import lru_cache, partial
-from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
@@ -11,7 +10,6 @@ from jaxtyping import Float, UInt8
 from torch import Tensor
 
 from aiprod_components.errors import CheckpointError
-from aiprod_components.extras import install_command
 from aiprod_components.models.pretrained import load_pretrained
 
 JOINTS = 17  # of COCO
@@ -45,8 +43,6 @@ def load_pose_model(folder: Path, device: torch.device) -> PoseModel:
     """Load model and image processor from local files. Raises CheckpointError naming the folder and the way out."""
     from transformers import AutoImageProcessor, VitPoseForPoseEstimation
 
-    if find_spec("scipy") is None:
-        raise CheckpointError(f"pose_estimator needs scipy, which is not installed: {install_command('train')}")
     processor, network = load_pretrained(
         folder,
         reader=partial(AutoImageProcessor.from_pretrained, backend="pil"),

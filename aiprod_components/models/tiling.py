@@ -12,7 +12,7 @@ from itertools import pairwise, product
 
 import torch
 from einops import rearrange
-from jaxtyping import Float
+from jaxtyping import Float, Shaped
 from torch import Tensor
 
 from aiprod_components.errors import ConfigError
@@ -112,14 +112,19 @@ def decode_last(vae: VideoVAE, latents: Float[Tensor, "B C T H W"], *, count: in
     return frames
 
 
-def encode_stream(vae: VideoVAE, frames: Float[Tensor, "B 3 T H W"], *, tiling: Tiling) -> Iterator[Float[Tensor, "B C t h w"]]:
-    """Encode 4k + 1 frames in [0, 1], with sides that are multiples of 16, to normalized latents, one chunk at a time."""
+def encode_stream(
+    vae: VideoVAE, frames: Shaped[Tensor, "B 3 T H W"], *, tiling: Tiling, load: Callable[[Tensor], Tensor] = lambda chunk: chunk
+) -> Iterator[Float[Tensor, "B C t h w"]]:
+    """Encode 4k + 1 frames in [0, 1], with sides that are multiples of 16, to normalized latents, one chunk at a time.
+
+    For frames in another form or place, `load` converts each chunk and brings it to the VAE's device.
+    """
     time, space = _compression(vae)
     mosaic = _TiledStream(vae.encode, (frames.shape[3] // space, frames.shape[4] // space), tiling=tiling, source=space, target=1)
     for end in range(tiling.chunk, math.ceil(frames.shape[2] / time) + tiling.chunk, tiling.chunk):
         # The first latent frame stands for a single frame, which shifts the start of every later chunk.
         start, stop = time * (end - tiling.chunk - 1) + 1, time * (end - 1) + 1
-        yield mosaic.next(frames[:, :, max(start, 0) : stop])
+        yield mosaic.next(load(frames[:, :, max(start, 0) : stop]))
 
 
 class _TiledStream:

@@ -1,43 +1,65 @@
 """Encode uploaded sound as audio latents, or read it for the finished video."""
 
+from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 import torch
 from jaxtyping import Float
 from torch import Tensor
 
-from aiprod_components.calls import EncodeSound, ReadSound
+from aiprod_components.calls import SOUND_BYTES, EncodeSound, ReadSound
 from aiprod_components.families.base import Family
 from aiprod_components.media.sounds import read_sound
 from aiprod_components.stages.base import Progress
 from aiprod_components.tensors import AudioLatents, Waveform
+from aiprod_components.values import VideoShape
 
 PLAYED_RATE = 48_000
 
 
+@dataclass(frozen=True)
+class PreparedSound:
+    """A call with its stereo samples."""
+
+    call: EncodeSound | ReadSound
+    samples: Float[Tensor, "2 N"]
+
+
 class SoundEncoder:
-    """Each architecture with sound has a subclass with `_encode`."""
+    """Each architecture with sound has a subclass with `_seconds_of` and `_encode`."""
 
     def __init__(self, family: Family, *, device: torch.device) -> None:
         self._vae: Any = family.load("audio_vae").to(device)
         self._grid, self._device = family.grid, device
+        self._rate = int(self._vae.config.sample_rate)
+
+    def prepared_bytes(self, call: EncodeSound | ReadSound) -> int:
+        """Count the file too, which the sandbox copies."""
+        return int(call.video.seconds * SOUND_BYTES) + len(call.sound.data)
+
+    def prepare(self, call: EncodeSound | ReadSound, progress: Progress) -> PreparedSound:
+        """Read the sound; silence follows where it is shorter. A cancelled call ends at the next block."""
+        read = partial(read_sound, call.sound, watch=lambda: progress.advance(0, 1))
+        if isinstance(call, ReadSound):
+            samples = read(sample_rate=PLAYED_RATE, start=0.0, seconds=call.video.seconds)
+        else:
+            samples = read(sample_rate=self._rate, start=call.start, seconds=self._seconds_of(call.video))
+        return PreparedSound(call, torch.from_numpy(samples))
 
     @torch.inference_mode()
-    def run(self, call: EncodeSound | ReadSound, progress: Progress) -> AudioLatents | Waveform:
-        """Encode or read the sound. A cancelled call ends at the next chunk of the file."""
-        if isinstance(call, ReadSound):
-            samples = read_samples(call, rate=PLAYED_RATE, start=0.0, seconds=call.video.seconds, progress=progress)
-            made = Waveform(samples[None], PLAYED_RATE)
+    def run(self, call: EncodeSound | ReadSound | PreparedSound, progress: Progress) -> AudioLatents | Waveform:
+        sound = call if isinstance(call, PreparedSound) else self.prepare(call, progress)
+        if isinstance(sound.call, ReadSound):
+            made = Waveform(sound.samples[None], PLAYED_RATE)
         else:
-            made = AudioLatents(self._encode(call, progress))
+            made = AudioLatents(self._encode(sound.samples.to(self._device), sound.call.video))
         progress.advance(1, 1)
         return made
 
-    def _encode(self, call: EncodeSound, progress: Progress) -> Float[Tensor, "1 A L F"]:
+    def _seconds_of(self, video: VideoShape) -> float:
+        """Return how much sound a video's audio latents are made of."""
         raise NotImplementedError
 
-
-def read_samples(call: EncodeSound | ReadSound, *, rate: int, start: float, seconds: float, progress: Progress) -> Float[Tensor, "2 N"]:
-    """Read the call's sound as stereo samples. Silence follows where it is shorter."""
-    samples = read_sound(call.sound, sample_rate=rate, start=start, seconds=seconds, watch=lambda: progress.advance(0, 1))
-    return torch.from_numpy(samples)
+    def _encode(self, samples: Float[Tensor, "2 N"], video: VideoShape) -> Float[Tensor, "1 A L F"]:
+        raise NotImplementedError

@@ -8,6 +8,8 @@ refined at each size up to the whole.
 import hashlib
 import math
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from functools import partial
 from itertools import product
 from typing import cast
 
@@ -17,7 +19,7 @@ from einops import rearrange
 from jaxtyping import Bool, Float, UInt8
 from torch import Tensor
 
-from aiprod_components.calls import DrawFlow, EncodeFootage, EstimateFlow
+from aiprod_components.calls import FLOAT, DrawFlow, EstimateFlow
 from aiprod_components.families.base import Family
 from aiprod_components.media.encode import encode_chunks
 from aiprod_components.media.flow_pictures import draw_flow
@@ -27,8 +29,8 @@ from aiprod_components.models.raft_convert import read_raft
 from aiprod_components.models.raft_published import SIZES
 from aiprod_components.models.tiling import blend_weights, tiles_along
 from aiprod_components.models.variational import refine_flow
-from aiprod_components.stages.base import Progress
-from aiprod_components.stages.reference import read_reference
+from aiprod_components.stages.base import Progress, Unfinished, finish_here
+from aiprod_components.stages.reference import count_frame_bytes, read_reference
 from aiprod_components.tensors import OpticalFlow
 from aiprod_components.values import Video
 
@@ -44,46 +46,75 @@ DRAWN_AT_ONCE = 16
 SLACK, SHARE = 0.5, 0.01
 
 
+@dataclass(frozen=True)
+class PreparedClip:
+    """An `EstimateFlow` whose frames are read."""
+
+    frames: UInt8[Tensor, "1 T H W 3"]
+    both_ways: bool
+
+
+@dataclass(frozen=True)
+class _Tile:
+    """A part of a frame in pixels, and the weights with which it is blended."""
+
+    rows: slice
+    columns: slice
+    weights: Float[Tensor, "h w"]
+
+
+_Call = EstimateFlow | PreparedClip | DrawFlow
+
+
 class FlowEstimator:
     def __init__(self, family: Family, *, device: torch.device) -> None:
         self._raft = _load(family, device).to(device)
         self._is_published = self._raft.config in SIZES.values()
         self._device = device
 
-    @torch.inference_mode()
-    def run(self, call: EstimateFlow | DrawFlow, progress: Progress) -> OpticalFlow | Video:
-        return self._estimate(call, progress) if isinstance(call, EstimateFlow) else _draw(call, progress)
+    def prepared_bytes(self, call: EstimateFlow | DrawFlow) -> int:
+        return count_frame_bytes(call) if isinstance(call, EstimateFlow) else 0
 
-    def _estimate(self, call: EstimateFlow, progress: Progress) -> OpticalFlow:
-        frames = read_reference(EncodeFootage(call.footage, call.start, call.video, None), progress)
-        return self.flow_of(frames, both_ways=call.both_ways, progress=progress)
+    def prepare(self, call: _Call, progress: Progress) -> PreparedClip | DrawFlow:
+        if isinstance(call, EstimateFlow):
+            return PreparedClip(read_reference(call, progress), call.both_ways)
+        return call
+
+    def compute(self, call: _Call, progress: Progress) -> Unfinished[OpticalFlow | Video]:
+        prepared = self.prepare(call, progress)
+        if isinstance(prepared, PreparedClip):
+            return self._estimate(prepared, progress)
+        return Unfinished((), lambda _: _draw(prepared, progress), FLOAT * prepared.video.pixels)
+
+    def run(self, call: _Call, progress: Progress) -> OpticalFlow | Video:
+        return finish_here(self.compute(call, progress))
 
     def flow_of(self, frames: UInt8[Tensor, "1 T H W 3"], *, both_ways: bool, progress: Progress) -> OpticalFlow:
         """Return the flow between neighbouring frames, whose sides are multiples of `STRIDE`. A cancelled call ends after a few pairs."""
-        _, count, height, width, _ = frames.shape
-        flow = torch.zeros(2 if both_ways else 1, count - 1, 2, height, width)
-        tile = LARGEST_TILE if self._is_published else max(height, width, LARGEST_TILE)  # which is the whole frame
-        rows, columns = (
-            tuple(zip(tiles, blend_weights(tiles, scale=STRIDE), strict=True))
-            for tiles in (tiles_along(side // STRIDE, tile=tile, overlap=OVERLAP) for side in (height, width))
-        )
-        pairs = self._pairs_at_once(rows[0][0], columns[0][0])
-        work = list(product(range(0, count - 1, pairs), rows, columns))
-        for done, (first, (row, row_weights), (column, column_weights)) in enumerate(work, start=1):
-            down, right = (slice(tile.start * STRIDE, tile.stop * STRIDE) for tile in (row, column))
-            part = rearrange(to_unit(frames[:, first : first + pairs + 1, down, right]), "1 c t h w -> t c h w").to(self._device)
-            weights = rearrange(row_weights, "h -> h 1") * column_weights
-            flow[:, first : first + pairs, :, down, right] += self._flow_of_tile(part, both_ways=both_ways).cpu() * weights
-            progress.advance(done, len(work))
-        if not both_ways:
-            return OpticalFlow(flow.half())
-        forward, backward = flow[:1], flow[1:]
-        return OpticalFlow(forward.half(), backward.half(), find_hidden(forward[0], backward[0])[None])
+        return finish_here(self._estimate(PreparedClip(frames, both_ways), progress))
 
-    def _pairs_at_once(self, row: slice, column: slice) -> int:
-        positions = (row.stop - row.start) * (column.stop - column.start)
-        return min(max(MATCHES_AT_ONCE // positions**2, 1), PAIRS_AT_ONCE)
+    def _estimate(self, clip: PreparedClip, progress: Progress) -> Unfinished[OpticalFlow]:
+        """Estimate tiles on the device, and leave their blending to the host."""
+        _, count, height, width, _ = clip.frames.shape
+        side = LARGEST_TILE if self._is_published else max(height, width, LARGEST_TILE)  # which is the whole frame
+        tiles = _cut_frame(height, width, side=side)
+        positions = tiles[0].weights.numel() // STRIDE**2
+        at_once = min(max(MATCHES_AT_ONCE // positions**2, 1), PAIRS_AT_ONCE)
+        moments = [slice(first, first + at_once) for first in range(0, count - 1, at_once)]
 
+        def estimate_tiles() -> Iterator[Tensor]:
+            for done, (pairs, tile) in enumerate(product(moments, tiles), start=1):
+                pixels = clip.frames[:, pairs.start : pairs.stop + 1, tile.rows, tile.columns]
+                frames = rearrange(to_unit(pixels.to(self._device)), "1 c t h w -> t c h w")
+                flow = self._flow_of_tile(frames, both_ways=clip.both_ways).cpu()
+                progress.advance(done, len(moments) * len(tiles))
+                yield flow
+
+        shape = (2 if clip.both_ways else 1, count - 1, 2, height, width)
+        blend = partial(_blend_tiles, shape=shape, moments=moments, tiles=tiles)
+        return Unfinished(estimate_tiles(), blend, FLOAT * math.prod(shape))
+
+    @torch.inference_mode()
     def _flow_of_tile(self, frames: Float[Tensor, "T 3 H W"], *, both_ways: bool) -> Float[Tensor, "D T-1 2 H W"]:
         """Return the flow from each frame to the next; `both_ways`: then that from the next one back."""
         ways = WAYS[: 2 if both_ways else 1]
@@ -112,6 +143,34 @@ def _load(family: Family, device: torch.device) -> RAFT:
     if device.type == "meta":  # a rehearsal fetches nothing
         return RAFT(family.flow_estimator.config).eval()
     return read_raft(family.flow_estimator.fetch())[1]
+
+
+def _cut_frame(height: int, width: int, *, side: int) -> list[_Tile]:
+    """Cover a frame with tiles that have at most `side` positions of the network each way."""
+
+    def cut(length: int) -> list[tuple[slice, Tensor]]:
+        spans = tiles_along(length // STRIDE, tile=side, overlap=OVERLAP)
+        pixels = [slice(span.start * STRIDE, span.stop * STRIDE) for span in spans]
+        return list(zip(pixels, blend_weights(spans, scale=STRIDE), strict=True))
+
+    pairs = product(cut(height), cut(width))
+    return [_Tile(rows, columns, down.outer(across)) for (rows, down), (columns, across) in pairs]
+
+
+def _blend_tiles(found: Iterator[Tensor], *, shape: Sequence[int], moments: Sequence[slice], tiles: Sequence[_Tile]) -> OpticalFlow:
+    """Join the flows of all tiles of each moment. Only one moment is held in float32."""
+    ways, count, _, height, width = shape
+    flows = [torch.empty(1, *shape[1:], dtype=torch.half) for _ in range(ways)]
+    hidden = torch.empty(1, count, height, width, dtype=torch.bool) if ways == 2 else None
+    for pairs in moments:
+        blended = torch.zeros(ways, *flows[0][0, pairs].shape)
+        for tile in tiles:
+            blended[..., tile.rows, tile.columns] += next(found) * tile.weights
+        for flow, part in zip(flows, blended, strict=True):
+            flow[0, pairs] = part
+        if hidden is not None:
+            hidden[0, pairs] = find_hidden(blended[0], blended[1])
+    return OpticalFlow(flows[0]) if hidden is None else OpticalFlow(flows[0], flows[1], hidden)
 
 
 def _halved(frames: Float[Tensor, "T 3 H W"]) -> list[Tensor]:

@@ -1,12 +1,17 @@
-"""Read the frames that the VAE encoder gets: of a video as a control sees them, drawn, or moved."""
+"""Read the frames that the VAE encoder gets: of a video as a control sees them, drawn, or moved.
 
+call --prepare_frames, on the host--> bytes --apply_estimators, on the device--> bytes
+"""
+
+from dataclasses import dataclass
+from itertools import takewhile
 from typing import cast
 
 import torch
 from jaxtyping import UInt8
 from torch import Tensor
 
-from aiprod_components.calls import EncodeFlow, EncodeFootage, EncodeFrames, EncodeMoved, EncodeTracks
+from aiprod_components.calls import EncodeFlow, EncodeFootage, EncodeFrames, EncodeMoved, EncodeTracks, EstimateFlow
 from aiprod_components.families.base import Family
 from aiprod_components.families.loras import SEVERAL
 from aiprod_components.media.control_pictures import (
@@ -22,6 +27,7 @@ from aiprod_components.media.controls import CONTROLS
 from aiprod_components.media.flow_files import read_flow
 from aiprod_components.media.flow_pictures import draw_grids
 from aiprod_components.media.footage import read_footage
+from aiprod_components.media.frames import HOST_PIXELS, split_frames
 from aiprod_components.media.pictures import as_picture, read_picture
 from aiprod_components.models.depth_model import load_depth_model
 from aiprod_components.models.pose_model import load_pose_model
@@ -29,58 +35,94 @@ from aiprod_components.stages.base import Progress
 from aiprod_components.tensors import Frames
 from aiprod_components.values import Footage, Video
 
+FramesCall = EncodeFootage | EncodeTracks | EncodeFlow | EncodeMoved | EncodeFrames
+Pixels = UInt8[Tensor, "1 T H W 3"]
 
-def read_frames(
-    call: EncodeFootage | EncodeTracks | EncodeFlow | EncodeMoved | EncodeFrames,
-    progress: Progress,
-    *,
-    family: Family,
-    device: torch.device,
-) -> UInt8[Tensor, "1 T H W 3"]:
-    """Return what a call has encoded. A cancelled call ends at the next frame."""
-    if isinstance(call, EncodeFootage | EncodeFlow):
-        return read_control(call, progress, family=family, device=device)
-    if isinstance(call, EncodeTracks):
-        return draw_tracks(call.tracks, video=call.video, watch=lambda: progress.advance(0, 1))
+
+@dataclass(frozen=True)
+class PreparedFrames:
+    """Frames in main memory. `controls` are still to be applied, since the first of them needs a network."""
+
+    pixels: Pixels
+    controls: tuple[str, ...] = ()
+
+
+def count_frame_bytes(call: FramesCall | EstimateFlow) -> int:
+    """Return the bytes of the frames that must be read or drawn for a call."""
     if isinstance(call, EncodeFrames):
-        return cast(Frames, call.frames).pixels
-    picture = torch.from_numpy(read_picture(as_picture(call.picture), height=call.height, width=call.width))
-    return move_things(picture[0, 0], call.tracks, frame=call.frame)[None, None]
+        return 0
+    return 3 * (call.height * call.width if isinstance(call, EncodeMoved) else call.video.pixels)
 
 
-def read_control(
-    call: EncodeFootage | EncodeFlow, progress: Progress, *, family: Family, device: torch.device
-) -> UInt8[Tensor, "1 T H W 3"]:
-    """Read the frames from `start` on as the call's controls see them, one after the other."""
-    if isinstance(call, EncodeFlow):
-        frames = draw_grids(torch.from_numpy(read_flow(call.flow)) * call.scale, start=call.start, video=call.video)
-    else:
-        frames = read_reference(call, progress)
-    for name in (call.control or "video").split(SEVERAL):
-        if name == "pose" and family.pose_estimator is not None:
+def prepare_frames(call: FramesCall, progress: Progress, *, family: Family) -> PreparedFrames:
+    """Do all that needs no device. A cancelled call ends at the next frame."""
+    frames = _read_or_draw(call, progress)
+    if not isinstance(call, EncodeFootage | EncodeFlow) or not call.control:
+        return PreparedFrames(frames)
+    controls = tuple(call.control.split(SEVERAL))
+    on_host = list(takewhile(lambda name: not _needs_estimator(name, family), controls))
+    for name in on_host:
+        frames = _apply_on_host(name, frames, progress)
+    return PreparedFrames(frames, controls[len(on_host) :])
+
+
+def apply_estimators(prepared: PreparedFrames, progress: Progress, *, family: Family, device: torch.device) -> Pixels:
+    """Return the frames as their remaining controls see them. The prepared ones stay as they are."""
+    frames = prepared.pixels
+    for name in prepared.controls:
+        if not _needs_estimator(name, family):
+            frames = _apply_on_host(name, frames, progress)
+        elif name == "pose" and family.pose_estimator is not None:
             joints = load_pose_model(family.pose_estimator, device).joints(frames, watch=lambda: progress.advance(0, 1))
-            frames = draw_skeletons(joints, height=call.video.height, width=call.video.width)
-        elif name == "pose":
-            frames = draw_pose_of(find_main_thing(frames))
-        elif name == "depth" and family.depth_estimator is None:
-            frames = draw_nearness(find_things(frames).float())
-        elif name == "depth":
+            frames = draw_skeletons(joints, height=frames.shape[2], width=frames.shape[3])
+        else:
             model = load_depth_model(family.depth_model(), device)
             frames = draw_nearness(model.nearness(frames, watch=lambda: progress.advance(0, 1)))
-        else:
-            frames = CONTROLS[name](frames)
     return frames
 
 
-def read_reference(call: EncodeFootage, progress: Progress) -> UInt8[Tensor, "1 T H W 3"]:
+def _needs_estimator(control: str, family: Family) -> bool:
+    return {"pose": family.pose_estimator, "depth": family.depth_estimator}.get(control) is not None
+
+
+def _apply_on_host(control: str, frames: Pixels, progress: Progress) -> Pixels:
+    """Return what a control sees. It may overwrite the frames, so that the clip is held once."""
+    if control == "pose":
+        return draw_pose_of(find_main_thing(frames))
+    if control == "depth":
+        return draw_nearness(find_things(frames).float())
+    for piece in split_frames(frames[0], pixels=HOST_PIXELS):
+        progress.advance(0, 1)
+        piece.copy_(CONTROLS[control](piece[None])[0])
+    return frames
+
+
+def _read_or_draw(call: FramesCall, progress: Progress) -> Pixels:
+    match call:
+        case EncodeFootage():
+            return read_reference(call, progress)
+        case EncodeFlow():
+            grids = torch.from_numpy(read_flow(call.flow)) * call.scale
+            return draw_grids(grids, start=call.start, video=call.video)
+        case EncodeTracks():
+            return draw_tracks(call.tracks, video=call.video, watch=lambda: progress.advance(0, 1))
+        case EncodeFrames():
+            return cast(Frames, call.frames).pixels
+        case EncodeMoved():
+            picture = read_picture(as_picture(call.picture), height=call.height, width=call.width)
+            return move_things(torch.from_numpy(picture[0, 0]), call.tracks, frame=call.frame)[None, None]
+
+
+def read_reference(call: EncodeFootage | EstimateFlow, progress: Progress) -> Pixels:
     """Read the frames from `start` on."""
-    clip, video = cast(Footage | Video, call.footage), call.video
+    clip = cast(Footage | Video, call.footage)
     frames = read_footage(
         clip if isinstance(clip, Footage) else Footage(clip.data),
-        num_frames=call.start + video.num_frames,
-        height=video.height,
-        width=video.width,
-        frame_rate=video.frame_rate,
+        start=call.start,
+        num_frames=call.video.num_frames,
+        height=call.video.height,
+        width=call.video.width,
+        frame_rate=call.video.frame_rate,
         watch=lambda: progress.advance(0, 1),
     )
-    return torch.from_numpy(frames[:, call.start :])
+    return torch.from_numpy(frames)

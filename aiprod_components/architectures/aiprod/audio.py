@@ -3,19 +3,18 @@
 from jaxtyping import Float
 from torch import Tensor
 
-from aiprod_components.calls import EncodeSound
 from aiprod_components.stages.audio_decoder import SoundDecoder
-from aiprod_components.stages.audio_encoder import SoundEncoder, read_samples
-from aiprod_components.stages.base import Progress
+from aiprod_components.stages.audio_encoder import SoundEncoder
 from aiprod_components.tensors import Waveform
+from aiprod_components.values import VideoShape
 
 
 class AudioEncoder(SoundEncoder):
-    def _encode(self, call: EncodeSound, progress: Progress) -> Float[Tensor, "1 A L F"]:
-        config = self._vae.config
-        seconds = self._grid.audio_tokens_of(call.video) / config.latent_rate
-        samples = read_samples(call, rate=config.sample_rate, start=call.start, seconds=seconds, progress=progress)
-        return self._vae.encode(self._vae.spectrogram(samples[None].to(self._device))).cpu()
+    def _seconds_of(self, video: VideoShape) -> float:
+        return self._grid.audio_tokens_of(video) / self._vae.config.latent_rate
+
+    def _encode(self, samples: Float[Tensor, "2 N"], video: VideoShape) -> Float[Tensor, "1 A L F"]:
+        return self._vae.encode(self._vae.spectrogram(samples[None])).cpu()
 
 
 class AudioDecoder(SoundDecoder):

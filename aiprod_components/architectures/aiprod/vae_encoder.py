@@ -1,35 +1,45 @@
 """Encode images, reference videos and the last frames of clips as latents."""
 
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
 from typing import cast
 
+import numpy as np
 import torch
-from jaxtyping import Float, UInt8
+from einops import rearrange
+from jaxtyping import Shaped, UInt8
+from PIL import Image
 from torch import Tensor
 
 from aiprod_components.architectures.aiprod.options import BackboneOptions
 from aiprod_components.calls import (
     EncodeDecodedTail,
-    EncodeFlow,
-    EncodeFootage,
-    EncodeFrames,
-    EncodeMoved,
     EncodePicture,
     EncodeTail,
-    EncodeTracks,
 )
 from aiprod_components.families.base import Family
 from aiprod_components.media.frames import to_unit
-from aiprod_components.media.pictures import as_picture, read_picture
+from aiprod_components.media.picture_decoder import fit_picture
+from aiprod_components.media.picture_memory import PictureMemory
+from aiprod_components.media.pictures import as_picture, guess_pixels, read_whole_picture
 from aiprod_components.media.technical_check import cells_of
 from aiprod_components.models.tiling import decode_last, encode_stream, tiling_in
 from aiprod_components.models.video_vae import VideoVAE
 from aiprod_components.room import NO_ROOM
 from aiprod_components.stages.base import Progress
-from aiprod_components.stages.reference import read_frames
+from aiprod_components.stages.reference import FramesCall, PreparedFrames, apply_estimators, count_frame_bytes, prepare_frames
 from aiprod_components.stages.vae_room import room_of
 from aiprod_components.tensors import DecodedClip, Latents
 
-_Call = EncodePicture | EncodeFootage | EncodeTracks | EncodeFlow | EncodeMoved | EncodeFrames | EncodeTail | EncodeDecodedTail
+
+@dataclass(frozen=True)
+class PreparedPicture:
+    pixels: UInt8[Tensor, "1 1 H W 3"]
+
+
+_Prepared = PreparedPicture | PreparedFrames | EncodeTail | EncodeDecodedTail
+_Call = EncodePicture | FramesCall | _Prepared
 
 
 class VAEEncoder:
@@ -37,19 +47,35 @@ class VAEEncoder:
         self._vae = cast(VideoVAE, family.load("vae")).to(device)
         self._room = NO_ROOM if cast(BackboneOptions, family.options).reference else room_of(family, device)
         self._family, self._grid, self._device = family, family.grid, device
+        self._pictures = PictureMemory()
+
+    def prepared_bytes(self, call: _Call) -> int:
+        if isinstance(call, EncodePicture):
+            return 3 * (guess_pixels(call.picture) + call.height * call.width)
+        return count_frame_bytes(call) if isinstance(call, FramesCall) else 0
+
+    def prepare(self, call: _Call, progress: Progress) -> _Prepared:
+        if isinstance(call, EncodePicture):
+            picture = as_picture(call.picture)
+            whole = self._pictures.get(picture.digest, partial(read_whole_picture, picture))
+            fitted = fit_picture(Image.fromarray(whole), height=call.height, width=call.width)
+            return PreparedPicture(torch.from_numpy(np.array(fitted)[None, None]))
+        return prepare_frames(call, progress, family=self._family) if isinstance(call, FramesCall) else call
 
     @torch.inference_mode()
     def run(self, call: _Call, progress: Progress) -> Latents:
         seen = None
-        if isinstance(call, EncodePicture):
-            pixels = torch.from_numpy(read_picture(as_picture(call.picture), height=call.height, width=call.width))
-            latents, seen = self._encode(pixels), cells_of(pixels[0])[0]
-        elif isinstance(call, EncodeTail):
-            latents = self._tail(call)
-        elif isinstance(call, EncodeDecodedTail):
-            latents = self._compress(cast(DecodedClip, call.clip).tail.to(self._device))
-        else:
-            latents = self._encode(read_frames(call, progress, family=self._family, device=self._device))
+        match prepared := self.prepare(call, progress):
+            case PreparedPicture():
+                latents = self._encode(prepared.pixels, watch=lambda: None)
+                seen = cells_of(prepared.pixels[0])[0]
+            case PreparedFrames():
+                pixels = apply_estimators(prepared, progress, family=self._family, device=self._device)
+                latents = self._encode(pixels, watch=lambda: progress.advance(0, 1))
+            case EncodeTail():
+                latents = self._tail(prepared)
+            case EncodeDecodedTail():
+                latents = self._compress(cast(DecodedClip, prepared.clip).tail.to(self._device))
         progress.advance(1, 1)
         return Latents(latents.cpu(), picture=seen)
 
@@ -59,9 +85,15 @@ class VAEEncoder:
         count, tiling = self._grid.frames_in(call.latent_frames), tiling_in(self._room, self._vae, latents.shape[3], latents.shape[4])
         return self._compress(decode_last(self._vae, latents, count=count, tiling=tiling))
 
-    def _encode(self, pixels: UInt8[Tensor, "1 T H W 3"]) -> Tensor:
-        return self._compress(to_unit(pixels).to(self._device))
+    def _encode(self, pixels: UInt8[Tensor, "1 T H W 3"], *, watch: Callable[[], None]) -> Tensor:
+        """Encode frames in main memory. Each chunk travels as bytes, after a call of `watch`."""
 
-    def _compress(self, frames: Float[Tensor, "1 3 T H W"]) -> Tensor:
+        def load(chunk: Tensor) -> Tensor:
+            watch()
+            return to_unit(rearrange(chunk, "b c t h w -> b t h w c").to(self._device))
+
+        return self._compress(rearrange(pixels, "b t h w c -> b c t h w"), load)
+
+    def _compress(self, frames: Shaped[Tensor, "1 3 T H W"], load: Callable[[Tensor], Tensor] = lambda chunk: chunk) -> Tensor:
         tiling = tiling_in(self._room, self._vae, frames.shape[3] // self._grid.space, frames.shape[4] // self._grid.space)
-        return torch.cat(list(encode_stream(self._vae, frames, tiling=tiling)), dim=2)
+        return torch.cat(list(encode_stream(self._vae, frames, tiling=tiling, load=load)), dim=2)

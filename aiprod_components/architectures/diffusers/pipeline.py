@@ -10,7 +10,7 @@ A pipeline is one function from prompt to pictures. Each stage calls it, and tak
 
 import copy
 import functools
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import asdict
 from importlib import import_module
 from inspect import signature
@@ -78,11 +78,18 @@ class PartialPipeline:
         run(pipeline, self._arguments(self._family.video, scale=scale, prompt=prompt, negative_prompt=negative_prompt))
         return made
 
-    def encode_picture(self, video: VideoShape, prompt: list[Any], given: Arguments) -> EncodedPicture:
-        """Return what the pipeline reads in the pictures that are `given` as its arguments, before its first step."""
+    def encode_picture(
+        self, video: VideoShape, prompt: list[Any], given: Arguments, processed: Mapping[str, Iterable[Tensor]]
+    ) -> EncodedPicture:
+        """Return what the pipeline reads in the pictures that are `given` as its arguments, before its first step.
+
+        `processed` has the results of methods of its video processor, which then do not run.
+        """
         assert self._family.kind.with_picture is not None, "requests with a picture are refused"
         pipeline, made = self._make(self._family.kind.with_picture.name, scale=UNGUIDED), EncodedPicture({}, [])
         _play(pipeline, "encode_prompt", prompt)
+        for method, results in processed.items():
+            _play(pipeline.video_processor, method, results)
         if "last_image" in given and "last_frame" not in self._family.required_fields:
             # Only FLF2V has room for what CLIP sees in two pictures. The others know the last one by its latents.
             see = pipeline.encode_image
@@ -203,7 +210,7 @@ def _record(target: Any, name: str, made: list[Any]) -> None:
     take_over(target, name, record)
 
 
-def _play(target: Any, name: str, made: list[Any]) -> None:
+def _play(target: Any, name: str, made: Iterable[Any]) -> None:
     """Let a method return what it returned in another stage, if it exists."""
     results = iter(made)
     setattr(target, name, lambda *args, **kwargs: next(results))

@@ -1,19 +1,26 @@
 """Encode the pictures and the video that a request gives, as a model's own pipeline does."""
 
+from collections.abc import Iterable, Sequence
+from dataclasses import asdict, dataclass
 from typing import Any, cast
 
 import numpy as np
 import torch
+from einops import rearrange
+from jaxtyping import Float, UInt8
 from PIL import Image, ImageOps
+from torch import Tensor
 
 from aiprod_components.architectures.diffusers.family import DiffusersFamily
 from aiprod_components.architectures.diffusers.parts import load_parts
 from aiprod_components.architectures.diffusers.pipeline import PartialPipeline
+from aiprod_components.architectures.diffusers.vae_tiles import space_of
 from aiprod_components.architectures.diffusers.wan_encoder import WanEncoder
 from aiprod_components.architectures.diffusers.wan_layers import WAN_VAE
-from aiprod_components.calls import EncodeFirstFrame
+from aiprod_components.calls import FLOAT, EncodeFirstFrame
 from aiprod_components.media.footage import read_footage
-from aiprod_components.media.pictures import as_picture, read_picture, read_whole_picture
+from aiprod_components.media.frames import widen
+from aiprod_components.media.pictures import as_picture, guess_pixels, read_picture, read_whole_picture
 from aiprod_components.media.technical_check import cells_of
 from aiprod_components.stages.base import Progress
 from aiprod_components.tensors import TensorTree
@@ -23,9 +30,28 @@ GREY = 128  # what VACE reads as unknown
 SMALLEST = 16  # pixels of a side of a reference picture, which VACE rounds down to whole latents
 
 
+@dataclass(frozen=True)
+class PreparedMedia:
+    """A call with its media read. Only VACE has more than two pictures.
+
+    frames, masks  bytes for each frame of the video, or for none; those of a still are one tensor
+    references     as the pipeline's video processor makes them
+    """
+
+    call: EncodeFirstFrame
+    first: Image.Image | None
+    last: Image.Image | None
+    frames: Sequence[Tensor] = ()
+    masks: Sequence[Tensor] = ()
+    references: Sequence[Tensor] = ()
+
+
 class DiffusersVAEEncoder:
     def __init__(self, family: DiffusersFamily, *, device: torch.device) -> None:
+        from diffusers.video_processor import VideoProcessor
+
         parts = load_parts(family, "vae_encoder", device=device)
+        self._processor = VideoProcessor(vae_scale_factor=space_of(parts["vae"]))
         self._wan: WanEncoder | None = None
         if family.parts["vae"][1] == WAN_VAE and not family.options.reference:
             self._wan = WanEncoder(parts["vae"])
@@ -35,17 +61,47 @@ class DiffusersVAEEncoder:
             parts[name].to(device)
         self._pipeline, self._family, self._device = PartialPipeline(family, parts, device=device), family, device
 
-    def run(self, call: EncodeFirstFrame, progress: Progress) -> TensorTree:
+    def prepared_bytes(self, call: EncodeFirstFrame) -> int:
+        given = [each for each in (call.picture, call.last, call.footage, call.mask) if each is not None]
+        frames = sum(call.video.num_frames if isinstance(each, Footage) else 1 for each in given)
+        references = FLOAT * sum(map(guess_pixels, call.references))
+        return 3 * (frames * call.video.height * call.video.width + references)
+
+    def prepare(self, call: EncodeFirstFrame, progress: Progress) -> PreparedMedia:
         first, last = (None if each is None else _frame(as_picture(each), call.video) for each in (call.picture, call.last))
+        if not self._family.always_encodes:
+            return PreparedMedia(call, first, last)
+        references: list[Tensor] = []
+        for picture in call.references:
+            progress.advance(0, 1)
+            references.append(self._processor.preprocess(_reference(picture, call.video)))
+        frames, masks = _read_for_vace(call, first, last, progress)
+        return PreparedMedia(call, first, last, frames, masks, references)
+
+    def run(self, call: EncodeFirstFrame | PreparedMedia, progress: Progress) -> TensorTree:
+        media = call if isinstance(call, PreparedMedia) else self.prepare(call, progress)
+        processed: dict[str, Iterable[Tensor]] = {}
         if self._family.always_encodes:
-            given = _for_vace(call, first, last)
+            given = _placeholders_for_vace(media)
+            processed["preprocess_video"] = map(self._send, (media.frames, media.masks))
+            processed["preprocess"] = media.references
         else:
-            given = {name: each for name, each in (("image", first), ("last_image", last)) if each is not None}
+            pictures = {"image": media.first, "last_image": media.last}
+            given = {name: each for name, each in pictures.items() if each is not None}
         if self._wan is not None:
-            self._wan.presumed = _certain_repeats(call)
-        encoded = self._pipeline.encode_picture(call.video, cast(TensorTree, call.prompt_embeds).open(self._device), given)
+            self._wan.presumed = _certain_repeats(media.call)
+        prompt = cast(TensorTree, media.call.prompt_embeds).open(self._device)
+        encoded = self._pipeline.encode_picture(media.call.video, prompt, given, processed)
         progress.advance(1, 1)
-        return TensorTree.of(list(encoded), picture=None if first is None else cells_of(torch.from_numpy(np.array(first)[None]))[0])
+        seen = None if media.first is None else cells_of(_as_tensor(media.first)[None])[0]
+        return TensorTree.of(list(encoded), picture=seen)
+
+    def _send(self, frames: Sequence[Tensor]) -> Float[Tensor, "1 C T H W"]:
+        """Make on the device what diffusers' `preprocess_video` makes on the host, in its order in memory."""
+        height, width, channels = frames[0].shape
+        video = torch.empty(len(frames), channels, height, width, dtype=torch.float32, device=self._device)
+        widen((frame[None] for frame in frames), into=rearrange(video, "t c h w -> t h w c"))
+        return video[None].transpose(1, 2)
 
 
 def _certain_repeats(call: EncodeFirstFrame) -> list[bool]:
@@ -55,29 +111,47 @@ def _certain_repeats(call: EncodeFirstFrame) -> list[bool]:
     return [is_still and frame not in changes for frame in range(1, call.video.num_frames)]
 
 
-def _for_vace(call: EncodeFirstFrame, first: Image.Image | None, last: Image.Image | None) -> dict[str, Any]:
-    """Return VACE's arguments. It makes what is white in the mask, and keeps what is black; so it keeps the first and the last frame."""
-    video, size = call.video, (call.video.width, call.video.height)
-    references = {"reference_images": [_reference(each, video) for each in call.references] or None}
+def _read_for_vace(
+    call: EncodeFirstFrame, first: Image.Image | None, last: Image.Image | None, progress: Progress
+) -> tuple[list[Tensor], list[Tensor]]:
+    """Return frames and masks. VACE makes what is white in a mask, and keeps what is black, as the first and the last frame."""
     if call.footage is None and first is None and last is None:
-        return references
-    frames = _frames(call.footage or Image.new("RGB", size, (GREY,) * 3), video)
-    masks = [each.convert("L") for each in _frames(call.mask or Image.new("L", size, "white"), video)]
+        return [], []
+    video = call.video
+    size = (video.width, video.height)
+    if isinstance(call.mask, Footage):
+        masks = [_as_tensor(Image.fromarray(each).convert("L")) for each in _frames(call.mask, video, progress)]
+    else:
+        mask = Image.new("L", size, "white") if call.mask is None else _frame(call.mask, video).convert("L")
+        masks = [_as_tensor(mask)] * video.num_frames
+    if call.footage is None:
+        frames = [_as_tensor(Image.new("RGB", size, (GREY,) * 3))] * video.num_frames
+    else:
+        frames = list(torch.from_numpy(_frames(call.footage, video, progress)))
     for place, kept in ((0, first), (-1, last)):
         if kept is not None:
-            frames[place], masks[place] = kept, Image.new("L", size)
-    return references | {"video": frames, "mask": masks}
+            frames[place] = _as_tensor(kept)
+            masks[place] = torch.zeros_like(masks[place])
+    return frames, masks
+
+
+def _placeholders_for_vace(media: PreparedMedia) -> dict[str, Any]:
+    """Return VACE's arguments. It asks them only for the video's size and the number of references."""
+    blank = [Image.new("L", (media.call.video.width, media.call.video.height))]
+    video = blank if media.frames else None
+    return {"video": video, "mask": video, "reference_images": blank * len(media.references) or None}
+
+
+def _as_tensor(picture: Image.Image) -> UInt8[Tensor, "H W C"]:
+    return torch.from_numpy(np.atleast_3d(np.array(picture)))
 
 
 def _frame(picture: Picture, video: VideoShape) -> Image.Image:
     return Image.fromarray(read_picture(picture, height=video.height, width=video.width)[0, 0])
 
 
-def _frames(given: Footage | Picture | Image.Image, video: VideoShape) -> list[Image.Image]:
-    if isinstance(given, Footage):
-        read = read_footage(given, num_frames=video.num_frames, height=video.height, width=video.width, frame_rate=video.frame_rate)
-        return [Image.fromarray(frame) for frame in read[0]]
-    return [_frame(given, video) if isinstance(given, Picture) else given] * video.num_frames
+def _frames(footage: Footage, video: VideoShape, progress: Progress) -> UInt8[np.ndarray, "T H W 3"]:
+    return read_footage(footage, **asdict(video), watch=lambda: progress.advance(0, 1))[0]
 
 
 def _reference(picture: Picture, video: VideoShape) -> Image.Image:

@@ -9,11 +9,9 @@ from jaxtyping import Float
 from torch import Tensor
 
 from aiprod_components.architectures.ltx2.family import LTX2Family
-from aiprod_components.calls import EncodeSound
 from aiprod_components.media.mel import log_mel, mel_filters
 from aiprod_components.stages.audio_decoder import SoundDecoder
-from aiprod_components.stages.audio_encoder import SoundEncoder, read_samples
-from aiprod_components.stages.base import Progress
+from aiprod_components.stages.audio_encoder import SoundEncoder
 from aiprod_components.tensors import Waveform
 from aiprod_components.values import VideoShape
 
@@ -23,14 +21,16 @@ WINDOW = 1024
 class LTX2AudioEncoder(SoundEncoder):
     def __init__(self, family: LTX2Family, *, device: torch.device) -> None:
         super().__init__(family, device=device)
-        self._rate, self._hop = int(self._vae.config.sample_rate), int(self._vae.config.mel_hop_length)
+        self._hop = int(self._vae.config.mel_hop_length)
         self._filters = mel_filters(rate=self._rate, window=WINDOW, bands=int(self._vae.config.mel_bins)).to(device)
 
-    def _encode(self, call: EncodeSound, progress: Progress) -> Float[Tensor, "1 A L F"]:
-        frames = self._frames_of(call.video)
-        length = max(frames * self._hop, WINDOW // 2 + 1)  # shorter sounds cannot be mirrored at their ends
-        samples = read_samples(call, rate=self._rate, start=call.start, seconds=length / self._rate, progress=progress)
-        spectrogram = log_mel(samples.to(self._device), window=WINDOW, hop=self._hop, filters=self._filters)[:, :frames]
+    def _seconds_of(self, video: VideoShape) -> float:
+        shortest = WINDOW // 2 + 1  # shorter sounds cannot be mirrored at their ends
+        return max(self._frames_of(video) * self._hop, shortest) / self._rate
+
+    def _encode(self, samples: Float[Tensor, "2 N"], video: VideoShape) -> Float[Tensor, "1 A L F"]:
+        frames = self._frames_of(video)
+        spectrogram = log_mel(samples, window=WINDOW, hop=self._hop, filters=self._filters)[:, :frames]
         return self._vae.encode(spectrogram[None].to(self._vae.dtype)).latent_dist.mode().float().cpu()
 
     def _frames_of(self, video: VideoShape) -> int:

@@ -13,9 +13,10 @@ from typing import Any
 
 import torch
 from einops import rearrange
-from jaxtyping import Float
+from jaxtyping import Float, Shaped
 from torch import Tensor
 
+from aiprod_components.media.frames import SENT_PIXELS, split_frames, widen
 from aiprod_components.models.tile_choice import FRAME_BYTES, Footprint, Size, choose_size, find_cuts
 from aiprod_components.room import Room
 
@@ -63,12 +64,31 @@ def decode_each(vae: Any, tiles: Sequence[Tensor]) -> Iterator[Tensor]:
     return (vae.decode(tile.contiguous(), None, return_dict=False)[0] for tile in tiles)
 
 
-def encode_tiled(vae: Any, frames: Float[Tensor, "B 3 T H W"], *, tiling: str, room: Room | None = None) -> Float[Tensor, "B C t h w"]:
+def encode_tiled(
+    vae: Any, frames: Shaped[Tensor, "1 3 T H W"], *, tiling: str, room: Room | None = None, watch: Callable[[], None] = lambda: None
+) -> Float[Tensor, "1 C t h w"]:
+    """Encode values from -1 to 1 on the VAE's device, or bytes in main memory.
+
+    Of bytes, the device holds only the frames of the current tiles. `watch` is called before they are sent.
+    """
+
+    def load(part: Tensor) -> Tensor:
+        if part.is_floating_point():
+            return part
+        watch()
+        pixels = rearrange(part, "1 c t h w -> t h w c")
+        wide = torch.empty(pixels.shape, dtype=vae.dtype, device=vae.device)
+        widen(split_frames(pixels, pixels=SENT_PIXELS), into=wide)
+        return rearrange(wide, "t h w c -> 1 c t h w")
+
     def encode(tile: Tensor) -> Tensor:
         return vae.encode(tile).latent_dist.mode()
 
-    size = fit_tile(frames, PIXELS, tiling=tiling, room=room)
-    return torch.cat(list(run_tiled(partial(map, encode), frames, size=size, given=PIXELS, made=LATENTS)), dim=2)
+    # Bytes get the tiles that their values would get, and so the same latents.
+    as_values = torch.empty((), dtype=vae.dtype).expand(frames.shape)
+    size = fit_tile(as_values, PIXELS, tiling=tiling, room=room)
+    latents = run_tiled(partial(map, encode), frames, size=size, given=PIXELS, made=LATENTS, load=load)
+    return torch.cat(list(latents), dim=2)
 
 
 def fit_tile(x: Tensor, unit: Unit, *, tiling: str, room: Room | None, ranks: int = 1) -> TileSize:
@@ -107,9 +127,18 @@ def count_latents(x: Tensor, unit: Unit) -> tuple[int, int, int]:
 
 
 def run_tiled(
-    network: RunAll, x: Float[Tensor, "B C T H W"], *, size: TileSize, given: Unit, made: Unit
+    network: RunAll,
+    x: Shaped[Tensor, "B C T H W"],
+    *,
+    size: TileSize,
+    given: Unit,
+    made: Unit,
+    load: Callable[[Tensor], Tensor] = lambda part: part,
 ) -> Iterator[Float[Tensor, "B D t h w"]]:
-    """Run a video through the network and yield a few frames at a time. `given` and `made` are the units of its input and output."""
+    """Run a video through the network and yield a few frames at a time. `given` and `made` are the units of its input and output.
+
+    `load` makes the network's input of some frames of `x`.
+    """
     frames, height, width = count_latents(x, given)
     rows = spans(height, size=size.side, shared=size.shared_side)
     columns = spans(width, size=size.width or size.side, shared=size.shared_side)
@@ -121,7 +150,7 @@ def run_tiled(
     moments = spans(frames, size=size.frames, shared=size.shared_frames)
     carried: Tensor | None = None
     for (start, end), (following, _) in pairwise([*moments, (frames, frames)]):
-        part = plane(x[:, :, start * given.frames : (end - 1) * given.frames + 1])
+        part = plane(load(x[:, :, start * given.frames : (end - 1) * given.frames + 1]))
         if carried is not None:
             # A tile's first latent is always decoded to a single frame. The tile before has that frame too.
             part = _blend(carried, part[:, :, 1:], dim=2)

@@ -1,5 +1,7 @@
 """Encode images, reference videos and the last frames of clips as LTX-2's latents."""
 
+from dataclasses import dataclass
+from fractions import Fraction
 from functools import partial
 from typing import Any, cast
 
@@ -14,66 +16,107 @@ from torch import Tensor
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.latents import Normalization
 from aiprod_components.architectures.ltx2.tiles import decode_each, decode_tiled, encode_tiled
-from aiprod_components.calls import EncodeFlow, EncodeFootage, EncodeFrames, EncodeMoved, EncodePicture, EncodeTail, EncodeTracks
+from aiprod_components.calls import FLOAT, EncodePicture, EncodeTail
 from aiprod_components.media.frames import to_bytes
-from aiprod_components.media.pictures import as_picture, read_whole_picture
+from aiprod_components.media.picture_memory import PictureMemory
+from aiprod_components.media.pictures import as_picture, guess_pixels, read_whole_picture
 from aiprod_components.media.technical_check import cells_of
 from aiprod_components.stages.base import Progress
-from aiprod_components.stages.reference import read_frames
+from aiprod_components.stages.reference import FramesCall, PreparedFrames, apply_estimators, count_frame_bytes, prepare_frames
 from aiprod_components.stages.vae_room import room_of
 from aiprod_components.tensors import Latents
 
-_Call = EncodePicture | EncodeFootage | EncodeTracks | EncodeFlow | EncodeMoved | EncodeFrames | EncodeTail
+
+@dataclass(frozen=True)
+class PreparedPicture:
+    """A compressed picture in the size of its call."""
+
+    pixels: UInt8[Tensor, "1 H W 3"]
+
+
+@dataclass(frozen=True)
+class WholePicture:
+    """A compressed picture, from 0 to 255, that is still to be resized without antialiasing.
+
+    That is quick, and left to the computing thread: how torch rounds it depends on the number of threads.
+    """
+
+    levels: Float[Tensor, "h w 3"]
+    height: int
+    width: int
+
+
+_Prepared = PreparedPicture | WholePicture | PreparedFrames | EncodeTail
+_Call = EncodePicture | FramesCall | _Prepared
 
 
 class LTX2VAEEncoder:
     def __init__(self, family: LTX2Family, *, device: torch.device) -> None:
+        from diffusers.pipelines.ltx2.utils import apply_image_conditioning_crf
+
+        self._apply_crf = apply_image_conditioning_crf  # imported here, and not by several threads at once
         self._vae: Any = family.load("vae").to(device)
         self._normalization = Normalization.of_video(family, device=device)
         self._family, self._device = family, device
         self._tiling = family.options.tiling
         self._room = None if family.options.reference else room_of(family, device)
+        self._pictures = PictureMemory()
+
+    def prepared_bytes(self, call: _Call) -> int:
+        if isinstance(call, EncodePicture):
+            return 3 * (FLOAT * guess_pixels(call.picture) + call.height * call.width)
+        return count_frame_bytes(call) if isinstance(call, FramesCall) else 0
+
+    def prepare(self, call: _Call, progress: Progress) -> _Prepared:
+        if isinstance(call, EncodePicture):
+            return self._prepare_picture(call)
+        return prepare_frames(call, progress, family=self._family) if isinstance(call, FramesCall) else call
 
     @torch.inference_mode()
     def run(self, call: _Call, progress: Progress) -> Latents:
-        if isinstance(call, EncodePicture):
-            frames = self._picture(call)
-        elif isinstance(call, EncodeTail):
-            frames = self._tail(call)
-        else:
-            frames = _unit(read_frames(call, progress, family=self._family, device=self._device))
-        latents = encode_tiled(self._vae, frames.to(self._device, self._vae.dtype), tiling=self._tiling, room=self._room)
+        seen = None
+        match prepared := self.prepare(call, progress):
+            case PreparedPicture():
+                frames = rearrange(prepared.pixels, "t h w c -> 1 c t h w")
+                seen = cells_of(prepared.pixels)[0]
+            case WholePicture():
+                resized = _resize_and_crop(prepared.levels, height=prepared.height, width=prepared.width)
+                frames = resized.to(self._device, self._vae.dtype)
+                seen = cells_of(to_bytes(resized * 0.5 + 0.5)[0])[0]
+            case PreparedFrames():
+                pixels = apply_estimators(prepared, progress, family=self._family, device=self._device)
+                frames = rearrange(pixels, "b t h w c -> b c t h w")
+            case EncodeTail():
+                frames = self._tail(prepared)
+        latents = encode_tiled(self._vae, frames, tiling=self._tiling, room=self._room, watch=lambda: progress.advance(0, 1))
         progress.advance(1, 1)
-        seen = cells_of(to_bytes(frames.cpu() * 0.5 + 0.5)[0])[0] if isinstance(call, EncodePicture) else None
         return Latents(self._normalization.normalize(latents.float()).cpu(), picture=seen)
 
-    def _picture(self, call: EncodePicture) -> Float[Tensor, "1 3 1 H W"]:
-        """Compress an image like those in training, then resize it. Images with a side of one pixel cannot be compressed.
+    def _prepare_picture(self, call: EncodePicture) -> PreparedPicture | WholePicture:
+        aspect = Fraction(call.width, call.height) if call.antialias else None
+        pixels = self._pictures.get((as_picture(call.picture).digest, aspect), partial(self._compress, call))
+        if not call.antialias:
+            return WholePicture(torch.from_numpy(np.ascontiguousarray(pixels)).float(), call.height, call.width)
+        resized = Image.fromarray(pixels).resize((call.width, call.height), Image.Resampling.BILINEAR)
+        return PreparedPicture(torch.from_numpy(np.array(resized))[None])
+
+    def _compress(self, call: EncodePicture) -> UInt8[np.ndarray, "h w 3"]:
+        """Read an image and compress it like those in training. One with a side of one pixel cannot be.
 
         One of another aspect is cropped before, so that it gives what its crop would.
         """
-        from diffusers.pipelines.ltx2.utils import apply_image_conditioning_crf
-
         pixels = read_whole_picture(as_picture(call.picture))
         if call.antialias:
             pixels = _crop(pixels, height=call.height, width=call.width)
-        if min(pixels.shape[:2]) > 1:
-            pixels = apply_image_conditioning_crf(pixels, self._family.version.picture_crf)
-        if call.antialias:
-            resized = Image.fromarray(pixels).resize((call.width, call.height), Image.Resampling.BILINEAR)
-            return _unit(torch.from_numpy(np.array(resized))[None, None])
-        return _resize_and_crop(pixels, height=call.height, width=call.width)
+        if min(pixels.shape[:2]) == 1:
+            return pixels
+        return self._apply_crf(pixels, self._family.version.picture_crf)
 
     def _tail(self, call: EncodeTail) -> Float[Tensor, "1 3 T H W"]:
         """Decode the whole clip, because the decoder is causal, and return its last frames."""
         latents = self._normalization.denormalize(cast(Latents, call.latents).video.to(self._device)).to(self._vae.dtype)
         frames = torch.cat(list(decode_tiled(partial(decode_each, self._vae), latents, tiling=self._tiling, room=self._room)), dim=2)
         return frames[:, :, -self._family.grid.frames_in(call.latent_frames) :].clamp(-1, 1)
-
-
-def _unit(pixels: UInt8[Tensor, "1 T H W 3"]) -> Float[Tensor, "1 3 T H W"]:
-    """Convert bytes to values from -1 to 1."""
-    return 2.0 * (rearrange(pixels, "b t h w c -> b c t h w").float() / 255.0) - 1.0
 
 
 def _crop(pixels: UInt8[np.ndarray, "h w 3"], *, height: int, width: int) -> UInt8[np.ndarray, "H W 3"]:
@@ -84,11 +127,11 @@ def _crop(pixels: UInt8[np.ndarray, "h w 3"], *, height: int, width: int) -> UIn
     return pixels[top : top + high, left : left + wide]
 
 
-def _resize_and_crop(pixels: UInt8[np.ndarray, "h w 3"], *, height: int, width: int) -> Float[Tensor, "1 3 1 H W"]:
+def _resize_and_crop(pixels: Float[Tensor, "h w 3"], *, height: int, width: int) -> Float[Tensor, "1 3 1 H W"]:
     """Resize an image without antialiasing until it covers the frame, and cut out its centre."""
     scale = max(height / pixels.shape[0], width / pixels.shape[1])
     size = (int(np.ceil(pixels.shape[0] * scale)), int(np.ceil(pixels.shape[1] * scale)))
-    channels = rearrange(torch.from_numpy(np.ascontiguousarray(pixels)).float(), "h w c -> 1 c h w")
+    channels = rearrange(pixels, "h w c -> 1 c h w")
     resized = F.interpolate(channels, size=size, mode="bilinear", align_corners=False)
     top, left = (size[0] - height) // 2, (size[1] - width) // 2
     return rearrange(resized[:, :, top : top + height, left : left + width] / 127.5 - 1.0, "b c h w -> b c 1 h w")

@@ -71,7 +71,7 @@ def test_the_plan_warns_that_the_miniature_cannot_learn_real_footage(tmp_path):
     ],
 )
 def test_without_any_extra_training_works_or_names_the_extra(words, said, clips, tmp_path, monkeypatch):
-    absent = ("scipy", "torchmetrics", "pandas", "pyarrow", "diffusers", "accelerate", "peft", "ftfy")
+    absent = ("torchmetrics", "pandas", "pyarrow", "diffusers", "accelerate", "peft", "ftfy")
     (tmp_path / "sitecustomize.py").write_text(f"import sys\nsys.modules.update(dict.fromkeys({absent}))")
     monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=":")
     monkeypatch.setenv("HF_HUB_OFFLINE", "1")
