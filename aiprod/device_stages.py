@@ -3,7 +3,8 @@
 Where the GPU is too small for all of them, the weights of idle stages wait in main memory.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import Future
 from contextlib import nullcontext
 from dataclasses import dataclass, replace
 from functools import partial
@@ -18,9 +19,10 @@ from aiprod_components.models.depth_model import load_depth_model
 from aiprod_components.models.pose_model import load_pose_model
 from aiprod_components.stage_table import WITH_VAE
 from aiprod_components.stages import make_stage, stages_of
-from aiprod_components.stages.base import Progress, Stage
+from aiprod_components.stages.base import FinishingStage, Progress, Stage, Unfinished, finish_here
 from aiprod_components.stages.vae_room import room_of_replica, total_memory
 from deployments.stage.card import Card
+from deployments.stage.finishing import Finishers
 from deployments.stage.out_of_memory import call_error, is_out_of_memory, load_error
 
 
@@ -48,6 +50,7 @@ class DeviceStages:
         self._family = family
         self._loaded: dict[str, Stage[Any, Any]] = {}
         self._card = Card(device)
+        self._finishers = Finishers()
 
     def __getitem__(self, name: str) -> Stage[Any, Any]:
         return _NamedStage(self, name)
@@ -62,7 +65,8 @@ class DeviceStages:
     def run(self, name: str, call: Any, progress: Progress) -> Any:
         """Have a stage answer a call. Raises DeviceMemoryError."""
         self.load([name])
-        return self._compute(name, lambda: self._loaded[name].run(call, progress), call_error)
+        made = self._compute(name, partial(self._answer, name, call, progress), call_error)
+        return made.result() if isinstance(made, Future) else made
 
     def unload(self) -> None:
         """Drop all weights, and return their memory to the device."""
@@ -71,6 +75,15 @@ class DeviceStages:
         load_pose_model.cache_clear()
         self._card = Card(self.device)  # the old one holds the weights that wait in main memory
         self._card.recover()
+
+    def _answer(self, name: str, call: Any, progress: Progress) -> Any:
+        """Return a stage's answer or its future: while a GPU decodes, another thread encodes."""
+        stage = self._loaded[name]
+        if self._card.is_cpu or not isinstance(stage, FinishingStage):
+            return stage.run(call, progress)
+        made = stage.compute(call, progress)
+        is_streamed = isinstance(made, Unfinished) and isinstance(made.pieces, Iterator)
+        return self._finishers.hand_over(made) if is_streamed else finish_here(made)
 
     def _make(self, name: str) -> Stage[Any, Any]:
         family = self._family

@@ -285,7 +285,7 @@ class Calls(BatchCalls):
         content = await self.download(job)
         if job.seed is None or job.pipeline is None or job.frames_sha256 is None:
             raise not_aiprod(f"{job.id} is complete, but the server's answer lacks its seed, its pipeline or the hash of its frames")
-        timings = tuple(StageTime(receipt.step, receipt.stage, receipt.run_seconds) for receipt in job.stages)
+        timings = tuple(StageTime(receipt.step, receipt.stage, receipt.run_seconds + receipt.host_seconds) for receipt in job.stages)
         seconds, media_type = time.perf_counter() - started, job.media_type or content.media_type
         return GeneratedVideo(content.data, job.seed, job.pipeline, job.frames_sha256, seconds, timings, media_type, job.id, job.warnings)
 

@@ -49,6 +49,7 @@ class StageReceipt:
     """A finished step of a job: where it ran, and for how many seconds it waited and ran.
 
     With `cache_hit`, nothing ran: an earlier result was used. A check by the moderator has a `verdict`.
+    `run_seconds` are those on the device, and `host_seconds` those of work before and after, such as encoding.
     """
 
     step: str
@@ -59,6 +60,7 @@ class StageReceipt:
     cache_hit: bool = False
     attempt: int = 1
     verdict: Verdict | None = None
+    host_seconds: float = 0.0
 
 
 @dataclass(frozen=True)

@@ -6,12 +6,14 @@ free of other imports.
 
 from dataclasses import dataclass
 
+HOST_CALLS = 4  # that a replica finishes at a time, and that one of its stages prepares
+
 
 @dataclass(frozen=True)
 class StageKind:
     """What holds for a stage in every architecture.
 
-    ongoing   calls that a replica accepts: one computes while the others fetch their inputs, publish or wait
+    ongoing   calls that a replica accepts: one computes while the others are prepared, wait or are finished
     queued    calls that may wait in each caller
     drain     seconds that a replica has to finish when it is stopped, which must outlast its longest step
     is_light  configs may leave the stage out, so it must fit beside what they plan for
@@ -28,16 +30,16 @@ class StageKind:
 STAGES: dict[str, StageKind] = {
     "prompt_enhancer": StageKind(drain=300),
     "text_encoder": StageKind(ongoing=2, queued=64, offloads=True),
-    "vae_encoder": StageKind(ongoing=2, queued=64),
+    "vae_encoder": StageKind(ongoing=HOST_CALLS, queued=64),
     "audio_encoder": StageKind(ongoing=2, queued=64, is_light=True),
     "denoiser": StageKind(ongoing=4, drain=300, offloads=True),
     "denoiser_2": StageKind(ongoing=4, drain=300, offloads=True),
     "reward": StageKind(drain=300, is_light=True),
     "upsampler": StageKind(),
     "refiner": StageKind(ongoing=4, drain=300, offloads=True),
-    "audio_decoder": StageKind(is_light=True),
-    "vae_decoder": StageKind(drain=120),
-    "optical_flow": StageKind(queued=64, drain=300, is_light=True),
+    "audio_decoder": StageKind(ongoing=2, is_light=True),
+    "vae_decoder": StageKind(ongoing=HOST_CALLS, drain=300),
+    "optical_flow": StageKind(ongoing=2, queued=64, drain=300, is_light=True),
     "engine": StageKind(ongoing=64, queued=64),  # it only waits for other servers
 }
 # Stage -> the share of its weights that is on the card at a time with `offload: group`, about.

@@ -221,7 +221,7 @@ def _wait(server: str | None, video: str, output: Path | None, *, timeout: float
         except KeyboardInterrupt:
             err.say(f"stopped waiting; the video goes on, and this ends it: aiprod jobs cancel {whole}")
             raise
-        err.print(times_table(StageTime(receipt.step, receipt.stage, receipt.run_seconds) for receipt in job.stages))
+        err.print(times_table(StageTime(receipt.step, receipt.stage, receipt.run_seconds + receipt.host_seconds) for receipt in job.stages))
         if output is not None:
             _download(client, job.id, output)
     if job.draft:

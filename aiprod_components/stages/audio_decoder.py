@@ -8,7 +8,7 @@ from torch import Tensor
 
 from aiprod_components.calls import DecodeAudio, DecodeSound
 from aiprod_components.families.base import Family
-from aiprod_components.stages.base import Progress
+from aiprod_components.stages.base import Progress, Unfinished, finish_here
 from aiprod_components.stages.sound_file import make_sound_file
 from aiprod_components.tensors import AudioLatents, Latents, Waveform
 from aiprod_components.values import Video
@@ -22,12 +22,18 @@ class SoundDecoder:
         self._vocoder: Any = family.load("vocoder").to(device)
         self._device = device
 
-    @torch.inference_mode()
     def run(self, call: DecodeAudio | DecodeSound, progress: Progress) -> Waveform | Video:
+        return finish_here(self.compute(call, progress))
+
+    @torch.inference_mode()
+    def compute(self, call: DecodeAudio | DecodeSound, progress: Progress) -> Waveform | Unfinished[Video]:
+        """Decode the sound. One without a video is still to be encoded."""
         sound = self._decode(_audio_of(call))
-        made = make_sound_file(sound, call) if isinstance(call, DecodeSound) else sound
         progress.advance(1, 1)
-        return made
+        if not isinstance(call, DecodeSound):
+            return sound
+        rate = sound.sample_rate
+        return Unfinished([sound.samples], lambda pieces: make_sound_file(Waveform(next(pieces), rate), call), sound.samples.nbytes)
 
     def _decode(self, audio: Float[Tensor, "1 A L F"]) -> Waveform:
         raise NotImplementedError

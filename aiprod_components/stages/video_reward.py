@@ -80,7 +80,7 @@ class VideoReward:
     def rewards(self, frames: UInt8[Tensor, "T H W 3"], prompt: str) -> Float[Tensor, "3"]:
         """Return the rewards of `ASPECTS`, in standard deviations from their means."""
         device, vision = self._head.device, self._network.config.vision_config
-        patches, grid = to_patches(frames, vision, most_pixels=self._settings.most_pixels)
+        patches, grid = to_patches(frames.to(device), vision, most_pixels=self._settings.most_pixels)
         instruction = self._instruction.replace(PROMPT, prompt.replace("<|", "< |"))  # a prompt must not spell special tokens
         chat = CHAT.format(video="<|video_pad|>" * (len(patches) // vision.spatial_merge_size**2), instruction=instruction)
         tokens: list[int] = self._tokenizer.encode(chat, add_special_tokens=False)
@@ -109,7 +109,7 @@ def to_patches(frames: UInt8[Tensor, "T H W 3"], vision: Any, *, most_pixels: in
     side, merged, pair = vision.patch_size, vision.spatial_merge_size, vision.temporal_patch_size
     height, width = smart_resize(frames.shape[1], frames.shape[2], side * merged, min(FEWEST_PIXELS, most_pixels), most_pixels)
     pixels = F.interpolate(rearrange(frames, "t h w c -> t c h w") / 255, (height, width), mode="bicubic", antialias=True).clamp(0, 1)
-    mean, deviation = torch.tensor([OPENAI_CLIP_MEAN, OPENAI_CLIP_STD])[..., None, None]
+    mean, deviation = torch.tensor([OPENAI_CLIP_MEAN, OPENAI_CLIP_STD], device=frames.device)[..., None, None]
     layout = "(t pair) c (h row y) (w column x) -> (t h w row column) (c pair y x)"
     patches = rearrange((pixels - mean) / deviation, layout, pair=pair, row=merged, column=merged, y=side, x=side)
     return patches, (len(frames) // pair, height // side, width // side)

@@ -99,7 +99,9 @@ def _compare(plan: Plan, name: str, whole: TwoStages, stages: LocalStages, walk:
         "monolith_seconds": monolith,
         "in_process_seconds": here,
         "on_serve_seconds": on_serve,
-        "stage_seconds_on_serve": {receipt["step"]: receipt["run_seconds"] for receipt in sealed.receipts},
+        "stage_seconds_on_serve": {
+            receipt["step"]: receipt["run_seconds"] + receipt.get("host_seconds", 0.0) for receipt in sealed.receipts
+        },
         "added_milliseconds": {
             "per_stage_in_process": 1000 * (here - monolith) / steps,
             "per_hop_on_serve": 1000 * (on_serve - here) / steps,

@@ -7,6 +7,7 @@ alone on its device, while these are the times of today's replicas, slowed down 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
+from aiprod_components.stage_table import HOST_CALLS
 from deployments.autoscaling.live_work import Group, LiveWork
 from deployments.jobs.records import StepReceipt
 from deployments.jobs.work import Task
@@ -32,7 +33,7 @@ class Rates:
         by_step = {task.step: task for task in tasks}
         for receipt in receipts:
             if not receipt["cache_hit"] and (task := by_step.get(receipt["step"])) is not None:
-                self.note(task.family, task.stage, units=task.units, seconds=receipt["run_seconds"])
+                self.note(task.family, task.stage, units=task.units, seconds=replica_seconds(receipt))
 
     def know(self, family: str) -> bool:
         """Return whether any call of the family has been added."""
@@ -45,6 +46,15 @@ class Rates:
             known = sum(spent for spent, _ in sums), sum(done for _, done in sums)
         spent, done = known
         return max(task.units * spent / done if done else 0.0, self.floor)
+
+
+def replica_seconds(receipt: StepReceipt) -> float:
+    """Return how much of a replica's time a call has used.
+
+    That is its time on the device, unless the host, which works for several calls at once, cannot keep up.
+    """
+    whole = receipt["run_seconds"] + receipt.get("host_seconds", 0.0)
+    return max(receipt["run_seconds"], whole / HOST_CALLS)
 
 
 def seconds_left(

@@ -20,6 +20,7 @@ from deployments.outgoing import OutgoingPolicy
 from deployments.scheduling.state import JOBS_PER_ROUND
 
 MOST_DAYS = 400  # of analytics
+HOST_BYTES = 2_000_000_000
 ORIGIN = re.compile(r"https?://[^/\s?#@,*]+")
 
 
@@ -47,6 +48,12 @@ class CommonArgs(_Strict):
         default=None, description="A folder of VideoReward, which chooses between drafts; by default the weights' own, or the denoiser."
     )
     watermark: str | None = Field(default=None, description="In every frame: visible, invisible, or your own as package.module:factory.")
+    video_codec: Literal["h264", "h265"] | None = Field(default=None, description="The codec of mp4 files and streams; by default `h264`.")
+    video_preset: str | None = Field(
+        default=None, description="The encoder's speed, from `ultrafast` to `veryslow`; see [Encoding](encoding.md)."
+    )
+    video_crf: float | None = Field(default=None, description="The encoder's quality, from 1 (the best and largest) to 51; by default 14.")
+    nvenc: bool | None = Field(default=None, description="Whether a GPU that has a video encoder encodes the files; by default true.")
 
 
 def _option_fields() -> dict[str, Any]:
@@ -260,6 +267,7 @@ class StageConfig(_Strict):
     `batch` is how many requests may take a sampler step together where that pays; default: 8 on a GPU, 1 otherwise. The last bits of a
     video depend on both, so with a number of threads and `batch: 1` the same request gives the same frames, whatever else is going on.
     `prompts` are encoded by each replica of `text_encoder` before it serves.
+    `host_bytes` limits the main memory of frames that wait for the encoder, and likewise that of a stage's prepared calls.
     A replica is replaced when its work shows no sign of advance for `hung_seconds`, or when a single step takes `max_step_seconds`.
     """
 
@@ -269,6 +277,7 @@ class StageConfig(_Strict):
     prompts: list[Annotated[str, Field(min_length=1)]] = Field(default=[], max_length=256)
     hung_seconds: float = Field(default=600.0, gt=0)
     max_step_seconds: float = Field(default=7200.0, gt=0)
+    host_bytes: int = Field(default=HOST_BYTES, ge=1)
 
     @field_validator("threads", mode="wrap")
     @classmethod

@@ -37,6 +37,7 @@ class DispatcherTelemetry:
             return
         whose = {"family": report.job.family, "stage": report.stage}
         self._registry.observe(metric_table.STAGE_SECONDS, receipt["run_seconds"], **whose)
+        self._registry.observe(metric_table.HOST_SECONDS, receipt.get("host_seconds", 0.0), **whose)
         if report.job.standing.job_class is JobClass.INTERACTIVE:  # the call of a batch is meant to wait, and an alert reads this
             self._registry.observe(metric_table.STAGE_WAIT, receipt["queued_seconds"], **whose)
         self._registry.add(metric_table.GPU_SECONDS, receipt["run_seconds"] * receipt["gpus"], **whose)

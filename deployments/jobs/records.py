@@ -32,6 +32,7 @@ class StepReceipt(TypedDict):
     """What a step took, as it is stored in a job's row: on which replica, how long it waited and ran, and on how many GPUs (0: a CPU).
 
     `queued_seconds` begin when all of its inputs are there. `cache_hit`: its result was kept from before, and nothing ran.
+    `run_seconds` are those on the device, and `host_seconds` those of work before and after.
     `text`: what a language model wrote. `warning`: why the prompt stayed as it is. `verdict`: what the moderator found.
     `shape`: the VideoShape of a file that another server made.
     """
@@ -44,6 +45,7 @@ class StepReceipt(TypedDict):
     gpus: int
     cache_hit: bool
     attempt: int
+    host_seconds: NotRequired[float]
     text: NotRequired[str]
     warning: NotRequired[str]
     verdict: NotRequired[Verdict]

@@ -2,9 +2,9 @@
 
 import asyncio
 from collections.abc import Callable
-from concurrent.futures import Future
+from concurrent.futures import Future, InvalidStateError
 from contextlib import suppress
-from typing import TypeVar
+from typing import Any, TypeVar
 
 T = TypeVar("T")
 
@@ -23,3 +23,9 @@ async def await_thread(work: Future[T], *, on_cancel: Callable[[], None]) -> T:
         if not waiting.cancelled():
             waiting.exception()  # mark it as read, else asyncio logs it
         raise
+
+
+def refuse(answer: Future[Any], error: Exception) -> None:
+    """Answer with an error, unless another thread has answered or cancelled."""
+    with suppress(InvalidStateError):
+        answer.set_exception(error)

@@ -16,13 +16,17 @@ class _Waiter:
     standing: Standing
     since: float
     expected: float
+    size: int
     admitted: asyncio.Event = field(default_factory=asyncio.Event)
     job: Hashable = field(default_factory=object)
     place: str = ""
 
 
 class Gate:
-    """A semaphore for `size` tasks of one event loop. Tenants share it by cost and weight."""
+    """A semaphore for tasks of one event loop, whose sizes add up to at most `size`. Tenants share it by cost and weight.
+
+    A task that is larger than the gate passes alone.
+    """
 
     def __init__(self, size: int) -> None:
         self._size = size
@@ -39,22 +43,23 @@ class Gate:
         finally:
             self.leave()
 
-    async def enter(self, standing: Standing, *, cost: float = 1.0) -> None:
+    async def enter(self, standing: Standing, *, cost: float = 1.0, size: int = 1) -> None:
         """Wait for a turn, which lasts until `leave`."""
-        waiter = _Waiter(standing, time.monotonic(), cost)
+        waiter = _Waiter(standing, time.monotonic(), cost, size)
         self._waiters.append(waiter)
         self._admit()
         try:
             await waiter.admitted.wait()
         except asyncio.CancelledError:
             if waiter.admitted.is_set():
-                self.leave()
+                self.leave(size)
             else:
                 self._waiters.remove(waiter)
+                asyncio.get_running_loop().call_soon(self._admit)  # smaller ones may have waited behind it
             raise
 
-    def leave(self) -> None:
-        self._inside -= 1
+    def leave(self, size: int = 1) -> None:
+        self._inside -= size
         # Not at once: a task that asks for its next turn right away takes part in the choice.
         asyncio.get_running_loop().call_soon(self._admit)
 
@@ -67,7 +72,9 @@ class Gate:
         while self._waiters and self._inside < self._size:
             now = time.monotonic()
             (first, *_), history = choose(self._waiters, self._history, Device(), now=now)
+            if self._inside and self._inside + first.size > self._size:
+                return
             self._history = charge(history, first, seconds=first.expected, now=now)
             self._waiters.remove(first)
-            self._inside += 1
+            self._inside += first.size
             first.admitted.set()

@@ -57,7 +57,10 @@ class StageLine(TypedDict):
     stage: str
     replica: str
     queued_seconds: float
-    run_seconds: float
+    run_seconds: Annotated[float, Field(description="For how long the step held its device.")]
+    host_seconds: NotRequired[
+        Annotated[float, Field(default=0.0, description="Work before and after that, such as reading uploads, encoding and storing.")]
+    ]
     gpus: NotRequired[Annotated[int, Field(default=0, description="Number of GPUs used; 0 on a CPU.")]]
     cache_hit: bool
     attempt: int

@@ -69,6 +69,7 @@ class CoreShare:
 
     def _set(self, threads: int) -> None:
         if threads != self.threads:  # each call empties a cache of oneDNN's kernels
+            torch.get_num_threads()  # else this thread's first operation takes the count that any thread has set last
             torch.set_num_threads(threads)
             self.threads = threads
 

@@ -48,7 +48,7 @@ class KeptState:
         self._written_at = seconds
         if state is not None:
             self._is_there = True
-            self._cache.put_later(self._artifacts, self._key, to_bytes(Sealed.of(state, receipts=())))
+            self._cache.put_later(self._artifacts, self._key, lambda: to_bytes(Sealed.of(state, receipts=())))
 
     def remove(self, *, after: Future[int] | None = None) -> None:
         """Remove the state of a call that has been answered, `after` its result is written: until then a retry needs the state."""

@@ -20,6 +20,7 @@ from aiprod_components.media.previews import encode_preview
 from deployments.head.peer import Peer
 from deployments.messages.orders import ForJob, Report, Wanted
 from deployments.stage.progress import CallProgress
+from deployments.stage.step_cache import Content
 from deployments.storage.artifacts import preview_key
 from deployments.telemetry.logs import logger
 
@@ -32,17 +33,25 @@ QUIET_SECONDS = 0.5
 class JobReporter:
     """Reports one step of one job, and has its `progress`. It sends from the event loop in which it was made.
 
-    `write` puts bytes into an artifact store, under a key, some time later. `count` is called after each sampler step.
+    `write` makes a file and puts it into an artifact store, under a key, some time later. `count` is called after each sampler step.
     """
 
     def __init__(
-        self, job: ForJob, *, step: str, stage: str, write: Callable[[str, str, bytes], None], count: Callable[[], None], dispatcher: Peer
+        self,
+        job: ForJob,
+        *,
+        step: str,
+        stage: str,
+        write: Callable[[str, str, Content], Future[None]],
+        count: Callable[[], None],
+        dispatcher: Peer,
     ) -> None:
         self._job, self._step, self._stage, self._write, self._dispatcher = job, step, stage, write, dispatcher
         self._loop = asyncio.get_running_loop()
         self.progress = CallProgress(self._send_progress, show=self._show, count=count, is_watched=job.is_watched)
         self.began_at = time.monotonic()
         self._previews, self._is_quiet = 0, True
+        self._preview: Future[None] | None = None  # the write of the newest
         self._unsent: list[Report] = []
         self._sending: set[asyncio.Task[None]] = set()
         self._timer: asyncio.TimerHandle | None = None
@@ -124,7 +133,7 @@ class JobReporter:
 
     def _show(self, frames: Any) -> None:
         claim = self._job.claim
-        self._write(self._job.artifacts, preview_key(claim.id, claim.attempt), encode_preview(frames))
+        self._preview = self._write(self._job.artifacts, preview_key(claim.id, claim.attempt), lambda: encode_preview(frames))
         self._previews += 1
 
     def _send_progress(self, *, done: int, total: int) -> None:
@@ -144,6 +153,8 @@ class JobReporter:
         task.add_done_callback(self._sending.discard)
 
     async def _deliver(self, reports: list[Report]) -> None:
+        if self._preview is not None and not self._preview.done():  # clients and the moderator read it when they hear of it
+            await asyncio.wait([asyncio.wrap_future(self._preview)], timeout=QUIET_SECONDS)
         try:
             async with asyncio.timeout(ANSWER_SECONDS):
                 wanted = await (await self._dispatcher.handle()).report.remote(*reports)
@@ -157,4 +168,5 @@ class JobReporter:
 
 
 def _seconds(reports: Iterable[Report]) -> float:
-    return sum(report.receipt["run_seconds"] for report in reports if report.receipt is not None)
+    receipts = [report.receipt for report in reports if report.receipt is not None]
+    return sum(receipt["run_seconds"] + receipt.get("host_seconds", 0.0) for receipt in receipts)

@@ -18,12 +18,14 @@ from typing import Any, TypeVar
 import torch
 
 from aiprod_components.errors import CancelledError, NotReadyError, UnavailableError
+from deployments.messages.threads import refuse
 from deployments.stage.batch_sizes import BatchSizes
 from deployments.stage.card import Card
 from deployments.stage.core_share import CoreShare, Threads
+from deployments.stage.host import Host
 from deployments.stage.out_of_memory import is_out_of_memory
 from deployments.stage.step_memory import StepMemory
-from deployments.stage.turn import Turn, refuse
+from deployments.stage.turn import Turn
 from deployments.stage.turn_order import TurnOrder
 from deployments.stage.watchdog import Watchdog
 from deployments.telemetry.logs import logger
@@ -43,7 +45,7 @@ class _Task:
 
 
 class StageThread:
-    """Runs all of a replica's work in one thread: each thread would start its own OpenMP pool, and these would compete for the cores."""
+    """Runs a replica's networks in one thread: each thread would start its own OpenMP pool, and these would compete for the cores."""
 
     def __init__(self, name: str, card: Card | None = None) -> None:
         self._name = name
@@ -61,6 +63,7 @@ class StageThread:
         self.sizes = BatchSizes()
         self.order = TurnOrder(self._card)
         self.watchdog = Watchdog(self._card)
+        self.host = Host(is_cpu=self._card.is_cpu)
 
     def submit(self, function: Callable[..., T], *arguments: Any) -> Future[T]:
         """Run a function when all calls before it have been answered. Those after it wait for it."""
@@ -81,26 +84,30 @@ class StageThread:
         return self._hang is not None
 
     def check(self) -> None:
-        """Raise RuntimeError if the thread hangs, and from then on. Call it regularly."""
+        """Raise RuntimeError if this thread or one of the host's hangs, and from then on. Call it regularly."""
         if self._hang is None and (reason := self.watchdog.find_hang()):
-            self._give_up(f"stage {self._name} is hung: {reason}; its replica is being replaced")
+            self._give_up(reason, suspects=self._computing)
+        if self._hang is None and (reason := self.host.find_hang(self.watchdog.config)):
+            self._give_up(reason, suspects=self._computing if self.host.finishers.is_newest_hung else [])
         if self._hang is not None:
             raise RuntimeError(self._hang)
 
-    def _give_up(self, message: str) -> None:
+    def _give_up(self, reason: str, *, suspects: list[Turn]) -> None:
         """Answer all work with errors: its jobs go on elsewhere, and Serve has no call to wait for.
 
-        Only the calls that were computing may be at fault, so only these lose an attempt.
+        Only the calls of the hung thread may be at fault, so only these lose an attempt.
         """
+        message = f"stage {self._name} is hung: {reason}; its replica is being replaced"
         log.error("%s", message)
         with self._lock:
             self._hang = message
             waiting = [*self._arrived, *self._stepped]
             self._arrived.clear()
-        for turn in self._computing:
+        for turn in suspects:
             refuse(turn.answer, UnavailableError(message))
         for work in filter(None, (self._task, *waiting)):
             refuse(work.answer, NotReadyError(message))
+        self.host.give_up(message)
 
     def _arrive(self, work: Turn | _Task) -> None:
         with self._lock:
@@ -147,7 +154,7 @@ class StageThread:
             if self._arrived and isinstance(task := self._arrived[0], _Task) and self._take(task):
                 self._run_task(task)
             return
-        chosen = self.order.choose([*self._stepped, *calls])
+        chosen = self.order.choose(self._without_held_up([*self._stepped, *calls]))
         self._cores.adjust()
         if not chosen:
             time.sleep(LOOK_SECONDS)
@@ -155,6 +162,14 @@ class StageThread:
             self._begin(chosen[0])
         else:
             self._step(chosen)
+
+    def _without_held_up(self, turns: list[Turn]) -> list[Turn]:
+        """Leave out the calls that would wait for the host on the device, if others of the first class can use it as it is."""
+        if not self.host.finishers.is_behind:
+            return turns
+        first_class = min(turn.standing.job_class for turn in turns)
+        others = [turn for turn in turns if turn.host is None and turn.standing.job_class == first_class]
+        return [turn for turn in others if self._card.is_ready(turn.place)] or turns
 
     def _run_task(self, task: _Task) -> None:
         self._task = task

@@ -1,7 +1,9 @@
 """Keep a replica's results in the artifact store, and read those of earlier steps; `results/index.py` finds them."""
 
+import threading
 import time
-from concurrent.futures import Future, ThreadPoolExecutor
+from collections.abc import Callable
+from concurrent.futures import Future
 from dataclasses import replace
 
 from aiprod_components.errors import MissingArtifactError, UnavailableError
@@ -9,6 +11,7 @@ from aiprod_components.tensors import PromptEmbeds
 from deployments.messages.envelope import LARGE_BYTES, Sealed
 from deployments.messages.orders import ForJob, KeptStep
 from deployments.messages.step_file import KINDS, from_bytes, to_bytes
+from deployments.stage.host_threads import plain_threads
 from deployments.stage.result_memory import ResultMemory
 from deployments.storage.artifacts import ArtifactStore
 from deployments.telemetry.logs import logger
@@ -20,6 +23,9 @@ log = logger(__name__)
 HAND_OVER_SECONDS = 0.025
 FILE_SECONDS, BYTES_A_SECOND = 0.002, 1e9  # what it takes to write, index and later remove a result
 WRITERS = 4  # of results: a bucket takes tens of milliseconds for each
+MOST_UNWRITTEN_BYTES = 500_000_000  # of results that wait for a slow store
+
+Content = Callable[[], bytes | memoryview]  # makes a file, in the thread that writes it
 
 
 def is_worth_keeping(sealed: Sealed, *, seconds: float, is_needed: bool = False) -> bool:
@@ -32,8 +38,11 @@ class StepCache:
 
     def __init__(self) -> None:
         self._memory, self._stores = ResultMemory(), dict[str, ArtifactStore]()
-        self._results = ThreadPoolExecutor(WRITERS, "step-cache")
-        self._writer = ThreadPoolExecutor(1, "previews-and-states")  # in order: each replaces the one before
+        self._results = plain_threads("step-cache", WRITERS)
+        self._writer = plain_threads("previews-and-states", 1)  # in order: each replaces the one before
+        self._newest: dict[tuple[str, str], Content] = {}  # what waits for that writer, by store and key
+        self._unwritten_bytes = 0
+        self._lock = threading.Lock()
 
     def store(self, url: str) -> ArtifactStore:
         if url not in self._stores:
@@ -62,11 +71,24 @@ class StepCache:
     def keep(self, sealed: Sealed, job: ForJob) -> Future[int]:
         """Keep a result. The future has its bytes in the store once the file is complete.
 
-        When it could not be written, the future has 0; or the error, if a draft needs the result.
+        When the store fails or is far behind, the future has 0. A result that a draft needs is always tried, and has the error.
         """
         # Without receipts, as it will be read from the store: they are this job's, not those of another that finds the result.
         self._remember(job.location, replace(sealed, receipts=()))
-        return self._results.submit(self._write, sealed, job)
+        if self._unwritten_bytes > MOST_UNWRITTEN_BYTES and not job.draft.lasts:
+            log.warning("%s is not kept: %d bytes of results still wait for the store", job.location, self._unwritten_bytes)
+            skipped = Future[int]()
+            skipped.set_result(0)
+            return skipped
+        nbytes = sealed.nbytes
+        self._count_unwritten(nbytes)
+        written = self._results.submit(self._write, sealed, job)
+        written.add_done_callback(lambda _: self._count_unwritten(-nbytes))
+        return written
+
+    def _count_unwritten(self, nbytes: int) -> None:
+        with self._lock:
+            self._unwritten_bytes += nbytes
 
     def _remember(self, location: str, sealed: Sealed) -> None:
         """Hold prompts in memory, which many jobs share. Latents may be evicted and sampled anew, so only their file counts."""
@@ -82,11 +104,17 @@ class StepCache:
             return len(data)
         return len(data) if self._put(job.artifacts, job.location, data) else 0
 
-    def put_later(self, artifacts: str, key: str, data: bytes | memoryview) -> None:
-        """Write data that may be lost, without making the caller wait."""
-        self._writer.submit(self._put, artifacts, key, data)
+    def put_later(self, artifacts: str, key: str, content: Content) -> Future[None]:
+        """Write a file that may be lost, without making the caller wait. It replaces one of that key that still waits."""
+        self._newest[artifacts, key] = content
+        return self._writer.submit(self._put_newest, artifacts, key)
+
+    def _put_newest(self, artifacts: str, key: str) -> None:
+        if (content := self._newest.pop((artifacts, key), None)) is not None:
+            self._put(artifacts, key, content())
 
     def delete_later(self, artifacts: str, key: str) -> None:
+        self._newest.pop((artifacts, key), None)
         self._writer.submit(lambda: self.store(artifacts).delete(key))
 
     def _put(self, artifacts: str, key: str, data: bytes | memoryview) -> bool:

@@ -13,16 +13,29 @@ import torch
 
 from aiprod_components.calls import ChooseDraft, DenoiseAgain, Pause
 from aiprod_components.plan import Call
-from aiprod_components.stages.base import NotedStage, Notes, SteppedStage, end_steps, last_step, start_steps
+from aiprod_components.stages.base import (
+    NotedStage,
+    Notes,
+    PreparingStage,
+    SteppedStage,
+    Unfinished,
+    end_steps,
+    finish_here,
+    last_step,
+    start_steps,
+)
 from aiprod_components.tensors import TensorTree
+from deployments.messages.threads import refuse
 from deployments.scheduling.standing import Standing
 from deployments.stage.card import Card
+from deployments.stage.host import Host
+from deployments.stage.host_threads import is_host_thread, note_advance
 from deployments.stage.kept_state import KeptState
 from deployments.stage.out_of_memory import is_out_of_memory
 from deployments.stage.parked_state import ParkedState
 from deployments.stage.progress import CallProgress
 
-UNFINISHED = object()
+NO_ANSWER = object()
 
 
 @dataclass(frozen=True)
@@ -34,7 +47,21 @@ class _Pausing:
 
     def advance(self, done: int, total: int) -> None:
         self.progress.advance(done, total)
-        self.between()
+        if is_host_thread():  # which finishes the call
+            note_advance()
+        else:
+            self.between()
+
+
+@dataclass(frozen=True)
+class _Preparing:
+    """The progress of a call that is being prepared. Its steps have not begun, so nothing is reported."""
+
+    progress: CallProgress
+
+    def advance(self, done: int, total: int) -> None:
+        self.progress.check("while it was prepared")
+        note_advance()
 
 
 class Turn:
@@ -43,6 +70,7 @@ class Turn:
     `begin` returns the stage once the thread is ready for the call. `place` is its FAMILY.STAGE,
     and calls of one `job` have the same id. `cost` is its estimated work.
     `kept` holds the state of a long call, and `notes` are for a stage whose work goes on without this process.
+    `host` is for a `FinishingStage`. Where it takes the call over, the answer is a future of the result.
     """
 
     def __init__(
@@ -56,6 +84,7 @@ class Turn:
         standing: Standing | None = None,
         cost: float = 1.0,
         kept: KeptState | None = None,
+        host: Host | None = None,
     ) -> None:
         self.call = call
         self.progress = progress
@@ -71,10 +100,35 @@ class Turn:
         self.state: Any = None  # of a stepped stage
         self.paused: TensorTree | None = None  # the state in which a `Pause` has ended
         self.notes: Notes | None = None
+        self.host = host
+        self.on_begun: Callable[[], object] = lambda: None  # once the stage has taken the prepared call
+        self._prepared: Any = None
         self._parked: ParkedState | None = None
         self._begin = begin
         self._kept = kept
         self._context = contextvars.copy_context()  # carries the log's fields into the thread
+
+    def prepared_bytes(self, stage: Any) -> int:
+        """Return how much main memory `prepare` takes; 0: there is nothing to prepare."""
+        if not isinstance(stage, PreparingStage) or self._known_answer() is not None:
+            return 0
+        return stage.prepared_bytes(self._whole_call)
+
+    @torch.inference_mode()
+    def prepare(self) -> None:
+        """Have the stage prepare the call. Call it in a host thread, before the turn."""
+        self.progress.check()
+        self._prepared = self._begin().prepare(self._whole_call, _Preparing(self.progress))
+
+    def drop_prepared(self) -> None:
+        self._prepared = None
+
+    @property
+    def _whole_call(self) -> Any:
+        return self.call.call if isinstance(self.call, Pause) else self.call
+
+    def _known_answer(self) -> Any:
+        return self.call.answer() if isinstance(self.call, DenoiseAgain) else None
 
     def begin(self, card: Card | None = None, *, between: Callable[[], None] = lambda: None) -> None:
         """Start the call of a stepped stage, and answer that of any other, with `between` after each of its parts.
@@ -86,7 +140,7 @@ class Turn:
     def _start(self, card: Card | None, progress: _Pausing) -> Any:
         self.progress.check()
         self.stage = self._begin()
-        if isinstance(self.call, DenoiseAgain) and (known := self.call.answer()) is not None:
+        if (known := self._known_answer()) is not None:
             return known
         if card is None:
             return self._compute(progress)
@@ -95,17 +149,24 @@ class Turn:
             return card.run(self.place, partial(self._compute, progress))
         finally:
             self.seconds -= card.moving_seconds - moving  # that is waiting, not work
+            self.on_begun()
 
     def _compute(self, progress: _Pausing) -> Any:
+        call = self.call if self._prepared is None else self._prepared
         if self.can_step and isinstance(self.stage, SteppedStage):
-            self.state = start_steps(self.stage, self.call)
+            self.state = start_steps(self.stage, call)
             if self._kept is not None and self._kept.found is not None:
                 self.state = self.stage.resume(self.state, self._kept.found)
                 self.progress.go_on_after(self.state.done)
             return self._finish_if_done(self.state)
         if isinstance(self.stage, NotedStage) and self.notes is not None:
-            return self.stage.run_noted(self.call, self.progress, notes=self.notes)
-        return self.stage.run(self.call, progress)
+            return self.stage.run_noted(call, self.progress, notes=self.notes)
+        if self.host is None:
+            return self.stage.run(call, progress)
+        made = self.stage.compute(call, progress)
+        if isinstance(made, Unfinished) and self.host.takes(made.nbytes):
+            return self.host.finishers.hand_over(made, check=self.progress.check, beat=progress.between)
+        return finish_here(made)
 
     @property
     def kind(self) -> Any:
@@ -155,7 +216,7 @@ class Turn:
 
     def _finish_if_done(self, before: Any) -> Any:
         if self.state.done < self.steps:
-            return UNFINISHED
+            return NO_ANSWER
         if isinstance(self.call, Pause):
             self.paused = self.stage.keep(self.state)
         return end_steps(self.stage, self.call, before, self.state)
@@ -164,7 +225,7 @@ class Turn:
         """Run a part of the work, and answer when it is the last one. The seconds are counted before."""
         started = time.perf_counter()
         failure = None
-        result = UNFINISHED
+        result = NO_ANSWER
         try:
             result = self._context.run(function)
         except Exception as error:  # noqa: BLE001 - it is raised where the answer is awaited
@@ -172,7 +233,7 @@ class Turn:
         self.seconds += time.perf_counter() - started
         if failure is not None:
             self.fail(failure)
-        elif result is not UNFINISHED:
+        elif result is not NO_ANSWER:
             self.state = None
             with suppress(InvalidStateError):  # it was given up as hung
                 self.answer.set_result(result)
@@ -181,9 +242,3 @@ class Turn:
         """Answer with an error. That of a full device is made anew: its traceback would hold all that the work had there."""
         self.state = self._parked = None
         refuse(self.answer, torch.OutOfMemoryError(str(error)) if is_out_of_memory(error) else error)
-
-
-def refuse(answer: Future[Any], error: Exception) -> None:
-    """Answer with an error, unless another thread has answered or cancelled."""
-    with suppress(InvalidStateError):
-        answer.set_exception(error)

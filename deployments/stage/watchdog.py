@@ -36,9 +36,9 @@ class _Reading:
 
 
 class Watchdog:
-    """Watches the thread that calls `beat` and `rest`, with the limits of `config`."""
+    """Watches the thread that calls `beat` and `rest`, with the limits of `config`. A host thread has no `card`."""
 
-    def __init__(self, card: Card) -> None:
+    def __init__(self, card: Card | None = None) -> None:
         self.config = StageConfig()
         self._card = card
         self._beat: _Beat | None = None
@@ -63,7 +63,8 @@ class Watchdog:
             return f"a step took longer than max_step_seconds ({self.config.max_step_seconds:g})"
         if beat.is_loading or now - beat.at < QUIET_SHARE * self.config.hung_seconds:
             return None
-        reading = _Reading(beat, now, beat.cpu_clock(), self._card.count_operations())
+        operations = None if self._card is None else self._card.count_operations()
+        reading = _Reading(beat, now, beat.cpu_clock(), operations)
         if _shows_activity(self._reading, reading) or torch.compiler.is_compiling():
             self._active_at = now
         self._reading = reading

@@ -53,7 +53,16 @@ JOBS_ENDED = Metric(
 ATTEMPTS = Metric("aiprod_attempts_total", "counter", "Ended attempts at jobs by outcome.", ("family", "outcome"))
 JOB_SECONDS = Metric("aiprod_job_seconds", "histogram", "Seconds from a job's creation to its completion.", ("family", "pipeline"), SECONDS)
 WAIT_SECONDS = Metric("aiprod_job_wait_seconds", "histogram", "Seconds from a job's creation to its first claim.", ("family",), SECONDS)
-STAGE_SECONDS = Metric("aiprod_stage_run_seconds", "histogram", "Seconds that a step ran on its stage.", ("family", "stage"), SECONDS)
+STAGE_SECONDS = Metric(
+    "aiprod_stage_run_seconds", "histogram", "Seconds that a step held its stage's device.", ("family", "stage"), SECONDS
+)
+HOST_SECONDS = Metric(
+    "aiprod_stage_host_seconds",
+    "histogram",
+    "Seconds that a step took on the host, before and after it held the device.",
+    ("family", "stage"),
+    SECONDS,
+)
 STAGE_WAIT = Metric(
     "aiprod_stage_queued_seconds",
     "histogram",
@@ -91,5 +100,5 @@ METRICS = (
     *(QUEUE_JOBS, OLDEST_WAIT, QUEUE_LIMIT, WEBHOOKS, KEPT_BYTES, KEPT_LIMIT, RUNNING, DISPATCHERS, REPLICAS, STAGE_JOBS),
     *(JOBS_ENDED, ATTEMPTS, JOB_SECONDS, WAIT_SECONDS, STAGE_SECONDS, STAGE_WAIT, BATCH_SIZE, GPU_SECONDS, CACHE_HITS, STORED_BYTES),
     *(HEAD_SILENCE, FINDINGS, LEASE_LOSSES, DELIVERIES, BATCH_LINES, FILE_BYTES, BUILD_INFO),
-    *(OLDEST_CLAIM, DISK_FREE, DISK_SIZE, DISK_RESERVE),
+    *(OLDEST_CLAIM, DISK_FREE, DISK_SIZE, DISK_RESERVE, HOST_SECONDS),
 )

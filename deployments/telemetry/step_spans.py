@@ -48,9 +48,9 @@ class StepSpans:
         finally:
             self._phases.append((name, started, time.time()))
 
-    def seconds(self, phase: str) -> float:
-        """Return how long a phase took; 0 when there was none."""
-        return sum(ended - started for name, started, ended in self._phases if name == phase)
+    def seconds(self, *phases: str) -> float:
+        """Return how long these phases took; 0 when there were none."""
+        return sum(ended - started for name, started, ended in self._phases if name in phases)
 
     def __enter__(self) -> "StepSpans":
         return self

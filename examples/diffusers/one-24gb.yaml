@@ -51,5 +51,5 @@ applications:
         ray_actor_options: {num_cpus: 0.5}
       - name: dispatcher
         num_replicas: 1
-        user_config: {slots: 2, lease_seconds: 15}
+        user_config: {slots: 4, lease_seconds: 15}  # others are prepared and encoded while one computes
         ray_actor_options: {num_cpus: 0.5}

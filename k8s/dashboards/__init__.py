@@ -116,6 +116,7 @@ STAGES = Dashboard(
     "AIPROD: stages",
     (
         Panel("Run time of steps", "s", quantiles("aiprod_stage_run_seconds", "family, stage")),
+        Panel("Host time of steps", "s", quantiles("aiprod_stage_host_seconds", "family, stage")),
         Panel("Wait of steps for their stage", "s", quantiles("aiprod_stage_queued_seconds", "family, stage")),
         Panel(
             "Jobs at stages",

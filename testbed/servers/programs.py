@@ -36,7 +36,7 @@ def _read_receipts(videos: Sequence[Fields]) -> StageSeconds:
     seconds: StageSeconds = {}
     for video in videos:
         for receipt in video.get("stages", ()):
-            seconds.setdefault(receipt["stage"], []).append(receipt["run_seconds"])
+            seconds.setdefault(receipt["stage"], []).append(receipt["run_seconds"] + receipt.get("host_seconds", 0.0))
     return seconds
 
 

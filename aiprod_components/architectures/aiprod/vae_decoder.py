@@ -14,7 +14,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.models.tiling import count_chunks, decode_stream, tiling_in
 from aiprod_components.room import NO_ROOM
-from aiprod_components.stages.base import Progress
+from aiprod_components.stages.base import Progress, finish_here
 from aiprod_components.stages.vae_decoder import VideoDecoder
 from aiprod_components.stages.vae_room import room_of
 from aiprod_components.stages.video_file import Pixels
@@ -38,17 +38,22 @@ class VAEDecoder(VideoDecoder):
     def run(self, call: DecodeClip, progress: Progress) -> DecodedClip: ...
 
     def run(self, call: DecodeVideo | DecodeClip | EncodePart, progress: Progress) -> Video | DecodedClip | StreamPart:
-        return self._clip(call, progress) if isinstance(call, DecodeClip) else super().run(call, progress)
+        return finish_here(self.compute(call, progress))
+
+    def compute(self, call: DecodeVideo | DecodeClip | EncodePart, progress: Progress) -> Any:
+        return self._clip(call, progress) if isinstance(call, DecodeClip) else super().compute(call, progress)
 
     @torch.inference_mode()
     def _clip(self, call: DecodeClip, progress: Progress) -> DecodedClip:
-        frames = torch.cat(list(self._decode([cast(Latents, call.latents)], progress, repeated=0, overlap=0)), dim=2)
+        pieces = self._decode([cast(Latents, call.latents)], progress, repeated=0, overlap=0)
+        frames = torch.cat([piece.cpu() for piece in pieces], dim=2)
         return DecodedClip(to_bytes(frames[:, :, call.repeated :]), frames[:, :, -call.tail :].clone())
 
     def frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
         yield from (cast(DecodedClip, clip).pixels for clip in call.decoded)
         clips = [cast(Latents, clip) for clip in call.clips[len(call.decoded) :]]
-        yield from map(to_bytes, self._decode(clips, progress, repeated=call.overlap if call.decoded else 0, overlap=call.overlap))
+        pieces = self._decode(clips, progress, repeated=call.overlap if call.decoded else 0, overlap=call.overlap)
+        yield from map(Tensor.cpu, map(to_bytes, pieces))  # rounded on the device, so that only bytes are copied
 
     def _decode(
         self, latents: Sequence[Latents], progress: Progress, *, repeated: int, overlap: int
@@ -60,7 +65,7 @@ class VAEDecoder(VideoDecoder):
         done = 0
         for clip, tiling in zip(clips, tilings, strict=True):
             for frames in decode_stream(self._vae, clip.to(self._device), tiling=tiling):
-                yield frames[:, :, repeated:].cpu()
+                yield frames[:, :, repeated:]
                 repeated = max(repeated - frames.shape[2], 0)
                 done += 1
                 progress.advance(done, total)

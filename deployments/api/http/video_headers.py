@@ -40,8 +40,12 @@ def _as_header(texts: Sequence[str]) -> str:
     return header
 
 
+def _worked(receipt: StageLine) -> float:
+    return receipt["run_seconds"] + receipt.get("host_seconds", 0.0)
+
+
 def _server_timing(receipts: Sequence[StageLine], *, seconds: float) -> str:
     """A `server-timing` header in milliseconds: each step, the time that steps waited for a replica, and the whole request."""
-    steps = [f'{receipt["step"]};dur={receipt["run_seconds"] * 1000:.1f};desc="{receipt["stage"]}"' for receipt in receipts]
+    steps = [f'{receipt["step"]};dur={_worked(receipt) * 1000:.1f};desc="{receipt["stage"]}"' for receipt in receipts]
     queue = sum(receipt["queued_seconds"] for receipt in receipts)
     return ", ".join([*steps, f"queue;dur={queue * 1000:.1f}", f"total;dur={seconds * 1000:.1f}"])

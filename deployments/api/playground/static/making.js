@@ -43,15 +43,17 @@ function costsOf(video, plan) {
   return sum > 0 ? Object.fromEntries(plan.steps.map(step => [step.name, (video.cost * step.cost) / sum])) : undefined;
 }
 
+const worked = ({ run_seconds, host_seconds = 0 }) => run_seconds + host_seconds;
+
 /** The time of all steps, and the estimated cost of those that ran: a cancelled video has not used all that was planned. */
 function sumOf({ status, stages, cost }, costs) {
-  const time = stages.reduce((sum, { queued_seconds: waited, run_seconds: ran }) => sum + waited + ran, 0);
+  const time = stages.reduce((sum, receipt) => sum + receipt.queued_seconds + worked(receipt), 0);
   const used = costs ? stages.reduce((sum, { step }) => sum + costs[step], 0) : status === "completed" ? cost : undefined;
   return `${duration(time)}${used ? `, estimated cost ${priced(used)}` : ""}`;
 }
 
 function Timings({ stages, costs }) {
-  const longest = Math.max(...stages.map(({ queued_seconds, run_seconds }) => queued_seconds + run_seconds), 1e-9);
+  const longest = Math.max(...stages.map(receipt => receipt.queued_seconds + worked(receipt)), 1e-9);
   return html`
     <table class="timings">
       <caption class="away">Time${costs && " and estimated cost"} of each step</caption>
@@ -64,7 +66,9 @@ function Timings({ stages, costs }) {
     </table>`;
 }
 
-function Receipt({ receipt: { step, stage, replica, queued_seconds: waited, run_seconds: ran, cache_hit: kept, attempt }, longest, cost }) {
+function Receipt({ receipt, longest, cost }) {
+  const { step, stage, replica, queued_seconds: waited, cache_hit: kept, attempt } = receipt;
+  const ran = worked(receipt);
   const width = seconds => ({ width: `${(100 * seconds) / longest}%` });
   const about = [words(stage), kept && "from the cache", attempt > 1 && `attempt ${attempt}`].filter(Boolean).join(", ");
   return html`

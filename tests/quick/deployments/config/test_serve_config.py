@@ -64,6 +64,9 @@ def test_a_config_still_has_the_queues_and_timeouts_of_its_release(config):
         if name == "ingress":  # as many streams, and room beside them
             effective["max_ongoing_requests"] -= SPARE_CALLS
         shared = {"max_ongoing_requests"} if name in STAGES else set()  # their calls take turns
+        if name == "vae_decoder":  # it has more calls to finish
+            shared.add("graceful_shutdown_timeout_s")
+            assert effective["graceful_shutdown_timeout_s"] >= released[name]["graceful_shutdown_timeout_s"]
         same = DEFAULTS[name].keys() - shared - {"user_config", "request_router_config"}
         assert {option: effective[option] for option in same} == {option: released[name][option] for option in same}
 

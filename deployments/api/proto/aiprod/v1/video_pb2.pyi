@@ -389,7 +389,7 @@ class CurrentStep(_message.Message):
     def __init__(self, step: _Optional[str] = ..., stage: _Optional[str] = ..., done: _Optional[int] = ..., total: _Optional[int] = ...) -> None: ...
 
 class StepReceipt(_message.Message):
-    __slots__ = ("step", "stage", "replica", "queued_seconds", "run_seconds", "cache_hit", "attempt", "verdict")
+    __slots__ = ("step", "stage", "replica", "queued_seconds", "run_seconds", "cache_hit", "attempt", "verdict", "host_seconds")
     STEP_FIELD_NUMBER: _ClassVar[int]
     STAGE_FIELD_NUMBER: _ClassVar[int]
     REPLICA_FIELD_NUMBER: _ClassVar[int]
@@ -398,6 +398,7 @@ class StepReceipt(_message.Message):
     CACHE_HIT_FIELD_NUMBER: _ClassVar[int]
     ATTEMPT_FIELD_NUMBER: _ClassVar[int]
     VERDICT_FIELD_NUMBER: _ClassVar[int]
+    HOST_SECONDS_FIELD_NUMBER: _ClassVar[int]
     step: str
     stage: str
     replica: str
@@ -406,7 +407,8 @@ class StepReceipt(_message.Message):
     cache_hit: bool
     attempt: int
     verdict: Verdict
-    def __init__(self, step: _Optional[str] = ..., stage: _Optional[str] = ..., replica: _Optional[str] = ..., queued_seconds: _Optional[float] = ..., run_seconds: _Optional[float] = ..., cache_hit: _Optional[bool] = ..., attempt: _Optional[int] = ..., verdict: _Optional[_Union[Verdict, _Mapping]] = ...) -> None: ...
+    host_seconds: float
+    def __init__(self, step: _Optional[str] = ..., stage: _Optional[str] = ..., replica: _Optional[str] = ..., queued_seconds: _Optional[float] = ..., run_seconds: _Optional[float] = ..., cache_hit: _Optional[bool] = ..., attempt: _Optional[int] = ..., verdict: _Optional[_Union[Verdict, _Mapping]] = ..., host_seconds: _Optional[float] = ...) -> None: ...
 
 class Verdict(_message.Message):
     __slots__ = ("flagged", "subject", "categories", "scores", "checked")
