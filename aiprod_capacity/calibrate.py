@@ -20,7 +20,7 @@ from aiprod_capacity.pools import Pools
 from aiprod_capacity.scenario import Setting
 from aiprod_capacity.serve_config import Served
 from aiprod_capacity.simulate import simulate
-from aiprod_capacity.times import Contention, Hop, Overhead, Times
+from aiprod_capacity.times import Contention, Hop, Overhead, StageTime, Times
 from aiprod_capacity.traffic import Columns, Traffic
 from aiprod_components.calls.checks import MODERATOR
 from aiprod_components.errors import InvalidRequestError
@@ -43,6 +43,7 @@ class Receipt(BaseModel):
     stage: str
     queued_seconds: FiniteFloat
     run_seconds: FiniteFloat
+    host_seconds: FiniteFloat = 0.0
     cache_hit: bool = False
 
 
@@ -94,7 +95,7 @@ class FinishedVideo:
     @property
     def unaccounted(self) -> float:
         """Seconds besides its steps and hops."""
-        seconds = {receipt.step: receipt.queued_seconds + receipt.run_seconds for receipt in self.receipts}
+        seconds = {receipt.step: receipt.queued_seconds + receipt.run_seconds + receipt.host_seconds for receipt in self.receipts}
         ends: list[float] = []
         for task in self.graph.tasks:
             ends.append(max((ends[source] for source in task.inputs), default=0.0) + seconds.get(task.step, 0.0))
@@ -193,12 +194,16 @@ def _finished(
 
 def _stage_times(made: Sequence[FinishedVideo]) -> dict[str, dict[str, Any]]:
     samples: dict[tuple[str, str], list[Sample]] = defaultdict(list)
+    on_host: dict[tuple[str, str], list[Sample]] = defaultdict(list)
     for each in made:
         for task, receipt in each.calls:
             samples[task.family, task.stage].append(Sample(task.units, receipt.run_seconds))
+            on_host[task.family, task.stage].append(Sample(task.units, receipt.host_seconds))
     found: dict[str, dict[str, Any]] = defaultdict(dict)
     for (family, stage), calls in samples.items():
-        found[family][stage] = stage_time(calls)
+        beside = on_host[family, stage]
+        host = StageTime(points=stage_time(beside).points) if any(each.seconds for each in beside) else None
+        found[family][stage] = stage_time(calls).model_copy(update={"host": host})
     return dict(found)
 
 

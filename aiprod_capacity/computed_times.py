@@ -10,9 +10,11 @@ from aiprod_capacity.times import StageTime, Times
 from aiprod_capacity.traffic import Traffic
 from aiprod_components.errors import AiprodError
 from aiprod_components.families.base import Family
+from aiprod_components.stage_table import HOST_CALLS
 from deployments.jobs.work import graph_of
 
 Key = tuple[str, str]  # family and stage
+HOST_CORES = 8  # beside a card, which the calls on its host share
 
 
 def completed(times: Times, traffic: Traffic, families: Mapping[str, Family], pools: Pools) -> Times:
@@ -21,6 +23,7 @@ def completed(times: Times, traffic: Traffic, families: Mapping[str, Family], po
     Raises InvalidRequestError naming the class that the server would refuse.
     """
     found = defaultdict[Key, dict[float, float]](dict)
+    on_host = defaultdict[Key, dict[float, float]](dict)
     for plan in plans_of(traffic, families):
         tasks = {task.step: task for task in graph_of(plan).tasks if task.units}  # one of two transformers may have no step
         missing = {task.step: card for task in tasks.values() if (card := _card_for(task.family, task.stage, times, pools)) is not None}
@@ -37,11 +40,15 @@ def completed(times: Times, traffic: Traffic, families: Mapping[str, Family], po
             # Times are divided by the pool's speed, which is here that of its card already.
             seconds = steps[name].seconds(card) * pools.of(task.stage).speed
             found[task.family, task.stage][task.units] = seconds
+            if cpu_seconds := steps[name].host_cpu_seconds:
+                on_host[task.family, task.stage][task.units] = cpu_seconds * HOST_CALLS / HOST_CORES
     if not found:
         return times
     stages = {family: dict(own) for family, own in times.stages.items()}
     for (family, stage), points in found.items():
-        stages.setdefault(family, {})[stage] = StageTime(points=tuple(sorted(points.items())))
+        beside = on_host[family, stage]
+        host = StageTime(points=tuple(sorted(beside.items()))) if beside else None
+        stages.setdefault(family, {})[stage] = StageTime(points=tuple(sorted(points.items())), host=host)
     names = ", ".join(".".join(key) for key in found)
     return times.model_copy(update={"stages": stages, "source": f"{times.source}; computed for {names}"})
 

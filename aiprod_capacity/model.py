@@ -45,6 +45,7 @@ class Visit:
     """A step of a job: index of its line, duration on a device of its own, indices of the visits before it, and time to send the call.
 
     Between its sampler `steps` others may take a turn. Calls of one `kind` can take a step together, and then pay its share `shared` once.
+    For `host` seconds more, the call keeps its place in the replica, but not the device.
     """
 
     line: int
@@ -55,6 +56,7 @@ class Visit:
     steps: int = 1
     kind: Hashable = None
     shared: float = 0.0
+    host: float = 0.0
 
 
 @dataclass(frozen=True)

@@ -30,14 +30,20 @@ from aiprod_components.stages.vae_room import room_alone, room_of
 from aiprod_components.tensors import TensorTree
 from aiprod_components.values import Video, VideoShape
 
+HOST_CPU_SECONDS = 0.06e-6  # for a pixel, from frames to stored files with the default encoder (docs/encoding.md)
+
 
 @dataclass(frozen=True)
 class StageNeeds:
-    """What a stage needs: bytes of its weights, the most bytes at a time (with them), and its operations with their number."""
+    """What a stage needs: bytes of its weights, the most bytes at a time (with them), and its operations with their number.
+
+    `host_cpu_seconds` are spent beside the card, on encoding and storing frames.
+    """
 
     weights: int
     peak: int
     operations: Mapping[Operation, float] = field(default_factory=dict[Operation, float])
+    host_cpu_seconds: float = 0.0
 
     @property
     def working(self) -> int:
@@ -65,7 +71,8 @@ class StageNeeds:
         """Return the needs of two calls to one stage, one after the other."""
         operations = Counter(dict(self.operations))
         operations.update(dict(other.operations))
-        return StageNeeds(max(self.weights, other.weights), max(self.peak, other.peak), operations)
+        host = self.host_cpu_seconds + other.host_cpu_seconds
+        return StageNeeds(max(self.weights, other.weights), max(self.peak, other.peak), operations, host)
 
 
 class Rehearsal:
@@ -176,7 +183,8 @@ def rehearse(family: Family, call: Call[Any]) -> tuple[StageNeeds, Any]:
     weights = loras + (loaded if short.stage == call.stage else _prepare(family, call.stage)[1]).weights
     placed_loras = min(loras, max(meter.taken - loaded.weights, 0))  # they count as weights
     working = meter.peak - loaded.weights - placed_loras
-    return StageNeeds(weights, weights + working, operations), made
+    pixels = call.video.num_frames * call.video.height * call.video.width if isinstance(call, DecodeVideo) else 0
+    return StageNeeds(weights, weights + working, operations, pixels * HOST_CPU_SECONDS), made
 
 
 def _sample(stage: SteppedStage[Any, Any, Any], call: Call[Any], meter: Meter) -> tuple[Any, Mapping[Operation, float]]:

@@ -44,11 +44,12 @@ class Call:
 
 @dataclass(slots=True, eq=False)
 class Replica:
-    """A replica with the calls that it has accepted."""
+    """A replica with the calls that need its device. `accepted` also counts those on its host."""
 
     number: int
     calls: list[Call] = field(default_factory=list[Call])
     turn: "Turn | None" = None
+    accepted: int = 0
 
 
 @dataclass(slots=True, eq=False)
@@ -79,9 +80,13 @@ class Replicas:
         if self._full == self._count:
             self._unaccepted.append(call)
             return
-        while len((replica := self._emptier_of_two()).calls) == self._line.accepts:
+        while (replica := self._emptier_of_two()).accepted == self._line.accepts:
             pass
         self._accept(call, replica, now)
+        self._wake(replica, now)
+
+    def _wake(self, replica: Replica, now: float) -> None:
+        """Let a replica choose among its calls as soon as it can."""
         if (turn := replica.turn) is None:
             self._occupied[replica.number] = replica
             self._go_on(replica, now)
@@ -93,7 +98,11 @@ class Replicas:
         if (replica := call.replica) is None:
             self._unaccepted.remove(call)
             return
-        self._release(call, replica, now)
+        if not call.left:
+            self._leave_host(call, replica, now)
+            return
+        replica.calls.remove(call)
+        self._release(replica, now)
         if (turn := replica.turn) is not None and call in turn.calls:
             self._stop(turn, self._steps_done(turn, now), now)
             self._go_on(replica, now)
@@ -101,7 +110,7 @@ class Replicas:
     def resize(self, count: int, now: float) -> None:
         """Send calls to so many replicas from now on. The others finish those that they have."""
         self._count = count
-        self._full = sum(len(each.calls) == self._line.accepts for each in self._occupied.values() if each.number < count)
+        self._full = sum(each.accepted == self._line.accepts for each in self._occupied.values() if each.number < count)
         while self._unaccepted and self._full < count:
             self.send(self._unaccepted.popleft(), now)
 
@@ -116,24 +125,26 @@ class Replicas:
         one, other = self._occupied.get(first), self._occupied.get(second)
         if one is None or other is None:
             return Replica(first if one is None else second)
-        return one if len(one.calls) <= len(other.calls) else other
+        return one if one.accepted <= other.accepted else other
 
     def _accept(self, call: Call, replica: Replica, now: float) -> None:
         call.replica, call.since = replica, now
         replica.calls.append(call)
-        self._full += len(replica.calls) == self._line.accepts
+        replica.accepted += 1
+        self._full += replica.accepted == self._line.accepts
 
-    def _release(self, call: Call, replica: Replica, now: float) -> None:
-        replica.calls.remove(call)
+    def _release(self, replica: Replica, now: float) -> None:
+        replica.accepted -= 1
         if replica.number < self._count:
-            self._full -= len(replica.calls) + 1 == self._line.accepts
+            self._full -= replica.accepted + 1 == self._line.accepts
             if self._unaccepted:
                 self._accept(self._unaccepted.popleft(), replica, now)
 
     def _go_on(self, replica: Replica, now: float) -> None:
         """Begin the next turn. It has as many steps as would be chosen one by one, until another call comes."""
         if not (calls := replica.calls):
-            del self._occupied[replica.number]
+            if not replica.accepted:
+                del self._occupied[replica.number]
             return
         first = calls[0]
         together, steps, seconds = [first], first.left, first.step_seconds
@@ -168,7 +179,23 @@ class Replicas:
             return  # it was cut short
         self._stop(turn, turn.steps, now)
         for call in turn.calls:
-            if not call.left:
-                self._release(call, turn.replica, now)
+            if call.left:
+                continue
+            turn.replica.calls.remove(call)
+            if call.visit.host:
+                call.worked += call.visit.host
+                self.clock.delay(call.visit.host, now, self._finish, call)
+            else:
+                self._release(turn.replica, now)
                 self._answer(call, now)
         self._go_on(turn.replica, now)
+
+    def _finish(self, call: Call, now: float) -> None:
+        if call.replica is not None:  # else it was cancelled
+            self._leave_host(call, call.replica, now)
+            self._answer(call, now)
+
+    def _leave_host(self, call: Call, replica: Replica, now: float) -> None:
+        call.replica = None
+        self._release(replica, now)
+        self._wake(replica, now)

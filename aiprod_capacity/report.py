@@ -99,7 +99,7 @@ def sizes_of(plan: Plan) -> Sizes:
     for graph, job in zip(setting.graphs, model.jobs, strict=True):
         for task, visit in zip(graph.tasks, job, strict=True):
             key = task.family, task.stage
-            seconds[key] = max(seconds[key], visit.seconds)
+            seconds[key] = max(seconds[key], visit.seconds + visit.host)
         for key in visits:
             visits[key] = max(visits[key], sum((task.family, task.stage) == key for task in graph.tasks))
     replicas = dict(zip(setting.deployments, plan.replicas, strict=True))

@@ -101,7 +101,7 @@ class Setting:
         shared = min(steps * time.seconds_per_batch / seconds, 1.0) if kind and seconds else 0.0
         line = self.deployments.index((task.family, task.stage))
         hop, speed = self.times.hop.of(task.input_bytes), self.pools.of(task.stage).speed
-        return Visit(line, seconds / speed, time.spread, task.inputs, hop, steps, kind, shared)
+        return Visit(line, seconds / speed, time.spread, task.inputs, hop, steps, kind, shared, time.host_seconds(task.units))
 
     @property
     def _family_numbers(self) -> tuple[int, ...]:
@@ -115,7 +115,8 @@ class Setting:
             times = [self.times.of(task.family, task.stage) for task in graph.tasks]
             takes = [time.seconds(task.units) / kind.speed for time, task in zip(times, graph.tasks, strict=True)]
             deviation = math.hypot(*(seconds * time.spread for seconds, time in zip(takes, times, strict=True)))
-            return Visit(0, sum(takes), deviation / sum(takes))
+            host = sum(time.host_seconds(task.units) for time, task in zip(times, graph.tasks, strict=True))
+            return Visit(0, sum(takes), deviation / sum(takes), hop=host)  # like a hop, it delays this video and no other
 
         jobs = tuple((visit(graph),) for graph in self.graphs)
         return Model((Line("monolith"),), jobs, (0,) * len(jobs), self.times.overhead, seed=self.traffic.seed)
@@ -130,8 +131,10 @@ def work_of(model: Model, columns: Columns) -> list[float]:
     """Return the seconds of work for each line. Cancelled jobs count up to their cancellation, as if they never waited.
 
     Steps count as in the largest batch, so no fewer replicas can do this work.
+    The host's seconds count where they fill all places of a replica.
     """
     work = [0.0] * len(model.lines)
+    places = [0.0] * len(model.lines)
     for kind, visits in enumerate(model.jobs):
         here = columns.kind == kind
         left = (columns.cancelled_at - columns.at)[here] - model.overhead.before - model.overhead.held
@@ -140,8 +143,9 @@ def work_of(model: Model, columns: Columns) -> list[float]:
         ends: list[float] = []
         for visit in visits:
             begin = max((ends[source] for source in visit.inputs), default=0.0) + visit.hop
-            ends.append(begin + visit.seconds)
+            ends.append(begin + visit.seconds + visit.host)
             line = model.lines[visit.line]
             alone = whole * visit.seconds + float(np.clip(cancelled - begin, 0.0, visit.seconds).sum())
             work[visit.line] += alone * (1 - visit.shared + visit.shared / min(line.batch, line.accepts))
-    return work
+            places[visit.line] += whole * (visit.seconds + visit.host) / line.accepts
+    return list(map(max, work, places))

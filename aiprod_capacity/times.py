@@ -23,6 +23,7 @@ class StageTime(Strict):
 
     Beyond the points, time is proportional to the units. `spread` is the standard deviation of the logarithm of a call's duration.
     `seconds_per_batch` is the part of each sampler step that requests pay once when they take it together; with 0, batches gain nothing.
+    `host` is the time of the call's work beside the device, such as encoding.
     """
 
     seconds_per_unit: Seconds = 0.0
@@ -30,6 +31,7 @@ class StageTime(Strict):
     seconds_per_batch: Seconds = 0.0
     points: tuple[tuple[Amount, Amount], ...] = ()
     spread: float = Field(default=0.0, ge=0, le=3)
+    host: "StageTime | None" = None
 
     @model_validator(mode="after")
     def _takes_time(self) -> "StageTime":
@@ -45,6 +47,9 @@ class StageTime(Strict):
         amounts, seconds = zip(*self.points, strict=True)
         nearest = min(max(units, amounts[0]), amounts[-1])
         return float(np.interp(nearest, amounts, seconds)) * units / nearest
+
+    def host_seconds(self, units: float) -> float:
+        return 0.0 if self.host is None else self.host.seconds(units)
 
 
 class Hop(Strict):
