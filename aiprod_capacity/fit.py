@@ -1,7 +1,7 @@
 """what the stages need -> the cards that they fit on, and what helps where one does not fit"""
 
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from functools import reduce
 from itertools import combinations
 from typing import Any
@@ -13,8 +13,8 @@ from aiprod_capacity.rehearsal import Rehearsal, StageNeeds
 from aiprod_components.calls import SampleRest
 from aiprod_components.families.base import Family
 from aiprod_components.families.options import GROUP, Saving
-from aiprod_components.families.weight_sizes import resident_shares
-from aiprod_components.room import NO_ROOM
+from aiprod_components.families.weight_sizes import added_by_stage, loras_on_card, loras_on_host, resident_shares
+from aiprod_components.room import NO_ROOM, room_in_shared_process
 from aiprod_components.stage_table import OFFLOADED
 from aiprod_components.stages import stages_of
 
@@ -32,6 +32,7 @@ class StageFit:
     """What a stage needs, whether it fits on the card, the known cards that it fits on, and what makes it fit.
 
     `peak` is the most bytes on the card, and `main_memory` what offloading takes beside it.
+    `loras` are kept on the card beside the peak, as far as it has room.
     """
 
     stage: str
@@ -41,6 +42,23 @@ class StageFit:
     fits: bool
     cards: tuple[str, ...]
     ways_out: tuple[str, ...]
+    loras: float
+
+
+@dataclass(frozen=True)
+class ProcessFit:
+    """The bytes that all stages need in one process, which loads equal networks once.
+
+    `peak` has all `weights` on the card. If that does not fit, the process `moves` them.
+    `main_memory` has offloaded weights, the copies of those that move, and `host_loras`.
+    """
+
+    weights: float
+    peak: float
+    moves: bool
+    loras: float
+    host_loras: float
+    main_memory: float
 
 
 def fit(rehearsal: Rehearsal, family: Family, card: CardKind) -> list[StageFit]:
@@ -52,9 +70,32 @@ def fit(rehearsal: Rehearsal, family: Family, card: CardKind) -> list[StageFit]:
         least = peak if CARDS[0].fits(peak) else memory_of(family, stage, rehearsal.needs_in(NO_ROOM, stage))[0]
         cards = tuple(each.name for each in CARDS if each.fits(least))
         ways_out = () if card.fits(peak) else tuple(_ways_out(stage, needs, rehearsal, family, card))
-        return StageFit(stage, needs, peak, main_memory, card.fits(peak), cards, ways_out)
+        return StageFit(stage, needs, peak, main_memory, card.fits(peak), cards, ways_out, loras_on_card(family, stage))
 
     return [fitted(stage, needs) for stage, needs in rehearsal.stages.items()]
+
+
+def fit_together(rehearsal: Rehearsal, family: Family, card: CardKind) -> ProcessFit:
+    """Return what a shared process needs on the card, and beside it."""
+    stages = rehearsal.stages
+    added = added_by_stage(family, stages)
+    resident = resident_shares(family)
+    weights = sum(added[stage] * resident.get(stage, 1) * needs.weights for stage, needs in stages.items())
+    working = max(needs.working for needs in stages.values())
+    if card.fits(weights) and not card.fits(weights + working):  # a VAE takes smaller tiles here
+        room = room_in_shared_process(card.memory_gb * 1e9, weights=weights, own=stages["vae_decoder"].weights)
+        working = max(rehearsal.needs_in(room, stage).working for stage in stages)
+    moves = not card.fits(weights + working)
+    offloaded = sum(added[stage] * memory_of(family, stage, needs)[1] for stage, needs in stages.items())
+    host_loras = loras_on_host(family)
+    return ProcessFit(
+        weights=weights,
+        peak=weights + working,
+        moves=moves,
+        loras=sum(added[stage] * loras_on_card(family, stage) for stage in stages),
+        host_loras=host_loras,
+        main_memory=offloaded + moves * weights + host_loras,
+    )
 
 
 def memory_of(family: Family, stage: str, needs: StageNeeds) -> tuple[float, float]:
@@ -92,6 +133,11 @@ def _savings_of(family: Family) -> list[Saving]:
     return [*family.options.savings(), *[SPLIT] * can_split, *[OFFLOAD] * family.options.can_offload]
 
 
+def describe_together(together: ProcessFit) -> dict[str, Any]:
+    sizes = {f"{name}_gb": round(size / 1e9, 3) for name, size in asdict(together).items() if name != "moves"}
+    return sizes | {"moves": together.moves}
+
+
 def describe(fits: list[StageFit], card: CardKind) -> list[dict[str, Any]]:
     """Return the stages as JSON; seconds are null where the card's speed is not known."""
     return [
@@ -100,6 +146,7 @@ def describe(fits: list[StageFit], card: CardKind) -> list[dict[str, Any]]:
             "weights_gb": round(each.needs.weights / 1e9, 3),
             "peak_gb": round(each.peak / 1e9, 3),
             "main_memory_gb": round(each.main_memory / 1e9, 3),
+            "loras_gb": round(each.loras / 1e9, 3),
             "tflop": round(each.needs.flops / 1e12, 4),
             "moved_gb": round(each.needs.moved / 1e9, 3),
             "launches": round(each.needs.launches),

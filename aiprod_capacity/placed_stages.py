@@ -1,14 +1,14 @@
 """a serve config -> its stages on GPUs, with the weights that the headers of their files tell -> those that share a card"""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import product
 from typing import Any
 
 from aiprod_capacity.cards import CardKind
 from aiprod_capacity.main_memory import offloaded_bytes
 from aiprod_components.families.base import Family
-from aiprod_components.families.weight_sizes import resident_shares, stored_shares, weight_bytes
+from aiprod_components.families.weight_sizes import added_shares, resident_shares, stored_shares, weight_bytes
 from aiprod_components.stages import stages_of
 from deployments.config.defaults import FAMILY_BUILDER, SHARED_BUILDER
 from deployments.config.serve_config import applications_of
@@ -21,7 +21,8 @@ class PlacedStage:
 
     `gpus` is what a replica asks for, and `replicas` how many may share a card. `ranks` share the work of one replica.
     `is_certain`: whether it starts with the server and keeps all its weights on the card while it computes. `shared` names its shared
-    process, in which one stage computes at a time and the others' weights make room.
+    process, in which one stage computes at a time and the others' weights make room. `added` is the share of its weights
+    that no earlier stage of that process has.
     """
 
     family: str
@@ -33,6 +34,7 @@ class PlacedStage:
     ranks: int
     is_certain: bool
     shared: str | None = None
+    added: float = 1.0
 
     @property
     def name(self) -> str:
@@ -56,8 +58,11 @@ def find_placed_stages(config: Mapping[str, Any], families: Sequence[Family]) ->
             placed += _place(by_name[application["args"]["name"]], [deployment["name"]], deployment)
     for application in applications_of(SHARED_BUILDER, config):
         args = SharedArgs.model_validate(application["args"])
+        process: list[PlacedStage] = []
         for deployment, family in product(application.get("deployments") or (), (by_name[each.name] for each in args.families)):
-            placed += _place(family, args.stages_of(family), deployment, shared=application["name"])
+            process += _place(family, args.stages_of(family), deployment, shared=application["name"])
+        shares = added_shares([(by_name[each.family], each.stage) for each in process])
+        placed += [replace(each, added=added) for each, added in zip(process, shares, strict=True)]
     return placed
 
 
@@ -117,10 +122,10 @@ def _at_once(placed: Sequence[PlacedStage]) -> list[list[PlacedStage]]:
 
 def main_memory_of(placed: Sequence[PlacedStage], card: CardKind) -> tuple[float, float]:
     """Return the least and the most bytes of main memory that weights take: offloaded ones, and idle ones of a shared process."""
-    least = sum(each.replicas * each.weights for each in placed if each.resident < 1)
-    most = sum(each.replicas * offloaded_bytes(each.stage, each.weights) for each in placed if each.resident < 1)
+    least = sum(each.replicas * each.added * each.weights for each in placed if each.resident < 1)
+    most = sum(each.replicas * offloaded_bytes(each.stage, each.added * each.weights) for each in placed if each.resident < 1)
     for process in {each.shared for each in placed} - {None}:
-        moving = sum(each.weights for each in placed if each.shared == process and each.resident == 1)
+        moving = sum(each.added * each.weights for each in placed if each.shared == process and each.resident == 1)
         if not card.fits(moving):
             least, most = least + max(moving - card.memory_gb * 1e9, 0), most + moving
     return least, most

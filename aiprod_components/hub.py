@@ -76,6 +76,18 @@ class HubName:
             raise CheckpointError(f"{self.repository} has no {self.path or 'files'}; see its page on the hub for those that it has")
         return own
 
+    def weight_hashes(self, folder: str) -> dict[str, str]:
+        """Return the hub's hash of each file of weights in a folder; nothing where the cache has no list."""
+        from huggingface_hub import get_cached_repo_tree
+        from huggingface_hub.errors import CachedRepoTreeNotFoundError
+
+        try:
+            tree = get_cached_repo_tree(self.repository, revision=self.commit)
+        except CachedRepoTreeNotFoundError:
+            return {}
+        hashes = {PurePosixPath(file.path): file.blob_id for file in tree if file.path.endswith(WEIGHTS)}
+        return {path.name: each for path, each in hashes.items() if path.parent == PurePosixPath(self.path, folder)}
+
     def fetch(self, files: Collection[str]) -> Path:
         """Fetch those of these files that are not here, and return the place of `path`."""
         if missing := [file for file in files if not (self.place / file).is_file()]:

@@ -22,7 +22,7 @@ from aiprod_capacity.cards import CardKind
 from aiprod_cli.serving.server_setup import CONFIG, ServerError, child_environment
 from aiprod_components.families.base import Family
 from aiprod_components.families.options import FLOAT8, GROUP, IN_FLOAT8, PRODUCTS
-from aiprod_components.families.weight_sizes import weight_bytes
+from aiprod_components.families.weight_sizes import added_by_stage, weight_bytes
 from aiprod_components.models.tile_choice import WORKSPACE
 from aiprod_components.room import room_in_pool
 from aiprod_components.stage_table import OFFLOADED, SAMPLING
@@ -71,11 +71,18 @@ class Needs:
     """The bytes of a family's stages: their `weights` without options, and what they need besides, where that is known.
 
     Stages that lack their weights idle, and are left out. `in_float8` is the share of its weights that float8 leaves of each.
+    `added` is the share that each adds to a process which has the stages before it.
     """
 
     weights: Mapping[str, float]
     working: Mapping[str, float] = field(default_factory=dict[str, float])
     in_float8: Mapping[str, float] = field(default_factory=lambda: IN_FLOAT8)
+    added: Mapping[str, float] = field(default_factory=dict[str, float])
+
+    @property
+    def in_one_process(self) -> float:
+        """The weights of all stages, with equal networks counted once."""
+        return sum(size * self.added.get(stage, 1) for stage, size in self.weights.items())
 
     def with_options(self, options: Mapping[str, Any]) -> "Needs":
         """Return what the stages have on a GPU with these options."""
@@ -85,7 +92,7 @@ class Needs:
             working |= {"denoiser_2": working["denoiser"]} if "denoiser" in working else {}
             in_float8["denoiser_2"] = in_float8.get("denoiser", 1)
         shares = OFFLOADED if "offload" in options else in_float8 if "precision" in options else NOTHING
-        return Needs({stage: size * shares.get(stage, 1) for stage, size in weights.items()}, working)
+        return Needs({stage: size * shares.get(stage, 1) for stage, size in weights.items()}, working, added=self.added)
 
     def in_pools(self, stages: Sequence[str], card: CardKind) -> float:
         """Return what these pools need on one card, where a VAE's tiles grow into its share of what the weights leave."""
@@ -149,9 +156,11 @@ def make_config(
     placement, batch = Placement(), MOST_TOGETHER
     if cards:
         loaded = [stage for stage in stages_of(family) if stage not in family.missing_weights]
-        needs = Needs({stage: sizes.get(stage) or weight_bytes(family, stage) for stage in loaded}, working, family.float8_shares)
+        sizes = {stage: sizes.get(stage) or weight_bytes(family, stage) for stage in loaded}
+        needs = Needs(sizes, working, family.float8_shares, added_by_stage(family, loaded))
         card, savings = min(cards, key=lambda card: card.memory_gb), _savings(family, more, cards)
-        found = place_in_one_process(needs, card, savings, main_memory=0 if card.name.startswith(APPLE) else main_memory / len(cards))
+        for_copies = 0 if card.name.startswith(APPLE) else main_memory / len(cards)
+        found = place_in_one_process(needs, card, savings, main_memory=for_copies)
         if not is_shared:
             pooled = place_in_pools(needs, cards, savings, is_distilled=family.is_distilled)
             is_shared = not pools and found is not None and (pooled is None or found.cost < pooled.cost)
@@ -243,7 +252,8 @@ def place_in_one_process(
     """
     for options in savings:
         each, size = needs.with_options(options), card.memory_gb * 1e9
-        total, largest = sum(each.weights.values()), max((each.of([stage]) for stage in each.weights), default=0)
+        total = each.in_one_process
+        largest = max((each.of([stage]) for stage in each.weights), default=0)
         if card.fits(total + max(each.working.values(), default=WORKING * size)):
             return Placement(options)
         if card.fits(largest + (0 if each.working else WORKING_ALONE * size)) and total <= main_memory:

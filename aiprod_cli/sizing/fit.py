@@ -47,7 +47,7 @@ def fit(
         way_out = f"leave /{pipeline} out"
         raise InvalidRequestError(f"pipeline {pipeline} needs {WITH_MEDIA[pipeline]}, and a rehearsal has none; {way_out}", field="model")
     with err.status("rehearsing without weights"):
-        from aiprod_capacity.fit import describe
+        from aiprod_capacity.fit import describe, describe_together, fit_together
         from aiprod_capacity.fit import fit as fit_stages
         from aiprod_capacity.rehearsal import Rehearsal
         from aiprod_capacity.requests import PROMPT, grey_picture
@@ -60,6 +60,7 @@ def fit(
         asked = understand(PROMPT, VideoSettings(model=named, seed=0, **given), family=family)
         rehearsal = Rehearsal(family, asked.plan, kind)
         fits = fit_stages(rehearsal, family, kind)
+        together = fit_together(rehearsal, family, kind)
     lacking = [each.stage for each in fits if not each.fits]
     report: dict[str, Any] = {
         "family": family.title,
@@ -67,6 +68,7 @@ def fit(
         "video": asked.request.video.describe() if asked.request.has_pictures else "sound alone",
         "card": {"name": kind.name, "memory_gb": kind.memory_gb},
         "stages": describe(fits, kind),
+        "shared_process": describe_together(together),
     }
     try:
         if save is not None:
@@ -133,11 +135,23 @@ def _print(report: dict[str, Any]) -> None:
             console.say(f"{stage['stage']} does not fit on {card['name']}: {ways}")
     if main_memory := sum(stage["main_memory_gb"] for stage in report["stages"]):
         console.say(f"offloading takes {format_bytes(1e9 * main_memory)} of main memory")
+    _print_together(report["shared_process"], console)
     console.say(f"{report['family']}; {report['pipeline']}, {report['video']}")
     if report["stages"][0]["seconds"] is not None:
         console.say(f"times are computed from the data sheet of {card['name']}, not measured")
     if "saved" in report:
         console.say(f"written: {report['saved']}")
+
+
+def _print_together(together: dict[str, Any], console: Terminal) -> None:
+    def size(name: str) -> str:
+        return format_bytes(1e9 * together[f"{name}_gb"])
+
+    place = "take turns on the card" if together["moves"] else f"stay on the card, at most {size('peak')}"
+    beside = f", with {size('main_memory')} of main memory" if together["main_memory_gb"] else ""
+    console.say(f"in one process {size('weights')} of weights {place}{beside}")
+    if together["loras_gb"] or together["host_loras_gb"]:
+        console.say(f"LoRAs keep up to {size('loras')} of free GPU memory, and {size('host_loras')} of main memory")
 
 
 def _count(amount: float) -> str:

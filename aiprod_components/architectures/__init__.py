@@ -18,7 +18,7 @@ from aiprod_components.architectures.hf.folder import read_json
 from aiprod_components.architectures.hf.hub_folder import INDEX, open_folder, title_of
 from aiprod_components.catalogue import CATALOGUE, Published, or_default, short_name
 from aiprod_components.errors import ConfigError, UnknownModelError
-from aiprod_components.families.architecture import EXTRAS, Architecture, Lazy
+from aiprod_components.families.architecture import EXTRAS, LORA_BUDGETS, Architecture, Lazy
 from aiprod_components.families.base import FLOW, HELPERS, REFINING, Family
 from aiprod_components.hub import fetch_headers, fetch_model, find_name, is_named, pinned
 from aiprod_components.media.encoding import ENCODING_ARGS, Encoding
@@ -33,7 +33,7 @@ ADDED = "AIPROD_ARCHITECTURE"  # names the record of one more, which has no opti
 
 NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,62}")
 ON_THE_HUB = (
-    *(key for key in EXTRAS if key not in ("watermark", "flow_estimator", *ENCODING_ARGS)),
+    *(key for key in EXTRAS if key not in ("watermark", "flow_estimator", *LORA_BUDGETS, *ENCODING_ARGS)),
     *(key for each in ARCHITECTURES.values() for key in each.options.on_the_hub),
 )
 RESERVED = ("api",)  # the application of the API
@@ -55,6 +55,7 @@ def make_family(name: str, **args: Any) -> Family:
     if "reward" in given and "reward" not in architecture.stages:
         raise ConfigError(f"reward chooses between drafts, and {name} makes none; leave it out")
     family = _with_helpers(replace(family, watermark=given.get("watermark"), encoding=encoding), given)
+    family = replace(family, **{key: given[key] for key in LORA_BUDGETS if key in given})
     family = _with_flow(family, given.get("flow_estimator"))
     missing = family.missing_for(REFINING)
     warnings = [family.warning, f"pipelines that refine are off: they need {missing}" if missing else None]

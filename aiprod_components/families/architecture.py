@@ -18,8 +18,10 @@ if TYPE_CHECKING:
 F = TypeVar("F")
 T = TypeVar("T")
 
+LORA_BUDGETS = ("lora_gpu_bytes", "lora_host_bytes")
 # What an operator can add to any family, beside the options of its architecture.
 EXTRAS = (
+    *LORA_BUDGETS,
     *("weights", "loras", "prompt_enhancer", "depth_estimator", "pose_estimator", "flow_estimator", "reward", "watermark"),
     *ENCODING_ARGS,
 )
@@ -49,6 +51,7 @@ class StageCode:
     exists    whether a family has the stage
     batches   whether requests of one shape share its sampler steps
     shards    whether several GPUs can share the work of one request
+    form      what it changes in its networks for good; only stages of equal form share a network
     """
 
     code: str | Callable[..., Any]
@@ -56,6 +59,7 @@ class StageCode:
     exists: Callable[[Any], bool] = lambda family: True
     batches: bool = False
     shards: bool = False
+    form: Callable[[Any], object] = lambda family: None
 
     def load(self) -> Callable[..., Any]:
         return resolve_name(self.code) if isinstance(self.code, str) else self.code

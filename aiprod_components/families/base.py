@@ -18,6 +18,7 @@ from aiprod_components.diffusion.schedulers import TokenShift
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.architecture import Architecture
 from aiprod_components.families.components import Description
+from aiprod_components.families.content import Content
 from aiprod_components.families.fingerprint import files_below, sample_of_file
 from aiprod_components.families.lora_names import noise_in_name
 from aiprod_components.families.loras import COMPONENTS, LoraFile, Shapes, by_control, describe_lora, stamp_of
@@ -186,6 +187,8 @@ class Family:
     has_flat_world: bool = False  # whether its videos show flat things on a ground, whose depth and poses are found without a model
     reward: Path | None = None  # a folder of VideoReward; None: the network `reward` of the weights scores drafts, if they have it
     lora_folder: Path | None = None  # NAME.safetensors in PEFT's or diffusers' format
+    lora_gpu_bytes: int = 2_000_000_000  # of the LoRAs that each transformer keeps on its device
+    lora_host_bytes: int = 4_000_000_000  # of those that each process keeps in main memory
     watermark: str | None = None  # a name that `make_watermark` knows; None: no watermark
     encoding: Encoding = field(default_factory=Encoding)
     has_one_size: bool = False  # whether it makes only frames as large as those of `video`
@@ -244,6 +247,12 @@ class Family:
     def count_weights(self, name: str) -> int:
         """Count the numbers in a network's weights, by the headers of its files."""
         return sum(map(math.prod, self.describe(name, self.folder_of(name)).shapes.values()))
+
+    def content_of(self, name: str) -> Content:
+        """Return what a network is made of, without fetching or reading its weights."""
+        if (folder := self.folder_of(name)) is None:
+            return Content((RANDOM, self.name))
+        return Content(self.describe(name, folder).config, (self.file_of(name, folder),))
 
     def quantized_bytes(self, name: str) -> int | None:
         """Return the size of a network that stays quantized in memory, or None."""

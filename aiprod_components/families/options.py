@@ -55,6 +55,10 @@ class Options:
     def changed(self, **options: Any) -> Self:
         return replace(self, **options)
 
+    def of_network(self, name: str) -> object:
+        """Return the options that a loaded network depends on. Models share it only where they agree."""
+        return self
+
     def savings(self) -> list[Saving]:
         """Return the options with which a family would take less memory than it does. No two help the same stage."""
         return []

@@ -1,18 +1,98 @@
-"""Add up the bytes of a stage's weights without loading them."""
+"""Add up the bytes of stages' weights without loading them, and find those that stages share."""
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
 
 from aiprod_components.families.base import Family
 from aiprod_components.families.options import FLOAT8, GROUP, PRODUCTS
-from aiprod_components.stage_table import OFFLOADED
+from aiprod_components.families.trained_loras import published
+from aiprod_components.stage_table import OFFLOADED, SAMPLING
 
 BYTES = 2  # of a weight in bfloat16
 
 
+@dataclass(frozen=True, eq=False)
+class StageNetwork:
+    """A network as a stage of a family loads it."""
+
+    family: Family
+    stage: str
+    name: str
+
+    def equals(self, other: object, *, is_exact: bool) -> bool:
+        """Return whether one loaded network serves for both. `is_exact` is as for `Content.equals`."""
+        if not isinstance(other, StageNetwork) or self.name != other.name or self._form() != other._form():
+            return False
+        if self._origin() == other._origin():
+            return True
+        return self.family.content_of(self.name).equals(other.family.content_of(self.name), is_exact=is_exact)
+
+    def _form(self) -> object:
+        architecture = self.family.architecture
+        form = architecture.stages[self.stage].form(self.family)
+        return architecture.name, form, self.family.options.of_network(self.name)
+
+    def _origin(self) -> object:
+        return self.family.name, self.family.options, self.family.folder_of(self.name)
+
+    def weight_bytes(self) -> int:
+        """Return its bytes in bfloat16, unless it is quantized."""
+        return self.family.quantized_bytes(self.name) or BYTES * self.family.count_weights(self.name)
+
+    def resident_bytes(self) -> float:
+        return self.weight_bytes() * _resident_factor(self.family, self.stage)
+
+
+def networks_in(family: Family, stage: str) -> list[StageNetwork]:
+    """Return the networks that a stage loads; of a model whose folder is not here, the required one."""
+    names = () if stage in family.missing_weights else family.networks_of(stage)
+    return [StageNetwork(family, stage, name) for name in list(filter(family.has, names)) or names[:1]]
+
+
 def weight_bytes(family: Family, stage: str) -> int:
     """Add up a stage's weights in bfloat16, unless they are quantized."""
-    networks = [name for name in family.networks_of(stage) if family.has(name)]
-    return sum(family.quantized_bytes(name) or BYTES * family.count_weights(name) for name in networks)
+    names = filter(family.has, family.networks_of(stage))
+    return sum(StageNetwork(family, stage, name).weight_bytes() for name in names)
+
+
+def added_shares(process: Sequence[tuple[Family, str]]) -> list[float]:
+    """Return for each stage of one process the share of its weights that no earlier stage has loaded."""
+    loaded: list[StageNetwork] = []
+    shares: list[float] = []
+    for family, stage in process:
+        networks = networks_in(family, stage)
+        new = [each for each in networks if not any(each.equals(old, is_exact=False) for old in loaded)]
+        loaded += new
+        if len(new) == len(networks):
+            shares.append(1.0)
+        else:
+            added = sum(each.weight_bytes() for each in new)
+            shares.append(added and added / weight_bytes(family, stage))
+    return shares
+
+
+def added_by_stage(family: Family, stages: Collection[str]) -> dict[str, float]:
+    """Return `added_shares` for a process with these stages of one family."""
+    return dict(zip(stages, added_shares([(family, stage) for stage in stages]), strict=True))
+
+
+def loras_on_card(family: Family, stage: str) -> int:
+    """Return the most bytes of LoRAs that a stage keeps on its card between calls."""
+    if stage not in SAMPLING:
+        return 0
+    transformers = len(family.networks_of(stage)) if family.has_two_transformers else 1
+    return transformers * min(_lora_file_bytes(family), family.lora_gpu_bytes)
+
+
+def loras_on_host(family: Family) -> int:
+    """Return the most bytes of LoRAs that a process which samples keeps in main memory."""
+    return min(_lora_file_bytes(family), family.lora_host_bytes)
+
+
+def _lora_file_bytes(family: Family) -> int:
+    """Add up the files of the family's LoRAs, as they are now."""
+    files = [*family.lora_files.values(), *published(family.name).values()]
+    return sum(file.stat().st_size for file in files if file.is_file())
 
 
 def stored_shares(family: Family) -> Mapping[str, float]:
@@ -29,5 +109,9 @@ def resident_bytes(family: Family, stage: str) -> float:
     """Return about how many bytes of weights a stage has on its card, with the family's options."""
     if stage in family.missing_weights or stage not in family.architecture.stages:
         return 0.0
+    return weight_bytes(family, stage) * _resident_factor(family, stage)
+
+
+def _resident_factor(family: Family, stage: str) -> float:
     stored = 2.0 if family.options.dtype_name == "float32" else stored_shares(family).get(stage, 1.0)
-    return weight_bytes(family, stage) * stored * resident_shares(family).get(stage, 1)
+    return stored * resident_shares(family).get(stage, 1)

@@ -3,7 +3,7 @@
 import json
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 
 import torch
@@ -24,6 +24,20 @@ class Lora:
     name: str
     factors: Mapping[str, LowRank]
     others: tuple[tuple[str, Change], ...] = ()
+
+    @property
+    def changes(self) -> list[tuple[str, Change]]:
+        return [*self.factors.items(), *self.others]
+
+    @cached_property
+    def nbytes(self) -> int:
+        return sum(count_bytes(change) for _, change in self.changes)
+
+
+def count_bytes(change: Change) -> int:
+    """Add up the tensors of a change."""
+    parts = [part for part in vars(change).values() if isinstance(part, Tensor | Change)]
+    return sum(part.nbytes if isinstance(part, Tensor) else count_bytes(part) for part in parts)
 
 
 def read_lora(path: Path, naming: Naming | None = None) -> Lora:

@@ -1,10 +1,10 @@
 """Apply LoRAs to a network of any architecture: added to its weights, or computed beside them with a scale for each row of a batch."""
 
+import math
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Any
-from weakref import WeakKeyDictionary
 
 import torch
 from torch import Tensor, nn
@@ -13,6 +13,7 @@ from aiprod_components.errors import CheckpointError
 from aiprod_components.models.lora import Lora, weight_shapes
 from aiprod_components.models.lora_headers import misfit
 from aiprod_components.models.lora_hooks import LayerHooks
+from aiprod_components.models.lora_placement import Placed, PlacedLoras
 from aiprod_components.models.weight_changes import Bias, Change, Difference
 
 LAYERS = (nn.Linear, nn.Conv2d, nn.Conv3d)  # whose changes are computed beside them; other parameters are small, and are replaced
@@ -21,17 +22,26 @@ LAYERS = (nn.Linear, nn.Conv2d, nn.Conv3d)  # whose changes are computed beside 
 class LoraFuser:
     """Applies LoRAs, and restores the network exactly. `device` and `dtype` are where it computes; by default where its weights are.
 
-    `lean` is explained at `LayerHooks`.
+    `lean` is explained at `LayerHooks`, and `max_bytes` at `PlacedLoras`. Stages that share a network share its fuser.
     """
 
     def __init__(
-        self, model: nn.Module, *, device: torch.device | None = None, dtype: torch.dtype = torch.float32, lean: bool = False
+        self,
+        model: nn.Module,
+        *,
+        device: torch.device | None = None,
+        dtype: torch.dtype = torch.float32,
+        lean: bool = False,
+        max_bytes: float = math.inf,
     ) -> None:
-        self._model, self._device, self._dtype = model, device, dtype
+        self.model: Any = model
+        self.placed = PlacedLoras(max_bytes)
+        self._device = device
+        self._dtype = dtype
         self._lean = lean
         self._originals: dict[str, Tensor] = {}  # copies: subtracting a LoRA again would accumulate rounding errors
         self._fused: list[tuple[Lora, float]] | None = []
-        self._placed = WeakKeyDictionary[Lora, list[tuple[str, Change]]]()
+        self._has_written = False
         self._hooks: dict[str, LayerHooks] = {}
         self._is_compiled = False
 
@@ -44,9 +54,10 @@ class LoraFuser:
         if list(loras) == self._fused:
             return
         for lora, _ in loras:
-            if fault := misfit({name: pair.shape for name, pair in lora.factors.items()}, weight_shapes(self._model)):
+            if fault := misfit({name: pair.shape for name, pair in lora.factors.items()}, weight_shapes(self.model)):
                 raise CheckpointError(f"lora {lora.name} does not fit this network: {fault}")
         self._fused = None  # until all weights are written: after an error, the next call starts from the original ones
+        self._has_written = True
         for name, original in self._originals.items():
             self._weight(name).copy_(original)
         for lora, scale in loras:
@@ -54,25 +65,32 @@ class LoraFuser:
                 weight = self._weight(name)
                 if name not in self._originals:
                     self._originals[name] = weight.clone()
-                weight.add_(pair.placed(self._model, partial(Tensor.to, device=weight.device)).delta(), alpha=scale)
+                weight.add_(pair.placed(self.model, partial(Tensor.to, device=weight.device)).delta(), alpha=scale)
         self._fused = list(loras)
+
+    def take_written(self) -> list[Tensor]:
+        """Return the weights that have changed since the last call, whose copies are outdated."""
+        written = list(map(self._weight, self._originals)) if self._has_written else []
+        self._has_written = False
+        return written
 
     def watch_all(self) -> None:
         """Give every layer its hook now: compiled code does not notice a hook that comes later."""
         self._is_compiled = True
-        for name, layer in self._model.named_modules():
+        for name, layer in self.model.named_modules():
             if isinstance(layer, LAYERS):
                 self._hooks_of(name)
 
     @contextmanager
     def beside(self, loras: Sequence[tuple[Lora, Sequence[float]]]) -> Iterator[None]:
         """Apply LoRAs without changing the weights, each with a scale for every row of the batch. Rows with 0 do not compute it."""
+        self.placed.begin_pass(lora for lora, _ in loras)
         with ExitStack() as undo:
             for lora, by_row in loras:
                 if not any(by_row):
                     continue
                 scales = tuple(by_row[:1] if len(set(by_row)) == 1 else by_row)
-                for name, change in self._place(lora):
+                for name, change in self.placed.get(lora, self._place):
                     if isinstance(layer := self._owner(name)[0], LAYERS):
                         hooks = self._hooks_of(name)
                         hooks.active.append((change, scales))
@@ -83,10 +101,8 @@ class LoraFuser:
                         self._shift(name, change, scales[0], undo)
             yield
 
-    def _place(self, lora: Lora) -> list[tuple[str, Change]]:
-        if lora not in self._placed:
-            self._placed[lora] = [(name, self._placed_at(name, change)) for name, change in (*lora.factors.items(), *lora.others)]
-        return self._placed[lora]
+    def _place(self, lora: Lora) -> Placed:
+        return [(name, self._placed_at(name, change)) for name, change in lora.changes]
 
     def _placed_at(self, name: str, change: Change) -> Change:
         weight = self._weight(name)
@@ -95,7 +111,7 @@ class LoraFuser:
 
     def _hooks_of(self, name: str) -> LayerHooks:
         if name not in self._hooks:
-            self._hooks[name] = LayerHooks(self._model.get_submodule(name), lean=self._lean)
+            self._hooks[name] = LayerHooks(self.model.get_submodule(name), lean=self._lean)
         return self._hooks[name]
 
     def _shift(self, name: str, change: Bias | Difference, scale: float, undo: ExitStack) -> None:
@@ -117,7 +133,7 @@ class LoraFuser:
     def _owner(self, name: str) -> tuple[nn.Module, str]:
         """Return the module that a LoRA's name stands for, with its weight's name; or that of a bare parameter, with the parameter's."""
         parent, _, own = name.rpartition(".")
-        found: Any = getattr(module := self._model.get_submodule(parent), own)
+        found: Any = getattr(module := self.model.get_submodule(parent), own)
         return (found, "weight") if isinstance(found, nn.Module) else (module, own)
 
     def _weight(self, name: str) -> Tensor:

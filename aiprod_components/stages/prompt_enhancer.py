@@ -12,6 +12,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.models.language_model import load_language_model
 from aiprod_components.models.prompt_style import as_plain_text, fault_in, make_instruction, read_answer, repair_answer, shorter_forms
 from aiprod_components.stages.base import Progress
+from aiprod_components.stages.shared_networks import HelperModel, load_once
 from aiprod_components.values import KeptPrompt
 
 log = logging.getLogger(__name__)
@@ -21,7 +22,8 @@ class PromptEnhancer:
     """Making it raises InvalidRequestError when the family has no language model, and CheckpointError when that cannot be loaded."""
 
     def __init__(self, family: Family, *, device: torch.device) -> None:
-        self._model = load_language_model(family.language_model()).to(device)
+        folder = family.language_model()
+        self._model = load_once(HelperModel(folder), lambda: load_language_model(folder).to(device), device=device)
         self._family, self._max_bytes = family, family.limits.max_prompt_bytes
 
     def run(self, call: EnhancePrompt, progress: Progress) -> str:

@@ -23,6 +23,7 @@ import torch.distributed as dist
 from torch import Tensor
 
 from aiprod_components.errors import AiprodError, RankRefusalError, UnavailableError
+from aiprod_components.models.lora_placement import drop_loras
 
 log = logging.getLogger(__name__)
 
@@ -121,7 +122,9 @@ class RankWorker:
         try:
             _together(work)
             return
-        except (RankMemoryError, RankRefusalError):
+        except RankMemoryError:
+            drop_loras()  # as rank 0 does before it tries again
+        except RankRefusalError:
             pass  # rank 0 raises one too
         except AiprodError as error:  # rank 0 may know only that this rank refused; the message may quote the request
             log.warning("rank %d refused %s with %s (field: %s)", self._setup.rank, order.method, type(error).__name__, error.field)

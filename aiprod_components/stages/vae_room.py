@@ -5,7 +5,7 @@ from collections.abc import Sequence
 import torch
 
 from aiprod_components.families.base import Family
-from aiprod_components.families.weight_sizes import resident_bytes
+from aiprod_components.families.weight_sizes import added_shares, resident_bytes
 from aiprod_components.room import Room, room_in_pool, room_in_shared_process, total_bytes
 from aiprod_components.stage_table import SAMPLING
 from aiprod_components.stages import stages_of
@@ -56,7 +56,7 @@ def room_of_replica(
     have cards of their own where there are several.
     """
     if len(process) > 1 or share >= 1:
-        weights = sum(resident_bytes(*each) for each in process)
+        weights = sum(added * resident_bytes(*each) for each, added in zip(process, added_shares(process), strict=True))
         return room_in_shared_process(min(share, 1) * memory, weights=weights, own=resident_bytes(family, stage))
     beside = [other for other in stages_of(family) if cards <= 1 or other not in SAMPLING]
     return room_among_pools(family, stage, memory=memory, share=share, beside=beside)

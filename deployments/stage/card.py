@@ -1,29 +1,42 @@
-"""the stages of one process and its device -> room for the stage that computes: idle stages' weights wait in main memory
+"""the stages of one process and its device -> room for the stage that computes
 
-Weights are moved by their storages, as FSDP does it: the bytes are copied and the storage is emptied. So every tensor stays the object that
-it was, for tied weights, views, hooks and compiled code. `Module.to` would also write out weights that only look large (`expand`).
+Spare LoRAs leave first. Then the weights that are needed last (`eviction.py`) wait in main memory
+(`weight_groups.py`). Weights that the computing stage shares with others never leave.
 """
 
 import gc
+import math
 import time
 from collections import defaultdict
 from collections.abc import Callable
-from types import FunctionType, ModuleType
+from dataclasses import dataclass
 from typing import Any, TypeVar
 
 import torch
-from torch import Tensor, UntypedStorage, nn
 
-from aiprod_components.models.lora_fuser import LoraFuser
+from aiprod_components.models.lora_placement import drop_loras, spare_lora_bytes
+from aiprod_components.room import total_bytes
+from aiprod_components.stages.shared_networks import SharedNetworks, Source
+from deployments.stage.eviction import EvictionOrder, family_of
 from deployments.stage.out_of_memory import is_out_of_memory
+from deployments.stage.weight_groups import HostCopies, Storages, Users, count_bytes, find_weights, group_by_users
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
 MARGIN = 1.1  # for the gaps between the allocator's blocks
-OWNERS = (nn.Module, LoraFuser)  # their tensors belong to one stage; others may come from a cache that all stages use
+FOR_COPIES = 0.8  # of the process's main memory; LoRAs, uploads and frames need the rest
 
 T = TypeVar("T")
+
+
+@dataclass(eq=False)
+class _Away:
+    """A group of weights that waits in main memory."""
+
+    users: Users
+    storages: Storages
+    nbytes: int
 
 
 class Card:
@@ -33,24 +46,57 @@ class Card:
     of its own (a CPU, Apple's GPU): there nothing is measured or moved. `swaps` counts how often weights came back for another model
     than the time before. `clock` tells what work costs on the device. On a CPU it is the CPU time of all threads, which stands still while
     other processes have the cores. On a GPU it is the time that passes until `synchronize` returns.
+    `host_share` is the part of the machine's main memory that the process may plan for.
     """
 
-    def __init__(self, device: torch.device, *, has_neighbours: bool = False) -> None:
+    def __init__(self, device: torch.device, *, has_neighbours: bool = False, host_share: float = 1.0) -> None:
         self._device, self._has_neighbours = device, has_neighbours
         self.is_cpu = device.type == "cpu"
         self.clock: Callable[[], float] = time.process_time if self.is_cpu else time.perf_counter
         self._module: Any = torch.get_device_module(device)
         self.memory: Any = self._module if hasattr(self._module, "mem_get_info") else None
-        self._stages: dict[str, Callable[[], Any]] = {}  # the one that computed last is the last
-        self._away = defaultdict[str, list[tuple[UntypedStorage, UntypedStorage]]](list)  # emptied storages, and their bytes
+        self.order = EvictionOrder()
+        self.copies = HostCopies(FOR_COPIES * host_share * total_bytes())
+        self._stages: dict[str, Callable[[], Any]] = {}
+        self._networks = SharedNetworks()
+        self._loading = ""  # the place of the stage that is being made
+        self._held: list[object] = []  # its networks so far
+        self._present: set[Users] = set()  # the groups of weights on the device, as last seen
+        self._away: list[_Away] = []
         self._working = defaultdict[str, dict[bool, int]](dict)  # bytes beside the weights, in the last step and the last other work
         self._family = ""  # whose weights came back last
-        self._copies = 0  # of storages, to and from main memory
         self.swaps, self.moved_at, self.moving_seconds = 0, 0.0, 0.0
 
     def add(self, place: str, stage: Callable[[], Any]) -> None:
         """Let the weights of a stage be moved. The function returns the stage as it is at the time."""
         self._stages[place] = stage
+        self._present.add(Users([place]))
+
+    def load(self, place: str, make: Callable[[], T]) -> T:
+        """Make a stage that was added. It shares equal networks, and others leave before new ones load."""
+        self._loading = place
+        try:
+            with self._networks.loading(self):
+                return self.run(place, make)
+        finally:
+            self._held.clear()
+            self._present.add(Users([place]))
+
+    def expect(self, source: Source) -> None:
+        """Make room for the next network of the stage that is loading."""
+        if self._can_move and self._has_others(self._loading):
+            self._free(MARGIN * source.resident_bytes(), place=self._loading)
+
+    def hold(self, network: object) -> None:
+        """Have a network on the device for the stage that is loading, and for its second try."""
+        self._held.append(network)
+        if not self._away:
+            return
+        storages = find_weights(network, self._device).storages
+        for group in self._away:
+            if not storages.keys().isdisjoint(group.storages):
+                group.users |= {self._loading}
+        self._make_room(self._loading)
 
     @property
     def is_shared(self) -> bool:
@@ -73,30 +119,51 @@ class Card:
             return None
         stats = self.memory.memory_stats(self._device)
         allocations = stats.get("allocation.all.allocated")  # 0 with `backend:cudaMallocAsync`
-        return allocations + self._copies if allocations else None
+        return allocations + self.copies.bytes_out + self.copies.bytes_in if allocations else None
 
     def is_ready(self, place: str) -> bool:
         """Return whether a stage can compute without any weights being moved."""
-        return not self._can_move or (place not in self._away and (self._has_room(place) or not self._others(place)))
+        if not self._can_move:
+            return True
+        if self._away_of(place):
+            return False
+        return not self._has_others(place) or self._needed_by(place) <= self.free_bytes() + spare_lora_bytes()
 
     def run(self, place: str, work: Callable[[], T], *, is_step: bool = False) -> T:
         """Do a stage's work with its weights on the device, and note what it needs beside them.
 
-        That is known only afterwards. So work that runs out of memory while other stages have some is done again without them.
+        That is known only afterwards. So work that runs out of memory is done again without the
+        LoRAs of other calls, and then without the weights of other stages.
         """
-        if not self._can_move:
-            return work()
+        try:
+            return self._run_or_evict(place, work, is_step)
+        finally:
+            if self._has_neighbours and not self.is_cpu:  # which cannot ask for their room
+                drop_loras(only_spare=True)
+
+    def _run_or_evict(self, place: str, work: Callable[[], T], is_step: bool) -> T:
+        try:
+            return self._run_or_drop_loras(place, work, is_step)
+        except Exception as error:
+            if not (is_out_of_memory(error) and self._can_move and self._has_others(place)):
+                raise
+        self.recover()  # outside of the `except`: until its end the error holds what the work had on the device
+        self._free(math.inf, place=place)
+        return self._run(place, work, is_step)
+
+    def _run_or_drop_loras(self, place: str, work: Callable[[], T], is_step: bool) -> T:
         try:
             return self._run(place, work, is_step)
         except Exception as error:
-            if not is_out_of_memory(error) or not self._others(place):
+            if not is_out_of_memory(error) or not drop_loras():
                 raise
-        gc.collect()  # outside of the `except`: until its end the error holds what the work had on the device
-        for other in self._others(place):
-            self._move_out(other, instead=place)
+        self.recover()
         return self._run(place, work, is_step)
 
     def _run(self, place: str, work: Callable[[], T], is_step: bool) -> T:
+        if not self._can_move:
+            return work()
+        self.order.note(place)
         self._make_room(place)
         self.memory.reset_peak_memory_stats()
         before = self.memory.memory_allocated()
@@ -106,50 +173,60 @@ class Card:
         return made
 
     def _make_room(self, place: str) -> None:
-        """Bring a stage's weights to the device. Those that were idle longest leave, until it has the room that it needed last time."""
-        for other in self._others(place):
-            if self._has_room(place):
-                break
-            self._move_out(other, instead=place)
-        family = place.rpartition(".")[0]
-        if place in self._away:
-            self._move_in(place)
-            self.swaps += family != self._family
-            self._family = family
-        self._stages[place] = self._stages.pop(place)
+        """Bring a stage's weights to the device, with the room beside them that it needed last time."""
+        self._free(self._needed_by(place), place=place)
+        if not (groups := self._away_of(place)):
+            return
+        began = time.monotonic()
+        for group in groups:
+            self.copies.move_in(group.storages)
+            self._away.remove(group)
+            self._present.add(group.users)
+        log.info("stage %s is back on the device after %.1f s", place, self._end_move(began))
+        self.swaps += family_of(place) != self._family
+        self._family = family_of(place)
 
-    def _others(self, place: str) -> list[str]:
-        """Return the other stages that are on the device, the one first that has been idle longest."""
-        return [other for other in self._stages if other != place and other not in self._away]
+    def _away_of(self, place: str) -> list[_Away]:
+        return [group for group in self._away if place in group.users]
 
-    def _has_room(self, place: str) -> bool:
-        away = sum(copy.nbytes() for _, copy in self._away.get(place, ()))
-        return away + MARGIN * max(self._working[place].values(), default=0) <= self.free_bytes()
+    def _has_others(self, place: str) -> bool:
+        """Return whether the device may have weights that a stage does not use."""
+        return any(place not in users for users in self._present)
 
-    def _move_out(self, place: str, *, instead: str) -> None:
+    def _needed_by(self, place: str) -> float:
+        away = sum(group.nbytes for group in self._away_of(place))
+        return away + MARGIN * max(self._working[place].values(), default=0)
+
+    def _free(self, nbytes: float, *, place: str) -> None:
+        """Take what a stage does not use off the device, until so many bytes are free."""
+        if nbytes <= self.free_bytes():
+            return
+        drop_loras(only_spare=True)
+        if nbytes <= self.free_bytes() or not self._has_others(place):
+            return
+        stages = {other: stage() for other, stage in self._stages.items()}
+        stages[place] = [stages.get(place), *self._held]
+        weights = {other: find_weights(stage, self._device) for other, stage in stages.items()}
+        for fuser in {fuser for each in weights.values() for fuser in each.fusers} - weights[place].fusers:
+            fuser.placed.drop()
+            self.copies.forget(fuser.take_written())
+        groups = group_by_users(weights)
+        self._present = set(groups)
+        sizes = {users: count_bytes(group) for users, group in groups.items() if place not in users}
+        if chosen := self.order.choose(sizes, lacking=nbytes - self.free_bytes()):
+            self._move_out([_Away(users, groups[users], sizes[users]) for users in chosen], instead=place)
+
+    def _move_out(self, groups: list[_Away], *, instead: str) -> None:
         began = time.monotonic()
         self.synchronize()  # `offload: group` copies in a stream of its own
-        for storage in find_storages(self._stages[place](), self._device):
-            self._away[place].append((storage, storage.cpu()))
-            self._copies += 1
-            storage.resize_(0)
-        size = sum(copy.nbytes() for _, copy in self._away[place])
+        for group in groups:
+            self.copies.move_out(group.storages)
+            self._away.append(group)
+            self._present.remove(group.users)
         self.memory.empty_cache()
-        log.info("stage %s made room for %s: %.1f GB to main memory in %.1f s", place, instead, size / 1e9, self._end_move(began))
-
-    def _move_in(self, place: str) -> None:
-        began, away = time.monotonic(), self._away[place]
-        try:
-            for storage, copy in away:
-                storage.resize_(copy.nbytes())
-        except RuntimeError:  # a stage is on the device or away, never half of each
-            for storage, _ in away:
-                storage.resize_(0)
-            raise
-        for storage, copy in self._away.pop(place):
-            storage.copy_(copy)
-            self._copies += 1
-        log.info("stage %s is back on the device after %.1f s", place, self._end_move(began))
+        places = ", ".join(sorted({place for group in groups for place in group.users}))
+        size = sum(group.nbytes for group in groups) / 1e9
+        log.info("stage %s made room for %s: %.1f GB to main memory in %.1f s", places, instead, size, self._end_move(began))
 
     def _end_move(self, began: float) -> float:
         self.moved_at = time.monotonic()
@@ -161,34 +238,17 @@ class Card:
         self._module.synchronize()
 
     def rest(self) -> None:
-        """Give what the allocator has cached to the other processes on the device. PyTorch would keep it."""
-        if self._has_neighbours:
+        """Give other processes on the device the room of LoRAs, and what the allocator has cached."""
+        if self._has_neighbours and not self.is_cpu:
+            drop_loras()
             self._empty_cache()
 
     def recover(self) -> None:
-        """Free what work has left behind that ran out of memory."""
+        """Free all LoRAs, and what work has left behind that ran out of memory."""
+        drop_loras()
         gc.collect()
         self._empty_cache()
 
     def _empty_cache(self) -> None:
         if hasattr(self._module, "empty_cache"):  # a CPU has none
             self._module.empty_cache()
-
-
-def find_storages(stage: Any, device: torch.device) -> list[UntypedStorage]:
-    """Return the storages on the device of all networks and LoRAs that a stage's attributes lead to, each once."""
-    found: dict[int, UntypedStorage] = {}
-    seen: set[tuple[int, bool]] = set()
-    todo: list[tuple[Any, bool]] = [(stage, False)]
-    while todo:
-        value, is_owned = todo.pop()
-        if (id(value), is_owned) in seen or isinstance(value, type | ModuleType | FunctionType):
-            continue
-        seen.add((id(value), is_owned))
-        if isinstance(value, Tensor):
-            if is_owned and value.device.type == device.type and (storage := value.untyped_storage()).nbytes() and storage.resizable():
-                found[storage.data_ptr()] = storage
-            continue
-        items = value.values() if isinstance(value, dict) else value if isinstance(value, list | tuple | set) else ()
-        todo += [(part, is_owned or isinstance(value, OWNERS)) for part in (*items, *getattr(value, "__dict__", {}).values())]
-    return list(found.values())

@@ -49,11 +49,24 @@ def granted_room(family: Family, stage: str, *, process: Sequence[tuple[Family, 
     """Return the room on the GPU for the tiles of one of this process's stages. None: it has no VAE, or no GPU."""
     if device.type == "cpu" or stage not in WITH_VAE:
         return None
-    share = cards = 1.0
-    if ray.is_initialized() and (context := ray.get_runtime_context()).get_actor_id() is not None:
-        share = context.get_assigned_resources().get("GPU", 1.0)
-        cards = next(node["Resources"].get("GPU", 1.0) for node in ray.nodes() if node["NodeID"] == context.get_node_id())
+    share, cards = _granted_cards()
     return room_of_replica(family, stage, process=process, memory=total_memory(device), share=share, cards=cards)
+
+
+def granted_host_share(device: torch.device) -> float:
+    """Return the part of its machine's main memory that goes with this process's part of the GPUs."""
+    if device.type == "cpu":
+        return 1.0
+    share, cards = _granted_cards()
+    return share / cards
+
+
+def _granted_cards() -> tuple[float, float]:
+    """Return how many GPUs this process has, and how many its machine."""
+    if not ray.is_initialized() or (context := ray.get_runtime_context()).get_actor_id() is None:
+        return 1.0, 1.0
+    node = next(node for node in ray.nodes() if node["NodeID"] == context.get_node_id())
+    return context.get_assigned_resources().get("GPU", 1.0), node["Resources"].get("GPU", 1.0)
 
 
 def set_up_torch() -> None:

@@ -24,7 +24,7 @@ def _load(stage: SwappableStage, weights: str | None, *, thread: StageThread, ca
     prepared = stage.prepare(weights)
     card.add(stage.place, lambda: stage.stage)
     # In the stage's own thread, since another would start a second OpenMP pool.
-    loaded = thread.submit(card.run, stage.place, partial(stage.load, prepared, weights))
+    loaded = thread.submit(card.load, stage.place, partial(stage.load, prepared, weights))
     _ = prepared.fingerprint  # which takes as long
     if is_out_of_memory(error := loaded.exception()):
         raise load_error(stage.family, stage.name) from error

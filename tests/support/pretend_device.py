@@ -94,6 +94,12 @@ class PretendStorage:
             held.clone,
         )
 
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, PretendStorage) and self._held is other._held
+
+    def __hash__(self) -> int:
+        return id(self._held)
+
     def resize_(self, size: int) -> None:
         MEMORY.resize(self._held, size)
 

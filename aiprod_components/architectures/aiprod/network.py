@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import replace
 from itertools import compress
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 import torch
 import torch.nn.functional as F
@@ -13,13 +13,18 @@ from einops import rearrange
 from jaxtyping import Bool, Float
 from torch import Tensor
 
+from aiprod_components.architectures.aiprod.family import AiprodFamily
+from aiprod_components.architectures.aiprod.prepare import prepare_backbone
 from aiprod_components.calls import LoraUse
 from aiprod_components.diffusion.conditioning import GuideTokens
 from aiprod_components.diffusion.positions import grid_positions
 from aiprod_components.diffusion.samplers import Query
+from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.models.backbone import Context, HybridBackbone, Shared, Tokens, tokens_of
+from aiprod_components.models.lora_fuser import LoraFuser
 from aiprod_components.models.sound_stream import Moments, SoundStream, sound_tokens_of
 from aiprod_components.stages.block_cache import Computed, Streams, add_known, may_skip, row_differences
+from aiprod_components.stages.shared_networks import load_once
 from aiprod_components.values import LatentGrid, VideoShape
 
 SIDE = 64.0  # pixels: a sound without pictures is made as beside a draft of this size
@@ -150,6 +155,27 @@ class FlowNetwork:
 
     def _joined(self, rows: Sequence[Row]) -> Float[Tensor, " B"]:
         return torch.tensor([float(row.is_joined) for row in rows], device=self._device)
+
+
+def load_backbone(family: AiprodFamily, stage: str, *, device: torch.device) -> LoraFuser:
+    """Return the fuser whose `model` is the backbone of the denoiser or the refiner."""
+
+    def load() -> LoraFuser:
+        backbone = prepare_backbone(cast(HybridBackbone, family.load(stage)), family.options, device=device).to(device)
+        # In the order of tokens, in which the volumes come: else every call copies the convolutions' weights.
+        backbone.to(memory_format=torch.channels_last_3d)  # pyright: ignore[reportCallIssue]  # missing in torch's stubs
+        return LoraFuser(backbone, max_bytes=family.lora_gpu_bytes)
+
+    return load_once(StageNetwork(family, stage, stage), load, device=device)
+
+
+def load_sound_stream(family: AiprodFamily, name: str, *, device: torch.device) -> SoundStream:
+    def load() -> SoundStream:
+        stream = cast(SoundStream, family.load(name)).to(device)
+        prepare_backbone(stream.sound, family.options, device=device)
+        return stream
+
+    return load_once(StageNetwork(family, "denoiser", name), load, device=device)
 
 
 def _hears(rows: Sequence[Row]) -> bool:

@@ -8,12 +8,13 @@ from aiprod_components.calls import EncodePrompt
 from aiprod_components.families.base import Family
 from aiprod_components.models.text_encoder import TextEncoder, make_tokenizer
 from aiprod_components.stages.base import Progress
+from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.tensors import PromptEmbeds
 
 
 class PromptEncoder:
     def __init__(self, family: Family, *, device: torch.device) -> None:
-        self._encoder = cast(TextEncoder, family.load("text_encoder")).to(device)
+        self._encoder = cast(TextEncoder, load_shared(family, "text_encoder", "text_encoder", device=device))
         self._tokenize = make_tokenizer(self._encoder.config)
         self._device = device
 

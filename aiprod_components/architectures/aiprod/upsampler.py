@@ -8,6 +8,7 @@ from torch import nn
 from aiprod_components.calls import Upsample
 from aiprod_components.families.base import Family
 from aiprod_components.stages.base import Progress
+from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.tensors import Latents
 
 DEFAULT = "upsampler"  # doubles height and width; the other networks are loaded at their first use
@@ -28,5 +29,5 @@ class Upsampler:
 
     def _network(self, name: str) -> nn.Module:
         if name not in self._networks:
-            self._networks[name] = self._family.load(name).to(self._device)
+            self._networks[name] = load_shared(self._family, "upsampler", name, device=self._device)
         return self._networks[name]

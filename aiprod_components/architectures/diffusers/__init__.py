@@ -3,10 +3,20 @@
 The stages call diffusers' own pipeline and take it over between its parts (`pipeline.py`).
 """
 
+from functools import partial
+from typing import Any
+
 from aiprod_components.architectures.diffusers.options import DiffusersOptions
 from aiprod_components.families.architecture import Architecture, Lazy, StageCode
 from aiprod_components.families.base import RANDOM, Family
 from aiprod_components.stages import OPTICAL_FLOW, PROMPT_ENHANCER
+
+
+def _half_of_vae(half: str, family: Any) -> str | None:
+    """Return the half of Wan's VAE that a stage keeps and rebuilds. Other VAEs stay whole."""
+    is_wan = family.parts.get("vae") == ("diffusers", "AutoencoderKLWan")
+    return half if is_wan and not family.options.reference else None
+
 
 # A stage loads every part whose name begins as one of its networks does.
 ARCHITECTURE = Architecture[Family](
@@ -21,12 +31,15 @@ ARCHITECTURE = Architecture[Family](
             f"{__name__}.vae_encoder:DiffusersVAEEncoder",
             ("vae", "image_encoder", "image_processor", "feature_extractor"),
             exists=lambda family: family.kind.with_picture is not None,
+            form=partial(_half_of_vae, "encoder"),
         ),
         "denoiser": StageCode(f"{__name__}.denoiser:DiffusersDenoiser", ("transformer",), batches=True, shards=True),
         "denoiser_2": StageCode(
             f"{__name__}.denoiser:SecondDenoiser", ("transformer_2",), exists=lambda family: family.options.split, batches=True, shards=True
         ),
-        "vae_decoder": StageCode(f"{__name__}.vae_decoder:DiffusersVAEDecoder", ("vae",), shards=True),
+        "vae_decoder": StageCode(
+            f"{__name__}.vae_decoder:DiffusersVAEDecoder", ("vae",), shards=True, form=partial(_half_of_vae, "decoder")
+        ),
         "optical_flow": OPTICAL_FLOW,
     },
     pipelines=("native", "optical_flow"),

@@ -3,6 +3,7 @@
 from collections.abc import Hashable, Mapping, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any, NamedTuple
 
 import torch
@@ -16,13 +17,16 @@ from aiprod_components.architectures.diffusers.options import SEQUENCE
 from aiprod_components.architectures.diffusers.parts import load_part
 from aiprod_components.architectures.diffusers.sequence import share_tokens
 from aiprod_components.architectures.diffusers.wan_blocks import fuse_blocks, project_padding_once, sharing_first_attention
+from aiprod_components.architectures.hf.fuser import make_fuser
 from aiprod_components.architectures.hf.prepare import prepare_transformer
 from aiprod_components.calls import LoraUse
 from aiprod_components.errors import ConfigError
+from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.kernels.fused import plain_forms
 from aiprod_components.models.lora_fuser import LoraFuser
 from aiprod_components.stages.block_cache import Computed
 from aiprod_components.stages.rank_group import agree
+from aiprod_components.stages.shared_networks import load_once
 from aiprod_components.stages.stage_loras import StageLoras
 
 
@@ -57,23 +61,24 @@ class Transformers:
         self._family, options = family, family.options
         self._pair: dist.ProcessGroup | None = None
         self._is_fused = family.build.shares_tokens and not options.reference
-        self.modules = {name: self._load(name, device) for name in family.networks_of(stage)}
+        self.modules: dict[str, Any] = {}
         self._loras: dict[str, StageLoras] = {}
-        for name, module in self.modules.items():
-            fuser = LoraFuser(module, device=device, dtype=options.dtype, lean=not options.reference)
+        for name in family.networks_of(stage):
+            fuser = load_once(StageNetwork(family, stage, name), partial(self._load, name, device), device=device)
+            self.modules[name] = fuser.model
             self._loras[name] = StageLoras(family, fuser)
-            if options.compile:
-                fuser.watch_all()
-            if options.cache:
-                cache_blocks(module, family.build)
 
-    def _load(self, name: str, device: torch.device) -> Any:
+    def _load(self, name: str, device: torch.device) -> LoraFuser:
+        options = self._family.options
         transformer = load_part(self._family, name)
         if self._is_fused:
             fuse_blocks(transformer)
-            if not self._family.options.compile:  # a prompt of another length would be compiled anew
+            if not options.compile:  # a prompt of another length would be compiled anew
                 project_padding_once(transformer)
-        return prepare_transformer(transformer, self._family.options, device=device)
+        fuser = make_fuser(prepare_transformer(transformer, options, device=device), self._family, device=device)
+        if options.cache:
+            cache_blocks(transformer, self._family.build)
+        return fuser
 
     def share(self, group: dist.ProcessGroup) -> None:
         """Do only this rank's share from now on. Raises ConfigError when this many ranks cannot share the work."""
@@ -126,7 +131,10 @@ class Transformers:
 
     def _compute(self, asked: Asked) -> Predicted:
         family, module = self._family, self.modules[asked.transformer]
-        with self._loras[asked.transformer].beside([[use for use in asked.loras if family.lora_changes(use.name, asked.transformer)]]):
+        loras = self._loras[asked.transformer]
+        uses = [use for use in asked.loras if family.lora_changes(use.name, asked.transformer)]
+        loras.load(uses)
+        with loras.beside([uses]):
             if not family.options.cache:
                 return Predicted(module(*asked.args, **asked.kwargs, return_dict=True).sample)
             with cached_pass(module, family.build, asked.computed, threshold=family.options.cache) as cached:

@@ -1,6 +1,6 @@
 """Load the parts of a model that one stage computes with, and outlines of the others."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from importlib import import_module
 from typing import Any
 
@@ -11,14 +11,25 @@ from aiprod_components.architectures.diffusers.family import DiffusersFamily
 from aiprod_components.architectures.hf.hub_folder import INDEX
 from aiprod_components.architectures.hf.networks import load_tokenizer
 from aiprod_components.errors import CheckpointError
+from aiprod_components.families.weight_sizes import StageNetwork
+from aiprod_components.stages.shared_networks import load_once
 
 
-def load_parts(family: DiffusersFamily, stage: str, *, device: torch.device) -> dict[str, Any]:
-    """Load all parts of a model for one stage, on the CPU. Raises CheckpointError.
+def load_parts(
+    family: DiffusersFamily, stage: str, *, device: torch.device, place: Callable[[Any], Any] = lambda network: network
+) -> dict[str, Any]:
+    """Load all parts of a model for one stage. Raises CheckpointError.
 
+    `place` puts a network on the device, unless another stage has it there already.
     DiffusionPipeline.from_pretrained would read the weights of all.
     """
-    return outline_parts(family, {name: load_part(family, name) for name in family.parts_of(stage)}, device=device)
+
+    def load(name: str) -> Any:
+        if not family.has_weights(name):
+            return load_part(family, name)
+        return load_once(StageNetwork(family, stage, name), lambda: place(load_part(family, name)), device=device)
+
+    return outline_parts(family, {name: load(name) for name in family.parts_of(stage)}, device=device)
 
 
 def outline_parts(family: DiffusersFamily, own: Mapping[str, Any], *, device: torch.device) -> dict[str, Any]:

@@ -1,6 +1,6 @@
 """Encode prompts with the text encoders of a model's own pipeline."""
 
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import cast
 
 import torch
@@ -21,9 +21,8 @@ KEPT_NEGATIVES = 4  # most requests have the model's default
 
 class DiffusersPromptEncoder:
     def __init__(self, family: DiffusersFamily, *, device: torch.device) -> None:
-        parts = load_parts(family, "text_encoder", device=device)
-        for name in family.networks_of("text_encoder"):
-            prepare_encoder(parts[name], family.options, device=device)
+        place = partial(prepare_encoder, options=family.options, device=device)
+        parts = load_parts(family, "text_encoder", device=device, place=place)
         self._pipeline = PartialPipeline(family, parts, device=device)
         self._in_pairs = (family.kind.text or family.kind.pipeline).name in IN_PAIRS
         self._negative = lru_cache(KEPT_NEGATIVES)(self._encode_alone)

@@ -15,6 +15,7 @@ from aiprod_components.architectures.hf.folder import (
     files_to_hash,
     open_weights,
     shapes_of,
+    weight_files,
 )
 from aiprod_components.architectures.hf.hub_folder import fetch_weights
 from aiprod_components.architectures.hf.options import ComputeOptions
@@ -22,6 +23,7 @@ from aiprod_components.errors import CheckpointError
 from aiprod_components.extras import install_command
 from aiprod_components.families.base import Family
 from aiprod_components.families.components import Component, Description
+from aiprod_components.families.content import Content
 from aiprod_components.families.fingerprint import fingerprint_of, sample_of_file
 from aiprod_components.hub import HubName, find_name
 from aiprod_components.models.configs import RAFTConfig
@@ -88,6 +90,17 @@ class FolderFamily(Family):
         if name in self.components or not self.is_deferred(name):
             return super().count_weights(name)
         return sum(weight.numel() for weight in self.outline(name).parameters())
+
+    def content_of(self, name: str) -> Content:
+        if name in self.components:
+            return super().content_of(name)
+        kind = self.class_of(name), str(self.dtype_of(name)), describe_config(self.part(name))
+        if (file := self.single_file(name)) is not None:
+            named = find_name(file)
+            return Content(kind, (Path(file),)) if named is None else Content((kind, named))
+        if (hub := self.hub_of(name)) is not None:
+            return Content((kind, hub.weight_hashes(name) or hub))
+        return Content(kind, tuple(weight_files(self.part(name))))
 
     def quantized_bytes(self, name: str) -> int | None:
         if (file := self.single_file(name)) is None or not self.is_quantized(name):

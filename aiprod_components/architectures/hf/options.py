@@ -109,6 +109,13 @@ class ComputeOptions(Options):
         """The precision in float8 that goes with the other options."""
         return PRODUCTS if self.compile else FLOAT8
 
+    def of_network(self, name: str) -> object:
+        if name.startswith("transformer"):
+            return self.precision, self.offload, self.compile, self.attention, self.cache, self.reference
+        if name.startswith("text_encoder"):
+            return self.precision, self.offload
+        return self.dtype_name
+
     def savings(self) -> list[Saving]:
         narrower = (
             []

@@ -3,10 +3,17 @@
 Its stages answer the same calls as those of AIPROD v2. Its networks predict video and audio together, in diffusers' order of operations.
 """
 
+from typing import Any
+
 from aiprod_components.architectures.ltx2.options import LTX2Options
 from aiprod_components.families.architecture import SAMPLED, Architecture, Lazy, StageCode
 from aiprod_components.families.base import Family
 from aiprod_components.stages import OPTICAL_FLOW, PROMPT_ENHANCER, REWARD
+
+
+def _fused_lora(family: Any) -> object:
+    return ("fused", family.lora_files.get("distilled")) if family.refines_by_lora else None
+
 
 ARCHITECTURE = Architecture[Family](
     name="ltx2",
@@ -22,7 +29,7 @@ ARCHITECTURE = Architecture[Family](
         "denoiser": StageCode(f"{__name__}.denoiser:LTX2Denoiser", batches=True, shards=True),  # its folder depends on the variant
         "reward": REWARD,
         "upsampler": StageCode(f"{__name__}.upsampler:LTX2Upsampler", ("latent_upsampler", "temporal_latent_upsampler")),
-        "refiner": StageCode(f"{__name__}.denoiser:LTX2Refiner", ("transformer",), batches=True, shards=True),
+        "refiner": StageCode(f"{__name__}.denoiser:LTX2Refiner", ("transformer",), batches=True, shards=True, form=_fused_lora),
         "audio_decoder": StageCode(
             f"{__name__}.audio:LTX2AudioDecoder", ("audio_vae", "vocoder"), exists=lambda family: family.makes_sound
         ),

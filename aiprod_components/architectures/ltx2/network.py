@@ -12,6 +12,7 @@ from jaxtyping import Float
 from torch import Tensor
 from torch.distributed import ProcessGroup
 
+from aiprod_components.architectures.hf.fuser import make_fuser
 from aiprod_components.architectures.hf.fusion import fuse_for_good
 from aiprod_components.architectures.ltx2.blocks import fuse_blocks
 from aiprod_components.architectures.ltx2.cache import cached_pass
@@ -24,9 +25,11 @@ from aiprod_components.architectures.ltx2.state import Pinned
 from aiprod_components.calls import LoraUse, Pass
 from aiprod_components.families.loras import lora_errors
 from aiprod_components.families.options import FLOAT8
+from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.kernels.fused import plain_forms
 from aiprod_components.models.lora_fuser import LoraFuser
 from aiprod_components.stages.block_cache import Computed
+from aiprod_components.stages.shared_networks import load_once
 from aiprod_components.stages.stage_loras import StageLoras
 from aiprod_components.tensors import PromptEmbeds
 from aiprod_components.values import VideoShape
@@ -68,32 +71,50 @@ class Row:
 BATCHES: tuple[tuple[Pass, ...], ...] = (("unconditional", "conditional"), ("perturbed",), ("isolated",))
 
 
+@dataclass(frozen=True)
+class _Loaded:
+    """A transformer's fuser, and the LoRAs that every pass applies because they could not be fused."""
+
+    fuser: LoraFuser
+    always: tuple[LoraUse, ...]
+
+
+def _load(family: LTX2Family, name: str, device: torch.device, *, fused: str | None) -> _Loaded:
+    transformer = family.load(name)
+    is_fused = fused is not None and _fuse(family, transformer, fused, name)
+    fit_rotations(transformer, device)
+    if not family.options.reference:
+        fuse_blocks(transformer)
+    prepare_transformer(transformer, family.options, device=device)
+    always = () if fused is None or is_fused else (LoraUse(fused, 1.0),)
+    return _Loaded(make_fuser(transformer, family, device=device), always)
+
+
+def _fuse(family: LTX2Family, transformer: Any, name: str, part: str) -> bool:
+    """Fuse a LoRA for good, unless it or the weights are of a form that cannot be added. Then it is computed beside them."""
+    path = (file := family.lora(name)).fetch()
+    with lora_errors(file):
+        lora = family.load_lora(path)
+    if lora.others or family.is_quantized(part):
+        return False
+    # float8_products scales each row, which takes its weights off the grid.
+    fuse_for_good(transformer, lora.factors, is_narrowed=family.options.precision == FLOAT8)
+    return True
+
+
 class JointNetwork:
     """The transformer and its LoRAs."""
 
     def __init__(self, family: LTX2Family, transformer: str, device: torch.device, *, fused: str | None = None) -> None:
-        """`fused` is a LoRA that is fused into the weights for good."""
-        self._transformer: Any = fit_rotations(family.load(transformer), device)
-        self._family, self._device = family, device
-        self._always = () if fused is None or self._fuse(fused, transformer) else (LoraUse(fused, 1.0),)
-        if not family.options.reference:
-            fuse_blocks(self._transformer)
-        self._transformer = prepare_transformer(self._transformer, family.options, device=device)
-        fuser = LoraFuser(self._transformer, device=device, dtype=family.dtype, lean=not family.options.reference)
-        if family.options.compile:
-            fuser.watch_all()
-        self.loras = StageLoras(family, fuser)
-
-    def _fuse(self, name: str, transformer: str) -> bool:
-        """Fuse a LoRA for good, unless it or the weights are of a form that cannot be added. Then it is computed beside them."""
-        path = (file := self._family.lora(name)).fetch()
-        with lora_errors(file):
-            lora = self._family.load_lora(path)
-        if lora.others or self._family.is_quantized(transformer):
-            return False
-        # float8_products scales each row, which takes its weights off the grid.
-        fuse_for_good(self._transformer, lora.factors, is_narrowed=self._family.options.precision == FLOAT8)
-        return True
+        """`fused` is the refiner's LoRA, which is fused into the weights for good."""
+        self._family = family
+        self._device = device
+        source = StageNetwork(family, "denoiser" if fused is None else "refiner", transformer)
+        self._loaded = load_once(source, partial(_load, family, transformer, device, fused=fused), device=device)
+        self._transformer = self._loaded.fuser.model
+        self._always = self._loaded.always
+        self.loras = StageLoras(family, self._loaded.fuser)
+        self.load_loras(())
 
     def share(self, group: ProcessGroup) -> None:
         """Share the work with the group, whose ranks must all make the same calls from now on.

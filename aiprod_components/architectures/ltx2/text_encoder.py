@@ -3,6 +3,7 @@
 The connectors, which make one input for video and one for audio, run in this stage: their output has 6 MB per prompt, their input 385 MB.
 """
 
+from functools import partial
 from typing import Any, cast
 
 import torch
@@ -13,14 +14,23 @@ from aiprod_components.architectures.hf.placement import prepare_encoder
 from aiprod_components.architectures.ltx2.family import MAX_TOKENS, LTX2Family
 from aiprod_components.architectures.ltx2.rotations import fit_rotations
 from aiprod_components.calls import EncodePrompt
+from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.stages.base import Progress
+from aiprod_components.stages.shared_networks import load_once
 from aiprod_components.tensors import PromptEmbeds
 
 
 class LTX2PromptEncoder:
     def __init__(self, family: LTX2Family, *, device: torch.device) -> None:
-        self._encoder: Any = prepare_encoder(family.load("text_encoder"), family.options, device=device)
-        self._connectors: Any = fit_rotations(family.load("connectors"), device).to(device)
+        def load_encoder() -> Any:
+            return prepare_encoder(family.load("text_encoder"), family.options, device=device)
+
+        def load_connectors() -> Any:
+            return fit_rotations(family.load("connectors"), device).to(device)
+
+        source = partial(StageNetwork, family, "text_encoder")
+        self._encoder = load_once(source("text_encoder"), load_encoder, device=device)
+        self._connectors = load_once(source("connectors"), load_connectors, device=device)
         self._tokenizer = family.tokenizer()
         # Gemma was trained with padding on the left.
         self._tokenizer.padding_side = "left"

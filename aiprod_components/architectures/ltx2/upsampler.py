@@ -8,13 +8,14 @@ from aiprod_components.architectures.ltx2.family import COMPONENT_FOLDERS, LTX2F
 from aiprod_components.architectures.ltx2.latents import Normalization
 from aiprod_components.calls import Upsample
 from aiprod_components.stages.base import Progress
+from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.tensors import Latents
 
 
 class LTX2Upsampler:
     def __init__(self, family: LTX2Family, *, device: torch.device) -> None:
         networks = [name for name in ("upsampler", "temporal_upsampler") if family.has(name)] or ["upsampler"]
-        self._networks = {name: family.load(COMPONENT_FOLDERS[name]).to(device) for name in networks}
+        self._networks = {name: load_shared(family, "upsampler", COMPONENT_FOLDERS[name], device=device) for name in networks}
         self._normalization = Normalization.of_video(family, device=device)
         self._dtype, self._device = family.dtype, device
 

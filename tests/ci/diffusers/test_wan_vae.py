@@ -13,7 +13,7 @@ from aiprod_capacity.rehearsal import cut_after
 from aiprod_components.architectures.diffusers.wan_decoder import WanDecoder, stream_frames
 from aiprod_components.architectures.diffusers.wan_encoder import WanEncoder
 from aiprod_components.kernels import frame_convolution
-from deployments.stage.card import find_storages
+from deployments.stage.weight_groups import find_weights
 from testbed.models.true_sizes import WAN_5B_VAE
 from tests.support.diffusers.asking import Served, pattern, sent
 from tests.support.diffusers.fixtures import FolderOf
@@ -89,7 +89,7 @@ def test_empty_frames_take_less_than_half_of_the_work(vae: Any, monkeypatch: pyt
 
 def test_a_shared_process_finds_the_folded_weights_to_move(vae: Any):
     decoder = WanDecoder(vae.decoder, torch.float16)
-    assert sum(each.nbytes() for each in find_storages(decoder, CPU)) == sum(each.nbytes for each in decoder.parameters())
+    assert sum(each.nbytes() for each in find_weights(decoder, CPU).storages) == sum(each.nbytes for each in decoder.parameters())
 
 
 @pytest.mark.parametrize("name", ["wan-2.2-a14b-i2v", pytest.param("wan-vace", marks=pytest.mark.slow)])

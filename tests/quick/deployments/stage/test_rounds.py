@@ -8,10 +8,11 @@ import torch
 
 from aiprod_components.errors import CancelledError, CheckpointError
 from deployments.scheduling import policy
-from deployments.stage.card import Card, find_storages
+from deployments.stage.card import Card
 from deployments.stage.out_of_memory import is_out_of_memory
 from deployments.stage.progress import CallProgress
 from deployments.stage.stage_thread import StageThread
+from deployments.stage.weight_groups import find_weights
 from tests.support.deployments.stage.counting import Counter, Counting, Whole, answered, turn_of
 
 
@@ -104,7 +105,7 @@ def test_tied_and_expanded_weights_are_moved_once_and_at_their_true_size():
     network[1].weight = network[0].weight
     network.register_buffer("outline", torch.zeros(()).expand(1000, 1000))
     stage.parts, stage.cached_for_all = {"transformer": [network]}, torch.ones(100)
-    assert sorted(storage.nbytes() for storage in find_storages(stage, torch.device("cpu"))) == [4, 64]
+    assert sorted(storage.nbytes() for storage in find_weights(stage, torch.device("cpu")).storages) == [4, 64]
 
 
 def test_every_way_to_run_out_of_memory_is_known_also_behind_another_error():

@@ -1,0 +1,55 @@
+"""Keep the values that were used last, up to a number of bytes."""
+
+from collections import OrderedDict
+from collections.abc import Container, Hashable
+from threading import RLock
+from typing import Generic, TypeVar
+
+K = TypeVar("K", bound=Hashable)
+V = TypeVar("V")
+
+
+class ByteCache(Generic[K, V]):
+    """Forgets the value that was used longest ago. Any thread may use it."""
+
+    def __init__(self, max_bytes: float) -> None:
+        self.max_bytes = max_bytes
+        self.nbytes = 0
+        self._kept = OrderedDict[K, tuple[V, int]]()
+        self._lock = RLock()
+
+    def get(self, key: K) -> V | None:
+        with self._lock:
+            if key not in self._kept:
+                return None
+            self._kept.move_to_end(key)
+            return self._kept[key][0]
+
+    def put(self, key: K, value: V, *, nbytes: int, needed: Container[K] = ()) -> None:
+        """Keep a value, unless its key has one. Keys that are `needed` stay, even above the limit."""
+        with self._lock:
+            if key in self._kept or (nbytes > self.max_bytes and key not in needed):
+                return
+            self._kept[key] = value, nbytes
+            self.nbytes += nbytes
+            self.shrink(self.max_bytes, needed=needed)
+
+    def shrink(self, max_bytes: float, *, needed: Container[K] = ()) -> int:
+        """Forget values until so many bytes are left, or only `needed` ones. Return the freed bytes."""
+        with self._lock:
+            before = self.nbytes
+            leaving: list[K] = []
+            for key, (_, nbytes) in self._kept.items():
+                if self.nbytes <= max_bytes:
+                    break
+                if key not in needed:
+                    leaving.append(key)
+                    self.nbytes -= nbytes
+            for key in leaving:
+                del self._kept[key]
+            return before - self.nbytes
+
+    def count_spare(self, *, needed: Container[K]) -> int:
+        """Return the bytes of the values that are not `needed`."""
+        with self._lock:
+            return sum(nbytes for key, (_, nbytes) in self._kept.items() if key not in needed)

@@ -1,0 +1,78 @@
+"""the LoRAs that calls name -> their files, each read once -> main memory, up to a budget"""
+
+from collections.abc import Sequence
+from threading import Lock
+from weakref import WeakValueDictionary
+
+from aiprod_components.byte_cache import ByteCache
+from aiprod_components.calls import LoraUse
+from aiprod_components.errors import WeightsChangedError
+from aiprod_components.families.base import Family
+from aiprod_components.families.loras import LoraFile, lora_errors
+from aiprod_components.models.lora import Lora
+
+USUAL_BYTES = 300_000_000  # of a LoRA, until one has been read: rank 32 for Wan 14B
+Key = tuple[str, str]  # name and digest
+
+
+class LoraCache:
+    """The LoRAs of a family in main memory, for any thread.
+
+    A LoRA that has left the budget is still found for as long as a call holds it.
+    """
+
+    def __init__(self, family: Family) -> None:
+        self._family = family
+        self._kept = ByteCache[Key, Lora](family.lora_host_bytes)
+        self._alive = WeakValueDictionary[Key, Lora]()
+        self._readers = WeakValueDictionary[Key, Lock]()
+        self._lock = Lock()
+        self._latest_bytes = USUAL_BYTES
+
+    def unread_bytes(self, uses: Sequence[LoraUse]) -> int:
+        """Estimate the bytes of the LoRAs that are not kept, without looking at a file."""
+        keys = {(use.name, use.digest) for use in uses}
+        return sum(self._latest_bytes for key in keys if self._kept.get(key) is None)
+
+    def read_ahead(self, uses: Sequence[LoraUse]) -> tuple[Lora, ...]:
+        """Read a call's LoRAs. They are not read again while the result is held."""
+        return tuple(map(self.get, uses))
+
+    def get(self, use: LoraUse) -> Lora:
+        """Return a LoRA. Raises InvalidRequestError for one that is unknown or damaged.
+
+        Raises WeightsChangedError when its file is not the one that the call was planned with.
+        """
+        key = use.name, use.digest
+        if (lora := self._kept.get(key)) is not None:
+            return lora
+        with self._lock:
+            reader = self._readers.setdefault(key, Lock())
+        with reader:
+            lora = self._alive[key] = self._alive.get(key) or self._read(use)
+        self._kept.put(key, lora, nbytes=lora.nbytes)
+        return lora
+
+    def _read(self, use: LoraUse) -> Lora:
+        self._check(file := self._family.lora(use.name), use.digest)
+        path = file.fetch()
+        with lora_errors(file):
+            lora = self._family.load_lora(path)
+        self._check(file, use.digest)
+        self._latest_bytes = lora.nbytes
+        return lora
+
+    def _check(self, file: LoraFile, digest: str) -> None:
+        if digest not in ("", file.digest):
+            raise WeightsChangedError(
+                f"lora {file.name} was replaced after the job was planned; it is planned anew",
+                family=self._family.name,
+            )
+
+
+_caches = WeakValueDictionary[int, LoraCache]()  # each holds its family, so that the id stays its own
+
+
+def lora_cache_of(family: Family) -> LoraCache:
+    """Return the cache that all stages and transformers of a family share in this process."""
+    return _caches.setdefault(id(family), LoraCache(family))

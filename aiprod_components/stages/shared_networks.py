@@ -1,0 +1,95 @@
+"""Load equal networks once for all stages and models of a process.
+
+Networks are shared only inside `SharedNetworks.loading`. Training and the exchange of weights load
+outside it, and get networks of their own, which they may change or drop.
+"""
+
+import weakref
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Protocol, TypeVar
+
+import torch
+
+from aiprod_components.families.base import Family
+from aiprod_components.families.weight_sizes import StageNetwork
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True)
+class HelperModel:
+    """A model that an arg names by its folder, such as the prompt enhancer."""
+
+    folder: Path
+
+    def equals(self, other: object, *, is_exact: bool) -> bool:
+        return isinstance(other, HelperModel) and self.folder.resolve() == other.folder.resolve()
+
+    def resident_bytes(self) -> float:
+        return sum(file.stat().st_size for file in self.folder.glob("*.safetensors"))
+
+
+Source = StageNetwork | HelperModel
+
+
+class Holder(Protocol):
+    """Manages the device on which a stage is being loaded."""
+
+    def expect(self, source: Source) -> None:
+        """Make room for a network that is loaded next."""
+        ...
+
+    def hold(self, network: object) -> None:
+        """Have a network on the device until the stage is loaded."""
+        ...
+
+
+class SharedNetworks:
+    """The networks on one device, each for as long as a stage has it."""
+
+    def __init__(self) -> None:
+        self._loaded: list[tuple[Source, weakref.ref[Any]]] = []
+
+    @contextmanager
+    def loading(self, holder: Holder) -> Iterator[None]:
+        """Let the stage that this thread makes inside share its networks."""
+        token = _loading.set((self, holder))
+        try:
+            yield
+        finally:
+            _loading.reset(token)
+
+    def get(self, source: Source, make: Callable[[], T], holder: Holder) -> T:
+        """Return an equal network that is loaded, or else make this one."""
+        equal = (network() for known, network in self._loaded if source.equals(known, is_exact=True))
+        network = next((each for each in equal if each is not None), None)
+        if network is None:
+            holder.expect(source)
+            network = make()
+            self._loaded.append((source, weakref.ref(network)))
+        holder.hold(network)
+        return network
+
+
+_loading = ContextVar[tuple[SharedNetworks, Holder] | None]("loading", default=None)
+
+
+def load_once(source: Source, make: Callable[[], T], *, device: torch.device) -> T:
+    """Return what `make` puts on the device, or what it has put there for another stage.
+
+    `make` must make all lasting changes to the network, since others may have it too.
+    """
+    if (loading := _loading.get()) is None or device.type == "meta":  # a warm-up outlines other stages
+        return make()
+    networks, holder = loading
+    return networks.get(source, make, holder)
+
+
+def load_shared(family: Family, stage: str, name: str, *, device: torch.device) -> Any:
+    """Return a network on the device that the stage uses as it is."""
+    source = StageNetwork(family, stage, name)
+    return load_once(source, lambda: family.load(name).to(device), device=device)
