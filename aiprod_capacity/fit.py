@@ -151,6 +151,7 @@ def describe(fits: list[StageFit], card: CardKind) -> list[dict[str, Any]]:
             "moved_gb": round(each.needs.moved / 1e9, 3),
             "launches": round(each.needs.launches),
             "seconds": None if card.tflops is None else round(each.needs.seconds(card), 4),
+            "host_cpu_seconds": round(each.needs.host_cpu_seconds, 2),
             "fits": each.fits,
             "cards": list(each.cards),
             "ways_out": list(each.ways_out),

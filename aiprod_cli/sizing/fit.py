@@ -135,6 +135,8 @@ def _print(report: dict[str, Any]) -> None:
             console.say(f"{stage['stage']} does not fit on {card['name']}: {ways}")
     if main_memory := sum(stage["main_memory_gb"] for stage in report["stages"]):
         console.say(f"offloading takes {format_bytes(1e9 * main_memory)} of main memory")
+    if host := sum(stage["host_cpu_seconds"] for stage in report["stages"]):
+        console.say(f"encoding takes about {host:.1f} CPU seconds beside the card")
     _print_together(report["shared_process"], console)
     console.say(f"{report['family']}; {report['pipeline']}, {report['video']}")
     if report["stages"][0]["seconds"] is not None:

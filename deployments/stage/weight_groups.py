@@ -45,7 +45,7 @@ def find_weights(stage: Any, device: torch.device) -> Weights:
             continue
         seen.add((id(value), is_owned))
         if isinstance(value, Tensor):
-            if is_owned and value.device.type == device.type and value.untyped_storage().resizable():
+            if is_owned and value.device.type == device.type:
                 found.storages[value.untyped_storage()] = value
             continue
         if isinstance(value, LoraFuser):
@@ -67,7 +67,7 @@ def group_by_users(stages: Mapping[str, Weights]) -> dict[Users, Storages]:
     groups = defaultdict[Users, Storages](dict)
     for weights in stages.values():
         for storage, tensor in weights.storages.items():
-            if storage.nbytes():
+            if storage.nbytes() and storage.resizable():
                 users = Users(place for place, each in stages.items() if storage in each.storages)
                 groups[users][storage] = tensor
     return dict(groups)

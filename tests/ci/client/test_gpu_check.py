@@ -48,7 +48,7 @@ def test_it_runs_whole_on_the_simulated_device(tmp_path: Path, monkeypatch: pyte
     (package / "METADATA").write_text("Metadata-Version: 2.1\nName: pretend\nVersion: 1\n")
     (package / "entry_points.txt").write_text("[torch.backends]\npretend = two_cards:load\n")
     (tmp_path / "two_cards.py").write_text(
-        "def load():\n    import torch, tests.support.pretend_device\n    torch.accelerator.device_count = lambda: 2\n"
+        "def load():\n    import torch, testbed.pretend_device\n    torch.accelerator.device_count = lambda: 2\n"
     )
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.setenv("GLOO_SOCKET_IFNAME", "lo")

@@ -30,8 +30,8 @@ def test_stages_take_turns_on_a_small_card_and_leave_it_empty(folder_of):
 
 def _use_a_small_card(folder: Path) -> None:
     """Run in a process of its own, since the device changes PyTorch for good."""
+    from testbed.pretend_device import MEMORY, PRETEND
     from tests.support.deployments.stage.on_a_small_card import FolderFamily, load_with_ballast
-    from tests.support.pretend_device import MEMORY, PRETEND
 
     patch = pytest.MonkeyPatch()
     patch.setattr(FolderFamily, "load", load_with_ballast)

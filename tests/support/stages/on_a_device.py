@@ -28,7 +28,7 @@ from aiprod_components.stages.base import SteppedStage, run_steps
 from aiprod_components.tensors import TensorTree, Waveform
 from aiprod_components.values import Footage, Picture, Video
 from testbed.models.tiny_ltx2 import make_lora
-from tests.support.pretend_device import CPU, PRETEND, PretendTensor
+from testbed.pretend_device import CPU, PRETEND, PretendTensor
 from tests.support.stages.language_model import GOOD, learn, make_tokenizer, question, save
 from tests.support.tiny_models import make_folder, write_model
 from tests.support.video_reward import make_video_reward

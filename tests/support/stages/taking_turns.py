@@ -15,7 +15,7 @@ from aiprod_components.plan import fill
 from deployments.stage.progress import CallProgress
 from deployments.stage.stage_thread import StageThread
 from deployments.stage.turn import Turn
-from tests.support.pretend_device import PRETEND, PretendTensor
+from testbed.pretend_device import PRETEND, PretendTensor
 from tests.support.stages.on_a_device import SMALL, family_for
 
 

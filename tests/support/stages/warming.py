@@ -8,7 +8,7 @@ from aiprod_components.errors import ConfigError
 from aiprod_components.families.base import REFINING
 from aiprod_components.stages import make_stage, stages_of
 from aiprod_components.warm_up import warm_up
-from tests.support.pretend_device import MEMORY, PRETEND
+from testbed.pretend_device import MEMORY, PRETEND
 from tests.support.stages.on_a_device import family_for
 
 

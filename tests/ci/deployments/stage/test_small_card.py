@@ -22,10 +22,15 @@ Make = Callable[..., Any]
 
 
 @pytest.fixture(scope="module")
-def make() -> Iterator[Make]:
+def pool() -> Iterator[ProcessPoolExecutor]:
     """One process for all tests, since the device changes PyTorch for good."""
     with ProcessPoolExecutor(1, mp_context=forked_after("tests.support.stages.on_a_device")) as pool:
-        yield lambda *arguments, **options: pool.submit(_make, *arguments, **options).result()
+        yield pool
+
+
+@pytest.fixture(scope="module")
+def make(pool: ProcessPoolExecutor) -> Make:
+    return lambda *arguments, **options: pool.submit(_make, *arguments, **options).result()
 
 
 def _make(*arguments: Any, **options: Any) -> Any:
@@ -63,6 +68,30 @@ def test_one_process_makes_the_same_videos_on_a_card_that_is_too_small_for_all_s
     assert roomy.weights > ONE_STAGE and [job.status for job in small.jobs] == ["completed"] * 2
     assert small.frames == roomy.frames
     assert [receipt["stage"] for receipt in small.jobs[0].receipts] == ["text_encoder", "denoiser", "vae_decoder"]
+
+
+@pytest.mark.parametrize(
+    "case",
+    [
+        "equal_networks_load_once_and_do_not_move",
+        "room_is_made_before_a_load_and_a_shared_network_comes_back_for_it",
+        "a_cycle_copies_nothing_back_and_evicts_what_is_needed_last",
+        "without_main_memory_no_copy_is_kept",
+        "fused_weights_are_copied_back",
+        "loras_leave_before_a_call_fails",
+        "loras_that_cannot_fit_fail_their_call_alone",
+        "only_the_loras_of_a_call_exceed_the_budget",
+        "neighbours_get_the_room_of_spare_loras",
+    ],
+)
+def test_on_a_card(case: str, pool: ProcessPoolExecutor) -> None:
+    pool.submit(_run_case, case).result()
+
+
+def _run_case(case: str) -> None:
+    from tests.support.deployments.stage import card_cases
+
+    getattr(card_cases, case)()
 
 
 MIXED = [asked(("wan", "flux")[seed % 2], seed) for seed in range(20)]

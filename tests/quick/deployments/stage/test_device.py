@@ -32,7 +32,7 @@ class Replica:
     def look(self, environment: dict[str, str], *, is_simulated: bool) -> dict[str, Any]:
         os.environ.update(environment)
         if is_simulated:
-            import tests.support.pretend_device  # noqa: F401
+            import testbed.pretend_device  # noqa: F401
         try:
             return {"device": granted_device().type, **os.environ}
         except ConfigError as error:

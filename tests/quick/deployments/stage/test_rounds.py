@@ -115,4 +115,8 @@ def test_every_way_to_run_out_of_memory_is_known_also_behind_another_error():
     blamed.__cause__ = torch.OutOfMemoryError("CUDA out of memory")
     cublas = RuntimeError("CUDA error: CUBLAS_STATUS_ALLOC_FAILED when calling `cublasCreate(handle)`")
     assert all(map(is_out_of_memory, (cpu.value, blamed, cublas, RuntimeError("MPS backend out of memory (MPS allocated: 5 GB)"))))
+    solver = "cusolver error: CUSOLVER_STATUS_INTERNAL_ERROR, when calling `{}(handle)`"
+    assert is_out_of_memory(RuntimeError(solver.format("cusolverDnCreate")))
+    assert is_out_of_memory(RuntimeError("CUDA driver error: out of memory"))
+    assert not is_out_of_memory(RuntimeError(solver.format("cusolverDnSgetrf")))
     assert not is_out_of_memory(RuntimeError("CUDA error: an illegal memory access was encountered"))

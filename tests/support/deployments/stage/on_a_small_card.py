@@ -26,9 +26,9 @@ from deployments.dispatcher.dispatcher import Dispatcher
 from deployments.jobs.records import Job, NewJob
 from deployments.stage import replica as staging
 from deployments.stage.replica import Replica, SharedReplica, StageReplica
+from testbed.pretend_device import MEMORY, PRETEND
 from testbed.servers.serve_stand_in import ServeStandIn
 from tests.support.deployments.stages_here import ended
-from tests.support.pretend_device import MEMORY, PRETEND
 from tests.support.stages import on_a_device  # it lets the device compute as the CPU does
 
 ROOMY = 2**40

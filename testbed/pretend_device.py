@@ -40,6 +40,7 @@ class Memory:
     def __init__(self) -> None:
         self.limit = 2**40
         self.live = self.peak = self.reserved = 0
+        self.copied_out = self.copied_in = 0  # bytes of whole storages
         self._counted = weakref.WeakKeyDictionary[torch.UntypedStorage, list[int]]()
         self._lock = threading.RLock()  # the collector may free a tensor while another is counted
 
@@ -86,13 +87,17 @@ class PretendStorage:
 
     def __init__(self, held: torch.UntypedStorage) -> None:
         self._held = held
-        self.nbytes, self.data_ptr, self.resizable, self.copy_, self.cpu = (
-            held.nbytes,
-            held.data_ptr,
-            held.resizable,
-            held.copy_,
-            held.clone,
-        )
+        self.nbytes = held.nbytes
+        self.data_ptr = held.data_ptr
+        self.resizable = held.resizable
+
+    def cpu(self) -> Any:
+        MEMORY.copied_out += self.nbytes()
+        return self._held.clone()
+
+    def copy_(self, source: torch.UntypedStorage) -> None:
+        MEMORY.copied_in += self.nbytes()
+        self._held.copy_(source)
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, PretendStorage) and self._held is other._held
