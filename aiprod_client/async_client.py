@@ -75,7 +75,7 @@ class Calls(BatchCalls):
         def prepare(index: int, wanted: Wanted) -> tuple[str, Request]:
             prompt, settings = many.split(wanted)
             request = routes.new_video(settings.body(prompt), key=(key := f"{prefix}{index}"))
-            many.check_size(len(request.content or b""))
+            many.check_size(len(request.content or b""), is_form=request.headers["content-type"] != routes.JSON)
             return key, request
 
         exchange, sleep = http_exchanges.Creating(self._connection), self._connection.backend.sleep

@@ -27,7 +27,7 @@ from aiprod_client.errors import AiprodClientError, NoAnswerError
 from aiprod_client.many import IN_FLIGHT, PATIENCE, Items, Result, Sleep, Wanted
 from aiprod_client.playing import Failures
 from aiprod_client.retries import DEFAULT_RETRIES, LONGEST_RETRY_AFTER, is_outage
-from aiprod_client.settings import FILES, VideoSettings, read_media
+from aiprod_client.settings import FILES, Media, VideoSettings, read_media
 from aiprod_client.transports import is_this_machine
 
 try:
@@ -41,6 +41,7 @@ except ImportError as error:
 
 _TYPED = {field.name for field in pb.CreateVideoRequest.DESCRIPTOR.fields} - {"settings", "files"}
 SENT_AHEAD = 16  # requests of `create_many` without a result: they hide the round trip, and each is held in memory
+PIECE_BYTES = 2**20  # of a file in one message
 CHANNEL_OPTIONS = {
     # A stream may be silent for hours. Pings find a connection that died unnoticed; servers refuse more than one in five minutes.
     "grpc.keepalive_time_ms": 360_000,
@@ -180,6 +181,14 @@ class GrpcClient:
     def download(self, video_id: str, *, variant: str = "video") -> bytes:
         """Return a video's file: `video`, `thumbnail`, `spritesheet` or `preview`."""
         return b"".join(chunk.data for chunk in self.chunks(pb.DownloadVideoRequest(id=video_id, variant=variant)))
+
+    def upload_media(self, media: Media) -> pb.File:
+        """Upload a file that is too large for a request. Settings name it as `more={"reference_video": {"file_id": file.id}}`."""
+        data = read_media(media)
+        starts = range(0, len(data), PIECE_BYTES)
+        pieces = (pb.UploadMediaRequest(data=data[start : start + PIECE_BYTES], size=len(data)) for start in starts)
+        with _errors(self.target):
+            return self._rpcs["UploadMedia"](pieces, metadata=self._metadata)
 
     def upload_file(self, content: bytes) -> pb.File:
         """Upload the requests of a batch, as JSON lines."""
@@ -347,7 +356,12 @@ async def _sleep_blocking(seconds: float) -> None:
 def _rpcs_on(channel: grpc.Channel) -> dict[str, Any]:
     """The service's calls by name. Generated stubs import the server's package, which is not there where the client is installed alone."""
     service = pb.DESCRIPTOR.services_by_name["VideoService"]
-    kinds = {(False, False): channel.unary_unary, (False, True): channel.unary_stream, (True, True): channel.stream_stream}
+    kinds = {
+        (False, False): channel.unary_unary,
+        (False, True): channel.unary_stream,
+        (True, False): channel.stream_unary,
+        (True, True): channel.stream_stream,
+    }
     return {
         rpc.name: kinds[rpc.client_streaming, rpc.server_streaming](
             f"/{service.full_name}/{rpc.name}",

@@ -17,7 +17,6 @@ from aiprod_client.retries import pause_for
 from aiprod_client.settings import VideoSettings
 
 IN_FLIGHT, MOST_IN_FLIGHT = 100, 1000  # videos that are followed at once: by default, and by the server's limit
-MOST_BYTES = 35_000_000  # of a request; a larger one could break the connection before the server refuses it
 LONGEST_KEY = 200  # characters; the server takes 255, with the index
 PATIENCE = 300.0
 GATHER_SECONDS = 1.0  # for which `follow` reads ids before it looks at those that it has
@@ -182,9 +181,10 @@ def split(wanted: Wanted) -> tuple[str, VideoSettings]:
             raise ValueError(f"a request must be a prompt or (prompt, VideoSettings), got {repr(wanted)[:60]}")
 
 
-def check_size(size: int) -> None:
-    if size > MOST_BYTES:
-        raise ValueError(f"the request must be at most {MOST_BYTES} bytes, got {size}; send smaller files")
+def check_size(size: int, *, is_form: bool = False) -> None:
+    most = routes.MOST_FORM_BYTES if is_form else routes.MOST_BYTES
+    if size > most:
+        raise ValueError(f"the request must be at most {most} bytes, got {size}; send smaller files")
 
 
 def _prepare_id(index: int, video: Any) -> tuple[str, None]:

@@ -1,7 +1,8 @@
 """One function a route of the API -> its HTTP request"""
 
+import base64
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from json import dumps
 from typing import Any
 from uuid import uuid4
@@ -10,17 +11,23 @@ import httpx2
 
 from aiprod_client.connection import Request
 from aiprod_client.errors import AiprodClientError
+from aiprod_client.settings import FILES
 from aiprod_client.video import VideoJob
 
 VIDEOS = "/v1/videos"
+JSON = "application/json"
+DATA_URL = re.compile(r"data:[^,]*;base64,")
 MODELS = Request("GET", "/v1/models")
+MOST_BYTES = 35_000_000  # of a request; a larger one could break the connection before the server refuses it
+MOST_FORM_BYTES = 535_000_000  # of one that has its videos and sounds as files
 SILENCE_SECONDS = 45.0  # after which an event stream counts as broken; the server sends something every 15 s
 STREAM_BYTES = 4 * 2**20  # of a stream in one answer: the server holds no more for a slow reader
 WAIT_SECONDS = 30  # for which the server holds a request that waits; proxies end silent requests after a minute
 
 
 def plan(body: Mapping[str, Any]) -> Request:
-    return Request("POST", "/v1/plans", content=dumps(body).encode(), headers={"content-type": "application/json"})
+    content, content_type = _encode(body)
+    return Request("POST", "/v1/plans", content=content, headers={"content-type": content_type})
 
 
 def ready(*, timeout: float) -> Request:
@@ -29,18 +36,40 @@ def ready(*, timeout: float) -> Request:
 
 def new_video(body: Mapping[str, Any], *, key: str | None, path: str = "") -> Request:
     """Create a video by any of the POST routes. The idempotency key (None: a new one) makes it safe to repeat."""
-    # Not httpx2's encoding, which raises on NaN: the server refuses it and names the field.
-    return _keyed(path, dumps(body).encode(), content_type="application/json", key=key)
+    return _keyed(path, *_encode(body), key=key)
 
 
 def edit(body: Mapping[str, Any], video: bytes, *, key: str | None) -> Request:
-    """A form with the video as a file, encoded once: each repetition under a key must send the same bytes."""
-    fields = {name: value if isinstance(value, str) else dumps(value) for name, value in body.items()}
-    form = httpx2.Request("POST", "http://encoded.invalid", data=fields, files={"video": ("video", video, "application/octet-stream")})
-    return _keyed("/edits", form.read(), content_type=form.headers["content-type"], key=key)
+    return _keyed("/edits", *_encode_form(body, {"video": video}), key=key)
 
 
-def _keyed(path: str, content: bytes, *, content_type: str, key: str | None) -> Request:
+def _encode(body: Mapping[str, Any]) -> tuple[bytes, str]:
+    """Return a body and its type: JSON, or a form where videos and sounds make that too large."""
+    # Not httpx2's encoding, which raises on NaN: the server refuses it and names the field.
+    content = dumps(body).encode()
+    if len(content) <= MOST_BYTES or not (files := dict(_large_files(body))):
+        return content, JSON
+    del content
+    return _encode_form({name: value for name, value in body.items() if name not in files}, files)
+
+
+def _large_files(body: Mapping[str, Any]) -> Iterator[tuple[str, bytes]]:
+    """Yield the videos and sounds that a body has as data URLs."""
+    for name, key in FILES.values():
+        medium = body.get(name)
+        if key != "image_url" and isinstance(medium, Mapping) and (start := DATA_URL.match(str(medium.get(key)))):
+            yield name, base64.b64decode(medium[key][start.end() :])
+
+
+def _encode_form(body: Mapping[str, Any], files: Mapping[str, bytes]) -> tuple[bytes, str]:
+    """Encode a form once: each repetition under a key must send the same bytes."""
+    fields = {name: value if isinstance(value, str) else dumps(value) for name, value in body.items() if value is not None}
+    parts = {name: (name, data, "application/octet-stream") for name, data in files.items()}
+    form = httpx2.Request("POST", "http://encoded.invalid", data=fields, files=parts)
+    return form.read(), form.headers["content-type"]
+
+
+def _keyed(path: str, content: bytes, content_type: str, *, key: str | None) -> Request:
     headers = {"content-type": content_type, "idempotency-key": key or str(uuid4())}
     return Request("POST", VIDEOS + path, content=content, headers=headers)
 

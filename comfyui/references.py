@@ -24,7 +24,7 @@ from comfy.model_management import InterruptProcessingException, processing_inte
 from comfy_api.latest import InputImpl
 from PIL import Image, ImageOps
 
-# What the server takes; containers by the names of FFmpeg's demuxers.
+# What every release of the server takes as a data URL; containers by the names of FFmpeg's demuxers.
 MEDIA_TYPES = {"mov,mp4,m4a,3gp,3g2,mj2": "video/mp4", "matroska,webm": "video/webm"}
 CODECS = {"h264", "hevc", "vp8", "vp9", "av1"}
 MAX_BYTES = 25_000_000

@@ -114,8 +114,8 @@ class Outgoing:
         if _is_address(host) and not self._reachable(ip_address(host)):
             raise _no_public_address(host, field=field)
 
-    async def fetch(self, url: str, *, field: str, max_bytes: int) -> bytes:
-        """Return the body of the URL's answer.
+    async def fetch(self, url: str, *, field: str, max_bytes: int, count: Callable[[int], None] = lambda size: None) -> bytes:
+        """Return the body of the URL's answer. `count` gets the size of each piece, and may raise.
 
         Raises InvalidRequestError, naming the field and the way out: a HostUnavailableError if a later try may succeed.
         """
@@ -124,7 +124,7 @@ class Outgoing:
             target = await self._target(url, field=field)
             async with self._answer(target, "GET", field=field) as answer:
                 _check_answer(answer, target.url, field=field)
-                return await _read(answer, field=field, most=most)
+                return await _read(answer, field=field, most=most, count=count)
 
     async def post(self, url: str, *, body: bytes, headers: Mapping[str, str], field: str = "webhook_url") -> Reply:
         """Post a body. That of the answer is not read. Raises InvalidRequestError like `fetch`."""
@@ -304,13 +304,14 @@ def _check_answer(answer: httpx2.Response, url: httpx2.URL, *, field: str) -> No
         )
 
 
-async def _read(answer: httpx2.Response, *, field: str, most: int) -> bytes:
+async def _read(answer: httpx2.Response, *, field: str, most: int, count: Callable[[int], None]) -> bytes:
     too_large = InvalidRequestError(f"{field} has more than {most} bytes, the most that is fetched; name a smaller file", field=field)
     length = answer.headers.get("content-length", "")
     if length.isdecimal() and int(length) > most:
         raise too_large
     data = bytearray()
     async for chunk in answer.aiter_raw():
+        count(len(chunk))
         data += chunk
         if len(data) > most:
             raise too_large

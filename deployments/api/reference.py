@@ -46,7 +46,8 @@ answer says `"seconds": "5.0625"`.
 """
 UPLOADS = f"""Uploads have at most {UPLOAD_LIMITS["picture_bytes"] / 1e6:g} MB (pictures) or {UPLOAD_LIMITS["video_bytes"] / 1e6:g} MB \
 (videos and sounds), {UPLOAD_LIMITS["side"]} pixels a side,
-{UPLOAD_LIMITS["pixels"] / 1e6:.0f} megapixels and {UPLOAD_LIMITS["seconds"]} s."""
+{UPLOAD_LIMITS["pixels"] / 1e6:.0f} megapixels and {UPLOAD_LIMITS["seconds"]} s.
+See [uploads](uploads.md) for the ways to send large files."""
 
 
 def make_reference(document: Mapping[str, Any]) -> str:

@@ -180,9 +180,10 @@ class LineTaker:
         return None
 
     async def _submit(self, batch: Batch, line: Line, row: OpenLine, body: Body) -> Batch | None:
-        planned = await self._intake.plan(body, tenant=batch.tenant)
-        # A batch that is stopped now must not leave uploads without a job.
-        return await asyncio.shield(self._store(batch, line, row, planned))
+        with self._intake.room.hold(batch.tenant) as count:
+            planned = await self._intake.plan(body, tenant=batch.tenant, count=count)
+            # A batch that is stopped now must not leave uploads without a job.
+            return await asyncio.shield(self._store(batch, line, row, planned))
 
     async def _store(self, batch: Batch, line: Line, row: OpenLine, planned: PlannedRequest) -> Batch | None:
         prepared = await self._intake.prepare(planned, Origin(batch.tenant, deadline=batch.deadline))

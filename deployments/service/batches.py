@@ -10,6 +10,7 @@ from typing import IO, Any, TypeVar
 from pydantic import BaseModel, ValidationError
 
 from aiprod_components.errors import InvalidRequestError, NotFoundError, QuotaError, RateLimitedError, StorageFullError
+from aiprod_components.media.video_probe import MAX_BYTES
 from aiprod_components.pipelines.field_errors import explain
 from deployments.jobs.batches import NewBatch
 from deployments.jobs.files import INPUT, MOST_FILES, OUTPUT, NewFile, new_file_id
@@ -20,9 +21,9 @@ from deployments.service.batch_input import copy_lines
 from deployments.service.content import Content
 from deployments.service.idempotency import check_key
 from deployments.service.pages import USUAL_LIMIT, Page, check_page, page_of
-from deployments.service.reading.body import MAX_BYTES
 from deployments.service.reading.body_threads import WAITING_PER_TENANT, BodyThreads
 from deployments.service.temporary_space import temporary_space
+from deployments.service.upload_room import CountBytes, UploadRoom
 from deployments.storage.artifacts import batch_file_key
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
@@ -37,19 +38,21 @@ Fields = TypeVar("Fields", bound=BaseModel)
 class BatchService:
     """Raises AiprodErrors only. `wake` tells a dispatcher that there is work."""
 
-    def __init__(self, storage: Storage, wake: Callable[[], Awaitable[None]]) -> None:
+    def __init__(self, storage: Storage, wake: Callable[[], Awaitable[None]], room: UploadRoom) -> None:
+        self._room = room
         self._storage, self._wake = storage, wake
         self._threads = BodyThreads()  # not the store's: copying 200 MB takes seconds, and downloads would wait
         self._uploads = Counter[str]()
 
     @contextmanager
-    def reserve_upload(self, caller: Caller) -> Iterator[None]:
+    def reserve_upload(self, caller: Caller) -> Iterator[CountBytes]:
         """Count an upload while it is on this machine's disk. Raises RateLimitedError when the tenant has too many."""
         if self._uploads[caller.tenant] >= WAITING_PER_TENANT:
             raise RateLimitedError(f"{WAITING_PER_TENANT} of your files are being uploaded; try again when one is stored")
         self._uploads[caller.tenant] += 1
         try:
-            yield
+            with self._room.hold(caller.tenant) as count:
+                yield count
         finally:
             self._uploads[caller.tenant] -= 1
 

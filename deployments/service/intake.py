@@ -6,6 +6,7 @@ The uploads come first, since a dispatcher may claim a job as soon as its row ex
 
 import asyncio
 from dataclasses import dataclass, replace
+from functools import partial
 
 from aiprod_components.errors import DatabaseUnavailableError, StorageFullError
 from deployments.config.settings import ApiArgs
@@ -19,6 +20,8 @@ from deployments.service.reading.body_threads import BodyThreads, has_media
 from deployments.service.reading.media_downloads import download_media
 from deployments.service.reading.request_reader import PlannedRequest, RequestReader
 from deployments.service.reading.stored_media import read_stored_media
+from deployments.service.reading.uploads import LARGE_MEDIA
+from deployments.service.upload_room import CountBytes, UploadRoom
 from deployments.storage.artifacts import job_folder, upload_key
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
@@ -45,7 +48,7 @@ class PreparedJob:
 
 
 class Intake:
-    """Turns bodies into jobs: `plan`, then `submit`.
+    """Turns bodies into jobs: `plan`, then `submit`, both while holding some of its `room`.
 
     To write several rows in one transaction, call `prepare`, then `create` or `discard`.
     Call `Storage.check_space` before that transaction.
@@ -56,13 +59,14 @@ class Intake:
         self._storage = storage
         self._outgoing = Outgoing(args.outgoing)
         self.threads = BodyThreads()
+        self.room = UploadRoom()
 
-    async def plan(self, body: Body, *, tenant: str) -> PlannedRequest:
+    async def plan(self, body: Body, *, tenant: str, count: CountBytes) -> PlannedRequest:
         """Fetch the media that a body names by URL or file id, then validate and plan it."""
         async with self.threads.reserve(tenant, media=has_media(body)) as run:
             body = await run(self._reader.as_json, body)
-            body = await download_media(body, self._outgoing)
-            body = await read_stored_media(body, self._storage, tenant=tenant)
+            body = await download_media(body, self._outgoing, count)
+            body = await read_stored_media(body, self._storage, tenant=tenant, count=count)
             return await run(self._reader.plan, body)
 
     async def submit(self, planned: PlannedRequest, origin: Origin) -> tuple[Job, bool]:
@@ -92,7 +96,9 @@ class Intake:
         """Store a job's uploads. If neither a row nor `discard` follows, a sweep removes them."""
         if planned.webhook_url is not None:
             self._outgoing.check(planned.webhook_url, field="webhook_url")
-        job, media = new_job(planned, tenant=origin.tenant)
+        make = partial(new_job, planned, tenant=origin.tenant)
+        is_slow_to_hash = any(getattr(planned.request, name, None) for name in LARGE_MEDIA)
+        job, media = await asyncio.to_thread(make) if is_slow_to_hash else make()
         uploads = {upload_key(job.id, digest): data for digest, data in media.items()}
         prepared = PreparedJob(replace(job, **vars(origin)), tuple(uploads))
         if uploads:

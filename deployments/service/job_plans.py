@@ -7,6 +7,7 @@ from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.plan import Plan
 from deployments.config.settings import ApiArgs
 from deployments.jobs.records import Job
+from deployments.service.upload_room import CountBytes
 from deployments.storage.artifacts import upload_key
 from deployments.storage.stores import Storage
 
@@ -18,5 +19,15 @@ def moderated(plan: Plan, request: VideoRequest, *, args: ApiArgs) -> Plan:
     return with_checks(plan, request, of_text=args.moderation.text is not None, of_pictures=args.checks_frames)
 
 
-def load_job_request(job: Job, *, family: Family, storage: Storage) -> VideoRequest:
-    return load_request(job.record, media=lambda digest: storage.artifacts.get(upload_key(job.id, digest)), family=family)
+def load_job_request(job: Job, *, family: Family, storage: Storage, count: CountBytes | None = None) -> VideoRequest:
+    def read(digest: str) -> bytes:
+        return read_counted(upload_key(job.id, digest), storage, count)
+
+    return load_request(job.record, media=read, family=family)
+
+
+def read_counted(key: str, storage: Storage, count: CountBytes | None) -> bytes:
+    """Count a stored file, then read it. Raises MissingArtifactError."""
+    if count is not None and (stat := storage.artifacts.stat(key)) is not None:
+        count(stat.size)
+    return storage.artifacts.get(key)

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator
 from contextlib import aclosing, closing, contextmanager, suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any, ClassVar
 
 from aiprod_components.errors import (
@@ -41,6 +42,7 @@ from deployments.service.reading.body import Body
 from deployments.service.reading.derived_requests import DerivedRequests, split_source
 from deployments.service.reading.request_reader import PlannedRequest, RequestReader
 from deployments.service.streaming import Piece, Streams
+from deployments.service.upload_room import CountBytes
 from deployments.service.watching import Watcher
 from deployments.storage.artifacts import preview_key
 from deployments.storage.stores import Storage
@@ -104,13 +106,14 @@ class VideoService:
         self._eraser = Eraser(storage)
         self._intake = Intake(args, reader, storage)
         self._authenticator = Authenticator(storage.keys, are_needed=args.keys, rate=args.rate)
-        self._derived = DerivedRequests(reader, storage)
+        self._derived = partial(DerivedRequests, reader, storage)
         self._positions = QueuePositions(storage.jobs)
         self._watcher = Watcher(storage, self._positions)
         self._threads = self._intake.threads
         self._streams: Counter[str] = Counter()
         self._analysing = asyncio.Lock()
-        self.batches = BatchService(storage, dispatchers.wake)
+        self.upload_room = self._intake.room
+        self.batches = BatchService(storage, dispatchers.wake, self.upload_room)
 
     @property
     def content_origins(self) -> list[str]:
@@ -122,7 +125,9 @@ class VideoService:
         return await self._authenticator.caller(key, scope=scope, count=count)
 
     async def plan(self, body: Body, *, caller: Caller) -> PlannedRequest:
-        return await self._intake.plan(body, tenant=caller.tenant)
+        with self.upload_room.hold(caller.tenant) as count:
+            count(body.count_bytes())
+            return await self._intake.plan(body, tenant=caller.tenant, count=count)
 
     async def describe_plan(self, body: Body, *, caller: Caller) -> dict[str, Any]:
         """Describe the plan that a dispatcher would run for a body."""
@@ -130,58 +135,58 @@ class VideoService:
         return describe_plan(replace(asked, plan=moderated(asked.plan, asked.request, args=self._args)))
 
     async def create(self, body: Body, *, caller: Caller, idempotency_key: str | None = None, with_position: bool = True) -> Created:
-        async def plan() -> Planned:
-            return await self.plan(body, caller=caller), None
+        async def plan(count: CountBytes) -> Planned:
+            return await self._intake.plan(body, tenant=caller.tenant, count=count), None
 
         return await self._create_once(plan, caller, idempotency_key, sent=("create", body), with_position=with_position)
 
     async def remix(self, video_id: str, body: Body, *, caller: Caller, idempotency_key: str | None = None) -> Created:
         """Create a video with the seed and settings of another one and a new prompt."""
 
-        async def plan() -> Planned:
+        async def plan(count: CountBytes) -> Planned:
             source = await self._find_job(video_id, caller)
             async with self._threads.reserve(caller.tenant, media=needs_media(source.record)) as run:
-                return await run(self._derived.remix, source, body), source
+                return await run(self._derived(count).remix, source, body), source
 
         return await self._create_once(plan, caller, idempotency_key, sent=(f"remix {video_id}", body))
 
     async def finish(self, video_id: str, body: Body, *, caller: Caller, idempotency_key: str | None = None) -> Created:
         """Create the video that a draft shows the beginning of."""
 
-        async def plan() -> Planned:
+        async def plan(count: CountBytes) -> Planned:
             draft = await self._find_job(video_id, caller)
             if not draft.is_draft:
                 raise ConflictError(f"video {draft.id} is no draft; create one with draft: true, and finish that", field="video_id")
             if draft.status != COMPLETED:
                 raise not_completed(draft, field="video_id")
             async with self._threads.reserve(caller.tenant, media=needs_media(draft.record)) as run:
-                return await run(self._derived.finish, draft, body), None
+                return await run(self._derived(count).finish, draft, body), None
 
         return await self._create_once(plan, caller, idempotency_key, sent=(f"finish {video_id}", body))
 
     async def edit(self, body: Body, *, caller: Caller, idempotency_key: str | None = None) -> Created:
         """Create a video that follows a finished or uploaded one."""
 
-        async def plan() -> Planned:
+        async def plan(count: CountBytes) -> Planned:
             source, rest = await self._find_source(body, caller)
             if source is not None:
                 async with self._threads.reserve(caller.tenant, media=True) as run:
-                    rest = await run(self._derived.edit_body, source, rest)
-            return await self.plan(rest, caller=caller), source
+                    rest = await run(self._derived(count).edit_body, source, rest)
+            return await self._intake.plan(rest, tenant=caller.tenant, count=count), source
 
         return await self._create_once(plan, caller, idempotency_key, sent=("edit", body))
 
     async def extend(self, body: Body, *, caller: Caller, idempotency_key: str | None = None) -> Created:
         """Create a longer video that begins with a finished one."""
 
-        async def plan() -> Planned:
+        async def plan(count: CountBytes) -> Planned:
             source, rest = await self._find_source(body, caller)
             if source is None:
                 raise InvalidRequestError(
                     'video must be {"id": …} of a finished video here; an upload has no latents to carry on', field="video"
                 )
             async with self._threads.reserve(caller.tenant, media=needs_media(source.record)) as run:
-                return await run(self._derived.extend, source, rest), source
+                return await run(self._derived(count).extend, source, rest), source
 
         return await self._create_once(plan, caller, idempotency_key, sent=("extend", body))
 
@@ -334,28 +339,36 @@ class VideoService:
         return job, rest
 
     async def _create_once(
-        self, plan: Callable[[], Awaitable[Planned]], caller: Caller, key: str | None, *, sent: tuple[str, Body], with_position: bool = True
+        self,
+        plan: Callable[[CountBytes], Awaitable[Planned]],
+        caller: Caller,
+        key: str | None,
+        *,
+        sent: tuple[str, Body],
+        with_position: bool = True,
     ) -> Created:
         """Plan and store a request, unless its idempotency key has made a video already.
 
         The key is looked up first, since what the request was made from may have been deleted since.
         """
-        body_hash = None
-        if key is not None:
-            check_key(key)
-            body_hash = await asyncio.to_thread(hash_request, *sent)
-            job = await in_database_thread(self._storage.jobs.replayed, caller.tenant, key, body_hash)
-            if job is not None:
-                return Created(await self._describe(job), replayed=True)
-        planned, source = await plan()
-        origin = Origin(
-            caller.tenant,
-            remixed_from=source and source.id,
-            idempotency_key=key,
-            body_hash=body_hash,
-            traceparent=str(current()),
-        )
-        job, replayed = await self._intake.submit(planned, origin)
+        with self.upload_room.hold(caller.tenant) as count:
+            count(sent[1].count_bytes())
+            body_hash = None
+            if key is not None:
+                check_key(key)
+                body_hash = await asyncio.to_thread(hash_request, *sent)
+                job = await in_database_thread(self._storage.jobs.replayed, caller.tenant, key, body_hash)
+                if job is not None:
+                    return Created(await self._describe(job), replayed=True)
+            planned, source = await plan(count)
+            origin = Origin(
+                caller.tenant,
+                remixed_from=source and source.id,
+                idempotency_key=key,
+                body_hash=body_hash,
+                traceparent=str(current()),
+            )
+            job, replayed = await self._intake.submit(planned, origin)
         if not replayed:
             await self._dispatchers.wake()
         return Created(await self._describe(job) if with_position else video_object(job, position=None), replayed)

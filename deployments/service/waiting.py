@@ -30,6 +30,7 @@ async def created_for_waiting(
     """
     with service.reserve_stream(caller):
         creating = _detach(service.create(body, caller=caller, idempotency_key=idempotency_key, with_position=False))
+        del body  # its files must not stay in memory while the client waits
         if idempotency_key is not None:
             yield await asyncio.shield(creating)
             return

@@ -1,12 +1,12 @@
 """The options of diffusers' models."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Annotated, ClassVar
 
 from pydantic import Field
 
 from aiprod_components.architectures.hf.options import ComputeOptions
-from aiprod_components.families.options import AUTO
+from aiprod_components.families.options import AUTO, Saving
 
 SEQUENCE, GUIDANCE = "sequence", "guidance"
 PARALLEL = "What the ranks of a denoiser divide: sequence (the tokens), guidance (its two passes), or auto: the first that works."
@@ -19,3 +19,7 @@ class DiffusersOptions(ComputeOptions):
 
     parallel: Annotated[str, Field(description=PARALLEL)] = AUTO
     split: Annotated[bool, Field(description=SPLIT)] = False
+
+    def savings(self) -> list[Saving]:
+        """Offer `tiling` only for the decoder: the encoders of these models do not tile."""
+        return [replace(each, stages=("vae_decoder",)) if each.option == "tiling" else each for each in super().savings()]

@@ -9,6 +9,7 @@ import re
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import aclosing, contextmanager, nullcontext
 from functools import partial
+from tempfile import TemporaryFile
 from typing import Any, TypeVar
 from urllib.parse import unquote
 
@@ -22,6 +23,7 @@ from deployments.api.bearer import bearer_key
 from deployments.api.failed_requests import report_error
 from deployments.api.grpc.errors import details_of, status_code_of
 from deployments.api.grpc.streams import create_each, follow_each
+from deployments.api.grpc.uploads import receive_media
 from deployments.api.local_clients import check_local, is_loopback
 from deployments.api.proto.aiprod.v1 import video_pb2 as pb
 from deployments.api.proto.messages import model_message, read_body, struct_message, video_message
@@ -34,6 +36,7 @@ from deployments.service.batch_documents import Batch
 from deployments.service.batch_input import ENDPOINT, MOST_BYTES
 from deployments.service.content import Content
 from deployments.service.pages import USUAL_LIMIT
+from deployments.service.temporary_space import temporary_space
 from deployments.service.videos import Created, Event, VideoEvent, VideoService
 from deployments.service.waiting import created_for_waiting
 from deployments.telemetry.span_names import RPC_METHOD, RPC_STATUS, RPC_SYSTEM
@@ -166,6 +169,14 @@ class GrpcService:
         async with aclosing(_chunks(content, start=0, end=content.size)) as chunks:
             async for chunk in chunks:
                 yield pb.GenerateVideoResponse(chunk=chunk)
+
+    async def upload_media(self, pieces: AsyncIterator[pb.UploadMediaRequest], context: RayServegRPCContext) -> pb.File:
+        caller = await self._caller(context, scope=WRITE)
+        batches = self._service.batches
+        with batches.reserve_upload(caller) as count, temporary_space(), TemporaryFile() as content:
+            filename = await receive_media(pieces, content, count)
+            file = await batches.create_file(content, {"purpose": "user_data"}, filename=filename, caller=caller)
+        return ParseDict(dict(file), pb.File(), ignore_unknown_fields=True)
 
     async def create_file(self, request: pb.CreateFileRequest, context: RayServegRPCContext) -> pb.File:
         caller = await self._caller(context, scope=WRITE)

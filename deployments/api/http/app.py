@@ -34,6 +34,7 @@ from deployments.service.auth import METRICS, READ, WRITE, Caller
 from deployments.service.idempotency import LONGEST_KEY
 from deployments.service.pages import MOST_LISTED, USUAL_LIMIT
 from deployments.service.problems import Problem, problem_of_job
+from deployments.service.reading.body import Body
 from deployments.service.reading.request_reader import RequestReader
 from deployments.service.videos import Created, VideoService
 from deployments.service.waiting import created_for_waiting
@@ -181,8 +182,9 @@ class Routes:
         """
         started = time.perf_counter()
         caller = await self._caller(request, WRITE)
-        body = await read_body(request)
+        body = await self._receive(request, caller)
         async with created_for_waiting(self._service, body, caller=caller, idempotency_key=idempotency_key) as created:
+            del body  # its files are stored
             job = await self._service.ended(created.video["id"], caller=caller)
             if job.status != COMPLETED:
                 return _failure(job)
@@ -321,7 +323,7 @@ class Routes:
     async def plan_video(self, request: Request) -> Response:
         """Plan a request without running it: its steps, their work, the seed, and the size and exact length of the video."""
         caller = await self._caller(request, READ)
-        return JSONResponse(await self._service.describe_plan(await read_body(request), caller=caller))
+        return JSONResponse(await self._service.describe_plan(await self._receive(request, caller), caller=caller))
 
     async def list_models(self, request: Request) -> Response:
         """List the served models with their pipelines, fields, defaults and limits."""
@@ -362,9 +364,14 @@ class Routes:
         self, operation: Callable[..., Awaitable[Created]], request: Request, key: str | None, *, may_be_empty: bool = False
     ) -> Response:
         caller = await self._caller(request, WRITE)
-        created = await operation(await read_body(request, may_be_empty=may_be_empty), caller=caller, idempotency_key=key)
+        created = await operation(await self._receive(request, caller, may_be_empty=may_be_empty), caller=caller, idempotency_key=key)
         headers = _poll_hint(created.video) | ({"idempotent-replayed": "true"} if created.replayed else {})
         return JSONResponse(created.video, headers=headers)
+
+    async def _receive(self, request: Request, caller: Caller, *, may_be_empty: bool = False) -> Body:
+        """Read a body that may have large files. Once it is whole, the service counts it."""
+        with self._service.upload_room.hold(caller.tenant) as count:
+            return await read_body(request, may_be_empty=may_be_empty, count=count)
 
     async def _caller(self, request: Request, scope: str) -> Caller:
         if not self._cluster.keys:

@@ -10,6 +10,7 @@ from starlette.exceptions import HTTPException
 from starlette.formparsers import MultiPartException, MultiPartParser
 
 from aiprod_components.errors import InvalidRequestError
+from aiprod_components.media.video_probe import MAX_BYTES
 from deployments.api.http.bodies import read_body, time_limited
 from deployments.api.http.documents import OF_BODIES, answers, ref, takes
 from deployments.jobs.files import MOST_FILES
@@ -20,6 +21,7 @@ from deployments.service.idempotency import LONGEST_KEY
 from deployments.service.pages import MOST_LISTED, USUAL_LIMIT
 from deployments.service.reading.body import parse_form
 from deployments.service.temporary_space import temporary_space
+from deployments.service.upload_room import CountBytes
 from deployments.storage.file_names import describe_name
 
 JSON, FORM = "application/json", "multipart/form-data"
@@ -54,13 +56,15 @@ class BatchRoutes:
     async def create_file(self, request: Request) -> Response:
         """Upload a medium, or the requests of a batch: at most 50,000 JSON lines and 200 MB, stored in UTF-8 with Unix line ends."""
         caller = await self._caller(request, WRITE)
-        with self._service.reserve_upload(caller):
-            form = await _read_form(request)
+        with self._service.reserve_upload(caller) as count:
+            form = await _read_form(request, count)
             try:
                 if not isinstance(file := form.get("file"), UploadFile):
                     message = "file is required; send it as a file of the form, as in curl -F file=@requests.jsonl"
                     raise InvalidRequestError(message, field="file")
                 fields = parse_form([(name, value) for name, value in form.multi_items() if isinstance(value, str)]).fields
+                if fields.get("purpose") == "batch" and (file.size or 0) > MOST_BYTES:
+                    raise HTTPException(413, f"the file must be at most {MOST_BYTES} bytes; split it into several batches")
                 return JSONResponse(await self._service.create_file(file.file, fields, filename=file.filename or "", caller=caller))
             finally:
                 await form.close()
@@ -124,7 +128,7 @@ class BatchRoutes:
         return JSONResponse(await self._service.results(batch_id, caller=await self._caller(request, READ), after=after))
 
 
-async def _read_form(request: Request) -> FormData:
+async def _read_form(request: Request, count: CountBytes) -> FormData:
     """Read a form whose one file goes to the disk. Raises InvalidRequestError, or HTTPException 408, 413 or 415."""
     if not (kind := request.headers.get("content-type", "")).lower().startswith(FORM):
         raise HTTPException(415, f"content-type must be {FORM}, got {kind[:60]!r}")
@@ -135,6 +139,7 @@ async def _read_form(request: Request) -> FormData:
         size = 0
         async for chunk in Request(request.scope, time_limited(request.receive)).stream():
             _check_size(size := size + len(chunk))
+            count(len(chunk))
             yield chunk
 
     try:
@@ -145,5 +150,5 @@ async def _read_form(request: Request) -> FormData:
 
 
 def _check_size(size: int) -> None:
-    if size > MOST_BYTES + FORM_BYTES:
-        raise HTTPException(413, f"the file must be at most {MOST_BYTES} bytes; split it into several batches")
+    if size > MAX_BYTES + FORM_BYTES:
+        raise HTTPException(413, f"a medium must be at most {MAX_BYTES} bytes, and a batch {MOST_BYTES}; send a smaller file")

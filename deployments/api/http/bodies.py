@@ -10,24 +10,27 @@ from starlette.requests import Request
 from starlette.types import Message, Receive
 
 from aiprod_components.errors import InvalidRequestError
-from deployments.service.reading.body import MAX_BYTES, Body, parse_form, parse_json
+from deployments.service.reading.body import MAX_BYTES, MAX_WITH_FILES, Body, parse_form, parse_json
 from deployments.service.temporary_space import temporary_space
+from deployments.service.upload_room import SILENT_SECONDS, CountBytes
 
 PARSED_AT_ONCE = 100_000  # bytes; larger bodies are parsed in a thread, so that other requests need not wait
 FILE_KINDS = (b"image/", b"video/", b"audio/", b"application/octet-stream")
-SILENT_SECONDS = 120.0  # between two parts of a body: a dead connection would count as an upload for ever
 
 
-async def read_body(request: Request, *, may_be_empty: bool = False) -> Body:
+async def read_body(request: Request, *, may_be_empty: bool = False, count: CountBytes | None = None) -> Body:
     """Read a request's body. Raises InvalidRequestError, or HTTPException 408, 413 or 415.
 
     JSON is told by its first byte under any other content type than multipart: `curl -d` calls it a form.
+    Only a form whose bytes are counted may have large files.
     """
     kind, charset = _media_type(request)
     if charset not in ("utf-8", "us-ascii"):
         raise HTTPException(415, f"the body must be in UTF-8, got {charset!r}")
-    bounded = Request(request.scope, _bounded(time_limited(request.receive)))
-    if kind == "multipart/form-data":
+    is_multipart = kind == "multipart/form-data"
+    most = MAX_WITH_FILES if is_multipart and count is not None else MAX_BYTES
+    bounded = Request(request.scope, _bounded(time_limited(request.receive), most=most, count=count))
+    if is_multipart:
         return parse_form(await _multipart_items(bounded))
     data = await bounded.body()
     if not data.strip():
@@ -68,6 +71,8 @@ async def _multipart_items(request: Request) -> list[tuple[str, str | bytes]]:
         elif value.filename or value.size:
             items.append((name, await value.read()))
     await form.close()
+    if sum(len(value) for _, value in items if isinstance(value, str)) > MAX_BYTES:
+        raise HTTPException(413, f"a form's texts must be at most {MAX_BYTES} bytes; send videos as files")
     return items
 
 
@@ -102,15 +107,19 @@ def time_limited(receive: Receive) -> Receive:
     return receive_in_time
 
 
-def _bounded(receive: Receive) -> Receive:
+def _bounded(receive: Receive, *, most: int, count: CountBytes | None) -> Receive:
     size = 0
 
     async def receive_within_limit() -> Message:
         nonlocal size
         message = await receive()
-        size += len(message.get("body", b""))
-        if size > MAX_BYTES:
-            raise HTTPException(413, f"the body must be at most {MAX_BYTES} bytes; send smaller files")
+        piece = len(message.get("body", b""))
+        size += piece
+        if size > most:
+            way_out = "send smaller files" if most > MAX_BYTES else "send videos as files of a multipart body"
+            raise HTTPException(413, f"the body must be at most {most} bytes; {way_out}")
+        if count is not None:
+            count(piece)
         return message
 
     return receive_within_limit

@@ -26,7 +26,7 @@ from deployments.service.reading.body import (
 def read_body(request: Message) -> Body:
     """Collect a message's fields, `settings` and `files` in one body. Raises InvalidRequestError."""
     if request.ByteSize() > MAX_BYTES:
-        raise InvalidRequestError(f"the request must be at most {MAX_BYTES} bytes; send smaller files")
+        raise InvalidRequestError(f"the request must be at most {MAX_BYTES} bytes; send large files by UploadMedia")
     typed = [field.name for field in request.DESCRIPTOR.fields if field.has_presence and field.name != "settings"]
     fields = {name: getattr(request, name) for name in typed if request.HasField(name)}
     if "video_id" in fields:

@@ -11,9 +11,11 @@ from typing import Any
 from pydantic_core import from_json
 
 from aiprod_components.errors import InvalidRequestError
+from aiprod_components.media import video_probe
 from aiprod_components.pipelines.tracks import MOST_POINTS, MOST_TRACKS
 
-MAX_BYTES = 35_000_000  # the largest video in base64, and other fields
+MAX_BYTES = 35_000_000  # of JSON, a gRPC message or a form's texts, which are copied many times
+MAX_WITH_FILES = MAX_BYTES + video_probe.MAX_BYTES
 MAX_VALUES = 2000  # in a body beside its tracks, at any depth; real requests have far fewer
 TRACKS, MAX_TRACK_VALUES = "tracks", MOST_TRACKS * (1 + 4 * MOST_POINTS)  # a point is a list of three numbers
 MOST_MARKS = 3 * MAX_VALUES + MAX_TRACK_VALUES + 1  # texts, commas, lists and objects that JSON of so many values can have
@@ -31,6 +33,33 @@ class Body:
     fields: dict[str, Any]
     files: dict[str, bytes] = field(default_factory=dict)
     is_json: bool = False
+
+    def with_files(self, files: Mapping[str, bytes]) -> "Body":
+        """Return the body with these files in place of the fields of their names. Raises InvalidRequestError."""
+        if twice := files.keys() & self.files.keys():
+            raise _twice(min(twice))
+        fields = {name: value for name, value in self.fields.items() if name not in files}
+        return replace(self, fields=fields, files={**self.files, **files})
+
+    def count_bytes(self) -> int:
+        """Count the bytes of its files and texts, which may be data URLs."""
+        return _count_bytes([self.files, self.fields])
+
+
+def _count_bytes(whole: Any) -> int:
+    size = 0
+    waiting = [whole]
+    while waiting:
+        match value := waiting.pop():
+            case str() | bytes():
+                size += len(value)
+            case dict():
+                waiting.extend(value.values())
+            case list():
+                waiting.extend(value)
+            case _:
+                pass
+    return size
 
 
 def parse_json(data: bytes) -> Body:

@@ -15,7 +15,7 @@ from aiprod_components.pipelines.fitting import nearest
 from aiprod_components.pipelines.video_request import VideoRequest
 from deployments.jobs.records import Job
 from deployments.service.answers import requested_of
-from deployments.service.job_plans import load_job_request
+from deployments.service.job_plans import load_job_request, read_counted
 from deployments.service.reading.body import Body, drop_blanks, drop_unknown_empty
 from deployments.service.reading.request_reader import (
     JobFields,
@@ -29,6 +29,7 @@ from deployments.service.reading.request_reader import (
     plan_request,
 )
 from deployments.service.reading.uploads import unwrap_medium
+from deployments.service.upload_room import CountBytes
 from deployments.storage.artifacts import file_key
 from deployments.storage.stores import Storage
 
@@ -73,10 +74,12 @@ def split_source(body: Body) -> tuple[str | None, Body]:
 
 
 class DerivedRequests:
-    """Plans requests from the job of a finished video. Every method blocks."""
+    """Plans requests from the job of a finished video. Every method blocks, and counts the files that it reads."""
 
-    def __init__(self, reader: RequestReader, storage: Storage) -> None:
-        self._reader, self._storage = reader, storage
+    def __init__(self, reader: RequestReader, storage: Storage, count: CountBytes) -> None:
+        self._reader = reader
+        self._storage = storage
+        self._count = count
 
     def remix(self, source: Job, body: Body) -> PlannedRequest:
         """Plan the source's request with another prompt."""
@@ -134,7 +137,8 @@ class DerivedRequests:
         family = self._reader.families[source.family]
         with client_names():
             try:
-                request, warnings = change(load_job_request(source, family=family, storage=self._storage), family)
+                stored = load_job_request(source, family=family, storage=self._storage, count=self._count)
+                request, warnings = change(stored, family)
             except MissingArtifactError as error:
                 raise NotFoundError(f"the uploads of video {source.id} do not exist any more", field="video") from error
             return plan_request(request, family=family, families=self._reader.families, options=fields, warnings=warnings)
@@ -142,7 +146,7 @@ class DerivedRequests:
     def _video(self, source: Job) -> bytes:
         assert source.output is not None, "a completed job has an output"
         try:
-            return self._storage.artifacts.get(file_key(source.output["prefix"], "video"))
+            return read_counted(file_key(source.output["prefix"], "video"), self._storage, self._count)
         except MissingArtifactError as error:
             raise NotFoundError(f"the file of video {source.id} does not exist any more", field="video") from error
 

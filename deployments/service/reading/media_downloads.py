@@ -1,4 +1,4 @@
-"""Download the media that a request body names by URL, and put them into the body as data URLs."""
+"""Download the media that a request body names by URL, and put them into the body."""
 
 import asyncio
 import base64
@@ -8,35 +8,42 @@ from dataclasses import replace
 from typing import Any
 
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.media.video_probe import MAX_BYTES
+from aiprod_components.media import picture_decoder, video_probe
 from aiprod_components.pipelines.keyframe_interpolation import MOST_KEYFRAMES
 from deployments.outgoing import Outgoing
 from deployments.service.reading.body import Body
-from deployments.service.reading.uploads import PICTURE_LISTS, URL_KEYS
+from deployments.service.reading.uploads import PICTURE_LISTS, URL_KEYS, large_media
+from deployments.service.upload_room import CountBytes
 
 WEB_URL = re.compile("https?://", re.IGNORECASE)
 MOST_DOWNLOADS, AT_ONCE = 3 + MOST_KEYFRAMES, 4  # for one body
 
 
-async def download_media(body: Body, outgoing: Outgoing) -> Body:
-    """Return the body with data URLs in place of web URLs. Raises InvalidRequestError where the server may not fetch them."""
+async def download_media(body: Body, outgoing: Outgoing, count: CountBytes) -> Body:
+    """Return the body with files and data URLs in place of web URLs. Raises InvalidRequestError where the server may not fetch them."""
     urls = {url: field for field, url in web_urls(body.fields)}
     if len(urls) > MOST_DOWNLOADS:
         raise InvalidRequestError(f"the body names {len(urls)} addresses, and at most {MOST_DOWNLOADS} are fetched; send files")
+    if not urls:
+        return body
+    large = {name: url for name, url in large_media(body.fields).items() if isinstance(url, str) and url in urls}
+    small = {url for field, url in web_urls(body.fields) if field.partition(".")[0] not in large}
     slots = asyncio.Semaphore(AT_ONCE)
 
-    async def download(url: str, field: str) -> str:
+    async def download(url: str, field: str) -> bytes:
+        most = picture_decoder.MAX_BYTES if url in small else video_probe.MAX_BYTES
         async with slots:
-            data = await outgoing.fetch(url, field=field, max_bytes=MAX_BYTES)
-        return f"data:application/octet-stream;base64,{base64.b64encode(data).decode()}"
+            return await outgoing.fetch(url, field=field, max_bytes=most, count=count)
 
     downloads = [asyncio.create_task(download(url, field)) for url, field in urls.items()]
     try:
-        data_urls = await asyncio.gather(*downloads)
+        contents = dict(zip(urls, await asyncio.gather(*downloads), strict=True))
     finally:
         for task in downloads:  # when one fails, `gather` lets the others go on
             task.cancel()
-    return replace(body, fields=_replace_urls(body.fields, dict(zip(urls, data_urls, strict=True)))) if urls else body
+    body = body.with_files({name: contents[url] for name, url in large.items()})
+    data_urls = {url: f"data:application/octet-stream;base64,{base64.b64encode(contents[url]).decode()}" for url in small}
+    return replace(body, fields=_replace_urls(body.fields, data_urls))
 
 
 def web_urls(fields: Mapping[str, Any]) -> Iterator[tuple[str, str]]:

@@ -1,4 +1,4 @@
-"""Read the media that a request body names by `file_id`, and put them into the body as data URLs."""
+"""Read the media that a request body names by `file_id`, and put them into the body."""
 
 import base64
 from collections.abc import Mapping
@@ -6,8 +6,9 @@ from dataclasses import replace
 from typing import Any
 
 from aiprod_components.errors import InvalidRequestError, MissingArtifactError, NotFoundError, shown
-from deployments.service.reading.body import MAX_BYTES, Body
-from deployments.service.reading.uploads import PICTURE_LISTS, URL_KEYS
+from deployments.service.reading.body import MAX_BYTES, MAX_WITH_FILES, Body
+from deployments.service.reading.uploads import PICTURE_LISTS, URL_KEYS, large_media
+from deployments.service.upload_room import CountBytes
 from deployments.storage.artifacts import batch_file_key
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
@@ -15,12 +16,12 @@ from deployments.storage.threads import in_store_thread
 FILE_ID = "file_id"
 
 
-async def read_stored_media(body: Body, storage: Storage, *, tenant: str) -> Body:
-    """Return the body with data URLs in place of the ids of the tenant's files. Raises InvalidRequestError or NotFoundError."""
+async def read_stored_media(body: Body, storage: Storage, *, tenant: str, count: CountBytes) -> Body:
+    """Return the body with contents in place of the ids of the tenant's files. Raises InvalidRequestError or NotFoundError."""
     listed = [each for name in PICTURE_LISTS if isinstance(pictures := body.fields.get(name), list) for each in pictures]
     if not any(map(_names_file, [*map(body.fields.get, URL_KEYS), *listed])):
         return body
-    return await in_store_thread(_StoredMedia(storage, tenant).put_into, body)
+    return await in_store_thread(_StoredMedia(storage, tenant, count).put_into, body)
 
 
 def _names_file(medium: Any) -> bool:
@@ -30,33 +31,40 @@ def _names_file(medium: Any) -> bool:
 class _StoredMedia:
     """The files of one body. Together they may be as large as a body."""
 
-    def __init__(self, storage: Storage, tenant: str) -> None:
-        self._storage, self._tenant, self._bytes = storage, tenant, 0
+    def __init__(self, storage: Storage, tenant: str, count: CountBytes) -> None:
+        self._storage = storage
+        self._tenant = tenant
+        self._count = count
+        self._bytes = 0
 
     def put_into(self, body: Body) -> Body:
+        """Turn pictures into data URLs, then videos and sounds into files."""
+        large = large_media(body.fields, key=FILE_ID)
         fields = body.fields
-        media = {name: self._with_url(fields[name], key, at=name) for name, key in URL_KEYS.items() if name in fields}
+        media = {name: self._with_url(fields[name], key, at=name) for name, key in URL_KEYS.items() if name in fields and name not in large}
         for name in PICTURE_LISTS:
             if isinstance(pictures := fields.get(name), list):
                 media[name] = [self._with_url(picture, "image_url", at=f"{name}.{index}") for index, picture in enumerate(pictures)]
-        return replace(body, fields={**fields, **media})
+        files = {name: self._read(file_id, field=f"{name}.{FILE_ID}", most=MAX_WITH_FILES) for name, file_id in large.items()}
+        return replace(body, fields={**fields, **media}).with_files(files)
 
     def _with_url(self, medium: Any, key: str, *, at: str) -> Any:
         if not _names_file(medium):
             return medium
         if key in medium:
             raise InvalidRequestError(f"{at} has both {FILE_ID} and {key}; leave one out", field=at)
-        data = self._read(medium[FILE_ID], field=f"{at}.{FILE_ID}")
+        data = self._read(medium[FILE_ID], field=f"{at}.{FILE_ID}", most=MAX_BYTES)
         others = {name: value for name, value in medium.items() if name != FILE_ID}
         return {**others, key: f"data:application/octet-stream;base64,{base64.b64encode(data).decode()}"}
 
-    def _read(self, file_id: Any, *, field: str) -> bytes:
+    def _read(self, file_id: Any, *, field: str, most: int) -> bytes:
         if not isinstance(file_id, str):
             raise InvalidRequestError(f"{field} must be the id that POST /v1/files has returned, got {shown(file_id)}", field=field)
         file = self._storage.files.get(self._tenant, file_id, field)
         self._bytes += file.bytes
-        if self._bytes > MAX_BYTES:
-            raise InvalidRequestError(f"{field}: the files of a request must have at most {MAX_BYTES} bytes; use smaller ones", field=field)
+        if self._bytes > most:
+            raise InvalidRequestError(f"{field}: the files of a request must have at most {most} bytes; use smaller ones", field=field)
+        self._count(file.bytes)
         try:
             return self._storage.artifacts.get(batch_file_key(file.id))
         except MissingArtifactError as error:

@@ -1,7 +1,7 @@
 """Decode and check the pictures, videos and sounds of a request body.
 
-They come as files of a multipart body or as data URLs. Media behind web URLs have been downloaded and are data URLs here
-(`media_downloads.py`).
+They come as files of a multipart body or as data URLs. Media behind web URLs or file ids have become one of these
+(`media_downloads.py`, `stored_media.py`).
 """
 
 import base64
@@ -24,6 +24,7 @@ URL_KEYS = {
     **dict.fromkeys(("reference_video", "mask_video"), "video_url"),
     "sound": "audio_url",
 }
+LARGE_MEDIA = ("reference_video", "mask_video", "sound")  # they may be too large for a data URL
 PICTURE_LISTS = ("keyframes", "reference_images")
 URL = re.compile(r"(data|https?):", re.IGNORECASE)
 # How files of the kinds that are taken begin, some of them after four bytes of length.
@@ -66,6 +67,12 @@ def unwrap_medium(medium: Any, key: str) -> Any:
     plain = {name: value for name, value in medium.items() if (name, value) != ("type", key)}
     inner = plain.get(key)
     return {**plain, key: inner["url"]} if isinstance(inner, Mapping) and "url" in inner else plain
+
+
+def large_media(fields: Mapping[str, Any], *, key: str | None = None) -> dict[str, Any]:
+    """Return by field what names a video or a sound: the value of its only key, `key` or its URL's."""
+    keys = {name: key or URL_KEYS[name] for name in LARGE_MEDIA if isinstance(fields.get(name), Mapping)}
+    return {name: fields[name][own] for name, own in keys.items() if fields[name].keys() == {own}}
 
 
 DataUrl = Annotated[str, AfterValidator(_read_data_url)]

@@ -106,7 +106,7 @@ def test_lines_expire_with_their_window_and_a_deleted_video_fails_alone(world):
 
 
 def test_slow_media_hold_up_neither_other_tenants_nor_a_cancellation(make_world, monkeypatch):
-    async def download(body, outgoing):
+    async def download(body, outgoing, count):
         if body.fields["prompt"] == "slow":
             asked.append(body)
             await asyncio.Event().wait()

@@ -139,7 +139,6 @@ def test_a_picture_of_another_aspect_is_cut_to_its_middle_and_not_stretched(desk
     """Unlike in diffusers' `LTX2ImageToVideoPipeline`, which gives the same for the middle alone."""
     here, file = desk("2.3"), picture(256, 64)
     stage = cast(LTX2VAEEncoder, here.stages["vae_encoder"])
-    made = stage._picture(EncodePicture(Picture(file), 64, 128))
+    made = stage.prepare(EncodePicture(Picture(file), 64, 128), NoProgress())
     middle = apply_image_conditioning_crf(np.array(Image.open(io.BytesIO(file)).crop((64, 0, 192, 64))), here.family.version.picture_crf)
-    pixels = ((made[0, :, 0].permute(1, 2, 0) + 1) * 127.5).round().to(torch.uint8).numpy()
-    assert np.array_equal(pixels, middle)
+    assert np.array_equal(made.pixels[0], middle)

@@ -21,13 +21,13 @@ from aiprod_components.media.encode import encode_mp4
 from aiprod_components.media.footage import check_footage
 from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import Plan
-from aiprod_components.stages.reference import read_control
 from aiprod_components.tensors import Frames, Latents, Waveform
 from aiprod_components.values import Picture, Video
 from testbed.references.ltx2_monolith import Made, Monolith
 from tests.support.ltx2.desk import Results
 from tests.support.ltx2.fixtures import ONE_VERSION, FolderOf, one_version_each
 from tests.support.ltx2.media import picture
+from tests.support.stages.controls import read_control
 
 PROMPT = {"prompt": "a cat walks over wet stones", "seed": 7}
 NEGATIVE = {**PROMPT, "negative_prompt": "blurry"}

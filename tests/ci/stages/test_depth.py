@@ -24,11 +24,11 @@ from aiprod_components.local import NoProgress
 from aiprod_components.media.encode import encode_mp4
 from aiprod_components.models.depth_model import UNUSED
 from aiprod_components.pipelines import parse_request
-from aiprod_components.stages.reference import read_control
 from aiprod_components.tensors import Frames
 from aiprod_components.values import Footage, VideoShape
 from tests.support.bodies import footage
 from tests.support.pipelines.planning import needed
+from tests.support.stages.controls import read_control
 
 CALL = EncodeFootage(Footage(footage()), 0, VideoShape(3, 64, 64, 16.0), "depth")
 CPU = torch.device("cpu")

@@ -15,11 +15,11 @@ from aiprod_components.local import NoProgress
 from aiprod_components.media.control_pictures import draw_pose_of, draw_skeletons, find_main_thing
 from aiprod_components.media.encode import encode_mp4
 from aiprod_components.pipelines import parse_request
-from aiprod_components.stages.reference import read_control
 from aiprod_components.tensors import Frames
 from aiprod_components.values import Footage
 from tests.support.bodies import footage
 from tests.support.pipelines.planning import calls_of
+from tests.support.stages.controls import read_control
 
 
 def estimator(folder, *, score, joints=17, experts=1):

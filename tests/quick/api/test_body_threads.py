@@ -170,7 +170,7 @@ def test_one_tenant_s_slow_addresses_stop_nobody_else_s(api: Api, door: Door, mo
     async def scenario() -> None:
         answered = asyncio.Event()
 
-        async def fetch(url: str, *, field: str, max_bytes: int) -> bytes:
+        async def fetch(url: str, **limits: Any) -> bytes:
             if "slow" in url:
                 await answered.wait()
             return QUICK

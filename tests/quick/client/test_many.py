@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from aiprod_client import AiprodClientError, AsyncClient, NoAnswerError, Retries, VideoSettings, http_exchanges, many
+from aiprod_client import AiprodClientError, AsyncClient, NoAnswerError, Retries, VideoSettings, http_exchanges, many, routes
 from aiprod_client.grpc_client import SENT_AHEAD, AsyncGrpcClient, GrpcClient
 from deployments.service import following
 from deployments.service.reading import body
@@ -127,7 +127,8 @@ def test_a_setting_of_a_type_that_cannot_be_sent_fails_alone(site: Site) -> None
 
 
 def test_the_limits_of_the_client_are_the_server_s() -> None:
-    assert (many.MOST_BYTES, many.MOST_IN_FLIGHT) == (body.MAX_BYTES, following.MOST_IN_FLIGHT)
+    assert (routes.MOST_BYTES, many.MOST_IN_FLIGHT) == (body.MAX_BYTES, following.MOST_IN_FLIGHT)
+    assert routes.MOST_FORM_BYTES == body.MAX_WITH_FILES
 
 
 def test_a_full_queue_holds_up_the_sender_of_an_endless_iterable(site: Site) -> None:

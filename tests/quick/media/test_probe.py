@@ -46,12 +46,15 @@ PLAYLIST = b"#EXTM3U\n#EXT-X-TARGETDURATION:10\n#EXTINF:10,\nfile:///etc/passwd\
         (b"\0\0\0\x18ftypisom" + PLAYLIST, "damaged|no video stream"),
         (b"\0\0\0\x18ftypisom", "damaged|no video stream"),
         (b"\x1aE\xdf\xa3" + PLAYLIST, "damaged"),
-        (bytes(video_probe.MAX_BYTES + 1), "25000000 bytes, got 25000001"),
     ],
-    ids=["empty", "text", "png", "playlist", "script", "playlist behind mp4", "mp4 of nothing", "playlist behind webm", "heavy"],
+    ids=["empty", "text", "png", "playlist", "script", "playlist behind mp4", "mp4 of nothing", "playlist behind webm"],
 )
 def test_a_file_that_is_no_video_is_refused_with_advice(data: bytes, reason: str):
     assert any(part in refusal(data) for part in reason.split("|"))
+
+
+def test_a_file_of_too_many_bytes_is_refused():
+    assert mentions(refusal(bytes(video_probe.MAX_BYTES + 1)), "500000000 bytes ... 500000001")
 
 
 def test_random_bytes_are_refused():
@@ -102,13 +105,13 @@ def test_an_mp4_without_video_stream_is_refused():
 def test_a_video_of_three_hours_is_refused_before_a_packet_is_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     data = encoded(gray([40] * 11), tmp_path, rate=Fraction(1, 1000))
     monkeypatch.delattr(video_probe, "limit_packets")
-    assert mentions(refusal(data), "60 s ... got 11000 s")
+    assert mentions(refusal(data), "600 s ... got 11000 s")
 
 
 def test_the_length_of_the_packets_counts_not_that_of_the_header(tmp_path: Path):
-    data = encoded(gray([40] * 11), tmp_path, container="webm", rate=Fraction(1, 10))
+    data = encoded(gray([40] * 11), tmp_path, container="webm", rate=Fraction(1, 100))
     duration = data.index(b"\x44\x89\x88") + 3  # EBML: Duration, eight bytes
-    assert mentions(refusal(data[:duration] + struct.pack(">d", 1000.0) + data[duration + 8 :]), "60 s ... got 110 s")
+    assert mentions(refusal(data[:duration] + struct.pack(">d", 1000.0) + data[duration + 8 :]), "600 s ... got 1100 s")
 
 
 @pytest.mark.parametrize("tag", [b"stsz", b"trun"])

@@ -157,7 +157,7 @@ VIDEOS: Forgeries = {
     "2 billion chunks": (lying(b"stco", MOST, 48), None),
     "chunks beyond the end": (lying(b"stco", 1, MOST), "damaged"),
     "2 billion times": (lying(b"stts", 1, MOST, 1), "14400 frames"),
-    "times that take for ever": (lying(b"stts", 1, 5, MOST), "60 s"),
+    "times that take for ever": (lying(b"stts", 1, 5, MOST), "600 s"),
     "2 billion shifts in time": (lying(b"ctts", 1, MOST, 1), None),
     "2 billion key frames": (lying(b"stss", MOST, 1), "damaged"),
     "no sample at all": (lying(b"stsz", 0, 0), "damaged"),

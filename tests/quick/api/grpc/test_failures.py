@@ -42,7 +42,7 @@ WRITING = {
     *("CreateVideo", "CreateVideos", "GenerateVideo", "RemixVideo", "FinishVideo", "EditVideo", "ExtendVideo"),
     *("CancelVideo", "DeleteVideo"),
 }
-WRITING |= {"CreateFile", "DeleteFile", "CreateBatch", "CancelBatch"}
+WRITING |= {"UploadMedia", "CreateFile", "DeleteFile", "CreateBatch", "CancelBatch"}
 ALL_RPCS = [rpc.name for rpc in RPCS]
 
 

@@ -64,7 +64,7 @@ def call(
     """The answer to a message, an empty one unless it is given. A stream takes a list of them too."""
     method = METHODS[rpc]
     asked, answered = message_factory.GetMessageClass(method.input_type), message_factory.GetMessageClass(method.output_type)
-    make = channel.stream_stream if method.client_streaming else channel.unary_stream if method.server_streaming else channel.unary_unary
+    make = getattr(channel, "_".join("stream" if each else "unary" for each in (method.client_streaming, method.server_streaming)))
     send: Any = make(f"/{method.containing_service.full_name}/{rpc}", asked.SerializeToString, answered.FromString)
     messages: list[Any] = []
     try:

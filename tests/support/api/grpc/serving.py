@@ -64,10 +64,10 @@ class _StandInProxy:
 
 
 def _unary(method: Callable[..., Any]) -> Callable[..., Any]:
-    async def answer(request: Message, context: Any) -> Message:
+    async def answer(request: Message | AsyncIterator[Message], context: Any) -> Message:
         ours = _travelled(RayServegRPCContext(context))
         try:
-            return await method(_travelled(request), grpc_context=ours)
+            return await method(_travelled(request) if isinstance(request, Message) else _pulled(request), grpc_context=ours)
         except Exception as error:
             await _end(context, ours, error)
             raise

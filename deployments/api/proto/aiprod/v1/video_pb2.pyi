@@ -431,6 +431,16 @@ class Verdict(_message.Message):
     checked: int
     def __init__(self, flagged: _Optional[bool] = ..., subject: _Optional[str] = ..., categories: _Optional[_Iterable[str]] = ..., scores: _Optional[_Mapping[str, float]] = ..., checked: _Optional[int] = ...) -> None: ...
 
+class UploadMediaRequest(_message.Message):
+    __slots__ = ("data", "size", "filename")
+    DATA_FIELD_NUMBER: _ClassVar[int]
+    SIZE_FIELD_NUMBER: _ClassVar[int]
+    FILENAME_FIELD_NUMBER: _ClassVar[int]
+    data: bytes
+    size: int
+    filename: str
+    def __init__(self, data: _Optional[bytes] = ..., size: _Optional[int] = ..., filename: _Optional[str] = ...) -> None: ...
+
 class CreateFileRequest(_message.Message):
     __slots__ = ("content", "filename")
     CONTENT_FIELD_NUMBER: _ClassVar[int]

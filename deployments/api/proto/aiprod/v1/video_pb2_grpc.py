@@ -114,6 +114,11 @@ class VideoServiceStub:
                 request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.StreamVideoRequest.SerializeToString,
                 response_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.VideoChunk.FromString,
                 _registered_method=True)
+        self.UploadMedia = channel.stream_unary(
+                '/aiprod.v1.VideoService/UploadMedia',
+                request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.UploadMediaRequest.SerializeToString,
+                response_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.File.FromString,
+                _registered_method=True)
         self.CreateFile = channel.unary_unary(
                 '/aiprod.v1.VideoService/CreateFile',
                 request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CreateFileRequest.SerializeToString,
@@ -281,6 +286,13 @@ class VideoServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def UploadMedia(self, request_iterator, context):
+        """Uploads a video, a sound or a picture in pieces. Requests name it in `settings`, as in {"reference_video": {"file_id": ID}}.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def CreateFile(self, request, context):
         """Uploads the requests of a batch: at most 50,000 JSON lines.
         """
@@ -426,6 +438,11 @@ def add_VideoServiceServicer_to_server(servicer, server):
                     servicer.StreamVideo,
                     request_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.StreamVideoRequest.FromString,
                     response_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.VideoChunk.SerializeToString,
+            ),
+            'UploadMedia': grpc.stream_unary_rpc_method_handler(
+                    servicer.UploadMedia,
+                    request_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.UploadMediaRequest.FromString,
+                    response_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.File.SerializeToString,
             ),
             'CreateFile': grpc.unary_unary_rpc_method_handler(
                     servicer.CreateFile,
@@ -905,6 +922,33 @@ class VideoService:
             '/aiprod.v1.VideoService/StreamVideo',
             deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.StreamVideoRequest.SerializeToString,
             deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.VideoChunk.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def UploadMedia(request_iterator,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.stream_unary(
+            request_iterator,
+            target,
+            '/aiprod.v1.VideoService/UploadMedia',
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.UploadMediaRequest.SerializeToString,
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.File.FromString,
             options,
             channel_credentials,
             insecure,

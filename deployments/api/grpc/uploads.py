@@ -1,0 +1,41 @@
+"""Receive a file that is too large for one message."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from typing import IO
+
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.media.video_probe import MAX_BYTES
+from deployments.api.proto.aiprod.v1.video_pb2 import UploadMediaRequest
+from deployments.service.upload_room import SILENT_SECONDS, CountBytes
+
+
+async def receive_media(pieces: AsyncIterator[UploadMediaRequest], file: IO[bytes], count: CountBytes) -> str:
+    """Write the pieces into a file, and return their file name. Raises InvalidRequestError.
+
+    Only the stated size tells that the file is whole: Serve ends a broken stream like any other.
+    """
+    piece = first = await _next_piece(pieces) or UploadMediaRequest()
+    if not 1 <= first.size <= MAX_BYTES:
+        message = f"size must be 1 to {MAX_BYTES} bytes, got {first.size}"
+        raise InvalidRequestError(f"{message}; state that of the whole file in the first message", field="size")
+    count(first.size)
+    received = 0
+    while piece is not None:
+        received += len(data := piece.data)
+        if received > first.size:
+            break
+        await asyncio.to_thread(file.write, data)
+        piece = await _next_piece(pieces)
+    if received != first.size:
+        raise InvalidRequestError(f"size is {first.size}, but {received} bytes have come; send the file again", field="size")
+    return first.filename
+
+
+async def _next_piece(pieces: AsyncIterator[UploadMediaRequest]) -> UploadMediaRequest | None:
+    try:
+        async with asyncio.timeout(SILENT_SECONDS):
+            return await anext(pieces, None)
+    except TimeoutError as error:
+        message = f"no data has come for {SILENT_SECONDS:g} s; send the file again"
+        raise InvalidRequestError(message, field="data") from error

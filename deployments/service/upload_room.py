@@ -1,0 +1,69 @@
+"""Bound the bytes of uploads that a process holds at a time.
+
+A request without room is refused at once. If it waited, Serve's proxy would still buffer its body.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from threading import Lock
+
+from aiprod_components.errors import InvalidRequestError, RateLimitedError
+
+MAX_BYTES = 2_200_000_000  # four of the largest bodies
+SMALL_BYTES = 1_000_000  # of a request that always has room
+SILENT_SECONDS = 120.0  # between two parts of an upload: a dead connection would hold its room for ever
+
+# Counts bytes that are about to be held, in any thread. Raises RateLimitedError when they have
+# no room now, and InvalidRequestError when they never would.
+CountBytes = Callable[[int], None]
+
+
+@dataclass
+class _Hold:
+    tenant: str
+    size: int = 0
+    has_ended: bool = False
+
+
+class UploadRoom:
+    """A tenant gets at most half of `max_bytes`. Requests up to `small_bytes` are never refused."""
+
+    def __init__(self, max_bytes: int = MAX_BYTES, *, small_bytes: int = SMALL_BYTES) -> None:
+        self.max_bytes = max_bytes
+        self.small_bytes = small_bytes
+        self._held = Counter[str]()
+        self._lock = Lock()
+
+    @contextmanager
+    def hold(self, tenant: str) -> Iterator[CountBytes]:
+        """Give a function that counts one request's bytes until the block ends."""
+        hold = _Hold(tenant)
+        try:
+            yield lambda size: self._count(hold, size)
+        finally:
+            with self._lock:
+                hold.has_ended = True
+                self._held[tenant] -= hold.size
+                if not self._held[tenant]:
+                    del self._held[tenant]
+
+    def _count(self, hold: _Hold, size: int) -> None:
+        with self._lock:
+            if hold.has_ended:  # a thread has outlived its cancelled request
+                return
+            if size and hold.size + size > self.small_bytes:
+                self._check(hold, size)
+            hold.size += size
+            self._held[hold.tenant] += size
+
+    def _check(self, hold: _Hold, size: int) -> None:
+        share = self.max_bytes // 2
+        if hold.size + size > share:
+            message = f"a request's media must have at most {share} bytes, got {hold.size + size}"
+            raise InvalidRequestError(f"{message}; use smaller files")
+        if self._held[hold.tenant] + size > share:
+            raise RateLimitedError(f"your uploads may take {share} bytes at a time; try again in 5 s")
+        if self._held.total() + size > self.max_bytes:
+            raise RateLimitedError("the server's memory for uploads is in use; try again in 5 s")
