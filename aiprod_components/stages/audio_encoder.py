@@ -12,6 +12,7 @@ from aiprod_components.calls import SOUND_BYTES, EncodeSound, ReadSound
 from aiprod_components.families.base import Family
 from aiprod_components.media.sounds import read_sound
 from aiprod_components.stages.base import Progress
+from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.tensors import AudioLatents, Waveform
 from aiprod_components.values import VideoShape
 
@@ -30,7 +31,7 @@ class SoundEncoder:
     """Each architecture with sound has a subclass with `_seconds_of` and `_encode`."""
 
     def __init__(self, family: Family, *, device: torch.device) -> None:
-        self._vae: Any = family.load("audio_vae").to(device)
+        self._vae: Any = load_shared(family, "audio_encoder", "audio_vae", device=device)
         self._grid, self._device = family.grid, device
         self._rate = int(self._vae.config.sample_rate)
 

@@ -31,6 +31,7 @@ from aiprod_components.models.tiling import blend_weights, tiles_along
 from aiprod_components.models.variational import refine_flow
 from aiprod_components.stages.base import Progress, Unfinished, finish_here
 from aiprod_components.stages.reference import count_frame_bytes, read_reference
+from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.tensors import OpticalFlow
 from aiprod_components.values import Video
 
@@ -139,7 +140,7 @@ class FlowEstimator:
 
 def _load(family: Family, device: torch.device) -> RAFT:
     if family.flow_estimator is None:
-        return cast(RAFT, family.load("raft"))
+        return cast(RAFT, load_shared(family, "optical_flow", "raft", device=device))
     if device.type == "meta":  # a rehearsal fetches nothing
         return RAFT(family.flow_estimator.config).eval()
     return read_raft(family.flow_estimator.fetch())[1]

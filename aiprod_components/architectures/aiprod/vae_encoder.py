@@ -29,6 +29,7 @@ from aiprod_components.models.video_vae import VideoVAE
 from aiprod_components.room import NO_ROOM
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.reference import FramesCall, PreparedFrames, apply_estimators, count_frame_bytes, prepare_frames
+from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.stages.vae_room import room_of
 from aiprod_components.tensors import DecodedClip, Latents
 
@@ -44,7 +45,7 @@ _Call = EncodePicture | FramesCall | _Prepared
 
 class VAEEncoder:
     def __init__(self, family: Family, *, device: torch.device) -> None:
-        self._vae = cast(VideoVAE, family.load("vae")).to(device)
+        self._vae = cast(VideoVAE, load_shared(family, "vae_encoder", "vae", device=device))
         self._room = NO_ROOM if cast(BackboneOptions, family.options).reference else room_of(family, device)
         self._family, self._grid, self._device = family, family.grid, device
         self._pictures = PictureMemory()

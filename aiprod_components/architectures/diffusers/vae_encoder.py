@@ -50,15 +50,16 @@ class DiffusersVAEEncoder:
     def __init__(self, family: DiffusersFamily, *, device: torch.device) -> None:
         from diffusers.video_processor import VideoProcessor
 
-        parts = load_parts(family, "vae_encoder", device=device)
+        def place(network: Any) -> Any:
+            if type(network).__name__ == WAN_VAE and not family.options.reference:
+                network.wan_encoder = WanEncoder(network)
+                network.encode = network.wan_encoder.forward
+                del network.decoder
+            return network.to(device)
+
+        parts = load_parts(family, "vae_encoder", device=device, place=place)
         self._processor = VideoProcessor(vae_scale_factor=space_of(parts["vae"]))
-        self._wan: WanEncoder | None = None
-        if family.parts["vae"][1] == WAN_VAE and not family.options.reference:
-            self._wan = WanEncoder(parts["vae"])
-            parts["vae"].encode = self._wan.forward
-            del parts["vae"].decoder
-        for name in family.networks_of("vae_encoder"):
-            parts[name].to(device)
+        self._wan: WanEncoder | None = getattr(parts["vae"], "wan_encoder", None)
         self._pipeline, self._family, self._device = PartialPipeline(family, parts, device=device), family, device
 
     def prepared_bytes(self, call: EncodeFirstFrame) -> int:

@@ -23,6 +23,7 @@ from aiprod_components.media.pictures import as_picture, guess_pixels, read_whol
 from aiprod_components.media.technical_check import cells_of
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.reference import FramesCall, PreparedFrames, apply_estimators, count_frame_bytes, prepare_frames
+from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.stages.vae_room import room_of
 from aiprod_components.tensors import Latents
 
@@ -55,7 +56,7 @@ class LTX2VAEEncoder:
         from diffusers.pipelines.ltx2.utils import apply_image_conditioning_crf
 
         self._apply_crf = apply_image_conditioning_crf  # imported here, and not by several threads at once
-        self._vae: Any = family.load("vae").to(device)
+        self._vae: Any = load_shared(family, "vae_encoder", "vae", device=device)
         self._normalization = Normalization.of_video(family, device=device)
         self._family, self._device = family, device
         self._tiling = family.options.tiling

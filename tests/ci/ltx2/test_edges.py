@@ -142,3 +142,12 @@ def test_a_picture_of_another_aspect_is_cut_to_its_middle_and_not_stretched(desk
     made = stage.prepare(EncodePicture(Picture(file), 64, 128), NoProgress())
     middle = apply_image_conditioning_crf(np.array(Image.open(io.BytesIO(file)).crop((64, 0, 192, 64))), here.family.version.picture_crf)
     assert np.array_equal(made.pixels[0], middle)
+
+
+def test_a_picture_is_read_once_for_both_stages_and_can_be_encoded_again(desk: Desks, monkeypatch: pytest.MonkeyPatch) -> None:
+    stage = desk("2.3").stages["vae_encoder"]
+    photo = Picture(picture(90, 70))
+    stage.prepare(EncodePicture(photo, 32, 64), NoProgress())
+    monkeypatch.delattr("aiprod_components.media.pictures.read_in_sandbox")
+    prepared = stage.prepare(EncodePicture(photo, 64, 128), NoProgress())
+    assert torch.equal(stage.run(prepared, NoProgress()).video, stage.run(prepared, NoProgress()).video)

@@ -71,3 +71,10 @@ def test_reflection_shows_the_service(target: str) -> None:
         assert "aiprod.v1.VideoService" in database.get_services()
         service = DescriptorPool(database).FindServiceByName("aiprod.v1.VideoService")
         assert [method.name for method in service.methods] == [rpc.name for rpc in RPCS]
+
+
+def test_a_file_comes_in_pieces(client: GrpcClient) -> None:
+    content = bytes(range(256)) * 10_000
+    file = client.upload_media(content)
+    assert client.download_file(file.id) == content
+    client.delete_file(file.id)
