@@ -42,11 +42,12 @@ COPY --from=build /opt/venv /opt/venv
 COPY --from=build /app /app
 # Nobody reaches Ray's ports without a token: a container that is started without one does not start.
 ENV PATH=/opt/venv/bin:$PATH HOME=/tmp AIPROD_DATA=/var/lib/aiprod RAY_AUTH_MODE=token RAY_USAGE_STATS_ENABLED=0 \
-    PYTHONDONTWRITEBYTECODE=1 PYTHONUNBUFFERED=1
+    AIPROD_START_CACHE=/var/lib/aiprod/start-cache PYTHONDONTWRITEBYTECODE=1 PYTHONUNBUFFERED=1
 WORKDIR /app
 USER 10001:10001
 EXPOSE 8000 9000
-HEALTHCHECK --interval=10s --timeout=5s --start-period=600s --retries=3 \
+# A large model may load for long. A start that makes no progress ends by itself.
+HEALTHCHECK --interval=10s --timeout=5s --start-period=7200s --retries=3 \
     CMD ["python", "-c", "import urllib.request; urllib.request.urlopen('http://127.0.0.1:8000/readyz', timeout=4)"]
 CMD ["aiprod", "serve"]
 
@@ -57,6 +58,6 @@ RUN apt-get update \
     && apt-get install -y --no-install-recommends gcc=4:12.2.0-3 libc6-dev=2.36-9+deb12u* \
     && rm -rf /var/lib/apt/lists/*
 # Compiled code lies on the volume, where the next container finds it.
-ENV NVIDIA_VISIBLE_DEVICES=all NVIDIA_DRIVER_CAPABILITIES=compute,utility \
+ENV NVIDIA_VISIBLE_DEVICES=all NVIDIA_DRIVER_CAPABILITIES=compute,utility,video \
     TRITON_CACHE_DIR=/var/lib/aiprod/compiled/triton TORCHINDUCTOR_CACHE_DIR=/var/lib/aiprod/compiled/inductor
 USER 10001:10001

@@ -201,7 +201,7 @@ def serve(
     grpc_port: Annotated[
         int | None, typer.Option(min=1, max=65535, help="The gRPC port. [default: the config's; a free one with --port]")
     ] = None,
-    start_timeout: Annotated[int, typer.Option(min=1, help="Seconds that the models have to load.")] = START_SECONDS,
+    start_timeout: Annotated[int, typer.Option(min=1, help="Seconds without progress after which the start fails.")] = START_SECONDS,
     verbose: Annotated[bool, typer.Option("--verbose", help="Print the log of Ray and the server instead of writing a file.")] = False,
     dashboard: Annotated[
         bool, typer.Option("--dashboard", help="Start Ray's dashboard too, which `serve status` and `ray status` ask.")

@@ -16,6 +16,7 @@ from typing import Any
 import yaml
 from pydantic import Field, model_validator
 
+from aiprod_components import start_cache
 from aiprod_components.text_files import read_text
 from aiprod_components.written_values import Strict, read_model
 
@@ -61,14 +62,22 @@ class Pool(Strict):
         return self
 
 
+class StartCache(Strict):
+    """The claim of a volume that many pods can write, and how much of it their converted weights may take."""
+
+    claim: str = Field(min_length=1)
+    gigabytes: int = Field(ge=1)
+
+
 class Pools(Strict):
     """The content of pools.yaml. `models` is the claim of the volume that all pods mount at /models."""
 
     pools: list[Pool] = Field(min_length=1)
     models: str | None = None
+    start_cache: StartCache | None = None
 
 
-def worker_group(pool: Pool, *, models: str | None) -> dict[str, Any]:
+def worker_group(pool: Pool, *, models: str | None, cache: StartCache | None = None) -> dict[str, Any]:
     """Return KubeRay's worker group for a pool."""
     return {
         "groupName": pool.name,
@@ -78,11 +87,11 @@ def worker_group(pool: Pool, *, models: str | None) -> dict[str, Any]:
         "idleTimeoutSeconds": pool.idle_seconds,
         "labels": {POOL: pool.name},
         "rayStartParams": {"metrics-export-port": "8080", "dashboard-agent-listen-port": "52365"},
-        "template": _pod(pool, models=models),
+        "template": _pod(pool, models=models, cache=cache),
     }
 
 
-def _pod(pool: Pool, *, models: str | None) -> dict[str, Any]:
+def _pod(pool: Pool, *, models: str | None, cache: StartCache | None) -> dict[str, Any]:
     pod = yaml.safe_load((FOLDER / "base/worker.yaml").read_text(encoding="utf-8"))
     pod["metadata"]["labels"] |= {POOL: pool.name} | ({"aiprod-api": "yes"} if pool.api else {})
     (container,) = pod["spec"]["containers"]
@@ -98,6 +107,13 @@ def _pod(pool: Pool, *, models: str | None) -> dict[str, Any]:
     if models is not None:
         container["volumeMounts"].append({"name": "models", "mountPath": "/models", "readOnly": True})
         pod["spec"]["volumes"].append({"name": "models", "persistentVolumeClaim": {"claimName": models, "readOnly": True}})
+    if cache is not None:
+        container["env"] += [
+            {"name": start_cache.FOLDER, "value": "/start-cache"},
+            {"name": start_cache.LIMIT, "value": str(cache.gigabytes)},
+        ]
+        container["volumeMounts"].append({"name": "start-cache", "mountPath": "/start-cache"})
+        pod["spec"]["volumes"].append({"name": "start-cache", "persistentVolumeClaim": {"claimName": cache.claim}})
     return pod
 
 
@@ -115,7 +131,9 @@ def rayservice(pools: Pools, *, serve_config: str) -> dict[str, Any]:
         "metadata": {"name": "aiprod"},
         "spec": {
             "serveConfigV2": serve_config,
-            "rayClusterConfig": {"workerGroupSpecs": [worker_group(pool, models=pools.models) for pool in pools.pools]},
+            "rayClusterConfig": {
+                "workerGroupSpecs": [worker_group(pool, models=pools.models, cache=pools.start_cache) for pool in pools.pools]
+            },
         },
     }
 

@@ -30,7 +30,7 @@ from aiprod_client.client import Client
 if TYPE_CHECKING:
     from aiprod_components.families.base import Family
 
-START_SECONDS = 600
+START_SECONDS = 600  # without progress
 LOOPBACK = "127.0.0.1"
 DEFAULT_PORT, DEFAULT_GRPC_PORT = 8000, 9000
 SHARING = ("keys", "database", "artifacts")  # args of a server for others
@@ -108,6 +108,8 @@ def running_server(
 
     Raises ServerError when the graph does not get ready, ConfigError when the config is wrong. SIGTERM ends the block as Ctrl-C does.
     """
+    from deployments.start_progress import PROGRESS_FILE
+
     with tempfile.TemporaryDirectory() as folder, interruptible(), _short_temp() as temp, ExitStack() as held:
         settings, families = _config_for(config, host=host, port=port, grpc_port=grpc_port, api_args=api_args, keeps_videos=keeps_videos)
         held.enter_context(_checking_memory(settings, families, warn))
@@ -123,13 +125,16 @@ def running_server(
         path = Path(folder) / "serve_config.yaml"
         path.write_text(yaml.safe_dump(settings))
         options = ["--dashboard"] if dashboard else []
+        progress = Path(folder) / "progress"
+        progress.touch()
+        environment = _spinning(settings) | _cache_reserve(settings) | temp | {PROGRESS_FILE: str(progress)}
+        if data is not None:
+            environment["AIPROD_DATA"] = str(data)
         with starting():
-            process = _start(
-                path, options, log=log, environment=_spinning(settings) | temp | ({} if data is None else {"AIPROD_DATA": str(data)})
-            )
+            process = _start(path, options, log=log, environment=environment)
             held.callback(_stop, process)
             try:
-                seconds = _wait_until_ready(url, process=process, patience=patience)
+                seconds = _wait_until_ready(url, process=process, patience=patience, progress=progress)
             except ServerError as error:
                 raise ServerError(f"{error}: {_reason(path.parent, process)}{place_of(log)}") from error
         lines = tuple(line for family in families for line in _describe(family))
@@ -141,6 +146,17 @@ def _spinning(settings: Mapping[str, Any]) -> dict[str, str]:
     from deployments.config.waiting_threads import spinning
 
     return {} if "GOMP_SPINCOUNT" in os.environ else spinning(settings)
+
+
+def _cache_reserve(settings: Mapping[str, Any]) -> dict[str, str]:
+    """Return the variable that keeps the start cache out of the stores' reserve. Raises ConfigError for a wrong size."""
+    from aiprod_components.start_cache import RESERVE, start_cache
+    from deployments.config.serve_config import API_BUILDER, applications_of
+    from deployments.config.settings import ApiArgs
+
+    (api,) = applications_of(API_BUILDER, settings)
+    of_stores = ApiArgs.model_validate(api["args"]).reserve_bytes or 0
+    return {RESERVE: str(max(of_stores, start_cache().reserve) / 1e9)}
 
 
 def free_port() -> int:
@@ -271,11 +287,12 @@ def _start(config: Path, options: list[str], *, log: IO[bytes] | None, environme
     )
 
 
-def _wait_until_ready(url: str, *, process: subprocess.Popen[bytes], patience: float) -> float:
-    """Return the seconds that it took."""
-    start = time.monotonic()
+def _wait_until_ready(url: str, *, process: subprocess.Popen[bytes], patience: float, progress: Path) -> float:
+    """Return the seconds that it took. `patience` counts anew whenever a replica touches `progress`."""
+    start = advanced = time.monotonic()
+    touched = progress.stat().st_mtime_ns
     with Client(url) as client:
-        while time.monotonic() - start < patience:
+        while time.monotonic() - advanced < patience:
             applications = client.applications(timeout=15)
             if set(applications.values()) == {RUNNING}:
                 return time.monotonic() - start
@@ -284,7 +301,10 @@ def _wait_until_ready(url: str, *, process: subprocess.Popen[bytes], patience: f
             if process.poll() is not None:
                 raise ServerError("the server ended before it was ready")
             time.sleep(0.25)
-    raise ServerError(f"the server was not ready after {patience:.0f} s (see `serve --start-timeout`)")
+            if (latest := progress.stat().st_mtime_ns) != touched:
+                touched = latest
+                advanced = time.monotonic()
+    raise ServerError(f"the server was not ready after {patience:.0f} s without progress (see `serve --start-timeout`)")
 
 
 def _reason(folder: Path, process: subprocess.Popen[bytes]) -> str:

@@ -12,6 +12,8 @@ from aiprod_components.models.configs import read_config, shapes_in
 if TYPE_CHECKING:
     from torch import nn
 
+    from aiprod_components.models.checkpoint import Layers
+
 
 class Description(NamedTuple):
     """A network's config and the shapes of its weights, which are empty for random weights."""
@@ -36,12 +38,12 @@ class Component:
             return Description({} if self.config is None else asdict(self.config), {})
         return Description(asdict(self._config_in(name, folder)), shapes_in(folder / f"{name}.safetensors"))
 
-    def load(self, name: str, folder: Path | None) -> "nn.Module":
-        """Load the network for inference. Raises CheckpointError naming the file and the way out."""
+    def load(self, name: str, folder: Path | None, *, narrowed: "Layers | None" = None) -> "nn.Module":
+        """Load the network for inference; `narrowed` as for `load_model`. Raises CheckpointError naming the file and the way out."""
         from aiprod_components.models.networks import load_network, random_network
 
         if folder is not None:
-            return load_network(self.config_class, folder / name)
+            return load_network(self.config_class, folder / name, narrowed=narrowed)
         if self.config is None:
             raise CheckpointError(f"the family has no random form of {name}; name a folder of weights")
         return random_network(self.config)

@@ -64,6 +64,11 @@ def sample_of_file(file: Path) -> str:
     return digest_of_file(file) if status.st_size <= WHOLE else _sample(file.resolve(), status.st_size, status.st_mtime_ns)
 
 
+def stamp_of_file(file: Path) -> str:
+    """Name a file's content by its samples and the time of its last change, which tells of an edit between two samples."""
+    return f"{sample_of_file(file)} {file.stat().st_mtime_ns}"
+
+
 @cache
 def _sample(file: Path, size: int, modified: int) -> str:
     header, tensors = _read_header(file, size)

@@ -2,20 +2,23 @@
 
 import json
 import shutil
+from collections.abc import Callable, Iterable
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any, TypeVar
 
 import torch
 from safetensors import SafetensorError
-from safetensors.torch import load_file, save_file
+from safetensors.torch import save_file
 from torch import Tensor, nn
 from torch.overrides import TorchFunctionMode
 
 from aiprod_components.errors import CheckpointError
 from aiprod_components.models.configs import read_config
+from aiprod_components.models.lazy_tensors import open_lazily
 
 M = TypeVar("M", bound=nn.Module)
+Layers = Callable[[Any], Iterable[nn.Module]]  # picks some layers of a network
 
 
 def save_model(model: nn.Module, path: Path, *, dtype: torch.dtype = torch.float32) -> None:
@@ -42,8 +45,8 @@ class _WithoutDraws(TorchFunctionMode):
         return (*args, *given.values())[0] if func in self.DRAWS else func(*args, **given)
 
 
-def load_model(model_class: type[M], config_class: type, path: Path) -> M:
-    """Load a network that `save_model` wrote, in float32, for inference.
+def load_model(model_class: type[M], config_class: type, path: Path, *, narrowed: Layers | None = None) -> M:
+    """Load a network that `save_model` wrote, for inference: in float32, but the `narrowed` layers in bfloat16.
 
     Raises CheckpointError, naming file and way out, when a file is missing or truncated, or describes another model.
     """
@@ -55,11 +58,15 @@ def load_model(model_class: type[M], config_class: type, path: Path) -> M:
     with _WithoutDraws():
         model = model_class(config)
     try:
-        tensors = load_file(weights)
+        tensors = open_lazily(weights)
     except (SafetensorError, OSError) as error:
         raise CheckpointError(f"{weights} is not a whole safetensors file ({error}); copy it again") from error
-    try:
-        model.load_state_dict(tensors)  # converts each to the type of its weight
-    except RuntimeError as error:
-        raise CheckpointError(f"{weights} does not fit {description}: {error}") from error
+    for weight in nn.ModuleList(narrowed(model) if narrowed else ()).parameters():
+        weight.data = torch.empty_like(weight, dtype=torch.bfloat16)
+    own = model.state_dict()
+    for name in sorted(own.keys() | tensors.keys()):
+        stored, expected = (tuple(each[name].shape) if name in each else "missing" for each in (tensors, own))
+        if stored != expected:
+            raise CheckpointError(f"{weights} does not fit {description}: {name} is {stored}, and {expected} there; copy both again")
+        own[name].copy_(tensors[name].read())
     return model.eval().requires_grad_(False)

@@ -8,7 +8,7 @@ from torch import nn
 
 from aiprod_components.models.audio_vae import AudioVAE
 from aiprod_components.models.backbone import HybridBackbone
-from aiprod_components.models.checkpoint import load_model
+from aiprod_components.models.checkpoint import Layers, load_model
 from aiprod_components.models.lora import weight_shapes
 from aiprod_components.models.preview import LatentPreview
 from aiprod_components.models.raft import RAFT
@@ -26,9 +26,9 @@ NETWORKS: dict[str, Any] = {
 }
 
 
-def load_network(config_class: Any, path: Path) -> nn.Module:
+def load_network(config_class: Any, path: Path, *, narrowed: Layers | None = None) -> nn.Module:
     """Load `path`.safetensors for inference. Raises CheckpointError naming the file and the way out."""
-    return load_model(NETWORKS[config_class.network], config_class, path)
+    return load_model(NETWORKS[config_class.network], config_class, path, narrowed=narrowed)
 
 
 def random_network(config: Any) -> nn.Module:

@@ -23,6 +23,7 @@ import torch
 from torch import Tensor, nn
 
 from aiprod_components.architectures.hf.attention import choose_attention
+from aiprod_components.architectures.hf.conversion import Conversion
 from aiprod_components.architectures.hf.prepare import compile_blocks
 from aiprod_components.architectures.ltx2.denoiser import LTX2FlowStage
 from aiprod_components.architectures.ltx2.family import AUDIO_RATE, DISTILLED_SIGMAS, REFINEMENT_SIGMAS, LTX2Family
@@ -81,10 +82,11 @@ class RandomLTX2(LTX2Family):
     def transformer(self) -> str:
         return "transformer"
 
-    def load(self, name: str, *, used: str | None = None) -> nn.Module:
-        if name == "vae":
-            raise CheckpointError("there is no VAE, and so no previews")
+    def load(self, name: str, *, used: str | None = None, conversion: Conversion | None = None) -> nn.Module:
         return self.network
+
+    def origin_of(self, name: str) -> str:
+        raise CheckpointError("there is no VAE, and so no previews")
 
     def changeable_shapes(self, name: str) -> dict[str, tuple[int, ...]]:
         return weight_shapes(self.network)

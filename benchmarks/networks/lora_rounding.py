@@ -10,12 +10,11 @@ Then it times the fusion of one layer of LTX-2's size, with a LoRA of the publis
 import sys
 from collections.abc import Iterator
 from functools import partial
-from typing import Any
 
 import torch
 from torch import Tensor, nn
 
-from aiprod_components.architectures.hf.fusion import fuse_for_good, kept_share
+from aiprod_components.architectures.hf.fusion import Fusion, kept_share
 from aiprod_components.kernels.float8 import NARROW, narrow, round_stochastically
 from aiprod_components.models.weight_changes import LowRank
 from benchmarks.measuring import medians
@@ -56,16 +55,10 @@ def table_rows() -> Iterator[list[str]]:
 
 def fusion_seconds() -> list[float]:
     """Return the seconds that a layer on the grid takes to fuse, rounded to the nearest and stochastically."""
-    network: Any = nn.Sequential(nn.Linear(TRUE_WIDTH, TRUE_WIDTH, bias=False, dtype=torch.bfloat16)).requires_grad_(False)
-    network._skip_layerwise_casting_patterns = network._keep_in_fp32_modules = ()
-    weight = network[0].weight.to(NARROW).bfloat16()
+    weight = nn.Linear(TRUE_WIDTH, TRUE_WIDTH).weight.detach().to(NARROW).bfloat16()
     pair = LowRank(torch.randn(TRUE_RANK, TRUE_WIDTH) / TRUE_WIDTH**0.5, torch.randn(TRUE_WIDTH, TRUE_RANK) * 2e-4, 1.0)
-
-    def fuse(*, is_stochastic: bool) -> None:
-        network[0].weight.copy_(weight)
-        fuse_for_good(network, {"0": pair}, is_narrowed=is_stochastic)
-
-    return [seconds for seconds, _ in medians(partial(fuse, is_stochastic=False), partial(fuse, is_stochastic=True), repeats=5)]
+    fuse = partial(Fusion(["0"], lambda _: pair, weight.device, lora="random").fuse, "0", weight)
+    return [seconds for seconds, _ in medians(partial(fuse, is_narrowed=False), partial(fuse, is_narrowed=True), repeats=5)]
 
 
 if __name__ == "__main__":

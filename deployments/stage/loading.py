@@ -3,11 +3,15 @@
 from collections.abc import Sequence
 from functools import partial
 
+import torch
+
 from deployments.config.settings import StageConfig
 from deployments.stage.card import Card
+from deployments.stage.core_share import usable_cores
 from deployments.stage.out_of_memory import is_out_of_memory, load_error
 from deployments.stage.stage_thread import StageThread
 from deployments.stage.weight_swap import SwappableStage
+from deployments.start_progress import reporting_progress
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)
@@ -15,8 +19,25 @@ log = logger(__name__)
 
 def load_stages(stages: Sequence[SwappableStage], config: StageConfig | None, *, thread: StageThread, card: Card) -> None:
     """Load each stage with the weights that `config` names, so that the family's are not loaded first."""
+    config = config or StageConfig()
+    granted = thread.submit(torch.get_num_threads).result()  # Ray sets as many as the replica has CPUs
+    thread.submit(_use_threads, max(granted, _configured_threads(config, card)))
     for stage in stages:
-        _load(stage, (config or StageConfig()).weights, thread=thread, card=card)
+        with reporting_progress():
+            _load(stage, config.weights, thread=thread, card=card)
+    thread.submit(_use_threads, granted).result()
+
+
+def _configured_threads(config: StageConfig, card: Card) -> int:
+    if config.threads != "auto":
+        return config.threads
+    # On a CPU the thread lowers its priority after loading, which threads that it has started before would not inherit.
+    return 1 if card.is_cpu else usable_cores()
+
+
+def _use_threads(count: int) -> None:
+    if count != torch.get_num_threads():  # each change empties a cache of oneDNN's kernels
+        torch.set_num_threads(count)
 
 
 def _load(stage: SwappableStage, weights: str | None, *, thread: StageThread, card: Card) -> None:

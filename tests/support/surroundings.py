@@ -42,6 +42,9 @@ def settle() -> None:
         atexit.register(shutil.rmtree, os.environ[RUN_FOLDER], ignore_errors=True)
     # Models offer what the user has trained: here nothing, since this folder is not there.
     os.environ["AIPROD_DATA"] = f"{os.environ[RUN_FOLDER]}/data-{os.getpid()}"
+    # Off, or a test would find what another has kept. Those that switch it on stay out of the home folder.
+    os.environ["AIPROD_START_CACHE_GB"] = "0"
+    os.environ["AIPROD_START_CACHE"] = f"{os.environ[RUN_FOLDER]}/start-cache"
     # Images for containers set it; each of the hundreds of processes that tests start would compile the product anew.
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
     sys.dont_write_bytecode = False

@@ -20,6 +20,8 @@ from aiprod_components.models.configs import shapes_in
 if TYPE_CHECKING:
     from torch import nn
 
+    from aiprod_components.models.checkpoint import Layers
+
 TOKENIZER_ENDINGS = (".json", ".model", ".txt")  # its folder may have weights too, such as those of mT5
 
 
@@ -47,8 +49,8 @@ class AiprodFamily(Family):
     def describe(self, name: str, folder: Path | None) -> Description:
         return self.components[name].describe(name, folder)
 
-    def load(self, name: str) -> "nn.Module":
-        return self.components[name].load(name, self.folder_of(name))
+    def load(self, name: str, *, narrowed: "Layers | None" = None) -> "nn.Module":
+        return self.components[name].load(name, self.folder_of(name), narrowed=narrowed)
 
     def changeable_shapes(self, name: str) -> Shapes:
         if (folder := self.folder_of(name)) is None:
@@ -75,7 +77,13 @@ class AiprodFamily(Family):
             weights |= files_in("weights", folder, f"{name}.safetensors", f"{name}.json")
         # Weights trained here are hashed whole: they can differ in one small layer, which samples may miss.
         return fingerprint_of(
-            {"name": self.name, "attention_blocks": self.attention_blocks, "watermark": self.watermark, "networks": networks}
+            {
+                "name": self.name,
+                "attention_blocks": self.attention_blocks,
+                "watermark": self.watermark,
+                "encoding": asdict(self.encoding),
+                "networks": networks,
+            }
             | {"fetched": self.hash_helpers()}
             | {name: asdict(table) for name, table in tables.items()},
             [
@@ -95,7 +103,7 @@ class AiprodFamily(Family):
 class OutlinedFamily(OutlinedLoras, AiprodFamily):
     """The family on the meta device."""
 
-    def load(self, name: str) -> "nn.Module":
+    def load(self, name: str, *, narrowed: "Layers | None" = None) -> "nn.Module":
         return self.components[name].outline(name, self.folder_of(name))
 
 

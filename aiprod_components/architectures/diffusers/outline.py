@@ -8,6 +8,7 @@ import torch
 from torch import Tensor, nn
 
 from aiprod_components.architectures.diffusers.family import DiffusersFamily
+from aiprod_components.architectures.hf.conversion import Conversion
 from aiprod_components.architectures.hf.outline import as_quantized
 from aiprod_components.families.base import Family
 from aiprod_components.families.outlined import OutlinedLoras
@@ -15,7 +16,7 @@ from aiprod_components.models.lora import Lora
 
 
 class OutlinedDiffusers(OutlinedLoras, DiffusersFamily):
-    def load(self, name: str, *, used: str | None = None) -> nn.Module:
+    def load(self, name: str, *, used: str | None = None, conversion: Conversion | None = None) -> nn.Module:
         network = as_quantized(self.outline(name), self.quantized_bytes(name))
         if type(network).__name__ == "MochiTransformer3DModel":
             _run_on_the_host(network.get_submodule("rope"))  # it asks for autocast, which the meta device does not have

@@ -8,11 +8,14 @@ import torch
 from torch import nn
 
 from aiprod_components.architectures.diffusers.family import DiffusersFamily
+from aiprod_components.architectures.hf.conversion import Conversion
 from aiprod_components.architectures.hf.hub_folder import INDEX
 from aiprod_components.architectures.hf.networks import load_tokenizer
 from aiprod_components.errors import CheckpointError
 from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.stages.shared_networks import load_once
+
+NARROWED = ("transformer", "text_encoder")  # how the names of the parts begin that float8 applies to
 
 
 def load_parts(
@@ -43,7 +46,9 @@ def load_part(family: DiffusersFamily, name: str) -> Any:
     if name.startswith("tokenizer"):
         return load_tokenizer(path)
     kind = _class_of(family, name)
-    return family.load(name) if family.has_weights(name) else kind.from_pretrained(path, local_files_only=True)
+    if not family.has_weights(name):
+        return kind.from_pretrained(path, local_files_only=True)
+    return family.load(name, conversion=Conversion(family.options.precision) if name.startswith(NARROWED) else None)
 
 
 def _outline(family: DiffusersFamily, name: str, device: torch.device) -> Any:

@@ -3,6 +3,7 @@
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field
+from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -19,18 +20,20 @@ from aiprod_components.architectures.hf.folder import (
 )
 from aiprod_components.architectures.hf.hub_folder import fetch_weights
 from aiprod_components.architectures.hf.options import ComputeOptions
-from aiprod_components.errors import CheckpointError
+from aiprod_components.errors import CheckpointError, checkpoint_errors
 from aiprod_components.extras import install_command
 from aiprod_components.families.base import Family
 from aiprod_components.families.components import Component, Description
 from aiprod_components.families.content import Content
-from aiprod_components.families.fingerprint import fingerprint_of, sample_of_file
+from aiprod_components.families.fingerprint import fingerprint_of, sample_of_file, stamp_of_file
 from aiprod_components.hub import HubName, find_name
 from aiprod_components.models.configs import RAFTConfig
 
 if TYPE_CHECKING:
     import torch
     from torch import Tensor, nn
+
+    from aiprod_components.architectures.hf.conversion import Conversion
 
 PACKAGES = ("diffusers", "transformers", "accelerate")  # of the extra, without which no model loads
 
@@ -140,18 +143,37 @@ class FolderFamily(Family):
         with torch.device("meta"):
             return build_network(*self.class_of(name), folder=self.part(name), dtype=self.dtype_of(name))
 
-    def load(self, name: str, *, used: str | None = None) -> "nn.Module":
+    def load(self, name: str, *, used: str | None = None, conversion: "Conversion | None" = None) -> "nn.Module":
         """Load a part for inference; `used` as for `load_network`. Raises CheckpointError when its weights are missing or do not fit."""
         if name in self.components:
             return self.components[name].load(name, self.folder_of(name))
-        from aiprod_components.architectures.hf.networks import load_network, seed_noise
-        from aiprod_components.architectures.hf.single_file import load_single_file
+        from aiprod_components.architectures.hf.conversion import read_weights
+        from aiprod_components.architectures.hf.networks import seed_noise
+        from aiprod_components.architectures.hf.single_file import load_gguf, open_single_file
+        from aiprod_components.architectures.hf.unread import open_network
 
-        if (file := self.single_file(name)) is not None:
-            network = load_single_file(_fetch_file(file), self.part(name), self.class_of(name), dtype=self.dtype_of(name), used=used)
+        kind = self.class_of(name)
+        dtype = self.dtype_of(name)
+        if (file := self.single_file(name)) is None:
+            unread = open_network(self._with_weights(name), kind, dtype=dtype, used=used)
+        elif (path := _fetch_file(file)).suffix == GGUF:
+            return load_gguf(path, self.part(name), kind, dtype=dtype)
         else:
-            network = load_network(self._with_weights(name), self.class_of(name), dtype=self.dtype_of(name), used=used)
-        return seed_noise(network)
+            unread = open_single_file(path, self.part(name), kind, dtype=dtype, used=used)
+        return seed_noise(read_weights(unread, conversion, origin=partial(self.origin_of, name)))
+
+    def origin_of(self, name: str) -> str:
+        """Hash what `load` makes a part from, without fetching it. Raises CheckpointError when its files are missing."""
+        part = self.part(name)
+        with checkpoint_errors(part):
+            if (file := self.single_file(name)) is not None:
+                weights = [str(find_name(file) or stamp_of_file(Path(file)))]
+            elif (hub := self.hub_of(name)) is not None:
+                weights = [str(hub), name]
+            else:
+                weights = [stamp_of_file(each) for each in weight_files(part)]
+        network = {"class": self.class_of(name), "config": describe_config(part), "dtype": str(self.dtype_of(name))}
+        return fingerprint_of({**network, "weights": weights}, ())
 
     def tensors(self, name: str, keys: Collection[str]) -> "dict[str, Tensor]":
         """Read some tensors of a part's weights. Raises CheckpointError when one is missing."""
@@ -186,7 +208,7 @@ class FolderFamily(Family):
         singles = {part: str(find_name(file) or sample_of_file(Path(file))) for part, file in self.options.files.items()}
         # Where a file or a folder lies does not count.
         options = asdict(self.options) | dict.fromkeys(self.options.on_the_hub) | singles
-        own = {"options": options, "watermark": self.watermark, "hub": str(self.hub)}
+        own = {"options": options, "watermark": self.watermark, "encoding": asdict(self.encoding), "hub": str(self.hub)}
         named = {part: str(hub) for part in self.replaced if (hub := self.hub_of(part))}
         here = {part: folder for part, folder in self.replaced.items() if part not in named}
         files = files_to_hash(None if self.hub else self.folder, replaced=here)

@@ -73,9 +73,15 @@ def read_json(file: Path) -> Config:
 @contextmanager
 def open_weights(file: Path, *, framework: str) -> Iterator[Any]:
     """Open a safetensors file. "np" is enough for its header, "pt" loads torch. Raises CheckpointError when the file is cut off."""
+    with file_errors(file), safe_open(file, framework) as tensors:
+        yield tensors
+
+
+@contextmanager
+def file_errors(file: Path) -> Iterator[None]:
+    """Raise CheckpointError when the block cannot read a safetensors file."""
     try:
-        with safe_open(file, framework) as tensors:
-            yield tensors
+        yield
     except (SafetensorError, OSError) as error:
         raise CheckpointError(f"{file} is damaged or cut off ({error}); fetch it again") from error
 

@@ -5,15 +5,14 @@ nearest. Other weights lie anywhere between two float8 numbers: nearest rounding
 """
 
 import zlib
-from collections.abc import Mapping
-from functools import partial
-from typing import Any
+from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
 
 import torch
 from jaxtyping import Float
-from torch import Tensor
+from torch import Tensor, nn
 
-from aiprod_components.architectures.hf.placement import stays_wide
 from aiprod_components.kernels.float8 import NARROW, round_stochastically
 from aiprod_components.models.weight_changes import LowRank
 
@@ -21,15 +20,41 @@ ENOUGH_KEPT = 0.9  # of a change; where nearest rounding keeps this share, its l
 PART = 2**18  # numbers at a time, which stay in the processor's cache; so many also decide how a layer is rounded
 
 
-@torch.no_grad()
-def fuse_for_good(transformer: Any, factors: Mapping[str, LowRank], *, is_narrowed: bool) -> None:
-    """Add factors to the weights. `is_narrowed`: these will be stored in float8, without a scale."""
-    for name, stored in factors.items():
-        layer = transformer.get_submodule(name)
-        weight, pair = layer.weight, stored.placed(layer, partial(Tensor.to, dtype=layer.weight.dtype))
-        may_erase = is_narrowed and not stays_wide(transformer, name) and is_on_grid(weight[0])  # one row tells most weights apart
-        if not (may_erase and _fuse_if_erased(weight, pair.up, pair.down.double(), name=name)):
-            weight += pair.delta().to(weight.dtype)
+@dataclass(frozen=True)
+class Fusion:
+    """A LoRA to fuse on a device. `read` gives the factors of one of its `layers`, and `lora` names its content."""
+
+    layers: Collection[str]
+    read: Callable[[str], LowRank]
+    device: torch.device
+    lora: str
+
+    @property
+    def origin(self) -> str:
+        """What fused weights depend on. Each kind of device sums in its own order."""
+        kind = torch.cuda.get_device_name(self.device) if self.device.type == "cuda" else self.device.type
+        return f"{self.lora} {kind}"
+
+    def fuse(self, layer: str, weight: Tensor, *, is_narrowed: bool) -> Tensor:
+        """Return a layer's weight with its change, in main memory. `is_narrowed`: it will be stored in float8, without a scale."""
+        may_erase = is_narrowed and is_on_grid(weight[0])  # one row tells most weights apart
+        fused = weight.to(self.device, copy=True)
+        pair = self.read(layer).placed(nn.Identity(), lambda factor: factor.to(self.device, weight.dtype))
+        if not (may_erase and _fuse_if_erased(fused, pair.up, pair.down.double(), name=layer)):
+            with _exact_products():
+                fused += pair.delta().to(weight.dtype)
+        return fused.cpu()
+
+
+@contextmanager
+def _exact_products() -> Iterator[None]:
+    """Multiply in float32, also where another stage of the process has chosen TF32."""
+    before = torch.get_float32_matmul_precision()
+    torch.set_float32_matmul_precision("highest")
+    try:
+        yield
+    finally:
+        torch.set_float32_matmul_precision(before)
 
 
 def _fuse_if_erased(weight: Float[Tensor, "M K"], up: Float[Tensor, "M R"], down: Float[Tensor, "R K"], *, name: str) -> bool:

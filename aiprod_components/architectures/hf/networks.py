@@ -4,7 +4,8 @@ The networks are diffusers' and transformers' own. Code and pickles in a folder 
 """
 
 import re
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from functools import partial
 from importlib import import_module
 from pathlib import Path
@@ -47,7 +48,7 @@ def load_network(
     """
     library, name = kind
     options: dict[str, Any] = {"attn_implementation": ATTENTION, "trust_remote_code": False} if library == "transformers" else {}
-    try:
+    with load_errors(path):
         made = network_class(library, name)
         if given is None:
             options |= {"variant": weight_variant(path), "use_safetensors": True}
@@ -56,10 +57,6 @@ def load_network(
         network, report = made.from_pretrained(
             None if given else path, dtype=dtype, local_files_only=True, output_loading_info=True, **options
         )
-    except MemoryError:
-        raise
-    except Exception as error:  # the libraries raise anything for a folder that they do not understand
-        raise _load_error(path, error) from error
     for key, fault in FAULTS.items():
         if names := _relevant(report[key], used=used):
             more = f" and {len(names) - 1} more" if len(names) > 1 else ""
@@ -85,10 +82,8 @@ def load_tokenizer(path: Path) -> Any:
     """Load a tokenizer. Raises CheckpointError when the folder has none, or it is damaged."""
     from transformers import AutoTokenizer
 
-    try:
+    with load_errors(path):
         return AutoTokenizer.from_pretrained(path, local_files_only=True, trust_remote_code=False)
-    except Exception as error:
-        raise _load_error(path, error) from error
 
 
 def read_tensors(path: Path, names: Collection[str]) -> dict[str, Tensor]:
@@ -108,6 +103,13 @@ def _relevant(reported: Iterable[Any], *, used: str | None) -> list[str]:
     return [name for name in names if (used is None or used in name.split(".")) and not UNUSED.search(name)]
 
 
-def _load_error(path: Path, error: Exception) -> CheckpointError:
-    reason = " ".join(str(error).split())[:400] or type(error).__name__
-    return CheckpointError(f"{path} cannot be loaded ({reason}); fetch the folder {path.name} of this checkpoint again")
+@contextmanager
+def load_errors(path: Path) -> Iterator[None]:
+    """Raise CheckpointError for what a library raises while it loads `path`."""
+    try:
+        yield
+    except MemoryError:
+        raise
+    except Exception as error:  # the libraries raise anything for a folder that they do not understand
+        reason = " ".join(str(error).split())[:400] or type(error).__name__
+        raise CheckpointError(f"{path} cannot be loaded ({reason}); fetch the folder {path.name} of this checkpoint again") from error

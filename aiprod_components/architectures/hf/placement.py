@@ -80,22 +80,39 @@ def stays_wide(transformer: Any, path: str) -> bool:
     return any(re.search(pattern, path) for pattern in (*DEFAULT_SKIP_MODULES_PATTERN, *declared))
 
 
-def store_encoder_in_float8(encoder: Any, *, dtype: torch.dtype) -> None:
-    """Store the layers of one of transformers' networks in float8, except those that must stay wide.
+def is_encoder(network: nn.Module) -> bool:
+    """Return whether a network is one of transformers', and not of diffusers'."""
+    return hasattr(network, "get_output_embeddings")
 
-    Embeddings stay: Gemma's scale of 62 would become 64. The head may share their weights. The first layer tells pipelines the network's
-    dtype. T5's class declares the last layer of each feed-forward, and casts activations to the dtype in which that is stored.
+
+def layers_in_float8(network: nn.Module) -> list[str]:
+    """Return the linear layers that `precision: float8` narrows in a transformer or a text encoder."""
+    layers = dict(network.named_modules())
+    wide = _wide_layers(network) if is_encoder(network) else [path for path in layers if stays_wide(network, path)]
+    inside = tuple(f"{path}." for path in wide)
+    return [path for path, layer in layers.items() if isinstance(layer, nn.Linear) and not f"{path}.".startswith(inside)]
+
+
+def _wide_layers(encoder: Any) -> list[str]:
+    """Return the layers of a text encoder that must stay wide, beside its embeddings.
+
+    The head may share their weights. The first layer tells pipelines the network's dtype. T5's class declares the last layer of each
+    feed-forward, and casts activations to the dtype in which that is stored.
     """
-    from diffusers.hooks.layerwise_casting import apply_layerwise_casting
-
     declared, head = encoder._keep_in_fp32_modules or (), encoder.get_output_embeddings()  # the declaration has no public name
     first = next(encoder.named_parameters())[0].rpartition(".")[0]
-    wide = [path for path, layer in encoder.named_modules() if path == first or layer is head or path.rpartition(".")[2] in declared]
+    return [path for path, layer in encoder.named_modules() if path == first or layer is head or path.rpartition(".")[2] in declared]
+
+
+def store_encoder_in_float8(encoder: Any, *, dtype: torch.dtype) -> None:
+    """Store the layers of one of transformers' networks in float8. Embeddings stay: Gemma's scale of 62 would become 64."""
+    from diffusers.hooks.layerwise_casting import apply_layerwise_casting
+
     apply_layerwise_casting(
         encoder,
         storage_dtype=NARROW,
         compute_dtype=dtype,
-        skip_modules_pattern=tuple(f"^{re.escape(path)}$" for path in wide),
+        skip_modules_pattern=tuple(f"^{re.escape(path)}$" for path in _wide_layers(encoder)),
         skip_modules_classes=(nn.Embedding,),
     )
 

@@ -4,8 +4,11 @@ The VAE encodes a few pictures of coloured noise with the spectrum of photograph
 that explains too little of the colours, there are no previews.
 """
 
+import json
 import math
+from collections.abc import Callable
 from dataclasses import dataclass
+from functools import cache
 from typing import Any
 
 import torch
@@ -14,12 +17,18 @@ from einops import rearrange, reduce
 from jaxtyping import Float, UInt8
 from torch import Tensor
 
+from aiprod_components.architectures.hf.family import FolderFamily
+from aiprod_components.errors import CheckpointError
+from aiprod_components.families.fingerprint import fingerprint_of
+from aiprod_components.families.outlined import OutlinedLoras
 from aiprod_components.media.frames import to_bytes
+from aiprod_components.start_cache import start_cache
 
 PICTURES, SIDE = 8, 128
 FOR_CHECK = 2  # of the pictures, to which the map is not fitted
 LEAST_EXPLAINED = 0.5  # share of their colours' variance
 MOST_FRAMES = 9
+MOST_BYTES = 1 << 15  # of a map as JSON
 
 
 @dataclass(frozen=True)
@@ -38,6 +47,28 @@ class ColourMap:
         chosen = torch.linspace(0, count - 1, min(count, MOST_FRAMES)).round().long().to(latents.device)
         colours = _with_one(rearrange(latents[0, :, chosen].float().cpu(), "c t h w -> t h w c")) @ self.weights
         return to_bytes(rearrange(colours, "t h w c -> 1 c t h w"))[0]
+
+
+def load_colours(family: FolderFamily, fit: Callable[[Any], ColourMap | None]) -> ColourMap | None:
+    """Return what `fit` makes of the family's VAE, which is loaded only if the start cache lacks that.
+
+    Where the VAE's weights are not there, there are no previews.
+    """
+    if isinstance(family, OutlinedLoras):
+        return None
+
+    @cache
+    def describe() -> bytes:
+        colours = fit(family.load("vae"))
+        return json.dumps(colours and colours.weights.tolist()).encode()
+
+    try:
+        key = fingerprint_of({"colours": family.origin_of("vae")}, ())
+        text = start_cache().fetch(key, lambda: [describe()], size=MOST_BYTES) or describe()
+    except CheckpointError:
+        return None
+    weights = json.loads(bytes(text))
+    return None if weights is None else ColourMap(torch.tensor(weights, dtype=torch.float32))
 
 
 @torch.no_grad()

@@ -8,15 +8,16 @@ import re
 from collections.abc import Collection, Mapping
 from importlib import import_module
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 import torch
 from torch import Tensor, nn
 
-from aiprod_components.architectures.hf.folder import GGUF, open_weights, read_json
+from aiprod_components.architectures.hf.folder import GGUF, file_errors, open_weights, read_json
 from aiprod_components.architectures.hf.networks import UNUSED, load_network, network_class
-from aiprod_components.architectures.hf.outline import build_network
+from aiprod_components.architectures.hf.unread import Unread, as_unread, build_empty, match_encoder
 from aiprod_components.errors import CheckpointError
+from aiprod_components.models.lazy_tensors import LazyTensor, open_lazily
 
 # What stands before a network's names in a whole checkpoint, which has other networks too.
 WHOLE, WHOLE_VAE = "model.diffusion_model.", "vae."
@@ -34,31 +35,40 @@ NESTED = {
 # and what LTX-2 has since 2.3, which is renamed after it.
 ADDED = {r"prompt_adaln_single\.": "prompt_adaln.", r"up_blocks\.7\.": "up_blocks.3.upsamplers.0.", r"up_blocks\.8\.": "up_blocks.3."}
 
+T = TypeVar("T", bound=Tensor)
 
-def load_single_file(file: Path, part: Path, kind: tuple[str, str], *, dtype: torch.dtype, used: str | None = None) -> nn.Module:
-    """Load a network for inference, as `load_network` does. Raises CheckpointError unless the file fits the config in `part`."""
-    from accelerate import init_empty_weights
 
-    is_quantized = file.suffix == GGUF
-    tensors = _read_gguf(file) if is_quantized else _read_scaled(file, WHOLE_VAE if part.name == "vae" else WHOLE, dtype=dtype)
-    if kind[0] == "transformers":
-        return load_network(file, kind, dtype=dtype, used=used, given=(part, tensors))
-    with init_empty_weights():
-        network = build_network(*kind, folder=part, dtype=dtype)
+def open_single_file(file: Path, part: Path, kind: tuple[str, str], *, dtype: torch.dtype, used: str | None = None) -> Unread:
+    """Open a safetensors file, as `open_network` does a folder. Raises CheckpointError unless it fits the config in `part`."""
+    tensors = _open_scaled(file, WHOLE_VAE if part.name == "vae" else WHOLE, dtype=dtype)
+    if kind[0] != "transformers":
+        network = build_empty(part, kind, dtype=dtype)
+        return Unread(network, _fitted(tensors, network, file, part))
+    if unread := match_encoder(tensors, part, kind, path=file, dtype=dtype, used=used):
+        return unread
+    whole = {key: tensor.load(tensor.dtype) for key, tensor in tensors.items()}
+    return as_unread(load_network(file, kind, dtype=dtype, used=used, given=(part, whole)))
+
+
+def load_gguf(file: Path, part: Path, kind: tuple[str, str], *, dtype: torch.dtype) -> nn.Module:
+    """Load a transformer for inference, which stays quantized. Raises CheckpointError unless the file fits the config in `part`."""
+    from diffusers.quantizers.quantization_config import GGUFQuantizationConfig
+
+    tensors = _fitted(_read_gguf(file), build_empty(part, kind, dtype=dtype), file, part)
+    options = {"quantization_config": GGUFQuantizationConfig(compute_dtype=dtype), "dtype": dtype, "local_files_only": True}
+    return network_class(*kind).from_single_file(tensors, config=str(part), **options).eval().requires_grad_(False)
+
+
+def _fitted(tensors: dict[str, T], network: nn.Module, file: Path, part: Path) -> dict[str, T]:
+    """Return a file's tensors under the network's names. Raises CheckpointError unless they are its weights."""
     expected = network.state_dict()
-    tensors = {key: tensor for key, tensor in _translate(tensors, file, part, kind[1], known=expected).items() if not UNUSED.search(key)}
+    named = _translate(tensors, file, part, type(network).__name__, known=expected)
+    tensors = {key: tensor for key, tensor in named.items() if not UNUSED.search(key)}
     if fault := _misfit({key: tuple(getattr(each, "quant_shape", each.shape)) for key, each in tensors.items()}, expected):
         raise CheckpointError(
             f"{file} {fault}; name a file of this model's {part.name}, in bfloat16, float16, float8, scaled float8 or GGUF"
         )
-    if is_quantized:
-        from diffusers.quantizers.quantization_config import GGUFQuantizationConfig
-
-        options = {"quantization_config": GGUFQuantizationConfig(compute_dtype=dtype), "dtype": dtype, "local_files_only": True}
-        network = network_class(*kind).from_single_file(tensors, config=str(part), **options)
-    else:
-        network.load_state_dict({key: tensor.to(expected[key].dtype) for key, tensor in tensors.items()}, assign=True)
-    return network.eval().requires_grad_(False)
+    return tensors
 
 
 def read_directly(file: Path, keys: Collection[str]) -> dict[str, Tensor] | None:
@@ -81,11 +91,12 @@ def _read_gguf(file: Path) -> dict[str, Tensor]:
     return {key.removeprefix(WHOLE): tensor for key, tensor in tensors.items()}
 
 
-def _read_scaled(file: Path, prefix: str, *, dtype: torch.dtype) -> dict[str, Tensor]:
-    """Read the weights, each multiplied by its scale if it has one. A scale that is not used so stays, and is refused as unknown."""
-    with open_weights(file, framework="pt") as stored:
-        keys = [key for key in stored.keys() if not NO_WEIGHTS.search(key)]  # noqa: SIM118
-        tensors = {key.removeprefix(prefix): stored.get_tensor(key) for key in [key for key in keys if key.startswith(prefix)] or keys}
+def _open_scaled(file: Path, prefix: str, *, dtype: torch.dtype) -> dict[str, LazyTensor]:
+    """Open the weights, each multiplied by its scale if it has one. A scale that is not used so stays, and is refused as unknown."""
+    with file_errors(file):
+        stored = open_lazily(file)
+    keys = [key for key in sorted(stored) if not NO_WEIGHTS.search(key)]
+    tensors: dict[str, Any] = {key.removeprefix(prefix): stored[key] for key in [key for key in keys if key.startswith(prefix)] or keys}
     for key in [key for key in tensors if key.endswith(".weight")]:
         weight = tensors[key]
         if not weight.is_floating_point():
@@ -101,7 +112,7 @@ def _read_scaled(file: Path, prefix: str, *, dtype: torch.dtype) -> dict[str, Te
     return {key: tensor.to(dtype) if tensor.itemsize == 1 and tensor.is_floating_point() else tensor for key, tensor in tensors.items()}
 
 
-def _translate(tensors: dict[str, Tensor], file: Path, part: Path, kind: str, *, known: Mapping[str, Tensor]) -> dict[str, Tensor]:
+def _translate(tensors: dict[str, T], file: Path, part: Path, kind: str, *, known: Mapping[str, Tensor]) -> dict[str, T]:
     tables = import_module("diffusers.loaders.single_file_model").SINGLE_FILE_LOADABLE_CLASSES
     if known.keys() <= tensors.keys() or (table := tables.get(NAMED_LIKE.get(kind, kind))) is None:
         return tensors
@@ -117,7 +128,7 @@ def _translate(tensors: dict[str, Tensor], file: Path, part: Path, kind: str, *,
     return named if tensors.keys() & originals == originals else {**tensors, **named}
 
 
-def _renamed(tensors: dict[str, Tensor], names: Mapping[str, str]) -> dict[str, Tensor]:
+def _renamed(tensors: dict[str, T], names: Mapping[str, str]) -> dict[str, T]:
     for theirs, ours in names.items():
         tensors = {re.sub(theirs, ours, key): tensor for key, tensor in tensors.items()}
     return tensors

@@ -46,6 +46,7 @@ if TYPE_CHECKING:
     import torch
     from torch import Tensor, nn
 
+    from aiprod_components.architectures.hf.conversion import Conversion
     from aiprod_components.models.lora import Lora
 
 DISTILLED_SIGMAS = (1.0, 0.99375, 0.9875, 0.98125, 0.975, 0.909375, 0.725, 0.421875, 0.0)
@@ -167,9 +168,9 @@ class LTX2Family(FolderFamily):
         part = COMPONENT_FOLDERS.get(name, name)
         return (self.part(part) / "config.json").is_file()
 
-    def load(self, name: str, *, used: str | None = None) -> "nn.Module":
+    def load(self, name: str, *, used: str | None = None, conversion: "Conversion | None" = None) -> "nn.Module":
         """Load the network in the folder `name` for inference. Raises CheckpointError naming the file and the way out."""
-        return super().load(name, used=USED_HALF if name == "text_encoder" else used)
+        return super().load(name, used=USED_HALF if name == "text_encoder" else used, conversion=conversion)
 
     def class_of(self, name: str) -> tuple[str, str]:
         return class_of(self.folder, name)

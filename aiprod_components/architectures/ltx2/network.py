@@ -13,18 +13,16 @@ from torch import Tensor
 from torch.distributed import ProcessGroup
 
 from aiprod_components.architectures.hf.fuser import make_fuser
-from aiprod_components.architectures.hf.fusion import fuse_for_good
 from aiprod_components.architectures.ltx2.blocks import fuse_blocks
 from aiprod_components.architectures.ltx2.cache import cached_pass
 from aiprod_components.architectures.ltx2.family import LTX2Family
+from aiprod_components.architectures.ltx2.loading import load_transformer
 from aiprod_components.architectures.ltx2.parallel import share_tokens
 from aiprod_components.architectures.ltx2.prepare import prepare_transformer
 from aiprod_components.architectures.ltx2.rotations import fit_rotations
 from aiprod_components.architectures.ltx2.shared_blocks import SharedBlocks
 from aiprod_components.architectures.ltx2.state import Pinned
 from aiprod_components.calls import LoraUse, Pass
-from aiprod_components.families.loras import lora_errors
-from aiprod_components.families.options import FLOAT8
 from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.kernels.fused import plain_forms
 from aiprod_components.models.lora_fuser import LoraFuser
@@ -80,26 +78,13 @@ class _Loaded:
 
 
 def _load(family: LTX2Family, name: str, device: torch.device, *, fused: str | None) -> _Loaded:
-    transformer = family.load(name)
-    is_fused = fused is not None and _fuse(family, transformer, fused, name)
+    transformer, is_fused = load_transformer(family, name, lora=fused, device=device)
     fit_rotations(transformer, device)
     if not family.options.reference:
         fuse_blocks(transformer)
     prepare_transformer(transformer, family.options, device=device)
     always = () if fused is None or is_fused else (LoraUse(fused, 1.0),)
     return _Loaded(make_fuser(transformer, family, device=device), always)
-
-
-def _fuse(family: LTX2Family, transformer: Any, name: str, part: str) -> bool:
-    """Fuse a LoRA for good, unless it or the weights are of a form that cannot be added. Then it is computed beside them."""
-    path = (file := family.lora(name)).fetch()
-    with lora_errors(file):
-        lora = family.load_lora(path)
-    if lora.others or family.is_quantized(part):
-        return False
-    # float8_products scales each row, which takes its weights off the grid.
-    fuse_for_good(transformer, lora.factors, is_narrowed=family.options.precision == FLOAT8)
-    return True
 
 
 class JointNetwork:

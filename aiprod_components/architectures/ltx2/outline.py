@@ -6,6 +6,7 @@ from typing import Any, ClassVar
 import torch
 from torch import Tensor, nn
 
+from aiprod_components.architectures.hf.conversion import Conversion
 from aiprod_components.architectures.hf.outline import Sizes, as_quantized, build_network
 from aiprod_components.architectures.ltx2.family import MAX_TOKENS, LTX2Family
 from aiprod_components.architectures.ltx2.folder import class_of
@@ -86,7 +87,7 @@ class OutlinedLTX2(OutlinedLoras, LTX2Family):
         """None: once it is fused, it takes no memory."""
         return None
 
-    def load(self, name: str, *, used: str | None = None) -> nn.Module:
+    def load(self, name: str, *, used: str | None = None, conversion: Conversion | None = None) -> nn.Module:
         if name in self.components:
             return self.outline(name)
         dtype = self.dtype_of(name)

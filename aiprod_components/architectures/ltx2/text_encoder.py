@@ -10,6 +10,7 @@ import torch
 from einops import rearrange
 from torch import Tensor
 
+from aiprod_components.architectures.hf.conversion import Conversion
 from aiprod_components.architectures.hf.placement import prepare_encoder
 from aiprod_components.architectures.ltx2.family import MAX_TOKENS, LTX2Family
 from aiprod_components.architectures.ltx2.rotations import fit_rotations
@@ -23,7 +24,8 @@ from aiprod_components.tensors import PromptEmbeds
 class LTX2PromptEncoder:
     def __init__(self, family: LTX2Family, *, device: torch.device) -> None:
         def load_encoder() -> Any:
-            return prepare_encoder(family.load("text_encoder"), family.options, device=device)
+            encoder = family.load("text_encoder", conversion=Conversion(family.options.precision))
+            return prepare_encoder(encoder, family.options, device=device)
 
         def load_connectors() -> Any:
             return fit_rotations(family.load("connectors"), device).to(device)

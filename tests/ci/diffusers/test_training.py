@@ -242,8 +242,8 @@ def test_each_way_to_keep_the_weights_learns_what_float32_does(kind, stored_as, 
 def test_one_large_network_is_loaded_at_a_time_beside_the_one_that_is_trained(clips, folder_of, tmp_path, monkeypatch):
     load, alive, seen = DiffusersFamily.load, weakref.WeakKeyDictionary(), []
 
-    def noting(family, name):
-        network = load(family, name)
+    def noting(family, name, **options):
+        network = load(family, name, **options)
         if name != "vae":
             seen.append((name, *alive.values()))
             alive[network] = name
@@ -309,10 +309,10 @@ def test_the_models_that_are_named_as_trained_are_the_published_wans_but_vace():
 
 @pytest.mark.parametrize(("network", "said"), [("text_encoder", "the encoders; add stored_as=float8"), ("transformer", "the samples; add")])
 def test_a_network_that_does_not_fit_is_named_with_the_way_out(network, said, clips, folder_of, tmp_path, monkeypatch):
-    def load(family, name, load=DiffusersFamily.load):
+    def load(family, name, load=DiffusersFamily.load, **options):
         if name == network:
             raise torch.OutOfMemoryError("no room")
-        return load(family, name)
+        return load(family, name, **options)
 
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     monkeypatch.setattr(DiffusersFamily, "load", load)

@@ -76,9 +76,9 @@ def _begin(args: dict[str, Any], stage: str) -> None:
     torch.set_num_threads(1)
     load = LTX2Family.load
 
-    def noting(self: LTX2Family, name: str) -> nn.Module:
+    def noting(self: LTX2Family, name: str, **options: Any) -> nn.Module:
         LOADED.append(name)
-        return load(self, name)
+        return load(self, name, **options)
 
     LTX2Family.load = noting
     STAGE.append(make_stage(stage, FamilyArgs.model_validate(args).make(), device=torch.device("cpu")))

@@ -1,0 +1,198 @@
+"""Keep what a stage has computed while it loaded, for its next start and for other replicas.
+
+An entry is a file that ends with a checksum. One process writes it under a temporary name, while
+the others wait for it. A cache that is read-only, full or damaged only costs time.
+"""
+
+import fcntl
+import hashlib
+import logging
+import math
+import mmap
+import os
+import re
+import shutil
+import time
+import uuid
+import zlib
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import IO
+
+from aiprod_components.errors import ConfigError
+
+log = logging.getLogger(__name__)
+
+FOLDER = "AIPROD_START_CACHE"
+LIMIT = "AIPROD_START_CACHE_GB"
+RESERVE = "AIPROD_START_CACHE_RESERVE_GB"
+DEFAULT_GB = 100.0
+FREE_SHARE = 0.2  # of the disk; Kubernetes evicts pods below 0.15
+SMALL = 1 << 16  # bytes of an entry that is written however full the disk is
+# Newer entries stay. Otherwise networks that do not fit together would replace each other at every start.
+RECENT_SECONDS = 3600.0
+STALLED_SECONDS = 120.0  # after which a writer that writes nothing is not waited for
+BLOCK = 1 << 21
+CHECKSUM = hashlib.sha256().digest_size
+ROOM_LOCK = "room.lock"  # held while files are counted, added or renamed
+OWN_FILE = re.compile(r"[0-9a-f]{64}\.(entry|lock|\w+\.part)")
+
+Pieces = Callable[[], Iterable[bytes | memoryview]]
+
+
+@dataclass(frozen=True)
+class StartCache:
+    """A folder of at most `limit` bytes, which leaves `FREE_SHARE` of its disk and `reserve` bytes free."""
+
+    folder: Path
+    limit: float
+    reserve: float = 0.0
+    threads: int = 1
+
+    def fetch(self, key: str, make: Pieces, *, size: int) -> memoryview | None:
+        """Map an entry, which is written first if it is missing. Return None if it cannot be kept.
+
+        `key` is a SHA-256 in hex, and `size` the most bytes that `make` yields. Changes to the
+        returned memory do not reach the file.
+        """
+        if size > self.limit:
+            return None
+        try:
+            return self._read(key) or self._write_once(key, make, size)
+        except OSError as error:
+            log.warning("the start cache %s keeps no entry of %d bytes: %s", self.folder, size, error)
+            return None
+
+    def _write_once(self, key: str, make: Pieces, size: int) -> memoryview | None:
+        self.folder.mkdir(parents=True, exist_ok=True)
+        with _locked(self.folder / f"{key}.lock") as lock:
+            if found := self._read(key):
+                return found
+            entry = self.folder / f"{key}.entry"
+            for broken in (entry, *self.folder.glob(f"{key}.*.part")):
+                broken.unlink(missing_ok=True)
+            with self._reserved(key, size + CHECKSUM) as part, part.open("r+b") as file:
+                for piece in make():
+                    file.write(piece)
+                    os.utime(lock.fileno())
+                file.truncate()
+                file.write(self._checksum(key, file, file.tell()))
+                file.flush()
+                with _locked(self.folder / ROOM_LOCK):
+                    part.replace(entry)
+                return _map(file)
+
+    def _read(self, key: str) -> memoryview | None:
+        entry = self.folder / f"{key}.entry"
+        with suppress(FileNotFoundError), entry.open("rb") as file:
+            size = os.fstat(file.fileno()).st_size - CHECKSUM
+            with suppress(OSError):  # a read-only cache
+                os.utime(entry)
+            if size > 0 and os.pread(file.fileno(), CHECKSUM, size) == self._checksum(key, file, size):
+                return _map(file)
+            log.warning("%s is damaged, and is computed again", entry)
+        return None
+
+    def _checksum(self, key: str, file: IO[bytes], size: int) -> bytes:
+        """Hash a file's first `size` bytes. They are not mapped for this, since a disk error would end the process."""
+
+        def check(start: int) -> int:
+            return zlib.crc32(os.pread(file.fileno(), min(BLOCK, size - start), start))
+
+        with ThreadPoolExecutor(self.threads) as readers:
+            blocks = list(readers.map(check, range(0, size, BLOCK)))
+        return hashlib.sha256(f"{key} {size} {blocks}".encode()).digest()
+
+    @contextmanager
+    def _reserved(self, key: str, size: int) -> Iterator[Path]:
+        """Give a temporary file that has its size already, so that other writers count it."""
+        part = self.folder / f"{key}.{uuid.uuid4().hex}.part"
+        try:
+            with _locked(self.folder / ROOM_LOCK):
+                self._make_room(size)
+                with part.open("xb") as file:
+                    file.truncate(size)
+            yield part
+        finally:
+            part.unlink(missing_ok=True)
+
+    def _make_room(self, size: int) -> None:
+        """Delete the entries that were used longest ago. Raises OSError if that would not be enough."""
+        files = self._list_files()
+        lacking = sum(status.st_size for status in files.values()) + size - self.limit
+        if size > SMALL:
+            disk = shutil.disk_usage(self.folder)
+            promised = sum(status.st_size for path, status in files.items() if path.suffix == ".part")
+            usable = disk.free - promised - FREE_SHARE * disk.total - self.reserve
+            lacking = max(lacking, size - usable)
+        leaving: list[Path] = []
+        for path, status in sorted(files.items(), key=lambda item: item[1].st_mtime):
+            is_old = status.st_mtime < time.time() - RECENT_SECONDS
+            if is_old and (lacking > 0 or path.suffix != ".entry") and not _is_in_use(path):
+                leaving.append(path)
+                lacking -= status.st_size
+        if lacking > 0:
+            raise OSError(f"it lacks {lacking / 1e9:.1f} GB; raise {LIMIT}, or set {FOLDER} to a folder on an emptier disk")
+        for path in leaving:
+            path.unlink(missing_ok=True)
+
+    def _list_files(self) -> dict[Path, os.stat_result]:
+        found: dict[Path, os.stat_result] = {}
+        for path in self.folder.iterdir():
+            if OWN_FILE.fullmatch(path.name):
+                with suppress(FileNotFoundError):  # its writer has given up
+                    found[path] = path.stat()
+        return found
+
+
+def start_cache(*, threads: int = 1) -> StartCache:
+    """Return the cache that the environment describes. Raises ConfigError for a wrong size."""
+    home = os.environ.get("XDG_CACHE_HOME") or "~/.cache"
+    folder = os.path.expanduser(os.environ.get(FOLDER) or f"{home}/aiprod/start")  # noqa: PTH111  # Path raises without a home
+    # A pod cannot see the size limit of its volumes, and is evicted beyond it.
+    default = 0.0 if "KUBERNETES_SERVICE_HOST" in os.environ else DEFAULT_GB
+    return StartCache(Path(folder), _read_bytes(LIMIT, default), _read_bytes(RESERVE, 0.0), threads)
+
+
+def _read_bytes(variable: str, default: float) -> float:
+    text = os.environ.get(variable) or default
+    with suppress(ValueError):
+        if 0 <= float(text) < math.inf:
+            return float(text) * 1e9
+    raise ConfigError(f"{variable} is {text!r}; set it to a number of gigabytes, such as 50", field=variable)
+
+
+def _map(file: IO[bytes]) -> memoryview:
+    """Map an entry. The map keeps the file open, and with it the lock that prevents its eviction."""
+    with suppress(OSError):  # a file system without locks
+        fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    return memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_COPY))[:-CHECKSUM]
+
+
+def _is_in_use(path: Path) -> bool:
+    with suppress(FileNotFoundError), path.open("r+b") as file:
+        return not _try_lock(file)
+    return False
+
+
+def _try_lock(file: IO[bytes]) -> bool:
+    try:
+        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True
+
+
+@contextmanager
+def _locked(path: Path) -> Iterator[IO[bytes]]:
+    """Hold a lock. Raises TimeoutError when its holder stops touching the file."""
+    began = time.time()
+    with path.open("ab") as file:
+        while not _try_lock(file):
+            if time.time() > max(began, os.fstat(file.fileno()).st_mtime) + STALLED_SECONDS:
+                raise TimeoutError(f"the process that holds {path.name} makes no progress")
+            time.sleep(0.05)
+        yield file
