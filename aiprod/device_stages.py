@@ -60,12 +60,13 @@ class DeviceStages:
         for name in names:
             if name not in self._loaded:
                 self._card.add(name, partial(self._loaded.get, name))
-                self._loaded[name] = self._compute(name, partial(self._make, name), load_error)
+                self._loaded[name] = self._compute(name, partial(self._card.load, name, partial(self._make, name)), load_error)
 
     def run(self, name: str, call: Any, progress: Progress) -> Any:
         """Have a stage answer a call. Raises DeviceMemoryError."""
         self.load([name])
-        made = self._compute(name, partial(self._answer, name, call, progress), call_error)
+        answer = partial(self._answer, name, call, progress)
+        made = self._compute(name, partial(self._card.run, name, answer), call_error)
         return made.result() if isinstance(made, Future) else made
 
     def unload(self) -> None:
@@ -102,7 +103,7 @@ class DeviceStages:
         # Triton's kernels and the counters of memory use the current GPU, not that of the tensors.
         with torch.cuda.device(self.device) if self.device.type == "cuda" else nullcontext():
             try:
-                return self._card.run(name, work)
+                return work()
             except Exception as error:
                 if not is_out_of_memory(error):
                     raise

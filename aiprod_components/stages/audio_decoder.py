@@ -9,6 +9,7 @@ from torch import Tensor
 from aiprod_components.calls import DecodeAudio, DecodeSound
 from aiprod_components.families.base import Family
 from aiprod_components.stages.base import Progress, Unfinished, finish_here
+from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.stages.sound_file import make_sound_file
 from aiprod_components.tensors import AudioLatents, Latents, Waveform
 from aiprod_components.values import Video
@@ -18,8 +19,8 @@ class SoundDecoder:
     """Each architecture with sound has a subclass with `_decode`."""
 
     def __init__(self, family: Family, *, device: torch.device) -> None:
-        self._vae: Any = family.load("audio_vae").to(device)
-        self._vocoder: Any = family.load("vocoder").to(device)
+        self._vae: Any = load_shared(family, "audio_decoder", "audio_vae", device=device)
+        self._vocoder: Any = load_shared(family, "audio_decoder", "vocoder", device=device)
         self._device = device
 
     def run(self, call: DecodeAudio | DecodeSound, progress: Progress) -> Waveform | Video:

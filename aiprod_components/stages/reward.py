@@ -14,6 +14,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.models.reward import RewardHead
 from aiprod_components.stages import make_stage
 from aiprod_components.stages.base import Progress
+from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.stages.vae_decoder import VideoDecoder
 from aiprod_components.stages.video_reward import VideoReward
 from aiprod_components.tensors import Latents
@@ -38,7 +39,9 @@ class Reward:
     def __init__(self, family: Family, *, device: torch.device) -> None:
         self._decoder: VideoDecoder = make_stage("vae_decoder", replace(family, watermark=None), device=device)
         self._scorer: Scorer = (
-            cast(RewardHead, family.load("reward")).to(device) if family.reward is None else VideoReward(family.reward, device=device)
+            cast(RewardHead, load_shared(family, "reward", "reward", device=device))
+            if family.reward is None
+            else VideoReward(family.reward, device=device)
         )
 
     @torch.inference_mode()

@@ -48,6 +48,12 @@ class CommonArgs(_Strict):
         default=None, description="A folder of VideoReward, which chooses between drafts; by default the weights' own, or the denoiser."
     )
     watermark: str | None = Field(default=None, description="In every frame: visible, invisible, or your own as package.module:factory.")
+    lora_gpu_bytes: int | None = Field(
+        default=None, ge=0, description="Bytes of LoRAs that each transformer keeps on its GPU; default: 2 GB."
+    )
+    lora_host_bytes: int | None = Field(
+        default=None, ge=0, description="Bytes of LoRAs that each process keeps in main memory; default: 4 GB."
+    )
     video_codec: Literal["h264", "h265"] | None = Field(default=None, description="The codec of mp4 files and streams; by default `h264`.")
     video_preset: str | None = Field(
         default=None, description="The encoder's speed, from `ultrafast` to `veryslow`; see [Encoding](encoding.md)."

@@ -169,7 +169,8 @@ class CallRun:
 
     async def _make_value(self, turn: Turn) -> Any:
         """Prepare, compute and finish. Only the second holds the device."""
-        with ExitStack() as reserved:
+        with ExitStack() as held, ExitStack() as reserved:
+            held.callback(turn.drop_prepared)
             await self._prepare(turn, reserved)
             with self._spans.phase(RUN):
                 value = await self._wait_for(self._compute(turn))
@@ -184,7 +185,6 @@ class CallRun:
         if not nbytes or not self._host.takes(nbytes):
             return
         reserved.callback(await self._host.reserve(nbytes, place=turn.place, standing=turn.standing))
-        reserved.callback(turn.drop_prepared)
         turn.on_begun = partial(asyncio.get_running_loop().call_soon_threadsafe, reserved.close)
         with self._spans.phase(PREPARE):
             await self._wait_for(self._host.threads.submit(turn.prepare))

@@ -28,7 +28,7 @@ from deployments.messages.weights import StageWeights
 from deployments.stage.call_run import CallRun, Resources
 from deployments.stage.card import Card
 from deployments.stage.core_share import yield_to_later_stages
-from deployments.stage.device import granted_device, granted_room
+from deployments.stage.device import granted_device, granted_host_share, granted_room
 from deployments.stage.loading import load_stages
 from deployments.stage.out_of_memory import call_error
 from deployments.stage.preset_prompts import PresetPrompts
@@ -61,7 +61,7 @@ class Replica:
         self._cluster = cluster
         self._name, self._replica = name, replica_id()
         device, ranks = granted_device(), ranks_here()
-        self._card = Card(device, has_neighbours=_has_neighbours())
+        self._card = Card(device, has_neighbours=_has_neighbours(), host_share=granted_host_share(device))
         self._thread = StageThread(name, self._card)
         self._gpus = 0 if device.type == "cpu" else 1 if ranks is None else ranks.count
         self._usual_batch = self._thread.sizes.most = MOST_TOGETHER if self._gpus == 1 else 1

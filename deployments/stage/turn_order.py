@@ -29,6 +29,7 @@ class TurnOrder:
         for turn in turns:
             turn.expected = self._estimate(turn)
         places = {turn.place for turn in turns}
+        self._card.order.waiting = places
         device = Device(
             is_shared=self._card.is_shared,
             unloaded=frozenset(place for place in places if not self._card.is_ready(place)),

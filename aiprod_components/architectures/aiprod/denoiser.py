@@ -16,21 +16,20 @@ from jaxtyping import Float, UInt8
 from torch import Tensor
 
 from aiprod_components.architectures.aiprod.family import AiprodFamily
-from aiprod_components.architectures.aiprod.network import FlowNetwork, Predicted, Row
-from aiprod_components.architectures.aiprod.prepare import prepare_backbone
-from aiprod_components.architectures.aiprod.state import FlowState, start_flow
+from aiprod_components.architectures.aiprod.network import FlowNetwork, Predicted, Row, load_backbone, load_sound_stream
+from aiprod_components.architectures.aiprod.state import FlowState, first_noise, start_flow
 from aiprod_components.architectures.aiprod.step import RunningStep
 from aiprod_components.calls import ChooseDraft, Denoise, DenoiseSound, LoraUse, Pause, Refine
 from aiprod_components.errors import NumericalError
 from aiprod_components.kernels.fused import plain_forms
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.models.backbone import HybridBackbone
-from aiprod_components.models.lora_fuser import LoraFuser
-from aiprod_components.models.sound_stream import SoundStream
 from aiprod_components.stages.base import Progress, run_steps, take_steps
 from aiprod_components.stages.block_cache import Computed
 from aiprod_components.stages.draft_scores import choose_draft
 from aiprod_components.stages.kept_state import keep, resume
+from aiprod_components.stages.prepared_sampling import PreparedSampling, PreparesSampling
+from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.stages.stage_loras import StageLoras
 from aiprod_components.tensors import AudioLatents, Latents, TensorTree
 from aiprod_components.values import VideoShape
@@ -38,29 +37,32 @@ from aiprod_components.values import VideoShape
 PREVIEW_FRAMES = 9
 
 
-class FlowStage:
+class FlowStage(PreparesSampling):
     """Samples latents with one of the family's backbones, and with `sound` also audio latents with that network."""
 
     def __init__(self, family: AiprodFamily, *, component: str, sound: str | None = None, device: torch.device) -> None:
         if device.type in ("cuda", "meta"):
             torch.set_float32_matmul_precision("high")  # tensor cores multiply the float32 weights as TF32, many times faster
-        backbone = prepare_backbone(cast(HybridBackbone, family.load(component)), family.options, device=device).to(device)
-        # In the order of tokens, in which the volumes come: else every call copies the convolutions' weights.
-        backbone.to(memory_format=torch.channels_last_3d)  # pyright: ignore[reportCallIssue]  # missing in torch's stubs
+        fuser = load_backbone(family, component, device=device)
         self._family, self._device = family, device
-        self._sound = None if sound is None or not family.makes_sound else cast(SoundStream, family.load(sound)).to(device)
-        if self._sound is not None:
-            prepare_backbone(self._sound.sound, family.options, device=device)
-        self._network = FlowNetwork(backbone, self._sound, grid=family.grid, device=device)
-        self._loras = StageLoras(family, LoraFuser(backbone))
-        self._preview = family.load("preview").to(device) if family.has("preview") else None
+        self._sound = None if sound is None or not family.makes_sound else load_sound_stream(family, sound, device=device)
+        self._network = FlowNetwork(cast(HybridBackbone, fuser.model), self._sound, grid=family.grid, device=device)
+        self._loras = StageLoras(family, fuser)
+        self._preview = load_shared(family, component, "preview", device=device) if family.has("preview") else None
 
-    def run(self, call: Denoise | DenoiseSound | Refine | Pause | ChooseDraft, progress: Progress) -> Latents | AudioLatents:
-        return choose_draft(self, call, progress) if isinstance(call, ChooseDraft) else run_steps(self, call, progress)
+    def run(
+        self, call: Denoise | DenoiseSound | Refine | Pause | ChooseDraft | PreparedSampling, progress: Progress
+    ) -> Latents | AudioLatents:
+        asked = PreparedSampling.of(call).call
+        return choose_draft(self, asked, progress) if isinstance(asked, ChooseDraft) else run_steps(self, call, progress)
 
-    def start(self, call: Denoise | DenoiseSound | Refine) -> FlowState:
-        sound = None if self._sound is None or isinstance(call, Refine) else self._sound.config
-        state = start_flow(call, grid=self._family.grid, sound=sound, device=self._device)
+    def _draw(self, call: Denoise | Refine) -> Tensor:
+        return first_noise(call, grid=self._family.grid)
+
+    def start(self, call: Denoise | DenoiseSound | Refine | PreparedSampling) -> FlowState:
+        prepared = PreparedSampling.of(call)
+        sound = None if self._sound is None or isinstance(prepared.call, Refine) else self._sound.config
+        state = start_flow(prepared.call, grid=self._family.grid, sound=sound, noise=prepared.drawn, device=self._device)
         return replace(state, group=1) if self._family.options.reference else state
 
     def kind(self, state: FlowState) -> Hashable:

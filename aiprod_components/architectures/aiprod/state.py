@@ -97,17 +97,23 @@ class FlowState:
 
 
 def start_flow(
-    call: Denoise | DenoiseSound | Refine, *, grid: LatentGrid, sound: SoundStreamConfig | None = None, device: torch.device
+    call: Denoise | DenoiseSound | Refine,
+    *,
+    grid: LatentGrid,
+    sound: SoundStreamConfig | None = None,
+    noise: Tensor | None = None,
+    device: torch.device,
 ) -> FlowState:
     """Start from noise at the first sigma, in stage 2 mixed with the upsampled latents. Pinned positions get less noise, or none.
 
-    `sound` describes the network that makes sound (None: none is made).
+    `sound` describes the network that makes sound (None: none is made). `noise` is `first_noise`, if that is drawn already.
     """
-    sampling, purpose = call.sampling, "refine" if isinstance(call, Refine) else "denoise"
+    sampling = call.sampling
+    purpose = _purpose_of(call)
     guides = _to_tokens(() if isinstance(call, DenoiseSound) else call.guides, video=call.video, grid=grid)
     guide_noise = draw_noise(tuple(guides.values.shape), seed=sampling.seed, purpose=f"{purpose} guides")
     pinned = None if isinstance(call, DenoiseSound) else _pin_pictures(call, grid=grid)
-    pictures = None if pinned is None else _start(pinned, sampling, purpose=purpose, device=device)
+    pictures = None if pinned is None else _start(pinned, sampling, purpose=purpose, noise=noise, device=device)
     heard, follows_sound = None, False
     if sound is not None:
         sigmas = tuple(sound.lagging(sigma) for sigma in sampling.sigmas)
@@ -128,6 +134,15 @@ def start_flow(
         follows_sound=follows_sound,
         group=1 if pinned is None else math.gcd(*_run_lengths(pinned.denoise_mask), *_run_lengths(guides.levels)),
     )
+
+
+def first_noise(call: Denoise | Refine, *, grid: LatentGrid) -> Float[Tensor, "1 C T H W"]:
+    """Draw the noise that a call's pictures start from."""
+    return draw_noise((1, *grid.shape_of(call.video)), seed=call.sampling.seed, purpose=_purpose_of(call))
+
+
+def _purpose_of(call: Denoise | DenoiseSound | Refine) -> str:
+    return "refine" if isinstance(call, Refine) else "denoise"
 
 
 def _run_lengths(levels: Tensor) -> list[int]:
@@ -152,8 +167,9 @@ def _audio_of(pin: SoundPin) -> Float[Tensor, "1 A l 1"]:
     return audio[:, :, slice(*pin.part)]
 
 
-def _start(conditioning: Conditioning, sampling: Sampling, *, purpose: str, device: torch.device) -> Stream:
-    noise = draw_noise(tuple(conditioning.clean.shape), seed=sampling.seed, purpose=purpose)
+def _start(conditioning: Conditioning, sampling: Sampling, *, purpose: str, noise: Tensor | None = None, device: torch.device) -> Stream:
+    if noise is None:
+        noise = draw_noise(tuple(conditioning.clean.shape), seed=sampling.seed, purpose=purpose)
     x = add_noise(conditioning.clean, noise=noise, sigma=conditioning.denoise_mask * sampling.sigmas[0])
     return Stream(x.to(device), conditioning.denoise_mask.to(device), sampling.sigmas, purpose)
 

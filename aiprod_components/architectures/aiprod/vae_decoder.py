@@ -15,6 +15,7 @@ from aiprod_components.media.frames import to_bytes
 from aiprod_components.models.tiling import count_chunks, decode_stream, tiling_in
 from aiprod_components.room import NO_ROOM
 from aiprod_components.stages.base import Progress, finish_here
+from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.stages.vae_decoder import VideoDecoder
 from aiprod_components.stages.vae_room import room_of
 from aiprod_components.stages.video_file import Pixels
@@ -25,7 +26,7 @@ from aiprod_components.values import Video
 class VAEDecoder(VideoDecoder):
     def __init__(self, family: Family, *, device: torch.device) -> None:
         super().__init__(family, device=device)
-        self._vae: Any = family.load("vae").to(device)
+        self._vae: Any = load_shared(family, "vae_decoder", "vae", device=device)
         self._room = NO_ROOM if cast(BackboneOptions, family.options).reference else room_of(family, device)
 
     @overload

@@ -13,30 +13,46 @@ from aiprod_components.architectures.diffusers.family import DiffusersFamily
 from aiprod_components.architectures.diffusers.loop import LoopState, Predict, passes_of, skip_to_end, take_step
 from aiprod_components.architectures.diffusers.network import Asked, Predicted, Transformers
 from aiprod_components.architectures.diffusers.options import GUIDANCE
-from aiprod_components.architectures.diffusers.parts import load_part, outline_parts
+from aiprod_components.architectures.diffusers.parts import outline_parts
 from aiprod_components.architectures.diffusers.pipeline import PartialPipeline
-from aiprod_components.architectures.hf.preview import ColourMap, as_grid, fit_colours
+from aiprod_components.architectures.hf.preview import ColourMap, as_grid, fit_colours, load_colours
 from aiprod_components.calls import Pause, Sample, SampleRest
-from aiprod_components.errors import CheckpointError, InvalidRequestError, NumericalError
+from aiprod_components.errors import InvalidRequestError, NumericalError
 from aiprod_components.stages.base import Progress, run_steps
+from aiprod_components.stages.prepared_sampling import PreparedSampling, PreparesSampling
 from aiprod_components.stages.rank_group import RankHolder, Ranks
 from aiprod_components.tensors import TensorTree
 
 
-class DiffusersDenoiser(RankHolder):
+class DiffusersDenoiser(RankHolder, PreparesSampling):
     stage = Sample.stage
 
     def __init__(self, family: DiffusersFamily, *, device: torch.device, ranks: Ranks | None = None) -> None:
         """With `ranks`, other processes compute a share of every pass. Only this one runs the pipeline."""
         self._family, self._device = family, device
-        self._colours = _colours_of(family)
+        self._colours = load_colours(family, _fit_colours)
         self._transformers: Transformers = self._hold(partial(Transformers, family, self.stage), ranks, device=device)
         self._pipeline = PartialPipeline(family, outline_parts(family, self._transformers.modules, device=device), device=device)
 
-    def run(self, call: Sample | Pause, progress: Progress) -> TensorTree:
+    def run(self, call: Sample | Pause | PreparedSampling, progress: Progress) -> TensorTree:
         return run_steps(self, call, progress)
 
-    def start(self, call: Sample) -> LoopState:
+    def _draw(self, call: Sample) -> tuple[Tensor, Tensor] | None:
+        """Draw as Wan's pipelines do, and return the generator's state too. Other pipelines draw in their first step."""
+        if not self._pipeline.is_wan:
+            return None
+        _, frames, height, width = self._family.grid.shape_of(call.video)
+        config = next(iter(self._transformers.modules.values())).config
+        _, down, across = config.patch_size
+        shape = (1, config.out_channels, frames + call.references, down * height, across * width)
+        generator = torch.Generator().manual_seed(call.seed)
+        return torch.randn(shape, generator=generator), generator.get_state()
+
+    def start(self, call: Sample | PreparedSampling) -> LoopState:
+        prepared = PreparedSampling.of(call)
+        return replace(self._start(prepared.call), drawn=prepared.drawn)
+
+    def _start(self, call: Sample) -> LoopState:
         state = LoopState(call, end=call.num_inference_steps, guidance=self._pipeline.guidance_by_step(call))
         if not isinstance(call, SampleRest):
             return state if call.high_steps is None else replace(state, end=self._pipeline.high_steps(call))
@@ -133,11 +149,5 @@ def _kept(state: LoopState, **more: Any) -> TensorTree:
     return TensorTree.of({"taken": state.taken, "carried": state.carried, "result": state.result, **more})
 
 
-def _colours_of(family: DiffusersFamily) -> ColourMap | None:
-    """Fit colours to the family's VAE, which is dropped again. Where its weights are not there, there are no previews."""
-    try:
-        vae = load_part(family, "vae").float()
-    except CheckpointError:
-        return None
-    # An outline has no colours, and FLUX.2 normalizes each place of a token by itself.
-    return None if vae.device.type == "meta" or hasattr(vae, "bn") else fit_colours(vae)
+def _fit_colours(vae: Any) -> ColourMap | None:
+    return None if hasattr(vae, "bn") else fit_colours(vae.float())  # FLUX.2 normalizes each place of a token by itself

@@ -37,6 +37,7 @@ class LoopState:
     carried   what the next step needs of the last: its `prediction`, what the scheduler returned and remembers, the generator's state,
               and the `difference` of guidance if it reuses that
     result    after the last step, the arguments of `vae.decode`, in place and by name
+    drawn     noise that was drawn before the call's turn, for the pipeline's argument `latents`, and the generator's state after it
     prepared  the first noise, and the generator's state after it, so that no step draws it again
     heading   for previews and drafts, the clean latents that the last step predicted
     cached    what the cache remembers of the last step's passes, by transformer and number
@@ -50,6 +51,7 @@ class LoopState:
     taken: int = 0
     carried: Mapping[str, Any] | None = None
     result: Any = None
+    drawn: tuple[Tensor, Tensor] | None = None
     prepared: tuple[Any, Tensor] | None = None
     heading: Tensor | None = None
     cached: Mapping[Place, Computed] = field(default_factory=dict[Place, Computed])
@@ -112,6 +114,9 @@ def _run(pipelines: PartialPipeline, step: "_Step") -> LoopState:
         take_over(pipeline, "encode_prompt", partial(step.note_negative, pipeline, pipeline.encode_prompt))
     if pipelines.is_wan and state.prepared is not None:  # only `prepare_latents` reads the placeholder picture
         take_over(pipeline.video_processor, "preprocess", lambda *_, **__: torch.empty(0))
+    if state.drawn is not None:
+        arguments = {**arguments, "latents": state.drawn[0]}
+        step.generator.set_state(state.drawn[1])
     try:
         result = run(pipeline, arguments)
         return replace(step.state, result=result)
@@ -155,7 +160,7 @@ class _Step:
 
     def prepare(self, prepare: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
         prepared = self.state.prepared or (prepare(*args, **kwargs), self.generator.get_state())
-        self.state = replace(self.state, prepared=prepared)
+        self.state = replace(self.state, prepared=prepared, drawn=None)
         latents, noise = prepared
         self.generator.set_state(noise)
         return latents.clone() if isinstance(latents, Tensor) else latents  # Kandinsky writes into them

@@ -32,9 +32,11 @@ from aiprod_components.architectures.hf.vae_ranks import SharedDecoder, gather_t
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.devices import CPU
 from aiprod_components.errors import ConfigError, UnavailableError
+from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.room import NO_ROOM, Room
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.rank_group import Ranks
+from aiprod_components.stages.shared_networks import load_once
 from aiprod_components.stages.vae_room import room_of
 from aiprod_components.stages.video_file import Pixels, in_bytes
 from aiprod_components.tensors import TensorTree
@@ -103,13 +105,9 @@ class TiledVAE:
     """A family's VAE on one rank. Frames have values from about -1 to 1. One that `streams` decodes a latent frame at a time."""
 
     def __init__(self, family: DiffusersFamily, device: torch.device) -> None:
-        vae = load_part(family, "vae")
-        self.streams = family.parts["vae"][1] == WAN_VAE and kind_of(vae) is not None and not family.options.reference
-        if self.streams:
-            is_wide = device.type == "cpu" or family.options.precision == "float32"
-            vae.decoder = WanDecoder(vae.decoder, torch.float32 if is_wide else torch.float16)
-            del vae.encoder
-        self.vae: Any = vae.to(device)
+        network = StageNetwork(family, "vae_decoder", "vae")
+        self.vae: Any = load_once(network, partial(_load_vae, family, device), device=device)
+        self.streams = isinstance(self.vae.decoder, WanDecoder)
         self._device = device
         self._round: Iterator[Tensor] = iter(())
 
@@ -167,6 +165,15 @@ class TiledVAE:
             return None
         own.made.clear()  # so that the VAE can free each piece when it has used it
         return self.decode(latents, tiled=True, decoder=lambda *_, **__: (tiles.pop(0), None) if own.returns_cache else tiles.pop(0))
+
+
+def _load_vae(family: DiffusersFamily, device: torch.device) -> Any:
+    vae = load_part(family, "vae")
+    if family.parts["vae"][1] == WAN_VAE and kind_of(vae) is not None and not family.options.reference:
+        is_wide = device.type == "cpu" or family.options.precision == "float32"
+        vae.decoder = WanDecoder(vae.decoder, torch.float32 if is_wide else torch.float16)
+        del vae.encoder
+    return vae.to(device)
 
 
 class _OwnTiles:

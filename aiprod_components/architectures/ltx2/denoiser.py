@@ -11,27 +11,37 @@ import torch
 from jaxtyping import Float, UInt8
 from torch import Tensor
 
-from aiprod_components.architectures.hf.preview import ColourMap, fit_colours
+from aiprod_components.architectures.hf.preview import fit_colours, load_colours
 from aiprod_components.architectures.ltx2.cache import Asked, BlockCache
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.latents import Normalization, audio_grid_of, grid_of
 from aiprod_components.architectures.ltx2.network import JointNetwork, Predicted, Row
-from aiprod_components.architectures.ltx2.state import AUDIO_CHANNELS, JointState, Stream, placeholder_video, start_joint, start_sound
+from aiprod_components.architectures.ltx2.state import (
+    AUDIO_CHANNELS,
+    Drawn,
+    JointState,
+    Stream,
+    draw_start,
+    placeholder_video,
+    start_joint,
+    start_sound,
+)
 from aiprod_components.calls import ChooseDraft, Denoise, DenoiseSound, Pass, Pause, Refine, Sampling
 from aiprod_components.diffusion.guiders import combine
 from aiprod_components.diffusion.samplers import Point, Query
-from aiprod_components.errors import CheckpointError, NumericalError
+from aiprod_components.errors import NumericalError
 from aiprod_components.stages.base import Progress, run_steps, take_steps
 from aiprod_components.stages.block_cache import Computed
 from aiprod_components.stages.draft_scores import choose_draft
 from aiprod_components.stages.kept_state import keep, resume
+from aiprod_components.stages.prepared_sampling import PreparedSampling, PreparesSampling
 from aiprod_components.stages.rank_group import RankHolder, Ranks
 from aiprod_components.tensors import AudioLatents, Latents, TensorTree
 
 PREVIEW_SIDE = 256  # of the pictures to which colours are fitted: three times as many latents as these have channels
 
 
-class LTX2FlowStage(RankHolder):
+class LTX2FlowStage(RankHolder, PreparesSampling):
     """Samples video and audio latents with one of LTX-2's transformers."""
 
     def __init__(
@@ -39,22 +49,32 @@ class LTX2FlowStage(RankHolder):
     ) -> None:
         """With `ranks`, other processes compute a share of every video's tokens. `fused` is a LoRA that is fused into the weights."""
         self._family, self._device = family, device
-        self._colours = _colours_of(family, device)  # before the transformer takes the memory
+        # Before the transformer takes the memory.
+        self._colours = load_colours(family, lambda vae: fit_colours(vae.to(device, torch.float32), side=PREVIEW_SIDE))
         self._placeholders = 1 if ranks is None else ranks.count  # video tokens for a sound without video: each rank needs one
         self._network: JointNetwork = self._hold(partial(JointNetwork, family, transformer, fused=fused), ranks, device=device)
         self._normalization = Normalization.of_audio(family, device=torch.device("cpu"))  # states start and finish there
 
-    def run(self, call: Denoise | DenoiseSound | Refine | Pause | ChooseDraft, progress: Progress) -> Latents | AudioLatents:
-        return choose_draft(self, call, progress) if isinstance(call, ChooseDraft) else run_steps(self, call, progress)
+    def run(
+        self, call: Denoise | DenoiseSound | Refine | Pause | ChooseDraft | PreparedSampling, progress: Progress
+    ) -> Latents | AudioLatents:
+        asked = PreparedSampling.of(call).call
+        return choose_draft(self, asked, progress) if isinstance(asked, ChooseDraft) else run_steps(self, call, progress)
+
+    def _draw(self, call: Denoise | Refine) -> Drawn:
+        return draw_start(call, grid=self._family.grid, normalization=self._normalization)
 
     @torch.inference_mode()
-    def start(self, call: Denoise | DenoiseSound | Refine) -> JointState:
+    def start(self, call: Denoise | DenoiseSound | Refine | PreparedSampling) -> JointState:
+        prepared = PreparedSampling.of(call)
+        asked = prepared.call
         grid, tokens = self._family.grid, self._placeholders
-        if isinstance(call, DenoiseSound):
-            positions, audio_positions = self._network.positions(placeholder_video(call.video, grid=grid, tokens=tokens))
-            return start_sound(call, grid=grid, positions=positions, audio_positions=audio_positions, tokens=tokens)
-        positions, audio_positions = self._network.positions(call.video)
-        return start_joint(call, grid=grid, normalization=self._normalization, positions=positions, audio_positions=audio_positions)
+        if isinstance(asked, DenoiseSound):
+            positions, audio_positions = self._network.positions(placeholder_video(asked.video, grid=grid, tokens=tokens))
+            return start_sound(asked, grid=grid, positions=positions, audio_positions=audio_positions, tokens=tokens)
+        positions, audio_positions = self._network.positions(asked.video)
+        drawn = prepared.drawn or self._draw(asked)
+        return start_joint(asked, drawn, grid=grid, positions=positions, audio_positions=audio_positions)
 
     def kind(self, state: JointState) -> Hashable:
         loras = state.loras if self._family.options.compile else ()  # each set of rows would compile the blocks anew
@@ -121,15 +141,6 @@ class LTX2Refiner(LTX2FlowStage):
     def __init__(self, family: LTX2Family, *, device: torch.device, ranks: Ranks | None = None) -> None:
         lora = family.refiner_lora
         super().__init__(family, transformer="transformer", device=device, fused=None if lora is None else lora.name, ranks=ranks)
-
-
-def _colours_of(family: LTX2Family, device: torch.device) -> ColourMap | None:
-    """Fit colours to the family's VAE, which is dropped again. Where its weights are not there, there are no previews."""
-    try:
-        vae = family.load("vae")
-    except CheckpointError:
-        return None
-    return None if next(vae.parameters()).is_meta else fit_colours(vae.to(device, torch.float32), side=PREVIEW_SIDE)
 
 
 def _row(state: JointState, kind: Pass, pictures: Tensor, sound: Tensor, sigma: Tensor, *, computed: Computed | None = None) -> Row:

@@ -110,16 +110,20 @@ class JointState:
         return generator
 
 
-def start_joint(
-    call: Denoise | Refine,
-    *,
-    grid: LatentGrid,
-    normalization: Normalization,
-    positions: Float[Tensor, "1 3 S 2"],
-    audio_positions: Float[Tensor, "1 1 L 2"],
-) -> JointState:
-    """Start a video on the device of its positions. `normalization` is the audio's; `positions` do not include guides."""
-    device, draft = positions.device, cast(Latents, call.latents) if isinstance(call, Refine) else None
+@dataclass(frozen=True)
+class Drawn:
+    """The noisy tokens that a video starts from, in main memory, and the generator's state after them."""
+
+    pictures: Float[Tensor, "1 S C"]
+    sound: Float[Tensor, "1 L D"]
+    pinned: Pinned | None
+    pinned_sound: Pinned | None
+    noise_state: UInt8[Tensor, "N"]
+
+
+def draw_start(call: Denoise | Refine, *, grid: LatentGrid, normalization: Normalization) -> Drawn:
+    """Mix a call's given latents with its first noise. `normalization` is the audio's."""
+    draft = cast(Latents, call.latents) if isinstance(call, Refine) else None
     generator = _generator(call.sampling.seed, draft)
     tokens, pinned = _pin_tokens(call, grid=grid, draft=draft)
     sigma = call.sampling.sigmas[0]
@@ -132,20 +136,33 @@ def start_joint(
         sound = (sigma * _draw(clean.shape, generator, dtype=clean.dtype) + (1 - sigma) * clean).float()
     if pinned_sound is not None:
         sound = pinned_sound.clean * pinned_sound.strength + sound * (1 - pinned_sound.strength)
+    return Drawn(x, sound, pinned, pinned_sound, generator.get_state())
+
+
+def start_joint(
+    call: Denoise | Refine,
+    drawn: Drawn,
+    *,
+    grid: LatentGrid,
+    positions: Float[Tensor, "1 3 S 2"],
+    audio_positions: Float[Tensor, "1 1 L 2"],
+) -> JointState:
+    """Start a video on the device of its positions, which do not include guides."""
+    device = positions.device
     coordinates = torch.cat([positions, *(guide_positions(guide, video=call.video, grid=grid).to(device) for guide in call.guides)], dim=2)
     return JointState(
-        pictures=Stream(x.to(device)),
-        sound=Stream(sound.to(device)),
+        pictures=Stream(drawn.pictures.to(device)),
+        sound=Stream(drawn.sound.to(device)),
         done=0,
         sampling=call.sampling,
         prompt_embeds=cast(PromptEmbeds, call.prompt_embeds).to(device),
-        pinned=None if pinned is None else pinned.to(device),
-        pinned_sound=None if pinned_sound is None else pinned_sound.to(device),
+        pinned=None if drawn.pinned is None else drawn.pinned.to(device),
+        pinned_sound=None if drawn.pinned_sound is None else drawn.pinned_sound.to(device),
         positions=coordinates,
         audio_positions=audio_positions,
         video=call.video,
         loras=call.loras,
-        noise_state=generator.get_state(),
+        noise_state=drawn.noise_state,
     )
 
 

@@ -15,6 +15,7 @@ from aiprod_components.architectures.ltx2.tiles import decode_each, decode_tiled
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.rank_group import Ranks
+from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.stages.vae_room import room_of
 from aiprod_components.stages.video_file import Pixels, in_bytes
 from aiprod_components.tensors import Latents
@@ -50,7 +51,7 @@ class TileDecoder:
     """The VAE on one rank."""
 
     def __init__(self, family: LTX2Family, device: torch.device) -> None:
-        self.vae: Any = family.load("vae").to(device)
+        self.vae: Any = load_shared(family, "vae_decoder", "vae", device=device)
 
     def share(self, group: dist.ProcessGroup) -> None:
         self._group = group

@@ -10,6 +10,7 @@ from torch.utils._pytree import tree_leaves
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.diffusers.network import Transformers
 from aiprod_components.errors import ConfigError
+from aiprod_components.local import NoProgress
 from aiprod_components.stages import make_stage
 from deployments.scheduling.standing import Standing
 from deployments.stage.parked_state import ParkedState
@@ -175,3 +176,13 @@ def test_each_pool_is_priced_by_its_own_steps(folder_of):
 def test_one_transformer_cannot_be_split(folder_of):
     with pytest.raises(ConfigError, match="split needs two transformers"):
         make_family("wan", weights=str(folder_of("wan-2.1")), split=True)
+
+
+@pytest.mark.parametrize("name", slow_but(MODELS | VARIANTS, "wan-dmd", "wan-2.2-5b", "wan-2.2-a14b-i2v", "wan-vace"))
+def test_a_prepared_call_gives_the_same_latents(name, folder_of):
+    served = Served(folder_of(name))
+    denoiser = served.stages["denoiser"]
+    references = {"reference_images": [sent(pattern(served.side))]} if name == "wan-vace" else {}
+    call = draft_of(served, steps=2, **references)
+    assert denoiser.prepared_bytes(call) > 0
+    assert torch.equal(drawn(denoiser, denoiser.prepare(call, NoProgress())), drawn(denoiser, call))

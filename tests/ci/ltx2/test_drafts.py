@@ -6,6 +6,7 @@ import pytest
 import torch
 
 from aiprod_components.pipelines.drafts import sampled_step
+from deployments.stage import host
 from testbed.servers.one_process import Replicas
 from tests.support.bodies import body_for
 from tests.support.finishing import WITH_DRAFTS, check_finishing
@@ -21,7 +22,8 @@ def replicas(folder_of):
 
 
 @pytest.mark.parametrize("pipeline", slow_but([name for name in WITH_DRAFTS if name != "native"], "ti2vid_two_stages"))
-def test_a_finished_draft_is_the_video_made_at_once(pipeline, replicas, tmp_path):
+def test_a_finished_draft_is_the_video_made_at_once(pipeline, replicas, tmp_path, monkeypatch):
+    monkeypatch.setattr(host, "SMALL_BYTES", 0)  # in three phases, as on a GPU
     steps = {} if pipeline in FIXED_STEPS else {"num_inference_steps": 4}
     check_finishing(replicas(), tmp_path, body_for(pipeline, **steps))
 

@@ -198,3 +198,13 @@ def test_time_is_interpolated_between_points_and_proportional_beyond() -> None:
         StageTime(points=((2.0, 1.0), (1.0, 1.0)))
     with pytest.raises(ValueError, match="either points, or"):
         StageTime(points=((2.0, 1.0),), seconds_per_call=1.0)
+
+
+def test_the_hosts_seconds_are_measured_apart():
+    traffic = trace()
+    result = measured(traffic, cpu_pools(), exponent=0.0)
+    for row in result["rows"]:
+        row["stages"][-1]["host_seconds"] = 3.0
+    times = calibrate_from_result(result, traffic, SERVED, gpu_pools(), stages_of=fetch_nothing).times
+    assert {seconds for _, seconds in times.of("miniature", "vae_decoder").host.points} == {3.0}
+    assert times.of("miniature", "denoiser").host is None

@@ -189,3 +189,16 @@ def test_calls_go_to_the_emptier_of_two_replicas() -> None:
     load = 0.8
     outcome = simulate(Model((Line("a", 100, accepts=64),), ((Visit(0, 1.0),),), (0,)), poisson(load * 100, 100))
     assert (outcome.waited[0] > 0).mean() == pytest.approx(load**2, rel=0.08)
+
+
+@pytest.mark.parametrize(("accepts", "done"), [(1, [4.0, 8.0, 12.0]), (2, [4.0, 5.0, 8.0]), (4, [4.0, 5.0, 6.0])])
+def test_the_hosts_work_keeps_a_place_in_the_replica_but_not_its_device(accepts, done):
+    model = Model((Line("a", 1, accepts=accepts),), ((Visit(0, 1.0, host=3.0),),), (0,))
+    outcome = simulate(model, arrivals([0.0, 0.0, 0.0]))
+    assert sorted(outcome.done) == done
+    assert outcome.busy.tolist() == [3.0]
+
+
+def test_a_call_that_is_cancelled_on_the_host_frees_its_place():
+    model = Model((Line("a", 1),), ((Visit(0, 1.0, host=3.0),),), (0,))
+    assert simulate(model, arrivals([0.0, 0.0], cancelled_at={0: 2.0})).done[1] == 6.0

@@ -150,7 +150,7 @@ def test_an_expired_lease_is_counted_once(args, monkeypatch):
 
 
 def test_a_finished_step_is_counted_also_when_its_job_is_over(args, monkeypatch):
-    made = receipt("draft", queued_seconds=0.5, run_seconds=2.0, gpus=4)
+    made = receipt("draft", queued_seconds=0.5, run_seconds=2.0, host_seconds=3.0, gpus=4)
 
     async def run():
         async with working(args, Stages(), monkeypatch) as one:
@@ -162,6 +162,7 @@ def test_a_finished_step_is_counted_also_when_its_job_is_over(args, monkeypatch)
     found = asyncio.run(run())
     assert found.value("aiprod_stage_run_seconds_sum", stage="denoiser") == 2.0
     assert found.value("aiprod_stage_queued_seconds_sum", stage="denoiser") == 0.5
+    assert found.value("aiprod_stage_host_seconds_sum", stage="denoiser") == 3.0
     assert found.value("aiprod_gpu_seconds_total", family="miniature", stage="denoiser") == 8.0
     assert (found.value("aiprod_batch_size_count"), found.value("aiprod_batch_size_sum")) == (3, 5)
     assert found.value("aiprod_dispatchers") == 2

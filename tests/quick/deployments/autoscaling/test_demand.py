@@ -81,3 +81,10 @@ def test_the_work_in_a_jobs_row_is_enough_for_an_estimate(tasks):
     plan = plan_of(DRAFT, reader=RequestReader({"miniature": make_family("miniature")}))
     rates, kept = learned(tasks, 0.01), from_text("miniature", to_text(graph_of(plan)))
     assert seconds_left(kept, rates) == seconds_left(tasks, rates)
+
+
+@pytest.mark.parametrize(("host_seconds", "expected"), [(5.0, 2.0), (18.0, 5.0)])
+def test_the_hosts_seconds_count_only_where_it_cannot_keep_up(tasks, host_seconds, expected):
+    rates = Rates()
+    rates.learn(tasks, [receipt(tasks[-1].step, run_seconds=2.0, host_seconds=host_seconds)])
+    assert rates.seconds(tasks[-1]) == pytest.approx(expected)

@@ -1,5 +1,6 @@
 """a step's result -> the cache -> the same result for another job"""
 
+import threading
 import time
 from concurrent.futures import Future
 
@@ -9,8 +10,10 @@ from aiprod_components.tensors import Latents
 from deployments.jobs.records import Claim
 from deployments.messages.envelope import LARGE_BYTES, Sealed
 from deployments.messages.orders import ForJob, KeptStep
+from deployments.stage import step_cache
 from deployments.stage import step_cache as module
 from deployments.stage.step_cache import StepCache
+from deployments.storage.artifacts import ArtifactStore
 from tests.support.receipts import receipt
 
 
@@ -44,3 +47,20 @@ def test_a_large_result_is_written_after_it_was_passed_on(tmp_path, monkeypatch)
     asked = time.monotonic()
     cache.keep(Sealed.of("a prompt" * LARGE_BYTES, receipts=()), job)
     assert begun.result(timeout=60) - asked >= module.HAND_OVER_SECONDS
+
+
+def test_files_do_not_pile_up_before_a_slow_store(tmp_path, monkeypatch):
+    job = ForJob(Claim("video_a", 1, "owner"), f"file://{tmp_path}", "f", "identity", "tenant")
+    cache = StepCache()
+    answering = threading.Event()
+    written = []
+    monkeypatch.setattr(step_cache, "MOST_UNWRITTEN_BYTES", 1)
+    monkeypatch.setattr(ArtifactStore, "put", lambda self, key, data, **_: answering.wait(60) and written.append((key, data)))
+    results = [cache.keep(Sealed.of("a prompt", receipts=()), job) for _ in range(2)]
+    cache.put_later(job.artifacts, "preview", bytes)
+    cache.put_later(job.artifacts, "state", lambda: b"old")
+    newest = cache.put_later(job.artifacts, "state", lambda: b"new")
+    answering.set()
+    newest.result(60)
+    assert [each.result(60) > 0 for each in results] == [True, False]
+    assert [data for key, data in written if key == "state"] == [b"new"]
