@@ -50,7 +50,8 @@ class ProcessFit:
     """The bytes that all stages need in one process, which loads equal networks once.
 
     `peak` has all `weights` on the card. If that does not fit, the process `moves` them.
-    `main_memory` has offloaded weights, the copies of those that move, and `host_loras`.
+    `main_memory` has offloaded weights, `host_loras`, and the copies of the weights that move;
+    where none move, the largest stage on its way to the card.
     """
 
     weights: float
@@ -87,6 +88,7 @@ def fit_together(rehearsal: Rehearsal, family: Family, card: CardKind) -> Proces
         working = max(rehearsal.needs_in(room, stage).working for stage in stages)
     moves = not card.fits(weights + working)
     offloaded = sum(added[stage] * memory_of(family, stage, needs)[1] for stage, needs in stages.items())
+    loading = max(needs.weights for stage, needs in stages.items() if stage not in resident)
     host_loras = loras_on_host(family)
     return ProcessFit(
         weights=weights,
@@ -94,7 +96,7 @@ def fit_together(rehearsal: Rehearsal, family: Family, card: CardKind) -> Proces
         moves=moves,
         loras=sum(added[stage] * loras_on_card(family, stage) for stage in stages),
         host_loras=host_loras,
-        main_memory=offloaded + moves * weights + host_loras,
+        main_memory=offloaded + (weights if moves else loading) + host_loras,
     )
 
 

@@ -100,5 +100,5 @@ def test_fit_counts_equal_networks_once_and_loras_up_to_their_budgets():
     roomy, full = (fit_together(rehearsal, family, CardKind("card", size)) for size in (80, 0.5))
     weights = {stage: needs.weights for stage, needs in rehearsal.stages.items()}
     assert roomy.weights <= sum(weights.values()) - weights["vae_decoder"]
-    assert (roomy.moves, roomy.loras, roomy.main_memory) == (False, pytest.approx(2000, rel=0.1), 3000)
+    assert (roomy.moves, roomy.loras, roomy.host_loras) == (False, pytest.approx(2000, rel=0.1), 3000)
     assert (full.moves, full.main_memory) == (True, full.weights + 3000)

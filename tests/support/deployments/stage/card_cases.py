@@ -15,6 +15,9 @@ from aiprod_components.stages.shared_networks import load_once
 from deployments.stage.card import Card
 from testbed.pretend_device import MEMORY, PRETEND
 
+gc.collect()
+gc.freeze()  # the cases collect often, and would walk all imported libraries each time
+
 WIDTH = 256
 SIZE = 4 * WIDTH**2  # bytes of a network, and of a LoRA
 
