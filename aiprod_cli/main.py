@@ -178,7 +178,7 @@ def models(server: OnlyServer = None, as_json: AsJson = False) -> None:
         print_json({"server": chosen, "data": found, "catalogue": catalogue})
     else:
         Terminal().print(models_table(found))
-        err.say("published models, for `aiprod serve NAME`:")
+        err.say("published models, for `aiprod serve NAME` (~ is an estimate):")
         err.print(catalogue_table(catalogue))
 
 

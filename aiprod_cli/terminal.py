@@ -285,8 +285,14 @@ def models_table(models: Iterable[dict[str, Any]]) -> Table:
 
 
 def catalogue_table(models: Iterable[dict[str, Any]]) -> Table:
-    rows = ((each["name"], each["repository"], str(each["gigabytes"]), each["licence"], f"{each['here_gb'] or ''}") for each in models)
-    return make_table(("name", "on the hub", "GB", "licence", "GB here"), rows, numbers=("GB", "GB here"))
+    def row(model: dict[str, Any]) -> tuple[str, ...]:
+        download = model["download"]
+        size = "-".join(map(str, sorted({download["least_gb"], download["most_gb"]})))
+        marked = f"~{size}" if download["estimated"] else size
+        return model["name"], model["repository"], marked, str(model["gigabytes"]), model["licence"], f"{model['here_gb'] or ''}"
+
+    heads = ("name", "on the hub", "GB to fetch", "GB loaded", "licence", "GB here")
+    return make_table(heads, map(row, models), numbers=("GB to fetch", "GB loaded", "GB here"))
 
 
 def times_table(timings: Iterable[StageTime]) -> Table:

@@ -53,12 +53,34 @@ CATALOGUE = {
     "flux.2-dev": Published("black-forest-labs/FLUX.2-dev", 113, "FLUX non-commercial; gated"),
 }
 
+# Gigabytes of the files that are fetched, added up from their published lists of tensors. Many are stored in float32.
+LISTED_DOWNLOADS = {"wan2.2-t2v": 126, "z-image-turbo": 33}
+# For models that are taken to be stored like Wan 2.2 T2V, or like LTX-2.3 distilled, whose list has 95 GB without the upsampler.
+ESTIMATED_DOWNLOADS = {"wan2.2-i2v": 126, "wan2.2-5b": 34, "ltx2.3-distilled": 96, "ltx2.3": 104}
+
 # What the name `default` stands for, by the arg, recipe's key or option that takes it. All are Apache-2.0.
 DEFAULT_PARTS = {
     "prompt_enhancer": "Qwen/Qwen3-1.7B",  # 4 GB; writes over a hundred languages, and has room beside a video model
     "pretrained": "google/mt5-base",  # 2.3 GB; as large as the text encoder of AIPROD v2, and reads 101 languages
     "dinov2": "facebook/dinov2-large",  # 1.2 GB; papers compute their Fréchet distances with ViT-L/14
 }
+
+
+@dataclass(frozen=True)
+class Download:
+    """The gigabytes that fetching a model takes."""
+
+    least_gb: int
+    most_gb: int
+    estimated: bool
+
+
+def download_of(name: str) -> Download:
+    """Return the size of a download. Where the files' dtypes are not known, it lies between bfloat16 and float32."""
+    if size := LISTED_DOWNLOADS.get(name) or ESTIMATED_DOWNLOADS.get(name):
+        return Download(size, size, estimated=name not in LISTED_DOWNLOADS)
+    served = CATALOGUE[name].gigabytes
+    return Download(served, 2 * served, estimated=True)
 
 
 def or_default(text: str, *, part: str) -> str:

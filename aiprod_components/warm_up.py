@@ -8,8 +8,8 @@ import io
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import replace
-from typing import Any
+from dataclasses import dataclass, replace
+from typing import Any, cast
 
 import torch
 from PIL import Image
@@ -25,6 +25,7 @@ from aiprod_components.media.encode import encode_chunks
 from aiprod_components.pipelines import default_pipeline, fields_of, parse_request, pipelines_of
 from aiprod_components.plan import Call, Plan, Step, fill
 from aiprod_components.stages import make_stage
+from aiprod_components.stages.base import SteppedStage, run_steps
 from aiprod_components.tensors import Waveform
 from aiprod_components.values import Footage, Picture, VideoShape
 
@@ -33,6 +34,7 @@ log = logging.getLogger(__name__)
 META = torch.device("meta")
 SAMPLING = ("denoiser", "denoiser_2", "refiner")  # the stages that `compile` applies to
 READING = ("cpu", "item", "tolist", "__bool__", "__int__", "__float__", "__index__", "equal", "allclose")
+STEPS = 3  # UniPC first solves a linear system, for which CUDA loads cuSOLVER, in its third
 ONE_STAGE = "ti2vid_one_stage"
 SIDE, SAMPLE_RATE = 64, 16_000  # of the picture and the sound that are given
 # Stage -> the fields without which a request does not reach it.
@@ -56,6 +58,9 @@ def warm_up(family: Family, name: str, stage: Any, *, device: torch.device) -> N
     try:
         if not (compiles and _fits(family, name, stage)):
             _try(family, name, stage, is_small=True)
+        elif device.type != "cpu":
+            with torch.compiler.set_stance("force_eager"):  # or the blocks would be compiled for this size too
+                _try(family, name, stage, is_small=True)
     except Exception as error:  # a compiler or a kernel raises whatever it likes
         said = f"{type(error).__name__}: {' '.join(str(error).split())[:400]}"
         way_out = (
@@ -82,14 +87,23 @@ def _try(family: Family, name: str, stage: Any, *, is_small: bool) -> None:
     except Exception:  # the stage is not at fault, and may serve
         log.exception("stage %s is not warmed up: no call could be made for it", name)
         return
+    progress = _FirstSteps(STEPS if is_small else 1) if name in (*SAMPLING, "prompt_enhancer") else NoProgress()
     with suppress(CancelledError):
-        stage.run(call, _FirstStep() if name in (*SAMPLING, "prompt_enhancer") else NoProgress())
+        if isinstance(stage, SteppedStage):
+            run_steps(stage, call, progress, watch=cast(Any, stage.preview))
+        else:
+            stage.run(call, progress)
 
 
-class _FirstStep:
+@dataclass(frozen=True)
+class _FirstSteps:
+    """Stops a call after `count` steps, and before its end, which might refuse what comes of ones."""
+
+    count: int
+
     def advance(self, done: int, total: int) -> None:
-        if done:
-            raise CancelledError("one step is enough")
+        if done >= min(self.count, total):
+            raise CancelledError("these steps are enough")
 
 
 def trial_call(family: Family, name: str, *, is_small: bool = True) -> Call[Any]:

@@ -36,6 +36,10 @@ VARIABLES = {
         "AIPROD_WATERMARK_KEY": "The key of the invisible watermark. The default is public, so its mark informs but proves nothing.",
         "AIPROD_ARCHITECTURE": "For benchmarks: the record of one more architecture, as `package.module:NAME`.",
         "AIPROD_DEVICE": "`cpu` takes the CPU [in the place of a GPU](installing.md#gpus), also of one that Ray has granted.",
+        "AIPROD_START_CACHE": "The folder of [converted weights](starting.md#the-start-cache); by default below `XDG_CACHE_HOME`.",
+        "AIPROD_START_CACHE_GB": "The most that it holds: by default 100, and in a Kubernetes pod 0, which turns it off.",
+        "AIPROD_START_CACHE_RESERVE_GB": "What it leaves free beyond a fifth of its disk.",
+        "AIPROD_START_PROGRESS": "Set by `aiprod serve`: the file that replicas touch while they load.",
         "XDG_CACHE_HOME": "Its folder `aiprod` caches compiled code, encoded training clips and LTX-2's default negative prompt; "
         "by default `~/.cache`.",
         "TORCHINDUCTOR_CACHE_DIR, TRITON_CACHE_DIR": "Other folders for [compiled code](installing.md#gpus).",

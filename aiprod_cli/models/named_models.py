@@ -1,6 +1,7 @@
 """`aiprod pull`, and what a person types for a model -> the args of its family"""
 
 from collections.abc import Sequence
+from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -10,7 +11,7 @@ from aiprod.model_names import check_args, holds_model, resolve_args
 from aiprod.model_names import split_model as split_model
 from aiprod_cli.exits import AsJson, err, print_json
 from aiprod_cli.videos.options import once
-from aiprod_components.catalogue import CATALOGUE
+from aiprod_components.catalogue import CATALOGUE, download_of
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.hub import cache_of
 
@@ -82,4 +83,7 @@ def list_catalogue() -> list[dict[str, Any]]:
         return round(sum(file.stat().st_size for file in files) / 1e9, 1)
 
     facts = {name: {key: getattr(each, key) for key in ("repository", "gigabytes", "licence")} for name, each in CATALOGUE.items()}
-    return [{"name": name, **each, "here_gb": cached_gb(each["repository"])} for name, each in facts.items()]
+    return [
+        {"name": name, **each, "download": asdict(download_of(name)), "here_gb": cached_gb(each["repository"])}
+        for name, each in facts.items()
+    ]

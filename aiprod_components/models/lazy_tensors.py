@@ -32,7 +32,7 @@ class LazyTensor(Tensor):
     def __torch_function__(cls, func: Any, types: Any, args: Sequence[Any] = (), kwargs: Mapping[str, Any] | None = None) -> Any:
         name = getattr(func, "__name__", "")
         if name == "__setitem__" or (name.endswith("_") and not name.endswith("__")):
-            raise TypeError(f"{name} would change a lazy tensor in place")
+            raise RuntimeError(f"{name} would change a lazy tensor in place")
 
         def call(take: Callable[[LazyTensor], Tensor]) -> Any:
             named = {key: _replaced(value, take) for key, value in (kwargs or {}).items()}

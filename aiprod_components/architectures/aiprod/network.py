@@ -14,7 +14,7 @@ from jaxtyping import Bool, Float
 from torch import Tensor
 
 from aiprod_components.architectures.aiprod.family import AiprodFamily
-from aiprod_components.architectures.aiprod.prepare import prepare_backbone
+from aiprod_components.architectures.aiprod.prepare import prepare_backbone, read_backbone
 from aiprod_components.calls import LoraUse
 from aiprod_components.diffusion.conditioning import GuideTokens
 from aiprod_components.diffusion.positions import grid_positions
@@ -161,7 +161,7 @@ def load_backbone(family: AiprodFamily, stage: str, *, device: torch.device) -> 
     """Return the fuser whose `model` is the backbone of the denoiser or the refiner."""
 
     def load() -> LoraFuser:
-        backbone = prepare_backbone(cast(HybridBackbone, family.load(stage)), family.options, device=device).to(device)
+        backbone = read_backbone(family, stage, device=device).to(device)
         # In the order of tokens, in which the volumes come: else every call copies the convolutions' weights.
         backbone.to(memory_format=torch.channels_last_3d)  # pyright: ignore[reportCallIssue]  # missing in torch's stubs
         return LoraFuser(backbone, max_bytes=family.lora_gpu_bytes)

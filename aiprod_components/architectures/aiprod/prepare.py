@@ -13,7 +13,7 @@ from aiprod_components.models.backbone import AttentionBlock, ConvolutionBlock, 
 VARIANTS = 64  # of a compiled block; beyond PyTorch's default of 8, blocks would silently run uncompiled
 
 
-def load_backbone(family: AiprodFamily, name: str, *, device: torch.device) -> HybridBackbone:
+def read_backbone(family: AiprodFamily, name: str, *, device: torch.device) -> HybridBackbone:
     """Load a backbone into main memory with the options for a device. Its layers are narrowed while they are read."""
     backbone = family.load(name, narrowed=_products if _is_narrowed(family.options, device) else None)
     return prepare_backbone(cast(HybridBackbone, backbone), family.options, device=device)

@@ -338,6 +338,9 @@ def test_models_are_the_server_s_if_one_answers(server: Server) -> None:
     result = run("models", "--json", server=server.url)
     facts = json.loads(result.stdout)
     assert (facts["server"], [model["id"] for model in facts["data"]]) == (server.url, ["miniature"])
+    downloads = {model["name"]: model["download"] for model in facts["catalogue"]}
+    assert downloads["wan2.2-t2v"] == {"least_gb": 126, "most_gb": 126, "estimated": False}
+    assert downloads["mochi"]["estimated"]
 
 
 def test_models_are_those_of_this_process_otherwise() -> None:

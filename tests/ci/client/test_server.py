@@ -239,6 +239,22 @@ def test_a_start_that_takes_too_long_says_what_is_not_ready_and_where_the_log_is
         start(patience=1.0, log=log)
 
 
+def test_a_start_takes_as_long_as_it_makes_progress(tmp_path, monkeypatch):
+    clock = SimpleNamespace(now=0, monotonic=lambda: clock.now, sleep=lambda _: None)
+
+    def applications(client, timeout):
+        clock.now += 400
+        if clock.now % 800:  # at every second look
+            os.utime(next(tmp_path.glob("*/progress")), (clock.now, clock.now))
+        return {"miniature": "RUNNING" if clock.now == 4000 else "DEPLOYING"}
+
+    monkeypatch.setattr("aiprod_cli.serving.local_server.time", clock)
+    monkeypatch.setattr(Client, "applications", applications)
+    monkeypatch.setenv("STAND_IN_REASON", "it loads")
+    with running_server(CONFIG, port=free_port()) as server:
+        assert server.seconds_to_ready == 4000
+
+
 def test_two_servers_with_one_data_folder_are_warned_of(tmp_path: Path) -> None:
     """Each would make videos that the other was asked for."""
     with running_server(CONFIG, port=free_port()) as first:

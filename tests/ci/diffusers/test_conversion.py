@@ -66,12 +66,22 @@ def test_every_part_has_the_bits_of_one_that_is_loaded_whole(model, folder_of, m
 @pytest.mark.parametrize("name", ["transformer", "text_encoder"])
 def test_a_second_start_finds_the_weights_of_its_precision(name, folder_of, cache):
     families = [make_family("it", weights=str(folder_of("wan-2.1")), precision=each) for each in PRECISIONS]
-    first = [bits(load_part(family, name)) for family in families]
+    for family in families:
+        load_part(family, name)
     kept = entries(cache)
     for family in families:
         assert bits(placed(load_part(family, name), family, name)) == bits(placed(by_the_library(family, name), family, name))
     assert entries(cache) == kept and len(kept) == len(PRECISIONS)
-    assert [any(dtype.itemsize == 1 for dtype, *_ in each.values()) for each in first] == [False, True, True]
+
+
+@pytest.mark.parametrize("precision", PRECISIONS[1:])
+def test_layers_are_narrow_before_they_are_placed(precision, cache, tmp_path, monkeypatch):
+    monkeypatch.delattr(unread, "as_unread")  # which takes a network that was loaded whole
+    family = make_family("ltx2", weights=str(make_folder(tmp_path / "model", "2.3")), precision=precision)
+    for name in ("transformer", "text_encoder"):
+        network = family.load(name, conversion=conversion.Conversion(precision))
+        assert any(weight.itemsize == 1 for weight in network.parameters())
+        assert bits(placed(network, family, name)) == bits(placed(by_the_library(family, name), family, name))
 
 
 def test_a_change_between_the_samples_of_a_file_is_noticed(folder_of, cache, tmp_path, monkeypatch):
@@ -126,5 +136,5 @@ def test_lazy_tensors_are_split_and_joined_as_tables_of_names_do_it(tmp_path):
     save_file({"weight": weight}, tmp_path / "file")
     lazy = open_lazily(tmp_path / "file")["weight"]
     assert torch.equal(swap(lazy).read(), swap(weight))
-    with pytest.raises(TypeError):
+    with pytest.raises(RuntimeError):
         lazy += 1

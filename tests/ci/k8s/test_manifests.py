@@ -15,7 +15,7 @@ from typer.main import get_command
 from aiprod_cli.main import app
 from aiprod_components.errors import ConfigError
 from deployments.config.serve_config import check_config
-from k8s.render import OVERLAYS, POOL, Pool, Pools, rendered, worker_group
+from k8s.render import OVERLAYS, POOL, Pool, Pools, StartCache, rendered, worker_group
 from tests.support.k8s.manifests import NAMES, Document, manifests, needs_kubectl, of_kind, rayservice, read, serve_config
 from tests.support.k8s.references import reference_faults
 from tests.support.k8s.strict import needs_crd, schema_faults
@@ -110,6 +110,16 @@ def test_a_pool_of_spot_nodes_drains_within_the_notice_that_they_give() -> None:
     pool = Pool(name="spot", min=0, max=1, cpus=1, memory="1Gi", notice_seconds=15)
     (container,) = worker_group(pool, models=None)["template"]["spec"]["containers"]
     assert container["lifecycle"]["preStop"]["exec"]["command"][-1] == "15"
+
+
+def test_the_start_cache_lies_on_its_claim_and_knows_its_limit():
+    pool = Pool(name="denoise", min=0, max=1, cpus=1, memory="1Gi")
+    pod = worker_group(pool, models=None, cache=StartCache(claim="kept", gigabytes=200))["template"]["spec"]
+    (container,) = pod["containers"]
+    variables = {each["name"]: each.get("value") for each in container["env"]}
+    (volume,) = (each["name"] for each in container["volumeMounts"] if each["mountPath"] == variables["AIPROD_START_CACHE"])
+    assert {"name": volume, "persistentVolumeClaim": {"claimName": "kept"}} in pod["volumes"]
+    assert variables["AIPROD_START_CACHE_GB"] == "200"
 
 
 def test_a_typo_in_pools_yaml_is_found() -> None:

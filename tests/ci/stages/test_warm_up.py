@@ -66,6 +66,11 @@ def test_every_stage_computes_on_its_device(model: str, process: ProcessPoolExec
     assert process.submit(_there, "cold_stages", model, str(tmp_path)).result() == []
 
 
+@pytest.mark.parametrize("model", ["wan-2.1", *(pytest.param(model, marks=pytest.mark.slow) for model in ("miniature", "ltx2-2.3"))])
+def test_a_request_calls_no_library_that_the_warm_up_has_not(model, process, tmp_path):
+    assert process.submit(_there, "cold_operations", model, str(tmp_path)).result() == {}
+
+
 def test_a_card_without_room_for_the_smallest_video_stops_the_start(process: ProcessPoolExecutor) -> None:
     error = process.submit(_there, "error_on_a_full_card").result()
     assert mentions(error, "denoiser of miniature ... pretend ... warm-up (OutOfMemoryError") and "aiprod fit" in error
