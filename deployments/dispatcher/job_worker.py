@@ -3,7 +3,7 @@
 import asyncio
 import time
 from collections.abc import Callable, Mapping
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 
 from ray.exceptions import RayError
@@ -40,6 +40,8 @@ from deployments.results.index import Kept
 from deployments.results.reports import take_reports
 from deployments.scheduling.batch_gates import BatchGates
 from deployments.scheduling.standing import JobClass
+from deployments.service.reading.body import MAX_BYTES
+from deployments.service.upload_room import UploadRoom
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
 from deployments.telemetry.logs import log_context, logger
@@ -47,6 +49,7 @@ from deployments.telemetry.logs import log_context, logger
 log = logger(__name__)
 
 RETRY_SECONDS = 1.0  # after a loop or a write has failed
+UPLOAD_BYTES = 4_000_000_000  # of the jobs that run; a job beyond it waits in the queue
 
 
 class JobWorker:
@@ -74,6 +77,7 @@ class JobWorker:
         self._moderator = {} if moderator is None else {MODERATOR: cluster.connected(moderator)}
         self._weights = {name: KnownWeights(name, stages_of(family), cluster) for name, family in families.items()}
         self._gates = BatchGates(lambda place: stages.now.spare.get(place, 1))
+        self._room = UploadRoom(UPLOAD_BYTES, small_bytes=MAX_BYTES)
         self._replica = replica_id()
         self._started_at = time.time()
 
@@ -81,9 +85,9 @@ class JobWorker:
         """Make one attempt at a job, and count how it ended."""
         job, began = attempt.job, time.time()
         self._telemetry.claimed(job)
-        with log_context(**claim_fields(attempt.claim, job.traceparent)):
+        with log_context(**claim_fields(attempt.claim, job.traceparent)), ExitStack() as uploads:
             try:
-                while not await self._try(attempt):
+                while not await self._try(attempt, uploads):
                     pass
             finally:
                 attempt.begin_end()
@@ -100,11 +104,11 @@ class JobWorker:
                 seconds = now.completed_at - (now.started_at or now.created_at)
                 log.info("job %s %s in %.1f s%s", now.id, now.status, seconds, reason)  # `aiprod serve` shows this
 
-    async def _try(self, attempt: Attempt) -> bool:
+    async def _try(self, attempt: Attempt, uploads: ExitStack) -> bool:
         """Try to make the video. True: the attempt is over, and the job's row says how it ended, unless the claim is lost."""
         try:
             async with attempt.calling():
-                if (prepared := await self._prepare(attempt)) is None:
+                if (prepared := await self._prepare(attempt, uploads)) is None:
                     return True
                 run, kept = prepared
                 output = await run.walk(kept)
@@ -122,15 +126,17 @@ class JobWorker:
                 await self._fail(attempt, code="internal", message="the server failed on this job; its log says why under the job's id")
         return True
 
-    async def _prepare(self, attempt: Attempt) -> tuple[JobRun, dict[str, Kept]] | None:
-        """Plan the job and find which results are kept. None: the claim is lost."""
+    async def _prepare(self, attempt: Attempt, uploads: ExitStack) -> tuple[JobRun, dict[str, Kept]] | None:
+        """Plan the job and find which results are kept. `uploads` holds the room for its media. None: the claim is lost."""
         job, began = attempt.job, time.time()
         if attempt.run is None:
             try:
                 handles, weights = await self._find_family(attempt)
             except (UnavailableError, RayError, RayServeException) as error:
                 raise NotReadyError(f"model {job.family} is not ready ({type(error).__name__})") from error
-            plan = partial(plan_job, job, weights, args=self._args, families=self._families, storage=self._storage)
+            uploads.close()  # what an earlier try has counted
+            count = uploads.enter_context(self._room.hold(job.tenant))
+            plan = partial(plan_job, job, weights, args=self._args, families=self._families, storage=self._storage, count=count)
             attempt.run = JobRun(await in_store_thread(plan), attempt.standing, args=self._args, storage=self._storage, handles=handles)
             attempt.run.dispatcher = self._replica
             attempt.run.gates = self._gates if job.job_class is JobClass.BATCH else None

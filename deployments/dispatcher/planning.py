@@ -11,13 +11,16 @@ from deployments.messages.weights import Weights
 from deployments.results.of_job import JobResults
 from deployments.results.seen import source_chunks
 from deployments.service.job_plans import load_job_request, moderated
+from deployments.service.upload_room import CountBytes
 from deployments.storage.stores import Storage
 
 
-def plan_job(job: Job, weights: Weights, *, args: ApiArgs, families: Mapping[str, Family], storage: Storage) -> JobResults:
+def plan_job(
+    job: Job, weights: Weights, *, args: ApiArgs, families: Mapping[str, Family], storage: Storage, count: CountBytes | None = None
+) -> JobResults:
     """Plan a claimed job, and name its results. Raises InvalidRequestError when its family cannot make it any more."""
     family = families[job.family]
-    request = load_job_request(job, family=family, storage=storage)
+    request = load_job_request(job, family=family, storage=storage, count=count)
     plan = plan_video(request, family=family, families=families)
     plan = moderated(with_parts(plan) if job.is_streamed else plan, request, args=args)
     seen = source_chunks(plan, request, family) if job.extended_from else ()
