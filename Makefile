@@ -74,7 +74,7 @@ faults-cluster: $(DEVELOPMENT)  ## lose hosts, links and the head under a trickl
 loadtest: $(DEVELOPMENT)  ## two minutes of traffic scaled to this machine: build/loadtest, or OUT=FOLDER; HOST=URL (GRPC=HOST:PORT) tests a running server
 	$(BIN)/python -m loadtests $(if $(HOST),--host $(HOST)) $(if $(GRPC),--grpc $(GRPC)) $(if $(OUT),--out $(OUT))
 
-bench: $(DEVELOPMENT)  ## measure the speed on this machine, in about an hour: docs/speed.md; SGLANG=PROGRAM measures that too
+bench: $(DEVELOPMENT)  ## measure the speed on this machine, in about two hours: docs/speed.md; SGLANG=PROGRAM measures that too
 	$(BIN)/python -m benchmarks.control_plane costs
 	$(BIN)/python -m benchmarks.control_plane queue
 	$(BIN)/python -m benchmarks.control_plane tenants
@@ -82,6 +82,10 @@ bench: $(DEVELOPMENT)  ## measure the speed on this machine, in about an hour: d
 	$(BIN)/python -m benchmarks.servers
 	$(if $(SGLANG),$(BIN)/python -m benchmarks.rivals --sglang $(SGLANG))
 	$(BIN)/python -m benchmarks.true_size --write
+	$(BIN)/python -m benchmarks.idle_cards
+	$(BIN)/python -m benchmarks.uploads
+	$(BIN)/python -m benchmarks.full_card
+	$(BIN)/python -m benchmarks.loading
 	$(BIN)/python -m benchmarks.pipelines
 	$(BIN)/python -m benchmarks.growth
 	$(BIN)/python -m benchmarks.page

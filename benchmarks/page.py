@@ -10,6 +10,7 @@ from matplotlib import rc_context
 from matplotlib.figure import Figure
 
 from benchmarks.control_plane.page import sections
+from benchmarks.idle_cards.page import idle_section, read_cases
 from benchmarks.measuring import RESULTS, ROOT, measured, read, table
 from benchmarks.rivals.figures import side_by_side
 
@@ -89,7 +90,7 @@ A batch pays where a request has few tokens. Sampler steps a second of so many r
 def main() -> None:
     graph, pipelines, rush, growth = (read(name) for name in ("graph_overhead", "pipelines", "rush", "growth"))
     servers = tiny(read("tiny_videos")), one_request(graph), asked_again(graph), many(rush), beside_sglang()
-    parts = HEAD, *servers, sections(), by_pipeline(pipelines), grown(growth)
+    parts = HEAD, *servers, idle_section(read_cases()), sections(), by_pipeline(pipelines), grown(growth)
     PAGE.write_text("".join(parts), encoding="utf-8")
     plot(growth, PAGE.parent / PLOT)
 

@@ -12,10 +12,12 @@ from typing import Literal
 
 import av
 import numpy as np
+from av.container import OutputContainer
 from jaxtyping import UInt8
 from PIL import Image
 
 Clip = Literal["bigbuckbunny", "bikes"]
+SAMPLE_RATE = 48_000
 GRAIN = 4.0  # the deviation of a phone sensor's noise, of 255 levels
 
 
@@ -37,18 +39,29 @@ def phone_photo() -> bytes:
     return file.getvalue()
 
 
-def phone_clip(count: int = 160, *, width: int = 1920, height: int = 1080, frame_rate: int = 30) -> bytes:
-    """Return a silent mp4 of so many frames, at 15 Mbit a second."""
+def phone_clip(count: int = 160, *, width: int = 1920, height: int = 1080, frame_rate: int = 30, has_sound: bool = False) -> bytes:
+    """Return an mp4 of so many frames, at 15 Mbit a second. Its sound is noise."""
     file = io.BytesIO()
     with av.open(file, "w", format="mp4") as container:
         stream = container.add_stream("libx264", rate=frame_rate, options={"b": "15M", "preset": "superfast"})
         stream.width = width
         stream.height = height
+        if has_sound:
+            _add_noise(container, seconds=count / frame_rate)
         for frame in _play("bigbuckbunny", count):
             planes = frame.reformat(width, height, "yuv420p").to_ndarray()  # without its old time
             container.mux(stream.encode(av.VideoFrame.from_ndarray(planes, format="yuv420p")))
         container.mux(stream.encode(None))
     return file.getvalue()
+
+
+def _add_noise(container: OutputContainer, *, seconds: float) -> None:
+    stream = container.add_stream("aac", rate=SAMPLE_RATE)
+    samples = np.random.default_rng(0).uniform(-0.1, 0.1, (2, round(seconds * SAMPLE_RATE)))
+    frame = av.AudioFrame.from_ndarray(samples.astype(np.float32), format="fltp", layout="stereo")
+    frame.sample_rate = SAMPLE_RATE
+    frame.pts = 0
+    container.mux([*stream.encode(frame), *stream.encode(None)])
 
 
 def _play(clip: Clip, count: int) -> Iterator[av.VideoFrame]:

@@ -1,0 +1,58 @@
+"""Measure how long simulated H100s wait for the host, on the real server: results/idle_cards.json
+
+python -m benchmarks.idle_cards [--only fastwan,a14b,ltx,retake,canny] [--forms shared,pools]
+
+--seconds  the least length of a case's window
+--jobs     how many unfinished videos the server has at any time
+--cores    how many cores this machine's stand for
+--out      the file of results; each case replaces its own entry as soon as it is measured
+
+docs/speed.md has the method. Linux only.
+"""
+
+import json
+import os
+import sys
+from itertools import groupby
+from pathlib import Path
+from typing import Any
+
+from benchmarks.idle_cards.page import RESULT, read_cases
+from benchmarks.idle_cards.server import simulated_server
+from benchmarks.idle_cards.window import measure
+from benchmarks.idle_cards.workloads import FORMS, WORKLOADS, footage_of
+from benchmarks.measuring import circumstances, read_options
+
+
+def main() -> None:
+    options = read_options(__doc__, only=",".join(WORKLOADS), forms=",".join(FORMS), seconds=180.0, jobs=3, cores=8, out=RESULT)
+    names = _choose("--only", options.only, tuple(WORKLOADS))
+    forms = _choose("--forms", options.forms, FORMS)
+    cores = len(os.sched_getaffinity(0))
+    stretch = options.cores / cores
+    for name in names:
+        footage_of(WORKLOADS[name].height, WORKLOADS[name].width)  # or a replica would write it
+    for form in forms:
+        for model, of_model in groupby(names, key=lambda name: WORKLOADS[name].model):
+            with simulated_server(model, form, cores=cores) as server:
+                for name in of_model:
+                    figures = measure(server, WORKLOADS[name], stretch=stretch, seconds=options.seconds, jobs=options.jobs)
+                    setup = {"layout": server.layout, "stretch": stretch, "jobs": options.jobs}
+                    _save(options.out, f"{name} {form}", {**setup, **figures})
+
+
+def _choose(option: str, given: str, known: tuple[str, ...]) -> list[str]:
+    chosen = given.split(",")
+    if not set(chosen) <= set(known):
+        sys.exit(f"{option} is {given!r}; choose from {','.join(known)}")
+    return [name for name in known if name in chosen]
+
+
+def _save(file: Path, case: str, result: dict[str, Any]) -> None:
+    cases = read_cases(file) | {case: circumstances("av", "ray", "torch") | result}
+    file.write_text(json.dumps(cases, indent=2) + "\n", encoding="utf-8")
+    sys.stderr.write(f"{case}: {json.dumps(result, indent=2)}\n")
+
+
+if __name__ == "__main__":
+    main()

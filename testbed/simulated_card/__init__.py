@@ -1,0 +1,1 @@
+"""A simulated H100 under the real stages: what they send to the device only takes its computed time."""
