@@ -15,6 +15,7 @@ from aiprod_components.media.frames import to_bytes
 from aiprod_components.models.tiling import count_chunks, decode_stream, tiling_in
 from aiprod_components.room import NO_ROOM
 from aiprod_components.stages.base import Progress, finish_here
+from aiprod_components.stages.frame_memory import to_host
 from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.stages.vae_decoder import VideoDecoder
 from aiprod_components.stages.vae_room import room_of
@@ -54,7 +55,7 @@ class VAEDecoder(VideoDecoder):
         yield from (cast(DecodedClip, clip).pixels for clip in call.decoded)
         clips = [cast(Latents, clip) for clip in call.clips[len(call.decoded) :]]
         pieces = self._decode(clips, progress, repeated=call.overlap if call.decoded else 0, overlap=call.overlap)
-        yield from map(Tensor.cpu, map(to_bytes, pieces))  # rounded on the device, so that only bytes are copied
+        yield from map(to_host, map(to_bytes, pieces))  # rounded on the device, so that only bytes are copied
 
     def _decode(
         self, latents: Sequence[Latents], progress: Progress, *, repeated: int, overlap: int
