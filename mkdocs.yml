@@ -38,6 +38,7 @@ nav:
   - Guides:
       - Make videos:
           - videos.md
+          - uploads.md
           - Controls: controls.md
           - Streams: streams.md
           - judging.md
@@ -53,9 +54,12 @@ nav:
           - training.md
       - Run a server:
           - operations.md
+          - starting.md
           - moderation.md
           - performance.md
+          - memory.md
           - vae.md
+          - encoding.md
           - upgrades.md
           - telemetry.md
           - analytics.md

@@ -3,6 +3,7 @@
 import hashlib
 from dataclasses import dataclass, field
 from fractions import Fraction
+from functools import cached_property
 
 from aiprod_components.errors import InvalidRequestError
 
@@ -85,7 +86,7 @@ class Upload:
 
     data: bytes
 
-    @property
+    @cached_property
     def digest(self) -> str:
         return hashlib.sha256(self.data).hexdigest()
 
@@ -154,6 +155,7 @@ class Video:
 
     The digest is that of the raw frames, or of the samples of a sound alone: equal frames, equal digest. `findings` are those of the
     technical check (None: it was not made). `quality` is the score of its draft (None: it was not judged).
+    `thumbnails` are the thumbnail and the sprite sheet (None: they were not made from the raw frames).
     """
 
     data: bytes
@@ -162,6 +164,7 @@ class Video:
     media_type: str = "video/mp4"
     findings: tuple[Finding, ...] | None = None
     quality: float | None = None
+    thumbnails: tuple[bytes, bytes] | None = field(default=None, repr=False)
 
 
 def exact_rate(frame_rate: float) -> Fraction:

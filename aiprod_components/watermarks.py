@@ -40,7 +40,7 @@ DETECTED = 6.0
 
 @runtime_checkable
 class Watermark(Protocol):
-    """Changes frames between decoding and encoding."""
+    """Changes frames between decoding and encoding, on the CPU. Several threads may call it at once."""
 
     def apply(self, frames: Pixels, *, start: int) -> Pixels:
         """Return marked frames. The first is frame `start` of the video, so that marks do not depend on how it is cut into chunks."""
@@ -65,7 +65,7 @@ class Visible:
 class Invisible:
     """Adds a faint fixed pattern of luminance that is derived from a key. `detect` finds it with the same key.
 
-    It survives this product's encoder and x264 at its default rate factor 23, in frames of 256 pixels and more also 28. It does not survive
+    It survives the default encoding and x264 at its default rate factor 23, in frames of 256 pixels and more also 28. It does not survive
     cropping, rotating or scaling, nor deliberate removal. Frames under 128 pixels and all black or white ones are too small or too uniform
     for it. It makes files larger: that of a flat drawing can double.
     """
@@ -73,10 +73,16 @@ class Invisible:
     key: str
 
     def apply(self, frames: Pixels, *, start: int) -> Pixels:
-        brighter, darker = _grain(self.key, *frames.shape[2:4])
-        # Computed in bytes, clamped before each overflow: four times as fast as in wider numbers.
-        up = torch.minimum(frames, 255 - brighter).add_(brighter)
-        return torch.maximum(up, darker).sub_(darker)
+        height, width = frames.shape[2:4]
+        grain = _grain(self.key, _cell(height, width), width)
+        rows = grain.shape[1]
+        marked = torch.empty_like(frames)
+        for band, out in zip(frames.split(rows, dim=2), marked.split(rows, dim=2), strict=True):
+            lowest, highest, change = grain[:, : band.shape[2]]
+            # Computed in bytes, clamped before the overflow: four times as fast as in wider numbers.
+            torch.minimum(band, highest, out=out)
+            torch.maximum(out, lowest, out=out).add_(change)
+        return marked
 
 
 def detect(frames: UInt8[Tensor, "T H W 3"], *, key: str) -> float:
@@ -145,13 +151,15 @@ def _signs(key: str) -> Float[Tensor, "n n"]:
 
 
 @lru_cache(maxsize=4)
-def _grain(key: str, height: int, width: int) -> tuple[UInt8[Tensor, "H W 3"], UInt8[Tensor, "H W 3"]]:
-    """Return by how much each pixel gets brighter, and by how much darker."""
-    cell = _cell(height, width)
-    down, across = (-(-side // (BITS * cell)) for side in (height, width))
-    signs = repeat(_signs(key), "r c -> (down r y) (across c x) rgb", down=down, across=across, y=cell, x=cell, rgb=3)[:height, :width]
-    brighter, darker = ((signs * way).clamp(min=0) * LEVELS for way in (1, -1))
-    return brighter.to(torch.uint8).contiguous(), darker.to(torch.uint8).contiguous()
+def _grain(key: str, cell: int, width: int) -> UInt8[Tensor, "3 h W 3"]:
+    """Return each pixel's lowest and highest level before the change, and that change modulo 256.
+
+    The pattern repeats below these rows, so they take 9 MB even at 4K.
+    """
+    across = -(-width // (BITS * cell))
+    signs = repeat(_signs(key), "r c -> (r y) (across c x) rgb", across=across, y=cell, x=cell, rgb=3)
+    change = signs[:, :width] * LEVELS
+    return torch.stack([(-change).clamp(min=0), 255 - change.clamp(min=0), change % 256]).to(torch.uint8)
 
 
 def _residual(frame: UInt8[Tensor, "H W 3"], cell: int) -> Float[Tensor, "h w"]:

@@ -1,31 +1,28 @@
-"""Encode frames and sound: mp4 (h264 and AAC), png, webp or jpeg for stills, m4a (AAC) or wav for sound alone."""
+"""Encode frames and sound: mp4 (H.264 or H.265, and AAC), png, webp or jpeg for stills, m4a (AAC) or wav for sound alone."""
 
 import io
 import tempfile
 import wave
 from collections.abc import Iterable
 from fractions import Fraction
+from itertools import chain
 from pathlib import Path
 from typing import Literal
 
 import av
 import numpy as np
 from av.container import OutputContainer
-from av.video.reformatter import ColorPrimaries, ColorRange, Colorspace, ColorTrc
-from av.video.stream import VideoStream
 from jaxtyping import UInt8
 from PIL import Image
 from torch import Tensor
 
+from aiprod_components.media.encoders import Encoder, Target, as_yuv
+from aiprod_components.media.encoding import Encoding
 from aiprod_components.tensors import Frames, Waveform
 from aiprod_components.values import exact_rate
 
-# Visually lossless, so that no artefact of a video comes from the encoder.
-CONSTANT_RATE_FACTOR = "14"
-# Without cpu-independent, x264's result depends on what its memory held before, and equal frames give another file each time.
-X264_OPTIONS = {"crf": CONSTANT_RATE_FACTOR, "x264-params": "cpu-independent=1"}
-
-BT709_MATRIX = 1  # FFmpeg's AVCOL_SPC_BT709
+# For videos that a model reads again, such as controls and clips for training: no config changes them.
+FOR_MODELS = Encoding(video_preset="medium")
 
 AUDIO_BITS_PER_SECOND = "192000"
 # Number of channels -> FFmpeg's channel layout.
@@ -41,44 +38,46 @@ def encode_mp4(frames: Frames) -> bytes:
     return encode_chunks([frames.pixels], frame_rate=frames.frame_rate)
 
 
-def encode_chunks(chunks: Iterable[UInt8[Tensor, "B t H W 3"]], *, frame_rate: float, sound: Waveform | None = None) -> bytes:
+def encode_chunks(
+    chunks: Iterable[UInt8[Tensor, "B t H W 3"]],
+    *,
+    frame_rate: float,
+    sound: Waveform | None = None,
+    encoder: Encoder | None = None,
+) -> bytes:
     """Encode frames that arrive in chunks, in order. Each chunk is encoded before the next one is requested.
 
-    The sound is cut or padded with silence to the length of the frames.
+    The sound is cut or padded with silence to the length of the frames. The default encoding is `FOR_MODELS`.
     """
+    encoder = encoder or Encoder(FOR_MODELS)
+    chunks, height, width = peek_size(chunks)
     with tempfile.TemporaryDirectory() as folder:
         # A real file, since FFmpeg reads the output again to move the index to the front (faststart).
         path = Path(folder) / "video.mp4"
-        with av.open(str(path), "w", options={"movflags": "+faststart"}) as container:
-            stream = container.add_stream("libx264", rate=exact_rate(frame_rate), options=dict(X264_OPTIONS))
-            set_colours(stream)
+        target = Target(str(path), {"movflags": "+faststart"}, width, height, exact_rate(frame_rate))
+        with encoder.open(target) as (container, stream):
             track = None if sound is None else _Track(container, sound)
-            seconds = 0.0
+            count = 0
             for chunk in chunks:
-                if not stream.codec_context.is_open:
-                    _, _, stream.height, stream.width, _ = chunk.shape
                 for pixels in chunk[0].numpy():
-                    container.mux(stream.encode(as_yuv(pixels)))
-                seconds += chunk.shape[1] / frame_rate
+                    container.mux(encoder.encode(stream, as_yuv(pixels)))
+                count += chunk.shape[1]
                 if track is not None:
-                    track.write(until=seconds)
-            container.mux(stream.encode(None))
+                    track.write(until=count / frame_rate)
+            container.mux(encoder.encode(stream, None))
             if track is not None:
                 track.close()
         return path.read_bytes()
 
 
-def set_colours(stream: VideoStream) -> None:
-    """Write BT.709 into every colour tag: of a file without tags each player guesses by the picture's size."""
-    stream.pix_fmt = "yuv420p"
-    coded = stream.codec_context
-    coded.colorspace, coded.color_range = BT709_MATRIX, ColorRange.MPEG
-    coded.color_primaries, coded.color_trc = ColorPrimaries.BT709, ColorTrc.BT709
-
-
-def as_yuv(pixels: UInt8[np.ndarray, "H W 3"]) -> av.VideoFrame:
-    frame = av.VideoFrame.from_ndarray(pixels, format="rgb24")
-    return frame.reformat(format="yuv420p", dst_colorspace=Colorspace.ITU709, dst_color_range=ColorRange.MPEG, threads=1)  # see as_rgb
+def peek_size(chunks: Iterable[Tensor]) -> tuple[Iterable[Tensor], int, int]:
+    """Wait for the first chunk, and return all chunks with their height and width."""
+    rest = iter(chunks)
+    first = next(rest, None)
+    if first is None:
+        raise ValueError("the video has no frames")
+    # `chain` would keep a list, and so the chunk, until the video's end.
+    return chain(iter([first]), rest), first.shape[2], first.shape[3]
 
 
 class _Track:

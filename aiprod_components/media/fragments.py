@@ -12,7 +12,8 @@ from av.audio.stream import AudioStream
 from jaxtyping import UInt8
 from torch import Tensor
 
-from aiprod_components.media.encode import AUDIO_BITS_PER_SECOND, LAYOUTS, X264_OPTIONS, as_yuv, set_colours
+from aiprod_components.media.encode import AUDIO_BITS_PER_SECOND, LAYOUTS, peek_size
+from aiprod_components.media.encoders import Encoder, Target, as_yuv
 from aiprod_components.tensors import Waveform
 from aiprod_components.values import exact_rate
 
@@ -32,24 +33,22 @@ def encode_fragment(
     is_last: bool,
     sound: Waveform | None,
     sound_start: float,
+    encoder: Encoder,
 ) -> bytes:
     """Return a header and the fragment `number`, whose frames are the video's from `start` on. `sound` begins at second `sound_start`."""
     file, rate, end = io.BytesIO(), exact_rate(frame_rate), start
-    with av.open(file, "w", format="mp4", options={**MUXING, "fragment_index": str(number + 1)}) as container:
-        # Without B-frames, which would have to be decoded before the span begins.
-        stream = container.add_stream("libx264", rate=rate, options={**X264_OPTIONS, "bf": "0"})
-        set_colours(stream)
+    chunks, height, width = peek_size(chunks)
+    muxing = {**MUXING, "fragment_index": str(number + 1)}
+    with encoder.open(Target(file, muxing, width, height, rate, is_fragment=True)) as (container, stream):
         track = None if sound is None else container.add_stream("aac", rate=sound.sample_rate, options={"b": AUDIO_BITS_PER_SECOND})
         packets: list[Any] = []
         for chunk in chunks:
-            if not stream.codec_context.is_open:
-                _, _, stream.height, stream.width, _ = chunk.shape
             for pixels in chunk[0].numpy():
                 frame = as_yuv(pixels)
                 frame.pts, frame.time_base = end, 1 / rate
-                packets += stream.encode(frame)
+                packets += encoder.encode(stream, frame)
                 end += 1
-        packets += stream.encode(None)
+        packets += encoder.encode(stream, None)
         for packet in packets:
             packet.duration = 1
         if track is not None and sound is not None:

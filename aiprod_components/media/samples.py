@@ -38,9 +38,23 @@ def sample_made(data: bytes, media_type: str, *, per_second: float) -> Sampled:
     if media_type != "video/mp4":
         yield from ((at, _shrink(picture)) for at, picture in _spaced(_pictures(data), per_second))
         return
+    for at, frame in _spaced(_decode_for(data, per_second), per_second):
+        yield at, _shrink(Image.fromarray(as_rgb(frame).to_ndarray()))
+
+
+def _decode_for(data: bytes, per_second: float) -> Iterator[tuple[float, av.VideoFrame]]:
+    """Yield a video's frames with their times. Of H.264, those are skipped that no sample and no other frame needs."""
     with av.open(io.BytesIO(data), "r") as container:
-        for at, frame in _spaced(((frame.time, frame) for frame in container.decode(video=0)), per_second):
-            yield at, _shrink(as_rgb(frame).to_image())
+        stream = container.streams.video[0]
+        packets = list(container.demux(stream))
+        shown = sorted(each.pts for each in packets if each.pts is not None and not each.is_discard)
+        times = ((float(pts * (stream.time_base or 0)), pts) for pts in shown)
+        unwanted = set(shown) - {pts for _, pts in _spaced(times, per_second)}
+        for packet in packets:
+            may_skip = stream.codec_context.name == "h264" and packet.pts in unwanted
+            stream.codec_context.skip_frame = "NONREF" if may_skip else "DEFAULT"
+            for frame in stream.decode(packet):
+                yield frame.time, frame
 
 
 def _pictures(data: bytes) -> Sampled:

@@ -8,6 +8,8 @@ from collections.abc import Iterator
 from math import ceil, sqrt
 
 import av
+import numpy as np
+from jaxtyping import UInt8
 from PIL import Image
 
 from aiprod_components.media.colours import as_rgb
@@ -18,24 +20,45 @@ FRAME_WIDTH, SHEET_SIDE = 160, 2048
 QUALITY = 80
 
 
-def thumbnail_and_sheet(data: bytes, media_type: str) -> tuple[bytes, bytes]:
-    """Return the first frame as WebP, at most 640 pixels wide, and up to 25 evenly spaced frames, row by row, as one JPEG.
+class Thumbnails:
+    """Takes the pictures of a video of `count` frames as these pass, and keeps no frame."""
 
-    Only one decoded frame is in memory at a time.
-    """
-    wanted = _evenly_spaced(_count(data, media_type))
-    across = ceil(sqrt(len(wanted)))
-    down = ceil(len(wanted) / across)
-    sheet: Image.Image | None = None
-    thumbnail = b""
-    for place, frame in enumerate(_frames(data, media_type, set(wanted))):
-        thumbnail = thumbnail or _encode(_shrink(frame, width=THUMBNAIL_WIDTH, height=None), "WEBP")
+    def __init__(self, count: int) -> None:
+        self.wanted = _evenly_spaced(count)
+        self._seen = 0
+        self._thumbnail = b""
+        self._sheet: Image.Image | None = None
+
+    def see(self, frames: UInt8[np.ndarray, "t H W 3"]) -> None:
+        """Look at the next frames."""
+        for number, frame in enumerate(frames, start=self._seen):
+            if number in self.wanted:
+                self.add(self.wanted.index(number), Image.fromarray(frame))
+        self._seen += len(frames)
+
+    def add(self, place: int, frame: Image.Image) -> None:
+        """Put the frame `wanted[place]` on the sheet."""
+        across = ceil(sqrt(len(self.wanted)))
+        down = ceil(len(self.wanted) / across)
         small = _shrink(frame, width=FRAME_WIDTH, height=SHEET_SIDE // FRAMES_ACROSS)
-        sheet = sheet or Image.new("RGB", (across * small.width, down * small.height))
-        sheet.paste(small, (place % across * small.width, place // across * small.height))
-    if sheet is None:
-        raise ValueError("the video has no frames")
-    return thumbnail, _encode(sheet, "JPEG")
+        if self._sheet is None:
+            self._thumbnail = _encode(_shrink(frame, width=THUMBNAIL_WIDTH, height=None), "WEBP")
+            self._sheet = Image.new("RGB", (across * small.width, down * small.height))
+        self._sheet.paste(small, (place % across * small.width, place // across * small.height))
+
+    def files(self) -> tuple[bytes, bytes]:
+        """Return the first frame as WebP, at most 640 pixels wide, and up to 25 evenly spaced frames, row by row, as one JPEG."""
+        if self._sheet is None:
+            raise ValueError("the video has no frames")
+        return self._thumbnail, _encode(self._sheet, "JPEG")
+
+
+def thumbnail_and_sheet(data: bytes, media_type: str) -> tuple[bytes, bytes]:
+    """Return `Thumbnails.files` for a video whose raw frames are not at hand. It is decoded one frame at a time."""
+    thumbnails = Thumbnails(_count(data, media_type))
+    for place, frame in enumerate(_frames(data, media_type, set(thumbnails.wanted))):
+        thumbnails.add(place, frame)
+    return thumbnails.files()
 
 
 def _evenly_spaced(count: int) -> list[int]:
@@ -58,13 +81,14 @@ def _frames(data: bytes, media_type: str, wanted: set[int]) -> Iterator[Image.Im
     with av.open(io.BytesIO(data), "r") as container:
         for number, frame in enumerate(container.decode(video=0)):
             if number in wanted:
-                yield as_rgb(frame).to_image()
+                yield Image.fromarray(as_rgb(frame).to_ndarray())
 
 
 def _shrink(image: Image.Image, *, width: int, height: int | None) -> Image.Image:
     """Shrink a picture to fit, keeping its aspect ratio."""
     scale = min(1.0, width / image.width, (height or image.height) / image.height)
-    return image.resize((max(round(image.width * scale), 1), max(round(image.height * scale), 1)), Image.Resampling.LANCZOS)
+    size = max(round(image.width * scale), 1), max(round(image.height * scale), 1)
+    return image.resize(size, Image.Resampling.LANCZOS, reducing_gap=2.0)
 
 
 def _encode(image: Image.Image, format: str) -> bytes:

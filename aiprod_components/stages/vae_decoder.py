@@ -9,6 +9,7 @@ import torch
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.calls.stream import EncodePart, StreamPart
 from aiprod_components.families.base import Family
+from aiprod_components.media.encoders import Encoder
 from aiprod_components.stages.base import Progress, Unfinished, finish_here
 from aiprod_components.stages.video_file import Pixels, make_part, make_video
 from aiprod_components.values import Video
@@ -21,6 +22,10 @@ class VideoDecoder:
     def __init__(self, family: Family, *, device: torch.device) -> None:
         self._device = device
         self._watermark = None if family.watermark is None else make_watermark(family.watermark)
+        self._file_encoder = Encoder(family.encoding)
+        if device.type == "cuda":
+            with torch.cuda.device(device):
+                self._file_encoder.try_gpu(torch.cuda.current_device())
 
     @overload
     def run(self, call: DecodeVideo, progress: Progress) -> Video: ...
@@ -41,8 +46,8 @@ class VideoDecoder:
 
     def _encode(self, call: DecodeVideo | EncodePart, frames: Iterator[Pixels]) -> Video | StreamPart:
         if isinstance(call, EncodePart):
-            return make_part(frames, call, watermark=self._watermark)
-        return make_video(frames, call, watermark=self._watermark)
+            return make_part(frames, call, watermark=self._watermark, encoder=self._file_encoder)
+        return make_video(frames, call, watermark=self._watermark, encoder=self._file_encoder)
 
     def frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
         """Yield decoded frames. A chunk counts as done when the consumer asks for the next one."""

@@ -10,45 +10,53 @@ from torch import Tensor
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.calls.stream import EncodePart, StreamPart
 from aiprod_components.media.encode import STILL_TYPES, encode_chunks, encode_still
+from aiprod_components.media.encoders import Encoder
 from aiprod_components.media.fragments import encode_fragment, header_bytes
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.media.technical_check import TechnicalCheck
+from aiprod_components.media.thumbnails import Thumbnails
+from aiprod_components.stages.frame_memory import to_host
 from aiprod_components.tensors import Latents, Waveform
 from aiprod_components.values import Finding, Video
 from aiprod_components.watermarks import Watermark
 
 Pixels = UInt8[Tensor, "1 t H W 3"]
-CHUNK = 16  # frames that are encoded at a time
+CHUNK = 16  # frames that are copied from the device at a time
+PIECE_BYTES = 4_000_000  # so much stays in the processor's cache from watermark to encoder
 
 
-def make_video(chunks: Iterator[Pixels], call: DecodeVideo, *, watermark: Watermark | None) -> Video:
+def make_video(chunks: Iterator[Pixels], call: DecodeVideo, *, watermark: Watermark | None, encoder: Encoder) -> Video:
     """Encode chunks of frames as they come. The digest is that of all watermarked frames."""
-    digest, check = hashlib.sha256(), TechnicalCheck(call.video.frame_rate)
+    digest = hashlib.sha256()
+    check = TechnicalCheck(call.video.frame_rate)
+    thumbnails = Thumbnails(call.video.num_frames)
 
     def finished() -> Iterator[Pixels]:
         start = 0
-        for chunk in chunks:
+        for chunk in _in_pieces(chunks):
             marked = chunk if watermark is None else watermark.apply(chunk, start=start)
-            digest.update(marked.numpy().tobytes())
+            digest.update(marked.contiguous().numpy().data)
+            thumbnails.see(marked[0].numpy())
             check.see(marked)
             yield marked
             start += chunk.shape[1]
 
-    data = _encode(finished(), call)
+    data = _encode(finished(), call, encoder)
     sound, picture = cast(Waveform | None, call.sound), cast(Latents | None, call.picture)
     findings = check.findings(sound=sound, picture=None if picture is None else picture.picture)
     quality = min((score for draft in call.drafts if (score := cast(Latents, draft).score) is not None), default=None)
     if quality is not None and quality < call.enough:
         findings += (Finding("low_quality", 0.0, f"no draft scored {call.enough:g}; the best has {quality:.2f}"),)
-    return Video(data, call.video, digest.hexdigest(), STILL_TYPES.get(call.container, "video/mp4"), findings, quality)
+    media_type = STILL_TYPES.get(call.container, "video/mp4")
+    return Video(data, call.video, digest.hexdigest(), media_type, findings, quality, thumbnails.files())
 
 
-def make_part(chunks: Iterator[Pixels], call: EncodePart, *, watermark: Watermark | None) -> StreamPart:
+def make_part(chunks: Iterator[Pixels], call: EncodePart, *, watermark: Watermark | None, encoder: Encoder) -> StreamPart:
     """Encode the frames that one clip adds to the video, watermarked as they are there."""
 
     def added() -> Iterator[Pixels]:
         at = call.start - call.repeated
-        for chunk in chunks:
+        for chunk in _in_pieces(chunks):
             if (new := chunk[:, max(call.start - at, 0) :]).shape[1]:
                 yield new if watermark is None else watermark.apply(new, start=max(at, call.start))
             at += chunk.shape[1]
@@ -61,6 +69,7 @@ def make_part(chunks: Iterator[Pixels], call: EncodePart, *, watermark: Watermar
         is_last=call.is_last,
         sound=cast(Waveform | None, call.chunk.sound),
         sound_start=call.sound_start,
+        encoder=encoder,
     )
     return StreamPart(call.number, data, header_bytes(data))
 
@@ -68,11 +77,17 @@ def make_part(chunks: Iterator[Pixels], call: EncodePart, *, watermark: Watermar
 def in_bytes(frames: Float[Tensor, "1 3 T H W"]) -> Iterator[Pixels]:
     """Yield frames with values from about -1 to 1, as diffusers' VAEs decode them, a few at a time."""
     for part in frames.split(CHUNK, dim=2) if frames.shape[2] else ():
-        yield to_bytes(part * 0.5 + 0.5).cpu()  # on the device, so that only bytes are copied
+        yield to_host(to_bytes(part * 0.5 + 0.5))  # on the device, so that only bytes are copied
 
 
-def _encode(chunks: Iterator[Pixels], call: DecodeVideo) -> bytes:
+def _in_pieces(chunks: Iterator[Pixels]) -> Iterator[Pixels]:
+    for chunk in chunks:
+        if chunk.shape[1]:
+            yield from chunk.split(max(PIECE_BYTES // chunk[:, 0].nbytes, 1), dim=1)
+
+
+def _encode(chunks: Iterator[Pixels], call: DecodeVideo, encoder: Encoder) -> bytes:
     if call.container == "mp4":
-        return encode_chunks(chunks, frame_rate=call.video.frame_rate, sound=cast(Waveform | None, call.sound))
+        return encode_chunks(chunks, frame_rate=call.video.frame_rate, sound=cast(Waveform | None, call.sound), encoder=encoder)
     (still,) = chunks
     return encode_still(still[0, 0], format=cast(Literal["png", "webp", "jpeg"], call.container))

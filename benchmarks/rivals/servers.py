@@ -16,7 +16,7 @@ from testbed.servers.programs import CORES, Running, running_program
 @contextmanager
 def aiprod(model: Path, scratch: Path, *, is_shared: bool) -> Iterator[Running]:
     """Run the config that `aiprod serve FOLDER` makes without a GPU, with `threads: auto`; or the same in one process."""
-    made = make_config("wan", str(model), [], cpus=CORES, more={"precision": "float32"})
+    made = make_config("wan", str(model), [], cpus=CORES, more={"precision": "float32", "video_preset": "medium"})
     served, _ = made.config["applications"]
     if is_shared:
         deployment = {"name": SHARED, "user_config": {}, "ray_actor_options": {"num_cpus": 0.05}}

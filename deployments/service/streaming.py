@@ -8,6 +8,7 @@ from contextlib import aclosing
 from dataclasses import dataclass
 
 from aiprod_components.errors import ConflictError, InvalidRequestError, NotFoundError, UnsatisfiableRangeError
+from aiprod_components.media.codec_names import media_type_of
 from deployments.jobs.records import COMPLETED, LIVE, Job
 from deployments.service.content import Content
 from deployments.storage.artifacts import ArtifactStore, part_key
@@ -61,7 +62,7 @@ class Streams:
                 )
             key = part_key(job.id, number, is_checked=self._must_be_checked)
             if job.is_streamed and (stat := await in_store_thread(self._store.stat, key)):
-                media_type = media_type or _media_type(await anext(self._store.read(key, start=0, end=min(stat.size, HEADER_BYTES))))
+                media_type = media_type or media_type_of(await anext(self._store.read(key, start=0, end=min(stat.size, HEADER_BYTES))))
                 yield key, stat.size, media_type
                 number += 1
             elif job.status == COMPLETED:
@@ -77,9 +78,3 @@ class Streams:
                 job = changed
         reason = "was cancelled" if job.error is None else f"has failed ({job.error['code']}): {job.error['message']}"
         raise ConflictError(f"video {job.id} {reason}", field="video_id")
-
-
-def _media_type(header: bytes) -> str:
-    """Name the codecs too, as a browser's MediaSource needs them. H.264's profile and level follow the version in the box `avcC`."""
-    at = header.index(b"avcC") + 5
-    return f'video/mp4; codecs="avc1.{header[at : at + 3].hex()}{", mp4a.40.2" if b"mp4a" in header else ""}"'

@@ -21,5 +21,5 @@ def publish(video: Video, *, store: ArtifactStore, to: Publish) -> Published:
 def _pictures(video: Video) -> dict[str, tuple[str, bytes]]:
     if video.media_type in SOUND_TYPES.values():
         return {}
-    thumbnail, sheet = thumbnail_and_sheet(video.data, video.media_type)
+    thumbnail, sheet = video.thumbnails or thumbnail_and_sheet(video.data, video.media_type)
     return {"thumbnail": ("image/webp", thumbnail), "spritesheet": ("image/jpeg", sheet)}

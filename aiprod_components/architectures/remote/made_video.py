@@ -27,7 +27,7 @@ def read_made_video(data: bytes, *, name: str, picture: Picture | None = None) -
             check = TechnicalCheck(rate)
             for frame in container.decode(stream):
                 pixels = torch.from_numpy(as_rgb(frame).to_ndarray())
-                digest.update(pixels.numpy().tobytes())
+                digest.update(pixels.contiguous().numpy().data)
                 check.see(pixels[None, None])
                 count += 1
             shape = VideoShape(count, stream.height, stream.width, rate)

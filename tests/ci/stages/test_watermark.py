@@ -108,7 +108,7 @@ def test_frames_are_counted_through_chunks_and_clips(monkeypatch: pytest.MonkeyP
     call = DecodeVideo(latents, VideoShape(13, 32, 48, 16.0), 5, "mp4")
     VAEDecoder(make_family("miniature", watermark="noting"), device=torch.device("cpu")).run(call, NoProgress())
     assert [start for start, _ in seen] == [sum(length for _, length in seen[:index]) for index in range(len(seen))]
-    assert sum(length for _, length in seen) == 13 and len(seen) == 4
+    assert sum(length for _, length in seen) == 13 and len(seen) == 3
 
 
 @pytest.mark.parametrize("side", [32, 128, 704])

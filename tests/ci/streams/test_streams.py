@@ -22,6 +22,8 @@ from aiprod_client import video_pb2 as pb
 from aiprod_components.calls.stream import EncodePart, StreamPart
 from aiprod_components.local import LocalStages, NoProgress
 from aiprod_components.media.decode import decode_video
+from aiprod_components.media.encoders import Encoder
+from aiprod_components.media.encoding import Encoding
 from aiprod_components.media.fragments import encode_fragment, header_bytes
 from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.streaming import with_parts
@@ -72,7 +74,7 @@ def test_fragments_that_are_encoded_apart_join_without_a_gap_or_a_click(frame_ra
         known = Waveform(tone[:, :, number * 100 : round(end / frame_rate * rate)], rate)
         frames = [torch.zeros(1, end - start, 32, 32, 3, dtype=torch.uint8)]
         place = {"number": number, "start": start, "is_last": end == ends[-1], "sound_start": number * 100 / rate}
-        data = encode_fragment(frames, frame_rate=frame_rate, sound=known, **place)
+        data = encode_fragment(frames, frame_rate=frame_rate, sound=known, encoder=Encoder(Encoding()), **place)
         parts.append(StreamPart(number, data, header_bytes(data)))
     stream = b"".join(part.added for part in parts)
     assert len({part.data[: part.header_bytes] for part in parts}) == 1

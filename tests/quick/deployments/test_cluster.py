@@ -75,7 +75,6 @@ def test_the_same_frames_in_this_process_by_handle_over_http_and_over_grpc(pipel
     by_handle = serve.get_app_handle("miniature").run.remote(plan).result().open()
     answer = http.post("/v1/videos/sync", json=body)
     assert answer.status_code == 200 and answer.headers["content-type"] == expected.media_type
-    # Not the files: x264 makes other bytes of the same frames where it has other cores to use.
     assert answer.headers["x-aiprod-frames-sha256"] == by_handle.frames_digest == expected.frames_digest
     assert (answer.headers["x-aiprod-seed"], answer.headers["x-aiprod-pipeline"]) == ("3", pipeline)
     with GrpcClient(f"127.0.0.1:{graph.grpc_port}") as client:

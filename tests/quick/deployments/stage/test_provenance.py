@@ -18,7 +18,9 @@ from PIL import Image
 
 from aiprod_components.errors import ConfigError
 from aiprod_components.media.decode import decode_video
-from aiprod_components.media.encode import encode_mp4, encode_sound, encode_still
+from aiprod_components.media.encode import encode_chunks, encode_mp4, encode_sound, encode_still
+from aiprod_components.media.encoders import Encoder
+from aiprod_components.media.encoding import Encoding
 from aiprod_components.tensors import Frames, Waveform
 from deployments.messages.orders import Publish
 from deployments.stage.provenance import Signer
@@ -105,6 +107,13 @@ def is_as_signed(data, media_type):
     except c2pa.C2paError:
         return False
     return [fault["code"] for fault in found["activeManifest"]["failure"]] == [UNKNOWN]
+
+
+def test_a_signed_video_in_h265_is_valid_and_plays(signer):
+    plain = encode_chunks([frames()], frame_rate=16.0, sound=HUM, encoder=Encoder(Encoding("h265")))
+    data = signer.sign(plain, "video/mp4", TO)
+    assert is_as_signed(data, "video/mp4")
+    assert torch.equal(decode_video(data), decode_video(plain))
 
 
 @pytest.mark.parametrize("media_type", FILES)

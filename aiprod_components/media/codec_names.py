@@ -1,0 +1,24 @@
+"""the header of an mp4 -> its media type with the codecs, as a browser's MediaSource needs it (RFC 6381)"""
+
+
+def media_type_of(header: bytes) -> str:
+    """Return the media type of one of our streams."""
+    video = _name_h264(header) if b"avcC" in header else _name_h265(header)
+    sound = ", mp4a.40.2" if b"mp4a" in header else ""
+    return f'video/mp4; codecs="{video}{sound}"'
+
+
+def _name_h264(header: bytes) -> str:
+    """Read profile, constraints and level, which follow the version in the box `avcC`."""
+    record = header.partition(b"avcC")[2]
+    return f"avc1.{record[1:4].hex()}"
+
+
+def _name_h265(header: bytes) -> str:
+    """Read the same from the box `hvcC`. The name has the bits of the compatible profiles in reverse."""
+    record = header.partition(b"hvcC")[2]
+    profile = record[1] & 0x1F
+    tier = "H" if record[1] & 0x20 else "L"
+    compatible = int(f"{int.from_bytes(record[2:6]):032b}"[::-1], 2)
+    constraints = "".join(f".{byte:02X}" for byte in record[6:12].rstrip(b"\0"))
+    return f"hvc1.{profile}.{compatible:X}.{tier}{record[12]}{constraints}"
