@@ -190,9 +190,12 @@ class NotedStage(Stage[C, R], Protocol[C, R]):
 
 
 def run_steps(
-    stage: SteppedStage[C, S, R], call: C | Pause, progress: Progress, *, watch: Callable[[S, S], None] = lambda before, after: None
+    stage: SteppedStage[Any, S, R], call: object, progress: Progress, *, watch: Callable[[S, S], None] = lambda before, after: None
 ) -> R:
-    """Run all steps of a call. After each step `watch` gets the states before and after it, then `progress` is updated."""
+    """Run all steps of a call, a prepared one or a `Pause`.
+
+    After each step `watch` gets the states before and after it, then `progress` is updated.
+    """
     before = state = start_steps(stage, call)
     while state.done < last_step(call, state):
         before = state

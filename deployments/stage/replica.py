@@ -96,7 +96,7 @@ class Replica:
         """Answer a call; its inputs are keyed by their steps. When cancelled, return only once the stage has stopped working for it."""
         job = order.job
         stage = self._find(job and job.family, order.call.stage)
-        if self._exchange is not None and not self._exchange.done():
+        if self._exchange is not None:
             await asyncio.wait([self._exchange])
         whose = (None, "") if job is None else (job.traceparent, job.claim.id)
         with (
@@ -199,7 +199,10 @@ class StageReplica(Replica):
         if weights != self._stage.weights:
             family = await asyncio.to_thread(self._prepare, weights)
             self._exchange = asyncio.create_task(self._load_between_calls(family, weights))
-            await self._exchange
+            try:
+                await self._exchange
+            finally:
+                self._exchange = None  # its error would hold the weights that were half loaded
             log.info("stage %s serves %s after %.1f s", self._name, weights or "the family's weights", time.perf_counter() - began)
         await super().apply_config(config)
 

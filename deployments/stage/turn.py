@@ -7,13 +7,14 @@ from concurrent.futures import Future, InvalidStateError
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 import torch
 
 from aiprod_components.calls import ChooseDraft, DenoiseAgain, Pause
 from aiprod_components.plan import Call
 from aiprod_components.stages.base import (
+    FinishingStage,
     NotedStage,
     Notes,
     PreparingStage,
@@ -163,7 +164,7 @@ class Turn:
             return self.stage.run_noted(call, self.progress, notes=self.notes)
         if self.host is None:
             return self.stage.run(call, progress)
-        made = self.stage.compute(call, progress)
+        made = cast(FinishingStage, self.stage).compute(call, progress)
         if isinstance(made, Unfinished) and self.host.takes(made.nbytes):
             return self.host.finishers.hand_over(made, check=self.progress.check, beat=progress.between)
         return finish_here(made)
