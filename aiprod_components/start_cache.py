@@ -22,6 +22,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO
 
+import numpy as np
+
 from aiprod_components.errors import ConfigError
 
 log = logging.getLogger(__name__)
@@ -35,7 +37,9 @@ SMALL = 1 << 16  # bytes of an entry that is written however full the disk is
 # Newer entries stay. Otherwise networks that do not fit together would replace each other at every start.
 RECENT_SECONDS = 3600.0
 STALLED_SECONDS = 120.0  # after which a writer that writes nothing is not waited for
-BLOCK = 1 << 21
+PAGE = 1 << 12  # bytes that are summed
+BLOCK = 1 << 19  # that are read at a time, and stay in the processor's cache
+SHARE = 1 << 26  # that one thread reads in a row
 CHECKSUM = hashlib.sha256().digest_size
 ROOM_LOCK = "room.lock"  # held while files are counted, added or renamed
 OWN_FILE = re.compile(r"[0-9a-f]{64}\.(entry|lock|\w+\.part)")
@@ -99,12 +103,18 @@ class StartCache:
     def _checksum(self, key: str, file: IO[bytes], size: int) -> bytes:
         """Hash a file's first `size` bytes. They are not mapped for this, since a disk error would end the process."""
 
-        def check(start: int) -> int:
-            return zlib.crc32(os.pread(file.fileno(), min(BLOCK, size - start), start))
+        def check(first: int) -> int:
+            pages = np.zeros((BLOCK // PAGE, PAGE // 8), np.uint64)
+            block = pages.data.cast("B")
+            checksum = 0
+            for start in range(first, min(first + SHARE, size), BLOCK):
+                os.preadv(file.fileno(), [block[: size - start]], start)
+                checksum = zlib.crc32(pages.sum(axis=1).data, checksum)  # a CRC of all bytes takes six times as long
+            return checksum
 
         with ThreadPoolExecutor(self.threads) as readers:
-            blocks = list(readers.map(check, range(0, size, BLOCK)))
-        return hashlib.sha256(f"{key} {size} {blocks}".encode()).digest()
+            shares = list(readers.map(check, range(0, size, SHARE)))
+        return hashlib.sha256(f"{key} {size} {shares}".encode()).digest()
 
     @contextmanager
     def _reserved(self, key: str, size: int) -> Iterator[Path]:

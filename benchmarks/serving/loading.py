@@ -3,7 +3,7 @@
 python -m benchmarks.loading [--beside CHECKOUT]
 
 Each start is a new process with one thread on the CPU, whose files are not in the page cache. The
-weights are random. `--beside` also prints the figures of another checkout. It needs Linux, 11 GB
+weights are random. `--beside` also prints another checkout's figures in bfloat16. It needs Linux, 11 GB
 in the temporary folder beside a fifth of its disk, and 5 GB of memory.
 """
 
@@ -86,7 +86,8 @@ def main() -> None:
             row["first"] = start(folder, precision)
             row["second"] = start(folder, precision)
             rows.append(row)
-            other = {"beside": start(folder, precision, checkout=Path(options.beside).absolute())} if options.beside else {}
+            is_compared = options.beside and precision == "bfloat16"
+            other = {"beside": start(folder, precision, checkout=Path(options.beside).absolute())} if is_compared else {}
             sys.stdout.write(f"{json.dumps(row | other)}\n")
     save("loading", {"starts": rows}, packages=("torch", "diffusers"))
 

@@ -16,6 +16,7 @@ from aiprod_components.architectures.hf.unread import Unread
 from aiprod_components.families.fingerprint import fingerprint_of
 from aiprod_components.families.options import FLOAT8, PRODUCTS
 from aiprod_components.kernels.float8 import NARROW, Float8Linear, narrow
+from aiprod_components.kernels.freed_memory import return_freed_memory
 from aiprod_components.models.lazy_tensors import LazyTensor
 from aiprod_components.start_cache import start_cache
 
@@ -73,7 +74,8 @@ def read_weights(unread: Unread, conversion: Conversion | None, *, origin: Calla
 
     def key() -> str:
         fused = conversion.fusion and conversion.fusion.origin
-        return fingerprint_of({"weights": origin(), "precision": conversion.precision, "fused": fused}, ())
+        narrowed = {each.name: each.narrowing for each in recipes}
+        return fingerprint_of({"weights": origin(), "narrowed": narrowed, "fused": fused}, ())
 
     weights |= _convert([each for each in recipes if not each.is_plain], key)
     _assign(unread.network, weights)
@@ -113,6 +115,7 @@ def _convert(recipes: list[_Recipe], key: Callable[[], str]) -> dict[str, Tensor
         for tensor in make():
             yield tensor.contiguous().view(-1).view(torch.uint8).numpy().data
             yield bytes(_padded_bytes(tensor) - tensor.nbytes)
+        return_freed_memory()
 
     cache = start_cache(threads=torch.get_num_threads())
     if LEAST_CACHED <= size <= cache.limit and (entry := cache.fetch(key(), pieces, size=size)):

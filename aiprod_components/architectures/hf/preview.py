@@ -21,6 +21,7 @@ from aiprod_components.architectures.hf.family import FolderFamily
 from aiprod_components.errors import CheckpointError
 from aiprod_components.families.fingerprint import fingerprint_of
 from aiprod_components.families.outlined import OutlinedLoras
+from aiprod_components.kernels.freed_memory import return_freed_memory
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.start_cache import start_cache
 
@@ -60,6 +61,7 @@ def load_colours(family: FolderFamily, fit: Callable[[Any], ColourMap | None]) -
     @cache
     def describe() -> bytes:
         colours = fit(family.load("vae"))
+        return_freed_memory()
         return json.dumps(colours and colours.weights.tolist()).encode()
 
     try:

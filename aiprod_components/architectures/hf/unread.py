@@ -52,8 +52,9 @@ def as_unread(network: nn.Module) -> Unread:
 def build_empty(part: Path, kind: tuple[str, str], *, dtype: torch.dtype) -> Any:
     """Build one of diffusers' networks with its buffers, and its weights on the meta device. Raises CheckpointError."""
     from accelerate import init_empty_weights
+    from diffusers.models.modeling_utils import no_init_weights
 
-    with load_errors(part), init_empty_weights():
+    with load_errors(part), init_empty_weights(), no_init_weights():
         return build_network(*kind, folder=part, dtype=dtype)
 
 

@@ -34,7 +34,7 @@ def _open_fusion(family: LTX2Family, name: str, device: torch.device) -> Fusion 
     with lora_errors(file), open_lora(path) as opened:
         layout = family.read_lora(path)
         alphas = read_alphas(opened, path)
-    if any(layer.keys.keys() != {"down", "up"} for layer in layout.layers.values()):
+    if any(set(layer.keys) != {"down", "up"} for layer in layout.layers.values()):
         return None
     tensors = open_lazily(path)
 
