@@ -33,7 +33,13 @@ sys.path[:], limits = json.loads(sys.argv[1])
 from aiprod_components.media.sandbox_child import serve
 serve(**limits)
 """
-ENVIRONMENT = {"LC_ALL": "C.UTF-8", "MALLOC_ARENA_MAX": "1"}
+ENVIRONMENT = {
+    "LC_ALL": "C.UTF-8",
+    "MALLOC_ARENA_MAX": "1",
+    # Each frame reuses the memory of the one before, since fresh pages are slow.
+    "MALLOC_MMAP_THRESHOLD_": str(32 << 20),
+    "MALLOC_TRIM_THRESHOLD_": str(128 << 20),
+}
 
 
 @dataclass(frozen=True)
