@@ -6,7 +6,6 @@ from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator
 from contextlib import aclosing, closing, contextmanager, suppress
 from dataclasses import dataclass, replace
-from functools import partial
 from typing import Any, ClassVar
 
 from aiprod_components.errors import (
@@ -106,7 +105,6 @@ class VideoService:
         self._eraser = Eraser(storage)
         self._intake = Intake(args, reader, storage)
         self._authenticator = Authenticator(storage.keys, are_needed=args.keys, rate=args.rate)
-        self._derived = partial(DerivedRequests, reader, storage)
         self._positions = QueuePositions(storage.jobs)
         self._watcher = Watcher(storage, self._positions)
         self._threads = self._intake.threads
@@ -372,6 +370,9 @@ class VideoService:
         if not replayed:
             await self._dispatchers.wake()
         return Created(await self._describe(job) if with_position else video_object(job, position=None), replayed)
+
+    def _derived(self, count: CountBytes) -> DerivedRequests:
+        return DerivedRequests(self._reader, self._storage, count)
 
     async def _find_job(self, video_id: str, caller: Caller, *, field: str | None = None) -> Job:
         job = await in_database_thread(self._storage.jobs.get_owned, caller.tenant, _check_id(video_id))

@@ -26,7 +26,7 @@ def test_what_was_made_by_a_family_that_is_gone_is_told_as_such(api: Api) -> Non
     client, source = api.client(), made(api)
     job = api.claim()
     api.finish(job)
-    api.service._derived._reader = RequestReader({})
+    api.service._reader = RequestReader({})
     for path, body in (
         (f"/v1/videos/{source['id']}/remix", {"prompt": "a blue ball"}),
         ("/v1/videos/extensions", {"prompt": "a blue ball", "seconds": 1, "video": {"id": source["id"]}}),

@@ -11,7 +11,7 @@ from deployments.service.reading.body import Body
 from testbed.servers.api import Api
 from tests.support.api.asking import SMALL
 from tests.support.api.fixtures import MakeApi
-from tests.support.bodies import picture
+from tests.support.bodies import footage, picture
 from tests.support.deployments.listening import saying, serving
 from tests.support.nobody import PLACE
 
@@ -37,6 +37,18 @@ def test_a_picture_at_a_url_is_fetched(way: str, make_api: MakeApi) -> None:
 
     request, fetched = asyncio.run(plan())
     assert fetched == 1 and (request.keyframes if "keyframes" in way else request.image)
+
+
+def test_a_video_at_a_url_is_fetched(make_api: MakeApi) -> None:
+    api = make_api(outgoing={"enabled": True, "allow_networks": ["127.0.0.0/8"]})
+    video = footage()
+
+    async def plan() -> Any:
+        async with serving(saying(video)) as server:
+            fields = {"prompt": "a red ball", "num_frames": 5, "reference_video": f"http://127.0.0.1:{server.port}/a.mp4"}
+            return await api.service.plan(Body(fields, is_json=True), caller=Caller("ada", frozenset({"write"})))
+
+    assert asyncio.run(plan()).request.reference_video.footage.data == video
 
 
 @pytest.mark.parametrize("scheme", ["https", "HTTPS", "Http"])
