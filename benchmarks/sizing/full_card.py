@@ -101,7 +101,7 @@ def count_failed(scratch: Path, *, jobs: int) -> dict[str, Any]:
     family = make_family("wan", weights=str(folder), precision="float32")
     host = device_stages.DeviceStages(family, device=torch.device("cpu"))
     card = device_stages.DeviceStages(family, device=PRETEND)
-    stages = {stage: (card if stage == "denoiser" else host)[stage] for stage in stages_of(family)}
+    stages: Any = {stage: (card if stage == "denoiser" else host)[stage] for stage in stages_of(family)}
     failed = 0
     for number in range(jobs):
         size = _write_lora(family, file := folder / f"loras/style{number}.safetensors")

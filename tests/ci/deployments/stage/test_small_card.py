@@ -125,7 +125,7 @@ def test_a_video_begins_with_a_picture_of_the_other_model_on_the_same_card(make:
 @pytest.mark.slow
 def test_a_request_that_needs_more_than_the_last_one_gets_the_room_of_idle_stages(make: Make, plain_wan: FamilyArgs) -> None:
     requests = [asked("wan", 1), asked("wan", 1, **LARGE)]
-    made = make([plain_wan], requests, limit=ALL_AND_LITTLE, slots=1)
+    made = make([plain_wan], requests, limit=ALL_AND_LITTLE - 5 * MB, slots=1)  # two stages share the plain VAE
     assert [job.status for job in made.jobs] == ["completed"] * 2 and made.frames == make([plain_wan], requests).frames
     assert made.live < made.weights, "some weights have left the card"
 
