@@ -18,7 +18,7 @@ from av.video.stream import VideoStream
 from jaxtyping import UInt8
 
 from aiprod_components.errors import ConfigError, UnavailableError
-from aiprod_components.media.encoding import PRESETS, SMALL_PIXELS, Encoding
+from aiprod_components.media.encoding import AUTO, PRESETS, Encoding
 
 log = logging.getLogger(__name__)
 
@@ -29,29 +29,39 @@ LINES_PER_THREAD = 64
 MOST_THREADS = 8
 MOST_SESSIONS = 2  # of NVENC at once: each has a CUDA context, and so takes GPU memory
 
+CRF = 14.0  # visually lossless
+SMALL_PIXELS = 256 * 256  # up to here `auto` means `medium`, which costs little for such frames
+# Without cpu-independent, x264's result depends on what its memory held before.
+X264 = "cpu-independent=1"
+# Chosen on real footage (docs/encoding.md). At this quality, a finer search for motion gains less
+# than half a step of CRF does. Four threads keep up with the one that hashes and converts frames.
+X264_AUTO = {
+    "preset": "veryfast",
+    "crf": "13.5",
+    "x264-params": f"{X264}:partitions=i8x8:me=dia:weightp=0",
+    "thread_type": "frame",
+    "threads": "4",
+}
+# `info` would write the processor's features into the header.
+X265 = f"info=0:log-level=error:frame-threads=2:pools={MOST_THREADS}"
+
 
 @dataclass(frozen=True)
 class Codec:
-    """FFmpeg's encoders of a codec, its name in an mp4, and the options that the CPU's encoder needs."""
+    """FFmpeg's encoders of a codec, its name in an mp4, and the CPU's options: for all videos, and for large ones with `auto`."""
 
     on_cpu: str
     on_gpu: str
     tag: str
     profile: str
     cpu_options: Mapping[str, str]
+    auto_options: Mapping[str, str]
 
 
 CODECS = {
-    # Without cpu-independent, x264's result depends on what its memory held before.
-    "h264": Codec("libx264", "h264_nvenc", "avc1", "high", {"x264-params": "cpu-independent=1"}),
-    # `info` would write the processor's features into the header. Apple's players need `hvc1`.
-    "h265": Codec(
-        "libx265",
-        "hevc_nvenc",
-        "hvc1",
-        "main",
-        {"x265-params": f"info=0:log-level=error:frame-threads=2:pools={MOST_THREADS}"},
-    ),
+    "h264": Codec("libx264", "h264_nvenc", "avc1", "high", {"x264-params": X264}, X264_AUTO),
+    # Apple's players refuse FFmpeg's default tag, `hev1`.
+    "h265": Codec("libx265", "hevc_nvenc", "hvc1", "main", {"x265-params": X265}, {"preset": "superfast"}),
 }
 
 
@@ -130,15 +140,17 @@ class Encoder:
             raise UnavailableError("the GPU's video encoder failed; try again, and the CPU will encode") from error
 
     def _open_on_cpu(self, target: Target) -> Opened:
-        pixels = target.width * target.height
+        preset = self.encoding.video_preset
         options = {
             **self._codec.cpu_options,
-            "preset": self.encoding.preset_for(pixels),
-            "crf": str(self.encoding.video_crf),
+            "preset": "medium" if preset == AUTO else preset,
+            "crf": str(CRF),
             "threads": str(min(max(target.height // LINES_PER_THREAD, 1), MOST_THREADS)),
-            # Whole frames compress better than slices, and are encoded while the caller hashes the next.
-            "thread_type": "slice" if pixels <= SMALL_PIXELS else "frame",
         }
+        if preset == AUTO and target.width * target.height > SMALL_PIXELS:
+            options.update(self._codec.auto_options)
+        if self.encoding.video_crf is not None:
+            options["crf"] = str(self.encoding.video_crf)
         if target.is_fragment:
             options["bf"] = "0"  # B-frames would have to be decoded before the fragment begins
         return self._open(target, self._codec.on_cpu, options)
@@ -146,10 +158,10 @@ class Encoder:
     def _open_on_gpu(self, target: Target, gpu: int) -> Opened:
         options = {
             "gpu": str(gpu),
-            "preset": PRESETS[self.encoding.preset_for(target.width * target.height)],
+            "preset": PRESETS[self.encoding.video_preset],
             "profile": self._codec.profile,
             "rc": "vbr",
-            "cq": str(self.encoding.video_crf),
+            "cq": str(self.encoding.video_crf or CRF),
         }
         return self._open(target, self._codec.on_gpu, options)
 

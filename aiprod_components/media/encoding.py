@@ -5,8 +5,10 @@ from dataclasses import dataclass, fields
 from aiprod_components.errors import ConfigError
 
 CODECS = ("h264", "h265")
-# The presets of x264 and x265, from the fastest on -> the preset of NVENC that stands for each.
+AUTO = "auto"
+# Our own choice, and the presets of x264 and x265 -> the preset of NVENC that stands for each.
 PRESETS = {
+    AUTO: "p4",
     "ultrafast": "p1",
     "superfast": "p2",
     "veryfast": "p4",
@@ -20,7 +22,6 @@ PRESETS = {
 # At 0 x264 writes a lossless profile that few players know, and NVENC chooses the quality itself.
 BEST_CRF = 1
 WORST_CRF = 51
-SMALL_PIXELS = 256 * 256  # of a frame that costs little at any preset
 
 
 @dataclass(frozen=True)
@@ -28,21 +29,17 @@ class Encoding:
     """How a family's videos are encoded, in the words of its `args`. Raises ConfigError."""
 
     video_codec: str = "h264"
-    video_preset: str | None = None
-    video_crf: float = 14.0
+    video_preset: str = AUTO
+    video_crf: float | None = None
     nvenc: bool = True
 
     def __post_init__(self) -> None:
         if self.video_codec not in CODECS:
             raise ConfigError(f"video_codec {self.video_codec!r} is unknown; choose {' or '.join(CODECS)}")
-        if self.video_preset is not None and self.video_preset not in PRESETS:
+        if self.video_preset not in PRESETS:
             raise ConfigError(f"video_preset {self.video_preset!r} is unknown; choose one of {', '.join(PRESETS)}")
-        if not BEST_CRF <= self.video_crf <= WORST_CRF:
+        if self.video_crf is not None and not BEST_CRF <= self.video_crf <= WORST_CRF:
             raise ConfigError(f"video_crf {self.video_crf:g} is out of range; choose from {BEST_CRF} (the best) to {WORST_CRF}")
-
-    def preset_for(self, pixels: int) -> str:
-        """Return the preset for frames of so many pixels. docs/encoding.md has the measurements."""
-        return self.video_preset or ("medium" if pixels <= SMALL_PIXELS else "veryfast")
 
 
 ENCODING_ARGS = tuple(field.name for field in fields(Encoding))

@@ -25,7 +25,7 @@ from deployments.stage.publish import publish
 from deployments.storage.artifacts import ArtifactStore
 from testbed.footage import real_frames
 
-SETTINGS = "h264:veryfast:14,h264:veryfast:20,h264:ultrafast:18,h264:medium:14,h265:ultrafast:14"
+SETTINGS = "h264:auto:13.5,h264:auto:20,h264:ultrafast:18,h264:medium:14,h265:auto:14"
 HEADS = ("`video_codec`", "`video_preset`", "`video_crf`", "CPU seconds", "MB", "luma PSNR, dB")
 
 

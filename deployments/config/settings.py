@@ -56,9 +56,11 @@ class CommonArgs(_Strict):
     )
     video_codec: Literal["h264", "h265"] | None = Field(default=None, description="The codec of mp4 files and streams; by default `h264`.")
     video_preset: str | None = Field(
-        default=None, description="The encoder's speed, from `ultrafast` to `veryslow`; see [Encoding](encoding.md)."
+        default=None, description="The encoder's speed: `auto`, or from `ultrafast` to `veryslow`; see [Encoding](encoding.md)."
     )
-    video_crf: float | None = Field(default=None, description="The encoder's quality, from 1 (the best and largest) to 51; by default 14.")
+    video_crf: float | None = Field(
+        default=None, description="The encoder's quality, from 1 (the best and largest) to 51; by default about 14."
+    )
     nvenc: bool | None = Field(default=None, description="Whether a GPU that has a video encoder encodes the files; by default true.")
 
 
