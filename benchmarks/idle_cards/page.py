@@ -50,7 +50,8 @@ noise. The uploads are made from the same clip: a photo of 12 megapixels, and fi
 No step is found in the cache.
 
 The configs are those that `aiprod serve --model` makes, with `batch: 1`. A shared process has one card. In pools, the denoiser and the
-refiner have a card each, the other stages share one, and the same cores serve all of them. The server's own timers are not stretched, so
+refiner have a card each, the other stages share one, and the same cores serve all of them. A VAE in a pool tiles as on a card of its own.
+The server's own timers are not stretched, so
 it keeps the state of a long call more often than it would on a real card.
 """
 

@@ -26,6 +26,8 @@ from testbed.simulated_card.timeline import Span, Timeline
 SAMPLE_SECONDS = 0.01
 PRODUCT = ("aiprod_components.", "deployments.")
 
+_loading = threading.Lock()  # keeps the watcher from slowing a start down
+
 
 @contextmanager
 def on_simulated_card(timeline: Timeline, footage_of: FootageOf) -> Iterator[SimulatedDevice]:
@@ -35,7 +37,7 @@ def on_simulated_card(timeline: Timeline, footage_of: FootageOf) -> Iterator[Sim
     run = Card.run
 
     def make_simulated(name: str, family: Family, **settings: Any) -> Any:
-        with device.simulating_networks():
+        with _loading, device.simulating_networks():
             return make_stage(name, outlined(family), **settings)
 
     def work_simulated(thread: StageThread) -> None:
@@ -72,7 +74,8 @@ def _watching(device: SimulatedDevice, timeline: Timeline) -> Iterator[None]:
     def watch(since: float) -> None:
         while not has_ended.wait(max(device.busy_until - time.monotonic(), 0) + SAMPLE_SECONDS):
             now = time.monotonic()
-            timeline.note(Span(since, now, device.stage, _find_function(watched)))
+            with _loading:
+                timeline.note(Span(since, now, device.stage, _find_function(watched)))
             since = now
 
     threading.Thread(target=watch, args=[time.monotonic()], daemon=True).start()
