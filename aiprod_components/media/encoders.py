@@ -44,6 +44,7 @@ X264_AUTO = {
 }
 # `info` would write the processor's features into the header.
 X265 = f"info=0:log-level=error:frame-threads=2:pools={MOST_THREADS}"
+X265_DELAY = 2  # a video of at most so many frames gets arbitrary decoding times from x265
 
 
 @dataclass(frozen=True)
@@ -131,13 +132,18 @@ class Encoder:
         Raises UnavailableError if NVENC fails: the earlier frames are gone, so the step must run again.
         """
         try:
-            return stream.encode(frame)
+            packets: list[Any] = stream.encode(frame)
         except FFmpegError as error:
             if stream.codec_context.name != self._codec.on_gpu:
                 raise
             self._gpu = None
             log.warning("NVENC failed during a video, so the CPU encodes from now on: %s", error)
             raise UnavailableError("the GPU's video encoder failed; try again, and the CPU will encode") from error
+        is_very_short = frame is None and all(packet.pts < X265_DELAY for packet in packets)
+        if is_very_short and stream.codec_context.name == "libx265":
+            for packet in packets:
+                packet.dts = packet.pts
+        return packets
 
     def _open_on_cpu(self, target: Target) -> Opened:
         preset = self.encoding.video_preset

@@ -82,7 +82,7 @@ def test_each_choice_changes_the_file_and_the_fingerprint_but_not_the_frames():
 
 
 @pytest.mark.parametrize("codec", CODECS)
-@pytest.mark.parametrize("count", [1, 2, 9])
+@pytest.mark.parametrize("count", [1, 2, 3, 9])
 def test_a_video_can_be_uploaded_again(codec, count):
     frames = moving(count)
     footage = check_footage(video_of(frames, Encoder(Encoding(codec))).data, field="video")
