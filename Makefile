@@ -84,6 +84,7 @@ bench: $(DEVELOPMENT)  ## measure the speed on this machine, in about two hours:
 	$(BIN)/python -m benchmarks.true_size --write
 	$(BIN)/python -m benchmarks.idle_cards
 	$(BIN)/python -m benchmarks.uploads
+	$(BIN)/python -m benchmarks.encoding
 	$(BIN)/python -m benchmarks.full_card
 	$(BIN)/python -m benchmarks.loading
 	$(BIN)/python -m benchmarks.pipelines

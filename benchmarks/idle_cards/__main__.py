@@ -20,7 +20,7 @@ from typing import Any
 from benchmarks.idle_cards.page import RESULT, read_cases
 from benchmarks.idle_cards.server import simulated_server
 from benchmarks.idle_cards.window import measure
-from benchmarks.idle_cards.workloads import FORMS, WORKLOADS, footage_of
+from benchmarks.idle_cards.workloads import FORMS, WORKLOADS, write_footage
 from benchmarks.measuring import circumstances, read_options
 
 
@@ -31,7 +31,7 @@ def main() -> None:
     cores = len(os.sched_getaffinity(0))
     stretch = options.cores / cores
     for name in names:
-        footage_of(WORKLOADS[name].height, WORKLOADS[name].width)  # or a replica would write it
+        write_footage(WORKLOADS[name].height, WORKLOADS[name].width)  # or a replica would write it
     for form in forms:
         for model, of_model in groupby(names, key=lambda name: WORKLOADS[name].model):
             with simulated_server(model, form, cores=cores) as server:

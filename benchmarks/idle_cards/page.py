@@ -33,7 +33,8 @@ These are the largest causes of idle time, in seconds a video. Each names the st
 METHOD = """
 ### What is simulated
 
-The stages run their own code, with PyTorch's meta device in the place of the GPU.
+The stages run their own code, with PyTorch's meta device in the place of the GPU. Pricing an operation takes longer than
+launching it would, and that time counts against the host.
 
 | work | how it counts |
 | --- | --- |

@@ -2,6 +2,7 @@
 
 import base64
 import json
+import mmap
 import uuid
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -61,12 +62,19 @@ class Workload:
         return {"model": self.model.family, "prompt": prompt, **shape, **self.fields, **self.upload()}
 
 
+def write_footage(height: int, width: int) -> Path:
+    """Return the file with the frames of the videos of a size."""
+    count = next(each.frames for each in WORKLOADS.values() if (each.height, each.width) == (height, width))
+    return _write_once(f"{width}x{height}x{count}.npy", lambda file: np.save(file, real_frames(count, width=width, height=height)))
+
+
 @cache
 def footage_of(height: int, width: int) -> np.ndarray:
-    """Return the frames of the videos of a size, mapped from a file."""
-    count = next(each.frames for each in WORKLOADS.values() if (each.height, each.width) == (height, width))
-    file = _write_once(f"{width}x{height}x{count}.npy", lambda file: np.save(file, real_frames(count, width=width, height=height)))
-    return np.load(file, mmap_mode="r")
+    """Return those frames in shared memory, which does not count as the server's. A file's pages could be evicted."""
+    stored = np.load(write_footage(height, width), mmap_mode="r")
+    frames = np.frombuffer(mmap.mmap(-1, stored.nbytes), np.uint8).reshape(stored.shape)
+    frames[:] = stored
+    return frames
 
 
 def _upload_photo() -> dict[str, str]:
