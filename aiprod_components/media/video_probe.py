@@ -191,7 +191,8 @@ def check_index(data: bytes, *, field: str) -> None:
     entries = sum(int.from_bytes(match["all"] or match["run"] or b"") for match in found)
     if entries > MAX_ENTRIES or any(match["hidden"] for match in found):
         claim = f"{entries} entries" if entries > MAX_ENTRIES else "a compressed one"
-        raise InvalidMediaError(f"{field} must have an index of at most {MAX_ENTRIES} entries, got {claim}; save it again", field=field)
+        fault = f"{field} must have an index of at most {MAX_ENTRIES} entries, got {claim}"
+        raise InvalidMediaError(f"{fault}; save it again, with compressed sound such as AAC", field=field)
 
 
 def _headers(data: bytes) -> Iterator[bytes]:

@@ -77,7 +77,8 @@ class JobWorker:
         self._moderator = {} if moderator is None else {MODERATOR: cluster.connected(moderator)}
         self._weights = {name: KnownWeights(name, stages_of(family), cluster) for name, family in families.items()}
         self._gates = BatchGates(lambda place: stages.now.spare.get(place, 1))
-        self._room = UploadRoom(UPLOAD_BYTES, small_bytes=MAX_BYTES)
+        # Apart, since a batch's job holds its uploads while it waits behind interactive ones.
+        self._rooms = {job_class: UploadRoom(UPLOAD_BYTES, small_bytes=MAX_BYTES) for job_class in JobClass}
         self._replica = replica_id()
         self._started_at = time.time()
 
@@ -135,7 +136,7 @@ class JobWorker:
             except (UnavailableError, RayError, RayServeException) as error:
                 raise NotReadyError(f"model {job.family} is not ready ({type(error).__name__})") from error
             uploads.close()  # what an earlier try has counted
-            count = uploads.enter_context(self._room.hold(job.tenant))
+            count = uploads.enter_context(self._rooms[job.job_class].hold(job.tenant))
             plan = partial(plan_job, job, weights, args=self._args, families=self._families, storage=self._storage, count=count)
             attempt.run = JobRun(await in_store_thread(plan), attempt.standing, args=self._args, storage=self._storage, handles=handles)
             attempt.run.dispatcher = self._replica

@@ -11,13 +11,15 @@ from ray.serve.exceptions import BackPressureError, RayServeException, ReplicaUn
 from ray.serve.handle import DeploymentHandle
 
 from aiprod_components.errors import CancelledError, NotReadyError, UnavailableError
-from aiprod_components.plan import Plan, Step, call_cost, split_place
+from aiprod_components.plan import Plan, Step, call_cost, parts_of, split_place
+from aiprod_components.values import Upload
 from deployments import ray_internals
 from deployments.config.defaults import API, MODERATOR
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import KeptStep, Order
 
 REPLICA_LOST = (RayActorError, ObjectLostError, NodeDiedError, WorkerCrashedError, ReplicaUnavailableError)
+MOST_SENT_BYTES = 1_000_000_000  # of uploads, in the unanswered calls of one plan
 STOP_SECONDS = 30.0  # that cancelled stages have to end their current step
 
 
@@ -58,6 +60,8 @@ async def run_plan(
         while unsent or refused or calls:
             # No input whose replica was lost: Serve's router would take that for an outage of the next one, and resend for ever.
             for step in [step for step in unsent if results.keys() >= {*step.inputs, *step.after}]:
+                if not _has_room(step, beside=(sent for sent, _ in calls.values())):
+                    continue
                 unsent.remove(step)
                 place = _deployment_of(step, plan)
                 leave = await admit(place, call_cost(step.call, plan.work_of(step)) or 1.0)
@@ -97,6 +101,18 @@ def steps_to_run(plan: Plan, *, kept: Iterable[str]) -> list[Step]:
         if step.name in needed and step.name not in there:
             needed.update(step.inputs)
     return [step for step in plan.steps if step.name in needed and step.name not in there]
+
+
+def _has_room(step: Step, *, beside: Iterable[Step]) -> bool:
+    """Return whether a step may be sent now. Each call carries its own copy of its uploads."""
+    if not (own := _upload_bytes(step)):
+        return True
+    others = sum(map(_upload_bytes, beside))
+    return not others or own + others <= MOST_SENT_BYTES
+
+
+def _upload_bytes(step: Step) -> int:
+    return sum(len(part.data) for part in parts_of(step.call) if isinstance(part, Upload))
 
 
 def _deployment_of(step: Step, plan: Plan) -> str:

@@ -47,7 +47,7 @@ def choose(
         after = replace(after, round=Round(_family_of(calls[0])))
         changes_family = False
     first, *others = calls
-    if device.is_shared and _lingers(first, history.last, changes_family=changes_family, now=now):
+    if device.is_shared and _lingers(first, history.last, device, changes_family=changes_family, now=now):
         return [], history
     sharing = [call for call in others if _lead_over(call, first, after) <= _patience(device)]
     return [first, *sharing], after
@@ -180,9 +180,14 @@ def _fill_round(ranked: list[W], current: Round, device: Device) -> Iterator[W]:
             yield call
 
 
-def _lingers(call: Waiting, last: Served | None, *, changes_family: bool, now: float) -> bool:
+def _lingers(call: Waiting, last: Served | None, device: Device, *, changes_family: bool, now: float) -> bool:
     """Return whether it is too early to hand the device to a batch, or to another family."""
-    if last is None or now - last.at >= LINGER_SECONDS:
+    if last is None:
+        return False
+    seconds = LINGER_SECONDS
+    if call.place in device.unloaded and last.job in device.preparing:
+        seconds += device.move_seconds  # waiting longer would cost more than the exchange
+    if now - last.at >= seconds:
         return False
     if call.standing.job_class == last.job_class:
         return changes_family

@@ -44,6 +44,7 @@ class Device:
     unloaded      the places that cannot compute unless weights are moved
     moved_at      when weights were last moved
     move_seconds  how long that exchange took
+    preparing     the jobs that have a call which the host is preparing
     """
 
     is_shared: bool = False
@@ -51,6 +52,7 @@ class Device:
     moved_at: float = 0.0
     move_seconds: float = 0.0
     jobs_per_round: int = JOBS_PER_ROUND
+    preparing: tuple[Hashable, ...] = ()
 
 
 @dataclass(frozen=True)

@@ -186,7 +186,7 @@ class CallRun:
             return
         reserved.callback(await self._host.reserve(nbytes, place=turn.place, standing=turn.standing))
         turn.on_begun = partial(asyncio.get_running_loop().call_soon_threadsafe, reserved.close)
-        with self._spans.phase(PREPARE):
+        with self._spans.phase(PREPARE), self._resources.thread.order.preparing(turn):
             await self._wait_for(self._host.threads.submit(turn.prepare))
 
     def _compute(self, turn: Turn) -> Future[Any]:

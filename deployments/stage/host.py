@@ -15,6 +15,7 @@ from deployments.stage.finishing import Finishers
 from deployments.stage.host_threads import HostThreads
 
 SMALL_BYTES = 2_000_000
+LIGHT_SHARE = 1 / 16  # of `host_bytes`: a call up to this size does not wait behind larger ones
 MOST_THREADS = 64  # that prepare, fetch and store; they start when they are needed
 
 
@@ -26,9 +27,9 @@ class Host:
         self.finishers = Finishers()
         self._is_cpu = is_cpu
         self._most_bytes = HOST_BYTES
-        # Apart, so that a long upload holds up no other stage, and a batch's call, which may wait
-        # for the device for hours, no interactive one.
-        self._gates = defaultdict[tuple[str, JobClass], Gate](lambda: Gate(self._most_bytes))
+        # Apart, so that a long upload holds up neither another stage nor a photo, and a batch's call,
+        # which may wait for the device for hours, no interactive one.
+        self._gates = defaultdict[tuple[str, JobClass, bool], Gate](lambda: Gate(self._most_bytes))
 
     def limit(self, most_bytes: int) -> None:
         """Apply `host_bytes`. Call it in the event loop."""
@@ -43,7 +44,8 @@ class Host:
 
     async def reserve(self, nbytes: int, *, place: str, standing: Standing) -> Callable[[], None]:
         """Wait until a call may be prepared, in the order of the policy. Return the function that frees its memory."""
-        gate = self._gates[place, standing.job_class]
+        is_light = nbytes <= LIGHT_SHARE * self._most_bytes
+        gate = self._gates[place, standing.job_class, is_light]
         size = max(nbytes, self._most_bytes // HOST_CALLS)
         await gate.enter(standing, cost=nbytes, size=size)
         return partial(gate.leave, size)

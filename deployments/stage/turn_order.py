@@ -1,7 +1,7 @@
 """turns and the card -> what the scheduling policy needs to know -> the turns that go next"""
 
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from contextlib import contextmanager
 
 from deployments.scheduling.policy import charge, choose
@@ -21,6 +21,7 @@ class TurnOrder:
         self._card = card
         self._history = History()
         self._move_seconds = 0.0
+        self._preparing = list[Hashable]()
         self._steps = StepTimes()  # by workload, as a client sees them
         self._rates = StepTimes()  # seconds per unit of cost, by place and type of call
 
@@ -36,9 +37,19 @@ class TurnOrder:
             moved_at=self._card.moved_at,
             move_seconds=self._move_seconds,
             jobs_per_round=self.jobs_per_round,
+            preparing=tuple(self._preparing),
         )
         chosen, self._history = choose(turns, self._history, device, now=time.monotonic())
         return chosen
+
+    @contextmanager
+    def preparing(self, turn: Turn) -> Iterator[None]:
+        """Surround the host's work before a turn, in any thread."""
+        self._preparing.append(turn.job)
+        try:
+            yield
+        finally:
+            self._preparing.remove(turn.job)
 
     @contextmanager
     def charging(self, turns: Sequence[Turn]) -> Iterator[None]:

@@ -36,7 +36,7 @@ def test_the_models_say_all_that_may_be_asked() -> None:
     assert required["retake"] == {"prompt", "reference_video", "from_seconds", "to_seconds"}
     assert required["ti2vid_two_stages"] == required["distilled"] == {"prompt"}
     assert 2.0 in model["abilities"]["upscale"] and model["abilities"]["double_frame_rate"] and not model["abilities"]["enhance_prompt"]
-    assert model["limits"]["uploads"]["seconds"] == 60
+    assert model["limits"]["uploads"]["seconds"] == 600
     assert (model["limits"]["max_frames"], model["grid"], model["licence"]) == (
         241,
         {"time": 4, "space": 16, "channels": 64, "audio_rate": 16.0},

@@ -15,6 +15,7 @@ from aiprod_components.stage_table import STAGES
 from deployments.dispatcher.plan_runner import run_plan, steps_to_run
 from deployments.messages.orders import KeptStep
 from testbed.servers.serve_calls import Deployment
+from tests.support.bodies import picture
 
 
 class Graph:
@@ -117,6 +118,20 @@ def test_a_plan_that_is_wider_than_a_stages_queue_takes_turns():
     plan = make_plan(best_of=4)
     graph, drafts = Graph(act), set(drafts_of(plan))
     assert graph.run(plan) == "result of video" and len(drafts) == 4
+
+
+@pytest.mark.parametrize(("files", "at_once"), [(0.5, 1), (1.5, 1), (2, 2)])
+def test_calls_that_carry_uploads_are_sent_up_to_a_number_of_bytes(monkeypatch, files, at_once):
+    async def admit(place, cost):
+        under_way.append(place)
+        counts.append(under_way.count("miniature.vae_encoder"))
+        return lambda: under_way.remove(place)
+
+    under_way = []
+    counts = []
+    monkeypatch.setattr("deployments.dispatcher.plan_runner.MOST_SENT_BYTES", files * len(picture()))
+    assert Graph().run(make_plan(image=picture()), admit=admit) == "result of video"
+    assert max(counts) == at_once
 
 
 ACTOR_DIED, OWNER_DIED = ActorDiedError(), OwnerDiedError("0" * 56, None, "")

@@ -178,6 +178,18 @@ def test_only_a_shared_device_waits_for_the_next_call_before_it_turns_to_a_batch
     assert choose(batch, history, device, now=1 + LINGER_SECONDS)[0] == batch
 
 
+def test_no_weights_are_moved_for_as_long_as_that_takes_while_the_last_jobs_next_call_is_prepared():
+    served = Call(Standing(), 0)
+    _, history = choose([served], History(), Device(True), now=0)
+    history = charge(history, served, seconds=1, now=1)
+    other = [Call(Standing(), 0, place="y.denoiser")]
+    device = Device(True, frozenset({"y.denoiser"}), move_seconds=10)
+    assert choose(other, history, device, now=5)[0] == other
+    device = Device(True, device.unloaded, move_seconds=10, preparing=(served.job,))
+    assert choose(other, history, device, now=5)[0] == []
+    assert choose(other, history, device, now=11 + LINGER_SECONDS)[0] == other
+
+
 def test_an_interactive_call_ends_the_round_of_a_batch_at_once():
     device = Simulated(move_seconds=2)
     device.add(BATCH, steps=50)

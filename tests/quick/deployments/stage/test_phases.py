@@ -252,11 +252,12 @@ def test_other_stages_go_first_while_the_host_is_behind(stage, monkeypatch):
     assert seen == [0]
 
 
-def test_a_prepared_call_holds_up_no_other_stage_or_class(run):
+def test_a_prepared_call_holds_up_no_other_stage_or_class_and_no_photo(run):
     async def reserve():
         beside = host.Host(is_cpu=False)
         for place, job_class in (("a", JobClass.BATCH), ("a", JobClass.INTERACTIVE), ("b", JobClass.INTERACTIVE)):
             await beside.reserve(10**12, place=place, standing=Standing(job_class=job_class))
+        await beside.reserve(36_000_000, place="a", standing=Standing())
 
     run(reserve())
 
