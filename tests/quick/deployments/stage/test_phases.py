@@ -158,7 +158,7 @@ def test_a_call_larger_than_the_limit_passes_while_the_device_waits_for_the_host
         stage.held.add(("long", "finish"))
         long = send(replica, "long", pieces=9, upload=9 * PIECE)
         await until(lambda: stage.computed["long"] >= 5)
-        behind = send(replica, "behind")
+        behind = send(replica, "behind", upload=PIECE)
         await asyncio.sleep(0.02)
         assert stage.computed["long"] == 5, "four wait, and one has no room"
         assert ("behind", "prepare") not in stage.threads
