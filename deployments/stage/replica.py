@@ -30,7 +30,7 @@ from deployments.stage.card import Card
 from deployments.stage.core_share import yield_to_later_stages
 from deployments.stage.device import granted_device, granted_host_share, granted_room
 from deployments.stage.loading import load_stages
-from deployments.stage.out_of_memory import call_error
+from deployments.stage.out_of_memory import call_error, is_out_of_memory
 from deployments.stage.preset_prompts import PresetPrompts
 from deployments.stage.rank_actors import ranks_here
 from deployments.stage.stage_thread import StageThread
@@ -107,14 +107,15 @@ class Replica:
             self._answers.add(answered)
             try:
                 return await CallRun(order, stage, self._resources, spans).answer(inputs)
-            except torch.OutOfMemoryError as error:
-                log.warning("step %s ran out of memory: %s", order.step, error)
-                raise call_error(stage.family, stage.name) from None
             except torch.AcceleratorError as error:
                 # This process has lost its device context: only a new replica can go on.
                 self._failure = f"{type(error).__name__} in step {order.step}"
                 raise UnavailableError(f"stage {stage.name} lost its device; it is being restarted, try again") from error
             except Exception as error:
+                if is_out_of_memory(error):  # in any phase
+                    # What was blamed for it may quote the request.
+                    log.warning("step %s ran out of memory: %s", order.step, error if isinstance(error, RuntimeError) else "on the host")
+                    raise call_error(stage.family, stage.name) from None
                 if not isinstance(error, CancelledError):  # only its type: its message may quote the request
                     log.warning("step %s failed with %s", order.step, type(error).__name__)
                 raise
