@@ -83,7 +83,7 @@ def fit_together(rehearsal: Rehearsal, family: Family, card: CardKind) -> Proces
     resident = resident_shares(family)
     weights = sum(added[stage] * resident.get(stage, 1) * needs.weights for stage, needs in stages.items())
     working = max(needs.working for needs in stages.values())
-    if card.fits(weights) and not card.fits(weights + working):  # a VAE takes smaller tiles here
+    if "vae_decoder" in stages and card.fits(weights) and not card.fits(weights + working):  # a VAE takes smaller tiles here
         room = room_in_shared_process(card.memory_gb * 1e9, weights=weights, own=stages["vae_decoder"].weights)
         working = max(rehearsal.needs_in(room, stage).working for stage in stages)
     moves = not card.fits(weights + working)

@@ -26,6 +26,7 @@ from aiprod_components.pipelines import default_pipeline, fields_of, parse_reque
 from aiprod_components.plan import Call, Plan, Step, fill
 from aiprod_components.stages import make_stage
 from aiprod_components.stages.base import SteppedStage, run_steps
+from aiprod_components.stages.rank_group import without_compiling
 from aiprod_components.tensors import Waveform
 from aiprod_components.values import Footage, Picture, VideoShape
 
@@ -59,7 +60,7 @@ def warm_up(family: Family, name: str, stage: Any, *, device: torch.device) -> N
         if not (compiles and _fits(family, name, stage)):
             _try(family, name, stage, is_small=True)
         elif device.type != "cpu":
-            with torch.compiler.set_stance("force_eager"):  # or the blocks would be compiled for this size too
+            with without_compiling():  # or the blocks would be compiled for this size too
                 _try(family, name, stage, is_small=True)
     except Exception as error:  # a compiler or a kernel raises whatever it likes
         said = f"{type(error).__name__}: {' '.join(str(error).split())[:400]}"

@@ -21,6 +21,7 @@ from aiprod_components.hub import HubName
 from aiprod_components.media.controls import KNOWN
 from aiprod_components.models.lora_headers import Layout, Shapes, misfit, names_beside, read_beside, read_metadata
 
+DISTILLED = "distilled"  # the LoRA for sampling in few steps
 REFERENCE_FACTOR = "reference_downscale_factor"  # LTX-2's name for `downscale`
 COMPONENTS = ("denoiser", "refiner")  # the networks that take LoRAs; a file that names none is for the first
 

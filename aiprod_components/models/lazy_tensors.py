@@ -6,15 +6,18 @@ tensor is dropped. Here each tensor is mapped by itself, for as long as it is re
 
 import json
 import mmap
+import os
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from operator import attrgetter
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 import torch
 from safetensors.torch import load_file
 from torch import Tensor
+
+from aiprod_components.errors import CheckpointError
 
 
 class LazyTensor(Tensor):
@@ -57,13 +60,19 @@ class LazyTensor(Tensor):
 
 
 def open_lazily(file: Path) -> dict[str, LazyTensor]:
-    """Return a file's tensors without reading them. Raises SafetensorError and OSError."""
+    """Return a file's tensors without reading them. Raises SafetensorError and OSError.
+
+    This and every later read raise CheckpointError once another file has taken its place.
+    """
+    opened = file.stat()
     stored = load_file(file)  # which checks the header
     with file.open("rb") as content:
+        _refuse_replaced(content, opened)
         header = json.loads(content.read(int.from_bytes(content.read(8), "little")))
         first = content.tell()
     return {
-        key: as_lazy(tensor, partial(_map_tensor, file, first + header[key]["data_offsets"][0], tensor)) for key, tensor in stored.items()
+        key: as_lazy(tensor, partial(_map_tensor, file, opened, first + header[key]["data_offsets"][0], tensor))
+        for key, tensor in stored.items()
     }
 
 
@@ -81,11 +90,17 @@ def _lazy(outline: Tensor, read: Callable[[], Tensor], stored: Tensor | None = N
     return made
 
 
-def _map_tensor(file: Path, start: int, like: Tensor) -> Tensor:
+def _refuse_replaced(content: IO[bytes], opened: os.stat_result) -> None:
+    if not os.path.samestat(os.fstat(content.fileno()), opened):
+        raise CheckpointError(f"{content.name} was replaced while it was read; load the model again")
+
+
+def _map_tensor(file: Path, opened: os.stat_result, start: int, like: Tensor) -> Tensor:
     if not like.numel():
         return like
     skipped = start % mmap.ALLOCATIONGRANULARITY
     with file.open("rb", buffering=0) as content:
+        _refuse_replaced(content, opened)
         mapped = mmap.mmap(content.fileno(), skipped + like.nbytes, offset=start - skipped, access=mmap.ACCESS_COPY)
     return torch.frombuffer(mapped, dtype=like.dtype, offset=skipped).view(like.shape)
 

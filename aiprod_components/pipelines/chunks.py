@@ -30,6 +30,7 @@ from aiprod_components.calls import (
 )
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
+from aiprod_components.families.loras import DISTILLED
 from aiprod_components.pipelines.field_types import UPSCALES
 from aiprod_components.pipelines.mixins import MOST_DRAFTS, TEMPORAL, Chunked, at_double_rate
 from aiprod_components.pipelines.video_request import MAX_SEED
@@ -39,7 +40,6 @@ from aiprod_components.values import VideoShape
 if TYPE_CHECKING:  # so that planning does not load torch
     from aiprod_components.tensors import DecodedClip, Latents, PromptEmbeds, Waveform
 
-DISTILLED = "distilled"  # the LoRA for sampling in few steps
 LETTERS = "abcdefgh"[:MOST_DRAFTS]  # of the drafts of a chunk
 
 

@@ -8,7 +8,7 @@ from aiprod_components.byte_cache import ByteCache
 from aiprod_components.calls import LoraUse
 from aiprod_components.errors import WeightsChangedError
 from aiprod_components.families.base import Family
-from aiprod_components.families.loras import LoraFile, lora_errors
+from aiprod_components.families.loras import DISTILLED, LoraFile, lora_errors
 from aiprod_components.models.lora import Lora
 
 USUAL_BYTES = 300_000_000  # of a LoRA, until one has been read: rank 32 for Wan 14B
@@ -19,11 +19,13 @@ class LoraCache:
     """The LoRAs of a family in main memory, for any thread.
 
     A LoRA that has left the budget is still found for as long as a call holds it.
+    The distilled LoRA is kept outside the budget, which that of LTX-2 exceeds by itself.
     """
 
     def __init__(self, family: Family) -> None:
         self._family = family
         self._kept = ByteCache[Key, Lora](family.lora_host_bytes)
+        self._distilled: dict[Key, Lora] = {}  # its latest version
         self._alive = WeakValueDictionary[Key, Lora]()
         self._readers = WeakValueDictionary[Key, Lock]()
         self._lock = Lock()
@@ -32,7 +34,7 @@ class LoraCache:
     def unread_bytes(self, uses: Sequence[LoraUse]) -> int:
         """Estimate the bytes of the LoRAs that are not kept, without looking at a file."""
         keys = {(use.name, use.digest) for use in uses}
-        return sum(self._latest_bytes for key in keys if self._kept.get(key) is None)
+        return sum(self._latest_bytes for key in keys if self._find(key) is None)
 
     def read_ahead(self, uses: Sequence[LoraUse]) -> tuple[Lora, ...]:
         """Read a call's LoRAs. They are not read again while the result is held."""
@@ -44,14 +46,20 @@ class LoraCache:
         Raises WeightsChangedError when its file is not the one that the call was planned with.
         """
         key = use.name, use.digest
-        if (lora := self._kept.get(key)) is not None:
+        if (lora := self._find(key)) is not None:
             return lora
         with self._lock:
             reader = self._readers.setdefault(key, Lock())
         with reader:
             lora = self._alive[key] = self._alive.get(key) or self._read(use)
-        self._kept.put(key, lora, nbytes=lora.nbytes)
+        if use.name == DISTILLED:
+            self._distilled = {key: lora}
+        else:
+            self._kept.put(key, lora, nbytes=lora.nbytes)
         return lora
+
+    def _find(self, key: Key) -> Lora | None:
+        return self._distilled.get(key) or self._kept.get(key)
 
     def _read(self, use: LoraUse) -> Lora:
         self._check(file := self._family.lora(use.name), use.digest)

@@ -11,8 +11,9 @@ import logging
 import pickle
 import socket
 import threading
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, nullcontext, suppress
+from contextvars import ContextVar
 from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
@@ -32,6 +33,19 @@ T = TypeVar("T")
 LEAVE_TIMEOUT = 10.0  # seconds
 LOCAL = "127.0.0.1"  # all ranks are on one node: they exchange too much in every block for a network between nodes
 WELL, REFUSES, FULL = range(3)  # votes, of which the highest counts
+
+_is_eager = ContextVar("is_eager", default=False)
+
+
+@contextmanager
+def without_compiling() -> Iterator[None]:
+    """Run compiled networks eagerly, here and on the ranks that this thread calls."""
+    before = _is_eager.set(True)
+    try:
+        with torch.compiler.set_stance("force_eager"):
+            yield
+    finally:
+        _is_eager.reset(before)
 
 
 @runtime_checkable
@@ -98,6 +112,7 @@ class Order:
     method: str
     arguments: bytes
     tensors: tuple[tuple[torch.Size, torch.dtype], ...]
+    is_eager: bool = False
 
 
 class RankWorker:
@@ -117,7 +132,8 @@ class RankWorker:
             tensors = [torch.empty(shape, dtype=dtype, device=self._device) for shape, dtype in order.tensors]
             _broadcast(tensors)
             arguments, options = _Unpickler(io.BytesIO(order.arguments), tensors).load()
-            getattr(self._made, order.method)(*arguments, **options)
+            with without_compiling() if order.is_eager else nullcontext():
+                getattr(self._made, order.method)(*arguments, **options)
 
         try:
             _together(work)
@@ -201,7 +217,8 @@ class RankGroup:
         pickler.dump((arguments, options))
         # Copies: a single number that was expanded counts as contiguous, and still has no view as bytes.
         tensors = [tensor.to(self._device, memory_format=torch.contiguous_format, copy=True) for tensor in pickler.tensors]
-        return Order(method, packed.getvalue(), tuple((tensor.shape, tensor.dtype) for tensor in tensors)), tensors
+        outlines = tuple((tensor.shape, tensor.dtype) for tensor in tensors)
+        return Order(method, packed.getvalue(), outlines, _is_eager.get()), tensors
 
     def _call_all(self, order: Order, tensors: list[Tensor], own: Callable[[], T]) -> T:
         def work() -> T:

@@ -93,10 +93,16 @@ class Card:
         if not self._away:
             return
         storages = find_weights(network, self._device).storages
-        for group in self._away:
-            if not storages.keys().isdisjoint(group.storages):
-                group.users |= {self._loading}
+        self._away = [part for group in self._away for part in self._split(group, storages)]
         self._make_room(self._loading)
+
+    def _split(self, group: _Away, held: Storages) -> list[_Away]:
+        """Divide a group into what the loading stage shares, and what can stay away."""
+        parts = defaultdict[Users, Storages](dict)
+        for storage, tensor in group.storages.items():
+            users = group.users | {self._loading} if storage in held else group.users
+            parts[users][storage] = tensor
+        return [_Away(users, part, self.copies.count_away(part)) for users, part in parts.items()]
 
     @property
     def is_shared(self) -> bool:

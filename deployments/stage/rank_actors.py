@@ -20,6 +20,7 @@ from aiprod_components.errors import ConfigError, UnavailableError
 from aiprod_components.stages.rank_group import Factory, Ranks, RankSetup, RankWorker
 from deployments.config.placement import ONE_NODE
 from deployments.stage.device import granted_device
+from deployments.start_progress import reporting_progress
 
 
 def ranks_here() -> Ranks | None:
@@ -37,7 +38,8 @@ class RankActor:
 
     def __init__(self, factory: bytes, setup: RankSetup) -> None:
         device = granted_device()  # before the factory's imports, which may use the GPU
-        self._following = RankWorker(pickle.loads(factory), setup, device=device)
+        with reporting_progress():
+            self._following = RankWorker(pickle.loads(factory), setup, device=device)
 
     def send(self, method: str, *arguments: Any) -> None:
         is_well = False

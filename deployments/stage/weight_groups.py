@@ -94,6 +94,10 @@ class HostCopies:
         for tensor in changed:
             self._copies.pop(tensor, None)
 
+    def count_away(self, storages: Storages) -> int:
+        """Return the bytes that emptied storages take when they return."""
+        return count_bytes(self._copies[tensor] for tensor in storages.values())
+
     def move_out(self, storages: Storages) -> None:
         """Empty the storages. When this raises, all of them are still on the device."""
         new = {storage: tensor for storage, tensor in storages.items() if not self._has_copy(tensor)}

@@ -15,6 +15,7 @@ from aiprod_components.architectures.hf.placement import place_transformer, prep
 from aiprod_components.architectures.hf.preview import ColourMap, load_colours
 from aiprod_components.architectures.ltx2.loading import load_transformer
 from aiprod_components.devices import CPU
+from aiprod_components.errors import CheckpointError
 from aiprod_components.models.lazy_tensors import open_lazily
 from testbed.models.tiny_diffusers import MODELS
 from testbed.models.tiny_ltx2 import make_lora
@@ -138,3 +139,12 @@ def test_lazy_tensors_are_split_and_joined_as_tables_of_names_do_it(tmp_path):
     assert torch.equal(swap(lazy).read(), swap(weight))
     with pytest.raises(RuntimeError):
         lazy += 1
+
+
+def test_a_file_that_is_replaced_during_a_load_is_refused(tmp_path):
+    for name in ("old", "new"):
+        save_file({"weight": torch.ones(3)}, tmp_path / name)
+    lazy = open_lazily(tmp_path / "old")["weight"]
+    (tmp_path / "new").replace(tmp_path / "old")
+    with pytest.raises(CheckpointError):
+        lazy.read()

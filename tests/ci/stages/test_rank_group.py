@@ -15,7 +15,7 @@ import torch.distributed as dist
 from torch import Tensor
 
 from aiprod_components.errors import InvalidRequestError, RankRefusalError, UnavailableError
-from aiprod_components.stages.rank_group import Factory, RankGroup, Ranks, RankSetup, agree
+from aiprod_components.stages.rank_group import Factory, RankGroup, Ranks, RankSetup, agree, without_compiling
 from tests.support.ltx2.rank_processes import CPU, RankProcess
 
 SOON = 30.0  # seconds, of a machine that does much else
@@ -43,6 +43,12 @@ class Adder:
         dist.all_reduce(total)
         self._fill(label, "after")
         return total, label
+
+    def count_compiling(self) -> int:
+        count = torch.compile(lambda zero: zero + int(torch.compiler.is_compiling()), backend="eager")(torch.zeros(1))
+        agree()
+        dist.all_reduce(count)
+        return int(count)
 
     def log_to(self, path) -> None:
         if self._rank:
@@ -172,3 +178,10 @@ def within(seconds: float, holds: Callable[[], bool]) -> bool:
             return True
         time.sleep(0.05)
     return False
+
+
+def test_no_rank_compiles_while_the_first_does_not() -> None:
+    with two(Adder) as (group, _):
+        with without_compiling():
+            assert group.call("count_compiling") == 0
+        assert group.call("count_compiling") == 2

@@ -2,12 +2,13 @@
 
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
 from aiprod_capacity.cards import CardKind
 from aiprod_capacity.fit import fit_together
-from aiprod_capacity.rehearsal import Rehearsal
+from aiprod_capacity.rehearsal import Rehearsal, StageNeeds
 from aiprod_components.architectures import make_family
 from aiprod_components.devices import CPU
 from aiprod_components.families import content
@@ -102,3 +103,16 @@ def test_fit_counts_equal_networks_once_and_loras_up_to_their_budgets():
     assert roomy.weights <= sum(weights.values()) - weights["vae_decoder"]
     assert (roomy.moves, roomy.loras, roomy.host_loras) == (False, pytest.approx(2000, rel=0.1), 3000)
     assert (full.moves, full.main_memory) == (True, full.weights + 3000)
+
+
+def test_fit_needs_no_video_decoder():
+    rehearsal = SimpleNamespace(stages={"denoiser": StageNeeds(weights=10**9, peak=10**11)})
+    assert fit_together(rehearsal, make_family("miniature"), CardKind("card", 24)).moves
+
+
+def test_the_distilled_lora_is_kept_outside_the_budget():
+    family = make_family("miniature", lora_host_bytes=0)
+    cache = lora_cache_of(family)
+    uses = [family.lora("distilled").use()]
+    cache.read_ahead(uses)
+    assert cache.unread_bytes(uses) == 0

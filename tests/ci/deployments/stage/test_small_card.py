@@ -75,6 +75,7 @@ def test_one_process_makes_the_same_videos_on_a_card_that_is_too_small_for_all_s
     [
         "equal_networks_load_once_and_do_not_move",
         "room_is_made_before_a_load_and_a_shared_network_comes_back_for_it",
+        "a_shared_network_comes_back_without_the_rest_of_its_stage",
         "a_cycle_copies_nothing_back_and_evicts_what_is_needed_last",
         "without_main_memory_no_copy_is_kept",
         "fused_weights_are_copied_back",

@@ -1,5 +1,7 @@
 """the placement group that a replica is in -> how many share its work; without one, it works alone"""
 
+import os
+import pickle
 from types import SimpleNamespace
 
 import pytest
@@ -8,6 +10,7 @@ import ray
 from aiprod_components.errors import ConfigError
 from deployments.stage import rank_actors
 from deployments.stage.rank_actors import ranks_here
+from deployments.start_progress import PROGRESS_FILE
 
 
 def place(monkeypatch, *, bundles, strategy):
@@ -40,3 +43,11 @@ def test_ranks_on_several_nodes_are_refused(monkeypatch):
     place(monkeypatch, bundles=2, strategy="PACK")
     with pytest.raises(ConfigError, match=r"placement_group_strategy is PACK, .* make it STRICT_PACK"):
         ranks_here()
+
+
+def test_a_further_rank_reports_its_start(tmp_path, monkeypatch):
+    os.utime(tmp_path, (0, 0))
+    monkeypatch.setenv(PROGRESS_FILE, str(tmp_path))
+    monkeypatch.setattr(rank_actors, "granted_device", lambda: "cpu")
+    rank_actors.RankActor(pickle.dumps(str), None)
+    assert tmp_path.stat().st_mtime

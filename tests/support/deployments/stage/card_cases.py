@@ -95,6 +95,22 @@ def room_is_made_before_a_load_and_a_shared_network_comes_back_for_it():
     assert process.loads == "ab" and first == third != second
 
 
+def a_shared_network_comes_back_without_the_rest_of_its_stage():
+    process = Process("", room=2)
+
+    def make(names):
+        return [process._make(name, budget=0) for name in names]
+
+    for place in ("ap", "bc", "dp"):
+        process.card.add(place, partial(process.stages.get, place))
+        process.stages[place] = process.card.load(place, partial(make, place))
+    assert process.loads == "apbcd"
+    for place, networks in process.stages.items():
+        for network in networks:
+            process.card.run(place, partial(_compute, network))
+        assert process.taken == 2
+
+
 def a_cycle_copies_nothing_back_and_evicts_what_is_needed_last():
     process = Process("abcd", room=3)
     first, *_ = [process.cycle() for _ in range(4)]
