@@ -103,7 +103,7 @@ def _mostly_honest(field: FieldDescriptor, *, ids: Sequence[str]) -> st.SearchSt
     """None is to leave it out."""
     if field.name == "ids":
         return st.lists(st.sampled_from(ids) | TEXTS, max_size=4)
-    if field.name == "request":
+    if field.name == "request" or field.full_name.endswith("UploadMediaRequest.size"):  # bytes, and no WxH
         return _field(field, ids=ids)
     honest = tuple(ids) if field.name in ("id", "video_id", "after") else HONEST.get(field.name, ())
     likely = {"prompt": "hhhhhhhhh-?", "id": "hhhhh-?", "video_id": "hhhhh-?"}.get(field.name, "hh------?" if honest else "-----?")
