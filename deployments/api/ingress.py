@@ -16,7 +16,8 @@ from aiprod_components.plan import split_place
 from aiprod_components.stages import stages_of
 from deployments import ray_internals
 from deployments.api.grpc.servicer import GrpcService, add_grpc_methods
-from deployments.api.http.app import ClusterStatus, health_of, make_app
+from deployments.api.http.app import make_app
+from deployments.api.http.server_routes import ClusterStatus, health_of
 from deployments.api.local_clients import check_exposure
 from deployments.api.metrics_page import page
 from deployments.config.families import load_families

@@ -7,8 +7,9 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from aiprod_components.architectures import make_family
-from deployments.api.http.app import ClusterStatus, make_app
+from deployments.api.http.app import make_app
 from deployments.api.http.documents import ALWAYS, MEANINGS, PROBLEM
+from deployments.api.http.server_routes import ClusterStatus
 from deployments.config.settings import ApiArgs
 from deployments.service.catalogue import UPLOAD_LIMITS
 from deployments.service.reading.request_reader import RequestReader

@@ -10,7 +10,8 @@ from fastapi import FastAPI
 from fastapi.testclient import TestClient
 
 from aiprod_components.architectures import make_family
-from deployments.api.http.app import ClusterStatus, health_of, make_app
+from deployments.api.http.app import make_app
+from deployments.api.http.server_routes import ClusterStatus, health_of
 from deployments.api.metrics_page import page
 from deployments.config.settings import ApiArgs
 from deployments.jobs.records import Claim, Job

@@ -1,7 +1,7 @@
 """The HTTP routes of files and batches, as OpenAI's API has them. Each calls one operation of the batch service."""
 
-from collections.abc import AsyncGenerator, Awaitable, Callable
-from typing import Annotated, Any, Literal
+from collections.abc import AsyncGenerator
+from typing import Annotated, Literal
 
 from fastapi import Header, Path, Query, Request
 from fastapi.responses import JSONResponse, Response, StreamingResponse
@@ -12,9 +12,10 @@ from starlette.formparsers import MultiPartException, MultiPartParser
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.media.video_probe import MAX_BYTES
 from deployments.api.http.bodies import read_body, time_limited
-from deployments.api.http.documents import OF_BODIES, answers, ref, takes
+from deployments.api.http.documents import BINARY, JSON, OF_BODIES, answers, ref, takes
+from deployments.api.http.routing import Authorized, Route
 from deployments.jobs.files import MOST_FILES
-from deployments.service.auth import READ, WRITE, Caller
+from deployments.service.auth import READ, WRITE
 from deployments.service.batch_input import MOST_BYTES, MOST_LINES
 from deployments.service.batches import BYTES, JSON_LINES, BatchService
 from deployments.service.idempotency import LONGEST_KEY
@@ -24,7 +25,7 @@ from deployments.service.temporary_space import temporary_space
 from deployments.service.upload_room import CountBytes
 from deployments.storage.file_names import describe_name
 
-JSON, FORM = "application/json", "multipart/form-data"
+FORM = "multipart/form-data"
 FORM_BYTES = 10_000  # beside the file
 
 FileId = Annotated[str, Path(description="The file's id.")]
@@ -34,28 +35,37 @@ Key = Annotated[str | None, Header(min_length=1, max_length=LONGEST_KEY, descrip
 
 
 class BatchRoutes:
-    """One method for each route. `caller` checks that a request has a scope."""
+    """One method for each route."""
 
-    def __init__(self, service: BatchService, caller: Callable[[Request, str], Awaitable[Caller]]) -> None:
-        self._service, self._caller = service, caller
+    def __init__(self, service: BatchService) -> None:
+        self._service = service
 
-    def add_by(self, add: Callable[..., None]) -> None:
-        form: dict[str, Any] = {"required": True, "content": {FORM: {"schema": ref("FileForm")}}}
-        add("POST", "/v1/files", self.create_file, answers({JSON: ref("File")}, *OF_BODIES, 507), requestBody=form)
-        add("GET", "/v1/files", self.list_files, answers({JSON: ref("FilePage")}, 400, 404))
-        add("GET", "/v1/files/{file_id}", self.get_file, answers({JSON: ref("File")}, 404))
-        add("DELETE", "/v1/files/{file_id}", self.delete_file, answers({JSON: ref("DeletedFile")}, 404, 409))
-        contents = {kind: {"type": "string", "format": "binary"} for kind in (JSON_LINES, BYTES)}
-        add("GET", "/v1/files/{file_id}/content", self.download_file, answers(contents, 404))
-        add("POST", "/v1/batches", self.create_batch, answers({JSON: ref("Batch")}, *OF_BODIES, 404, 422, 507), **takes("BatchFields"))
-        add("GET", "/v1/batches", self.list_batches, answers({JSON: ref("BatchPage")}, 400, 404))
-        add("GET", "/v1/batches/{batch_id}", self.get_batch, answers({JSON: ref("Batch")}, 404))
-        add("POST", "/v1/batches/{batch_id}/cancel", self.cancel_batch, answers({JSON: ref("Batch")}, 404, 409))
-        add("GET", "/v1/batches/{batch_id}/results", self.list_batch_results, answers({JSON: ref("BatchResults")}, 400, 404))
+    def routes(self) -> list[Route]:
+        file = {JSON: ref("File")}
+        batch = {JSON: ref("Batch")}
+        form = {"requestBody": {"required": True, "content": {FORM: {"schema": ref("FileForm")}}}}
+        files = answers({JSON: ref("FilePage")}, 404)
+        deleted = answers({JSON: ref("DeletedFile")}, 404, 409)
+        content = answers(dict.fromkeys((JSON_LINES, BYTES), BINARY), 404)
+        created = answers(batch, *OF_BODIES, 404, 422, 507)
+        batches = answers({JSON: ref("BatchPage")}, 404)
+        cancelled = answers(batch, 404, 409)
+        results = answers({JSON: ref("BatchResults")}, 404)
+        return [
+            Route("POST", "/v1/files", self.create_file, WRITE, answers(file, *OF_BODIES, 507), form),
+            Route("GET", "/v1/files", self.list_files, READ, files),
+            Route("GET", "/v1/files/{file_id}", self.get_file, READ, answers(file, 404)),
+            Route("DELETE", "/v1/files/{file_id}", self.delete_file, WRITE, deleted),
+            Route("GET", "/v1/files/{file_id}/content", self.download_file, READ, content),
+            Route("POST", "/v1/batches", self.create_batch, WRITE, created, takes("BatchFields")),
+            Route("GET", "/v1/batches", self.list_batches, READ, batches),
+            Route("GET", "/v1/batches/{batch_id}", self.get_batch, READ, answers(batch, 404)),
+            Route("POST", "/v1/batches/{batch_id}/cancel", self.cancel_batch, WRITE, cancelled),
+            Route("GET", "/v1/batches/{batch_id}/results", self.list_batch_results, READ, results),
+        ]
 
-    async def create_file(self, request: Request) -> Response:
+    async def create_file(self, request: Request, caller: Authorized) -> Response:
         """Upload a medium, or the requests of a batch: at most 50,000 JSON lines and 200 MB, stored in UTF-8 with Unix line ends."""
-        caller = await self._caller(request, WRITE)
         with self._service.reserve_upload(caller) as count:
             form = await _read_form(request, count)
             try:
@@ -71,61 +81,59 @@ class BatchRoutes:
 
     async def list_files(
         self,
-        request: Request,
+        caller: Authorized,
         after: After = None,
         limit: Annotated[int, Query(ge=1, le=MOST_FILES, description="Files per page.")] = MOST_FILES,
         order: Annotated[Literal["asc", "desc"], Query(description="Sort order, by creation time.")] = "desc",
         purpose: Annotated[str | None, Query(description="Return only those of this purpose.")] = None,
     ) -> Response:
         """List your files, one page at a time."""
-        caller = await self._caller(request, READ)
         return JSONResponse(await self._service.list_files(caller=caller, after=after, limit=limit, order=order, purpose=purpose))
 
-    async def get_file(self, request: Request, file_id: FileId) -> Response:
+    async def get_file(self, caller: Authorized, file_id: FileId) -> Response:
         """Get a file's name, size and times."""
-        return JSONResponse(await self._service.get_file(file_id, caller=await self._caller(request, READ)))
+        return JSONResponse(await self._service.get_file(file_id, caller=caller))
 
-    async def delete_file(self, request: Request, file_id: FileId) -> Response:
+    async def delete_file(self, caller: Authorized, file_id: FileId) -> Response:
         """Delete a file, unless a batch is reading it."""
-        return JSONResponse(await self._service.delete_file(file_id, caller=await self._caller(request, WRITE)))
+        return JSONResponse(await self._service.delete_file(file_id, caller=caller))
 
-    async def download_file(self, request: Request, file_id: FileId) -> Response:
+    async def download_file(self, request: Request, caller: Authorized, file_id: FileId) -> Response:
         """Download a file."""
-        content = await self._service.content(file_id, caller=await self._caller(request, READ))
+        content = await self._service.content(file_id, caller=caller)
         headers = {"content-length": str(content.size), "content-disposition": describe_name(content.name)}
         body = content.read(0, 0 if request.method == "HEAD" else content.size)
         return StreamingResponse(body, media_type=content.media_type, headers=headers)
 
-    async def create_batch(self, request: Request, idempotency_key: Key = None) -> Response:
+    async def create_batch(self, request: Request, caller: Authorized, idempotency_key: Key = None) -> Response:
         """Create a batch, which makes a video for each line of a file while replicas have nothing else to do."""
-        caller = await self._caller(request, WRITE)
         return JSONResponse(await self._service.create((await read_body(request)).fields, caller=caller, idempotency_key=idempotency_key))
 
     async def list_batches(
         self,
-        request: Request,
+        caller: Authorized,
         after: After = None,
         limit: Annotated[int, Query(ge=1, le=MOST_LISTED, description="Per page.")] = USUAL_LIMIT,
     ) -> Response:
         """List your batches, the newest first."""
-        return JSONResponse(await self._service.list(caller=await self._caller(request, READ), after=after, limit=limit))
+        return JSONResponse(await self._service.list(caller=caller, after=after, limit=limit))
 
-    async def get_batch(self, request: Request, batch_id: BatchId) -> Response:
+    async def get_batch(self, caller: Authorized, batch_id: BatchId) -> Response:
         """Get a batch's status and progress."""
-        return JSONResponse(await self._service.get(batch_id, caller=await self._caller(request, READ)))
+        return JSONResponse(await self._service.get(batch_id, caller=caller))
 
-    async def cancel_batch(self, request: Request, batch_id: BatchId) -> Response:
+    async def cancel_batch(self, caller: Authorized, batch_id: BatchId) -> Response:
         """Cancel a batch. It is `cancelling` until its files are written; finished videos stay."""
-        return JSONResponse(await self._service.cancel(batch_id, caller=await self._caller(request, WRITE)))
+        return JSONResponse(await self._service.cancel(batch_id, caller=caller))
 
     async def list_batch_results(
         self,
-        request: Request,
+        caller: Authorized,
         batch_id: BatchId,
         after: Annotated[int, Query(ge=0, le=MOST_LINES, description="How many results you have already.")] = 0,
     ) -> Response:
         """Get the next 100 results of a batch that runs. Once it has ended, this is empty, and its files have all. Not in OpenAI's API."""
-        return JSONResponse(await self._service.results(batch_id, caller=await self._caller(request, READ), after=after))
+        return JSONResponse(await self._service.results(batch_id, caller=caller, after=after))
 
 
 async def _read_form(request: Request, count: CountBytes) -> FormData:

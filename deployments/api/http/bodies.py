@@ -10,12 +10,19 @@ from starlette.requests import Request
 from starlette.types import Message, Receive
 
 from aiprod_components.errors import InvalidRequestError
+from deployments.service.auth import Caller
 from deployments.service.reading.body import MAX_BYTES, MAX_WITH_FILES, Body, parse_form, parse_json
 from deployments.service.temporary_space import temporary_space
-from deployments.service.upload_room import SILENT_SECONDS, CountBytes
+from deployments.service.upload_room import SILENT_SECONDS, CountBytes, UploadRoom
 
 PARSED_AT_ONCE = 100_000  # bytes; larger bodies are parsed in a thread, so that other requests need not wait
 FILE_KINDS = (b"image/", b"video/", b"audio/", b"application/octet-stream")
+
+
+async def receive_body(request: Request, room: UploadRoom, caller: Caller, *, may_be_empty: bool = False) -> Body:
+    """Read a body that may have large files. Once it is whole, the service counts it."""
+    with room.hold(caller.tenant) as count:
+        return await read_body(request, may_be_empty=may_be_empty, count=count)
 
 
 async def read_body(request: Request, *, may_be_empty: bool = False, count: CountBytes | None = None) -> Body:

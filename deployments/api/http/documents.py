@@ -9,6 +9,7 @@ from pydantic import BaseModel, Field, TypeAdapter
 from typing_extensions import TypedDict
 
 from aiprod_components.pipelines.video_request import MAX_SEED
+from aiprod_components.values import SOUND_TYPES
 from deployments.jobs.analytics import Analytics
 from deployments.service.answers import DeletedVideo, Video
 from deployments.service.batch_documents import Batch, BatchFields, BatchResults, DeletedFile, File, FileForm
@@ -19,8 +20,13 @@ from deployments.service.reading.derived_requests import ExtensionFields, Finish
 from deployments.service.reading.request_reader import RequestReader
 from deployments.service.reading.uploads import URL_KEYS
 
+JSON = "application/json"
 PROBLEM = "application/problem+json"
 REF = "#/components/schemas/"
+TEXT = {"type": "string", "minLength": 1}
+BINARY = {"type": "string", "format": "binary"}
+FILE_TYPES = ("video/mp4", "image/png", "image/webp", "image/jpeg", *SOUND_TYPES.values())
+FILES = dict.fromkeys(FILE_TYPES, BINARY)
 
 
 class VideoIds(BaseModel, extra="forbid"):
@@ -71,6 +77,21 @@ class Images(TypedDict):
     data: list[Image]
 
 
+class Liveness(TypedDict):
+    """Confirms that the process runs."""
+
+    status: Literal["alive"]
+
+
+class Readiness(TypedDict):
+    """Says whether the server can make videos."""
+
+    status: Literal["ready", "starting"]
+    applications: Annotated[dict[str, str], Field(description="Ray Serve's status of each.")]
+    unplaced: NotRequired[Annotated[dict[str, str], Field(description="Why no node can host a stage.")]]
+    warning: NotRequired[str]
+
+
 ANALYTICS = TypeAdapter(Analytics)
 # The types of bodies and answers, by their names in the document. Nested types have their own.
 SCHEMAS: Mapping[str, Any] = {
@@ -88,6 +109,8 @@ SCHEMAS: Mapping[str, Any] = {
     "BatchFields": BatchFields,
     "BatchPage": Page[Batch],
     "BatchResults": BatchResults,
+    "Liveness": Liveness,
+    "Readiness": Readiness,
     "Problem": ProblemDocument,
 }
 MEANINGS = {
@@ -106,8 +129,9 @@ MEANINGS = {
     503: "A part of the server is unavailable. Retry after the time in `retry-after`.",
     507: "The server's disk is nearly full, so it takes no new work. Deleting videos or files makes room.",
 }
-ALWAYS = (401, 403, 429, 500, 503)
-OF_BODIES = (400, 408, 413, 415)  # what any request with a body may be answered
+ALWAYS = (400, 401, 403, 429, 500, 503)
+OF_BODIES = (408, 413, 415)  # what any request with a body may be answered
+REFUSED = (*OF_BODIES, 404, 409, 422, 507)  # what a request that creates a job may be answered
 TAGS = {
     "/v1/videos": "Videos",
     "/v1/plans": "Videos",
@@ -191,7 +215,6 @@ def _request_schemas(reader: RequestReader) -> dict[str, Any]:
     return _at_components(schemas)
 
 
-TEXT, BINARY = {"type": "string", "minLength": 1}, {"type": "string", "format": "binary"}
 VIDEO_ID = {
     "type": "object",
     "properties": {"id": {"type": "string", "description": "The id of a finished video."}},

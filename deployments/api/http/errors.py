@@ -17,7 +17,8 @@ from starlette.routing import Match
 
 from aiprod_components import errors
 from deployments.api.failed_requests import report_error
-from deployments.service.problems import Problem
+from deployments.jobs.records import Job
+from deployments.service.problems import Problem, problem_of_job
 
 CODES = {
     404: "not_found",
@@ -38,6 +39,11 @@ def respond(problem: Problem, *, headers: Mapping[str, str] | None = None) -> JS
     if not problem.should_retry:  # else OpenAI's client retries 408, 409, 429 and 5xx
         headers["x-should-retry"] = "false"
     return JSONResponse(problem.document(), problem.status, headers, media_type="application/problem+json")
+
+
+def respond_to_job(job: Job) -> JSONResponse:
+    """Make the answer for a client that has waited for a job which failed or was cancelled."""
+    return respond(problem_of_job(job), headers={"x-aiprod-video-id": job.id})
 
 
 def install(api: FastAPI) -> None:

@@ -1,0 +1,98 @@
+"""The routes that send a job's files, its stream and its events."""
+
+from typing import Annotated, Literal
+
+from fastapi import Header, Query, Request
+from fastapi.responses import RedirectResponse, Response, StreamingResponse
+
+from deployments.api.http.documents import FILES, answers
+from deployments.api.http.downloads import cache_headers, file_response
+from deployments.api.http.etags import is_known
+from deployments.api.http.routing import Authorized, Route, VideoId
+from deployments.api.http.streams import StreamResponse, event_stream
+from deployments.service.auth import READ
+from deployments.service.videos import VideoService
+
+EVENTS = "text/event-stream"
+EVENT = {
+    "type": "object",
+    "description": "A server-sent event. `video` carries a Video as JSON, `preview` an object with a data URL: {image: …}.",
+    "properties": {"event": {"enum": ["video", "preview"]}, "data": {"type": "string", "contentMediaType": "application/json"}},
+    "required": ["event", "data"],
+}
+
+
+class ContentRoutes:
+    """One method for each route."""
+
+    def __init__(self, service: VideoService) -> None:
+        self._service = service
+
+    def routes(self) -> list[Route]:
+        whole = answers(FILES, 404, 409, 416)
+        content = {
+            **whole,
+            206: {**whole[200], "description": "The requested range."},
+            302: {"description": "Redirect to the file in the artifact bucket."},
+            304: {"description": "Not modified: the client's copy (`if-none-match`) is current."},
+        }
+        events = answers({EVENTS: EVENT}, 404)
+        return [
+            Route("GET", "/v1/videos/{video_id}/content", self.download_video, READ, content),
+            Route("GET", "/v1/videos/{video_id}/stream", self.stream_video, READ, whole),
+            Route("GET", "/v1/videos/{video_id}/events", self.watch_video, READ, events),
+        ]
+
+    async def download_video(
+        self,
+        request: Request,
+        caller: Authorized,
+        video_id: VideoId,
+        variant: Annotated[Literal["video", "thumbnail", "spritesheet", "preview"], Query(description="Which file to return.")] = "video",
+        wanted: Annotated[str | None, Header(alias="range", description="A single byte range: `bytes=FIRST-LAST`.")] = None,
+        if_range: Annotated[
+            str | None, Header(description="Apply `range` only if the ETag still matches; else return the whole file.")
+        ] = None,
+        if_none_match: Annotated[str | None, Header(description="ETags of your copies, or `*`: answers 304 if one is current.")] = None,
+    ) -> Response:
+        """Download the finished video, its thumbnail or spritesheet, or the latest preview."""
+        content = await self._service.content(video_id, caller=caller, variant=variant)
+        tag = f'"{content.etag}"'
+        if is_known(tag, if_none_match=if_none_match):
+            return Response(status_code=304, headers=cache_headers(tag))
+        if request.method == "HEAD":  # answered here for a bucket's files too, whose links are signed for GET
+            return file_response(content, None, tag=tag, is_head=True)
+        if content.link:
+            return RedirectResponse(content.link, 302)
+        return file_response(content, wanted if if_range in (None, tag) else None, tag=tag)
+
+    async def stream_video(
+        self,
+        request: Request,
+        caller: Authorized,
+        video_id: VideoId,
+        offset: Annotated[int, Query(ge=0, description="The first byte to send. At the stream's end the answer is empty.")] = 0,
+        length: Annotated[int | None, Query(ge=1, description="Bytes to send at most.")] = None,
+    ) -> Response:
+        """Play a video while it is made: a fragmented mp4, from its first finished chunk on. The answer begins with the first byte.
+
+        Of a video without `stream`, or in one chunk, this is the finished file. If the job fails, the connection is broken off.
+        The same happens if the video's beginning had to be made anew (`stream_broken`). Asking again then answers 409.
+        """
+        pieces = self._service.stream(video_id, caller=caller, offset=offset, length=1 if request.method == "HEAD" else length)
+        return StreamResponse(await anext(pieces), pieces)
+
+    async def watch_video(
+        self,
+        request: Request,
+        caller: Authorized,
+        video_id: VideoId,
+        previews: Annotated[bool, Query(description="Send previews too. They are made only for videos whose client asks for them.")] = True,
+    ) -> Response:
+        """Stream a video job's status and previews as server-sent events until it ends."""
+        events = self._service.watch(video_id, caller=caller, previews=previews)
+        first = await anext(events)  # an unknown video is a 404, not a stream
+        if request.method == "HEAD":
+            await events.aclose()
+        stream = () if request.method == "HEAD" else event_stream(first, events)
+        return StreamingResponse(stream, media_type=EVENTS, headers={"cache-control": "no-store", "x-accel-buffering": "no"})

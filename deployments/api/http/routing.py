@@ -1,0 +1,95 @@
+"""Declare a route with its scope, answers and body, and add it to the application.
+
+Before a route's function runs, its caller is authorized and unknown query parameters are refused.
+"""
+
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass, field
+from functools import cache
+from typing import Annotated, Any
+
+from fastapi import Depends, FastAPI, Header, Path, Request
+from fastapi.openapi.utils import get_openapi
+from fastapi.responses import Response
+
+from aiprod_components.errors import InvalidRequestError, shown
+from deployments.api.http.access import Access
+from deployments.api.http.documents import tag_of
+from deployments.service.auth import Caller
+from deployments.service.idempotency import LONGEST_KEY
+
+
+@dataclass(frozen=True)
+class Route:
+    """A route. The signature of `act` declares its parameters, and the docstring describes it.
+
+    `scope` is what a key needs; None opens the route to everyone.
+    `responses` come from `documents.answers`. `extra` is added to its OpenAPI operation: mostly a
+    body, from `documents.takes`.
+    """
+
+    method: str
+    path: str
+    act: Callable[..., Awaitable[Response]]
+    scope: str | None
+    responses: dict[int | str, dict[str, Any]]
+    extra: Mapping[str, Any] = field(default_factory=dict[str, Any])
+
+
+async def _authorized(request: Request) -> Caller:
+    return request.state.caller
+
+
+Authorized = Annotated[Caller, Depends(_authorized)]
+VideoId = Annotated[str, Path(description="The video's id.")]
+IdempotencyKey = Annotated[
+    str | None,
+    Header(min_length=1, max_length=LONGEST_KEY, description="Makes a retry safe: the same key and body return the same video."),
+]
+
+
+def add_route(app: FastAPI, route: Route, access: Access) -> None:
+    """Add a route, and HEAD beside a GET. OpenAPI shows its scope as `x-scope`."""
+
+    @cache
+    def query_names() -> list[str]:
+        (path,) = get_openapi(title=app.title, version=app.version, routes=[added])["paths"].values()
+        parameters = path[route.method.lower()].get("parameters", ())
+        return [each["name"] for each in parameters if each["in"] == "query"]
+
+    async def admit(request: Request) -> None:
+        if route.scope is None:
+            return
+        request.state.caller = await access.authorize(request, route.scope)
+        if request.query_params:
+            _check_query(request, known=query_names())
+
+    extra = dict(route.extra)
+    if route.scope is not None:
+        extra["x-scope"] = route.scope
+        if access.needs_keys:
+            extra.setdefault("security", [{"key": []}])
+    shared: dict[str, Any] = {"response_class": Response, "dependencies": [Depends(admit)]}
+    app.add_api_route(
+        route.path,
+        route.act,
+        methods=[route.method],
+        status_code=200 if 200 in route.responses else 404,
+        responses=route.responses,
+        operation_id=route.act.__name__,
+        tags=[tag_of(route.path)],
+        openapi_extra=extra,
+        **shared,
+    )
+    added = app.routes[-1]
+    if route.method == "GET":
+        # The server sends no body to HEAD, so the two differ only where a body costs something.
+        app.add_api_route(route.path, route.act, methods=["HEAD"], include_in_schema=False, **shared)
+
+
+def _check_query(request: Request, *, known: list[str]) -> None:
+    for name in request.query_params:
+        if name not in known:
+            way_out = f"it takes {', '.join(known)}" if known else "it takes none"
+            message = f"{shown(name)} is not a query parameter of this route; {way_out}"
+            raise InvalidRequestError(message, field=name[:60])

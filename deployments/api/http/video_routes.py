@@ -1,0 +1,181 @@
+"""The routes that create, show and delete video jobs, as OpenAI's video API has them."""
+
+import time
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Annotated, Literal
+
+from fastapi import Path, Query, Request
+from fastapi.responses import JSONResponse, Response, StreamingResponse
+
+from deployments.api.http import errors
+from deployments.api.http.bodies import read_body, read_ids, receive_body
+from deployments.api.http.documents import FILES, JSON, OF_BODIES, REFUSED, answers, ref, takes
+from deployments.api.http.poll_hint import poll_after
+from deployments.api.http.routing import Authorized, IdempotencyKey, Route, VideoId
+from deployments.api.http.video_headers import FILE_HEADERS, video_headers
+from deployments.jobs.records import COMPLETED
+from deployments.service.answers import Status, Video, video_object
+from deployments.service.auth import READ, WRITE, Caller
+from deployments.service.pages import MOST_LISTED, USUAL_LIMIT
+from deployments.service.problems import Problem
+from deployments.service.videos import Created, VideoService
+from deployments.service.waiting import created_for_waiting
+from deployments.storage.file_names import describe_name
+
+MOST_WAIT = 300.0  # seconds that a GET may wait
+NO_CHARACTERS = Problem(404, "characters are not supported; describe them in the prompt, or use a LoRA", code="not_supported")
+
+
+class VideoRoutes:
+    """One method for each route. Fixed paths come before those with an id in the same place."""
+
+    def __init__(self, service: VideoService) -> None:
+        self._service = service
+
+    def routes(self) -> list[Route]:
+        video = {JSON: ref("Video")}
+        created = answers(video, *REFUSED)
+        made = answers(FILES, *REFUSED, headers=FILE_HEADERS)
+        page = answers({JSON: ref("VideoPage")}, 404)
+        ended = answers({JSON: ref("EndedVideos")}, *OF_BODIES)
+        deleted = answers({JSON: ref("DeletedVideo")}, 404)
+        planned = answers({JSON: {"type": "object"}}, *OF_BODIES, 404)
+        absent = {status: answer for status, answer in answers({}, 404).items() if status != 200}
+        request = takes("VideoRequest", "VideoForm")
+        edit = takes("EditRequest", "EditForm")
+        extension = takes("ExtensionRequest", "ExtensionRequest")
+        remix = takes("RemixFields", "RemixFields")
+        finish = takes("FinishFields", required=False)
+        one = "/v1/videos/{video_id}"
+        return [
+            Route("POST", "/v1/videos", self.create_video, WRITE, created, request),
+            Route("GET", "/v1/videos", self.list_videos, READ, page),
+            Route("POST", "/v1/videos/sync", self.generate_video, WRITE, made, request),
+            Route("POST", "/v1/videos/edits", self.edit_video, WRITE, created, edit),
+            Route("POST", "/v1/videos/extensions", self.extend_video, WRITE, created, extension),
+            Route("POST", "/v1/videos/wait", self.wait_for_videos, READ, ended, takes("VideoIds")),
+            Route("POST", "/v1/videos/characters", self.create_character, READ, absent),
+            Route("GET", "/v1/videos/characters/{character_id}", self.get_character, READ, absent),
+            Route("GET", one, self.get_video, READ, answers(video, 404)),
+            Route("DELETE", one, self.delete_video, WRITE, deleted),
+            Route("POST", f"{one}/cancel", self.cancel_video, WRITE, answers(video, 404, 409)),
+            Route("POST", f"{one}/remix", self.remix_video, WRITE, created, remix),
+            Route("POST", f"{one}/finish", self.finish_video, WRITE, created, finish),
+            Route("POST", "/v1/plans", self.plan_video, READ, planned, request),
+        ]
+
+    async def create_video(self, request: Request, caller: Authorized, idempotency_key: IdempotencyKey = None) -> Response:
+        """Create a video job. Returns at once; poll or stream its status."""
+        return await self._create(self._service.create, request, caller, idempotency_key)
+
+    async def remix_video(
+        self, request: Request, caller: Authorized, video_id: VideoId, idempotency_key: IdempotencyKey = None
+    ) -> Response:
+        """Create a video with the seed and settings of another one and a new prompt."""
+        return await self._create(partial(self._service.remix, video_id), request, caller, idempotency_key)
+
+    async def finish_video(
+        self, request: Request, caller: Authorized, video_id: VideoId, idempotency_key: IdempotencyKey = None
+    ) -> Response:
+        """Create the video of a completed draft. It goes on where that stopped, and has the frames of the same request made at once."""
+        return await self._create(partial(self._service.finish, video_id), request, caller, idempotency_key, may_be_empty=True)
+
+    async def edit_video(self, request: Request, caller: Authorized, idempotency_key: IdempotencyKey = None) -> Response:
+        """Create a video that follows the motion and outlines of a finished or uploaded video."""
+        return await self._create(self._service.edit, request, caller, idempotency_key)
+
+    async def extend_video(self, request: Request, caller: Authorized, idempotency_key: IdempotencyKey = None) -> Response:
+        """Create a longer video that begins with a finished one and continues it."""
+        return await self._create(self._service.extend, request, caller, idempotency_key)
+
+    async def generate_video(self, request: Request, caller: Authorized, idempotency_key: IdempotencyKey = None) -> Response:
+        """Create a video, wait for it and return the file.
+
+        Disconnecting cancels the job, unless the request has an idempotency key: then the job goes on, and a retry gets its video.
+        Proxies end requests that are silent for long, often after a minute: create longer videos by `POST /v1/videos`.
+        """
+        started = time.perf_counter()
+        body = await receive_body(request, self._service.upload_room, caller)
+        async with created_for_waiting(self._service, body, caller=caller, idempotency_key=idempotency_key) as created:
+            del body  # its files are stored
+            job = await self._service.ended(created.video["id"], caller=caller)
+            if job.status != COMPLETED:
+                return errors.respond_to_job(job)
+            content = await self._service.content_of(job)
+        headers = {
+            **video_headers(video_object(job, position=None), seconds=time.perf_counter() - started),
+            "content-length": str(content.size),
+            "content-disposition": describe_name(content.name),
+        }
+        return StreamingResponse(content.read(0, content.size), media_type=content.media_type, headers=headers)
+
+    async def list_videos(
+        self,
+        caller: Authorized,
+        after: Annotated[str | None, Query(description="Return the videos after this id: the previous page's `last_id`.")] = None,
+        limit: Annotated[int, Query(ge=1, le=MOST_LISTED, description="Videos per page.")] = USUAL_LIMIT,
+        order: Annotated[Literal["asc", "desc"], Query(description="Sort order, by creation time.")] = "desc",
+        status: Annotated[Status | None, Query(description="Return only videos with this status.")] = None,
+    ) -> Response:
+        """List your videos, one page at a time."""
+        return JSONResponse(await self._service.list(caller=caller, after=after, limit=limit, order=order, status=status))
+
+    async def get_video(
+        self,
+        caller: Authorized,
+        video_id: VideoId,
+        wait: Annotated[float, Query(ge=0, le=MOST_WAIT, description="Answer when the job has ended, or after so many seconds.")] = 0,
+    ) -> Response:
+        """Get a video job's status. Failed jobs answer 200 with `error` set.
+
+        The header `openai-poll-after-ms` says when to ask again: after a tenth of the expected wait, from 0.5 to 30 s.
+        """
+        video = await self._service.get(video_id, caller=caller, wait=wait)
+        return JSONResponse(video, headers=_poll_hint(video))
+
+    async def wait_for_videos(
+        self,
+        request: Request,
+        caller: Authorized,
+        wait: Annotated[float, Query(ge=0, le=MOST_WAIT, description="Answer when a job has ended, or after so many seconds.")] = 0,
+    ) -> Response:
+        """Get those of many video jobs that have ended. Ask again with the other ids, and with new ones."""
+        ids = read_ids(await read_body(request))
+        with self._service.follow(caller) as followed:
+            followed.add(ids)
+            return JSONResponse(await followed.wait(wait))
+
+    async def delete_video(self, caller: Authorized, video_id: VideoId) -> Response:
+        """Delete a video and its files. A running job is cancelled first."""
+        return JSONResponse(await self._service.delete(video_id, caller=caller))
+
+    async def cancel_video(self, caller: Authorized, video_id: VideoId) -> Response:
+        """Cancel a video job. Returns once its computation has stopped."""
+        return JSONResponse(await self._service.cancel(video_id, caller=caller))
+
+    async def create_character(self) -> Response:
+        """Not supported: this server has no characters."""
+        return errors.respond(NO_CHARACTERS)
+
+    async def get_character(self, character_id: Annotated[str, Path(description="The character's id.")]) -> Response:
+        """Not supported: this server has no characters."""
+        return errors.respond(NO_CHARACTERS)
+
+    async def plan_video(self, request: Request, caller: Authorized) -> Response:
+        """Plan a request without running it: its steps, their work, the seed, and the size and exact length of the video."""
+        return JSONResponse(
+            await self._service.describe_plan(await receive_body(request, self._service.upload_room, caller), caller=caller)
+        )
+
+    async def _create(
+        self, operation: Callable[..., Awaitable[Created]], request: Request, caller: Caller, key: str | None, *, may_be_empty: bool = False
+    ) -> Response:
+        body = await receive_body(request, self._service.upload_room, caller, may_be_empty=may_be_empty)
+        created = await operation(body, caller=caller, idempotency_key=key)
+        headers = _poll_hint(created.video) | ({"idempotent-replayed": "true"} if created.replayed else {})
+        return JSONResponse(created.video, headers=headers)
+
+
+def _poll_hint(video: Video) -> dict[str, str]:
+    return {"openai-poll-after-ms": str(round(1000 * poll_after(video, now=time.time())))}
