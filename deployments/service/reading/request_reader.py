@@ -77,6 +77,7 @@ class JobFields(BaseModel):
         default="", max_length=2000, description="URL to notify when the video is completed, failed or cancelled."
     )
     stream: bool = Field(default=False, description="Let a long video be played while it is made, at GET /v1/videos/{id}/stream.")
+    user: str = Field(default="", max_length=256, description="Your end user, for usage reports.")
 
 
 class VideoFields(JobFields):
@@ -103,6 +104,7 @@ class PlannedRequest:
     stream: bool = False
     finishes: tuple[str, Plan] | None = None
     extends: str | None = None  # the id of the video that it begins with
+    user: str | None = None
 
 
 @listing_loras_once()
@@ -118,7 +120,16 @@ def plan_request(
     if (warn := family.architecture.warnings) is not None:
         said += warn.load()(family, request, plan)
     plan = with_parts(plan) if options.stream else plan
-    return PlannedRequest(family, request, plan, options.priority, options.webhook_url or None, tuple(said), options.stream)
+    return PlannedRequest(
+        family,
+        request,
+        plan,
+        priority=options.priority,
+        webhook_url=options.webhook_url or None,
+        warnings=tuple(said),
+        stream=options.stream,
+        user=options.user or None,
+    )
 
 
 Change = tuple[str, str, str]  # a field, what was asked for, and the nearest that the family can make
