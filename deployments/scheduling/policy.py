@@ -44,7 +44,7 @@ def choose(
         changes_family = after.round.family != history.round.family
     else:
         calls = rank(calls, after, now=now)
-        after = replace(after, round=Round(_family_of(calls[0])))
+        after = replace(after, round=Round(family_of(calls[0].place)))
         changes_family = False
     first, *others = calls
     if device.is_shared and _lingers(first, history.last, device, changes_family=changes_family, now=now):
@@ -129,7 +129,7 @@ def _choose_in_round(
     if not any(_is_in_round(call, history, device) for call in calls):
         by_age = sorted(calls, key=lambda call: call.since - call.standing.head_start)
         opener = _sort_by_account(by_age, history)[0]
-        history = replace(history, round=Round(_family_of(opener), frozenset({opener.job})))
+        history = replace(history, round=Round(family_of(opener.place), frozenset({opener.job})))
     calls = [call for call in calls if _is_in_round(call, history, device)]
     calls = _prefer_loaded(calls, history, device, now=now)
     ranked = rank(calls, history, now=now)
@@ -146,7 +146,7 @@ def _drop_outranked(calls: list[W], *, now: float) -> list[W]:
 
 def _is_in_round(call: Waiting, history: History, device: Device) -> bool:
     """Return whether a call's job belongs to the round, or may join it."""
-    if _family_of(call) != history.round.family:
+    if family_of(call.place) != history.round.family:
         return False
     has_room = len(history.round.jobs) < device.jobs_per_round
     is_ahead = _lead_of(call, history) * call.standing.weight > _patience(device)
@@ -212,5 +212,6 @@ def _account_of(call: Waiting) -> Account:
     return call.standing.job_class, call.standing.tenant
 
 
-def _family_of(call: Waiting) -> str:
-    return call.place.rpartition(".")[0]
+def family_of(place: str) -> str:
+    """Return the family of a place, which is FAMILY.STAGE."""
+    return place.rpartition(".")[0]

@@ -2,6 +2,7 @@
 
 from collections.abc import Container, Mapping
 
+from deployments.scheduling.policy import family_of
 from deployments.stage.weight_groups import Users
 
 
@@ -42,7 +43,3 @@ class EvictionOrder:
         """Rank a stage by its next use. The current model keeps the device for a round of jobs."""
         is_of_another = family_of(place) != family_of(self._recent[-1])
         return is_of_another, place not in self.waiting, [*self._expected, place].index(place)
-
-
-def family_of(place: str) -> str:
-    return place.rpartition(".")[0]
