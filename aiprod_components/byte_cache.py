@@ -1,9 +1,10 @@
 """Keep the values that were used last, up to a number of bytes."""
 
 from collections import OrderedDict
-from collections.abc import Container, Hashable
-from threading import RLock
+from collections.abc import Callable, Container, Hashable
+from threading import Lock, RLock
 from typing import Generic, TypeVar
+from weakref import WeakValueDictionary
 
 K = TypeVar("K", bound=Hashable)
 V = TypeVar("V")
@@ -16,6 +17,7 @@ class ByteCache(Generic[K, V]):
         self.max_bytes = max_bytes
         self.nbytes = 0
         self._kept = OrderedDict[K, tuple[V, int]]()
+        self._readers = WeakValueDictionary[K, Lock]()
         self._lock = RLock()
 
     def get(self, key: K) -> V | None:
@@ -24,6 +26,16 @@ class ByteCache(Generic[K, V]):
                 return None
             self._kept.move_to_end(key)
             return self._kept[key][0]
+
+    def get_or_read(self, key: K, read: Callable[[], V], *, measure: Callable[[V], int]) -> V:
+        """Return the kept value, or read and keep it. Threads that ask for the same key take turns."""
+        with self._lock:
+            reader = self._readers.setdefault(key, Lock())
+        with reader:
+            if (value := self.get(key)) is None:
+                value = read()
+                self.put(key, value, nbytes=measure(value))
+            return value
 
     def put(self, key: K, value: V, *, nbytes: int, needed: Container[K] = ()) -> None:
         """Keep a value, unless its key has one. Keys that are `needed` stay, even above the limit."""

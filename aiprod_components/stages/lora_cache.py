@@ -1,7 +1,7 @@
 """the LoRAs that calls name -> their files, each read once -> main memory, up to a budget"""
 
+import math
 from collections.abc import Sequence
-from threading import Lock
 from weakref import WeakValueDictionary
 
 from aiprod_components.byte_cache import ByteCache
@@ -25,16 +25,14 @@ class LoraCache:
     def __init__(self, family: Family) -> None:
         self._family = family
         self._kept = ByteCache[Key, Lora](family.lora_host_bytes)
-        self._distilled: dict[Key, Lora] = {}  # its latest version
+        self._distilled = ByteCache[Key, Lora](math.inf)
         self._alive = WeakValueDictionary[Key, Lora]()
-        self._readers = WeakValueDictionary[Key, Lock]()
-        self._lock = Lock()
         self._latest_bytes = USUAL_BYTES
 
     def unread_bytes(self, uses: Sequence[LoraUse]) -> int:
         """Estimate the bytes of the LoRAs that are not kept, without looking at a file."""
-        keys = {(use.name, use.digest) for use in uses}
-        return sum(self._latest_bytes for key in keys if self._find(key) is None)
+        unread = {_key_of(use) for use in uses if self._cache_for(use).get(_key_of(use)) is None}
+        return len(unread) * self._latest_bytes
 
     def read_ahead(self, uses: Sequence[LoraUse]) -> tuple[Lora, ...]:
         """Read a call's LoRAs. They are not read again while the result is held."""
@@ -45,21 +43,18 @@ class LoraCache:
 
         Raises WeightsChangedError when its file is not the one that the call was planned with.
         """
-        key = use.name, use.digest
-        if (lora := self._find(key)) is not None:
-            return lora
-        with self._lock:
-            reader = self._readers.setdefault(key, Lock())
-        with reader:
-            lora = self._alive[key] = self._alive.get(key) or self._read(use)
-        if use.name == DISTILLED:
-            self._distilled = {key: lora}
-        else:
-            self._kept.put(key, lora, nbytes=lora.nbytes)
-        return lora
+        key = _key_of(use)
 
-    def _find(self, key: Key) -> Lora | None:
-        return self._distilled.get(key) or self._kept.get(key)
+        def read() -> Lora:
+            lora = self._alive[key] = self._alive.get(key) or self._read(use)
+            if use.name == DISTILLED:
+                self._distilled.shrink(0)  # its earlier version
+            return lora
+
+        return self._cache_for(use).get_or_read(key, read, measure=lambda lora: lora.nbytes)
+
+    def _cache_for(self, use: LoraUse) -> ByteCache[Key, Lora]:
+        return self._distilled if use.name == DISTILLED else self._kept
 
     def _read(self, use: LoraUse) -> Lora:
         self._check(file := self._family.lora(use.name), use.digest)
@@ -76,6 +71,10 @@ class LoraCache:
                 f"lora {file.name} was replaced after the job was planned; it is planned anew",
                 family=self._family.name,
             )
+
+
+def _key_of(use: LoraUse) -> Key:
+    return use.name, use.digest
 
 
 _caches = WeakValueDictionary[int, LoraCache]()  # each holds its family, so that the id stays its own
