@@ -19,6 +19,7 @@ class CardKind:
     """A kind of GPU: gigabytes of memory and, where known, gigabytes per second and dense TFLOP/s.
 
     `tflops` holds for bfloat16 and float16, and for other numbers without a figure of their own.
+    `price` is an example in dollars an hour, for pools that name none.
     """
 
     name: str
@@ -28,6 +29,7 @@ class CardKind:
     tf32: float | None = None
     float32: float | None = None
     float8: float | None = None
+    price: float = 0.0
 
     def fits(self, peak: float, *, processes: int = 1) -> bool:
         """Return whether so many processes have room that need `peak` bytes together."""
@@ -45,13 +47,13 @@ class CardKind:
 
 # By memory. Of several with the same, the first stands for them.
 CARDS = (
-    CardKind("L4", 24, 121, 300, tf32=60, float32=30.3, float8=242),
-    CardKind("RTX 4090", 24, 165.2, 1008, tf32=82.6, float32=82.6, float8=330.3),
-    CardKind("L40S", 48, 362, 864, tf32=183, float32=91.6, float8=733),
-    CardKind("H100", 80, 989, 3350, tf32=495, float32=67, float8=1979),
-    CardKind("A100", 80, 312, 2039, tf32=156, float32=19.5, float8=19.5),  # float8 is widened to float32
-    CardKind("H200", 141, 989, 4800, tf32=495, float32=67, float8=1979),
-    CardKind("B200", 180, 2250, 8000, tf32=1100, float32=75, float8=4500),
+    CardKind("L4", 24, 121, 300, tf32=60, float32=30.3, float8=242, price=0.80),
+    CardKind("RTX 4090", 24, 165.2, 1008, tf32=82.6, float32=82.6, float8=330.3, price=0.70),
+    CardKind("L40S", 48, 362, 864, tf32=183, float32=91.6, float8=733, price=1.95),
+    CardKind("H100", 80, 989, 3350, tf32=495, float32=67, float8=1979, price=3.95),
+    CardKind("A100", 80, 312, 2039, tf32=156, float32=19.5, float8=19.5, price=2.50),  # float8 is widened to float32
+    CardKind("H200", 141, 989, 4800, tf32=495, float32=67, float8=1979, price=4.55),
+    CardKind("B200", 180, 2250, 8000, tf32=1100, float32=75, float8=4500, price=6.25),
 )
 SIZE = re.compile(r"(?<![a-z\d,.])(\d+(?:\.\d+)?)\s*g(?:(i?)b)?\b", re.IGNORECASE)  # an A10G is no card of 10 GB
 BARE_SIZE = re.compile(r"\s*\d{1,3}(\.\d+)?\s*")  # longer numbers are names, such as 4090

@@ -103,7 +103,7 @@ def make_plan(setting: Setting, slo: Slo) -> Plan:
         raise InvalidRequestError(f"traffic: no request arrives within its {seconds:g} seconds; make it longer", field="seconds")
     most = [setting.pools.of(stage).cores or NEVER for _, stage in setting.deployments]  # more than one per core would slow each other down
     search = Search(setting.model(), slo, columns, setting.traffic.seconds, most)
-    replicas = search.fewest([setting.pools.of(stage).price_per_hour * setting.pools.share(stage).gpus for _, stage in setting.deployments])
+    replicas = search.fewest([setting.pools.of(stage).price * setting.pools.share(stage).gpus for _, stage in setting.deployments])
     monolith = None if setting.pools.monolith is None else _monolith(setting, slo, setting.pools.monolith, columns)
     return Plan(setting, slo, replicas, search.judge(replicas), find_break(setting, search, replicas), monolith)
 

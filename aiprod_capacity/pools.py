@@ -1,20 +1,24 @@
-"""Pools (pools.yaml): which stage runs on which hardware, at what price.
+"""Pools (pools.yaml): the hardware and its price, for the planner and for Kubernetes.
 
 A pool is a set of equal nodes with the same label `aiprod-pool`. Replicas that take a share of a GPU are packed as Ray does it: onto the
 fullest GPU that has room.
 """
 
 import math
+import re
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Annotated
 
 from pydantic import Field, model_validator
 
+from aiprod_capacity.cards import CardKind, find_card
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.written_values import Strict
 
 LABEL = "aiprod-pool"
 EDGE = 1e-9  # rounding errors in sums of shares
+GPUS = re.compile(r"(?P<card>[^:@]+)(:(?P<count>[1-9]\d{0,3}))?(@(?P<price>\d{1,9}(\.\d+)?))?")
 Price = Annotated[float, Field(ge=0, allow_inf_nan=False)]
 
 
@@ -34,27 +38,68 @@ class Share(Strict):
 
 
 class Pool(Strict):
-    """Nodes of one kind: GPUs at `price_per_hour` each, or one machine with `cores`, which its stages share.
+    """From `min` to `max` equal nodes, each with `gpus` of an `accelerator`, `cpus` and `memory`.
 
-    `speed` is relative to the stage times.
+    `price_per_hour` is that of a GPU; by default an example for its kind.
+
+    `stages` places stages by hand, for a simulation of latencies. Such a pool may instead be one
+    machine, whose `cores` they share. `speed` is relative to the measured stage times.
+
+    On Kubernetes a node is a pod, on the machines that `node_selector` selects. One that is idle
+    for `idle_seconds` is removed. Ingress and dispatcher run in the pool with `api`, whose pods
+    alone get the database's password. Machines that can be taken back (spot) need `notice_seconds`,
+    the time between the notice and the end: 15 on GKE, 30 on Azure, 120 on AWS.
     """
 
     name: str = Field(min_length=1)
     accelerator: str | None = None
+    gpus: int = Field(default=0, ge=0)
+    min: int = Field(default=0, ge=0)
+    max: int = Field(default=1, ge=1)
+    cpus: int | None = Field(default=None, ge=1)
+    memory: str | None = Field(default=None, pattern=r"^\d+Gi$")
+    price_per_hour: Price | None = None
+
+    stages: Mapping[str, Share] = {}
     cores: int | None = Field(default=None, ge=1)
-    price_per_hour: Price
     speed: float = Field(default=1.0, gt=0)
-    stages: Mapping[str, Share] = Field(min_length=1)
+
+    node_selector: Mapping[str, str] = {}
+    idle_seconds: int = Field(default=300, ge=1)
+    api: bool = False
+    notice_seconds: int | None = Field(default=None, ge=1)
 
     @model_validator(mode="after")
-    def _is_of_a_kind(self) -> "Pool":
-        if (self.accelerator is None) == (self.cores is None):
+    def _is_consistent(self) -> "Pool":
+        if self.min > self.max:
+            raise ValueError(f"pool {self.name} has min {self.min} above max {self.max}; raise max")
+        if self.stages and (self.accelerator is None) == (self.cores is None):
             raise ValueError("a pool needs either an accelerator, or cores that its stages share")
+        if self.stages and self.price_per_hour is None:
+            raise ValueError("a pool with stages needs price_per_hour")
         for stage, share in self.stages.items():
             if (share.gpus > 0) != (self.cores is None):
                 way_out = "leave gpus out" if self.cores else "set gpus (0.1 is a tenth of one)"
                 raise ValueError(f"stages.{stage} does not fit this pool; {way_out}")
         return self
+
+    @property
+    def card(self) -> CardKind:
+        """The kind of its GPUs. Raises InvalidRequestError unless `accelerator` names one."""
+        if self.accelerator is None:
+            problem = f"pools: {self.name} does not say which GPUs it has"
+            raise InvalidRequestError(f"{problem}; set accelerator, such as H100", field="pools")
+        return find_card(self.accelerator)
+
+    @property
+    def cards(self) -> int:
+        """The most GPUs that it has. An accelerator without `gpus` means one for each node."""
+        return self.max * (self.gpus or int(self.accelerator is not None))
+
+    @property
+    def price(self) -> float:
+        """The price of a GPU, or of a machine with cores, for an hour; 0 where none is known."""
+        return self.card.price if self.price_per_hour is None else self.price_per_hour
 
     def units(self, replicas: Mapping[str, int]) -> int:
         """Return how many GPUs the replicas fill; 1 for a machine with cores."""
@@ -72,12 +117,21 @@ class Monolith(Strict):
     speed: float = Field(default=1.0, gt=0)
 
 
+class StartCache(Strict):
+    """The claim of a volume that many pods can write, and how much of it their converted weights may take."""
+
+    claim: str = Field(min_length=1)
+    gigabytes: int = Field(ge=1)
+
+
 class Pools(Strict):
-    """All pools, and the GPU of a monolith."""
+    """The content of pools.yaml. `models` is the claim of the volume that all pods mount at /models."""
 
     source: str = ""
     pools: tuple[Pool, ...] = Field(min_length=1)
     monolith: Monolith | None = None
+    models: str | None = None
+    start_cache: StartCache | None = None
 
     @model_validator(mode="after")
     def _have_each_stage_once(self) -> "Pools":
@@ -105,6 +159,28 @@ class Pools(Strict):
         return ", ".join(pool.name for pool in self.pools)
 
 
+def parse_gpus(text: str) -> tuple[Pool, ...]:
+    """Return a pool for each part of a text such as `H100:8,L4:2@0.80`. Raises InvalidRequestError."""
+    pools: list[Pool] = []
+    names = Counter[str]()
+    for part in text.split(","):
+        found = GPUS.fullmatch(part.strip())
+        if found is None:
+            way_out = "write CARD:COUNT or CARD:COUNT@PRICE, such as H100:8,L4:2@0.80"
+            raise InvalidRequestError(f"--gpus has {part!r}; {way_out}", field="gpus")
+        name = "-".join(re.findall(r"[a-z0-9]+", find_card(found["card"]).name.lower()))
+        names[name] += 1
+        pool = Pool(
+            name=name if names[name] == 1 else f"{name}-{names[name]}",
+            accelerator=found["card"].strip(),
+            gpus=1,
+            max=int(found["count"] or 1),
+            price_per_hour=float(found["price"]) if found["price"] else None,
+        )
+        pools.append(pool)
+    return tuple(pools)
+
+
 def count_gpus(shares: Sequence[float]) -> int:
     """Return how many GPUs these shares fill, packing the largest first. Shares of one or more whole GPUs share nothing."""
     whole = sum(round(share) for share in shares if share >= 1)
@@ -123,7 +199,8 @@ def count_gpus(shares: Sequence[float]) -> int:
 
 def hourly_cost(pools: Sequence[Pool], replicas: Mapping[str, int]) -> float:
     """Return the cost of all pools per hour, for these replicas of each stage."""
-    return sum(pool.price_per_hour * pool.units({stage: replicas.get(stage, 0) for stage in pool.stages}) for pool in pools)
+    used = [pool for pool in pools if pool.stages]
+    return sum(pool.price * pool.units({stage: replicas.get(stage, 0) for stage in pool.stages}) for pool in used)
 
 
 def fewest_replicas(load: float) -> int:

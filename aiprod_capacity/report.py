@@ -71,7 +71,7 @@ def _pools(plan: Plan) -> list[dict[str, Any]]:
         if any(here.values()):
             units = pool.units(here)
             kind = f"machine of {pool.cores} cores" if pool.accelerator is None else pool.accelerator
-            described.append({"name": pool.name, "kind": kind, "count": units, "cost_per_hour": units * pool.price_per_hour})
+            described.append({"name": pool.name, "kind": kind, "count": units, "cost_per_hour": units * pool.price})
     return described
 
 

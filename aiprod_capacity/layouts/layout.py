@@ -1,0 +1,92 @@
+"""What the planner returns: which deployments run on which cards, and what that yields."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, Literal, NamedTuple
+
+from aiprod_capacity.pools import Pool
+
+Form = Literal["shared", "pools"]  # all stages in one process, or a deployment for each
+HOST = "host"  # the bottleneck when the cards wait for the encoding of files
+
+
+class Place(NamedTuple):
+    """A stage of a family."""
+
+    family: str
+    stage: str
+
+    def __str__(self) -> str:
+        return f"{self.family}.{self.stage}"
+
+
+@dataclass(frozen=True)
+class Deployment:
+    """Equal processes, at most one on a card.
+
+    places    what it serves: equal stages of some families, or all stages in a shared process
+    replicas  how many there are in each pool; none for a light stage that is left to the CPU
+    gpus      what each asks of Ray
+    busy      the share of its card's time for which a replica computes
+    room      bytes that a VAE's tiles may take
+    batch     the most requests in a sampler step that leave its neighbours their memory
+    """
+
+    name: str
+    places: tuple[Place, ...]
+    replicas: Mapping[str, int]
+    gpus: float
+    busy: float
+    room: float | None = None
+    batch: int | None = None
+
+    @property
+    def count(self) -> int:
+        return sum(self.replicas.values())
+
+
+@dataclass(frozen=True)
+class Layout:
+    """Deployments on cards. All figures are computed for a queue that is never empty.
+
+    families  the args of each family, with the `options` that the planner has added
+    pools     nodes of one card each, with the CPUs and the main memory that their stages need
+    origins   for each of these, the given pool whose cards it has
+    use       the share of all given cards that computes, weighted by their speed
+    limit     what keeps that below the goal, if anything does
+    moves     whether weights take turns on a card
+    cores     that encode the files
+    slots     the jobs at once that keep the cards busy
+    """
+
+    form: Form
+    families: tuple[Mapping[str, Any], ...]
+    options: Mapping[str, Mapping[str, Any]]
+    pools: tuple[Pool, ...]
+    origins: Mapping[str, str]
+    deployments: tuple[Deployment, ...]
+    videos_per_hour: float
+    use: float
+    bottleneck: str
+    limit: str | None
+    moves: bool
+    cores: float
+    slots: int
+
+    @property
+    def cost_per_hour(self) -> float | None:
+        """The price of the cards that it takes; None unless all have one."""
+        prices = [pool.price * pool.cards for pool in self.pools]
+        return sum(prices) if all(prices) else None
+
+
+@dataclass(frozen=True)
+class Choice:
+    """The chosen layout, and the best of the other form, or the reason why that has none.
+
+    `source` says where the seconds come from. Without one, only their proportions mean something.
+    """
+
+    layout: Layout
+    other: Layout | str
+    source: str | None
