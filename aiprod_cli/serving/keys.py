@@ -31,6 +31,7 @@ class Scope(StrEnum):
     WRITE = "write"
     METRICS = "metrics"
     ADMIN = "admin"
+    OPERATOR = "operator"
 
 
 UNITS = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86_400}

@@ -186,7 +186,8 @@ class LineTaker:
             return await asyncio.shield(self._store(batch, line, row, planned))
 
     async def _store(self, batch: Batch, line: Line, row: OpenLine, planned: PlannedRequest) -> Batch | None:
-        prepared = await self._intake.prepare(planned, Origin(batch.tenant, deadline=batch.deadline))
+        origin = Origin(batch.tenant, key_id=batch.key_id, deadline=batch.deadline)
+        prepared = await self._intake.prepare(planned, origin)
         self._wait_of(batch).cost = prepared.job.cost
         try:
             after = await in_database_thread(self._create_job, batch, line, row, prepared)

@@ -168,7 +168,8 @@ class ApiArgs(_Strict):
     links            false: files go through the API instead of from the bucket; or the bucket's address for clients (https://HOST)
     keys             true: every request needs an API key
     allowed_origins  other sites whose pages may call the API from a browser, such as https://app.example; "*": any, which needs keys
-    rate             requests that one key may send to each ingress replica (without keys: all clients together)
+    rate             requests to create, plan, cancel or delete that a key may send to each ingress replica (without keys: all together)
+    read_rate        the same for all other requests, such as polls; default: `rate`, and two a second for each of `queue.max_queued`
     retention_hours  how long finished videos are kept; null: until they are deleted, as `aiprod serve` does for one person
     draft_hours      how long drafts are kept, with what it takes to finish them
     reserve_bytes    new work is refused while the disk of SQLite or of the artifacts has less free; default: a tenth of it, at most 1 GB
@@ -183,6 +184,7 @@ class ApiArgs(_Strict):
     keys: bool = False
     allowed_origins: list[str] = []
     rate: str = "1200/minute"
+    read_rate: str | None = None
     retention_hours: float | None = Field(default=24.0, gt=0)
     draft_hours: float = Field(default=168.0, gt=0)
     reserve_bytes: int | None = Field(default=None, ge=0)
@@ -202,9 +204,11 @@ class ApiArgs(_Strict):
                 raise ValueError("an origin is written as https://app.example or http://localhost:3000, without a path")
         return origins
 
-    @field_validator("rate")
+    @field_validator("rate", "read_rate")
     @classmethod
-    def _check_rate(cls, named: str) -> str:
+    def _check_rate(cls, named: str | None) -> str | None:
+        if named is None:
+            return None
         try:
             parse(named)
         except ValueError as error:

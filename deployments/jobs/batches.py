@@ -100,6 +100,7 @@ class Batch(NewBatch):
     version: int  # raised whenever a line is taken
     hosts: dict[str, FailingHost] | None
     obstacle: Obstacle | None
+    key_id: str | None  # of the API key that created it
 
     @property
     def failing_hosts(self) -> Mapping[str, FailingHost]:
@@ -230,7 +231,7 @@ class BatchStore:
     def __init__(self, database: Database, files: FileStore, *, max_live: int) -> None:
         self._database, self._files, self._max_live = database, files, max_live
 
-    def create(self, new: NewBatch) -> Batch:
+    def create(self, new: NewBatch, key_id: str | None = None) -> Batch:
         """Create a batch, or return the one with its idempotency key.
 
         Raises IdempotencyError, InvalidRequestError, QueueFullError, or QuotaError while the tenant's files are beyond their limits.
@@ -253,6 +254,7 @@ class BatchStore:
             zeros = dict.fromkeys(("read_bytes", "read_lines", "taken", "completed", "failed", "version"), 0)
             times = {"created_at": created_at, "deadline": created_at + 3600 * new.hours}
             row = {**vars(new), **zeros, **times, "id": f"batch_{secrets.token_hex(16)}", "input_bytes": file.bytes, "total": file.lines}
+            row["key_id"] = key_id
             return Batch(*connection.execute(insert(batches).values(row).returning(*BATCH)).one())
 
     def has_key(self, tenant: str, key: str) -> bool:

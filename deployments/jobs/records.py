@@ -71,6 +71,8 @@ class NewJob:
     traceparent: str | None = None  # W3C Trace Context: the trace, and the span of the request
     work: str | None = None  # the work of its steps, from `work.to_text`
     deadline: float | None = None  # of its batch
+    key_id: str | None = None
+    end_user: str | None = None
 
     @property
     def job_class(self) -> JobClass:
@@ -118,6 +120,14 @@ class Job:
     rank: float = 0.0  # its order among its tenant's jobs
     watched: bool = False  # whether a client has asked for previews
     deadline: float | None = None  # of its batch
+    key_id: str | None = None  # of the API key that asked for it
+    end_user: str | None = None  # the request's `user`
+    retried_at: float | None = None  # when an operator last returned it to the queue
+
+    @property
+    def queued_at(self) -> float:
+        """Return the time from which its waits count: its creation, or its last retry."""
+        return self.retried_at or self.created_at
 
     @property
     def job_class(self) -> JobClass:

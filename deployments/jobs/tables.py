@@ -28,7 +28,7 @@ from sqlalchemy import (
     select,
 )
 
-from deployments.jobs.records import FINAL, LIVE
+from deployments.jobs.records import FAILED, FINAL, LIVE
 from deployments.scheduling.standing import JobClass
 
 NAMES = {"pk": "pk_%(table_name)s", "ix": "ix_%(table_name)s_%(column_0_N_name)s", "ck": "ck_%(table_name)s_%(constraint_name)s"}
@@ -99,12 +99,17 @@ jobs = Table(
     Column("work", Words),  # what its plan takes, by step and stage; opaque here
     Column("watched", Boolean, nullable=False, server_default=false()),  # whether a client has asked for previews
     Column("deadline", Real),  # of its batch; all releases store a job's class by this
+    Column("key_id", Words),  # of the API key that asked for it
+    Column("end_user", Words),  # the request's `user`
+    Column("retried_at", Real),  # when an operator last returned it to the queue
     CheckConstraint(f"status IN {(*LIVE, *FINAL)}", name="status"),
     CheckConstraint("cost > 0", name="cost"),
     postgresql_with=_BUSY,
 )
 # Literals, not parameters: otherwise the planner does not see that the partial indexes below contain all these rows.
 is_queued, is_claimed = (jobs.c.status == literal_column(f"'{status}'") for status in LIVE)
+is_failed = jobs.c.status == literal_column(f"'{FAILED}'")
+queued_at = func.coalesce(jobs.c.retried_at, jobs.c.created_at)  # as `Job.queued_at`
 is_interactive = jobs.c.deadline.is_(None)  # no index has it: each batch has only a few live jobs to read past
 IS_OF_CLASS = {JobClass.INTERACTIVE: is_interactive, JobClass.BATCH: ~is_interactive}
 _backlogs = (jobs.c.tenant, jobs.c.family, jobs.c.rank, jobs.c.id)
@@ -118,6 +123,9 @@ Index(None, jobs.c.tenant, jobs.c.created_at, jobs.c.id)  # pages
 Index(None, jobs.c.tenant, jobs.c.idempotency_key, unique=True)
 Index(None, jobs.c.completed_at)
 Index(None, jobs.c.expires_at)
+_by_age = (jobs.c.created_at, jobs.c.id)  # an operator's pages
+Index(None, *_by_age)
+Index("ix_jobs_failed", *_by_age, sqlite_where=is_failed, postgresql_where=is_failed)
 
 # One row, which only older releases use. They may share the database during an upgrade.
 fairness = Table(
@@ -179,6 +187,8 @@ ended_jobs = Table(
     Column("wait_seconds", Real),  # until it was claimed for the first time; null also for a batch's job, which is meant to wait
     Column("total_seconds", Real, nullable=False),
     Column("cost", Real, nullable=False),
+    Column("key_id", Words),
+    Column("end_user", Words),
 )
 Index(None, ended_jobs.c.day)
 Index(None, ended_jobs.c.tenant, ended_jobs.c.day)
@@ -315,6 +325,7 @@ batches = Table(
     Column("obstacle", JSON(none_as_null=True)),
     Column("hosts", JSON(none_as_null=True)),
     Column("version", Integer, nullable=False, server_default="0"),
+    Column("key_id", Words),
 )
 is_unended = batches.c.ended_at.is_(None)
 Index(None, batches.c.tenant, batches.c.created_at, batches.c.id)
@@ -352,3 +363,26 @@ deleted_rows = Table(
     Column("deleted_at", Real, nullable=False),
 )
 Index(None, deleted_rows.c.deleted_at)
+
+# One row while the queue is paused. Claims only read it, so they share no lock.
+pause = Table(
+    "pause",
+    metadata,
+    Column("id", Integer, primary_key=True, autoincrement=False),
+    Column("since", Real, nullable=False),
+)
+is_paused = select(pause.c.id).exists()
+
+# `acts.py` explains the columns.
+operator_acts = Table(
+    "operator_acts",
+    metadata,
+    Column("id", Words, primary_key=True),
+    Column("created_at", Real, nullable=False),
+    Column("tenant", Words, nullable=False),
+    Column("key_id", Words),
+    Column("action", Words, nullable=False),
+    Column("selection", JSON, nullable=False),
+    Column("changed", JSON, nullable=False),
+)
+Index(None, operator_acts.c.created_at, operator_acts.c.id)

@@ -4,17 +4,22 @@ import math
 import time
 from dataclasses import dataclass
 
-from limits import parse
+from limits import RateLimitItem, RateLimitItemPerMinute, parse
 from limits.storage import MemoryStorage
-from limits.strategies import MovingWindowRateLimiter
+from limits.strategies import FixedWindowRateLimiter, MovingWindowRateLimiter
 
 from aiprod_components.errors import ForbiddenError, RateLimitedError, UnauthenticatedError
+from deployments.config.settings import ApiArgs
 from deployments.jobs.keys import KeyStore
 from deployments.jobs.threads import in_database_thread
 
-# METRICS and ADMIN are for operators: figures of all tenants, and the usage of each.
-READ, WRITE, METRICS, ADMIN = "read", "write", "metrics", "admin"
-SCOPES = (READ, WRITE, METRICS, ADMIN)
+READ = "read"
+WRITE = "write"
+METRICS = "metrics"
+ADMIN = "admin"  # the figures of all tenants, and none of their jobs
+OPERATOR = "operator"  # the jobs of all tenants, and none of their files; includes READ and ADMIN
+SCOPES = (READ, WRITE, METRICS, ADMIN, OPERATOR)
+POLLS_PER_MINUTE = 120  # for each job that may wait: twice as many as SGLang's client sends
 LOCAL_TENANT = "local"  # owns everything on a server without keys
 LONGEST_WAIT = 120  # seconds that a caller is asked to wait, at most
 
@@ -31,30 +36,35 @@ class Caller:
 class Authenticator:
     """Checks keys, scopes and rates."""
 
-    def __init__(self, keys: KeyStore, *, are_needed: bool, rate: str) -> None:
-        self._keys, self._are_needed, self._rate = keys, are_needed, parse(rate)
+    def __init__(self, keys: KeyStore, args: ApiArgs) -> None:
+        self._keys = keys
+        self._are_needed = args.keys
         # Each ingress replica counts its own requests, so two replicas allow twice the rate. A shared count would add a network call to
         # every request, and the job queue has limits of its own.
-        self._limiter = MovingWindowRateLimiter(MemoryStorage())
+        self._writes = (MovingWindowRateLimiter(MemoryStorage()), parse(args.rate))
+        # A moving window would keep an entry for each poll.
+        self._reads = (FixedWindowRateLimiter(MemoryStorage()), _read_rate(args))
 
     async def caller(self, key: str | None, *, scope: str, count: bool = True) -> Caller:
         """Return the caller, and `count` a request towards its rate. Raises UnauthenticatedError, ForbiddenError or RateLimitedError."""
         caller = await self._identify(key)
         if count:
-            self._count(caller.key_id or caller.tenant)
+            self.count(caller, scope)
         if scope not in caller.scopes:
             raise ForbiddenError(
                 f"the API key lacks the scope {scope} (it has {', '.join(sorted(caller.scopes)) or 'none'}); use a key with it"
             )
         return caller
 
-    def _count(self, caller: str) -> None:
-        """Count a request. Raises RateLimitedError when its caller has sent too many."""
-        if self._limiter.hit(self._rate, caller):
+    def count(self, caller: Caller, scope: str) -> None:
+        """Count a request towards the rate of writes, or of all others. Raises RateLimitedError."""
+        limiter, rate = self._writes if scope == WRITE else self._reads
+        name = caller.key_id or caller.tenant
+        if limiter.hit(rate, name):
             return
-        reset_at = self._limiter.get_window_stats(self._rate, caller).reset_time
+        reset_at = limiter.get_window_stats(rate, name).reset_time
         wait = min(max(math.ceil(reset_at - time.time()), 1), LONGEST_WAIT)
-        raise RateLimitedError(f"rate limit reached: {self._rate}; try again in {wait} s", retry_after=wait)
+        raise RateLimitedError(f"rate limit reached: {rate}; try again in {wait} s", retry_after=wait)
 
     async def _identify(self, key: str | None) -> Caller:
         if not self._are_needed:
@@ -64,4 +74,14 @@ class Authenticator:
         found = await in_database_thread(self._keys.find, key)
         if found is None:
             raise UnauthenticatedError("the API key is unknown, expired or revoked; make one with: aiprod keys create")
-        return Caller(found.tenant, frozenset(found.scopes), found.id)
+        scopes = found.scopes | {READ, ADMIN} if OPERATOR in found.scopes else found.scopes
+        return Caller(found.tenant, scopes, found.id)
+
+
+def _read_rate(args: ApiArgs) -> RateLimitItem:
+    """Return the configured rate of reads, or `rate` plus the polls of a tenant's full queue."""
+    if args.read_rate is not None:
+        return parse(args.read_rate)
+    rate = parse(args.rate)
+    per_minute = math.ceil(60 * rate.amount / rate.get_expiry())
+    return RateLimitItemPerMinute(per_minute + POLLS_PER_MINUTE * args.queue.max_queued)

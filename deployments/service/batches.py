@@ -106,16 +106,16 @@ class BatchService:
             check_key(idempotency_key)
         hours, kept = int(asked.completion_window.removesuffix("h")), asked.output_expires_after.seconds
         new = NewBatch(caller.tenant, asked.input_file_id, hours, asked.metadata, kept, idempotency_key)
-        batch = await in_database_thread(self._create_if_space, new)
+        batch = await in_database_thread(self._create_if_space, new, caller.key_id)
         await self._wake()
         return batch
 
-    def _create_if_space(self, new: NewBatch) -> Batch:
+    def _create_if_space(self, new: NewBatch, key_id: str | None) -> Batch:
         store = self._storage.batches
         is_repeated = new.idempotency_key is not None and store.has_key(new.tenant, new.idempotency_key)
         if not is_repeated:
             self._storage.check_space()
-        return batch_object(store.create(new))
+        return batch_object(store.create(new, key_id))
 
     async def get(self, batch_id: str, *, caller: Caller) -> Batch:
         return batch_object(await in_database_thread(self._storage.batches.get, caller.tenant, batch_id))

@@ -32,6 +32,7 @@ class Origin:
     """The fields of a NewJob that say who asks for it, and how."""
 
     tenant: str
+    key_id: str | None = None
     remixed_from: str | None = None
     idempotency_key: str | None = None
     body_hash: str | None = None

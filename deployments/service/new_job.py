@@ -29,6 +29,7 @@ def new_job(planned: PlannedRequest, *, tenant: str) -> tuple[NewJob, dict[str, 
         priority=planned.priority,
         webhook_url=planned.webhook_url,
         work=to_text(graph_of(planned.plan)),
+        end_user=planned.user,
     )
     if planned.extends is not None:
         job = replace(job, shown={**job.shown, EXTENDED_FROM: planned.extends})

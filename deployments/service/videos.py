@@ -27,7 +27,7 @@ from deployments.jobs.spans import record_job
 from deployments.jobs.threads import database_limit, in_database_thread
 from deployments.results.erasing import Eraser
 from deployments.service.answers import DeletedVideo, Video, video_object
-from deployments.service.auth import ADMIN, Authenticator, Caller
+from deployments.service.auth import ADMIN, WRITE, Authenticator, Caller
 from deployments.service.batches import BatchService
 from deployments.service.catalogue import describe_plan, list_models
 from deployments.service.content import Content, find_content, not_completed
@@ -104,7 +104,7 @@ class VideoService:
         self._args = args
         self._eraser = Eraser(storage)
         self._intake = Intake(args, reader, storage)
-        self._authenticator = Authenticator(storage.keys, are_needed=args.keys, rate=args.rate)
+        self._authenticator = Authenticator(storage.keys, args)
         self._positions = QueuePositions(storage.jobs)
         self._watcher = Watcher(storage, self._positions)
         self._threads = self._intake.threads
@@ -129,6 +129,7 @@ class VideoService:
 
     async def describe_plan(self, body: Body, *, caller: Caller) -> dict[str, Any]:
         """Describe the plan that a dispatcher would run for a body."""
+        self._authenticator.count(caller, WRITE)  # it reads uploads, as creating does
         asked = await self.plan(body, caller=caller)
         return describe_plan(replace(asked, plan=moderated(asked.plan, asked.request, args=self._args)))
 
@@ -361,6 +362,7 @@ class VideoService:
             planned, source = await plan(count)
             origin = Origin(
                 caller.tenant,
+                key_id=caller.key_id,
                 remixed_from=source and source.id,
                 idempotency_key=key,
                 body_hash=body_hash,
