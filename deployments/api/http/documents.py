@@ -8,15 +8,16 @@ from fastapi.openapi.utils import get_openapi
 from pydantic import BaseModel, Field, TypeAdapter
 from typing_extensions import TypedDict
 
-from aiprod_components.pipelines.video_request import MAX_SEED
 from aiprod_components.values import SOUND_TYPES
 from deployments.jobs.analytics import Analytics
 from deployments.service.answers import DeletedVideo, Video
 from deployments.service.batch_documents import Batch, BatchFields, BatchResults, DeletedFile, File, FileForm
 from deployments.service.following import LONGEST_ID, MOST_IN_FLIGHT, EndedVideos
+from deployments.service.image_answers import Images
 from deployments.service.pages import Page
 from deployments.service.problems import ProblemDocument
 from deployments.service.reading.derived_requests import ExtensionFields, FinishFields, RemixFields
+from deployments.service.reading.image_requests import ImageFields
 from deployments.service.reading.request_reader import RequestReader
 from deployments.service.reading.uploads import URL_KEYS
 
@@ -35,46 +36,6 @@ class VideoIds(BaseModel, extra="forbid"):
     ids: list[Annotated[str, Field(max_length=LONGEST_ID)]] = Field(
         min_length=1, max_length=MOST_IN_FLIGHT, description=f"1 to {MOST_IN_FLIGHT} ids."
     )
-
-
-class ImageFields(BaseModel, extra="allow"):
-    """The body of a request for pictures. It also takes the fields of a video request, but for its length."""
-
-    prompt: str = Field(min_length=1, description="What the pictures show.")
-    model: str | None = Field(default=None, description="A model family, or FAMILY/PIPELINE.")
-    n: int = Field(default=1, ge=1, le=10, description="Number of pictures.")
-    size: str | None = Field(default=None, description="WIDTHxHEIGHT in pixels, or `auto`: the model's own.")
-    seed: int = Field(default=-1, ge=-1, le=MAX_SEED, description="Seed of the first picture; the others count on from it. -1: any.")
-    output_format: Literal["png", "webp", "jpeg"] = "png"
-    response_format: Literal["b64_json", "url"] = Field(
-        default="b64_json", description="A `url` needs the API key, as every download does."
-    )
-    quality: Literal["auto", "standard"] = Field(default="auto", description="Has no effect; `num_inference_steps` has.")
-    background: Literal["auto", "opaque"] = "auto"
-    moderation: Literal["auto"] = Field(default="auto", description="The operator decides.")
-    stream: Literal[False] = False
-    user: str | None = Field(default=None, description="Ignored.")
-    safety_identifier: str | None = Field(default=None, description="Ignored.")
-
-
-class Image(TypedDict):
-    """A picture, as `b64_json` or as `url`."""
-
-    b64_json: NotRequired[str | None]
-    url: NotRequired[str | None]
-    revised_prompt: Annotated[str | None, Field(description="The enhanced prompt.")]
-    id: Annotated[str, Field(description="Its job, which the routes of videos know.")]
-    seed: int
-
-
-class Images(TypedDict):
-    """The pictures of one request."""
-
-    created: int
-    size: str
-    output_format: str
-    warnings: list[str]
-    data: list[Image]
 
 
 class Liveness(TypedDict):

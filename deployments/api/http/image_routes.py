@@ -6,10 +6,11 @@ from fastapi.responses import JSONResponse, Response
 from deployments.api.http import errors
 from deployments.api.http.bodies import read_body
 from deployments.api.http.documents import JSON, REFUSED, answers, ref, takes
-from deployments.api.http.images import images_object, make_images, read_images
+from deployments.api.http.images import images_object, make_images
 from deployments.api.http.routing import Authorized, IdempotencyKey, Route
 from deployments.jobs.records import COMPLETED
 from deployments.service.auth import WRITE
+from deployments.service.reading.image_requests import read_images
 from deployments.service.videos import VideoService
 
 

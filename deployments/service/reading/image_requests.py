@@ -1,0 +1,64 @@
+"""the body of a request for pictures -> the body of a job of one frame for each"""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from typing import Literal
+
+from pydantic import BaseModel, Field
+
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.pipelines.field_errors import validated
+from aiprod_components.pipelines.video_request import MAX_SEED
+from deployments.service.reading.body import Body, drop_blanks
+
+OF_VIDEOS = ("num_frames", "seconds")
+
+
+class ImageFields(BaseModel, extra="allow"):
+    """The body of a request for pictures. It also takes the fields of a video request, but for its length."""
+
+    prompt: str = Field(min_length=1, description="What the pictures show.")
+    model: str | None = Field(default=None, description="A model family, or FAMILY/PIPELINE.")
+    n: int = Field(default=1, ge=1, le=10, description="Number of pictures.")
+    size: str | None = Field(default=None, description="WIDTHxHEIGHT in pixels, or `auto`: a given picture's shape, else the model's own.")
+    seed: int = Field(default=-1, ge=-1, le=MAX_SEED, description="Seed of the first picture; the others count on from it. -1: any.")
+    output_format: Literal["png", "webp", "jpeg"] = "png"
+    response_format: Literal["b64_json", "url"] = Field(
+        default="b64_json", description="A `url` needs the API key, as every download does."
+    )
+    quality: Literal["auto", "standard"] = Field(default="auto", description="Has no effect; `num_inference_steps` has.")
+    background: Literal["auto", "opaque"] = "auto"
+    moderation: Literal["auto"] = Field(default="auto", description="The operator decides.")
+    stream: Literal[False] = False
+    user: str | None = Field(default=None, description="Ignored.")
+    safety_identifier: str | None = Field(default=None, description="Ignored.")
+
+
+def read_images(body: Body) -> tuple[ImageFields, list[Body]]:
+    """Return the route's own fields, and the body of each picture's job. Raises InvalidRequestError."""
+    body = drop_blanks(body)
+    if length := next((name for name in OF_VIDEOS if name in body.fields), None):
+        raise InvalidRequestError(f"{length} is for videos; leave it out, or ask POST /v1/videos", field=length)
+    asked = validated(ImageFields, body.fields)
+    passed = {"prompt": asked.prompt, "output_format": asked.output_format, **(asked.model_extra or {})}
+    passed |= {name: value for name, value in (("model", asked.model), ("size", asked.size)) if value not in (None, "auto")}
+
+    def body_of(number: int) -> Body:
+        own = {"num_frames": 1} | ({} if asked.seed < 0 else {"seed": (asked.seed + number) % (MAX_SEED + 1)})
+        return replace(body, fields=passed | {name: value if body.is_json else str(value) for name, value in own.items()})
+
+    return asked, [body_of(number) for number in range(asked.n)]
+
+
+@contextmanager
+def picture_errors() -> Iterator[None]:
+    """Let errors about the fields that `read_images` has set name the model instead."""
+    try:
+        yield
+    except InvalidRequestError as error:
+        # These two are valid for every model that makes pictures.
+        if error.field not in ("output_format", "num_frames"):
+            raise
+        message = "model: this model or pipeline makes no single pictures; name another"
+        raise InvalidRequestError(message, field="model") from error
