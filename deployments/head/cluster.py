@@ -6,7 +6,7 @@ import ray
 from ray.serve.handle import DeploymentHandle
 
 from deployments.autoscaling.live_work import LiveWork, write_live_work
-from deployments.head.drain import is_draining
+from deployments.head.drain import is_draining, set_draining
 from deployments.head.own_replica import replica_context
 from deployments.head.peer import Peer, connected
 from deployments.head.stages import find_stages
@@ -22,6 +22,9 @@ class Cluster:
 
     def is_draining(self) -> bool:
         return is_draining()
+
+    def set_draining(self, is_draining: bool) -> None:
+        set_draining(is_draining)
 
     def count_machines(self) -> int:
         """Count machines by address: one can be several nodes, one for each pool of its GPUs."""
