@@ -130,10 +130,12 @@ def _job_row(job: Job) -> dict[str, Any]:
         "tenant": job.tenant,
         "family": job.family,
         "pipeline": job.pipeline,
+        "key_id": job.key_id,
+        "end_user": job.end_user,
         "status": job.status,
         "error": (job.error or {}).get("code"),
-        "wait_seconds": None if job.started_at is None or job.job_class is JobClass.BATCH else job.started_at - job.created_at,
-        "total_seconds": job.ended_at - job.created_at,
+        "wait_seconds": None if job.started_at is None or job.job_class is JobClass.BATCH else job.started_at - job.queued_at,
+        "total_seconds": job.ended_at - job.queued_at,
         # A failed job may have been tried several times, and counts whole.
         "cost": job.cost * job.progress.get("percent", 0) / 100 if job.status == CANCELLED else job.cost,
     }

@@ -2,7 +2,6 @@
 import { read } from "./api.js";
 import { Button, Select, count, duration, html, useEffect, useRef, useResult, useState, words } from "./view.js";
 
-export const ANALYTICS = "analytics"; // in the page's address
 const SPANS = [7, 30, 90, 400];
 const ENDS = ["completed", "failed", "cancelled"];
 const HEIGHT = 100; // of the chart of days, in SVG units
@@ -51,11 +50,11 @@ function Figures({ found: { days, families, usage, failures, findings, gpu_hour_
     <//>`;
 }
 
-const Card = ({ id, title, children }) => html`
+export const Card = ({ id, title, children }) => html`
   <section class="card-box" aria-labelledby="${id}-title"><h2 id="${id}-title">${title}</h2>${children}</section>`;
 
 /** A table that scrolls with the arrow keys if it is wider than the page. `alone`: its heading shows the name already. */
-const Table = ({ label, alone, heads, children }) => html`
+export const Table = ({ label, alone, heads, children }) => html`
   <div class="wide" role="region" aria-label=${label} tabindex="0">
     <table class="timings">
       <caption class=${alone ? "away" : undefined}>${label}</caption>
@@ -65,7 +64,7 @@ const Table = ({ label, alone, heads, children }) => html`
   </div>`;
 
 const modelHead = () => html`<th scope="col" class="name">Model</th>`;
-const heads = (...names) => names.map(name => html`<th scope="col">${name}</th>`);
+export const heads = (...names) => names.map(name => html`<th scope="col">${name}</th>`);
 const barHead = () => html`<th scope="col" class="bar-head"><span class="away">As bars</span></th>`;
 
 /** A bar with two parts, relative to `most`. */

@@ -1,6 +1,5 @@
 // The page and its state: models, draft, videos, and the selected video. All other parts get their share of it as properties
 import { Problem, pause, read, send, waitForServer } from "./api.js";
-import { ANALYTICS, Analytics } from "./analytics.js";
 import { Batches } from "./batches.js";
 import { Composer, emptyDraft, useDraft } from "./compose.js";
 import { Banners, DeleteDialog, Header, Welcome } from "./frame.js";
@@ -8,6 +7,7 @@ import { Gallery } from "./gallery.js";
 import { Job, frameOf, milestoneOf } from "./job.js";
 import { useHash, useJobPlan, usePolling, useSession, useWatching } from "./hooks.js";
 import { Making } from "./making.js";
+import { PAGES } from "./pages.js";
 import { SideBySide } from "./sidebyside.js";
 import { isLive } from "./stream.js";
 import { withFiles } from "./tasks.js";
@@ -21,7 +21,7 @@ const focusPrompt = () => document.getElementById("field-prompt").focus();
 const focusCard = id => (document.querySelector(`[data-id="${id}"] .open`) ?? document.getElementById("gallery-title")).focus();
 
 function Page({ families }) {
-  const state = useSession(), videos = useVideos(), { hash, isAnalytics } = usePlace();
+  const state = useSession(), videos = useVideos(), { hash, page, detail } = usePlace();
   const [draft, setDraft] = useState(() => emptyDraft(families[0])), made = useDraft(families, draft);
   const [graph, setGraph] = useState(null), [notice, setNotice] = useState(null), [announcement, announce] = useState("");
   const viewer = useRef(null);
@@ -54,12 +54,12 @@ function Page({ families }) {
 
   const use = prompt => { setDraft(old => ({ ...old, prompt })); focusPrompt(); };
   return html`
-    ${!isAnalytics && html`
+    ${!page && html`
       <a class="skip" href="#viewer-title" onClick=${e => { e.preventDefault(); viewer.current.focus(); }}>Skip to the video</a>`}
-    <${Header} state=${state} jobs=${graph?.jobs} video=${hash} isAnalytics=${isAnalytics} />
+    <${Header} state=${state} jobs=${graph?.jobs} video=${hash} page=${page} />
     <${Banners} state=${state} notice=${notice} dismiss=${() => setNotice(null)} />
-    ${isAnalytics && html`<${Analytics} graph=${graph} />`}
-    <main hidden=${isAnalytics}>
+    ${page && html`<${page.View} graph=${graph} detail=${detail} />`}
+    <main hidden=${Boolean(page)}>
       <${Composer} families=${families} draft=${draft} setDraft=${setDraft} made=${made} onMade=${acts.arrived} />
       <div class="results">
         <section class="viewer" aria-labelledby="viewer-title">
@@ -82,12 +82,14 @@ function Page({ families }) {
     ${acts.deleting && html`<${DeleteDialog} video=${acts.deleting} onClose=${acts.keep} onDelete=${acts.remove} />`}`;
 }
 
-/** What the address selects: a video, or the analytics page, which hides the selected video until it is left. */
+/** What the address selects: a video, or another page, which hides the selected video until it is left. */
 function usePlace() {
-  const named = useHash(), video = useRef(""), isAnalytics = named === ANALYTICS;
-  if (!isAnalytics) video.current = named;
-  useEffect(() => { if (isAnalytics) for (const media of document.querySelectorAll("video, audio")) media.pause(); }, [isAnalytics]);
-  return { hash: video.current, isAnalytics };
+  const named = useHash(), video = useRef("");
+  const [name, detail] = named.split("/");
+  const page = PAGES.get(name);
+  if (!page) video.current = named;
+  useEffect(() => { if (page) for (const media of document.querySelectorAll("video, audio")) media.pause(); }, [page]);
+  return { hash: video.current, page, detail };
 }
 
 /** Actions on videos, and the question before one is deleted. */

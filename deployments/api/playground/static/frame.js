@@ -1,21 +1,22 @@
 // The frame of the page: header, banners, dialogs, and the start screen
-import { ANALYTICS } from "./analytics.js";
 import { declineKey, forgetKey, giveKey, hasKey, wantKey } from "./api.js";
 import { GREETING, ideasOf, introOf, isDemo } from "./ideas.js";
+import { PAGES } from "./pages.js";
 import { ServeReal } from "./samples.js";
 import { isLive } from "./stream.js";
 import { Button, Dialog, Ideas, IconButton, faultAttributes, html, useState } from "./view.js";
 
-/** `video`: the video that was selected before the analytics page. */
-export function Header({ state, jobs = {}, video = "", isAnalytics = false }) {
+/** `video`: the video that was selected before another `page`. */
+export function Header({ state, jobs = {}, video = "", page }) {
   const word = !state.online ? "Offline" : state.starting ? "Starting" : "Ready";
   const load = [jobs.in_progress && `${jobs.in_progress} running`, jobs.queued && `${jobs.queued} queued`].filter(Boolean).join(", ");
   return html`
     <header>
       <h1>AIPROD <span>playground</span></h1>
       <nav aria-label="Pages">
-        <a href="#${video}" aria-current=${isAnalytics ? undefined : "page"}>Videos</a>
-        <a href="#${ANALYTICS}" aria-current=${isAnalytics ? "page" : undefined}>Analytics</a>
+        <a href="#${video}" aria-current=${page ? undefined : "page"}>Videos</a>
+        ${[...PAGES].map(([name, each]) => html`
+          <a key=${name} href="#${name}" aria-current=${each === page ? "page" : undefined}>${each.title}</a>`)}
       </nav>
       <p class="health ${word.toLowerCase()}">
         <span class="light" aria-hidden="true"></span>${word}${load && html`<small>${load}</small>`}
