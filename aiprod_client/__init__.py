@@ -37,6 +37,7 @@ from aiprod_client.video import (
     Verdict,
     VideoEvent,
     VideoJob,
+    VideoLinks,
     VideoPage,
 )
 from aiprod_client.webhooks import verify_webhook
@@ -65,6 +66,7 @@ __all__ = [
     "VideoEvent",
     "VideoFailedError",
     "VideoJob",
+    "VideoLinks",
     "VideoPage",
     "VideoSettings",
     "VideoTimeoutError",

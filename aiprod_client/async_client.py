@@ -15,10 +15,10 @@ from aiprod_client.connection import Connection, Request
 from aiprod_client.errors import AiprodClientError, NoAnswerError, VideoTimeoutError, error_of_job
 from aiprod_client.events import follow
 from aiprod_client.many import IN_FLIGHT, PATIENCE, Items, Result, Wanted
-from aiprod_client.responses import not_aiprod, read_page, read_record, read_video
+from aiprod_client.responses import not_aiprod, read_links, read_page, read_record, read_video
 from aiprod_client.retries import DEFAULT_RETRIES, NO_RETRIES, Deadline, Retries
 from aiprod_client.settings import VideoSettings
-from aiprod_client.video import Content, Event, GeneratedVideo, StageTime, VideoEvent, VideoJob, VideoPage
+from aiprod_client.video import Content, Event, GeneratedVideo, StageTime, VideoEvent, VideoJob, VideoLinks, VideoPage
 
 RUNNING, DEPLOY_FAILED = "RUNNING", "DEPLOY_FAILED"  # states of an application, in Ray Serve's words
 CANCEL_SECONDS = 10.0  # a cancellation is answered once the work has stopped
@@ -248,6 +248,15 @@ class Calls(BatchCalls):
           Size and media type, and the bytes in `data` if there is no target.
         """
         return await downloads.download(self._connection, routes.content(video, variant=variant), target)
+
+    async def links(self, video: str | VideoJob, *, expires_in: int = 3600) -> VideoLinks:
+        """Get signed links, with which a browser plays or follows a video without an API key.
+
+        Args:
+          video: The video, or its id. It need not be complete.
+          expires_in: Seconds until the links expire; at most a week.
+        """
+        return read_links(await self._connection.send(routes.links(video, expires_in=expires_in)))
 
     def play(self, video: str | VideoJob, *, offset: int = 0, patience: float = 0.0) -> AsyncGenerator[bytes, None]:
         """Iterate over the bytes of a video while it is made: a fragmented mp4 if it was created with `stream`, else the finished file.

@@ -75,6 +75,7 @@ class Client:
     list = _blocking(Calls.list)
     wait = _blocking(Calls.wait)
     download = _blocking(Calls.download)
+    links = _blocking(Calls.links)
     generate = _blocking(Calls.generate)
     plan = _blocking(Calls.plan)
     models = _blocking(Calls.models)

@@ -9,9 +9,10 @@ from pydantic import TypeAdapter, ValidationError
 
 from aiprod_client.errors import AiprodClientError
 from aiprod_client.retries import read_retry_after
-from aiprod_client.video import Event, PreviewEvent, VideoEvent, VideoJob, VideoPage
+from aiprod_client.video import Event, PreviewEvent, VideoEvent, VideoJob, VideoLinks, VideoPage
 
 _JOB = TypeAdapter(VideoJob)
+_LINKS = TypeAdapter(VideoLinks)
 _PAGE = TypeAdapter(VideoPage)
 
 
@@ -56,6 +57,13 @@ def read_page(answer: httpx2.Response) -> VideoPage:
         return _PAGE.validate_python({**record, "data": [video_of(item) for item in record["data"]]})
     except (ValidationError, TypeError) as error:
         raise not_aiprod(f"the server sent an invalid list of videos: {error}") from error
+
+
+def read_links(answer: httpx2.Response) -> VideoLinks:
+    try:
+        return _LINKS.validate_python(read_record(answer, required="video"))
+    except ValidationError as error:
+        raise not_aiprod(f"the server sent invalid links: {error}") from error
 
 
 def video_of(record: dict[str, Any]) -> VideoJob:

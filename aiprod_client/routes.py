@@ -119,6 +119,12 @@ def stream(video: str | VideoJob, *, offset: int) -> Request:
     return Request("GET", f"{_path_of(video)}/stream", params=params, headers={"accept-encoding": "identity"})
 
 
+def links(video: str | VideoJob, *, expires_in: int) -> Request:
+    body, content_type = _encode({"expires_in": expires_in})
+    headers = {"content-type": content_type}
+    return Request("POST", f"{_path_of(video)}/links", content=body, headers=headers)
+
+
 def _path_of(video: str | VideoJob) -> str:
     return f"{VIDEOS}/{id_of(video)}"
 

@@ -221,3 +221,20 @@ def as_html(data: bytes, media_type: str) -> str:
             return f"<audio controls {source}></audio>"
         case _:
             return f"<video controls loop {source}></video>"
+
+
+@dataclass(frozen=True)
+class VideoLinks:
+    """URLs for a browser, each of which opens one file of a video, its stream or its events.
+
+    They work until `expires_at`, in seconds since 1970, and end earlier with the video or the key.
+    """
+
+    id: str
+    expires_at: int
+    video: str
+    thumbnail: str
+    spritesheet: str
+    preview: str
+    stream: str
+    events: str

@@ -215,6 +215,18 @@ class ForbiddenError(AiprodError):
     code = "forbidden"
 
 
+class InvalidLinkError(ForbiddenError):
+    """A signed link was altered, or the API key that made it is no longer valid."""
+
+    code = "invalid_link"
+
+
+class ExpiredLinkError(InvalidLinkError):
+    """A signed link has expired."""
+
+    code = "link_expired"
+
+
 class BusyError(AiprodError):
     """The server is too busy. The same request can be sent again after `retry_after` seconds."""
 

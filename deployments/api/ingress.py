@@ -76,7 +76,12 @@ class Ingress:
 
     def __serve_build_asgi_app__(self) -> FastAPI:
         cluster = ClusterStatus(
-            self._readiness, self._graph, self._metrics, keys=self._args.keys, allowed_origins=self._args.allowed_origins
+            self._readiness,
+            self._graph,
+            self._metrics,
+            keys=self._args.keys,
+            allowed_origins=self._args.allowed_origins,
+            public_url=self._args.public_url,
         )
         return make_app(self._service, self._reader, cluster)
 

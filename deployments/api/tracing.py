@@ -5,6 +5,7 @@ from typing import Any
 from starlette.datastructures import Headers
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
+from deployments.api.proxies import own_path
 from deployments.telemetry.span_names import HTTP_METHOD, HTTP_ROUTE, HTTP_STATUS
 from deployments.telemetry.traces import answering
 
@@ -14,6 +15,13 @@ METHOD, ROUTES, POLLED = "POST", ("/v1/videos", "/v1/images"), "/v1/videos/wait"
 RPCS = ("CreateVideo", "RemixVideo", "FinishVideo", "EditVideo", "ExtendVideo", "GenerateVideo", "CancelVideo")
 
 
+def _is_traced(scope: Scope) -> bool:
+    if scope["type"] != "http" or scope["method"] != METHOD:
+        return False
+    path = own_path(scope)
+    return path.startswith(ROUTES) and path != POLLED
+
+
 class TracedRequests:
     """The ASGI middleware that traces them."""
 
@@ -21,7 +29,7 @@ class TracedRequests:
         self._app = app
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        if scope["type"] != "http" or scope["method"] != METHOD or not scope["path"].startswith(ROUTES) or scope["path"] == POLLED:
+        if not _is_traced(scope):
             await self._app(scope, receive, send)
             return
         attributes: dict[str, Any] = {HTTP_METHOD: METHOD}

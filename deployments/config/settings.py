@@ -21,6 +21,9 @@ from deployments.scheduling.state import JOBS_PER_ROUND
 
 MOST_DAYS = 400  # of analytics
 HOST_BYTES = 2_000_000_000
+HOST = r"(?:[A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\])(?::[0-9]{1,5})?"  # of a URL, with its port
+PREFIX = r"(?:/[A-Za-z0-9_~-][A-Za-z0-9._~:@-]*)*"  # a path under which a proxy serves the API
+OWN_FOLDERS = ("/v1/", "/docs/", "/playground/")  # the API could not tell these from a prefix
 ORIGIN = re.compile(r"https?://[^/\s?#@,*]+")
 
 
@@ -166,6 +169,7 @@ class ApiArgs(_Strict):
     database         postgresql://…, as the provider hands it out; needed on several machines
     artifacts        s3://…, gs://… or az://…, needed on several machines
     links            false: files go through the API instead of from the bucket; or the bucket's address for clients (https://HOST)
+    public_url       the server's address in links, such as https://example.com/video; default: from each request's headers
     keys             true: every request needs an API key
     allowed_origins  other sites whose pages may call the API from a browser, such as https://app.example; "*": any, which needs keys
     rate             requests to create, plan, cancel or delete that a key may send to each ingress replica (without keys: all together)
@@ -181,6 +185,7 @@ class ApiArgs(_Strict):
     database: str | None = None
     artifacts: str | None = None
     links: bool | Annotated[str, Field(pattern=r"^https?://[^/]")] = True
+    public_url: str | None = None
     keys: bool = False
     allowed_origins: list[str] = []
     rate: str = "1200/minute"
@@ -194,6 +199,18 @@ class ApiArgs(_Strict):
     provenance: ProvenanceArgs | None = None
     moderation: ModerationArgs | None = None
     analytics: AnalyticsArgs = AnalyticsArgs()
+
+    @field_validator("public_url")
+    @classmethod
+    def _check_public_url(cls, named: str | None) -> str | None:
+        if named is None:
+            return None
+        url = re.fullmatch(f"https?://{HOST}({PREFIX})", named.strip().rstrip("/"))
+        if url is None or url[1].endswith("/v1"):
+            raise ValueError("must be such as https://example.com/video, without /v1 or a query")
+        if f"{url[1]}/".startswith(OWN_FOLDERS):
+            raise ValueError(f"{url[1]} begins like the API's own paths; choose another prefix")
+        return url[0]
 
     @field_validator("allowed_origins")
     @classmethod

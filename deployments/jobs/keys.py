@@ -41,6 +41,10 @@ class KeyRecord:
 
 
 KEY = [api_keys.c[field.name] for field in fields(KeyRecord)]
+VALID = (
+    api_keys.c.revoked_at.is_(None),
+    or_(api_keys.c.expires_at.is_(None), api_keys.c.expires_at > Clock()),
+)
 
 
 class KeyStore:
@@ -71,11 +75,17 @@ class KeyStore:
         if SECRET.fullmatch(secret) is None:
             return None
         digest = self._hash(secret)
-        valid = (api_keys.c.revoked_at.is_(None), or_(api_keys.c.expires_at.is_(None), api_keys.c.expires_at > Clock()))
         with self._database.read() as connection:
-            row = connection.execute(select(*KEY, api_keys.c.hash).where(api_keys.c.hash == digest, *valid)).mappings().one_or_none()
+            row = connection.execute(select(*KEY, api_keys.c.hash).where(api_keys.c.hash == digest, *VALID)).mappings().one_or_none()
         # The index compares hashes, whose bytes a client cannot choose; `compare_digest` takes the same time for any hash.
         return _record(row) if row is not None and hmac.compare_digest(row["hash"], digest) else None
+
+    def find_by_id(self, key_id: str) -> KeyRecord | None:
+        """Return the record of a valid key, as `find` does."""
+        found = select(*KEY).where(api_keys.c.id == key_id, *VALID)
+        with self._database.read() as connection:
+            row = connection.execute(found).mappings().one_or_none()
+        return None if row is None else _record(row)
 
     def revoke(self, key_id: str) -> bool:
         """Revoke a key. Return False if there is none, or it was revoked before."""

@@ -8,7 +8,7 @@ from limits import RateLimitItem, RateLimitItemPerMinute, parse
 from limits.storage import MemoryStorage
 from limits.strategies import FixedWindowRateLimiter, MovingWindowRateLimiter
 
-from aiprod_components.errors import ForbiddenError, RateLimitedError, UnauthenticatedError
+from aiprod_components.errors import ForbiddenError, InvalidLinkError, RateLimitedError, UnauthenticatedError
 from deployments.config.settings import ApiArgs
 from deployments.jobs.keys import KeyStore
 from deployments.jobs.threads import in_database_thread
@@ -25,12 +25,21 @@ LONGEST_WAIT = 120  # seconds that a caller is asked to wait, at most
 
 
 @dataclass(frozen=True)
+class Link:
+    """The video that a signed link opens, and until when."""
+
+    video_id: str
+    expires_at: int
+
+
+@dataclass(frozen=True)
 class Caller:
     """The caller of a request. A tenant sees only its own videos."""
 
     tenant: str
     scopes: frozenset[str]
     key_id: str | None = None
+    link: Link | None = None  # of a viewer, who holds that instead of a key
 
 
 class Authenticator:
@@ -56,10 +65,25 @@ class Authenticator:
             )
         return caller
 
+    async def viewer(self, link: Link, *, key_id: str | None) -> Caller:
+        """Return the holder of a verified link. Raises InvalidLinkError or RateLimitedError."""
+        if key_id is None and not self._are_needed:
+            tenant = LOCAL_TENANT
+        elif key_id and (key := await in_database_thread(self._keys.find_by_id, key_id)):
+            tenant = key.tenant
+        else:
+            message = "the API key that made the link is not valid any more; ask for a new link"
+            raise InvalidLinkError(message, field="token")
+        caller = Caller(tenant, frozenset([READ]), key_id, link)
+        self.count(caller, READ)
+        return caller
+
     def count(self, caller: Caller, scope: str) -> None:
         """Count a request towards the rate of writes, or of all others. Raises RateLimitedError."""
         limiter, rate = self._writes if scope == WRITE else self._reads
         name = caller.key_id or caller.tenant
+        if caller.link is not None:  # a video's viewers must not use up the rate of its key
+            name = f"{name} {caller.link.video_id}"
         if limiter.hit(rate, name):
             return
         reset_at = limiter.get_window_stats(rate, name).reset_time

@@ -1,8 +1,9 @@
 """Find the file of a job that a client downloads: the video, its thumbnail or spritesheet, or a preview."""
 
 import hashlib
+import time
 from collections.abc import AsyncIterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from aiprod_components.errors import (
     ConflictError,
@@ -15,7 +16,8 @@ from aiprod_components.pipelines.moderation import VIDEO_CHECK
 from aiprod_components.values import SOUND_TYPES
 from deployments.jobs.records import COMPLETED, LIVE, Job
 from deployments.service.answers import requested_of
-from deployments.storage.artifacts import ArtifactStore, file_key, preview_key
+from deployments.service.auth import Link
+from deployments.storage.artifacts import LINK_SECONDS, ArtifactStore, file_key, preview_key
 from deployments.storage.file_names import name_file
 from deployments.storage.stores import Storage
 
@@ -59,6 +61,13 @@ def find_content(job: Job, variant: str, storage: Storage, must_be_checked: bool
     if stat is None:
         raise NotFoundError(f"the {variant} of video {job.id} does not exist any more", field="variant")
     return Content(name, key, media_type, stat.size, stat.etag, storage.artifacts, storage.artifacts.link(key))
+
+
+def for_viewer(content: Content, variant: str, link: Link) -> Content:
+    """Remove the prompt from a file's name, and a bucket's URL that would outlast the link."""
+    name = name_file("", video_id=link.video_id, variant=variant, media_type=content.media_type)
+    ends_sooner = link.expires_at < time.time() + LINK_SECONDS
+    return replace(content, name=name, link=None if ends_sooner else content.link)
 
 
 def not_completed(job: Job, *, field: str) -> ConflictError:

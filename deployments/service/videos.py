@@ -30,11 +30,12 @@ from deployments.service.answers import DeletedVideo, Video, video_object
 from deployments.service.auth import ADMIN, WRITE, Authenticator, Caller
 from deployments.service.batches import BatchService
 from deployments.service.catalogue import describe_plan, list_models
-from deployments.service.content import Content, find_content, not_completed
+from deployments.service.content import Content, find_content, for_viewer, not_completed
 from deployments.service.following import Followed
 from deployments.service.idempotency import check_key, hash_request
 from deployments.service.intake import Intake, Origin
 from deployments.service.job_plans import moderated
+from deployments.service.links import Links
 from deployments.service.pages import USUAL_LIMIT, Page, check_page, page_of
 from deployments.service.queue_positions import QueuePositions
 from deployments.service.reading.body import Body
@@ -108,8 +109,9 @@ class VideoService:
         self._positions = QueuePositions(storage.jobs)
         self._watcher = Watcher(storage, self._positions)
         self._threads = self._intake.threads
-        self._streams: Counter[str] = Counter()
+        self._streams: Counter[tuple[str, bool]] = Counter()
         self._analysing = asyncio.Lock()
+        self.links = Links(storage.pepper, self._authenticator)
         self.upload_room = self._intake.room
         self.batches = BatchService(storage, dispatchers.wake, self.upload_room)
 
@@ -234,15 +236,16 @@ class VideoService:
     @contextmanager
     def reserve_stream(self, caller: Caller) -> Iterator[None]:
         """Count a stream or a waiting request of the tenant. Raises RateLimitedError when it has too many, or all together have."""
-        if self._streams[caller.tenant] >= MOST_STREAMS:
+        holder = (caller.tenant, caller.link is not None)  # viewers leave the tenant its own
+        if self._streams[holder] >= MOST_STREAMS:
             raise RateLimitedError(f"{MOST_STREAMS} of your videos are watched or waited for already; close some, or poll instead")
         if self._streams.total() >= self._most_streams:
             raise RateLimitedError(f"this ingress holds {self._most_streams} streams and waiting requests already; try again, or poll")
-        self._streams[caller.tenant] += 1
+        self._streams[holder] += 1
         try:
             yield
         finally:
-            self._streams[caller.tenant] -= 1
+            self._streams[holder] -= 1
 
     async def events(self, video_id: str, *, caller: Caller, previews: bool = True) -> AsyncGenerator[Event, None]:
         """The events of `watch`, for callers that have reserved a stream."""
@@ -285,11 +288,16 @@ class VideoService:
         with self.reserve_stream(caller), closing(followed):
             yield followed
 
+    async def check_owner(self, video_id: str, *, caller: Caller) -> None:
+        """Raise NotFoundError unless a video belongs to the caller's tenant."""
+        await self._find_job(video_id, caller)
+
     async def content(self, video_id: str, *, caller: Caller, variant: str = "video") -> Content:
         job = await self._find_job(video_id, caller)
         if variant == "preview":
             await self._want_previews(job)
-        return await self.content_of(job, variant)
+        content = await self.content_of(job, variant)
+        return content if caller.link is None else for_viewer(content, variant, caller.link)
 
     async def content_of(self, job: Job, variant: str = "video") -> Content:
         return await in_store_thread(find_content, job, variant, self._storage, self._args.checks_frames, seconds=CONTENT_SECONDS)

@@ -7,9 +7,10 @@ from fastapi import Request
 
 from aiprod_components.errors import UnauthenticatedError
 from deployments.api.bearer import bearer_key
+from deployments.api.http.link_urls import read_link
 from deployments.api.http.other_sites import refuse_origin
 from deployments.api.local_clients import check_local, is_loopback
-from deployments.service.auth import Caller
+from deployments.service.auth import READ, Caller
 from deployments.service.videos import VideoService
 
 
@@ -18,7 +19,8 @@ class Access:
     """Authorizes requests.
 
     Without `needs_keys`, only clients on this machine are answered, whatever address the proxy
-    listens on. In both cases a browser's page must be the server's own, or of `allowed_origins`.
+    listens on. In both cases a browser's page must be the server's own, or of `allowed_origins`,
+    unless it has a signed link.
     """
 
     service: VideoService
@@ -28,17 +30,26 @@ class Access:
     async def authorize(self, request: Request, scope: str) -> Caller:
         """Return the caller. Raises UnauthenticatedError, ForbiddenError or RateLimitedError."""
         if not self.needs_keys:
-            _check_local(request, self.allowed_origins)
+            _check_machine(request)
+        if scope == READ and (link := read_link(request)) is not None:
+            return await self.service.links.verify(link.token, link.video_id, link.target)
+        if not self.needs_keys:
+            _check_origin(request, self.allowed_origins)
         key = bearer_key(request.headers.get("authorization"))
         return await self.service.authenticate(key, scope=scope)
 
 
-def _check_local(request: Request, allowed_origins: Sequence[str]) -> None:
-    """Raises UnauthenticatedError for clients on other machines, and for pages of other sites in a browser on this machine.
+def _check_machine(request: Request) -> None:
+    """Refuse clients on other machines, and pages that have rebound their name to this one."""
+    peer = request.client.host if request.client else ""
+    host = request.url.hostname or ""
+    is_local = is_loopback(peer) and (host == "localhost" or is_loopback(host))
+    check_local(is_local=is_local, headers=request.headers.items())
 
-    The client's address alone would let any page in the operator's browser create videos, or read them after rebinding a name.
-    """
-    peer, host, origin = request.client.host if request.client else "", request.url.hostname or "", request.headers.get("origin")
-    check_local(is_local=is_loopback(peer) and (host == "localhost" or is_loopback(host)), headers=request.headers.items())
-    if origin is not None and origin not in (f"{request.url.scheme}://{request.url.netloc}", *allowed_origins):
+
+def _check_origin(request: Request, allowed_origins: Sequence[str]) -> None:
+    """Refuse pages of other sites: any page in the operator's browser has a local address."""
+    origin = request.headers.get("origin")
+    own = f"{request.url.scheme}://{request.url.netloc}"
+    if origin is not None and origin not in (own, *allowed_origins):
         raise UnauthenticatedError(refuse_origin(origin))

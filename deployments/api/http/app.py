@@ -13,10 +13,11 @@ from deployments.api.http.content_routes import ContentRoutes
 from deployments.api.http.documents import describe_api
 from deployments.api.http.image_routes import ImageRoutes
 from deployments.api.http.model_routes import ModelRoutes
-from deployments.api.http.other_sites import allow_origins
+from deployments.api.http.other_sites import OtherSites
 from deployments.api.http.routing import add_route
 from deployments.api.http.server_routes import ClusterStatus, ServerRoutes
 from deployments.api.http.video_routes import VideoRoutes
+from deployments.api.proxies import SlashRedirects, UnderPrefix
 from deployments.api.tracing import TracedRequests
 from deployments.service.reading.request_reader import RequestReader
 from deployments.service.videos import VideoService
@@ -48,5 +49,9 @@ def make_app(service: VideoService, reader: RequestReader, cluster: ClusterStatu
     app.openapi = cache(lambda: describe_api(app, reader))
     for page in (playground, explorer):
         page.mount(app, video_origins=service.content_origins)
-    allow_origins(app, cluster.allowed_origins)
+    app.router.redirect_slashes = False
+    # Each wraps those before it, so other sites can read errors and redirects too.
+    app.add_middleware(SlashRedirects)
+    app.add_middleware(OtherSites, origins=cluster.allowed_origins)
+    app.add_middleware(UnderPrefix, public_url=cluster.public_url)
     return app

@@ -1,22 +1,31 @@
-"""The routes that send a job's files, its stream and its events."""
+"""The routes that send a job's files, its stream and its events, and that sign links to these."""
 
 from typing import Annotated, Literal
 
 from fastapi import Header, Query, Request
-from fastapi.responses import RedirectResponse, Response, StreamingResponse
+from fastapi.responses import JSONResponse, RedirectResponse, Response, StreamingResponse
 
-from deployments.api.http.documents import FILES, answers
+from aiprod_components.errors import ConflictError
+from aiprod_components.pipelines.field_errors import validated
+from deployments.api.http.bodies import read_body
+from deployments.api.http.documents import FILES, JSON, OF_BODIES, answers, ref, takes
 from deployments.api.http.downloads import cache_headers, file_response
 from deployments.api.http.etags import is_known
+from deployments.api.http.link_urls import TOKEN_PARAMETER, links_object
 from deployments.api.http.routing import Authorized, Route, VideoId
 from deployments.api.http.streams import StreamResponse, event_stream
 from deployments.service.auth import READ
+from deployments.service.links import LinkFields, new_link
+from deployments.service.reading.body import drop_blanks
 from deployments.service.videos import VideoService
 
 EVENTS = "text/event-stream"
 EVENT = {
     "type": "object",
-    "description": "A server-sent event. `video` carries a Video as JSON, `preview` an object with a data URL: {image: …}.",
+    "description": (
+        "A server-sent event. `video` carries a Video as JSON, or through a link a LinkedVideo. "
+        "`preview` carries an object with a data URL: {image: …}."
+    ),
     "properties": {"event": {"enum": ["video", "preview"]}, "data": {"type": "string", "contentMediaType": "application/json"}},
     "required": ["event", "data"],
 }
@@ -37,11 +46,27 @@ class ContentRoutes:
             304: {"description": "Not modified: the client's copy (`if-none-match`) is current."},
         }
         events = answers({EVENTS: EVENT}, 404)
+        token = {"parameters": [TOKEN_PARAMETER]}
+        links = answers({JSON: ref("VideoLinks")}, *OF_BODIES, 404)
+        lifetime = takes("LinkFields", required=False)
         return [
-            Route("GET", "/v1/videos/{video_id}/content", self.download_video, READ, content),
-            Route("GET", "/v1/videos/{video_id}/stream", self.stream_video, READ, whole),
-            Route("GET", "/v1/videos/{video_id}/events", self.watch_video, READ, events),
+            Route("GET", "/v1/videos/{video_id}/content", self.download_video, READ, content, token),
+            Route("GET", "/v1/videos/{video_id}/stream", self.stream_video, READ, whole, token),
+            Route("GET", "/v1/videos/{video_id}/events", self.watch_video, READ, events, token),
+            Route("POST", "/v1/videos/{video_id}/links", self.create_links, READ, links, lifetime),
         ]
+
+    async def create_links(self, request: Request, caller: Authorized, video_id: VideoId) -> Response:
+        """Sign links that open a video's files, stream and events without an API key.
+
+        The video need not be finished. A link ends when it expires, when the video is deleted,
+        or when the key that made it is revoked.
+        """
+        body = drop_blanks(await read_body(request, may_be_empty=True))
+        asked = validated(LinkFields, {**body.fields, **body.files})
+        await self._service.check_owner(video_id, caller=caller)
+        link = new_link(video_id, asked.expires_in)
+        return JSONResponse(links_object(request, self._service.links, link, caller=caller))
 
     async def download_video(
         self,
@@ -80,7 +105,14 @@ class ContentRoutes:
         The same happens if the video's beginning had to be made anew (`stream_broken`). Asking again then answers 409.
         """
         pieces = self._service.stream(video_id, caller=caller, offset=offset, length=1 if request.method == "HEAD" else length)
-        return StreamResponse(await anext(pieces), pieces)
+        try:
+            return StreamResponse(await anext(pieces), pieces)
+        except ConflictError as error:
+            if caller.link is None:
+                raise
+            # The reason may quote the request.
+            message = f"video {video_id} has no stream to play; its owner can see why"
+            raise ConflictError(message, field=error.field) from error
 
     async def watch_video(
         self,
@@ -94,5 +126,6 @@ class ContentRoutes:
         first = await anext(events)  # an unknown video is a 404, not a stream
         if request.method == "HEAD":
             await events.aclose()
-        stream = () if request.method == "HEAD" else event_stream(first, events)
+        is_linked = caller.link is not None
+        stream = () if request.method == "HEAD" else event_stream(first, events, is_linked=is_linked)
         return StreamingResponse(stream, media_type=EVENTS, headers={"cache-control": "no-store", "x-accel-buffering": "no"})

@@ -14,6 +14,7 @@ from deployments.service.answers import DeletedVideo, Video
 from deployments.service.batch_documents import Batch, BatchFields, BatchResults, DeletedFile, File, FileForm
 from deployments.service.following import LONGEST_ID, MOST_IN_FLIGHT, EndedVideos
 from deployments.service.image_answers import Images
+from deployments.service.links import LinkedVideo, LinkFields, VideoLinks
 from deployments.service.pages import Page
 from deployments.service.problems import ProblemDocument
 from deployments.service.reading.derived_requests import ExtensionFields, FinishFields, RemixFields
@@ -60,6 +61,9 @@ SCHEMAS: Mapping[str, Any] = {
     "VideoIds": VideoIds,
     "EndedVideos": EndedVideos,
     "DeletedVideo": DeletedVideo,
+    "LinkFields": LinkFields,
+    "VideoLinks": VideoLinks,
+    "LinkedVideo": LinkedVideo,
     "RemixFields": RemixFields,
     "FinishFields": FinishFields,
     "ImageFields": ImageFields,
@@ -77,7 +81,7 @@ SCHEMAS: Mapping[str, Any] = {
 MEANINGS = {
     400: "Invalid request. `detail` says what is wrong and how to fix it, `error.param` names the field.",
     401: "The API key is missing, unknown, expired or revoked.",
-    403: "The API key lacks the scope that this needs.",
+    403: "The API key lacks the scope that this needs, or a signed link is altered or expired.",
     404: "Not found.",
     408: "The body has stopped arriving.",
     409: "The status of the video or the batch does not allow this.",

@@ -1,5 +1,7 @@
 """The routes that make pictures, as OpenAI's images API has them."""
 
+from functools import partial
+
 from fastapi import Request
 from fastapi.responses import JSONResponse, Response
 
@@ -7,6 +9,7 @@ from deployments.api.http import errors
 from deployments.api.http.bodies import read_body
 from deployments.api.http.documents import JSON, REFUSED, answers, ref, takes
 from deployments.api.http.images import images_object, make_images
+from deployments.api.http.link_urls import file_url
 from deployments.api.http.routing import Authorized, IdempotencyKey, Route
 from deployments.jobs.records import COMPLETED
 from deployments.service.auth import WRITE
@@ -35,4 +38,5 @@ class ImageRoutes:
         jobs = await make_images(self._service, bodies, caller=caller, idempotency_key=idempotency_key)
         if failed := next((job for job in jobs if job.status != COMPLETED), None):
             return errors.respond_to_job(failed)
-        return JSONResponse(await images_object(self._service, jobs, asked, base_url=str(request.base_url)))
+        url_of = partial(file_url, request, self._service.links, caller=caller)
+        return JSONResponse(await images_object(self._service, jobs, asked, url_of=url_of))

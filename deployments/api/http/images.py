@@ -2,6 +2,7 @@
 
 import base64
 import hashlib
+from collections.abc import Callable
 from contextlib import AsyncExitStack
 
 from deployments.jobs.records import Job
@@ -25,13 +26,13 @@ async def make_images(service: VideoService, bodies: list[Body], *, caller: Call
         return [await service.ended(video_id, caller=caller) for video_id in ids]
 
 
-async def images_object(service: VideoService, jobs: list[Job], asked: ImageFields, *, base_url: str) -> Images:
+async def images_object(service: VideoService, jobs: list[Job], asked: ImageFields, *, url_of: Callable[[str], str]) -> Images:
     """Describe completed jobs as OpenAI describes images."""
 
     async def describe(job: Job) -> Image:
         image = describe_image(job)
         if asked.response_format == "url":
-            image["url"] = f"{base_url}v1/videos/{job.id}/content"
+            image["url"] = url_of(job.id)
         else:
             content = await service.content_of(job)
             data = b"".join([part async for part in content.read(0, content.size)])

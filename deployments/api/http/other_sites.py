@@ -1,33 +1,44 @@
 """Let pages of other sites call the API from a browser, where the operator allows them (CORS)."""
 
 from collections.abc import Sequence
+from functools import partial
 
-from fastapi import FastAPI
 from starlette.datastructures import Headers
 from starlette.middleware.cors import CORSMiddleware
+from starlette.requests import HTTPConnection
 from starlette.responses import Response
+from starlette.types import ASGIApp, Receive, Scope, Send
 
 from deployments.api.http import errors
+from deployments.api.http.link_urls import read_link
 from deployments.service.problems import Problem
 
 PREFLIGHT_SECONDS = 600  # for which a browser may remember what it was answered
 
 
-def allow_origins(app: FastAPI, origins: Sequence[str]) -> None:
-    """Add the answers to a browser's questions. Add it last, so that errors have these headers too.
+class OtherSites:
+    """The ASGI middleware that lets pages of `origins` call the API, and any page open a link.
 
-    Pages send an API key in `authorization`, so cookies are never needed. Browsers let any page read all headers by `*`, and send any that
-    was asked for: clients such as OpenAI's have many of their own.
+    Pages send an API key in `authorization`, so cookies are never needed. They may send and read
+    all headers: clients such as OpenAI's have many of their own.
     """
-    app.add_middleware(
-        _AllowedOrigins,
-        allow_origins=tuple(origins),
-        allow_methods=("GET", "HEAD", "POST", "DELETE"),
-        allow_headers=("*",),
-        expose_headers=("*",),
-        allow_private_network=True,  # for pages of the internet that call a server in the browser's own network
-        max_age=PREFLIGHT_SECONDS,
-    )
+
+    def __init__(self, app: ASGIApp, origins: Sequence[str]) -> None:
+        allow = partial(
+            _AllowedOrigins,
+            app,
+            allow_headers=("*",),
+            expose_headers=("*",),
+            allow_private_network=True,  # for public pages that call into the browser's network
+            max_age=PREFLIGHT_SECONDS,
+        )
+        self._calls = allow(allow_origins=origins, allow_methods=("GET", "HEAD", "POST", "DELETE"))
+        self._links = allow(allow_origins=("*",), allow_methods=("GET", "HEAD"))
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        has_link = scope["type"] == "http" and read_link(HTTPConnection(scope)) is not None
+        answer = self._links if has_link else self._calls
+        await answer(scope, receive, send)
 
 
 def refuse_origin(origin: str) -> str:

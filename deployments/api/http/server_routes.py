@@ -21,7 +21,7 @@ PROMETHEUS = "text/plain"
 class ClusterStatus:
     """Questions of the routes to the cluster: the answer of `/readyz`, the stages with their queues, the metrics.
 
-    `keys` and `allowed_origins` say who is answered (`access.py`).
+    `keys` and `allowed_origins` say who is answered (`access.py`), and `public_url` where (`proxies.py`).
     """
 
     readiness: Callable[[], Awaitable[dict[str, Any]]]
@@ -29,6 +29,7 @@ class ClusterStatus:
     metrics: Callable[[], Awaitable[bytes]]
     keys: bool
     allowed_origins: Sequence[str] = ()
+    public_url: str | None = None
 
 
 class ServerRoutes:

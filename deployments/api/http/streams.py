@@ -11,6 +11,7 @@ from fastapi.sse import format_sse_event
 from starlette.types import Send
 
 from aiprod_components.errors import AiprodError
+from deployments.service.links import linked_video
 from deployments.service.streaming import Piece
 from deployments.service.videos import Event, VideoEvent
 
@@ -37,7 +38,12 @@ class StreamResponse(StreamingResponse):
         await send({"type": "http.response.body", "body": b"", "more_body": False})
 
 
-async def event_stream(first: Event, events: AsyncGenerator[Event, None]) -> AsyncIterator[bytes]:
+async def event_stream(
+    first: Event,
+    events: AsyncGenerator[Event, None],
+    *,
+    is_linked: bool,
+) -> AsyncIterator[bytes]:
     """Format server-sent events, with a comment every HEARTBEAT_SECONDS so that proxies keep the connection.
 
     FastAPI's EventSourceResponse has heartbeats too, but under Ray Serve it can raise when a client hangs up.
@@ -45,7 +51,7 @@ async def event_stream(first: Event, events: AsyncGenerator[Event, None]) -> Asy
     async with aclosing(events) as source:
         event: Event | None = first
         while event is not None:
-            yield format_sse_event(event=event.kind, data_str=_as_json(event))
+            yield format_sse_event(event=event.kind, data_str=_as_json(event, is_linked=is_linked))
             coming = asyncio.ensure_future(anext(source, None))
             try:
                 while not (await asyncio.wait([coming], timeout=HEARTBEAT_SECONDS))[0]:
@@ -58,8 +64,8 @@ async def event_stream(first: Event, events: AsyncGenerator[Event, None]) -> Asy
                 await asyncio.wait([coming])
 
 
-def _as_json(event: Event) -> str:
+def _as_json(event: Event, *, is_linked: bool) -> str:
     if isinstance(event, VideoEvent):
-        return json.dumps(event.data, ensure_ascii=False)
+        return json.dumps(linked_video(event.data) if is_linked else event.data, ensure_ascii=False)
     picture = base64.b64encode(event.data).decode()
     return json.dumps({"image": f"data:{event.media_type};base64,{picture}"})

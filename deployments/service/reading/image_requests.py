@@ -24,9 +24,7 @@ class ImageFields(BaseModel, extra="allow"):
     size: str | None = Field(default=None, description="WIDTHxHEIGHT in pixels, or `auto`: a given picture's shape, else the model's own.")
     seed: int = Field(default=-1, ge=-1, le=MAX_SEED, description="Seed of the first picture; the others count on from it. -1: any.")
     output_format: Literal["png", "webp", "jpeg"] = "png"
-    response_format: Literal["b64_json", "url"] = Field(
-        default="b64_json", description="A `url` needs the API key, as every download does."
-    )
+    response_format: Literal["b64_json", "url"] = Field(default="b64_json", description="A `url` opens without an API key for an hour.")
     quality: Literal["auto", "standard"] = Field(default="auto", description="Has no effect; `num_inference_steps` has.")
     background: Literal["auto", "opaque"] = "auto"
     moderation: Literal["auto"] = Field(default="auto", description="The operator decides.")

@@ -8,7 +8,8 @@ export class Problem extends Error {
   }
 }
 
-const KEY = "aiprod.key";
+// Servers under different prefixes of one origin share the storage, and must not get each other's key.
+const KEY = `aiprod.key${new URL(".", document.baseURI).pathname.slice(0, -1)}`;
 const listeners = new Set();
 /** `online`: the server answers. `starting`: applications that are not ready. `asking`: the key dialog is open. `locked`: it was declined. */
 export const session = { online: true, starting: "", asking: null, refused: false, locked: false };
@@ -114,6 +115,7 @@ export async function waitForServer() {
 async function lookForServer() {
   try {
     const response = await fetch(new URL("readyz", document.baseURI), { signal: AbortSignal.timeout(10_000) });
+    if ([502, 504].includes(response.status)) throw new Problem("Only the proxy answers.");
     const { applications = {} } = await response.json().catch(() => ({}));
     const missing = Object.entries(applications).filter(([, state]) => state !== "RUNNING").map(([name, state]) => `${name} is ${state.toLowerCase()}`);
     const starting = response.ok ? "" : missing.join(", ") || "its parts are not there yet";

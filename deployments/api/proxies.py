@@ -1,0 +1,96 @@
+"""Serve under the address that clients see: `public_url`, or what a reverse proxy's headers say.
+
+Any client can send such headers. So they shape the URLs in its own answer, and never decide access.
+"""
+
+import re
+from urllib.parse import quote, urlsplit
+
+from starlette.datastructures import Headers
+from starlette.requests import HTTPConnection
+from starlette.responses import RedirectResponse
+from starlette.types import ASGIApp, Receive, Scope, Send
+
+from deployments.config.settings import HOST, PREFIX
+
+PUBLIC_URL = "aiprod.public_url"  # its key in a request's scope
+FORMS = {"proto": re.compile("https?"), "host": re.compile(HOST), "prefix": re.compile(PREFIX)}
+
+
+class UnderPrefix:
+    """The ASGI middleware that makes the prefix a request's `root_path`."""
+
+    def __init__(self, app: ASGIApp, public_url: str | None) -> None:
+        self._app = app
+        self._public_url = public_url
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        if scope["type"] != "http":
+            await self._app(scope, receive, send)
+            return
+        prefix, path = self._split(scope)
+        scope = {**scope, "root_path": prefix, "path": prefix + path, PUBLIC_URL: self._public_url}
+        await self._app(scope, receive, send)
+
+    def _split(self, scope: Scope) -> tuple[str, str]:
+        """Return the prefix, and the path below it."""
+        path = own_path(scope)
+        if self._public_url is None:
+            return _forwarded(Headers(scope=scope), "prefix") or scope.get("root_path", ""), path
+        prefix = urlsplit(self._public_url).path
+        if f"{path}/".startswith(f"{prefix}/"):  # some load balancers cannot remove it
+            return prefix, path.removeprefix(prefix)
+        return prefix, path
+
+
+class SlashRedirects:
+    """The ASGI middleware that redirects a path with a slash too many, or the prefix without one.
+
+    Its addresses are relative. The router's own would name the host behind the proxy.
+    """
+
+    def __init__(self, app: ASGIApp) -> None:
+        self._app = app
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        location = _corrected_path(scope) if scope["type"] == "http" else None
+        if location is None:
+            await self._app(scope, receive, send)
+            return
+        if query := scope["query_string"].decode("latin-1"):
+            location = f"{location}?{query}"
+        await RedirectResponse(location)(scope, receive, send)
+
+
+def own_path(scope: Scope) -> str:
+    """Return a request's path without the prefix."""
+    return scope["path"].removeprefix(scope.get("root_path", ""))
+
+
+def base_url(request: HTTPConnection) -> str:
+    """Return the server's URL as this client reaches it, without a slash at its end."""
+    if public_url := request.scope[PUBLIC_URL]:
+        return public_url
+    scheme = _forwarded(request.headers, "proto") or request.url.scheme
+    host = _forwarded(request.headers, "host") or request.url.netloc
+    return f"{scheme}://{host}{request.scope['root_path']}"
+
+
+def _forwarded(headers: Headers, name: str) -> str | None:
+    """Return what the outermost proxy says in `X-Forwarded-NAME` or `Forwarded`, if it is valid."""
+    value = headers.get(f"x-forwarded-{name}", "").partition(",")[0]
+    for pair in headers.get("forwarded", "").partition(",")[0].split(";"):
+        key, _, given = pair.partition("=")
+        if not value and key.strip().lower() == name:
+            value = given
+    value = value.strip(' "').rstrip("/")
+    return value if FORMS[name].fullmatch(value) else None
+
+
+def _corrected_path(scope: Scope) -> str | None:
+    path = own_path(scope)
+    name = quote(scope["path"].rstrip("/").rpartition("/")[2])
+    if not path:
+        return f"./{name}/"
+    slashes = len(path) - len(path.rstrip("/"))
+    return "../" * slashes + name if 0 < slashes < len(path) else None

@@ -1,0 +1,112 @@
+"""Sign and verify the tokens of links, each of which opens one target of one job without a key.
+
+A token is `EXPIRES_AT.KEY_ID.SIGNATURE`. Nothing is stored, so any ingress replica can verify it.
+"""
+
+import hmac
+import math
+import re
+import time
+from typing import Annotated, Literal
+
+from pydantic import BaseModel, Field
+from typing_extensions import TypedDict
+
+from aiprod_components.errors import ExpiredLinkError, InvalidLinkError
+from deployments.service.answers import CurrentStep, Status, Video
+from deployments.service.auth import Authenticator, Caller, Link
+
+USUAL_SECONDS = 3600
+MOST_SECONDS = 7 * 86_400
+TOKEN = re.compile(r"([1-9]\d{0,11})\.(\w{0,64})\.[0-9a-f]{64}", re.ASCII)
+
+
+class LinkFields(BaseModel, extra="forbid"):
+    """The body of a request for links. It may be left out."""
+
+    expires_in: int = Field(
+        default=USUAL_SECONDS,
+        ge=1,
+        le=MOST_SECONDS,
+        description="Seconds until the links expire; at most a week.",
+    )
+
+
+class VideoLinks(TypedDict):
+    """URLs that need no API key. Each opens one file of a video, its stream or its events."""
+
+    id: Annotated[str, Field(description="The video's id.")]
+    object: Literal["video.links"]
+    expires_at: Annotated[int, Field(description="They end earlier with the video or the key.")]
+    video: Annotated[str, Field(description="The finished file, also of a picture or a sound.")]
+    thumbnail: str
+    spritesheet: str
+    preview: str
+    stream: str
+    events: str
+
+
+class LinkedVideo(TypedDict):
+    """The state of a video job, as the events of a link show it."""
+
+    id: str
+    status: Status
+    progress: int
+    queue_position: int | None
+    current: CurrentStep | None
+    media_type: str | None
+    stream_broken: bool
+    error_code: str | None
+
+
+def linked_video(video: Video) -> LinkedVideo:
+    """Leave out all texts: the moderator may yet refuse a prompt, and sees no enhanced one."""
+    error = video["error"]
+    return LinkedVideo(
+        id=video["id"],
+        status=video["status"],
+        progress=video["progress"],
+        queue_position=video["queue_position"],
+        current=video["current"],
+        media_type=video["media_type"],
+        stream_broken=video["stream_broken"],
+        error_code=None if error is None else error["code"],
+    )
+
+
+def new_link(video_id: str, seconds: int = USUAL_SECONDS) -> Link:
+    """Return a link that lasts at least so long from now."""
+    return Link(video_id, expires_at=math.ceil(time.time()) + seconds)
+
+
+class Links:
+    """Signs and verifies tokens. A target is a variant of the content, `stream` or `events`."""
+
+    def __init__(self, pepper: bytes, authenticator: Authenticator) -> None:
+        self._secret = hmac.digest(pepper, b"link\0", "sha256")
+        self._authenticator = authenticator
+
+    def sign(self, link: Link, target: str, *, key_id: str | None) -> str:
+        """Return a token. It opens the video only if that belongs to the key's tenant."""
+        claims = f"{link.expires_at}.{key_id or ''}"
+        signed = ascii([claims, link.video_id, target]).encode()
+        return f"{claims}.{hmac.digest(self._secret, signed, 'sha256').hex()}"
+
+    async def verify(self, token: str, video_id: str, target: str) -> Caller:
+        """Return the caller that holds a token. Raises InvalidLinkError or RateLimitedError."""
+        parts = TOKEN.fullmatch(token)
+        if parts is None:
+            raise _altered()
+        link = Link(video_id, expires_at=int(parts[1]))
+        key_id = parts[2] or None
+        if not hmac.compare_digest(token, self.sign(link, target, key_id=key_id)):
+            raise _altered()
+        if link.expires_at <= time.time():
+            moment = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(link.expires_at))
+            raise ExpiredLinkError(f"the link expired at {moment}; ask for a new one", field="token")
+        return await self._authenticator.viewer(link, key_id=key_id)
+
+
+def _altered() -> InvalidLinkError:
+    message = "the link's token does not match its address; use it unchanged, or ask for a new one"
+    return InvalidLinkError(message, field="token")
