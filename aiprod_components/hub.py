@@ -128,6 +128,13 @@ def find_name(text: str) -> HubName | None:
     return HubName(named["repository"], revision, (named["path"] or "").strip("/"))
 
 
+def repository_of(folder: Path) -> str | None:
+    """Return ORG/NAME of a snapshot in the hub's cache, and None for any other folder."""
+    if not COMMIT.fullmatch(folder.name) or folder.parent.name != "snapshots":
+        return None
+    return folder.parents[1].name.removeprefix("models--").replace("--", "/")
+
+
 def pinned(text: str) -> str:
     """Return a name with its commit, so that all who fetch it get the same; a path as it is."""
     return str(find_name(text) or text)

@@ -24,7 +24,7 @@ from aiprod_components.families.lora_names import noise_in_name
 from aiprod_components.families.loras import COMPONENTS, LoraFile, Shapes, by_control, describe_lora, stamp_of
 from aiprod_components.families.options import IN_FLOAT8, Options
 from aiprod_components.families.trained_loras import published, version_named
-from aiprod_components.hub import HubName, fetch_model
+from aiprod_components.hub import HubName, fetch_model, repository_of
 from aiprod_components.media.encoding import Encoding
 from aiprod_components.models.lora_headers import Layout, read_layout
 from aiprod_components.models.raft_published import PublishedRAFT
@@ -214,6 +214,16 @@ class Family:
     def embeds_guidance(self) -> bool:
         """Whether the network reads the scale of guidance, and needs no second pass for it."""
         return False
+
+    @property
+    def takes_true_cfg_scale(self) -> bool:
+        """Whether diffusers and other servers call its `guidance_scale` by that name."""
+        return False
+
+    @property
+    def hub_name(self) -> str | None:
+        """ORG/NAME of weights from the hub, or None."""
+        return None if self.weights is None else repository_of(self.weights)
 
     @property
     def always_encodes(self) -> bool:

@@ -177,6 +177,8 @@ class ApiArgs(_Strict):
     retention_hours  how long finished videos are kept; null: until they are deleted, as `aiprod serve` does for one person
     draft_hours      how long drafts are kept, with what it takes to finish them
     reserve_bytes    new work is refused while the disk of SQLite or of the artifacts has less free; default: a tenth of it, at most 1 GB
+    aliases          further names of models, such as {sora-2: wan2.2-5b}; a model answers to its name on the hub anyway
+    cancelled_as     the status that a poll of a cancelled video gets over HTTP; `failed` ends the polls of clients that know no `cancelled`
     outgoing         whether requests may name URLs, of media and webhooks
     """
 
@@ -193,6 +195,8 @@ class ApiArgs(_Strict):
     retention_hours: float | None = Field(default=24.0, gt=0)
     draft_hours: float = Field(default=168.0, gt=0)
     reserve_bytes: int | None = Field(default=None, ge=0)
+    aliases: dict[str, str] = {}
+    cancelled_as: Literal["cancelled", "failed"] = "cancelled"
     queue: QueueArgs = QueueArgs()
     cache: CacheArgs = CacheArgs()
     outgoing: OutgoingPolicy = OutgoingPolicy()
@@ -231,6 +235,17 @@ class ApiArgs(_Strict):
         except ValueError as error:
             raise ValueError("must be such as 600/minute") from error
         return named
+
+    @model_validator(mode="after")
+    def _check_aliases(self) -> Self:
+        names = [family.name for family in self.families]
+        for alias, model in self.aliases.items():
+            if alias.lower() in names:
+                raise ValueError(f"aliases: {alias} is a model's own name; choose another")
+            if model.partition("/")[0] not in names:
+                known = ", ".join(names)
+                raise ValueError(f"aliases: {alias} stands for {model}; the models are {known}")
+        return self
 
     @model_validator(mode="after")
     def _check_any_origin(self) -> Self:

@@ -11,6 +11,7 @@ from typing import Annotated, Any, Literal, NotRequired, cast
 from pydantic import Field
 from typing_extensions import TypedDict
 
+from aiprod_components.errors import CancelledError
 from aiprod_components.pipelines.drafts import draft_shape
 from aiprod_components.pipelines.mixins import Chunked, WithDraft
 from aiprod_components.pipelines.video_request import VideoRequest
@@ -128,6 +129,10 @@ class Video(Requested):
     findings: Annotated[
         list[FindingLine] | None, Field(description="What the technical check noticed in the finished video; null where it was not made.")
     ]
+    # What the clients of SGLang and vLLM-Omni read.
+    num_outputs: Annotated[int, Field(description="1 once it is completed, else 0.")]
+    stage_durations: Annotated[dict[str, float], Field(description="Seconds of work, by stage.")]
+    inference_time_s: Annotated[float | None, Field(description="Their sum, once it is completed.")]
 
 
 class DeletedVideo(TypedDict):
@@ -191,6 +196,7 @@ def video_object(job: Job, *, position: int | None) -> Video:
     progress = job.progress
     output = job.output or {}
     shown = _as_made(job)
+    durations = _stage_durations(job)
     of_steps = dict.fromkeys(warning for receipt in job.receipts if (warning := receipt.get("warning")))
     return {
         "id": job.id,
@@ -218,7 +224,26 @@ def video_object(job: Job, *, position: int | None) -> Video:
         "frames_sha256": output.get("frames_digest"),
         "findings": output.get("findings"),
         "quality": output.get("quality"),
+        "num_outputs": int(status == COMPLETED),
+        "stage_durations": durations,
+        "inference_time_s": sum(durations.values()) if status == COMPLETED else None,
     }
+
+
+def _stage_durations(job: Job) -> dict[str, float]:
+    seconds: dict[str, float] = {}
+    for receipt in job.receipts:
+        worked = receipt["run_seconds"] + receipt.get("host_seconds", 0.0)
+        seconds[receipt["stage"]] = seconds.get(receipt["stage"], 0.0) + worked
+    return seconds
+
+
+def cancelled_as_failed(video: Video) -> Video:
+    """Show a cancelled video as failed, for clients that know no other end but completion."""
+    if video["status"] != "cancelled":
+        return video
+    error = JobError(code=CancelledError.code, message=f"video {video['id']} was cancelled")
+    return {**video, "status": "failed", "error": error}
 
 
 def _current_step(progress: Mapping[str, Any]) -> CurrentStep:

@@ -15,6 +15,7 @@ from aiprod_components.pipelines.ic_lora import controls_of
 from aiprod_components.pipelines.mixins import TEMPORAL
 from aiprod_components.plan import describe
 from deployments.service.answers import describe_request
+from deployments.service.catalogue_documents import Abilities, Model, ModelGrid, ModelInfo, ModelLimits, ModelLora
 from deployments.service.reading.request_reader import PlannedRequest, RequestReader
 
 UPLOAD_LIMITS = {
@@ -31,16 +32,27 @@ def list_models(reader: RequestReader) -> dict[str, Any]:
 
     `unavailable` lists configured families that cannot be served, with the reason.
     """
-    data = [_describe_family(family, reader=reader) for family in reader.families.values()]
+    data = [describe_family(family, reader) for family in reader.families.values()]
     return {"object": "list", "data": data, "unavailable": [{"id": name, "reason": fault} for name, fault in reader.faults.items()]}
 
 
-def _describe_family(family: Family, *, reader: RequestReader) -> dict[str, Any]:
+def name_only_model(reader: RequestReader) -> ModelInfo:
+    """Name no model of several: SGLang's benchmark would take it in place of its `--model`."""
+    family, *others = reader.families.values()
+    if others or reader.faults:
+        return {"model_path": None}
+    # The benchmark asks the hub for the model's task.
+    on_the_hub = (name for name in reader.names.aliases_of(family.name) if "/" in name)
+    return {"model_path": next(on_the_hub, family.name)}
+
+
+def describe_family(family: Family, reader: RequestReader) -> Model:
     return {
         "id": family.name,
         "object": "model",
         "created": 0,  # OpenAI's clients expect a date, and families have none
         "owned_by": "aiprod",
+        "aliases": reader.names.aliases_of(family.name),
         "title": family.title,
         "licence": family.licence,
         "default_pipeline": default_pipeline(family),
@@ -51,23 +63,24 @@ def _describe_family(family: Family, *, reader: RequestReader) -> dict[str, Any]
         "defaults": to_jsonable_python(defaults_of(family)),
         "abilities": _abilities(family),
         "loras": [_describe_lora(name, lora, family) for name, lora in family.loras.items()],
-        "limits": {**asdict(family.limits), "uploads": UPLOAD_LIMITS},
-        "grid": asdict(family.grid),
+        "limits": ModelLimits(**asdict(family.limits), uploads={**UPLOAD_LIMITS}),
+        "grid": ModelGrid(**asdict(family.grid)),
     }
 
 
-def _describe_lora(name: str, lora: LoraFile, family: Family) -> dict[str, Any]:
+def _describe_lora(name: str, lora: LoraFile, family: Family) -> ModelLora:
     """Say what a LoRA changes. What few have is left out of the others."""
-    rare = {
-        "transformer": family.has_two_transformers and lora.noise,
-        "settings": family.lora_settings(lora),
-        "skipped": list(lora.skipped),
-    }
-    usual = {"name": name, "component": lora.component, "control": lora.control, "fault": lora.fault}
-    return usual | {key: value for key, value in rare.items() if value}
+    described = ModelLora(name=name, component=lora.component, control=lora.control, fault=lora.fault)
+    if family.has_two_transformers:
+        described["transformer"] = lora.noise
+    if settings := family.lora_settings(lora):
+        described["settings"] = dict(settings)
+    if lora.skipped:
+        described["skipped"] = list(lora.skipped)
+    return described
 
 
-def _abilities(family: Family) -> dict[str, Any]:
+def _abilities(family: Family) -> Abilities:
     """Optional features that this family supports."""
     return {
         "upscale": [scale for scale, (_, _, network) in UPSCALES.items() if family.has(network)],

@@ -22,6 +22,7 @@ class Image(TypedDict):
 class Images(TypedDict):
     """The pictures of one request."""
 
+    id: Annotated[str, Field(description="That of the first picture.")]
     created: int
     size: str
     output_format: str
@@ -40,6 +41,7 @@ def describe_images(first: Job, images: list[Image]) -> Images:
     requested = requested_of(first)
     assert requested["size"] is not None, "only a sound has no size"
     return {
+        "id": first.id,
         "created": int(first.created_at),
         "size": requested["size"],
         "output_format": first.record["output_format"],

@@ -98,6 +98,14 @@ def make_api(folder: Path, reader: RequestReader = READER, *, dispatchers: Dispa
         )
 
     service = VideoService(args, reader, storage, dispatchers or Dispatchers(wake, cancel))
-    cluster = ClusterStatus(readiness, graph, metrics, keys=args.keys, allowed_origins=args.allowed_origins, public_url=args.public_url)
+    cluster = ClusterStatus(
+        readiness,
+        graph,
+        metrics,
+        keys=args.keys,
+        cancelled_as=args.cancelled_as,
+        allowed_origins=args.allowed_origins,
+        public_url=args.public_url,
+    )
     api = Api(make_app(service, reader, cluster), service, storage, reader, args)
     return api

@@ -35,11 +35,11 @@ def make_app(service: VideoService, reader: RequestReader, cluster: ClusterStatu
     access = Access(service, cluster.keys, cluster.allowed_origins)
     server = ServerRoutes(service, cluster)
     routers = (
-        VideoRoutes(service),
+        VideoRoutes(service, cancelled_as=cluster.cancelled_as),
         ContentRoutes(service),
         ImageRoutes(service),
         BatchRoutes(service.batches),
-        ModelRoutes(service),
+        ModelRoutes(reader),
         server,
     )
     for router in routers:

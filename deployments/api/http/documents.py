@@ -12,6 +12,7 @@ from aiprod_components.values import SOUND_TYPES
 from deployments.jobs.analytics import Analytics
 from deployments.service.answers import DeletedVideo, Video
 from deployments.service.batch_documents import Batch, BatchFields, BatchResults, DeletedFile, File, FileForm
+from deployments.service.catalogue_documents import ModelInfo, ModelList, VideoPlan
 from deployments.service.following import LONGEST_ID, MOST_IN_FLIGHT, EndedVideos
 from deployments.service.image_answers import Images
 from deployments.service.links import LinkedVideo, LinkFields, VideoLinks
@@ -74,6 +75,9 @@ SCHEMAS: Mapping[str, Any] = {
     "BatchFields": BatchFields,
     "BatchPage": Page[Batch],
     "BatchResults": BatchResults,
+    "ModelList": ModelList,
+    "ModelInfo": ModelInfo,
+    "VideoPlan": VideoPlan,
     "Liveness": Liveness,
     "Readiness": Readiness,
     "Problem": ProblemDocument,
@@ -103,7 +107,7 @@ TAGS = {
     "/v1/images": "Images",
     "/v1/files": "Batches",
     "/v1/batches": "Batches",
-    "/v1/models": "Models",
+    "/v1/model": "Models",
     "/": "Server",
 }
 SERVERS = [{"url": "/", "description": "The server that this document comes from."}]

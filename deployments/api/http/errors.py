@@ -27,6 +27,18 @@ CODES = {
     413: "body_too_large",
     415: "unsupported_media_type",
 }
+LORAS = "each request names its own LoRAs in `loras`, and GET /v1/models lists them"
+PICTURES = "no served model changes a given picture; POST /v1/images/generations makes new ones"
+# Routes of OpenAI, SGLang and vLLM-Omni that this server lacks -> the way out.
+UNSUPPORTED = {
+    "/v1/images/edits": PICTURES,
+    "/v1/images/variations": PICTURES,
+    "/v1/chat/completions": "ask POST /v1/images/generations or POST /v1/videos",
+    "/v1/set_lora": LORAS,
+    "/v1/list_loras": LORAS,
+    "/v1/merge_lora_weights": LORAS,
+    "/v1/unmerge_lora_weights": LORAS,
+}
 
 
 def respond(problem: Problem, *, headers: Mapping[str, str] | None = None) -> JSONResponse:
@@ -74,6 +86,9 @@ def _invalid_parameter(request: Request, error: Exception) -> JSONResponse:
 def _http_error(request: Request, error: Exception) -> JSONResponse:
     assert isinstance(error, HTTPException)
     status, path = error.status_code, request.url.path
+    if status == 404 and path in UNSUPPORTED:
+        message = f"{path} is not supported: {UNSUPPORTED[path]}"
+        return respond(Problem(404, message, code="not_supported"))
     headers = {name.lower(): value for name, value in (error.headers or {}).items()}
     if status == 405:
         headers["allow"] = ", ".join(sorted(_methods_of(request)))  # the framework names those of the first route at this path only

@@ -1,20 +1,24 @@
 """The routes that make pictures, as OpenAI's images API has them."""
 
 from functools import partial
+from typing import Annotated
 
-from fastapi import Request
+from fastapi import Path, Request
 from fastapi.responses import JSONResponse, Response
 
 from deployments.api.http import errors
 from deployments.api.http.bodies import read_body
-from deployments.api.http.documents import JSON, REFUSED, answers, ref, takes
+from deployments.api.http.documents import FILES, JSON, REFUSED, answers, ref, takes
+from deployments.api.http.downloads import file_response
 from deployments.api.http.images import images_object, make_images
 from deployments.api.http.link_urls import file_url
 from deployments.api.http.routing import Authorized, IdempotencyKey, Route
 from deployments.jobs.records import COMPLETED
-from deployments.service.auth import WRITE
+from deployments.service.auth import READ, WRITE
 from deployments.service.reading.image_requests import read_images
 from deployments.service.videos import VideoService
+
+ImageId = Annotated[str, Path(description="The picture's id.")]
 
 
 class ImageRoutes:
@@ -25,8 +29,10 @@ class ImageRoutes:
 
     def routes(self) -> list[Route]:
         made = answers({JSON: ref("Images")}, *REFUSED)
+        file = answers(FILES, 404, 409)
         return [
             Route("POST", "/v1/images/generations", self.generate_images, WRITE, made, takes("ImageFields")),
+            Route("GET", "/v1/images/{image_id}/content", self.download_image, READ, file),
         ]
 
     async def generate_images(self, request: Request, caller: Authorized, idempotency_key: IdempotencyKey = None) -> Response:
@@ -40,3 +46,8 @@ class ImageRoutes:
             return errors.respond_to_job(failed)
         url_of = partial(file_url, request, self._service.links, caller=caller)
         return JSONResponse(await images_object(self._service, jobs, asked, url_of=url_of))
+
+    async def download_image(self, request: Request, caller: Authorized, image_id: ImageId) -> Response:
+        """Download a picture at SGLang's path. The content route of videos sends it too."""
+        content = await self._service.content(image_id, caller=caller)
+        return file_response(content, None, tag=f'"{content.etag}"', is_head=request.method == "HEAD")

@@ -52,17 +52,17 @@ def add_route(app: FastAPI, route: Route, access: Access) -> None:
     """Add a route, and HEAD beside a GET. OpenAPI shows its scope as `x-scope`."""
 
     @cache
-    def query_names() -> list[str]:
+    def query_schemas() -> dict[str, Any]:
         (path,) = get_openapi(title=app.title, version=app.version, routes=[added])["paths"].values()
         parameters = path[route.method.lower()].get("parameters", ())
-        return [each["name"] for each in parameters if each["in"] == "query"]
+        return {each["name"]: each["schema"] for each in parameters if each["in"] == "query"}
 
     async def admit(request: Request) -> None:
         if route.scope is None:
             return
         request.state.caller = await access.authorize(request, route.scope)
         if request.query_params:
-            _check_query(request, known=query_names())
+            _check_query(request, known=query_schemas())
 
     extra = dict(route.extra)
     if route.scope is not None:
@@ -87,9 +87,16 @@ def add_route(app: FastAPI, route: Route, access: Access) -> None:
         app.add_api_route(route.path, route.act, methods=["HEAD"], include_in_schema=False, **shared)
 
 
-def _check_query(request: Request, *, known: list[str]) -> None:
+def _check_query(request: Request, *, known: Mapping[str, Any]) -> None:
+    """Refuse what FastAPI would ignore: unknown parameters, and all values of one but the last."""
     for name in request.query_params:
+        values = set(request.query_params.getlist(name))
+        if values == {request.path_params.get(name)}:  # some versions of LiteLLM repeat the id
+            continue
         if name not in known:
             way_out = f"it takes {', '.join(known)}" if known else "it takes none"
             message = f"{shown(name)} is not a query parameter of this route; {way_out}"
             raise InvalidRequestError(message, field=name[:60])
+        kinds = known[name].get("anyOf", [known[name]])
+        if len(values) > 1 and all(kind.get("type") != "array" for kind in kinds):
+            raise InvalidRequestError(f"{name} is given twice; give it once", field=name)

@@ -30,6 +30,7 @@ class ClusterStatus:
     keys: bool
     allowed_origins: Sequence[str] = ()
     public_url: str | None = None
+    cancelled_as: str = "cancelled"  # as in `ApiArgs`
 
 
 class ServerRoutes:

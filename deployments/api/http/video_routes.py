@@ -14,8 +14,8 @@ from deployments.api.http.documents import FILES, JSON, OF_BODIES, REFUSED, answ
 from deployments.api.http.poll_hint import poll_after
 from deployments.api.http.routing import Authorized, IdempotencyKey, Route, VideoId
 from deployments.api.http.video_headers import FILE_HEADERS, video_headers
-from deployments.jobs.records import COMPLETED
-from deployments.service.answers import Status, Video, video_object
+from deployments.jobs.records import COMPLETED, FAILED
+from deployments.service.answers import Status, Video, cancelled_as_failed, video_object
 from deployments.service.auth import READ, WRITE, Caller
 from deployments.service.pages import MOST_LISTED, USUAL_LIMIT
 from deployments.service.problems import Problem
@@ -30,8 +30,9 @@ NO_CHARACTERS = Problem(404, "characters are not supported; describe them in the
 class VideoRoutes:
     """One method for each route. Fixed paths come before those with an id in the same place."""
 
-    def __init__(self, service: VideoService) -> None:
+    def __init__(self, service: VideoService, *, cancelled_as: str) -> None:
         self._service = service
+        self._cancelled_as = cancelled_as
 
     def routes(self) -> list[Route]:
         video = {JSON: ref("Video")}
@@ -40,7 +41,7 @@ class VideoRoutes:
         page = answers({JSON: ref("VideoPage")}, 404)
         ended = answers({JSON: ref("EndedVideos")}, *OF_BODIES)
         deleted = answers({JSON: ref("DeletedVideo")}, 404)
-        planned = answers({JSON: {"type": "object"}}, *OF_BODIES, 404)
+        planned = answers({JSON: ref("VideoPlan")}, *OF_BODIES, 404)
         absent = {status: answer for status, answer in answers({}, 404).items() if status != 200}
         request = takes("VideoRequest", "VideoForm")
         edit = takes("EditRequest", "EditForm")
@@ -132,6 +133,8 @@ class VideoRoutes:
         The header `openai-poll-after-ms` says when to ask again: after a tenth of the expected wait, from 0.5 to 30 s.
         """
         video = await self._service.get(video_id, caller=caller, wait=wait)
+        if self._cancelled_as == FAILED:
+            video = cancelled_as_failed(video)
         return JSONResponse(video, headers=_poll_hint(video))
 
     async def wait_for_videos(
@@ -164,9 +167,8 @@ class VideoRoutes:
 
     async def plan_video(self, request: Request, caller: Authorized) -> Response:
         """Plan a request without running it: its steps, their work, the seed, and the size and exact length of the video."""
-        return JSONResponse(
-            await self._service.describe_plan(await receive_body(request, self._service.upload_room, caller), caller=caller)
-        )
+        body = await receive_body(request, self._service.upload_room, caller)
+        return JSONResponse(await self._service.describe_plan(body, caller=caller))
 
     async def _create(
         self, operation: Callable[..., Awaitable[Created]], request: Request, caller: Caller, key: str | None, *, may_be_empty: bool = False

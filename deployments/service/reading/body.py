@@ -10,7 +10,7 @@ from typing import Any
 
 from pydantic_core import from_json
 
-from aiprod_components.errors import InvalidRequestError
+from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.media import video_probe
 from aiprod_components.pipelines.tracks import MOST_POINTS, MOST_TRACKS
 
@@ -22,17 +22,24 @@ MOST_MARKS = 3 * MAX_VALUES + MAX_TRACK_VALUES + 1  # texts, commas, lists and o
 MARK = re.compile(rb'"[^"\\]*+(?:\\.[^"\\]*+)*+"?|[,\[{]', re.DOTALL)
 EXACT = 2**53  # larger doubles do not hold every integer
 BRACKETED = re.compile(r"[^\[\]]+(\[[^\[\]]*\]){1,4}")
+JSON_BEGINS = ("[", "{")
+JSON_NUMBER = re.compile(r"-?(0|[1-9]\d{0,30})(\.\d{1,30})?([eE][+-]?\d{1,4})?", re.ASCII)
+BOOLEANS = {"true": True, "false": False, "True": True, "False": False}  # JSON's and Python's
 # Fields whose empty value is not their default: no negative prompt in place of the model's, and guidance with its own default settings.
 EMPTY_VALUES: Mapping[str, object] = {"negative_prompt": "", "projected_guidance": {}, "audio_guidance": {}}
 
 
 @dataclass(frozen=True)
 class Body:
-    """What the client sent, under its names. All values of a form are texts."""
+    """What the client sent, under its names. A form's values are texts.
+
+    `sent_as` has the client's names of the fields that were translated (`other_clients.py`).
+    """
 
     fields: dict[str, Any]
     files: dict[str, bytes] = field(default_factory=dict)
     is_json: bool = False
+    sent_as: Mapping[str, str] = field(default_factory=dict[str, str])
 
     def with_files(self, files: Mapping[str, bytes]) -> "Body":
         """Return the body with these files in place of the fields of their names. Raises InvalidRequestError."""
@@ -74,6 +81,22 @@ def parse_json(data: bytes) -> Body:
         raise InvalidRequestError(f"the body must be a JSON object, got {type(fields).__name__}")
     check_count(fields)
     return Body(fields, is_json=True)
+
+
+def parse_text(value: Any, *, field: str) -> Any:
+    """Return the number, boolean, list or object that a text spells, and any other value itself."""
+    if not isinstance(value, str):
+        return value
+    if value[:1] not in JSON_BEGINS:
+        return from_json(value) if JSON_NUMBER.fullmatch(value) else BOOLEANS.get(value, value)
+    check_marks(value.encode())
+    try:
+        parsed = from_json(value)
+    except ValueError as error:
+        message = f"{field} is not JSON ({error}): {shown(value)}"
+        raise InvalidRequestError(message, field=field) from error
+    check_count({field: parsed})
+    return parsed
 
 
 def drop_blanks(body: Body) -> Body:

@@ -11,11 +11,12 @@ from typing import Any, Protocol, TypeVar
 from aiprod_components.errors import RateLimitedError
 from deployments.messages.threads import await_thread
 from deployments.service.reading.body import Body
+from deployments.service.reading.other_clients import MAY_HOLD_MEDIA
 from deployments.service.reading.uploads import MEDIA_NAMES
 
 TEXT_THREADS, MEDIA_THREADS = 2, 3
 MEDIA_PER_TENANT = 2  # bodies with media that are read at a time: one thread is always left for other tenants
-WAITING_PER_TENANT = 16  # bodies with media that are read or wait for a thread: each is held in memory
+WAITING_PER_TENANT = 128  # bodies with media that are read or wait; `UploadRoom` bounds their bytes
 
 T = TypeVar("T")
 
@@ -62,8 +63,8 @@ class BodyThreads:
 
 
 def has_media(body: Body) -> bool:
-    """Whether a body has pictures, videos or sounds, or URLs of them."""
-    return bool(body.files) or any(body.fields.get(name) is not None for name in MEDIA_NAMES)
+    """Whether a body may have pictures, videos or sounds, or URLs of them."""
+    return bool(body.files) or any(body.fields.get(name) is not None for name in MEDIA_NAMES | MAY_HOLD_MEDIA)
 
 
 async def _run(threads: Executor, call: Callable[..., T], /, *arguments: Any) -> T:

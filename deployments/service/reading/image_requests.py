@@ -3,16 +3,25 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
-from typing import Literal
+from typing import Annotated, Literal
 
-from pydantic import BaseModel, Field
+from pydantic import BaseModel, BeforeValidator, Field
 
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.pipelines.field_errors import validated
 from aiprod_components.pipelines.video_request import MAX_SEED
-from deployments.service.reading.body import Body, drop_blanks
+from deployments.service.reading.body import BOOLEANS, Body
+from deployments.service.reading.other_clients import Quality, errors_as_sent, translate
 
 OF_VIDEOS = ("num_frames", "seconds")
+
+
+def _read_boolean(value: object) -> object:
+    return BOOLEANS.get(value, value) if isinstance(value, str) else value
+
+
+def _read_format(value: object) -> object:
+    return "jpeg" if value == "jpg" else value
 
 
 class ImageFields(BaseModel, extra="allow"):
@@ -23,24 +32,27 @@ class ImageFields(BaseModel, extra="allow"):
     n: int = Field(default=1, ge=1, le=10, description="Number of pictures.")
     size: str | None = Field(default=None, description="WIDTHxHEIGHT in pixels, or `auto`: a given picture's shape, else the model's own.")
     seed: int = Field(default=-1, ge=-1, le=MAX_SEED, description="Seed of the first picture; the others count on from it. -1: any.")
-    output_format: Literal["png", "webp", "jpeg"] = "png"
+    output_format: Annotated[Literal["png", "webp", "jpeg"], BeforeValidator(_read_format)] = "png"
     response_format: Literal["b64_json", "url"] = Field(default="b64_json", description="A `url` opens without an API key for an hour.")
-    quality: Literal["auto", "standard"] = Field(default="auto", description="Has no effect; `num_inference_steps` has.")
+    quality: Quality = Field(default="auto", description="Has no effect; `num_inference_steps` has.")
     background: Literal["auto", "opaque"] = "auto"
-    moderation: Literal["auto"] = Field(default="auto", description="The operator decides.")
-    stream: Literal[False] = False
-    user: str | None = Field(default=None, description="Ignored.")
-    safety_identifier: str | None = Field(default=None, description="Ignored.")
+    moderation: Literal["auto", "low"] = Field(default="auto", description="The operator decides.")
+    stream: Annotated[Literal[False], BeforeValidator(_read_boolean)] = False
+    user: str | None = Field(default=None, description="Your end user, for usage reports.")
+    safety_identifier: str | None = Field(default=None, description="Another name of `user`.")
 
 
 def read_images(body: Body) -> tuple[ImageFields, list[Body]]:
     """Return the route's own fields, and the body of each picture's job. Raises InvalidRequestError."""
-    body = drop_blanks(body)
+    body = translate(body, keep=("n",))
     if length := next((name for name in OF_VIDEOS if name in body.fields), None):
         raise InvalidRequestError(f"{length} is for videos; leave it out, or ask POST /v1/videos", field=length)
-    asked = validated(ImageFields, body.fields)
+    with errors_as_sent(body):
+        asked = validated(ImageFields, body.fields)
     passed = {"prompt": asked.prompt, "output_format": asked.output_format, **(asked.model_extra or {})}
     passed |= {name: value for name, value in (("model", asked.model), ("size", asked.size)) if value not in (None, "auto")}
+    if asked.user is not None:
+        passed["user"] = asked.user
 
     def body_of(number: int) -> Body:
         own = {"num_frames": 1} | ({} if asked.seed < 0 else {"seed": (asked.seed + number) % (MAX_SEED + 1)})

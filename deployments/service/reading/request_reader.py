@@ -25,17 +25,29 @@ from pydantic import (
     create_model,
 )
 from pydantic.fields import FieldInfo
-from pydantic_core import from_json
 
 from aiprod_components.errors import InvalidRequestError, UnavailableError, UnknownModelError, shown
 from aiprod_components.families.base import Family, listing_loras_once
 from aiprod_components.pipelines import PIPELINES, choose_pipeline, defaults_of, fields_of, parse_request, pipelines_of
 from aiprod_components.pipelines.field_errors import explain
 from aiprod_components.pipelines.first_frame import makes_stills, plan_video
+from aiprod_components.pipelines.guided_request import GuidedRequest
+from aiprod_components.pipelines.native import Native
 from aiprod_components.pipelines.streaming import with_parts
 from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.plan import Plan
-from deployments.service.reading.body import Body, check_count, check_marks, drop_blanks, drop_unknown_empty, whole_numbers
+from deployments.service.reading.body import (
+    JSON_BEGINS,
+    Body,
+    check_count,
+    check_marks,
+    drop_blanks,
+    drop_unknown_empty,
+    parse_text,
+    whole_numbers,
+)
+from deployments.service.reading.model_names import ModelNames
+from deployments.service.reading.other_clients import errors_as_sent, translate, translate_for
 from deployments.service.reading.uploads import MEDIA, MEDIA_NAMES, Uploads, unwrap_media
 
 # A request's field -> the client's field, where they differ.
@@ -43,9 +55,6 @@ RENAMED = {"frame_rate": "fps", "image": "input_reference", "extends": "video"}
 PART_OF = {"height": "size", "width": "size"}
 INTERNAL = ("extends",)  # set by extensions, not by clients
 SIZE = re.compile(r"\s*(\d{1,5})(?:\.0+)?\s*[xX×*]\s*(\d{1,5})(?:\.0+)?\s*")
-ANY_SEED = (-1, "-1")
-JSON_BEGINS = ("[", "{")
-JSON_NUMBER = re.compile(r"-?(0|[1-9]\d{0,30})(\.\d{1,30})?([eE][+-]?\d{1,4})?", re.ASCII)
 
 
 def _read_seconds(value: Any) -> Any:
@@ -84,7 +93,9 @@ class VideoFields(JobFields):
     """The fields of a body that every pipeline has. `body_model` adds the pipeline's own."""
 
     model: str = Field(default="", description="A model family, or FAMILY/PIPELINE.")
-    seconds: Seconds | None = Field(default=None, description="Length; the nearest that the model can make. Alternative to num_frames.")
+    seconds: Seconds | None = Field(
+        default=None, description="Length; the nearest that the model can make. Beside num_frames, that counts."
+    )
     strict: Strict = False
 
 
@@ -176,11 +187,25 @@ class RequestReader:
     """Reads request bodies for the served families.
 
     `faults` has the reasons why other families cannot be served. `default` is the family of bodies that name none: the first, unless set.
+    `aliases` are the operator's further names of models.
     """
 
-    def __init__(self, families: Mapping[str, Family], *, faults: Mapping[str, str] | None = None, default: str | None = None) -> None:
+    def __init__(
+        self,
+        families: Mapping[str, Family],
+        *,
+        faults: Mapping[str, str] | None = None,
+        default: str | None = None,
+        aliases: Mapping[str, str] | None = None,
+    ) -> None:
         self.families, self.faults = families, faults or {}
         self._default = default or next(iter(families), "")
+        self.names = ModelNames(
+            families,
+            unavailable=self.faults,
+            default=self._default,
+            aliases=aliases or {},
+        )
         self._offered = [(family.name, pipeline) for family in families.values() for pipeline in pipelines_of(family)]
         # Built when they are first needed: a command reads one pipeline's request, and needs no schema.
         self._models: dict[Offer, type[VideoFields]] = {}
@@ -214,11 +239,17 @@ class RequestReader:
 
     def as_json(self, body: Body) -> Body:
         """Return a body in our own words, and a form's texts as the values that JSON has. Raises what `plan` raises."""
+        body = translate(body)
+        family, pipeline = self._choose(body)
+        key = (family.name, pipeline)
+        body = translate_for(family, body, known=self._model_of(key).model_fields)
         if not body.is_json:
-            body = drop_blanks(body)
-            family, pipeline = self._choose(body)
-            body = replace(body, fields=_parse_form_values(body.fields, self._schema_of((family.name, pipeline))), is_json=True)
-        return _in_own_words(body)
+            body = replace(body, fields=_parse_form_values(body.fields, self._schema_of(key)))
+        body = drop_blanks(body)
+        fields = unwrap_media(body.fields)
+        if isinstance(other := fields.get("first_frame_model"), str):
+            fields["first_frame_model"] = self.names.resolve(other)
+        return replace(body, fields=fields, is_json=True)
 
     def read(self, body: Body) -> PlannedRequest:
         """Validate and plan a request as its client sent it. See `plan`."""
@@ -231,25 +262,53 @@ class RequestReader:
         """
         family, pipeline = self._choose(body)
         body = drop_unknown_empty(body, known=self._model_of((family.name, pipeline)).model_fields)
-        fields = self._validate(body, (family.name, pipeline))
-        given = _request_fields(fields, body, family=family, pipeline=pipeline)
-        with client_names():
-            fitted, changes = _fit(parse_request(given, family=family), fields, family=family)
-            return plan_request(fitted, family=family, families=self.families, options=fields, warnings=changes)
+        with errors_as_sent(body):
+            fields = self._validate(body, (family.name, pipeline))
+            overruled_seconds = None
+            if "num_frames" in fields.model_fields_set:
+                overruled_seconds = fields.seconds
+                fields = fields.model_copy(update={"seconds": None})
+            given = _request_fields(fields, body, family=family, pipeline=pipeline)
+            with client_names():
+                request, warnings = _drop_unused_negative(parse_request(given, family=family))
+                if overruled_seconds is not None:
+                    warnings += _check_seconds(overruled_seconds, request, strict=fields.strict)
+                fitted, changes = _fit(request, fields, family=family)
+                return plan_request(
+                    fitted,
+                    family=family,
+                    families=self.families,
+                    options=fields,
+                    warnings=[*changes, *warnings],
+                )
 
     def _choose(self, body: Body) -> tuple[Family, str]:
         fields = body.fields
-        model, pipeline = fields.get("model", self._default), fields.get("pipeline")
+        model = fields.get("model", self._default)
         if not isinstance(model, str):
-            raise InvalidRequestError(
-                f"model must be a string, got {shown(model)}; the models are {', '.join(self.families)}", field="model"
-            )
-        name, pipeline = choose_pipeline(model, named=pipeline, fields=fields.keys() | body.files.keys(), families=self.families)
+            message = f"model must be a string, got {shown(model)}"
+            raise InvalidRequestError(f"{message}; {self._name_models()}", field="model")
+        family = self.find_family(model)
+        _, pipeline = choose_pipeline(
+            self.names.resolve(model),
+            named=fields.get("pipeline"),
+            fields=fields.keys() | body.files.keys(),
+            families=self.families,
+        )
+        PIPELINES[pipeline].check_family(family)
+        return family, pipeline
+
+    def find_family(self, model: str) -> Family:
+        """Return a family by any of its names. Raises UnknownModelError or UnavailableError."""
+        name = self.names.resolve(model).partition("/")[0]
         self.check_fault(name)
         if name not in self.families:
-            raise UnknownModelError(f"model {shown(model)} is not served; the models are {', '.join(self.families)}", field="model")
-        PIPELINES[pipeline].check_family(self.families[name])
-        return self.families[name], pipeline
+            message = f"model {shown(model)} is not served; {self._name_models()}"
+            raise UnknownModelError(message, field="model")
+        return self.families[name]
+
+    def _name_models(self) -> str:
+        return f"the models are {', '.join(self.families)}"
 
     def check_fault(self, name: str) -> None:
         """Raises UnavailableError for a configured family that could not be loaded."""
@@ -273,21 +332,25 @@ def _absent_fields(family: Family, pipeline: str) -> dict[str, str]:
     return {name: way_out for own, way_out in absent.items() for name in MEDIA.get(own, [RENAMED.get(own, own)])}
 
 
-def _in_own_words(body: Body) -> Body:
-    """Drop what is not given, and replace what other servers' clients send: `width` and `height` for `size`, -1 for any seed, and media in
-    other forms.
-    """
-    body = drop_blanks(body)
-    fields = {name: value for name, value in unwrap_media(body.fields).items() if name != "seed" or value not in ANY_SEED}
-    sides = {name: whole_numbers(fields.pop(name)) for name in ("width", "height") if name in fields}
-    if not sides:
-        return replace(body, fields=fields)
-    if len(sides) == 1:
-        (given,), missing = sides, "height" if "width" in sides else "width"
-        raise InvalidRequestError(f"{missing} is required beside {given}; or send size, such as 128x128", field=missing)
-    if "size" in fields:
-        raise InvalidRequestError("size and width both set the size; leave one out", field="size")
-    return replace(body, fields={**fields, "size": f"{sides['width']}x{sides['height']}"})
+def _drop_unused_negative(request: VideoRequest) -> tuple[VideoRequest, list[str]]:
+    """Drop a negative prompt without guidance, with a warning: many clients always send one."""
+    if not isinstance(request, Native | GuidedRequest):
+        return request, []
+    if not request.negative_prompt or request.negative is not None:
+        return request, []
+    warning = f"negative_prompt has no effect, since guidance_scale is {request.guidance_scale:g}"
+    return request.model_copy(update={"negative_prompt": ""}), [warning]
+
+
+def _check_seconds(seconds: float, request: VideoRequest, *, strict: bool) -> list[str]:
+    """Warn of `seconds` that contradict `num_frames`. Other servers take only whole seconds."""
+    rate = request.frame_rate
+    if (seconds - 0.5) * rate <= request.num_frames <= (seconds + 0.5) * rate:
+        return []
+    message = f"seconds {seconds:g} and num_frames {request.num_frames} disagree at {rate:g} fps"
+    if strict:
+        raise InvalidRequestError(f"{message}; leave one out", field="seconds")
+    return [f"{message}; num_frames counts"]
 
 
 def _schema(model: type[VideoFields], family: Family, *, pipeline: type[VideoRequest]) -> dict[str, Any]:
@@ -338,14 +401,7 @@ def _parse_value(value: Any, schema: Mapping[str, Any], *, field: str) -> Any:
     if isinstance(value, list):
         items = schema.get("items", {})
         return [inner if _is_text(items) else _parse_value(inner, items, field=field) for inner in value]
-    if re.fullmatch(JSON_NUMBER, value) or value in ("true", "false"):
-        return from_json(value)
-    if value[:1] not in JSON_BEGINS:
-        return value
-    try:
-        return from_json(value)
-    except ValueError as error:
-        raise InvalidRequestError(f"{field} is not JSON ({error}): {shown(value)}", field=field) from error
+    return parse_text(value, field=field)
 
 
 def _request_fields(fields: BaseModel, body: Body, *, family: Family, pipeline: str) -> dict[str, Any]:
@@ -357,8 +413,6 @@ def _request_fields(fields: BaseModel, body: Body, *, family: Family, pipeline: 
     if "size" in given:
         width, height = map(int, given["size"].split("x"))
         record |= {"width": width, "height": height}
-    if {"seconds", "num_frames"} <= given.keys():
-        raise InvalidRequestError("seconds and num_frames both set the length; leave one out", field="seconds")
     record |= Uploads(given, body.files).read()
     if "seconds" in given:
         rate = (defaults_of(family, pipeline, record) | record)["frame_rate"]

@@ -1,0 +1,306 @@
+"""a body for SGLang, vLLM-Omni, LiteLLM or OpenAI -> the same in this API's fields
+
+`FIELDS` has a rule for each of their fields that is not ours. Other fields pass unchanged, so a
+misspelt one is refused later, by its name. docs/moving.md shows the table to users.
+"""
+
+from collections.abc import Callable, Container, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from pathlib import PurePosixPath
+from typing import Any, Literal, get_args
+
+from aiprod_components.errors import InvalidRequestError, shown
+from aiprod_components.families.base import Family
+from aiprod_components.families.lora_names import names_meant
+from deployments.service.reading.body import Body, check_count, drop_blanks, parse_text, whole_numbers
+from deployments.service.reading.uploads import MEDIA_NAMES
+
+# What vLLM-Omni calls the parts of a `lora`.
+LORA_NAMES = ("name", "lora_name", "adapter")
+LORA_PATHS = ("path", "local_path", "lora_path", "lora_local_path")
+LORA_SCALES = ("scale", "lora_scale")
+LORA_KEYS = (*LORA_NAMES, *LORA_PATHS, *LORA_SCALES, "int_id", "lora_int_id")
+
+# Every request gets the model's full quality, whichever level it names.
+Quality = Literal["auto", "default", "standard", "low", "medium", "high", "xhigh", "max", "hd", "lossless"]
+
+
+@dataclass(frozen=True)
+class Wrapper:
+    """An object whose fields count as the body's own."""
+
+    def apply(self, name: str, value: Any, rest: Body) -> Body:
+        for field, inner in drop_blanks(Body(_read_object(value, field=name))).fields.items():
+            rest = _add(rest, field, inner, source=f"{name}.{field}")
+        check_count(rest.fields)
+        return rest
+
+
+@dataclass(frozen=True)
+class Synonym:
+    """Another name of the field `ours`. Beside that field it must agree, unless it `yields`."""
+
+    ours: str
+    yields: bool = False
+
+    def apply(self, name: str, value: Any, rest: Body) -> Body:
+        if self.yields and self.ours in rest.fields:
+            return rest
+        if self.ours in MEDIA_NAMES:
+            value = _single(value, field=name)
+        return _rename(rest, self.ours, value, source=name)
+
+
+@dataclass(frozen=True)
+class Neutral:
+    """A field that changes nothing with one of these `values`. Any other is refused."""
+
+    values: tuple[object, ...]
+    way_out: str
+
+    def apply(self, name: str, value: Any, rest: Body) -> Body:
+        if parse_text(value, field=name) not in self.values:
+            raise _unsupported(name, value, self.way_out)
+        return rest
+
+
+@dataclass(frozen=True)
+class Ignored:
+    """A field that changes nothing, whatever its value."""
+
+    def apply(self, name: str, value: Any, rest: Body) -> Body:
+        return rest
+
+
+@dataclass(frozen=True)
+class ByModel:
+    """A field whose meaning depends on the model."""
+
+    apply: Callable[[str, Any, Body, Family], Body]
+
+
+def _read_lora(name: str, value: Any, rest: Body, family: Family) -> Body:
+    """Find a LoRA by its file's name, or else by its label. No request opens a path."""
+    lora = _read_object(value, field=name)
+    if unknown := [key for key in lora if key not in LORA_KEYS]:
+        field = f"{name}.{unknown[0]}"
+        raise InvalidRequestError(f"{field} is not a field; send name and scale", field=field)
+    files = [PurePosixPath(str(lora[key])).name for key in LORA_PATHS if lora.get(key)]
+    names = [file.removesuffix(".safetensors") for file in files]
+    names += [str(lora[key]) for key in LORA_NAMES if lora.get(key)]
+    if not names:
+        raise InvalidRequestError(f"{name} needs a name or a path, got {shown(lora)}", field=name)
+    known = family.loras
+    served = [each for each in names if names_meant(each, known=known)[0] in known]
+    scale = next((lora[key] for key in LORA_SCALES if lora.get(key) is not None), 1.0)
+    return _rename(rest, "loras", [{"name": (served or names)[0], "scale": scale}], source=name)
+
+
+def _read_true_cfg(name: str, value: Any, rest: Body, family: Family) -> Body:
+    """Read the scale of guidance by a second pass, as opposed to one that a network embeds."""
+    if family.takes_true_cfg_scale:  # then the others ignore `guidance_scale`
+        rest = _without(rest, "guidance_scale")
+    elif parse_text(value, field=name) in (0, 1):
+        return rest
+    elif family.embeds_guidance:
+        raise _unsupported(name, value, f"{family.name} embeds its guidance; send guidance_scale")
+    return _rename(rest, "guidance_scale", value, source=name)
+
+
+def _read_text_length(name: str, value: Any, rest: Body, family: Family) -> Body:
+    if family.text_window is None:
+        raise _unsupported(name, value, "the model decides how much it reads; leave it out")
+    _, tokens = family.text_window
+    rule = Neutral((tokens,), f"{family.name} reads {tokens} tokens; leave it out")
+    return rule.apply(name, value, rest)
+
+
+def _read_sound(name: str, value: Any, rest: Body, family: Family) -> Body:
+    """Accept false from every model: it is vLLM-Omni's default, also for those with sound."""
+    rule = Neutral((False, family.makes_sound), f"{family.name} makes no sound; leave it out")
+    return rule.apply(name, value, rest)
+
+
+ENCODING = "the operator sets the encoding, by video_crf and video_preset; leave it out"
+CACHING = "the operator turns the block cache on, by the model's option cache; leave it out"
+PROFILING = "each video has the seconds of its steps in `stages`; leave it out"
+
+# Rules apply in this order, so a field comes before those that it may turn into.
+FIELDS: Mapping[str, Wrapper | Synonym | Neutral | Ignored | ByModel] = {
+    "extra_body": Wrapper(),
+    "extra_params": Wrapper(),
+    "diffusers_kwargs": Wrapper(),
+    "video_params": Wrapper(),
+    "image_reference": Synonym("input_reference"),
+    "reference_url": Synonym("input_reference"),
+    "video_reference": Synonym("reference_video"),
+    "video_url": Synonym("reference_video"),
+    "audio_reference": Synonym("sound"),
+    "sample_solver": Synonym("sampler"),
+    "safety_identifier": Synonym("user", yields=True),
+    "num_outputs_per_prompt": Synonym("n"),
+    "n": Neutral((1,), "a request makes one video; send a request for each"),
+    "quality": Neutral(get_args(Quality), "num_inference_steps sets the quality"),
+    "style": Neutral(("vivid",), "describe the style in the prompt"),
+    "partial_images": Neutral((0,), "pictures are not streamed; leave it out"),
+    "task_type": Neutral(("T2V", "I2V", "TI2V", "T2I"), "the media decide the task; leave it out"),
+    "generator_device": Neutral(("cpu", "cuda"), "noise is drawn on the CPU; leave it out"),
+    "enable_teacache": Neutral((False,), CACHING),
+    "enable_frame_interpolation": Neutral((False,), "some models have double_frame_rate instead"),
+    "frame_interpolation_exp": Ignored(),
+    "frame_interpolation_scale": Ignored(),
+    "frame_interpolation_model_path": Ignored(),
+    "enable_upscaling": Neutral((False,), "ask for a larger size instead"),
+    "upscaling_scale": Ignored(),
+    "upscaling_model_path": Ignored(),
+    "output_quality": Neutral(("default",), ENCODING),
+    "output_compression": Neutral((100,), ENCODING),
+    "x264_preset": Neutral((), ENCODING),
+    "output_path": Neutral((), "download the file from GET /v1/videos/{id}/content instead"),
+    "video_path": Neutral((), "no request opens a path; upload the file as reference_video"),
+    "start_time_seconds": Neutral((0,), "cut the video before you send it"),
+    "sound_duration": Neutral((), "the sound is as long as the video; leave it out"),
+    "characters": Neutral(([],), "describe them in the prompt, or use a LoRA"),
+    "profile": Neutral((False,), PROFILING),
+    "profile_all_stages": Ignored(),
+    "num_profiled_timesteps": Ignored(),
+    "perf_dump_path": Neutral((), PROFILING),
+    "return_stage_metrics": Ignored(),
+    "vae_use_slicing": Ignored(),
+    "vae_use_tiling": Ignored(),
+    "lora": ByModel(_read_lora),
+    "true_cfg_scale": ByModel(_read_true_cfg),
+    "max_sequence_length": ByModel(_read_text_length),
+    "generate_sound": ByModel(_read_sound),
+}
+# Our own fields that some models lack -> the values that ask nothing of them.
+TURNED_OFF: Mapping[str, tuple[object, ...]] = {
+    "guidance_scale": (0, 1),
+    "guidance_rescale": (0,),
+    "enhance_prompt": (False,),
+}
+MAY_HOLD_MEDIA = frozenset(
+    name for name, rule in FIELDS.items() if isinstance(rule, Wrapper) or (isinstance(rule, Synonym) and rule.ours in MEDIA_NAMES)
+)
+
+
+def translate(body: Body, *, keep: Container[str] = ()) -> Body:
+    """Drop blank fields, and apply the rules that hold for every model.
+
+    `keep` are fields that the route reads itself. Raises InvalidRequestError.
+    """
+    body = drop_blanks(body)
+    for name, rule in FIELDS.items():
+        if name in body.fields and name not in keep and not isinstance(rule, ByModel):
+            with errors_as_sent(body):
+                body = rule.apply(name, body.fields[name], _without(body, name))
+    return _read_seed(_read_sides(_rename_files(body)))
+
+
+def translate_for(family: Family, body: Body, *, known: Container[str]) -> Body:
+    """Apply the remaining rules, for a pipeline with the `known` fields."""
+    for name, rule in FIELDS.items():
+        if name in body.fields and isinstance(rule, ByModel):
+            body = rule.apply(name, body.fields[name], _without(body, name), family)
+    guidance = parse_text(body.fields.get("guidance_scale"), field="guidance_scale")
+    for name, values in {**TURNED_OFF, "guidance_scale_2": (guidance,)}.items():
+        if name not in known and parse_text(body.fields.get(name), field=name) in values:
+            body = _without(body, name)
+    return body
+
+
+@contextmanager
+def errors_as_sent(body: Body) -> Iterator[None]:
+    """Let errors about a translated field name the field that the client sent."""
+    try:
+        yield
+    except InvalidRequestError as error:
+        ours = (error.field or "").partition(".")[0]
+        if (sent := body.sent_as.get(ours)) is None:
+            raise
+        raise type(error)(f"{sent}, read as {ours}: {error.message}", field=sent) from error
+
+
+def _rename_files(body: Body) -> Body:
+    for name, data in body.files.items():
+        if isinstance(rule := FIELDS.get(name), Synonym) and rule.ours in MEDIA_NAMES:
+            if rule.ours in body.fields or rule.ours in body.files:
+                raise _conflict(name, rule.ours)
+            files = {other: file for other, file in body.files.items() if other != name}
+            sent_as = {**body.sent_as, rule.ours: name}
+            body = replace(body, files={**files, rule.ours: data}, sent_as=sent_as)
+    return body
+
+
+def _read_sides(body: Body) -> Body:
+    """Turn `width` and `height` into `size`."""
+    width = body.fields.get("width")
+    height = body.fields.get("height")
+    if width is None and height is None:
+        return body
+    if width is None or height is None:
+        missing, given = ("width", "height") if width is None else ("height", "width")
+        message = f"{missing} is required beside {given}; or send size, such as 128x128"
+        raise InvalidRequestError(message, field=missing)
+    size = f"{whole_numbers(width)}x{whole_numbers(height)}"
+    if body.fields.get("size") not in (None, "auto", size):
+        message = f"size is {shown(body.fields['size'])}, but width and height say {shown(size)}"
+        raise InvalidRequestError(f"{message}; leave one out", field="size")
+    rest = _without(body, "width", "height")
+    return replace(rest, fields={**rest.fields, "size": size})
+
+
+def _read_seed(body: Body) -> Body:
+    """Read -1 as any seed, and SGLang's list of one seed as that seed."""
+    if "seed" not in body.fields:
+        return body
+    seed = body.fields["seed"]
+    if isinstance(seed, list):
+        seed = _single(seed, field="seed")
+    if seed in (-1, "-1"):
+        return _without(body, "seed")
+    return replace(body, fields={**body.fields, "seed": seed})
+
+
+def _read_object(value: Any, *, field: str) -> dict[str, Any]:
+    parsed = parse_text(value, field=field)
+    if not isinstance(parsed, dict):
+        raise InvalidRequestError(f"{field} must be a JSON object, got {shown(value)}", field=field)
+    return parsed
+
+
+def _single(value: Any, *, field: str) -> Any:
+    """Return the only item of a list, and any other value itself."""
+    parsed = parse_text(value, field=field)
+    if not isinstance(parsed, list):
+        return parsed
+    if len(parsed) != 1:
+        raise InvalidRequestError(f"{field} must have one item, got {len(parsed)}", field=field)
+    return parsed[0]
+
+
+def _without(body: Body, *names: str) -> Body:
+    fields = {name: value for name, value in body.fields.items() if name not in names}
+    return replace(body, fields=fields)
+
+
+def _add(body: Body, name: str, value: Any, *, source: str) -> Body:
+    """Add a field. Raises InvalidRequestError if the body has it with another value."""
+    there = body.fields.get(name, value)
+    agrees = there == value or parse_text(there, field=name) == parse_text(value, field=source)
+    if name in body.files or not agrees:
+        raise _conflict(source, name)
+    return replace(body, fields={**body.fields, name: there})
+
+
+def _rename(body: Body, name: str, value: Any, *, source: str) -> Body:
+    return replace(_add(body, name, value, source=source), sent_as={**body.sent_as, name: source})
+
+
+def _conflict(source: str, name: str) -> InvalidRequestError:
+    return InvalidRequestError(f"{source} and {name} set the same; leave one out", field=source)
+
+
+def _unsupported(name: str, value: Any, way_out: str) -> InvalidRequestError:
+    return InvalidRequestError(f"{name} {shown(value)} is not supported: {way_out}", field=name)
