@@ -41,6 +41,7 @@ nav:
           - uploads.md
           - Controls: controls.md
           - Streams: streams.md
+          - links.md
           - judging.md
           - batches.md
           - playground.md
@@ -54,6 +55,8 @@ nav:
           - training.md
       - Run a server:
           - operations.md
+          - security.md
+          - proxies.md
           - starting.md
           - moderation.md
           - performance.md

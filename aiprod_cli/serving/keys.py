@@ -3,7 +3,6 @@
 These commands open the database itself, so they need no server and no key.
 """
 
-import re
 from collections.abc import Sequence
 from dataclasses import asdict, replace
 from enum import StrEnum
@@ -12,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from aiprod_cli.durations import read_expires_in
 from aiprod_cli.exits import AsJson, err, group, print_json
 from aiprod_cli.serving.local_server import CONFIG
 from aiprod_cli.terminal import moment, print_rows
@@ -33,8 +33,6 @@ class Scope(StrEnum):
     ADMIN = "admin"
     OPERATOR = "operator"
 
-
-UNITS = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86_400}
 
 keys = group("keys", help="API keys and webhook secrets.")
 tenants = group("tenants", help="Shares and limits of tenants.")
@@ -65,7 +63,7 @@ def create_key(
     as_json: AsJson = False,
 ) -> None:
     """Create an API key. It is printed once and not stored."""
-    seconds = None if expires_in is None else _seconds(expires_in)
+    seconds = None if expires_in is None else read_expires_in(expires_in)
     secret, record = _open(config).keys.create(tenant, name, [one.value for one in scope or (Scope.READ, Scope.WRITE)], seconds)
     if as_json:
         print_json({"key": secret, **_key_facts(record)})
@@ -144,12 +142,6 @@ def _open(config: Path) -> "Storage":
     from deployments.storage.admin import open_admin
 
     return open_admin(config)
-
-
-def _seconds(text: str) -> float:
-    if not (read := re.fullmatch(r"(\d{1,9})([smhd]?)", text, re.ASCII)) or not int(read[1]):
-        raise InvalidRequestError(f"--expires-in must be a number and s, m, h or d, such as 90d, got {text!r}", field="expires_in")
-    return float(int(read[1]) * UNITS[read[2]])
 
 
 def _key_facts(record: "KeyRecord") -> dict[str, Any]:

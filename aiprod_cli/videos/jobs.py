@@ -4,6 +4,7 @@ import os
 import sys
 from collections.abc import Callable
 from contextlib import nullcontext
+from dataclasses import asdict
 from enum import StrEnum
 from itertools import chain
 from pathlib import Path
@@ -11,8 +12,9 @@ from typing import Annotated
 
 import typer
 
+from aiprod_cli.durations import read_expires_in
 from aiprod_cli.exits import RETURN_SECONDS, AsJson, ServerUrl, err, group, print_json
-from aiprod_cli.terminal import job_facts, job_progress, print_facts, print_jobs, times_table
+from aiprod_cli.terminal import job_facts, job_progress, moment, print_facts, print_jobs, times_table
 from aiprod_cli.videos.ids import HINT, whole_video_id
 from aiprod_cli.videos.options import with_settings
 from aiprod_cli.videos.outputs import ENDINGS, GIF, as_named, check_output, for_a_picture, new_file, write_output
@@ -37,6 +39,17 @@ class Variant(StrEnum):
     THUMBNAIL = "thumbnail"
     SPRITESHEET = "spritesheet"
     PREVIEW = "preview"
+
+
+class Target(StrEnum):
+    """What a signed link opens."""
+
+    VIDEO = "video"
+    THUMBNAIL = "thumbnail"
+    SPRITESHEET = "spritesheet"
+    PREVIEW = "preview"
+    STREAM = "stream"
+    EVENTS = "events"
 
 
 app = group("jobs", help="List, watch, download, cancel and reuse the videos of a server.")
@@ -129,6 +142,25 @@ def download(
         check_output(output)
     with Client(server) as client:
         _download(client, whole_video_id(client, video), output, variant=variant.value)
+
+
+@app.command()
+def link(
+    video: VideoId,
+    to: Annotated[Target, typer.Option(help="What the link opens.")] = Target.VIDEO,
+    expires_in: Annotated[str, typer.Option(metavar="TIME", help="Such as 30m; at most 7d.")] = "1h",
+    server: ServerUrl = None,
+    as_json: AsJson = False,
+) -> None:
+    """Print a signed link that opens a video without an API key. With --json, print all its links."""
+    seconds = read_expires_in(expires_in)
+    with _client(server) as client:
+        links = asdict(client.links(whole_video_id(client, video), expires_in=seconds))
+    if as_json:
+        print_json(links)
+        return
+    err.say(f"the link expires at {moment(links['expires_at'])}, or when the video is deleted")
+    typer.echo(links[to])
 
 
 @app.command()

@@ -5,6 +5,7 @@ other commands of `aiprod`                                parsed by the real com
 make, python, pip                                         their targets, modules, options and extras exist
 programs in FOREIGN                                       valid shell, and the repository has the files that they name
 yaml, json                                                test_configs.py
+nginx, html                                               tests/ci/playground/test_behind_nginx.py
 """
 
 import json
@@ -36,7 +37,7 @@ from tests.support.served import serving
 from tests.support.training.awkward import moving, write
 
 SERVER = "http://127.0.0.1:8000"  # of the pages
-WITH_MINIATURE = ("README", "videos", "client", "operations", "streams", "telemetry")
+WITH_MINIATURE = ("README", "videos", "client", "operations", "streams", "links", "security", "telemetry")
 RUN = (*WITH_MINIATURE, "ltx2", "models", "training", "capacity", "judging")
 # A page, or the words of a command -> what it would need.
 ONLY_PARSED = {
@@ -73,7 +74,7 @@ def is_only_parsed(page, words):
 
 
 def test_no_block_is_left_out():
-    assert {block.language for block in BLOCKS} == {"sh", "python", "yaml", "json", "text"}  # text: diagrams and output
+    assert {block.language for block in BLOCKS} == {"sh", "python", "yaml", "json", "nginx", "html", "text"}  # text: diagrams and output
     assert [block.page for block in blocks("text") if re.search(r"^(aiprod|make|python) ", block.code, re.MULTILINE)] == []
     assert {block.page for block in blocks("python")} <= {
         *WITH_MINIATURE,

@@ -1,0 +1,16 @@
+"""Read the option `--expires-in` of keys and links."""
+
+import re
+
+from aiprod_components.errors import InvalidRequestError
+
+UNITS = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86_400}
+
+
+def read_expires_in(text: str) -> int:
+    """Return the seconds of a time such as `12h`. Raises InvalidRequestError."""
+    read = re.fullmatch(r"(\d{1,9})([smhd]?)", text, re.ASCII)
+    if read is None or not int(read[1]):
+        message = f"--expires-in must be a number and s, m, h or d, such as 12h, got {text!r}"
+        raise InvalidRequestError(message, field="expires_in")
+    return int(read[1]) * UNITS[read[2]]
