@@ -3,20 +3,42 @@
 Serve wants one root for each application. It stands in a module of its own because its process imports whatever this file imports.
 """
 
+import asyncio
+from collections.abc import Sequence
+
 from ray.serve.handle import DeploymentHandle
 
-from aiprod_components.plan import Plan
+from aiprod_components.plan import Plan, Step
 from deployments.dispatcher.plan_runner import run_plan
-from deployments.head.peer import connected
+from deployments.head.cluster import RAY, Cluster
 from deployments.messages.envelope import Sealed
+from deployments.messages.orders import Order
 
 
 class FamilyRoot:
     """Runs a plan on the family's stages, for callers that have a Serve handle: `serve.get_app_handle("miniature").run.remote(plan)`."""
 
-    def __init__(self, **stages: DeploymentHandle) -> None:
-        self._stages = {name: connected(handle) for name, handle in stages.items()}
+    def __init__(
+        self,
+        family: str,
+        shared: Sequence[str],
+        cluster: Cluster = RAY,
+        **stages: DeploymentHandle,
+    ) -> None:
+        self._family = family
+        self._shared = shared
+        self._cluster = cluster
+        self._stages = {name: cluster.connected(handle) for name, handle in stages.items()}
 
     async def run(self, plan: Plan) -> Sealed:
         """Return the plan's last result."""
-        return await run_plan(plan, handles=self._stages)
+        shared = await asyncio.to_thread(self._find_shared) if self._shared else {}
+        return await run_plan(plan, handles=self._stages | shared, order=self._order)
+
+    def _order(self, step: Step) -> Order:
+        return Order(step.name, step.call, family=self._family)
+
+    def _find_shared(self) -> dict[str, DeploymentHandle]:
+        """Find the stages in other applications, which a new config can move while this one runs."""
+        hosts = self._cluster.survey().hosts_of(self._family, self._shared)
+        return self._cluster.find_stages(self._family, stages=self._shared, hosts=hosts)

@@ -3,7 +3,7 @@
     miniature: family ── text_encoder, vae_encoder, denoiser, upsampler, refiner, vae_decoder,
                          reward, optical_flow
                          (prompt_enhancer where the family names a language model, two stages for sound with LTX-2)
-    (or one shared process for the stages of one or more families: `shared`)
+    (or a shared process for some or all stages of one or more families: `shared`)
     api:       ingress ── dispatcher ── calls the stages by (application, deployment); they report to it
                                   └─ moderator, with `args.moderation`
 
@@ -26,13 +26,16 @@ __all__ = ["ApiArgs", "FamilyArgs", "SharedArgs", "api", "check_config", "family
 
 
 def family(args: FamilyArgs) -> serve.Application:
-    """Build a family's application: each of its stages is a deployment of the stage's name."""
+    """Build a family's application: each stage that it does not share is a deployment of the stage's name."""
     from deployments.family_root import FamilyRoot
     from deployments.stage.replica import StageReplica
 
     args = args.pinned()
-    stages = {stage: serve.deployment(name=stage, **DEFAULTS[stage])(StageReplica).bind(args, stage) for stage in stages_of(args.make())}
-    return serve.deployment(name=FAMILY, **DEFAULTS[FAMILY])(FamilyRoot).bind(**stages)
+    made = args.make()
+    own = args.own_stages(made)
+    others = [stage for stage in stages_of(made) if stage not in own]
+    stages = {stage: serve.deployment(name=stage, **DEFAULTS[stage])(StageReplica).bind(args, stage) for stage in own}
+    return serve.deployment(name=FAMILY, **DEFAULTS[FAMILY])(FamilyRoot).bind(args.name, others, **stages)
 
 
 def shared(args: SharedArgs) -> serve.Application:

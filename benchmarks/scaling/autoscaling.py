@@ -96,7 +96,7 @@ def ours(horizon: float, *, least: int) -> Policy:
     records: list[LiveWork] = []
 
     class DelayedPolicy(WorkPolicy):
-        def _live_work(self, family: str | None) -> LiveWork | None:
+        def _live_work(self, application: str | None) -> LiveWork | None:
             return records[-LAG - 1] if len(records) > LAG else ()
 
     wrapped = ray_internals.wrap_application_policy.load()(DelayedPolicy(horizon_seconds=horizon))

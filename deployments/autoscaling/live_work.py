@@ -1,5 +1,8 @@
 """The record of live work in Ray's key-value store: dispatchers write it, Serve's controller reads it.
 
+Each application has a record. It names its own deployments as they are, and those of other
+applications that its jobs need as APPLICATION.DEPLOYMENT.
+
 The controller has no access to the database, and imports this module: keep it free of torch and plans.
 """
 
@@ -40,25 +43,30 @@ def from_text(text: str | bytes) -> LiveWork:
     return tuple(Group(*each) for each in (*record["work"], *record.get("batches", ())))
 
 
-def _key(family: str) -> str:
-    return f"live_work/{family}"
+def _key(application: str) -> str:
+    return f"live_work/{application}"
 
 
-def write_live_work(family: str, work: LiveWork) -> None:
-    """Replace a family's record. Blocks: call it in a thread."""
-    head_store.put(_key(family), to_text(work, at=time.time()))
+def write_live_work(application: str, work: LiveWork) -> None:
+    """Replace an application's record. Blocks: call it in a thread."""
+    head_store.put(_key(application), to_text(work, at=time.time()))
 
 
-def read_live_work(family: str) -> bytes | None:
-    return head_store.get(_key(family))
+def read_live_work(application: str) -> bytes | None:
+    return head_store.get(_key(application))
 
 
 class LiveWorkReader:
-    """Reads the record of one family in a thread of its own, so that `read` never blocks."""
+    """Reads the record of one application in a thread of its own, so that `read` never blocks."""
 
-    def __init__(self, family: str, *, period: float, stale_after: float, fetch: Callable[[str], bytes | None] = read_live_work) -> None:
-        self._family, self._period, self._stale_after, self._fetch = family, period, stale_after, fetch
-        self._thread = ThreadPoolExecutor(1, f"live-work-{family}")  # ends with this object
+    def __init__(
+        self, application: str, *, period: float, stale_after: float, fetch: Callable[[str], bytes | None] = read_live_work
+    ) -> None:
+        self._application = application
+        self._period = period
+        self._stale_after = stale_after
+        self._fetch = fetch
+        self._thread = ThreadPoolExecutor(1, f"live-work-{application}")  # ends with this object
         self._fetching: Future[None] | None = None
         self._fetch_at = 0.0
         self._text: bytes | None = None
@@ -75,11 +83,13 @@ class LiveWorkReader:
 
     def _update(self) -> None:
         try:
-            text = self._fetch(self._family)
+            text = self._fetch(self._application)
             if text is not None and text != self._text:
                 self._latest, self._text, self._changed_at = from_text(text), text, time.monotonic()
             self._is_failing = False
         except Exception:
             if not self._is_failing:  # log once; the next try follows in a second
-                log.warning("live work of %s cannot be read; its stages scale by ongoing requests meanwhile", self._family, exc_info=True)
+                log.warning(
+                    "live work of %s cannot be read; its stages scale by ongoing requests meanwhile", self._application, exc_info=True
+                )
             self._is_failing = True

@@ -1,10 +1,11 @@
-"""The autoscaling policy that serve_config.yaml can name for a family: live work -> replicas of each stage.
+"""The autoscaling policy that serve_config.yaml can name for an application: live work -> replicas of each deployment.
 
 It is a policy of the application, not of single deployments, because how many replicas a stage needs depends on what the others let
 through. Serve pickles this module by value for its controller.
 """
 
 import math
+from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
@@ -12,6 +13,7 @@ from typing import Any
 from ray.serve.autoscaling_policy import default_autoscaling_policy
 from ray.serve.config import AutoscalingContext
 
+from deployments.autoscaling.board import Post, the_board
 from deployments.autoscaling.live_work import LiveWork, LiveWorkReader
 from deployments.config.autoscaling import PolicyArgs
 from deployments.config.defaults import FAMILY
@@ -20,6 +22,8 @@ READ_SECONDS = 1.0
 SLACK = 0.1  # replicas: a need that is larger by less than this starts no further one
 EDGE = 1e-9  # rounding error of sums
 NEED, AT = "aiprod_need", "aiprod_at"  # keys in Serve's state of a deployment: the smoothed need, and its time
+
+Contexts = Mapping[str, AutoscalingContext]  # by the name of the deployment
 
 
 @dataclass(frozen=True)
@@ -66,18 +70,52 @@ def _span_of(stage: str, work: LiveWork, spans: list[float], *, replicas: float)
     return groups[-1][0]
 
 
-def replicas_for(work: LiveWork, stages: Mapping[str, Stage], *, horizon: float) -> dict[str, tuple[int, float]]:
+def replicas_for(
+    work: LiveWork,
+    stages: Mapping[str, Stage],
+    *,
+    horizon: float,
+    neighbours: Mapping[str, int] | None = None,
+) -> dict[str, tuple[int, float]]:
     """Return each stage's replicas, and the need to remember for smoothing.
 
     A stage that any live job still needs has at least one replica, so that it has started before the job arrives, and stays while earlier
-    stages are slow.
+    stages are slow. `neighbours` has the most replicas of other applications' deployments.
     """
-    needs = needs_of(work, {name: max(stage.max_replicas, 1) for name, stage in stages.items()}, horizon=horizon)
+    needs = needs_of(work, _limits(work, stages, neighbours or {}), horizon=horizon)
     needed = {name for group in work for name in group.seconds}
     return {
         name: (_bounded(needs[name], stage, is_needed=name in needed), max(needs[name], stage.smoothed_need))
         for name, stage in stages.items()
     }
+
+
+def _limits(work: LiveWork, stages: Mapping[str, Stage], others: Mapping[str, int]) -> dict[str, int]:
+    """Return the most replicas of these stages, and of the others that their jobs need."""
+    limits = {name: stage.max_replicas for name, stage in stages.items()}
+    limits |= {name: others[name] for group in work for name in group.seconds if name in others}
+    return {name: max(limit, 1) for name, limit in limits.items()}
+
+
+def _post(context: AutoscalingContext, work: LiveWork | None, *, useful: float) -> Post:
+    seconds = defaultdict[float, float](float)
+    for group in work or ():
+        if context.deployment_name in group.seconds:
+            seconds[group.horizon] += group.seconds[context.deployment_name]
+    return Post(
+        at=context.current_time or 0.0,
+        target=context.target_num_replicas,
+        ready=context.current_num_replicas,
+        least=context.capacity_adjusted_min_replicas,
+        most=context.capacity_adjusted_max_replicas,
+        useful=math.ceil(useful - EDGE),
+        is_needed=bool(seconds) or context.total_num_requests > 0,
+        work=None if work is None else seconds,
+    )
+
+
+def _full_name(context: AutoscalingContext) -> str:
+    return f"{context.app_name}.{context.deployment_name}"
 
 
 def _bounded(need: float, stage: Stage, *, is_needed: bool) -> int:
@@ -92,7 +130,7 @@ def faded(need: float, elapsed: float, *, smoothing: float) -> float:
 
 
 class WorkPolicy:
-    """Serve's autoscaling policy for one family. It never blocks Serve's controller: a thread reads what the dispatchers publish.
+    """Serve's autoscaling policy for a family or a shared process. It never blocks Serve's controller: a thread reads what the dispatchers publish.
 
     Serve applies each deployment's delays to the answer, and lets a replica end its calls before it stops.
     """
@@ -105,13 +143,47 @@ class WorkPolicy:
         """Return replicas and state for each deployment. Without recent news of live work, Serve's count of ongoing requests decides."""
         work = self._live_work(next((context.app_name for context in contexts.values()), None))
         # Plans name stages only; the family's root has work when somebody calls it.
-        stages = {} if work is None else {place: context for place, context in contexts.items() if context.deployment_name != FAMILY}
-        counts = {place: default_autoscaling_policy(context)[0] for place, context in contexts.items() if place not in stages}
-        if not stages or work is None:
-            return counts, {}
-        wanted = replicas_for(work, {c.deployment_name: self._stage(c) for c in stages.values()}, horizon=self._args.horizon_seconds)
-        counts |= {place: float(wanted[context.deployment_name][0]) for place, context in stages.items()}
-        return counts, {place: {NEED: wanted[c.deployment_name][1], AT: c.current_time} for place, c in stages.items()}
+        scaled = {each.deployment_name: each for each in contexts.values()}
+        scaled.pop(FAMILY, None)
+        wanted = self._decide(scaled, work) if scaled else {}
+        counts: dict[Any, float] = {}
+        states: dict[Any, dict[str, Any]] = {}
+        for place, context in contexts.items():
+            if context.deployment_name in wanted:
+                counts[place], need = wanted[context.deployment_name]
+                states[place] = {NEED: need, AT: context.current_time}
+            else:
+                counts[place] = default_autoscaling_policy(context)[0]
+        return counts, states
+
+    def _decide(self, contexts: Contexts, work: LiveWork | None) -> dict[str, tuple[int, float]]:
+        """Return the replicas and the need of each deployment that is not left to Serve."""
+        stages = {name: self._stage(context) for name, context in contexts.items()}
+        shares = self._divide_cards(contexts, stages, work)
+        if work is None:
+            return {name: (count, 0.0) for name, count in shares.items()}
+        stages |= {name: Stage(count, count, count) for name, count in shares.items()}
+        neighbours = the_board().maxima | the_board().shares
+        return replicas_for(work, stages, horizon=self._args.horizon_seconds, neighbours=neighbours)
+
+    def _divide_cards(
+        self,
+        contexts: Contexts,
+        stages: Mapping[str, Stage],
+        work: LiveWork | None,
+    ) -> dict[str, int]:
+        """Post the deployments on the board, and return the replicas of those on fixed cards."""
+        board = the_board()
+        now = max(context.current_time or 0.0 for context in contexts.values())
+        at_once = tuple(group._replace(horizon=0.0) for group in work or ())
+        useful = needs_of(at_once, _limits(at_once, stages, board.maxima), horizon=READ_SECONDS)
+        names = {_full_name(context): name for name, context in contexts.items()}
+        posts = {full: _post(contexts[name], work, useful=useful[name]) for full, name in names.items()}
+        board.post(posts, now=now)
+        shares: dict[str, int] = {}
+        for cards in self._args.cards:
+            shares |= board.divide(cards, now=now)
+        return {name: shares[full] for full, name in names.items() if full in shares}
 
     def _stage(self, context: AutoscalingContext) -> Stage:
         now = context.current_time or 0.0
@@ -123,10 +195,10 @@ class WorkPolicy:
             smoothed_need=faded(need, max(now - at, 0.0), smoothing=self._args.smoothing_seconds),
         )
 
-    def _live_work(self, family: str | None) -> LiveWork | None:
-        """Return the latest record of the family's live work, or None if there is no recent one."""
-        if family is None:
+    def _live_work(self, application: str | None) -> LiveWork | None:
+        """Return the latest record of the live work, or None if there is no recent one."""
+        if application is None:
             return None
         if self._reader is None:
-            self._reader = LiveWorkReader(family, period=READ_SECONDS, stale_after=self._args.stale_seconds)
+            self._reader = LiveWorkReader(application, period=READ_SECONDS, stale_after=self._args.stale_seconds)
         return self._reader.read()

@@ -6,6 +6,8 @@ from dataclasses import replace
 
 from deployments.autoscaling.demand import Rates, group, seconds_left
 from deployments.autoscaling.live_work import LiveWork
+from deployments.config.defaults import SHARED
+from deployments.head.stages import NO_HOSTS
 from deployments.jobs.live import LiveJobs, NewJobs, StartedJob, Unread
 from deployments.jobs.work import Task, from_text
 
@@ -14,7 +16,7 @@ SHARE = 0.9  # of the time until a batch's deadline in which it should be done; 
 
 
 class LiveWorkPublisher:
-    """Reads the job table and writes one record for each family.
+    """Reads the job table and writes one record for each application.
 
     Every dispatcher has one. They read the same table, so it does not matter which of them wrote last, or that one stops.
     """
@@ -24,15 +26,25 @@ class LiveWorkPublisher:
         self._jobs, self._families = jobs, families
         self._rates, self._learned_at = Rates(), 0.0
 
-    def publish(self) -> None:
+    def publish(self, hosts: Mapping[str, str] = NO_HOSTS) -> None:
         """Update the records. Blocks: call it in a thread.
 
+        `hosts` has the application of each FAMILY.STAGE that is in a shared process.
         A family without a completed job gets no record, since nobody knows how fast its stages are. Serve's own policy decides then.
         """
         self._learn()
         work = self._live_work()
-        for family in filter(self._rates.know, self._families):
-            self._write(family, work.get(family, ()))
+        served = {family: {family} for family in self._families}
+        for place, host in hosts.items():
+            served.setdefault(host, set()).add(place.rpartition(".")[0])
+        for application, families in served.items():
+            if any(map(self._rates.know, families)):
+                groups = [
+                    each._replace(seconds=_by_deployment(each.seconds, family, hosts, application))
+                    for family in sorted(families)
+                    for each in work.get(family, ())
+                ]
+                self._write(application, tuple(groups))
 
     def _learn(self) -> None:
         for job in self._jobs.completed_since(self._learned_at, limit=LEARNED_AT_ONCE):
@@ -58,6 +70,22 @@ class LiveWorkPublisher:
     def _left_of(self, job: StartedJob, tasks: Iterable[Task]) -> dict[str, float]:
         ended = [receipt["step"] for receipt in job.receipts]
         return seconds_left(tasks, self._rates, ended=ended, progress=dict(_progress(job)))
+
+
+def _by_deployment(
+    seconds: Mapping[str, float],
+    family: str,
+    hosts: Mapping[str, str],
+    reader: str,
+) -> dict[str, float]:
+    """Add up the seconds of a family's stages by deployment, for the application `reader`."""
+    found = defaultdict[str, float](float)
+    for stage, spent in seconds.items():
+        host = hosts.get(f"{family}.{stage}")
+        application = host or family
+        name = SHARED if host else stage
+        found[name if application == reader else f"{application}.{name}"] += spent
+    return dict(found)
 
 
 def _estimate_unread(new: Iterable[NewJobs], started: Iterable[StartedJob], unread: Mapping[float, Unread]) -> Iterator[NewJobs]:

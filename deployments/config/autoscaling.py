@@ -6,11 +6,26 @@ The policy itself is in `deployments/autoscaling`, which Serve pickles by value;
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
-from pydantic import BaseModel, ConfigDict, Field
+from pydantic import BaseModel, ConfigDict, Field, PositiveInt
 
 from aiprod_components.written_values import correct, describe
 
 POLICY = "deployments.autoscaling:WorkPolicy"
+
+
+class CardsArgs(BaseModel):
+    """A fixed number of interchangeable cards, which the policy divides by the pending work.
+
+    count          how many there are
+    deployments    each APPLICATION.DEPLOYMENT on them, with the cards that one of its replicas takes
+    start_seconds  how long a replica takes to start; a card moves only when that is repaid
+    """
+
+    model_config = ConfigDict(extra="forbid", frozen=True)
+
+    count: PositiveInt
+    deployments: dict[str, PositiveInt] = Field(min_length=1)
+    start_seconds: float = Field(default=60.0, gt=0, allow_inf_nan=False)
 
 
 class PolicyArgs(BaseModel):
@@ -19,6 +34,7 @@ class PolicyArgs(BaseModel):
     horizon_seconds    known work should be done within this time; not less than a replica takes to start
     smoothing_seconds  a falling need is followed this slowly; 0: at once
     stale_seconds      after so long without news from the dispatchers, Serve's count of ongoing requests decides
+    cards              sets of fixed cards; each stands in the policy of every application that it names
     """
 
     model_config = ConfigDict(extra="forbid", frozen=True)
@@ -26,6 +42,15 @@ class PolicyArgs(BaseModel):
     horizon_seconds: float = Field(default=30.0, gt=0, allow_inf_nan=False)
     smoothing_seconds: float = Field(default=30.0, ge=0, allow_inf_nan=False)
     stale_seconds: float = Field(default=15.0, ge=2, allow_inf_nan=False)
+    cards: list[CardsArgs] = []
+
+
+def policy_args(application: Mapping[str, Any]) -> PolicyArgs | None:
+    """Return the arguments of a checked application's policy. None: it has another, or none."""
+    policy = application.get("autoscaling_policy") or {}
+    if not is_ours(policy.get("policy_function")):
+        return None
+    return PolicyArgs.model_validate(policy.get("policy_kwargs") or {})
 
 
 def policy_faults(application: Mapping[str, Any], *, at: str, stages: Collection[str]) -> Iterator[str]:

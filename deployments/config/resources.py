@@ -18,8 +18,8 @@ def lacking_resources(config: Mapping[str, Any], available: Mapping[str, float])
     for application in config["applications"]:
         for deployment in application.get("deployments") or []:
             options = {**DEFAULTS.get(deployment["name"], {}), **deployment}
-            for resource, amount in _needs_of_replica(options).items():
-                if total := amount * _first_replicas(options):
+            for resource, amount in needs_of_replica(options).items():
+                if total := amount * first_replicas(options):
                     needs.setdefault(resource, {})[f"{application['name']}.{deployment['name']}"] = total
     for resource, users in needs.items():
         needed, there = sum(users.values()), available.get(resource, 0)
@@ -29,7 +29,7 @@ def lacking_resources(config: Mapping[str, Any], available: Mapping[str, float])
             yield f"the config asks for {needed:g} {NOUNS.get(resource, resource)} ({shown}), and there are {there:g}"
 
 
-def _first_replicas(options: Mapping[str, Any]) -> int:
+def first_replicas(options: Mapping[str, Any]) -> int:
     """Return how many replicas the deployment starts with."""
     scaling = options.get("autoscaling_config")
     if scaling is None and options.get("num_replicas") != "auto":
@@ -38,7 +38,7 @@ def _first_replicas(options: Mapping[str, Any]) -> int:
     return max(least, (scaling or {}).get("initial_replicas") or 0)
 
 
-def _needs_of_replica(options: Mapping[str, Any]) -> dict[str, float]:
+def needs_of_replica(options: Mapping[str, Any]) -> dict[str, float]:
     if bundles := options.get("placement_group_bundles"):
         return {name: sum(bundle.get(name, 0) for bundle in bundles) for name in {name for bundle in bundles for name in bundle}}
     actor = options.get("ray_actor_options") or {}

@@ -31,6 +31,7 @@ from aiprod_components.stages import stages_of
 from aiprod_components.text_files import YamlFile, read_yaml
 from aiprod_components.written_values import correct, describe, meant_or_all, named
 from deployments.config.autoscaling import policy_faults, slot_faults
+from deployments.config.cards import cards_faults
 from deployments.config.defaults import API, API_BUILDER, DISPATCHER, FAMILY, FAMILY_BUILDER, INGRESS, MODERATOR, SHARED, SHARED_BUILDER
 from deployments.config.placement import placement_faults
 from deployments.config.settings import ApiArgs, DispatcherConfig, FamilyArgs, NoConfig, SharedArgs, SharedConfig, StageConfig
@@ -74,6 +75,7 @@ def _read(path: str | Path) -> YamlFile:
         raise ConfigError(f"{path} is not a Ray Serve config: it has no `applications:`; start from a copy of serve_config.yaml")
     _refuse(file, [describe(file.content, fault, ServeDeploySchema)[1] for fault in correct(file.content, ServeDeploySchema)])
     _refuse(file, list(_option_faults(file.content)))
+    _refuse(file, list(cards_faults({_name(each): each for each in file.content["applications"]})))
     return file
 
 
@@ -102,7 +104,13 @@ def served_args(config: Mapping[str, Any]) -> list[dict[str, Any]]:
 def _served(config: Mapping[str, Any]) -> dict[str, dict[str, Any]]:
     """Return the args of the families by the name under which the API looks for them."""
     shared = {args["name"]: args for each in applications_of(SHARED_BUILDER, config) for args in each["args"]["families"]}
-    return {_name(each): each.get("args") or {} for each in applications_of(FAMILY_BUILDER, config)} | shared
+    pooled = _pooled(config)
+    return pooled | {name: args for name, args in shared.items() if name not in pooled}
+
+
+def _pooled(config: Mapping[str, Any]) -> dict[str, dict[str, Any]]:
+    """Return the args of the families that have an application of their own, by its name."""
+    return {_name(each): each.get("args") or {} for each in applications_of(FAMILY_BUILDER, config)}
 
 
 def total_slots(config: Mapping[str, Any]) -> float:
@@ -146,8 +154,7 @@ def _application_faults(application: dict[str, Any]) -> Iterator[str]:
     args, deployments = BUILDERS[application["import_path"]]
     yield from _invalid_fields(application.get("args") or {}, args, at=f"{name}.args")
     yield from _unknown_keys(application.get("autoscaling_policy") or {}, AutoscalingPolicy, at=f"{name}.autoscaling_policy")
-    if application["import_path"] != SHARED_BUILDER:
-        yield from policy_faults(application, at=name, stages=STAGES)
+    yield from policy_faults(application, at=name, stages=(*STAGES, SHARED))
     for deployment in application.get("deployments") or []:
         at = f"{name}.{deployment['name']}"
         if deployment["name"] not in deployments:
@@ -212,29 +219,31 @@ def _is_denoiser_with_ranks(deployment: Mapping[str, Any]) -> bool:
 
 def _sharing_faults(config: Mapping[str, Any], built: Mapping[str, Family | AiprodError]) -> Iterator[str]:
     """Check the shared processes and their families."""
-    served, pooled = _served(config), [_name(each) for each in applications_of(FAMILY_BUILDER, config)]
+    served = _served(config)
     processes = {_name(each): each for each in applications_of(SHARED_BUILDER, config)}
     for name, application in processes.items():
         yield from shared_faults(application, at=name)
+        slots = total_slots(config) * len(application["args"]["families"])
+        yield from slot_faults(application, at=name, slots=slots)
         for number, args in enumerate(application["args"]["families"]):
             at, family = f"{name}.args.families.{number}", built[args["name"]]
-            if args["name"] in pooled:
-                yield f"{at} is {args['name']}, which is an application too; remove one: a family has pools, or shared processes"
-            elif isinstance(family, AiprodError):
+            if isinstance(family, AiprodError):
                 yield f"{at}: {family.message}"
-            elif args != served[family.name] and _build(args) != family:
-                yield f"{at} is {args}, but elsewhere {family.name} has {served[family.name]}; write the same, or choose another name"
+            elif args != served[args["name"]] and _build(args) != family:
+                yield f"{at} is {args}, but elsewhere {family.name} has {served[args['name']]}; write the same, or choose another name"
             else:
                 yield from _folder_faults(family, at=at)
-                if fault := family.unshared_fault:
+                stages = SharedArgs.model_validate(application["args"]).stages_of(family)
+                if Sample.stage in stages and (fault := family.unshared_fault):
                     yield f"{at}.{fault}"
-                for stage in SharedArgs.model_validate(application["args"]).stages_of(family):
+                for stage in stages:
                     if any(map(_may_have_several, application.get("deployments") or [])) and (fault := family.replicas_fault(stage)):
                         yield f"{name}.{SHARED} may have several replicas, and {fault}; set num_replicas: 1"
-    yield from coverage_faults(
-        {name: SharedArgs.model_validate(each["args"]) for name, each in processes.items()},
-        [family for name, family in built.items() if isinstance(family, Family) and name not in pooled],
-    )
+    shared = {name: SharedArgs.model_validate(each["args"]) for name, each in processes.items()}
+    pooled = {name: FamilyArgs.model_validate(args) for name, args in _pooled(config).items()}
+    for name, family in built.items():
+        if isinstance(family, Family):
+            yield from coverage_faults(family, shared, pooled.get(name))
 
 
 def _exposure_faults(config: Mapping[str, Any]) -> Iterator[str]:
@@ -272,6 +281,8 @@ def _stage_faults(application: Mapping[str, Any], family: Family) -> Iterator[st
         if stage in STAGES and stage not in stages_of(family):
             way_out = "set split: true" if stage == SampleRest.stage else f"name a folder as {stage}"
             yield f"{at} has no weights to run; {way_out} in the application's args, or remove the deployment"
+        elif stage in (application["args"].get("shared_stages") or ()):
+            yield f"{at} is among args.shared_stages; move its options to the shared pool, and remove it"
         elif (weights := (deployment.get("user_config") or {}).get("weights")) is not None and not is_named(weights):
             try:
                 with_weights(family, stage, Path(weights))

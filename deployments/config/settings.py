@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal, Self, get_args, get_origin, get_type_hints
 
 from limits import parse
-from pydantic import BaseModel, ConfigDict, Field, ValidationError, create_model, field_validator, model_validator
+from pydantic import AfterValidator, BaseModel, ConfigDict, Field, ValidationError, create_model, field_validator, model_validator
 
 from aiprod_components.architectures import ARCHITECTURES, make_family, pin_names
 from aiprod_components.errors import CheckpointError
@@ -29,6 +29,12 @@ ORIGIN = re.compile(r"https?://[^/\s?#@,*]+")
 
 class _Strict(BaseModel):
     model_config = ConfigDict(extra="forbid", frozen=True)
+
+
+def _check_stages(named: list[str]) -> list[str]:
+    if unknown := [stage for stage in named if stage not in STAGES]:
+        raise ValueError(f"{unknown[0]} is no stage; the stages are {', '.join(STAGES)}")
+    return named
 
 
 class CommonArgs(_Strict):
@@ -65,6 +71,10 @@ class CommonArgs(_Strict):
         default=None, description="The encoder's quality, from 1 (the best and largest) to 51; by default about 14."
     )
     nvenc: bool | None = Field(default=None, description="Whether a GPU that has a video encoder encodes the files; by default true.")
+    shared_stages: Annotated[list[str], AfterValidator(_check_stages)] | None = Field(
+        default=None,
+        description="Stages that its application leaves to [shared pools](scaling.md#models-share-a-pool).",
+    )
 
 
 def _option_fields() -> dict[str, Any]:
@@ -89,7 +99,11 @@ class FamilyArgs(WithOptions):
 
     def make(self) -> Family:
         """Build the family. Raises AiprodError for an unknown name or unusable weights."""
-        return make_family(**dict(self))
+        return make_family(**{key: value for key, value in self if key != "shared_stages"})
+
+    def own_stages(self, family: Family) -> tuple[str, ...]:
+        """Return the stages that are deployments of the family's own application."""
+        return tuple(stage for stage in stages_of(family) if stage not in (self.shared_stages or ()))
 
     def pinned(self) -> Self:
         """Return the args with each name on the hub at its present commit, for all replicas. `make` says why one cannot be found."""
@@ -100,21 +114,14 @@ class FamilyArgs(WithOptions):
 
 
 class SharedArgs(_Strict):
-    """A shared process: stages of one or more families on one device. Such a family has no application of its own.
+    """A shared process: stages of one or more families on one device.
 
     families  args of the families, as the API has them
-    stages    those of their stages that it serves; default: all. The others belong to other shared processes
+    stages    those of their stages that it serves; default: all. The others belong to other shared processes, or to a family's own application
     """
 
     families: list[FamilyArgs] = Field(min_length=1)
-    stages: Annotated[list[str], Field(min_length=1)] | None = None
-
-    @field_validator("stages")
-    @classmethod
-    def _check_stages(cls, named: list[str] | None) -> list[str] | None:
-        if unknown := [stage for stage in named or () if stage not in STAGES]:
-            raise ValueError(f"{unknown[0]} is no stage; the stages are {', '.join(STAGES)}")
-        return named
+    stages: Annotated[list[str], Field(min_length=1), AfterValidator(_check_stages)] | None = None
 
     def stages_of(self, family: Family) -> tuple[str, ...]:
         """Return the stages of a family that this process serves."""

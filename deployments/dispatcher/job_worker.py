@@ -76,7 +76,10 @@ class JobWorker:
         self._on_settled = on_settled
         self._moderator = {} if moderator is None else {MODERATOR: cluster.connected(moderator)}
         self._weights = {name: KnownWeights(name, stages_of(family), cluster) for name, family in families.items()}
-        self._gates = BatchGates(lambda place: stages.now.spare.get(place, 1))
+        self._gates = BatchGates(
+            lambda place: stages.now.spare.get(place, 1),
+            host_of=lambda place: stages.now.hosts.get(place),
+        )
         # Apart, since a batch's job holds its uploads while it waits behind interactive ones.
         self._rooms = {job_class: UploadRoom(UPLOAD_BYTES, small_bytes=MAX_BYTES) for job_class in JobClass}
         self._replica = replica_id()

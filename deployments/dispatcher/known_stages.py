@@ -31,6 +31,7 @@ class Stages:
     empty     stages without a replica, which only the head can start
     families  those of which some stage is not missing
     spare     the calls that this dispatcher's batch jobs may have at each stage
+    hosts     the application of each stage that is in a shared process
     """
 
     absent: Mapping[str, str] = field(default_factory=dict[str, str])
@@ -39,6 +40,7 @@ class Stages:
     families: tuple[str, ...] = ()
     is_draining: bool = False
     spare: Mapping[str, int] = field(default_factory=dict[str, int])
+    hosts: Mapping[str, str] = field(default_factory=dict[str, str])
 
 
 class KnownStages:
@@ -75,7 +77,7 @@ class KnownStages:
     def _look(self) -> Stages:
         survey = self._cluster.survey()
         for family in self._stages.keys() & survey.applications.keys():
-            hosts = {stage: host for stage in self._stages[family] if (host := survey.hosts.get(f"{family}.{stage}"))}
+            hosts = survey.hosts_of(family, self._stages[family])
             if hosts != self._hosts.get(family):  # it is new, or was deployed in another form
                 self._handles.pop(family, None)
                 self._hosts.pop(family, None)
@@ -94,6 +96,7 @@ class KnownStages:
             families=tuple(sorted({places[place] for place in usable})),
             is_draining=self._cluster.is_draining(),
             spare={place: _spare(place, survey) for place in (*places, f"{API}.{MODERATOR}")},
+            hosts=survey.hosts,
         )
 
 

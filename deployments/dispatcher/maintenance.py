@@ -72,7 +72,8 @@ class Maintenance:
     async def publish(self) -> None:
         if not self.is_draining:  # else the work in the table is another cluster's, and no reason to start replicas here
             began = time.monotonic()
-            await asyncio.get_running_loop().run_in_executor(self._publishing, self._publisher.publish)
+            hosts = self._stages.now.hosts
+            await asyncio.get_running_loop().run_in_executor(self._publishing, self._publisher.publish, hosts)
             # It reads the whole queue, so a long one is read less often.
             await asyncio.sleep(min(PUBLISHING_PAUSES * (time.monotonic() - began), LONGEST_PAUSE) - PUBLISHING_SECONDS)
 

@@ -46,8 +46,8 @@ class Cluster:
         if replica_context() is not None:  # a replica that was made by hand serves no job
             publish_weights(family, stage, weights)
 
-    def publish_work(self, family: str, work: LiveWork) -> None:
-        write_live_work(family, work)
+    def publish_work(self, application: str, work: LiveWork) -> None:
+        write_live_work(application, work)
 
 
 RAY = Cluster()

@@ -2,7 +2,7 @@
 
 import time
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -42,8 +42,16 @@ class Survey:
     hosts: Mapping[str, str] = field(default_factory=dict[str, str])
     accepted: Mapping[str, int] = field(default_factory=dict[str, int])
 
+    def deployment_of(self, place: str) -> str:
+        """Return the deployment that serves a FAMILY.STAGE."""
+        return f"{self.hosts[place]}.{SHARED}" if place in self.hosts else place
+
+    def hosts_of(self, family: str, stages: Iterable[str]) -> dict[str, str]:
+        """Return the application of each of these stages that is in a shared process."""
+        return {stage: host for stage in stages if (host := self.hosts.get(f"{family}.{stage}"))}
+
     def why_unplaced(self, place: str) -> str | None:
-        return self.unplaced.get(f"{self.hosts[place]}.{SHARED}" if place in self.hosts else place)
+        return self.unplaced.get(self.deployment_of(place))
 
 
 def take_survey() -> Survey:
@@ -67,9 +75,11 @@ def survey_of(applications: Mapping[str, Any], nodes: Sequence[Mapping[str, Any]
     unhealthy = {name: app["deployments"] for name, app in applications.items() if app["status"] == "UNHEALTHY"}
     weakened = {name for name, own in unhealthy.items() if all(f"{name}.{each}" in serving for each in own)}
     states = {name: getattr(app["status"], "value", app["status"]) for name, app in applications.items()}
-    # A family is as far as the worst of its processes: that one comes last.
-    in_order = sorted(hosts, key=lambda place: (states[hosts[place]] != "RUNNING", hosts[place] not in weakened))
-    worst = {name: name for name in states} | {place.rpartition(".")[0]: hosts[place] for place in in_order}
+    # A family is as far as the worst of the applications with its stages: that one comes last.
+    parts = [(name, name) for name, state in states.items() if state != "DELETING"]
+    parts += [(place.rpartition(".")[0], host) for place, host in hosts.items()]
+    parts.sort(key=lambda part: (states[part[1]] != "RUNNING", part[1] not in weakened))
+    worst = {name: name for name in states} | dict(parts)
     return Survey(
         weakened=frozenset(name for name, host in worst.items() if host in weakened),
         applications={name: states[host] for name, host in worst.items()},

@@ -64,12 +64,16 @@ class ForJob:
 
 @dataclass(frozen=True)
 class Order:
-    """One call to a stage. Without a job, its result is not kept and nothing is reported."""
+    """One call to a stage. Without a job, its result is not kept and nothing is reported.
+
+    `family` tells a process with several families which one a call without a job means.
+    """
 
     step: str
     call: Call[Any]
     job: ForJob | None = None
     sent_at: float = field(default_factory=time.time)
+    family: str | None = None
 
 
 @dataclass(frozen=True)

@@ -15,24 +15,32 @@ LOOK_SECONDS = 1.0  # between two looks for new replicas
 
 
 class BatchGates:
-    """A dispatcher's gate before each FAMILY.STAGE. `size_of` says how many calls may pass it now."""
+    """A dispatcher's gate before each FAMILY.STAGE. `size_of` says how many calls may pass it now.
 
-    def __init__(self, size_of: Callable[[str], int]) -> None:
+    Stages for which `host_of` names the same shared process have the same replicas, and one gate.
+    """
+
+    def __init__(
+        self,
+        size_of: Callable[[str], int],
+        host_of: Callable[[str], str | None] = lambda place: None,
+    ) -> None:
+        self._host_of = host_of
         self._size_of = size_of
         self._gates = defaultdict[str, Gate](lambda: Gate(0))
 
     async def enter(self, standing: Standing, place: str, cost: float) -> Callable[[], None]:
         """Wait until a call may be sent. Return the function to call when it has ended."""
-        gate = self._gates[place]
+        gate = self._gates[self._host_of(place) or place]
         gate.resize(self._size_of(place))
-        following = asyncio.create_task(self._follow_size(place))
+        following = asyncio.create_task(self._follow_size(gate, place))
         try:
             await gate.enter(standing, cost=cost)
         finally:
             following.cancel()
         return gate.leave
 
-    async def _follow_size(self, place: str) -> None:
+    async def _follow_size(self, gate: Gate, place: str) -> None:
         while True:
             await asyncio.sleep(LOOK_SECONDS)
-            self._gates[place].resize(self._size_of(place))
+            gate.resize(self._size_of(place))

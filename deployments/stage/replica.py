@@ -95,7 +95,7 @@ class Replica:
     async def run(self, order: Order, /, **inputs: Sealed | KeptStep) -> Sealed:
         """Answer a call; its inputs are keyed by their steps. When cancelled, return only once the stage has stopped working for it."""
         job = order.job
-        stage = self._find(job and job.family, order.call.stage)
+        stage = self._find(order.family if job is None else job.family, order.call.stage)
         if self._exchange is not None:
             await asyncio.wait([self._exchange])
         whose = (None, "") if job is None else (job.traceparent, job.claim.id)

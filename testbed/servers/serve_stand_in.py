@@ -146,6 +146,6 @@ class ServeStandIn(Cluster):
         self.has_head.wait()
         self.weights[family, stage] = weights
 
-    def publish_work(self, family: str, work: LiveWork) -> None:
+    def publish_work(self, application: str, work: LiveWork) -> None:
         self.has_head.wait()
-        self.work[family] = work
+        self.work[application] = work

@@ -28,7 +28,8 @@ def test_every_stage_and_pipeline_belongs_to_an_architecture():
 
 def test_a_config_takes_the_extras_and_every_option_and_describes_each():
     options = {option for each in ARCHITECTURES.values() for option in each.options.names()}
-    assert CommonArgs.model_fields.keys() == {"name", *EXTRAS} and FamilyArgs.model_fields.keys() == {"name", *EXTRAS, *options}
+    assert CommonArgs.model_fields.keys() == {"name", "shared_stages", *EXTRAS}
+    assert FamilyArgs.model_fields.keys() == {*CommonArgs.model_fields, *options}
     assert all(field.description for field in FamilyArgs.model_fields.values())
 
 

@@ -1,0 +1,143 @@
+"""What the policies of all applications know of each other, and the cards that they divide.
+
+Serve gives each application a policy of its own, and calls them one after the other in its
+controller. So they meet in this module. A new controller begins with Serve's present targets.
+Deployments are named APPLICATION.DEPLOYMENT.
+"""
+
+import json
+import math
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from functools import cache
+
+from deployments.autoscaling.division import PAYBACK_STARTS, Bid, Shares, divide
+from deployments.config.autoscaling import CardsArgs
+from deployments.telemetry.logs import logger
+
+log = logger(__name__)
+
+GONE_SECONDS = 30.0  # without a post, after which a deployment counts as deleted
+OVERDUE_STARTS = 10  # without a first replica, after which some of the cards count as lost
+
+
+@dataclass(frozen=True)
+class Post:
+    """A deployment as its policy has last seen it. The numbers of replicas are as in `Bid`.
+
+    `work` has its pending seconds by their horizon; None: they are not known.
+    """
+
+    at: float
+    target: int
+    ready: int
+    least: int
+    most: int
+    useful: int
+    is_needed: bool
+    work: Mapping[float, float] | None
+
+
+class FixedCards:
+    """Keeps the division of one set of cards."""
+
+    def __init__(self, args: CardsArgs) -> None:
+        self.args = args
+        self.shares: Shares = {}
+        self._needed_at: dict[str, float] = {}
+        self._served_at: dict[str, float] = {}
+        self._proven = args.count
+        self._doubted_until = -math.inf
+
+    def update(self, posts: Mapping[str, Post], *, now: float) -> None:
+        posts = {name: posts[name] for name in self.args.deployments if name in posts}
+        before = {name: self.shares.get(name, post.target) for name, post in posts.items()}
+        bids = {name: self._bid(name, post, before[name], now) for name, post in posts.items()}
+        cards = self._usable(bids, now)
+        if len(posts) < len(self.args.deployments):  # the others may be about to start on theirs
+            cards = min(cards, sum(bid.cards * before[name] for name, bid in bids.items()))
+        self.shares = divide(cards, bids, before, start=self.args.start_seconds)
+        for name, count in self.shares.items():
+            if count != before[name]:
+                message = "deployment %s goes from %d to %d replicas: %.0f s of work are due"
+                log.info(message, name, before[name], count, bids[name].seconds)
+
+    def _bid(self, name: str, post: Post, share: int, now: float) -> Bid:
+        payback = PAYBACK_STARTS * self.args.start_seconds
+        if post.is_needed or (share and name not in self._needed_at):
+            self._needed_at[name] = now
+        # A short gap between two jobs must not cost a start.
+        is_idle = now - self._needed_at.get(name, -math.inf) > payback
+        work = post.work or {}
+        due = sum(seconds * payback / max(horizon, payback) for horizon, seconds in work.items())
+        bid = Bid(
+            cards=self.args.deployments[name],
+            ready=post.ready,
+            least=max(post.least, 0 if is_idle else 1),
+            most=post.most,
+            useful=post.useful,
+            seconds=due,
+            deferred=sum(work.values()) - due,
+            is_idle=is_idle,
+        )
+        if post.work is None and not is_idle:
+            # Nobody knows its work yet, so it gives a card only to a deployment that has none.
+            return replace(bid, useful=share, seconds=math.inf)
+        return bid
+
+    def _usable(self, bids: Mapping[str, Bid], now: float) -> int:
+        """Return how many cards to divide.
+
+        A needed deployment that gets no replica may wait for a lost node. Then only the cards that
+        serve are divided for a while, which makes the others give one up.
+        """
+        patience = OVERDUE_STARTS * self.args.start_seconds
+        for name, bid in bids.items():
+            if bid.ready or bid.is_idle or name not in self._served_at:
+                self._served_at[name] = now
+        since = min((self._served_at[name] for name in bids), default=now)
+        is_overdue = now - max(since, self._doubted_until) > patience
+        if is_overdue and any(bid.ready > bid.least for bid in bids.values()):
+            self._proven = min(sum(bid.cards * bid.ready for bid in bids.values()), self.args.count)
+            self._doubted_until = now + patience
+        return self._proven if now < self._doubted_until else self.args.count
+
+
+class Board:
+    """The latest posts of all deployments that scale by work."""
+
+    def __init__(self) -> None:
+        self._posts: dict[str, Post] = {}
+        self._cards: dict[str, FixedCards] = {}  # by their args as text
+        self._asked_at: dict[str, float] = {}
+
+    def post(self, posts: Mapping[str, Post], *, now: float) -> None:
+        """Take an application's posts, and forget what no policy has mentioned for long."""
+        since = now - GONE_SECONDS
+        self._posts = {name: post for name, post in self._posts.items() if post.at >= since}
+        self._posts |= posts
+        self._asked_at = {key: at for key, at in self._asked_at.items() if at >= since}
+        self._cards = {key: self._cards[key] for key in self._asked_at}
+
+    def divide(self, args: CardsArgs, *, now: float) -> Shares:
+        """Divide a set of cards by the latest posts."""
+        key = json.dumps(args.model_dump(), sort_keys=True)
+        self._asked_at[key] = now
+        self._cards.setdefault(key, FixedCards(args)).update(self._posts, now=now)
+        return self._cards[key].shares
+
+    @property
+    def maxima(self) -> dict[str, int]:
+        return {name: post.most for name, post in self._posts.items()}
+
+    @property
+    def shares(self) -> Shares:
+        """The replicas of the deployments on fixed cards. After a change of config, the new ones."""
+        keys = sorted(self._cards, key=self._asked_at.__getitem__)
+        return {name: count for key in keys for name, count in self._cards[key].shares.items()}
+
+
+@cache
+def the_board() -> Board:
+    """Return this process's board. Serve would copy a variable with each policy that it pickles."""
+    return Board()
