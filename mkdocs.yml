@@ -33,6 +33,7 @@ nav:
   - Get started:
       - Quick start: index.md
       - installing.md
+      - moving.md
       - versions.md
       - Status: status.md
   - Guides:

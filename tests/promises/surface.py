@@ -91,10 +91,15 @@ def _route(operation: Mapping[str, Any]) -> Surface:
         },
         "takes": {kind: _body(body) for kind, body in operation.get("requestBody", {}).get("content", {}).items()},
         "answers": {
-            f"{status} {kind}".strip(): _body(body) for status, content in answers for kind, body in content.items() if kind != PROBLEM
+            f"{status} {kind}".strip(): _answer(body) for status, content in answers for kind, body in content.items() if kind != PROBLEM
         },
     }
     return {part: inner for part, inner in found.items() if inner}
+
+
+def _answer(body: Mapping[str, Any]) -> str:
+    """Describe an answer. One that has got a named type is still an object."""
+    return f"{_body(body)} object" if "$ref" in body.get("schema", {}) else _body(body)
 
 
 def _body(body: Mapping[str, Any], *, is_required: bool = False) -> str:

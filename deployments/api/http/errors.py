@@ -17,6 +17,7 @@ from starlette.routing import Match
 
 from aiprod_components import errors
 from deployments.api.failed_requests import report_error
+from deployments.api.proxies import own_path
 from deployments.jobs.records import Job
 from deployments.service.problems import Problem, problem_of_job
 
@@ -86,8 +87,8 @@ def _invalid_parameter(request: Request, error: Exception) -> JSONResponse:
 def _http_error(request: Request, error: Exception) -> JSONResponse:
     assert isinstance(error, HTTPException)
     status, path = error.status_code, request.url.path
-    if status == 404 and path in UNSUPPORTED:
-        message = f"{path} is not supported: {UNSUPPORTED[path]}"
+    if status == 404 and (way_out := UNSUPPORTED.get(own_path(request.scope))):
+        message = f"{path} is not supported: {way_out}"
         return respond(Problem(404, message, code="not_supported"))
     headers = {name.lower(): value for name, value in (error.headers or {}).items()}
     if status == 405:

@@ -37,8 +37,6 @@ class ModelRoutes:
 
     async def get_model(self, model: ModelName) -> Response:
         """Get one model, as the list describes it."""
-        if not model:  # the list's path with a slash at its end
-            return await self.list_models()
         family = self._reader.find_family(model)
         return JSONResponse(await asyncio.to_thread(catalogue.describe_family, family, self._reader))
 

@@ -256,7 +256,7 @@ def _read_seed(body: Body) -> Body:
     if "seed" not in body.fields:
         return body
     seed = body.fields["seed"]
-    if isinstance(seed, list):
+    if isinstance(parse_text(seed, field="seed"), list):
         seed = _single(seed, field="seed")
     if seed in (-1, "-1"):
         return _without(body, "seed")

@@ -35,7 +35,7 @@ def document(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
 @pytest.mark.parametrize("number", slow_but([6, 60], 6))
 def test_every_answer_is_as_the_document_says(document: Any, number: int) -> None:
     operations = [result.ok() for result in document.get_all_operations()]
-    assert len(operations) == 34
+    assert len(operations) == sum(map(len, document.raw_schema["paths"].values()))
     for operation in operations:
 
         @hypothesis.settings(SETTINGS, max_examples=number)

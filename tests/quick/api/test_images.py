@@ -42,6 +42,15 @@ def test_without_a_seed_they_differ_and_a_url_leads_to_each(images):
     assert first.content != second.content and first.headers["content-type"] == "image/png"
 
 
+def test_the_defaults_of_sglang_and_openai_change_nothing(images, server):
+    usual = {"quality": "high", "style": "vivid", "moderation": "low", "output_compression": 100}
+    more = {"num_outputs_per_prompt": 2, "seed": [7], "width": 96, "height": 64}
+    made = images.generate(prompt="a red ball", output_format="jpg", extra_body=more, **usual)
+    assert (made.size, [image.seed for image in made.data]) == ("96x64", [7, 8])
+    file = httpx2.get(f"{server.url}/v1/images/{made.id}/content", trust_env=False)
+    assert file.content == b"7 1 jpeg"
+
+
 def test_a_repeated_request_with_its_key_makes_no_more(images):
     first, again = (images.generate(prompt="a red ball", n=2, extra_headers={"idempotency-key": "k" * 255}) for _ in range(2))
     assert first == again and len({image.id for image in first.data}) == 2
@@ -61,7 +70,7 @@ def test_a_form_is_read_like_json(server):
         ({"n": 0}, "n"),
         ({"size": "1024x1024"}, "size"),
         ({"stream": True}, "stream"),
-        ({"style": "vivid"}, "style"),
+        ({"style": "natural"}, "style"),
         ({"background": "transparent"}, "background"),
         ({"output_format": "gif"}, "output_format"),
         ({"model": "dall-e-3"}, "model"),

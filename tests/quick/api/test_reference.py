@@ -11,6 +11,7 @@ from deployments.api.proto.messages import video_message
 from deployments.api.reference import describe_miniature, make_reference
 from deployments.jobs.records import STREAM_BROKEN, Claim, StepReceipt
 from deployments.service.answers import StageLine, Video
+from deployments.service.catalogue_documents import ModelList, VideoPlan
 from testbed.servers.api import Api
 from tests.support.api.asking import made
 
@@ -58,3 +59,20 @@ def test_a_video_has_exactly_the_documented_fields_for_every_client(api):
     for read in (video_of, video_message):
         assert (read(extension).extended_from_video_id, read(extension).stream_broken) == (source["id"], True)
         assert not read(finished).extended_from_video_id and not read(finished).stream_broken
+
+
+def test_every_answer_in_json_has_a_named_schema(api):
+    for path, operations in api.app.openapi()["paths"].items():
+        for operation in operations.values():
+            for answer in operation["responses"].values():
+                if content := answer.get("content", {}).get("application/json"):
+                    assert "$ref" in content["schema"], path
+
+
+def test_models_and_plans_have_exactly_the_documented_fields(api):
+    answers = {
+        ModelList: api.client().get("/v1/models"),
+        VideoPlan: api.client().post("/v1/plans", json={"prompt": "a red ball", "num_frames": 65}),
+    }
+    for kind, answer in answers.items():
+        TypeAdapter(kind).validate_json(answer.content, strict=True, extra="forbid")
