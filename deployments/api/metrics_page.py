@@ -1,7 +1,6 @@
 """Build the answer of GET /metrics: gauges from the database and the cluster, counters and histograms from the dispatchers."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any
 
 from prometheus_client import CONTENT_TYPE_LATEST, generate_latest
 from prometheus_client.metrics_core import GaugeMetricFamily
@@ -12,6 +11,7 @@ from deployments.config.settings import ApiArgs
 from deployments.disks import Space
 from deployments.jobs.gauges import Gauges
 from deployments.jobs.records import IN_PROGRESS, QUEUED
+from deployments.service.live_graph import Graph
 from deployments.telemetry import metric_table
 from deployments.telemetry.metric_table import Metric
 from deployments.telemetry.registry import merged
@@ -29,21 +29,19 @@ def page(
     *,
     args: ApiArgs,
     applications: Mapping[str, str],
-    graph: Mapping[str, Any],
+    graph: Graph,
     counters: Sequence[Iterable[Family]],
-    head_silence: float = 0.0,
     disks: Mapping[str, Space] | None = None,
 ) -> bytes:
-    """Return the page in Prometheus' text format. `graph` is `families` of GET /v1/graph, `counters` has the metrics of each dispatcher."""
+    """Return the page in Prometheus' text format. `counters` has the metrics of each dispatcher."""
     gauges = {
-        **_of_database(measured, families=list(graph)),
+        **_of_database(measured, families=list(graph["families"])),
         **_of_graph(graph),
         **_of_disks(disks or {}),
         metric_table.QUEUE_LIMIT: {(): args.queue.max_queued_of_all},
         metric_table.KEPT_LIMIT: {(): args.cache.max_bytes},
         metric_table.RUNNING: {(name,): float(status == "RUNNING") for name, status in applications.items()},
         metric_table.DISPATCHERS: {(): len(counters)},
-        metric_table.HEAD_SILENCE: {(): head_silence},
         metric_table.BUILD_INFO: {(VERSION,): 1},
     }
     return generate_latest(_Page([*(_family(metric, values) for metric, values in gauges.items()), *merged(counters)]))
@@ -72,10 +70,13 @@ def _of_disks(disks: Mapping[str, Space]) -> dict[Metric, Values]:
     }
 
 
-def _of_graph(graph: Mapping[str, Any]) -> dict[Metric, Values]:
-    stages = {(family, stage["name"]): stage for family, described in graph.items() for stage in described["stages"]}
+def _of_graph(graph: Graph) -> dict[Metric, Values]:
+    stages = {(family, stage["name"]): stage for family, described in graph["families"].items() for stage in described["stages"]}
     states = ("running", "queued")
     return {
+        metric_table.HEAD_SILENCE: {(): graph["head_silent_seconds"]},
+        metric_table.PAUSED: {(): float(graph["paused"])},
+        metric_table.STAGE_BUSY: {place: stage["busy"] or 0.0 for place, stage in stages.items()},
         metric_table.REPLICAS: {place: stage["replicas"] for place, stage in stages.items()},
         metric_table.STAGE_JOBS: {(*place, state): stage[state] for place, stage in stages.items() for state in states},
     }

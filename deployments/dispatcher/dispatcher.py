@@ -28,12 +28,14 @@ from deployments.dispatcher.job_run import JobRun
 from deployments.dispatcher.job_worker import RETRY_SECONDS, JobWorker, log_retry
 from deployments.dispatcher.known_stages import KnownStages
 from deployments.dispatcher.maintenance import Maintenance
+from deployments.dispatcher.stage_load import StageLoad
 from deployments.dispatcher.telemetry import DispatcherTelemetry
 from deployments.head.cluster import RAY, Cluster
 from deployments.head.drain import DrainState
 from deployments.head.notices import Notices
 from deployments.jobs.records import Claim, Job
 from deployments.jobs.threads import in_database_thread
+from deployments.messages.activity import Activity, SentStep
 from deployments.messages.orders import Report, Wanted
 from deployments.results.reports import take_reports
 from deployments.scheduling.standing import JobClass, Standing
@@ -69,7 +71,8 @@ class Dispatcher:
         self._loops: list[asyncio.Task[None]] = []
         self._heart: asyncio.Task[None] | None = None
         self._heart_thread = ThreadPoolExecutor(1, "heart")  # of its own: whatever else hangs, claims are renewed
-        self._telemetry = DispatcherTelemetry(self.owner)
+        self._telemetry = DispatcherTelemetry(self.owner, loaded.families.values())
+        self._load = StageLoad()
         self._ingress = cluster.peer(INGRESS)
         self._notices = Notices(self._tell_ingresses, about="ended jobs")
         self._maintenance = Maintenance(args, self.storage, self._telemetry, cluster=cluster, stages=self._stages)
@@ -145,17 +148,21 @@ class Dispatcher:
         job = await in_database_thread(self.storage.jobs.get, job_id)
         return job is None or job.completed_at is not None
 
-    async def activity(self) -> dict[str, dict[str, dict[str, int]]]:
-        """Count by family and stage the jobs of this dispatcher that the stage computes for, and those that wait for it."""
-        counts: dict[str, dict[str, dict[str, int]]] = {}
-        for run in self._runs().values():
-            counts.setdefault(run.job.family, {})  # also while a job's end is being written
+    async def activity(self) -> Activity:
+        """Return the load that the jobs of this dispatcher put on each stage."""
+        runs = self._runs().values()
+        activity = self._load.measure(run.times for run in runs)
+        for run in runs:
             for what, places in zip(("running", "queued"), run.active_stages(), strict=True):
                 for place in places:
                     family, name = split_place(place, family=run.job.family)
-                    stage = counts.setdefault(family, {}).setdefault(name, {"running": 0, "queued": 0})
-                    stage[what] += 1
-        return counts
+                    stage = activity.setdefault(family, {}).setdefault(name, {})
+                    stage[what] = stage.get(what, 0) + 1
+        return activity
+
+    async def sent_steps(self, ids: Sequence[str]) -> dict[str, list[SentStep]]:
+        """Return the steps so far of those of these jobs that this dispatcher works on."""
+        return {run.job.id: run.times.describe() for run in self._runs().values() if run.job.id in ids}
 
     async def drain_state(self) -> DrainState:
         return DrainState(self._maintenance.is_draining, len(self._attempts))
@@ -228,7 +235,10 @@ class Dispatcher:
             self._feeder.wake()
 
     def _leave(self, claim: Claim) -> None:
-        job = self._attempts.pop(claim).job
+        attempt = self._attempts.pop(claim)
+        job = attempt.job
+        if attempt.run is not None:
+            self._load.keep(attempt.run.times)
         self._claims.free_slot(job)
         if job.job_class is JobClass.BATCH:
             self._feeder.wake()

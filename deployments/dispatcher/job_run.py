@@ -15,6 +15,7 @@ from deployments.config.defaults import MODERATOR
 from deployments.config.settings import ApiArgs
 from deployments.dispatcher.checked_previews import CheckedPreviews
 from deployments.dispatcher.plan_runner import admit_at_once, run_plan, steps_to_run
+from deployments.dispatcher.stage_load import StepTimes
 from deployments.jobs.records import Claim, Job, StepReceipt
 from deployments.jobs.spans import attempt_of
 from deployments.messages.envelope import Sealed
@@ -60,6 +61,7 @@ class JobRun:
         self._output: dict[str, Any] | None = None  # once the video is published; a later try only checks it
         self._checked_previews: CheckedPreviews | None = None
         self.advanced_at = time.monotonic()
+        self.times = StepTimes(job.family)
 
     def order(self, step: Step) -> Order:
         """The message that asks a stage for a step."""
@@ -88,12 +90,15 @@ class JobRun:
         if self._checked_previews is not None and report.previews > self._previews.get(report.step, 0):
             self._checked_previews.look()
         self._previews[report.step] = max(report.previews, self._previews.get(report.step, 0))
+        self.times.note_progress(report.step, report.worked)
         if report.receipt is not None:
+            self.times.note_receipt(report.receipt)
             self.receipts, self.is_dirty = merge_receipts(self.receipts, [report.receipt]), True
         if report.step not in self._ended:  # a report may come after the end of its call
             self._advance(report.step, report.stage, done=report.done, total=report.total, has_ended=report.receipt is not None)
 
     def _end(self, step: Step) -> None:
+        self.times.note_end(step.name)
         if step.name not in self._ended:
             self._advance(step.name, step.call.stage, has_ended=True)
 
@@ -182,6 +187,7 @@ class JobRun:
     async def _call(self, kept: Mapping[str, KeptStep | Sealed]) -> None:
         def send(step: Step) -> Order:
             self._sent.add(step.name)
+            self.times.note_sent(step.name, step.place)
             return self.order(step)
 
         self._carriers = {source: step.name for step in reversed(steps_to_run(self.plan, kept=kept)) for source in step.inputs}
@@ -196,6 +202,7 @@ class JobRun:
             await run_plan(self.plan, handles=self._handles, order=send, kept=kept, ended=self._end, take=self._take, admit=admit)
         finally:
             self._sent.clear()
+            self.times.end_all()
             if self._checked_previews is not None:
                 self._checked_previews.stop()
                 self._checked_previews = None
@@ -204,6 +211,8 @@ class JobRun:
         """Note the result of the output, or of a step aside. Raises ModerationError for a check that has refused something."""
         self.receipts = merge_receipts(self.receipts, sealed.receipts)
         self.unrecorded += sealed.unsent
+        for receipt in sealed.receipts:
+            self.times.note_receipt(receipt)
         if step.name == self.plan.output:
             self._output = asdict(sealed.open())
         elif step.place == MODERATOR and (verdict := sealed.receipts[-1]["verdict"])["flagged"]:  # type: ignore[typeddict-item]

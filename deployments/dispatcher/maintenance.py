@@ -64,6 +64,7 @@ class Maintenance:
         """Fail the queued jobs that no dispatcher has been able to take for too long."""
         if not self.is_draining:
             self._telemetry.stranded(await in_store_thread(self._stranded.fail_overdue, self._stages.now, self.config, seconds=None))
+            self._telemetry.expect_stranded(self._stranded.unserved)
 
     async def sweep(self) -> None:
         """Remove expired videos, the step results beyond the cache's size, and old records."""

@@ -42,12 +42,14 @@ class StrandedJobs:
         self._storage = storage
         self._configured = configured
         self._since: dict[str, float] = {}
+        self.unserved: list[str] = []  # models that had queued jobs at the last look
 
     def fail_overdue(self, stages: Stages, config: DispatcherConfig) -> list[Job]:
         """Fail the jobs that have waited too long, and return them. Blocks."""
         now = time.monotonic()
         with self._storage.database.read() as connection:
             families = connection.scalars(select(jobs.c.family).where(is_queued).distinct()).all()
+            self.unserved = [family for family in families if family not in stages.families]
             lacks = list(self._find_lacks(families, stages, config))
             self._since = {lack.reason: self._since.get(lack.reason, now) for lack in lacks}
             lasting = [lack for lack in lacks if now - self._since[lack.reason] >= lack.hours * 3600]

@@ -3,8 +3,12 @@
 import time
 from collections.abc import Iterable, Sequence
 
-from prometheus_client.metrics_core import Metric as Family
+from prometheus_client.metrics_core import Metric as Collected
 
+from aiprod_components.families.base import Family
+from aiprod_components.pipelines import PIPELINES
+from aiprod_components.stages import stages_of
+from deployments.dispatcher.first_series import PUT_BACK, list_series
 from deployments.jobs import spans as job_spans
 from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, FINAL, Job, StepReceipt
 from deployments.jobs.spans import LOST
@@ -13,22 +17,30 @@ from deployments.scheduling.standing import JobClass
 from deployments.telemetry import metric_table
 from deployments.telemetry.registry import Registry
 
-PUT_BACK = "put_back"
-
 
 class DispatcherTelemetry:
     """Counts events of one dispatcher, and records the spans of its jobs and attempts."""
 
-    def __init__(self, owner: str) -> None:
-        self._registry, self._owner = Registry(), owner
+    def __init__(self, owner: str, families: Iterable[Family] = ()) -> None:
+        self._registry = Registry()
+        self._owner = owner
+        for family in families:
+            pipelines = family.architecture.pipelines  # also those that a new LoRA would allow
+            self._registry.start(list_series(family.name, pipelines, stages_of(family)))
 
-    def figures(self) -> list[Family]:
+    def expect_stranded(self, families: Iterable[str]) -> None:
+        """Start the series of models that are not served, before their queued jobs fail."""
+        for family in families:
+            series = list_series(family, PIPELINES, stages=())
+            self._registry.start(each for each in series if each[0] is metric_table.JOBS_ENDED)
+
+    def figures(self) -> list[Collected]:
         return self._registry.collect(self._owner)
 
     def claimed(self, job: Job) -> None:
         job_spans.record_queue(job)
         if job.attempt == 1 and job.started_at is not None and job.job_class is JobClass.INTERACTIVE:
-            self._registry.observe(metric_table.WAIT_SECONDS, job.started_at - job.created_at, family=job.family)
+            self._registry.observe(metric_table.WAIT_SECONDS, job.started_at - job.queued_at, family=job.family)
 
     def reported(self, report: Report) -> None:
         """Count a finished step, also after the job's end."""
@@ -84,7 +96,7 @@ class DispatcherTelemetry:
         if status != CANCELLED:  # the API records the span of a job that it cancels
             job_spans.record_job(job)
         if status == COMPLETED:
-            seconds = (job.completed_at or time.time()) - job.created_at
+            seconds = (job.completed_at or time.time()) - job.queued_at
             if job.job_class is JobClass.INTERACTIVE:  # the job of a batch is meant to wait
                 self._registry.observe(metric_table.JOB_SECONDS, seconds, family=job.family, pipeline=job.pipeline)
             for finding in (job.output or {}).get("findings") or ():

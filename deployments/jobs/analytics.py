@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from datetime import date, timedelta
 from typing import Any
 
-from sqlalchemy import ColumnElement, Connection, Table, and_, case, delete, func, insert, not_, select
+from sqlalchemy import ColumnElement, Connection, Table, and_, case, delete, func, insert, not_, select, true
 
 from deployments.jobs.clock import Clock
 from deployments.jobs.database import Database
@@ -46,21 +46,27 @@ NONE = Spread(0, None, None)
 
 @dataclass(frozen=True)
 class StageTimes:
-    """Run times of a stage's steps, and how many steps were answered from the step cache instead."""
+    """How long a stage's steps ran and waited for it (waits without batches), and how many came from the step cache."""
 
     stage: str
     ran: Spread
     cache_hits: int
+    waited: Spread
 
 
 @dataclass(frozen=True)
 class FamilyTimes:
-    """Times of a model's jobs: from creation to the first claim, from creation to completion (both without batches), and by stage."""
+    """Times of a model's jobs without batches, and of its stages.
+
+    A job has `waited` in the queue until a dispatcher took it, and then `waited_at_stages`.
+    `completed` is from its creation to its completion.
+    """
 
     family: str
     waited: Spread
     completed: Spread
     stages: tuple[StageTimes, ...]
+    waited_at_stages: Spread
 
 
 @dataclass(frozen=True)
@@ -167,10 +173,10 @@ class EndedJobs:
     def __init__(self, database: Database, *, gpu_hour_price: float | None = None) -> None:
         self._database, self._price = database, gpu_hour_price
 
-    def analyse(self, days: int, tenant: str | None = None) -> Analytics:
-        """Analyse the last days, today included, of one tenant or of all."""
+    def analyse(self, days: int, tenant: str | None = None, last_day: date | None = None) -> Analytics:
+        """Analyse so many days up to today or `last_day`, of one tenant or of all."""
         with self._database.read() as connection:
-            until = _today(connection)
+            until = _today(connection) if last_day is None else (last_day - EPOCH).days
             since = until - days + 1
             jobs, steps, findings = (_within(table, since, until, tenant) for table in (ended_jobs, ended_steps, ended_findings))
             return Analytics(
@@ -222,13 +228,35 @@ def _families(connection: Connection, jobs: ColumnElement[bool], steps: ColumnEl
     completed = _spreads(connection, family, ended_jobs.c.total_seconds, and_(timed, ended_jobs.c.status == COMPLETED))
     ran = _spreads(connection, stage, ended_steps.c.run_seconds, and_(steps, not_(ended_steps.c.cache_hit)))
     hits = _counts(connection, stage, and_(steps, ended_steps.c.cache_hit))
+    timed_steps = and_(timed, ended_steps.c.job == ended_jobs.c.id)
+    computed = and_(timed_steps, not_(ended_steps.c.cache_hit))
+    queued = _spreads(connection, stage, ended_steps.c.queued_seconds, computed)
+    at_stages = _waits_at_stages(connection, timed_steps)
     stages: dict[str, list[StageTimes]] = {}
-    for of, name in sorted(ran.keys() | hits.keys()):
-        stages.setdefault(of, []).append(StageTimes(name, ran.get((of, name), NONE), hits.get((of, name), 0)))
+    for key in sorted(ran.keys() | hits.keys()):
+        of, name = key
+        times = StageTimes(name, ran.get(key, NONE), hits.get(key, 0), queued.get(key, NONE))
+        stages.setdefault(of, []).append(times)
     return tuple(
-        FamilyTimes(of, waited.get((of,), NONE), completed.get((of,), NONE), tuple(stages.get(of, ())))
+        FamilyTimes(
+            family=of,
+            waited=waited.get((of,), NONE),
+            completed=completed.get((of,), NONE),
+            stages=tuple(stages.get(of, ())),
+            waited_at_stages=at_stages.get((of,), NONE),
+        )
         for of in sorted(stages.keys() | {of for (of,) in (*waited, *completed)})
     )
+
+
+def _waits_at_stages(connection: Connection, steps: ColumnElement[bool]) -> dict[tuple[Any, ...], Spread]:
+    """Return by family the waits of each job's steps together."""
+    waits = func.sum(ended_steps.c.queued_seconds)
+    # Steps can wait side by side, but a job waits no longer than it lasts.
+    lasted = ended_jobs.c.total_seconds - ended_jobs.c.wait_seconds
+    seconds = case((waits < lasted, waits), else_=lasted).label("seconds")
+    by_job = select(ended_jobs.c.family, seconds).where(steps).group_by(ended_jobs.c.id).subquery()
+    return _spreads(connection, (by_job.c.family,), by_job.c.seconds, true())
 
 
 def _usage(connection: Connection, jobs: ColumnElement[bool], steps: ColumnElement[bool], *, price: float | None) -> tuple[Usage, ...]:

@@ -1,15 +1,52 @@
 """Read from the tables what Prometheus calls gauges: how much waits, for how long, and how much is kept."""
 
+from collections import defaultdict
 from dataclasses import dataclass
 
-from sqlalchemy import func, select
+from sqlalchemy import case, func, literal, select
+from typing_extensions import TypedDict
 
 from deployments.jobs.clock import Clock
 from deployments.jobs.database import Database
-from deployments.jobs.records import IN_PROGRESS, QUEUED
-from deployments.jobs.tables import batches, cached_bytes, files, is_claimed, is_interactive, is_queued, is_unended, jobs, outbox
+from deployments.jobs.records import COMPLETED, FAILED, IN_PROGRESS, QUEUED
+from deployments.jobs.tables import (
+    batches,
+    cached_bytes,
+    ended_jobs,
+    files,
+    is_claimed,
+    is_interactive,
+    is_paused,
+    is_queued,
+    is_unended,
+    jobs,
+    outbox,
+    queued_at,
+)
 
 WAITING, GIVEN_UP = "waiting", "given_up"
+RECENT_SECONDS = 900  # as in the alert on failures
+
+
+class ModelJobs(TypedDict):
+    """A model's live jobs, and those that have ended in the last 15 minutes."""
+
+    queued: int
+    in_progress: int
+    completed: int
+    failed: int
+
+
+def no_jobs() -> ModelJobs:
+    return ModelJobs(queued=0, in_progress=0, completed=0, failed=0)
+
+
+@dataclass(frozen=True)
+class Flow:
+    """The jobs of each family, those of batches too, and whether the queue is paused."""
+
+    jobs: dict[str, ModelJobs]
+    is_paused: bool
 
 
 @dataclass(frozen=True)
@@ -30,13 +67,30 @@ class Gauges:
 
 
 class GaugeReader:
-    """Counts rows in the database. Every count uses an index of live jobs, so ended ones cost nothing."""
+    """Counts rows in the database. Every count uses an index, so old jobs cost nothing."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
 
+    def read_flow(self) -> Flow:
+        """Count jobs by the status that clients see."""
+        family = jobs.c.family
+        waiting = select(family, literal(QUEUED), func.count()).where(is_queued).group_by(family)
+        shown = case((jobs.c.begun, IN_PROGRESS), else_=QUEUED)
+        claimed = select(family, shown, func.count()).where(is_claimed).group_by(family, jobs.c.begun)
+        ends = (ended_jobs.c.family, ended_jobs.c.status)
+        ended = select(*ends, func.count()).where(ends[1].in_((COMPLETED, FAILED))).group_by(*ends)
+        counts: dict[str, ModelJobs] = defaultdict(no_jobs)
+        with self._database.read() as connection:
+            now, paused = connection.execute(select(Clock(), is_paused)).one()
+            recent = ended.where(ended_jobs.c.ended_at > now - RECENT_SECONDS)
+            for query in (waiting, claimed, recent):
+                for name, status, number in connection.execute(query):
+                    counts[name][status] += number
+        return Flow(dict(counts), bool(paused))
+
     def read(self) -> Gauges:
-        waiting = select(jobs.c.family, func.count(), Clock() - func.min(jobs.c.created_at)).where(is_queued, is_interactive)
+        waiting = select(jobs.c.family, func.count(), Clock() - func.min(queued_at)).where(is_queued, is_interactive)
         age = Clock() - func.min(jobs.c.started_at)
         claimed = select(jobs.c.family, jobs.c.begun, func.count(), age).where(is_claimed, is_interactive)
         events = select(func.count(outbox.c.due_at), func.count())

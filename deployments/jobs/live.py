@@ -1,4 +1,4 @@
-"""Read live jobs and finished ones, with the work that autoscaling needs to know about."""
+"""Read live jobs and finished ones, for autoscaling, estimates and timelines."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -8,8 +8,9 @@ from sqlalchemy import bindparam, func, literal_column, select
 
 from deployments.jobs.clock import Clock
 from deployments.jobs.database import Database
-from deployments.jobs.records import COMPLETED, StepReceipt
+from deployments.jobs.records import COMPLETED, Job, StepReceipt
 from deployments.jobs.tables import batch_lines, batches, is_claimed, is_queued, is_unended, jobs
+from deployments.jobs.transitions import JOB
 
 _is_new, _known = jobs.c.attempt == literal_column("0"), jobs.c.work.is_not(None)
 _started = select(jobs.c.family, jobs.c.work, jobs.c.stages, jobs.c.progress, jobs.c.deadline).where(_known)
@@ -70,7 +71,7 @@ class CompletedJob:
 
 
 class LiveJobs:
-    """Queries for autoscaling. Jobs of older versions, whose rows have no `work`, are left out."""
+    """Queries over recent jobs. Those for work leave out the rows of older versions, which have none."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
@@ -91,3 +92,16 @@ class LiveJobs:
         with self._database.read() as connection:
             rows = connection.execute(COMPLETED_SINCE, {"at": at, "most": limit}).all()
         return [CompletedJob(*row) for row in reversed(rows)]
+
+    def latest(self, tenant: str | None, limit: int) -> list[Job]:
+        """Return so many of the oldest claimed jobs, and of the latest ended ones. None: of all."""
+        some = select(*JOB).limit(limit)
+        recency = jobs.c.completed_at
+        if tenant is not None:
+            some = some.where(jobs.c.tenant == tenant)
+            recency = jobs.c.created_at  # by which a tenant's jobs are indexed
+        claimed = some.where(is_claimed).order_by(jobs.c.started_at, jobs.c.id)
+        ended = some.where(jobs.c.completed_at.is_not(None)).order_by(recency.desc())
+        with self._database.read() as connection:
+            rows = [*connection.execute(claimed), *connection.execute(ended)]
+        return list({row.id: Job(*row) for row in rows}.values())  # one may have ended in between

@@ -46,6 +46,7 @@ class StepReceipt(TypedDict):
     cache_hit: bool
     attempt: int
     host_seconds: NotRequired[float]
+    ended_at: NotRequired[float]  # by the replica's clock
     text: NotRequired[str]
     warning: NotRequired[str]
     verdict: NotRequired[Verdict]

@@ -191,6 +191,7 @@ ended_jobs = Table(
     Column("end_user", Words),
 )
 Index(None, ended_jobs.c.day)
+Index(None, ended_jobs.c.ended_at)
 Index(None, ended_jobs.c.tenant, ended_jobs.c.day)
 
 # Receipts of ended jobs, with the columns that queries filter by, so that they need no join.

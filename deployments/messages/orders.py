@@ -98,6 +98,7 @@ class Published:
 class Report:
     """What a stage says of a job's step: `done` of `total` are behind it (0 of 0: it has begun), and `previews` were written so far.
 
+    `worked` are the seconds for which it has held its device so far.
     With a receipt the step has ended: `batches` says of each sampler step how many requests took it together, and it left `kept_bytes` in
     the artifact store (0: its result could not be kept) or the files that were `published`.
     """
@@ -112,6 +113,7 @@ class Report:
     batches: tuple[int, ...] = ()
     kept_bytes: int = 0
     published: Published | None = None
+    worked: float = 0.0
 
 
 class Wanted(IntEnum):

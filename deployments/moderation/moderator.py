@@ -66,6 +66,7 @@ class Moderator:
             "replica": self._replica,
             "queued_seconds": round(max(began - order.sent_at, 0.0), 4),
             "run_seconds": round(time.time() - began, 4),
+            "ended_at": round(time.time(), 4),
             "gpus": 0,
             "cache_hit": False,
             "attempt": 0 if order.job is None else order.job.claim.attempt,

@@ -62,6 +62,7 @@ class StageLine(TypedDict):
     host_seconds: NotRequired[
         Annotated[float, Field(default=0.0, description="Work before and after that, such as reading uploads, encoding and storing.")]
     ]
+    ended_at: NotRequired[Annotated[float, Field(description="When it ended, if it ran.")]]
     gpus: NotRequired[Annotated[int, Field(default=0, description="Number of GPUs used; 0 on a CPU.")]]
     cache_hit: bool
     attempt: int

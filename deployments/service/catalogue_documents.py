@@ -124,6 +124,14 @@ class PlannedStep(TypedDict):
     work: PlannedWork
 
 
+class Expected(TypedDict):
+    """What the steps of a plan should take, judged by this server's latest jobs."""
+
+    seconds: Annotated[float, Field(description="Of all steps together, without any wait.")]
+    gpu_seconds: float
+    money: Annotated[float | None, Field(description="Null without a `gpu_hour_price`.")]
+
+
 class VideoPlan(Requested):
     """The steps that would make a video. In `totals`, a token counts once for each pass."""
 
@@ -132,3 +140,4 @@ class VideoPlan(Requested):
     output: Annotated[str, Field(description="The step that makes the file.")]
     steps: list[PlannedStep]
     totals: PlannedWork
+    expected: Annotated[Expected | None, Field(description="Null until a job has used its stages.")]

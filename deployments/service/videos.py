@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator
 from contextlib import aclosing, closing, contextmanager, suppress
 from dataclasses import dataclass, replace
+from datetime import date
 from typing import Any, ClassVar
 
 from aiprod_components.errors import (
@@ -31,6 +32,7 @@ from deployments.service.auth import ADMIN, WRITE, Authenticator, Caller
 from deployments.service.batches import BatchService
 from deployments.service.catalogue import describe_plan, list_models
 from deployments.service.content import Content, find_content, for_viewer, not_completed
+from deployments.service.estimates import Estimator
 from deployments.service.following import Followed
 from deployments.service.idempotency import check_key, hash_request
 from deployments.service.intake import Intake, Origin
@@ -42,6 +44,7 @@ from deployments.service.reading.body import Body
 from deployments.service.reading.derived_requests import DerivedRequests, split_source
 from deployments.service.reading.request_reader import PlannedRequest, RequestReader
 from deployments.service.streaming import Piece, Streams
+from deployments.service.timelines import Timelines
 from deployments.service.upload_room import CountBytes
 from deployments.service.watching import Watcher
 from deployments.storage.artifacts import preview_key
@@ -110,6 +113,8 @@ class VideoService:
         self._watcher = Watcher(storage, self._positions)
         self._threads = self._intake.threads
         self._streams: Counter[tuple[str, bool]] = Counter()
+        self._estimator = Estimator(storage.live, gpu_hour_price=args.analytics.gpu_hour_price)
+        self.timelines = Timelines(storage)
         self._analysing = asyncio.Lock()
         self.links = Links(storage.pepper, self._authenticator)
         self.upload_room = self._intake.room
@@ -133,7 +138,8 @@ class VideoService:
         """Describe the plan that a dispatcher would run for a body."""
         self._authenticator.count(caller, WRITE)  # it reads uploads, as creating does
         asked = await self.plan(body, caller=caller)
-        return describe_plan(replace(asked, plan=moderated(asked.plan, asked.request, args=self._args)))
+        described = describe_plan(replace(asked, plan=moderated(asked.plan, asked.request, args=self._args)))
+        return {**described, "expected": await self._estimator.expect(asked.plan)}
 
     async def create(self, body: Body, *, caller: Caller, idempotency_key: str | None = None, with_position: bool = True) -> Created:
         async def plan(count: CountBytes) -> Planned:
@@ -323,15 +329,11 @@ class VideoService:
         """The answer of `GET /v1/models`, made anew each time: LoRAs are trained while the server runs."""
         return await asyncio.to_thread(list_models, self._reader)
 
-    async def counts(self) -> dict[str, int]:
-        """The numbers of queued and running jobs."""
-        return await in_database_thread(self._storage.jobs.counts)
-
-    async def analytics(self, days: int, *, caller: Caller) -> Analytics:
+    async def analytics(self, days: int, last_day: date | None = None, *, caller: Caller) -> Analytics:
         """Count ended jobs: all tenants' for an admin, else the caller's. Runs one query at a time, since it may read millions of rows."""
         tenant = None if ADMIN in caller.scopes else caller.tenant
         async with database_limit(ANALYTICS_SECONDS), self._analysing:
-            return await in_database_thread(self._storage.ended.analyse, days, tenant, seconds=ANALYTICS_SECONDS)
+            return await in_database_thread(self._storage.ended.analyse, days, tenant, last_day, seconds=ANALYTICS_SECONDS)
 
     async def _find_source(self, body: Body, caller: Caller) -> tuple[Job | None, Body]:
         """Return the job of the finished video that a body names, and the rest of the body. No job: the video is an upload."""

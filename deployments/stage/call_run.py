@@ -233,7 +233,8 @@ class CallRun:
         """Say what the step took. `queued_seconds` is all that it has waited, also between two sampler steps."""
         job = self._order.job
         host_seconds = self._spans.seconds(FETCH, PREPARE, FINISH, PUBLISH)
-        waited = time.time() - ready_at - run_seconds - host_seconds
+        now = time.time()
+        waited = now - ready_at - run_seconds - host_seconds
         receipt: StepReceipt = {
             "step": self._order.step,
             "stage": self._stage.name,
@@ -241,6 +242,7 @@ class CallRun:
             "queued_seconds": round(max(waited, 0.0), 4),  # the clocks of two machines may differ by more
             "run_seconds": round(run_seconds, 4),
             "host_seconds": round(host_seconds, 4),
+            "ended_at": round(now, 4),
             "gpus": self._resources.gpus,
             "cache_hit": False,
             "attempt": 0 if job is None else job.claim.attempt,

@@ -137,7 +137,8 @@ class JobReporter:
         self._previews += 1
 
     def _send_progress(self, *, done: int, total: int) -> None:
-        self._loop.call_soon_threadsafe(self._send, self._report(done=done, total=total))
+        report = self._report(done=done, total=total, worked=self.progress.worked())
+        self._loop.call_soon_threadsafe(self._send, report)
 
     def _report(self, **what: Any) -> Report:
         return Report(self._job, self._step, self._stage, previews=self._previews, **what)

@@ -3,9 +3,10 @@
 from dataclasses import dataclass
 from typing import Literal
 
-DISPATCHER = "dispatcher"  # a further label of every counter and histogram
+DISPATCHER = "dispatcher"  # a further label of every counter and histogram, and of UPTIME
 SECONDS = (0.01, 0.03, 0.1, 0.3, 1.0, 3.0, 10.0, 30.0, 60.0, 120.0, 300.0, 600.0, 1800.0, 3600.0)
 SIZES = (1.0, 2.0, 4.0, 8.0, 16.0, 32.0)
+FINDING_KINDS = ("black", "no_motion", "flicker", "cut", "silence", "first_frame", "low_quality")
 
 
 @dataclass(frozen=True)
@@ -43,6 +44,18 @@ DISPATCHERS = Metric("aiprod_dispatchers", "gauge", "Dispatchers that answered t
 HEAD_SILENCE = Metric("aiprod_head_silent_seconds", "gauge", "Seconds since Ray's head last answered the ingress; 0 while it answers.")
 REPLICAS = Metric("aiprod_stage_replicas", "gauge", "Running replicas of a stage.", ("family", "stage"))
 STAGE_JOBS = Metric("aiprod_stage_jobs", "gauge", "Jobs at a stage by state: running, or queued for it.", ("family", "stage", "state"))
+STAGE_BUSY = Metric(
+    "aiprod_stage_busy_ratio",
+    "gauge",
+    "Share of its replicas' last minute that a stage computed, from 0 to 1.",
+    ("family", "stage"),
+)
+PAUSED = Metric("aiprod_paused", "gauge", "1 while the server is paused or drained, otherwise 0.")
+UPTIME = Metric(
+    "aiprod_dispatcher_uptime_seconds",
+    "gauge",
+    "Seconds since a dispatcher started, and its counters were 0; has the label dispatcher.",
+)
 
 JOBS_ENDED = Metric(
     "aiprod_jobs_ended_total",
@@ -83,7 +96,7 @@ STORED_BYTES = Metric("aiprod_object_store_bytes_total", "counter", "Bytes that 
 FINDINGS = Metric(
     "aiprod_findings_total",
     "counter",
-    "Finished videos in which something was noticed, by its kind: black, no_motion, flicker, cut, silence, first_frame, low_quality.",
+    f"Finished videos in which something was noticed, by its kind: {', '.join(FINDING_KINDS)}.",
     ("family", "kind"),
 )
 LEASE_LOSSES = Metric(
@@ -100,5 +113,5 @@ METRICS = (
     *(QUEUE_JOBS, OLDEST_WAIT, QUEUE_LIMIT, WEBHOOKS, KEPT_BYTES, KEPT_LIMIT, RUNNING, DISPATCHERS, REPLICAS, STAGE_JOBS),
     *(JOBS_ENDED, ATTEMPTS, JOB_SECONDS, WAIT_SECONDS, STAGE_SECONDS, STAGE_WAIT, BATCH_SIZE, GPU_SECONDS, CACHE_HITS, STORED_BYTES),
     *(HEAD_SILENCE, FINDINGS, LEASE_LOSSES, DELIVERIES, BATCH_LINES, FILE_BYTES, BUILD_INFO),
-    *(OLDEST_CLAIM, DISK_FREE, DISK_SIZE, DISK_RESERVE, HOST_SECONDS),
+    *(OLDEST_CLAIM, DISK_FREE, DISK_SIZE, DISK_RESERVE, HOST_SECONDS, STAGE_BUSY, PAUSED, UPTIME),
 )

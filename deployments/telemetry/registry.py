@@ -3,19 +3,14 @@
 Each series has its dispatcher's name as a label, since its values start at zero with that process.
 """
 
+import time
 from collections.abc import Iterable
 from itertools import chain
 
-from prometheus_client import CollectorRegistry, Counter, Histogram
+from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 from prometheus_client.metrics_core import Metric as Family
 
-from deployments.telemetry.metric_table import DELIVERIES, DISPATCHER, LEASE_LOSSES, METRICS, Metric
-
-# Series that exist from the start with the value 0, because a rate needs a first value.
-FROM_ZERO = {
-    LEASE_LOSSES: [{"reason": "expired"}, {"reason": "taken"}],
-    DELIVERIES: [{"result": result} for result in ("delivered", "put_off", "given_up")],
-}
+from deployments.telemetry.metric_table import DISPATCHER, METRICS, UPTIME, Metric
 
 
 class Registry:
@@ -27,9 +22,15 @@ class Registry:
         self._histograms = {
             m: Histogram(m.name, m.help, m.labels, registry=self._registry, buckets=m.buckets) for m in METRICS if m.kind == "histogram"
         }
-        for metric, every in FROM_ZERO.items():
-            for labels in every:
-                self.add(metric, 0, **labels)
+        started_at = time.monotonic()
+        uptime = Gauge(UPTIME.name, UPTIME.help, registry=self._registry)
+        uptime.set_function(lambda: time.monotonic() - started_at)
+
+    def start(self, series: Iterable[tuple[Metric, dict[str, str]]]) -> None:
+        """Create series with the value 0, unless they exist."""
+        for metric, labels in series:
+            kept = self._counters if metric.kind == "counter" else self._histograms
+            kept[metric].labels(**labels)
 
     def add(self, metric: Metric, amount: float = 1, **labels: str) -> None:
         self._counters[metric].labels(**labels).inc(amount)

@@ -43,6 +43,9 @@ ALERTS = tuple(
 
 def resource() -> str:
     """Return the text of prometheusrule.yaml."""
+    spec = rules()
+    for rule in (rule for group in spec["groups"] for rule in group["rules"]):
+        rule["expr"] = " ".join(rule["expr"].split())  # YAML would write line breaks as escapes
     metadata = {"name": "aiprod", "labels": {"app.kubernetes.io/part-of": "aiprod"}}
-    document = {"apiVersion": "monitoring.coreos.com/v1", "kind": "PrometheusRule", "metadata": metadata, "spec": rules()}
+    document = {"apiVersion": "monitoring.coreos.com/v1", "kind": "PrometheusRule", "metadata": metadata, "spec": spec}
     return "# Written by `python -m k8s.alerts` from rules.yaml.\n" + yaml.safe_dump(document, sort_keys=False, width=140)

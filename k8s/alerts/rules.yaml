@@ -1,6 +1,8 @@
 # After a change run `python -m k8s.alerts`, which writes prometheusrule.yaml.
 # Severity: `page` wakes somebody, `ticket` can wait until morning.
 # increase() extrapolates to the ends of its range, so a count of N comes out between N and N + 1/2. Limits are therefore N - 1/2.
+# It also misses what a new dispatcher has counted before its first scrape. So while a dispatcher is younger than the range,
+# its counters are taken as they are.
 groups:
 - name: aiprod
   rules:
@@ -53,7 +55,16 @@ groups:
       summary: '{{ $value }} jobs are queued; at the limit new ones are refused with 429.'
       runbook: docs/runbook.md#aiprodqueuenearlyfull
   - alert: AiprodJobsFail
-    expr: sum by (family) (increase(aiprod_jobs_ended_total{status="failed",reason!~"invalid_.*|not_finite|moderation_blocked"}[15m])) > 0.05 * sum by (family) (increase(aiprod_jobs_ended_total{status!="cancelled"}[15m]))
+    expr: |-
+      sum by (family) (
+        (aiprod_jobs_ended_total{status="failed",reason!~"invalid_.*|not_finite|moderation_blocked"}
+          and on (dispatcher) aiprod_dispatcher_uptime_seconds < 900)
+        or increase(aiprod_jobs_ended_total{status="failed",reason!~"invalid_.*|not_finite|moderation_blocked"}[15m])
+      ) > 0.05 * sum by (family) (
+        (aiprod_jobs_ended_total{status!="cancelled"}
+          and on (dispatcher) aiprod_dispatcher_uptime_seconds < 900)
+        or increase(aiprod_jobs_ended_total{status!="cancelled"}[15m])
+      )
     for: 5m
     labels:
       severity: page
@@ -61,7 +72,12 @@ groups:
       summary: More than one in twenty jobs of {{ $labels.family }} fail, not because of their requests.
       runbook: docs/runbook.md#aiprodjobsfail
   - alert: AiprodAttemptsAreLost
-    expr: sum(increase(aiprod_lease_losses_total{reason="expired"}[15m])) > 2.5
+    expr: |-
+      sum (
+        (aiprod_lease_losses_total{reason="expired"}
+          and on (dispatcher) aiprod_dispatcher_uptime_seconds < 900)
+        or increase(aiprod_lease_losses_total{reason="expired"}[15m])
+      ) > 2.5
     for: 0m
     labels:
       severity: ticket
@@ -69,7 +85,12 @@ groups:
       summary: '{{ $value | humanize }} leases expired within 15 minutes: dispatchers die or hang.'
       runbook: docs/runbook.md#aiprodattemptsarelost
   - alert: AiprodJobsArePutBack
-    expr: sum by (family) (increase(aiprod_attempts_total{outcome="put_back"}[15m])) > 10.5
+    expr: |-
+      sum by (family) (
+        (aiprod_attempts_total{outcome="put_back"}
+          and on (dispatcher) aiprod_dispatcher_uptime_seconds < 900)
+        or increase(aiprod_attempts_total{outcome="put_back"}[15m])
+      ) > 10.5
     for: 5m
     labels:
       severity: ticket
@@ -94,7 +115,12 @@ groups:
       summary: One step in ten waits at least {{ $value | humanizeDuration }} for {{ $labels.family }}'s {{ $labels.stage }}.
       runbook: docs/runbook.md#aiprodstageisthebottleneck
   - alert: AiprodWebhooksGivenUp
-    expr: sum(increase(aiprod_webhook_deliveries_total{result="given_up"}[1h])) > 0
+    expr: |-
+      sum (
+        (aiprod_webhook_deliveries_total{result="given_up"}
+          and on (dispatcher) aiprod_dispatcher_uptime_seconds < 3600)
+        or increase(aiprod_webhook_deliveries_total{result="given_up"}[1h])
+      ) > 0
     for: 0m
     labels:
       severity: ticket

@@ -11,6 +11,10 @@ from typing import Any
 ACROSS, HEIGHT, WIDTH = 3, 8, 24
 SOURCE = {"type": "prometheus", "uid": "${source}"}
 FAMILY = 'family=~"$family"'
+FAILURES = f'aiprod_jobs_ended_total{{{FAMILY},status="failed"}}'
+# As in the alerts: with what a new dispatcher has counted before its first scrape.
+IS_NEW = "on (dispatcher) aiprod_dispatcher_uptime_seconds < 900"
+RECENT_FAILURES = f"({FAILURES} and {IS_NEW}) or increase({FAILURES}[15m])"
 
 
 @dataclass(frozen=True)
@@ -45,7 +49,8 @@ def quantile(q: float, histogram: str, by: str) -> str:
 
 def quantiles(histogram: str, by: str) -> tuple[tuple[str, str], ...]:
     legend = " ".join(f"{{{{{name.strip()}}}}}" for name in by.split(","))
-    return tuple((quantile(q, histogram, by), f"{legend} p{round(100 * q)}") for q in (0.5, 0.95))
+    # The comparison keeps series without observations, whose quantile is NaN, out of the legend.
+    return tuple((f"{quantile(q, histogram, by)} >= 0", f"{legend} p{round(100 * q)}") for q in (0.5, 0.95))
 
 
 SERVICE = Dashboard(
@@ -66,7 +71,12 @@ SERVICE = Dashboard(
         Panel("Time until the first claim", "s", quantiles("aiprod_job_wait_seconds", "family")),
         Panel("Time until completion", "s", quantiles("aiprod_job_seconds", "family, pipeline")),
         Panel("Ended jobs", "ops", ((rate("aiprod_jobs_ended_total", "family, status"), "{{family}} {{status}}"),)),
-        Panel("Failures by reason", "ops", ((rate("aiprod_jobs_ended_total", "reason", where=f'{FAMILY},status="failed"'), "{{reason}}"),)),
+        Panel(
+            "Failures by reason",
+            "short",
+            ((f"sum by (reason) ({RECENT_FAILURES}) > 0", "{{reason}}"), (f"sum({RECENT_FAILURES})", "all")),
+            "Jobs that failed in the last 15 minutes.",
+        ),
         Panel(
             "Noticed in finished videos",
             "ops",
@@ -87,6 +97,7 @@ SERVICE = Dashboard(
                 ("min by (application) (aiprod_application_running)", "{{application}}"),
                 ("max(aiprod_dispatchers)", "dispatchers"),
                 ("min(aiprod_head_silent_seconds) == bool 0", "head"),
+                ("max(aiprod_paused) == bool 0", "not paused"),
             ),
         ),
         Panel(
@@ -115,6 +126,12 @@ STAGES = Dashboard(
     "aiprod-stages",
     "AIPROD: stages",
     (
+        Panel(
+            "Busy share of replicas",
+            "percentunit",
+            ((f"max by (family, stage) (aiprod_stage_busy_ratio{{{FAMILY}}})", "{{family}} {{stage}}"),),
+            "The shares of stages in one shared process add up.",
+        ),
         Panel("Run time of steps", "s", quantiles("aiprod_stage_run_seconds", "family, stage")),
         Panel("Host time of steps", "s", quantiles("aiprod_stage_host_seconds", "family, stage")),
         Panel("Wait of steps for their stage", "s", quantiles("aiprod_stage_queued_seconds", "family, stage")),

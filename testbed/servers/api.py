@@ -4,16 +4,21 @@ import threading
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 from fastapi import FastAPI
 from fastapi.testclient import TestClient
 
 from aiprod_components.architectures import make_family
+from aiprod_components.stages import stages_of
+from deployments.api.cluster_report import ClusterReport
 from deployments.api.http.app import make_app
 from deployments.api.http.server_routes import ClusterStatus, health_of
-from deployments.api.metrics_page import page
+from deployments.config.families import LoadedFamilies
 from deployments.config.settings import ApiArgs
+from deployments.head.cluster import Cluster
+from deployments.head.survey import Survey
 from deployments.jobs.records import Claim, Job
 from deployments.service.reading.request_reader import RequestReader
 from deployments.service.videos import Dispatchers, VideoService
@@ -66,8 +71,34 @@ class Api:
         self.storage.jobs.finish(Claim.of(job), output, list(receipts), 3600)
 
 
-def make_api(folder: Path, reader: RequestReader = READER, *, dispatchers: Dispatchers | None = None, **settings: Any) -> Api:
-    """`settings` are fields of ApiArgs, such as keys=True."""
+class IdleCluster:
+    """A stand-in for what the API asks of a cluster: each stage has a replica, and no dispatcher answers."""
+
+    def __init__(self, reader: RequestReader) -> None:
+        self._families = reader.families
+
+    def survey(self) -> Survey:
+        places = [f"{name}.{stage}" for name, family in self._families.items() for stage in stages_of(family)]
+        applications = dict.fromkeys((*self._families, "api"), "RUNNING")
+        return Survey(applications, replicas=dict.fromkeys(places, 1), serving=frozenset(places))
+
+    def fetch_weights(self, family: str, stages: object) -> dict[str, Any]:
+        return {}
+
+    def is_draining(self) -> bool:
+        return False
+
+    def broadcast(self, method: str, *arguments: object) -> Any:
+        async def results_async() -> list[Any]:
+            return []
+
+        return SimpleNamespace(results_async=results_async)
+
+
+def make_api(
+    folder: Path, reader: RequestReader = READER, *, dispatchers: Dispatchers | None = None, cluster: Cluster | None = None, **settings: Any
+) -> Api:
+    """`settings` are fields of ApiArgs, such as keys=True. A `cluster` must also `broadcast` to its dispatchers."""
     args = ApiArgs.model_validate({"families": [{"name": "miniature"}], "data": str(folder), **settings})
     storage = open_storage(args)
 
@@ -84,28 +115,19 @@ def make_api(folder: Path, reader: RequestReader = READER, *, dispatchers: Dispa
     async def readiness() -> dict[str, Any]:
         return {**health_of(await applications()), "unplaced": {}}
 
-    async def graph() -> dict[str, Any]:
-        return {"miniature": {"status": "RUNNING", "stages": []}}
-
-    async def metrics() -> bytes:
-        return page(
-            storage.gauges.read(),
-            args=args,
-            applications=await applications(),
-            graph=await graph(),
-            counters=[],
-            disks=storage.measure_disks(),
-        )
-
+    loaded = LoadedFamilies(reader.families, reader.faults, default=args.families[0].name)
+    asked: Any = cluster or IdleCluster(reader)
+    report = ClusterReport(args, loaded, storage, cluster=asked, dispatchers=asked)
     service = VideoService(args, reader, storage, dispatchers or Dispatchers(wake, cancel))
-    cluster = ClusterStatus(
+    status = ClusterStatus(
         readiness,
-        graph,
-        metrics,
+        report.graph,
+        report.metrics,
+        report.sent_steps,
         keys=args.keys,
         cancelled_as=args.cancelled_as,
         allowed_origins=args.allowed_origins,
         public_url=args.public_url,
     )
-    api = Api(make_app(service, reader, cluster), service, storage, reader, args)
+    api = Api(make_app(service, reader, status), service, storage, reader, args)
     return api

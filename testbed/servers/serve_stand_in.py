@@ -89,7 +89,11 @@ class ServeStandIn(Cluster):
             with suppress(RayError, RayServeException):
                 await self.dispatchers.broadcast("cancel", job_id).results_async()
 
-        return make_api(folder, reader, dispatchers=Dispatchers(wake, cancel), **settings)
+        return make_api(folder, reader, dispatchers=Dispatchers(wake, cancel), cluster=self, **settings)
+
+    def broadcast(self, method: str, *arguments: object) -> Any:
+        """Call all dispatchers that there are now."""
+        return self.dispatchers.broadcast(method, *arguments)
 
     def shutdown(self) -> None:
         """Stop the processes that have threads of their own, dispatchers first, and delete all deployments."""

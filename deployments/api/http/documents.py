@@ -16,12 +16,14 @@ from deployments.service.catalogue_documents import ModelInfo, ModelList, VideoP
 from deployments.service.following import LONGEST_ID, MOST_IN_FLIGHT, EndedVideos
 from deployments.service.image_answers import Images
 from deployments.service.links import LinkedVideo, LinkFields, VideoLinks
+from deployments.service.live_graph import Graph
 from deployments.service.pages import Page
 from deployments.service.problems import ProblemDocument
 from deployments.service.reading.derived_requests import ExtensionFields, FinishFields, RemixFields
 from deployments.service.reading.image_requests import ImageFields
 from deployments.service.reading.request_reader import RequestReader
 from deployments.service.reading.uploads import URL_KEYS
+from deployments.service.timelines import TimelineList
 
 JSON = "application/json"
 PROBLEM = "application/problem+json"
@@ -78,6 +80,8 @@ SCHEMAS: Mapping[str, Any] = {
     "ModelList": ModelList,
     "ModelInfo": ModelInfo,
     "VideoPlan": VideoPlan,
+    "Graph": Graph,
+    "TimelineList": TimelineList,
     "Liveness": Liveness,
     "Readiness": Readiness,
     "Problem": ProblemDocument,

@@ -1,32 +1,39 @@
-"""The routes that report on the server: its graph, analytics, metrics and health."""
+"""The routes that report on the server: its graph, timelines, analytics, metrics and health."""
 
 from collections.abc import Awaitable, Callable, Container, Sequence
 from dataclasses import dataclass
+from datetime import UTC, date, datetime
 from typing import Annotated, Any
 
-from fastapi import Query
+from fastapi import Query, Request
 from fastapi.responses import JSONResponse, Response
 
+from aiprod_components.errors import InvalidRequestError
 from deployments.api.http.documents import ANALYTICS, JSON, answers, ref
-from deployments.api.http.routing import Authorized, Route
+from deployments.api.http.routing import Authorized, Route, VideoId
 from deployments.api.metrics_page import CONTENT_TYPE_LATEST
 from deployments.config.settings import MOST_DAYS
+from deployments.jobs.analytics import EPOCH
 from deployments.service.auth import METRICS, READ
+from deployments.service.live_graph import Graph
+from deployments.service.timelines import FindSteps
 from deployments.service.videos import VideoService
 
 PROMETHEUS = "text/plain"
+USUAL_DAYS = 30
 
 
 @dataclass(frozen=True)
 class ClusterStatus:
-    """Questions of the routes to the cluster: the answer of `/readyz`, the stages with their queues, the metrics.
+    """Questions of the routes to the cluster: the answer of `/readyz`, the graph, the metrics, the steps of live jobs.
 
     `keys` and `allowed_origins` say who is answered (`access.py`), and `public_url` where (`proxies.py`).
     """
 
     readiness: Callable[[], Awaitable[dict[str, Any]]]
-    graph: Callable[[], Awaitable[dict[str, Any]]]
+    graph: Callable[[], Awaitable[Graph]]
     metrics: Callable[[], Awaitable[bytes]]
+    sent_steps: FindSteps
     keys: bool
     allowed_origins: Sequence[str] = ()
     public_url: str | None = None
@@ -41,7 +48,9 @@ class ServerRoutes:
         self._cluster = cluster
 
     def routes(self) -> list[Route]:
-        graph = answers({JSON: {"type": "object"}})
+        graph = answers({JSON: ref("Graph")})
+        timelines = answers({JSON: ref("TimelineList")})
+        timeline = answers({JSON: ref("Timeline")}, 404)
         analytics = answers({JSON: ref("Analytics")})
         metrics = answers({PROMETHEUS: {"type": "string"}})
         alive = answers({JSON: ref("Liveness")})[200]
@@ -49,6 +58,8 @@ class ServerRoutes:
         unready = {**ready, "description": "An application starts or has failed."}
         return [
             Route("GET", "/v1/graph", self.get_graph, READ, graph),
+            Route("GET", "/v1/timelines", self.list_timelines, READ, timelines),
+            Route("GET", "/v1/timelines/{video_id}", self.get_timeline, READ, timeline),
             Route("GET", "/v1/analytics", self.get_analytics, READ, analytics),
             Route("GET", "/metrics", self.get_metrics, METRICS, metrics),
             Route("GET", "/healthz", self.get_health, None, {200: alive}),
@@ -56,16 +67,34 @@ class ServerRoutes:
         ]
 
     async def get_graph(self) -> Response:
-        """Get each model's stages with their replicas and queues, and the number of live jobs."""
-        return JSONResponse({"families": await self._cluster.graph(), "jobs": await self._service.counts()})
+        """Get each model's stages with their replicas, busy shares, queues and waits, and its bottleneck."""
+        return JSONResponse(await self._cluster.graph())
+
+    async def list_timelines(
+        self,
+        caller: Authorized,
+        limit: Annotated[int, Query(ge=1, le=100, description="Of running jobs, and of ended ones.")] = 10,
+    ) -> Response:
+        """List the timelines of the latest jobs: your own, or with scope `operator` all tenants'."""
+        found = await self._service.timelines.latest(limit, self._cluster.sent_steps, caller=caller)
+        return JSONResponse(found)
+
+    async def get_timeline(self, video_id: VideoId, caller: Authorized) -> Response:
+        """Get when each step of a job waited and ran. Scope `operator` reads any tenant's."""
+        found = await self._service.timelines.get(video_id, self._cluster.sent_steps, caller=caller)
+        return JSONResponse(found)
 
     async def get_analytics(
         self,
         caller: Authorized,
-        days: Annotated[int, Query(ge=1, le=MOST_DAYS, description="Days to look back, today included (UTC).")] = 30,
+        request: Request,
+        days: Annotated[int, Query(ge=1, le=MOST_DAYS, description="Days to look back, the last one included.")] = USUAL_DAYS,
+        since: Annotated[date | None, Query(description="The first day (UTC), in place of `days`.")] = None,
+        until: Annotated[date | None, Query(description="The last day (UTC); today if absent.")] = None,
     ) -> Response:
         """Summarize the jobs that ended in a period: your own, or with scope `admin` those of all tenants."""
-        found = await self._service.analytics(days, caller=caller)
+        length = _count_days(days if "days" in request.query_params else None, since, until)
+        found = await self._service.analytics(length, until, caller=caller)
         return JSONResponse(ANALYTICS.dump_python(found, mode="json"))
 
     async def get_metrics(self) -> Response:
@@ -84,6 +113,23 @@ class ServerRoutes:
         """
         health = await self._cluster.readiness()
         return JSONResponse(health, 200 if health["status"] == "ready" else 503)
+
+
+def _count_days(days: int | None, since: date | None, until: date | None) -> int:
+    """Return the length of a period. Raises InvalidRequestError."""
+    until = until or datetime.now(UTC).date()
+    if until < EPOCH:
+        raise InvalidRequestError(f"until must be {EPOCH} or later, got {until}", field="until")
+    if since is None:
+        return days or USUAL_DAYS
+    if days is not None:
+        message = f"days ({days}) and since ({since}) both set the first day; leave one out"
+        raise InvalidRequestError(message, field="days")
+    length = (until - since).days + 1
+    if not 1 <= length <= MOST_DAYS:
+        message = f"since must be one of the {MOST_DAYS} days up to {until}, got {since}"
+        raise InvalidRequestError(message, field="since")
+    return length
 
 
 def health_of(applications: dict[str, str], *, weakened: Container[str] = ()) -> dict[str, Any]:

@@ -23,7 +23,8 @@ from tests.support.deployments.stages_here import Stages, abandon, ask, ended, w
 from tests.support.nobody import NOBODY
 from tests.support.receipts import receipt
 
-GRAPH = {"miniature": {"status": "RUNNING", "stages": [{"name": "denoiser", "replicas": 2, "running": 1, "queued": 3}]}}
+DENOISER = {"name": "denoiser", "replicas": 2, "running": 1, "queued": 3, "busy": 0.5}
+GRAPH = {"families": {"miniature": {"stages": [DENOISER]}}, "paused": False, "head_silent_seconds": 0}
 
 
 @pytest.fixture
@@ -227,7 +228,7 @@ def test_a_completed_attempt_is_counted_even_if_the_databases_answer_is_lost(mea
             else:
                 asyncio.get_running_loop().call_later(0.2, answered.set)
                 assert await dispatcher.cancel(video), "it is still here"
-            while await dispatcher.activity():
+            while await dispatcher.sent_steps([video]):
                 await asyncio.sleep(0.01)
             return await page_of(args, dispatcher)
 

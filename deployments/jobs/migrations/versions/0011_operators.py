@@ -21,6 +21,7 @@ def upgrade() -> None:
     failed = sa.text("status = 'failed'")
     op.create_index("ix_jobs_created_at_id", "jobs", by_age)
     op.create_index("ix_jobs_failed", "jobs", by_age, sqlite_where=failed, postgresql_where=failed)
+    op.create_index("ix_ended_jobs_ended_at", "ended_jobs", ["ended_at"])
     op.create_table(
         "pause",
         sa.Column("id", sa.Integer, nullable=False, autoincrement=False),

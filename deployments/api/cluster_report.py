@@ -1,0 +1,122 @@
+"""Ask the head, the dispatchers and the database for the graph, the metrics and jobs' steps."""
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from ray.exceptions import RayError
+from ray.serve.exceptions import RayServeException
+from ray.serve.handle import DeploymentHandle
+
+from aiprod_components.stages import stages_of
+from deployments.api.metrics_page import page
+from deployments.config.defaults import MODERATOR
+from deployments.config.families import LoadedFamilies
+from deployments.config.settings import ApiArgs
+from deployments.head.cluster import Cluster
+from deployments.head.last_answer import LastAnswer
+from deployments.head.survey import Survey
+from deployments.jobs.threads import in_database_thread
+from deployments.messages.activity import SentStep
+from deployments.messages.weights import StageWeights
+from deployments.service.live_graph import ABSENT, Graph, Observed, describe_graph
+from deployments.storage.stores import Storage
+
+ANSWER_SECONDS = 1.5  # to wait for the dispatchers' answers
+
+
+@dataclass(frozen=True)
+class Known:
+    """What the head said last: the cluster, the weights by family and stage, and if it drains."""
+
+    survey: Survey = field(default_factory=Survey)
+    weights: Mapping[str, Mapping[str, StageWeights]] = field(default_factory=dict)
+    is_draining: bool = False
+
+
+class ClusterReport:
+    """Reports on the cluster for one ingress. Every ingress gets the same answers."""
+
+    def __init__(
+        self,
+        args: ApiArgs,
+        loaded: LoadedFamilies,
+        storage: Storage,
+        *,
+        cluster: Cluster,
+        dispatchers: DeploymentHandle,
+    ) -> None:
+        self.head = LastAnswer(self._ask_head, unknown=Known())
+        self._args = args
+        self._loaded = loaded
+        self._storage = storage
+        self._cluster = cluster
+        self._dispatchers = dispatchers
+        self._stages = {name: stages_of(family) for name, family in loaded.families.items()}
+
+    def states(self, known: Known) -> dict[str, str]:
+        """Return the status of each application, also of those that Serve lacks."""
+        return {**dict.fromkeys(self._loaded.names, ABSENT), **known.survey.applications}
+
+    async def graph(self) -> Graph:
+        known, activities, flow = await asyncio.gather(
+            self.head.get(),
+            self._ask("activity"),
+            in_database_thread(self._storage.gauges.read_flow),
+        )
+        checks = () if self._args.moderation is None else (MODERATOR,)
+        observed = Observed(
+            stages={family: (*stages, *checks) for family, stages in self._stages.items()},
+            faults=self._loaded.faults,
+            survey=known.survey,
+            weights=known.weights,
+            activities=activities,
+            unclaimed=await self._count_unclaimed(known.survey),
+            flow=flow,
+            is_draining=known.is_draining,
+            head_silence=self.head.silent_seconds,
+        )
+        return describe_graph(observed)
+
+    async def metrics(self) -> bytes:
+        gauges, graph, counters = await asyncio.gather(
+            in_database_thread(self._storage.gauges.read),
+            self.graph(),
+            self._ask("figures"),
+        )
+        # Not in the store's threads, which may all wait for a bucket.
+        disks = await in_database_thread(self._storage.measure_disks)
+        return page(
+            gauges,
+            args=self._args,
+            applications=self.states(self.head.value),
+            graph=graph,
+            counters=counters,
+            disks=disks,
+        )
+
+    async def sent_steps(self, ids: Sequence[str]) -> dict[str, list[SentStep]]:
+        answers = await self._ask("sent_steps", ids)
+        return {job: steps for answer in answers for job, steps in answer.items()}
+
+    def _ask_head(self) -> Known:
+        fetch = self._cluster.fetch_weights
+        weights = {family: fetch(family, stages) for family, stages in self._stages.items()}
+        return Known(self._cluster.survey(), weights, self._cluster.is_draining())
+
+    async def _count_unclaimed(self, survey: Survey) -> dict[str, int]:
+        """Count the queued jobs that need each stage which does not serve."""
+        places = [f"{family}.{name}" for family, names in self._stages.items() for name in names]
+        missing = [place for place in places if place not in survey.serving]
+        if not missing:
+            return {}
+        return await in_database_thread(self._storage.jobs.count_waiting_for, missing)
+
+    async def _ask(self, method: str, *arguments: object) -> list[Any]:
+        """Ask all dispatchers. Returns an empty list when one does not answer in time."""
+        try:
+            asking = self._dispatchers.broadcast(method, *arguments).results_async()
+            return await asyncio.wait_for(asking, ANSWER_SECONDS)
+        except (RayError, RayServeException, TimeoutError):
+            return []

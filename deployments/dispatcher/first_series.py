@@ -1,0 +1,56 @@
+"""List the values that the labels of a dispatcher's counters and histograms can take.
+
+Prometheus counts only what a series gains between two scrapes. One that appeared with its first
+burst of failures would hide that burst, so each exists beforehand with the value 0.
+"""
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from itertools import product
+
+from aiprod_components import errors
+from deployments.failures import FAILURES, Failure
+from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, FINAL
+from deployments.jobs.spans import LOST
+from deployments.telemetry import metric_table
+from deployments.telemetry.metric_table import FINDING_KINDS, METRICS, Metric
+
+PUT_BACK = "put_back"  # the outcome of an attempt whose job is queued again
+
+Series = tuple[Metric, dict[str, str]]
+
+
+def _failure_codes() -> set[str]:
+    """Return the codes that a job can fail with: of its request, or of a transient error."""
+    transient = [kind for kind, failure in FAILURES.items() if failure is not Failure.PERMANENT]
+    codes = {errors.AiprodError.code, "worker_lost"}
+    kinds = [errors.InvalidRequestError, *transient]
+    while kinds:
+        kind = kinds.pop()
+        if issubclass(kind, errors.AiprodError):
+            codes.add(kind.code)
+            kinds += kind.__subclasses__()
+    return codes
+
+
+# The values of labels other than family, pipeline and stage. All of one row occur together.
+VALUES: Mapping[Metric, Sequence[Mapping[str, Collection[str]]]] = {
+    metric_table.JOBS_ENDED: [
+        {"status": (COMPLETED, CANCELLED), "reason": ("",)},
+        {"status": (FAILED,), "reason": sorted(_failure_codes())},
+    ],
+    metric_table.ATTEMPTS: [{"outcome": (*FINAL, LOST, PUT_BACK)}],
+    metric_table.STORED_BYTES: [{"kind": ("step", "video")}],
+    metric_table.FINDINGS: [{"kind": FINDING_KINDS}],
+    metric_table.LEASE_LOSSES: [{"reason": ("expired", "taken")}],
+    metric_table.DELIVERIES: [{"result": ("delivered", "put_off", "given_up")}],
+}
+
+
+def list_series(family: str, pipelines: Collection[str], stages: Collection[str]) -> Iterator[Series]:
+    """Yield every series that the jobs of a family can add to."""
+    of_family = {"family": (family,), "pipeline": pipelines, "stage": stages}
+    for metric in (metric for metric in METRICS if metric.kind != "gauge"):
+        for row in VALUES.get(metric, [{}]):
+            choices = {**of_family, **row}
+            for values in product(*(choices[label] for label in metric.labels)):
+                yield metric, dict(zip(metric.labels, values, strict=True))

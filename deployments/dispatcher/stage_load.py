@@ -1,0 +1,164 @@
+"""the steps that a dispatcher sends, and their reports -> how busy each stage is, and its waits
+
+Receipts alone would not do: a large model's step takes minutes, and a cancelled one leaves none.
+Nor are replicas asked, since any call wakes a stage that is scaled to zero.
+All times are of the dispatcher's own clock.
+"""
+
+import time
+from collections import defaultdict, deque
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from itertools import pairwise
+from typing import NamedTuple
+
+from aiprod_components.plan import split_place
+from deployments.jobs.records import StepReceipt
+from deployments.messages.activity import WINDOW_SECONDS, Activity, SentStep, StepState
+
+# A step says late that it has begun, so only its receipt can tell of a shorter wait.
+SURE_WAIT_SECONDS = 1.0
+
+
+class Mark(NamedTuple):
+    """The seconds for which a step had held its device, at a time."""
+
+    at: float
+    worked: float
+
+
+@dataclass
+class TimedStep:
+    """One call to a stage. `heard_at` is the time of its last report."""
+
+    name: str
+    family: str
+    stage: str
+    sent_at: float
+    heard_at: float | None = None
+    ended_at: float | None = None
+    marks: list[Mark] = field(default_factory=list[Mark])
+    receipt: StepReceipt | None = None
+
+    @property
+    def state(self) -> StepState:
+        if self.ended_at is not None:
+            return "done"
+        return "waiting" if self.heard_at is None else "running"
+
+    def mark(self, at: float, worked: float) -> None:
+        if not self.marks:
+            self.marks.append(Mark(at - worked, 0.0))
+        self.marks.append(Mark(at, worked))
+
+    def busy_seconds(self, since: float, until: float) -> float:
+        """Return the time on the device within a period, spread evenly between two reports."""
+        marks = self.marks
+        if self.receipt is not None:  # reports may have included work on the host
+            marks = [Mark(at, min(worked, self.receipt["run_seconds"])) for at, worked in marks]
+        elif marks and self.ended_at is None:  # expect a next report that is like the last
+            before, last = marks[-2:]
+            marks = [*marks, Mark(2 * last.at - before.at, 2 * last.worked - before.worked)]
+        seconds = 0.0
+        for begin, end in pairwise(marks):
+            overlap = min(end.at, until) - max(begin.at, since)
+            if overlap > 0:
+                seconds += (end.worked - begin.worked) * overlap / (end.at - begin.at)
+        return seconds
+
+    def waited_seconds(self, now: float) -> float | None:
+        """Return the wait so far, also between sampler steps, or None if it is not known yet."""
+        if self.receipt is not None:
+            return self.receipt["queued_seconds"]
+        if self.marks:
+            return max(self.marks[-1].at - self.sent_at - self.marks[-1].worked, 0.0)
+        waited = (self.heard_at or self.ended_at or now) - self.sent_at
+        return waited if waited >= SURE_WAIT_SECONDS else None
+
+
+class StepTimes:
+    """Times the steps of one attempt at a job of `family`."""
+
+    def __init__(self, family: str, clock: Callable[[], float] = time.monotonic) -> None:
+        self.steps: list[TimedStep] = []
+        self._family = family
+        self._clock = clock
+        self._latest: dict[str, TimedStep] = {}  # a further try sends a step again
+
+    def note_sent(self, name: str, place: str) -> None:
+        self.note_end(name)
+        family, stage = split_place(place, family=self._family)
+        self._latest[name] = TimedStep(name, family, stage, self._clock())
+        self.steps.append(self._latest[name])
+
+    def note_progress(self, name: str, worked: float) -> None:
+        step = self._latest.get(name)
+        if step is None or step.ended_at is not None:
+            return
+        step.heard_at = self._clock()
+        if worked > (step.marks[-1].worked if step.marks else 0.0):  # reports can overtake
+            step.mark(step.heard_at, worked)
+
+    def note_end(self, name: str) -> None:
+        if (step := self._latest.get(name)) is not None and step.ended_at is None:
+            step.ended_at = self._clock()
+
+    def note_receipt(self, receipt: StepReceipt) -> None:
+        """Take a receipt. It may come twice, and before or after the end of its call."""
+        step = self._latest.get(receipt["step"])
+        if step is not None and step.receipt is None:
+            step.receipt = receipt
+            step.ended_at = step.ended_at or self._clock()
+            step.mark(step.ended_at, receipt["run_seconds"])
+
+    def end_all(self) -> None:
+        for name in self._latest:
+            self.note_end(name)
+
+    def describe(self) -> list[SentStep]:
+        now = self._clock()
+        return [
+            SentStep(
+                step=step.name,
+                stage=step.stage,
+                state=step.state,
+                age=now - step.sent_at,
+                seconds=(step.ended_at or now) - step.sent_at,
+                waited_seconds=step.waited_seconds(now) or 0.0,
+            )
+            for step in self._latest.values()
+        ]
+
+
+class StageLoad:
+    """Adds up the steps of live attempts, and of those that have ended within the window."""
+
+    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
+        self._clock = clock
+        self._ended: deque[tuple[float, StepTimes]] = deque()
+
+    def keep(self, times: StepTimes) -> None:
+        """Remember an attempt that has ended."""
+        now = self._clock()
+        self._ended.append((now, times))
+        while self._ended[0][0] < now - WINDOW_SECONDS:
+            self._ended.popleft()
+
+    def measure(self, live: Iterable[StepTimes]) -> Activity:
+        """Return the busy seconds and the waits of each stage."""
+        now = self._clock()
+        since = now - WINDOW_SECONDS
+        by_stage: dict[tuple[str, str], list[TimedStep]] = defaultdict(list)
+        for times in (*live, *(times for _, times in self._ended)):
+            for step in times.steps:
+                if step.ended_at is None or step.ended_at > since:
+                    by_stage[step.family, step.stage].append(step)
+        activity: Activity = {}
+        for (family, stage), steps in by_stage.items():
+            waits = [wait for step in steps if (wait := step.waited_seconds(now)) is not None]
+            activity.setdefault(family, {})[stage] = {
+                "busy_seconds": sum(step.busy_seconds(since, now) for step in steps),
+                "waits": len(waits),
+                "waited_seconds": sum(waits),
+            }
+        return activity
