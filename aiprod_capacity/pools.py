@@ -124,6 +124,14 @@ class StartCache(Strict):
     gigabytes: int = Field(ge=1)
 
 
+class Cache(Strict):
+    """A volume for what pods fetch from the hub. Unless all are on `one_node`, it is ReadWriteMany."""
+
+    gigabytes: int = Field(ge=1)
+    storage_class: str | None = None
+    one_node: bool = False
+
+
 class Pools(Strict):
     """The content of pools.yaml. `models` is the claim of the volume that all pods mount at /models."""
 
@@ -131,6 +139,7 @@ class Pools(Strict):
     pools: tuple[Pool, ...] = Field(min_length=1)
     monolith: Monolith | None = None
     models: str | None = None
+    cache: Cache | None = None
     start_cache: StartCache | None = None
 
     @model_validator(mode="after")
