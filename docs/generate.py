@@ -70,6 +70,7 @@ VARIABLES = {
         "AIPROD_CHROMIUM": "The browser, if it is not on the path.",
         "AIPROD_PLAYGROUND_URL": "A running server for the playground's tests.",
         "AIPROD_TEST_PATIENCE": "Seconds that a test's cluster has to start.",
+        "AIPROD_TEST_CLIENTS": "The folder that `tests/slow/clients/install.sh` has filled.",
         "AIPROD_TEST_COMFYUI": "The command that starts ComfyUI: its Python and its `main.py`.",
         "AIPROD_TEST_FASTVIDEO": "A Python that has FastVideo.",
         "AIPROD_TEST_SGLANG": "The program `sglang`.",

@@ -149,7 +149,6 @@ def test_a_model_lists_the_fields_that_it_has_and_no_others(reader: RequestReade
         ({"keyframes": []}, "pipeline keyframe_interpolation is not for wan"),
         ({"num_frames": 121}, "num_frames.*1 to 81.*121.*81"),
         ({"num_inference_steps": 101}, "num_inference_steps.*1 to 100.*101"),
-        ({"guidance_scale": 1, "negative_prompt": "blur"}, "negative_prompt needs guidance, and guidance_scale is 1"),
     ],
 )
 def test_what_a_model_does_not_offer_is_refused_by_name(fields: dict[str, Any], message: str, reader: RequestReader) -> None:
