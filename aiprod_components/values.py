@@ -96,7 +96,9 @@ class Upload:
 
 @dataclass(frozen=True, repr=False)
 class Picture(Upload):
-    """An encoded still image."""
+    """An encoded still image. `aspect` is its upright width over its height, set once the file has been checked."""
+
+    aspect: float | None = field(default=None, compare=False)
 
 
 @dataclass(frozen=True)
@@ -122,6 +124,10 @@ class Footage(Upload):
     """An encoded video. `shape` is set once the file has been checked."""
 
     shape: FootageShape | None = field(default=None, compare=False)
+
+    @property
+    def aspect(self) -> float | None:
+        return None if self.shape is None else self.shape.width / self.shape.height
 
 
 @dataclass(frozen=True, repr=False)

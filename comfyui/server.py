@@ -161,12 +161,15 @@ async def make_video(body: dict[str, Any], *, show: Show, is_interrupted: Callab
 
 
 async def _with_both_sides(http: aiohttp.ClientSession, plans: str, body: dict[str, Any]) -> dict[str, Any]:
-    """Add the model's own height to a body with only a width, and the reverse."""
+    """Add the missing one of width and height: by the shape of the media, or else the model's own."""
     if ("width" in body) == ("height" in body):
         return body
     plan = await _ask(http, "POST", plans, json={name: value for name, value in body.items() if name not in ("width", "height")})
     width, height = map(int, plan["size"].split("x"))
-    return {"width": width, "height": height} | body
+    scale = 1.0
+    if "input_reference" in body or "reference_video" in body:
+        scale = body["width"] / width if "width" in body else body["height"] / height
+    return {"width": round(width * scale), "height": round(height * scale)} | body
 
 
 async def _await_file(

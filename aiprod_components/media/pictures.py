@@ -8,7 +8,7 @@ from typing import cast
 import numpy as np
 from jaxtyping import UInt8
 
-from aiprod_components.media.picture_decoder import MAX_PIXELS
+from aiprod_components.media.picture_decoder import MAX_PIXELS, MAX_SIDE
 from aiprod_components.media.sandbox import CHECKING, Answers, Task, read_in_sandbox, unreadable
 from aiprod_components.plan import Input
 from aiprod_components.values import Picture, Video
@@ -42,8 +42,11 @@ def picture_task(data: bytes, *, field: str) -> Task:
 
 def picture_from_answer(task: Task, answers: Answers) -> Picture:
     """Return the checked picture from the sandbox's answer. Raises InvalidMediaError, also when all pictures together are too large."""
-    answers.header(task)
-    return Picture(task.data)
+    match answers.header(task):
+        case {"width": int(width), "height": int(height)} if 0 < width <= MAX_SIDE and 0 < height <= MAX_SIDE:
+            return Picture(task.data, width / height)
+        case _:
+            raise unreadable(task, "it reported an impossible size")
 
 
 def read_picture(picture: Picture, *, height: int, width: int, field: str = FIELD) -> UInt8[np.ndarray, "1 1 H W 3"]:
@@ -57,7 +60,7 @@ def read_picture(picture: Picture, *, height: int, width: int, field: str = FIEL
 
 
 def read_whole_picture(picture: Picture, *, field: str = FIELD) -> UInt8[np.ndarray, "h w 3"]:
-    """Return the picture upright in its own size, with transparency on white."""
+    """Return the picture upright in its own size, or half of one beyond 8K, with transparency on white."""
     task = Task("read_whole_picture", field, picture.data, REMEDY, {})
     with read_in_sandbox([task], limits=CHECKING) as answers:
         header = answers.header(task)

@@ -166,7 +166,10 @@ def parse_request(record: dict[str, Any], *, family: Family) -> VideoRequest:
         raise InvalidRequestError(f"sigmas are the steps, so {min(schedule)} says nothing; leave one of them out", field="sigmas")
     if family.has_two_transformers and isinstance(loras := record.get("loras"), list | tuple):
         record = record | {"loras": [half for lora in loras for half in _halves_of(lora, family)]}
-    return with_defaults(pipeline, record, family=family).drop_unused_defaults(record.keys())
+    request = with_defaults(pipeline, record, family=family)
+    if record.keys().isdisjoint(("width", "height")) and (size := request.size_for_media(family)):
+        request = request.model_copy(update={"width": size[0], "height": size[1]})
+    return request.drop_unused_defaults(record.keys())
 
 
 def build_request(pipeline: str, fields: Mapping[str, Any], *, family: Family) -> VideoRequest:

@@ -8,7 +8,6 @@ from aiprod_components.pipelines import PIPELINES, default_pipeline, parse_reque
 from aiprod_components.pipelines.camera import cameras_of
 from aiprod_components.pipelines.drafts import STILL
 from aiprod_components.pipelines.field_types import FirstFrame
-from aiprod_components.pipelines.fitting import nearest_size
 from aiprod_components.pipelines.mixins import FromPicture, WithCamera, WithFormat
 from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.plan import Plan, begin_with
@@ -46,7 +45,7 @@ def _still(request: FromPicture, family: Family) -> VideoRequest:
     """Return the request for a picture with the video's prompt and seed, as near to its size as the family makes one."""
     fields = {"prompt": request.prompt, "seed": request.seed, "num_frames": 1, "width": request.width, "height": request.height}
     still = parse_request(fields, family=family)
-    width, height = nearest_size(request.width, request.height, sides=still.sides(family), max_pixels=family.limits.max_pixels)
+    width, height = still.sizes(family).nearest(request.width, request.height)
     asked = request.camera if isinstance(request, WithCamera) else "auto"
     camera = asked if asked in ("auto", *cameras_of(family)) else "none"
     return still.model_copy(update={"width": width, "height": height, "camera": camera})

@@ -1,10 +1,21 @@
-"""Find the possible length or size that is nearest to a requested one."""
+"""Find the possible length or size that is nearest to a requested one, or to a medium's shape."""
 
 import math
-from collections.abc import Iterable, Sequence
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from itertools import product
 
+Size = tuple[int, int]  # width and height
+
 SAME_SHAPE = 0.05  # how far the logarithms of two aspect ratios may be apart
+SHAPE_WEIGHT = 2  # cropping 1 % of a medium is as bad as giving up 2 % of the area
+# OpenAI's clients offer only these, so they are fitted even where they exceed a model's limits.
+OPENAI_SIZES = {
+    *((1280, 720), (1536, 1024), (1792, 1024)),
+    *((720, 1280), (1024, 1536), (1024, 1792)),
+    *((256, 256), (512, 512), (1024, 1024)),
+}
 
 
 def nearest(value: float, choices: Iterable[int]) -> int:
@@ -12,11 +23,51 @@ def nearest(value: float, choices: Iterable[int]) -> int:
     return min(choices, key=lambda choice: (abs(choice - value), -choice))
 
 
-def nearest_size(width: int, height: int, *, sides: Sequence[int], max_pixels: int) -> tuple[int, int]:
-    """Return the width and height nearest to the asked ones that have about their shape; failing that, those of the nearest shape."""
+@dataclass(frozen=True)
+class Sizes:
+    """The sizes that a pipeline of a model can make. Widths and heights are in rising order."""
 
-    def distance(size: tuple[int, int]) -> tuple[float, float]:
-        shape = abs(math.log(size[0] / size[1] * height / width))
-        return max(shape, SAME_SHAPE), abs(math.log(size[0] * size[1] / (width * height)))
+    widths: Sequence[int]
+    heights: Sequence[int]
+    max_pixels: int
 
-    return min((size for size in product(sides, sides) if size[0] * size[1] <= max_pixels), key=distance)
+    def covers(self, width: int, height: int) -> bool:
+        """Return whether a size is between the smallest and the largest, on the grid or not."""
+        return (
+            self.widths[0] <= width <= self.widths[-1]
+            and self.heights[0] <= height <= self.heights[-1]
+            and width * height <= self.max_pixels
+        )
+
+    def nearest(self, width: int, height: int) -> Size:
+        """Return the nearest size of about this shape; failing that, one of the nearest shape."""
+
+        def distance(size: Size) -> tuple[float, float]:
+            shape = _apart(size[0] / size[1], width / height)
+            return max(shape, SAME_SHAPE), _apart(math.prod(size), width * height)
+
+        pairs = product(self.widths, self.heights)
+        return min((size for size in pairs if math.prod(size) <= self.max_pixels), key=distance)
+
+    def shaped(self, aspect: float, *, area: int) -> Size:
+        """Return the size that best fills an area with this width over height.
+
+        It never exceeds the area, for which the GPU's memory was planned, unless all sizes do.
+        """
+
+        def loss(size: Size) -> float:
+            return SHAPE_WEIGHT * _apart(size[0] / size[1], aspect) + _apart(math.prod(size), area)
+
+        within = (size for size in self._around(aspect, area) if math.prod(size) <= area)
+        return min(within, key=loss, default=(self.widths[0], self.heights[0]))
+
+    def _around(self, aspect: float, area: int) -> Iterator[Size]:
+        """Yield each width with the heights just below and above its ideal one."""
+        for width in self.widths:
+            above = bisect_right(self.heights, min(width / aspect, area / width))
+            for height in self.heights[max(above - 1, 0) : above + 1]:
+                yield width, height
+
+
+def _apart(one: float, other: float) -> float:
+    return abs(math.log(one / other))

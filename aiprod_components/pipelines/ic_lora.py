@@ -14,11 +14,13 @@ from aiprod_components.families.loras import SEVERAL, LoraFile
 from aiprod_components.media.footage import check_length, probe_footage
 from aiprod_components.pipelines.chunks import Chunk, ChunkRecorder, Conditioning, StageChunk, distilled_stage1, first_frame
 from aiprod_components.pipelines.field_types import UPSCALES, Reference
+from aiprod_components.pipelines.fitting import Size
 from aiprod_components.pipelines.flow_field import FlowField, check_flow, guide_by_flow
 from aiprod_components.pipelines.mixins import Upscaled
 from aiprod_components.pipelines.optical_flow import estimate_flow
 from aiprod_components.pipelines.retake import defaults_of_reference
 from aiprod_components.pipelines.tracks import Points, check_tracks, guide_by_lines, guide_by_pictures
+from aiprod_components.pipelines.video_request import MediaByField
 from aiprod_components.plan import PlanBuilder, Ref
 from aiprod_components.values import Footage, FootageShape, VideoShape
 
@@ -72,6 +74,17 @@ class ICLora(Upscaled, frozen=True):
         numerator, denominator, _ = UPSCALES[self.upscale]
         multiple = math.lcm(possible.step, family.grid.space * control.downscale * numerator // denominator)
         return range(-(-possible.start // multiple) * multiple, possible.stop, multiple)
+
+    def framed_media(self) -> MediaByField:
+        if self.reference_video is None:
+            return super().framed_media()
+        return {"reference_video": self.reference_video.footage, **super().framed_media()}
+
+    def size_for_media(self, family: Family) -> Size | None:
+        """Keep the size of a control's pictures, and that in whose pixels tracks or a flow are given."""
+        if self.tracks or self.flow or self.reference_shows == "control":
+            return None
+        return super().size_for_media(family)
 
     def given_frames(self) -> tuple[int, float]:
         if self.reference_video is None:

@@ -14,6 +14,7 @@ from aiprod_components.pipelines.chunks import ChunkRecorder, Conditioning, Stag
 from aiprod_components.pipelines.field_types import Keyframe
 from aiprod_components.pipelines.guided_request import GuidedVideo
 from aiprod_components.pipelines.mixins import Upscaled
+from aiprod_components.pipelines.video_request import MediaByField
 from aiprod_components.plan import PlanBuilder, Ref
 from aiprod_components.values import Picture
 
@@ -30,6 +31,11 @@ class KeyframeInterpolation(Upscaled, GuidedVideo, frozen=True):
     keyframes: tuple[Keyframe, ...] = Field(
         min_length=1, max_length=MOST_KEYFRAMES, description="Pictures for single frames, each with the frame's number."
     )
+
+    def framed_media(self) -> MediaByField:
+        in_order = sorted(enumerate(self.keyframes), key=lambda each: each[1].frame)
+        keyframes = {f"keyframes.{index}": keyframe.picture for index, keyframe in in_order}
+        return {**super().framed_media(), **keyframes}
 
     def given_frames(self) -> tuple[int, float]:
         return max(keyframe.frame for keyframe in self.keyframes) + 1, math.inf

@@ -18,7 +18,7 @@ from aiprod_components.families.loras import LoraFile
 from aiprod_components.pipelines.camera import CAMERAS, choose_camera
 from aiprod_components.pipelines.drafts import as_draft
 from aiprod_components.pipelines.field_types import UPSCALES, FirstFrame, LoraChoice, OneOf, Prompt, Upscale
-from aiprod_components.pipelines.video_request import VideoRequest, check_text
+from aiprod_components.pipelines.video_request import MediaByField, VideoRequest, check_text
 from aiprod_components.plan import Input, Plan, PlanBuilder, Ref
 from aiprod_components.values import VideoShape
 
@@ -102,6 +102,9 @@ class FromPicture(Sized, frozen=True):
     first_frame_model: str | None = Field(
         default=None, description="Another model that makes the first frame, from the same prompt, instead of a given picture."
     )
+
+    def framed_media(self) -> MediaByField:
+        return {} if self.image is None else {"image": self.image.picture}
 
     def check(self, family: Family) -> None:
         super().check(family)

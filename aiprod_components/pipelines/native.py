@@ -18,7 +18,7 @@ from aiprod_components.families.ranges import FlowShift, NoiseLevel, Scale
 from aiprod_components.media.footage import check_length, probe_footage
 from aiprod_components.pipelines.field_types import FootageField, OneOf, PictureField, Reference
 from aiprod_components.pipelines.mixins import FromPicture, Prompted, WithCamera, WithDraft, WithFormat
-from aiprod_components.pipelines.video_request import check_interval, check_steps, check_text
+from aiprod_components.pipelines.video_request import MediaByField, check_interval, check_steps, check_text
 from aiprod_components.plan import PlanBuilder
 from aiprod_components.values import Footage
 
@@ -78,6 +78,11 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
     def _footage(self) -> dict[str, Footage]:
         given = {"reference_video": self.reference_video and self.reference_video.footage, "mask_video": self.mask_video}
         return {field: footage for field, footage in given.items() if footage is not None}
+
+    def framed_media(self) -> MediaByField:
+        pictures = {"last_frame": self.last_frame, "mask": self.mask}
+        given = {field: picture for field, picture in pictures.items() if picture is not None}
+        return {**self._footage(), **super().framed_media(), **given}
 
     def given_frames(self) -> tuple[int, float]:
         most = min((probe_footage(footage).frames_at(self.frame_rate) for footage in self._footage().values()), default=math.inf)

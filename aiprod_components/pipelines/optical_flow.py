@@ -12,6 +12,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.media.footage import check_length, probe_footage
 from aiprod_components.pipelines.field_types import Prompt, Reference
+from aiprod_components.pipelines.fitting import Sizes
 from aiprod_components.pipelines.mixins import AsMp4
 from aiprod_components.pipelines.retake import shape_of_reference
 from aiprod_components.pipelines.video_request import MAX_SEED
@@ -53,6 +54,10 @@ class OpticalFlow(AsMp4, frozen=True):
 
     def lengths(self, family: Family) -> range:
         return range(2, super().lengths(family).stop)
+
+    def sizes(self, family: Family) -> Sizes:
+        sides = self.sides(family)
+        return Sizes(sides, sides, family.limits.max_pixels)
 
     def given_frames(self) -> tuple[int, float]:
         return 2, probe_footage(self.reference_video.footage).frames_at(self.frame_rate)

@@ -13,8 +13,9 @@ from aiprod_components.families.base import Family
 from aiprod_components.media.footage import check_length, probe_footage
 from aiprod_components.pipelines.chunks import Chunk, ChunkRecorder, Conditioning, SoundSource, Stage1, StageChunk, first_frame
 from aiprod_components.pipelines.field_types import Reference
+from aiprod_components.pipelines.fitting import Size
 from aiprod_components.pipelines.guided_request import GuidedVideo
-from aiprod_components.pipelines.video_request import frame_rate_of
+from aiprod_components.pipelines.video_request import MediaByField, frame_rate_of
 from aiprod_components.plan import PlanBuilder
 from aiprod_components.values import FootageShape, LatentGrid, VideoShape
 
@@ -44,6 +45,13 @@ class Retake(GuidedVideo, frozen=True):
         """The first regenerated frame, and the first frame after the span."""
         begin, end = self.from_seconds * self.frame_rate, self.to_seconds * self.frame_rate
         return math.floor(begin + 1e-6), min(math.ceil(end - 1e-6), self.source_frames)
+
+    def framed_media(self) -> MediaByField:
+        return {"reference_video": self.reference_video.footage, **super().framed_media()}
+
+    def size_for_media(self, family: Family) -> Size | None:
+        """Keep the source's own size."""
+        return None
 
     def given_frames(self) -> tuple[int, float]:
         return 1, probe_footage(self.reference_video.footage).frames_at(self.frame_rate)

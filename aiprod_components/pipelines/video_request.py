@@ -11,11 +11,13 @@ from pydantic import BaseModel, ConfigDict, Field, TypeAdapter, ValidationError
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import REFINING, Family, listing_loras_once
 from aiprod_components.pipelines.field_types import FrameRate, Prompt
-from aiprod_components.pipelines.fitting import nearest, nearest_size
+from aiprod_components.pipelines.fitting import OPENAI_SIZES, Size, Sizes, nearest
 from aiprod_components.plan import Plan, PlanBuilder
-from aiprod_components.values import VideoShape
+from aiprod_components.values import Footage, Picture, VideoShape
 
 MAX_SEED = 2**63 - 1
+
+MediaByField = dict[str, Picture | Footage]
 
 
 class VideoRequest(BaseModel, frozen=True):
@@ -120,13 +122,38 @@ class VideoRequest(BaseModel, frozen=True):
         multiple = self.space_multiple * family.grid.space
         return range(-(-family.limits.min_side // multiple) * multiple, family.limits.max_side + 1, multiple)
 
+    def sizes(self, family: Family) -> Sizes:
+        """Return the sizes that this pipeline can make with a model."""
+        if family.has_one_size:
+            own = family.video
+            return Sizes([own.width], [own.height], own.width * own.height)
+        sides = self.sides(family)
+        largest = family.largest_size or (sides[-1], sides[-1])
+        widths, heights = ([side for side in sides if side <= most] for most in largest)
+        return Sizes(widths, heights, family.limits.max_pixels)
+
+    def framed_media(self) -> MediaByField:
+        """Return the media that are cropped to the video's frame. The first one gives it its shape."""
+        return {}
+
+    def size_for_media(self, family: Family) -> Size | None:
+        """Return a size with the shape of the media and the request's area. None: keep the size."""
+        medium = next(iter(self.framed_media().values()), None)
+        if medium is None or medium.aspect is None:
+            return None
+        usual = self.video
+        if math.isclose(medium.aspect, usual.width / usual.height, rel_tol=0.01):
+            return None
+        return self.sizes(family).shaped(medium.aspect, area=usual.width * usual.height)
+
     def given_frames(self) -> tuple[int, float]:
         """The fewest and the most frames that the video may have for its keyframes, reference or sound to fit."""
         return 1, math.inf
 
     def fitted(self, family: Family, *, frames: float | None = None) -> Self:
-        """Return the request with the nearest length and size that the family can make. What is beyond its limits stays as it is.
+        """Return the request with the nearest length and size that the family can make.
 
+        What is beyond its limits stays as it is, except for OpenAI's sizes.
         `frames` is the exact length where `num_frames` is rounded.
         """
         lengths, (fewest, most) = self.lengths(family), self.given_frames()
@@ -135,13 +162,21 @@ class VideoRequest(BaseModel, frozen=True):
             fields["num_frames"] = nearest(
                 self.num_frames if frames is None else frames, [length for length in lengths if fewest <= length <= most] or lengths
             )
-        video, sides, limits = self.video, self.sides(family), family.limits
-        if self.has_pictures and limits.takes_size(video) and not {video.height, video.width} <= set(sides):
-            width, height = nearest(video.width, sides), nearest(video.height, sides)
-            if width * height > limits.max_pixels:
-                width, height = nearest_size(video.width, video.height, sides=sides, max_pixels=limits.max_pixels)
-            fields |= {"width": width, "height": height}
+        if self.has_pictures:
+            fields["width"], fields["height"] = self._fitted_size(family)
         return self.model_copy(update=fields)
+
+    def _fitted_size(self, family: Family) -> Size:
+        asked = (self.video.width, self.video.height)
+        if asked in OPENAI_SIZES and not self.sizes(family).covers(*asked):
+            return self.sizes(family).nearest(*asked)
+        sides = self.sides(family)
+        if not family.limits.takes_size(self.video) or all(side in sides for side in asked):
+            return asked
+        width, height = (nearest(side, sides) for side in asked)
+        if width * height > family.limits.max_pixels:
+            return self.sizes(family).nearest(*asked)
+        return width, height
 
     def check_shape(self, family: Family) -> None:
         """Raises InvalidRequestError, naming the nearest possible value, for a length or a size that the family cannot make."""
@@ -158,8 +193,8 @@ class VideoRequest(BaseModel, frozen=True):
             if error.field == "num_frames":
                 way_out = f"nearest is {nearest(self.num_frames, self.lengths(family))}"
             else:
-                video, sides = self.video, self.sides(family)
-                width, height = nearest_size(max(video.width, 1), max(video.height, 1), sides=sides, max_pixels=family.limits.max_pixels)
+                video = self.video
+                width, height = self.sizes(family).nearest(max(video.width, 1), max(video.height, 1))
                 way_out = f"nearest of this shape is {width}x{height}"
             raise InvalidRequestError(f"{error.message}; {way_out}", field=error.field) from error
         family.grid.check(self.video, space_multiple=self.space_multiple * family.grid.space)

@@ -40,6 +40,7 @@ class Body:
     files: dict[str, bytes] = field(default_factory=dict)
     is_json: bool = False
     sent_as: Mapping[str, str] = field(default_factory=dict[str, str])
+    is_edit: bool = False  # whether its reference video gives the default length
 
     def with_files(self, files: Mapping[str, bytes]) -> "Body":
         """Return the body with these files in place of the fields of their names. Raises InvalidRequestError."""

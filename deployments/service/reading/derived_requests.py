@@ -16,7 +16,8 @@ from aiprod_components.pipelines.video_request import VideoRequest
 from deployments.jobs.records import Job
 from deployments.service.answers import requested_of
 from deployments.service.job_plans import load_job_request, read_counted
-from deployments.service.reading.body import Body, drop_blanks, drop_unknown_empty
+from deployments.service.reading.body import Body, drop_unknown_empty
+from deployments.service.reading.other_clients import translate
 from deployments.service.reading.request_reader import (
     JobFields,
     PlannedRequest,
@@ -59,16 +60,16 @@ class ExtensionFields(RemixFields):
 
 def split_source(body: Body) -> tuple[str | None, Body]:
     """Return the id that the field `video` names, and the body without it. An uploaded `video` has none, and becomes the reference."""
-    body = drop_blanks(body)
+    body = translate(body)
     fields, files = dict(body.fields), dict(body.files)
     video = unwrap_medium(fields.pop("video", None), "video_url")
     if "video" in files and video is None:
         files[REFERENCE] = files.pop("video")
-        return None, Body(fields, files, body.is_json)
-    if isinstance(video, Mapping) and set(video) == {"video_url"}:
-        return None, Body({**fields, REFERENCE: dict(video)}, files, body.is_json)
+        return None, replace(body, fields=fields, files=files, is_edit=True)
+    if isinstance(video, Mapping) and set(video) in ({"video_url"}, {"file_id"}):
+        return None, replace(body, fields={**fields, REFERENCE: dict(video)}, is_edit=True)
     if isinstance(video, Mapping) and set(video) == {"id"} and isinstance(video["id"], str):
-        return video["id"], Body(fields, files, body.is_json)
+        return video["id"], replace(body, fields=fields)
     given = "nothing" if video is None else shown(video)
     raise InvalidRequestError(f'video must be {{"id": …}} of a finished video, or a file in a multipart body, got {given}', field="video")
 
@@ -126,7 +127,7 @@ class DerivedRequests:
         inherited = {name: own[name] for name, others in INHERITED.items() if body.fields.keys().isdisjoint(others)}
         defaults = {"model": source.family, **inherited}
         fields = {**(defaults if body.is_json else {name: str(value) for name, value in defaults.items()}), **body.fields}
-        return Body(fields, {**body.files, REFERENCE: self._video(source)}, body.is_json)
+        return replace(body, fields=fields, files={**body.files, REFERENCE: self._video(source)})
 
     def _plan(self, source: Job, fields: JobFields, change: Callable[[VideoRequest, Family], Changed]) -> PlannedRequest:
         self._reader.check_fault(source.family)
@@ -153,7 +154,7 @@ class DerivedRequests:
 
 def _validate(kind: type[Model], body: Body) -> Model:
     """Validate a body's fields. Texts may stand for numbers, since a form has nothing else."""
-    body = drop_unknown_empty(drop_blanks(body), known=kind.model_fields)
+    body = drop_unknown_empty(translate(body), known=kind.model_fields)
     if body.files:
         name = next(iter(body.files))
         raise InvalidRequestError(f"{name} is a file, and this request takes none; leave it out", field=name)

@@ -46,6 +46,7 @@ from deployments.service.reading.body import (
     parse_text,
     whole_numbers,
 )
+from deployments.service.reading.media_fit import at_clip_length, large_crops
 from deployments.service.reading.model_names import ModelNames
 from deployments.service.reading.other_clients import errors_as_sent, translate, translate_for
 from deployments.service.reading.uploads import MEDIA, MEDIA_NAMES, Uploads, unwrap_media
@@ -54,6 +55,8 @@ from deployments.service.reading.uploads import MEDIA, MEDIA_NAMES, Uploads, unw
 RENAMED = {"frame_rate": "fps", "image": "input_reference", "extends": "video"}
 PART_OF = {"height": "size", "width": "size"}
 INTERNAL = ("extends",)  # set by extensions, not by clients
+AUTO = "auto"  # as a size: the same as none
+SIZE_HELP = "WIDTHxHEIGHT in pixels. Left out or `auto`: the shape of a given picture or video, at the default's area."
 SIZE = re.compile(r"\s*(\d{1,5})(?:\.0+)?\s*[xX×*]\s*(\d{1,5})(?:\.0+)?\s*")
 
 
@@ -62,9 +65,11 @@ def _read_seconds(value: Any) -> Any:
 
 
 def _read_size(value: str) -> str:
+    if value.strip().lower() == AUTO:
+        return AUTO
     sides = SIZE.fullmatch(value)
     if sides is None:
-        raise ValueError('must be WIDTHxHEIGHT in pixels, such as "128x128"')
+        raise ValueError('must be WIDTHxHEIGHT in pixels, such as "128x128", or "auto"')
     return f"{int(sides[1])}x{int(sides[2])}"
 
 
@@ -72,7 +77,9 @@ SECONDS_SCHEMA = {"type": ["string", "number"], "exclusiveMinimum": 0}
 Seconds = Annotated[float, Field(gt=0, allow_inf_nan=False), BeforeValidator(_read_seconds), WithJsonSchema(SECONDS_SCHEMA)]
 
 
-Strict = Annotated[bool, Field(description="Refuse a length or size that the model cannot make exactly, instead of taking the nearest.")]
+Strict = Annotated[
+    bool, Field(description="Refuse a length or size that the model cannot make exactly, or a large crop, instead of warning.")
+]
 Size = Annotated[str, AfterValidator(_read_size)]
 
 
@@ -127,7 +134,8 @@ def plan_request(
     One of the `families` may make its first frame.
     """
     plan = plan_video(request, family=family, families=families)
-    said = [*warnings, *request.warnings_for(family)]
+    crops = [f"{RENAMED.get(field, field)}: {loss}" for field, loss in large_crops(request)]
+    said = [*warnings, *crops, *request.warnings_for(family)]
     if (warn := family.architecture.warnings) is not None:
         said += warn.load()(family, request, plan)
     plan = with_parts(plan) if options.stream else plan
@@ -169,7 +177,7 @@ def body_model(family: Family, pipeline: str) -> type[VideoFields]:
         if name in known:
             fields |= {field: kind for field, kind in MEDIA[name].items() if field not in PIPELINES[pipeline].absent_fields(family)}
     if "width" in known:
-        size = Field(f"{defaults['width']}x{defaults['height']}", description="WIDTHxHEIGHT in pixels.")
+        size = Field(f"{defaults['width']}x{defaults['height']}", description=SIZE_HELP)
         fields = {"size": Annotated[Size, size], **fields}
     fields["model"] = _with_default(VideoFields.model_fields["model"], f"{family.name}/{pipeline}")
     return create_model(f"{pipeline}_fields", __base__=VideoFields, **fields)  # type: ignore[call-overload]
@@ -274,6 +282,9 @@ class RequestReader:
                 if overruled_seconds is not None:
                     warnings += _check_seconds(overruled_seconds, request, strict=fields.strict)
                 fitted, changes = _fit(request, fields, family=family)
+                if "reference_video" in given and "num_frames" not in given:
+                    fitted, unused = at_clip_length(fitted, family=family, whole=body.is_edit)
+                    changes += unused
                 return plan_request(
                     fitted,
                     family=family,
@@ -410,7 +421,7 @@ def _request_fields(fields: BaseModel, body: Body, *, family: Family, pipeline: 
     record = {name: value for name, value in given.items() if name not in (*VideoFields.model_fields, *MEDIA_NAMES, "size")}
     if "fps" in record:
         record["frame_rate"] = record.pop("fps")
-    if "size" in given:
+    if given.get("size", AUTO) != AUTO:
         width, height = map(int, given["size"].split("x"))
         record |= {"width": width, "height": height}
     record |= Uploads(given, body.files).read()
@@ -423,7 +434,7 @@ def _request_fields(fields: BaseModel, body: Body, *, family: Family, pipeline: 
 def _fit(request: VideoRequest, asked: VideoFields, *, family: Family) -> tuple[VideoRequest, list[str]]:
     """Give the request the nearest length and size that the family can make, and say what has changed.
 
-    Raises InvalidRequestError for seconds beyond the limit, and with `strict` for any change.
+    Raises InvalidRequestError for seconds beyond the limit, and with `strict` for any change or large crop.
     """
     rate, seconds, lengths = request.frame_rate, asked.seconds, request.lengths(family)
     if seconds is not None and request.num_frames >= lengths.stop:
@@ -436,8 +447,12 @@ def _fit(request: VideoRequest, asked: VideoFields, *, family: Family) -> tuple[
     elif fitted.num_frames != request.num_frames:
         changes.append(("num_frames", f"{request.num_frames}", f"{fitted.num_frames}"))
     sizes = [f"{each.width}x{each.height}" for each in (request.video, fitted.video)]
-    if "size" in asked.model_fields_set and sizes[0] != sizes[1]:
+    has_size = "size" in asked.model_fields_set and dict(asked)["size"] != AUTO
+    if has_size and sizes[0] != sizes[1]:
         changes.append(("size", sizes[0], sizes[1]))
+    if asked.strict and (crop := next(large_crops(fitted), None)):
+        field, loss = crop
+        raise InvalidRequestError(f"{field}: {loss}", field=field)
     return fitted, describe_changes(changes, family=family, strict=asked.strict)
 
 
