@@ -11,6 +11,7 @@ from ray.serve.exceptions import RayServeException
 from ray.serve.handle import DeploymentHandle
 
 from deployments import ray_internals
+from deployments.api.cluster_drain import ClusterDrain
 from deployments.api.cluster_report import ClusterReport, Known
 from deployments.api.grpc.servicer import GrpcService, add_grpc_methods
 from deployments.api.http.app import make_app
@@ -21,8 +22,9 @@ from deployments.config.settings import ApiArgs
 from deployments.head.cluster import RAY, Cluster
 from deployments.head.notices import Notices
 from deployments.head.own_replica import deployment_options
+from deployments.service.dispatchers import Dispatchers
 from deployments.service.reading.request_reader import RequestReader
-from deployments.service.videos import Dispatchers, VideoService
+from deployments.service.videos import VideoService
 from deployments.storage.stores import check_shared_storage, open_storage
 from deployments.telemetry.logs import logger
 from deployments.telemetry.starting import start
@@ -51,7 +53,8 @@ class Ingress:
         self._args = args
         self._report = ClusterReport(args, self._loaded, storage, cluster=cluster, dispatchers=self._dispatcher)
         self._head = self._report.head
-        self._service = VideoService(args, self._reader, storage, Dispatchers(self._wake, self._cancel), most_streams=_most_streams())
+        dispatchers = Dispatchers(self._wake, self._cancel, ClusterDrain(cluster, self._dispatcher))
+        self._service = VideoService(args, self._reader, storage, dispatchers, most_streams=_most_streams())
         self.grpc_service = GrpcService(self._service, health=self._health, local_only=not args.keys)
 
     def __serve_build_asgi_app__(self) -> FastAPI:

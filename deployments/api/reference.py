@@ -12,8 +12,9 @@ from deployments.api.http.documents import ALWAYS, MEANINGS, PROBLEM
 from deployments.api.http.server_routes import ClusterStatus
 from deployments.config.settings import ApiArgs
 from deployments.service.catalogue import UPLOAD_LIMITS
+from deployments.service.dispatchers import Dispatchers
 from deployments.service.reading.request_reader import RequestReader
-from deployments.service.videos import Dispatchers, VideoService
+from deployments.service.videos import VideoService
 from deployments.storage.stores import open_storage
 
 HEAD = """# The HTTP API

@@ -27,6 +27,7 @@ log = logger(__name__)
 # The next look is fair only if it sees what the last one has charged. After so long it goes on
 # without the tenants whose claims have not committed.
 PATIENCE_SECONDS = 0.2
+REMINDER_SECONDS = 60.0  # between two lines about a pause, which outlasts restarts
 
 
 class ClaimLoop:
@@ -55,6 +56,7 @@ class ClaimLoop:
         self._woken = asyncio.Event()
         self._may_find_jobs = True
         self._looked_at = 0.0
+        self._remind_at = 0.0
 
     def expect_jobs(self) -> None:
         """Look at the queue with the next poll. All dispatchers hear of each job, and one is woken for it."""
@@ -120,6 +122,9 @@ class ClaimLoop:
         self._may_find_jobs |= look.leaves_jobs
         if look.has_batches:
             self._notice_batches()
+        if look.is_paused and look.leaves_jobs and self._looked_at >= self._remind_at:
+            self._remind_at = self._looked_at + REMINDER_SECONDS
+            log.warning("the queue is paused, and jobs wait for `aiprod operator resume`")
         return look.turns
 
     def _start(self, turn: Turn) -> asyncio.Task[bool]:

@@ -86,3 +86,4 @@ class Maintenance:
         self._eraser.sweep(max_bytes=self._args.cache.max_bytes)  # first: on a full disk it makes room for the others' writes
         self._storage.database.run_deletion(self._storage.outbox.purge, DELIVERIES_KEPT_SECONDS)
         self._storage.database.run_deletion(self._storage.ended.purge, self._args.analytics.kept_days)
+        self._storage.database.run_deletion(self._storage.acts.purge, self._args.analytics.kept_days)

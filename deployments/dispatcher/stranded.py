@@ -16,7 +16,7 @@ from deployments.dispatcher.known_stages import Stages
 from deployments.jobs.claiming import needs_stage
 from deployments.jobs.clock import Clock
 from deployments.jobs.records import COMPLETED, Job
-from deployments.jobs.tables import is_claimed, is_interactive, is_queued, jobs
+from deployments.jobs.tables import is_claimed, is_interactive, is_paused, is_queued, jobs, queued_at
 from deployments.storage.stores import Storage
 from deployments.telemetry.logs import logger
 
@@ -48,6 +48,9 @@ class StrandedJobs:
         """Fail the jobs that have waited too long, and return them. Blocks."""
         now = time.monotonic()
         with self._storage.database.read() as connection:
+            if connection.scalar(select(is_paused)):  # the operator may be changing the models
+                self._since = {}
+                return []
             families = connection.scalars(select(jobs.c.family).where(is_queued).distinct()).all()
             self.unserved = [family for family in families if family not in stages.families]
             lacks = list(self._find_lacks(families, stages, config))
@@ -68,7 +71,7 @@ class StrandedJobs:
 
     def _fail(self, lack: Lack) -> Iterator[Job]:
         error = {"code": lack.code, "message": f"{lack.reason}, and this job has waited {lack.hours:g} h for it; ask the server's operator"}
-        overdue = and_(lack.needed_by, jobs.c.created_at <= Clock() - lack.hours * 3600)
+        overdue = and_(lack.needed_by, queued_at <= Clock() - lack.hours * 3600)
         if lack.code == NotReadyError.code:  # that may pass within a batch's window
             overdue &= is_interactive
         while failed := self._storage.jobs.fail_queued(overdue, error, AT_ONCE):

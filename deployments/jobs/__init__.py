@@ -10,6 +10,9 @@
     batches.py      batches and their lines; files.py: the files of their requests and results
     keys.py         API keys and webhook secrets; tenants.py: limits of tenants
     live.py         live jobs, for autoscaling; gauges.py: their number, for metrics; analytics.py: ended jobs
+    usage.py        what ended jobs have used, by tenant, key and end user
+    oversight.py    list all tenants' jobs, and pause the queue; selection.py: an operator's filters
+    bulk.py         cancel or retry many jobs; retrying.py: requeue ended ones; acts.py: the log of that
     tables.py       all tables; database.py: SQLite or PostgreSQL, and migrations
 
 Plain SQL without a broker. Everything here blocks: call it in a thread.

@@ -11,6 +11,8 @@ The jobs of batches are outside the queue's limits, but not outside the quota.
 import math
 import threading
 import time
+from collections import defaultdict
+from collections.abc import Sequence
 from typing import Any
 
 from sqlalchemy import Connection, bindparam, delete, func, insert, select, update
@@ -105,11 +107,26 @@ def check_quota(connection: Connection, tenant: str, cost: float, *, limits: Que
     _check_spent(connection, tenant, cost, hour=_hour(now), max_cost=limits.max_cost_per_day if own is None else own)
 
 
-def refund(connection: Connection, job: Job) -> None:
-    """Take a job that ended without an attempt off the tenant's quota."""
-    if job.attempt == 0:
-        spent = (spending.c.tenant == job.tenant, spending.c.hour == _hour(job.created_at))
-        connection.execute(update(spending).where(*spent).values(cost=spending.c.cost - job.cost))
+def refund(connection: Connection, ended: Sequence[Job]) -> None:
+    """Take the jobs that ended without an attempt off their tenants' quotas."""
+    _correct_spending(connection, ended, sign=-1)
+
+
+def readmit(connection: Connection, revived: Sequence[Job]) -> None:
+    """Count jobs that are live again towards their tenants' limits, and undo their refunds."""
+    for tenant in sorted({job.tenant for job in revived}):
+        connection.execute(SET_BOUND, {"of_tenant": tenant, "live_bound": None})
+    _correct_spending(connection, revived, sign=1)
+
+
+def _correct_spending(connection: Connection, changed: Sequence[Job], *, sign: int) -> None:
+    costs = defaultdict[tuple[str, int], float](float)
+    for job in changed:
+        if job.attempt == 0:
+            costs[job.tenant, _hour(job.created_at)] += sign * job.cost
+    for (tenant, hour), cost in sorted(costs.items()):  # one order of locks
+        spent = update(spending).where(spending.c.tenant == tenant, spending.c.hour == hour)
+        connection.execute(spent.values(cost=spending.c.cost + cost))
 
 
 def find_by_key(connection: Connection, tenant: str, key: str, body_hash: str | None) -> Job | None:

@@ -41,7 +41,18 @@ from deployments.config.settings import QueueArgs
 from deployments.jobs.clock import Clock, later
 from deployments.jobs.database import Upsert
 from deployments.jobs.records import IN_PROGRESS, Job
-from deployments.jobs.tables import IS_OF_CLASS, accounts, batches, is_claimed, is_interactive, is_queued, is_unended, jobs, tenants
+from deployments.jobs.tables import (
+    IS_OF_CLASS,
+    accounts,
+    batches,
+    is_claimed,
+    is_interactive,
+    is_paused,
+    is_queued,
+    is_unended,
+    jobs,
+    tenants,
+)
 from deployments.jobs.transitions import apply, change
 from deployments.jobs.work import mark_of
 from deployments.scheduling.queue import Account, Candidate, ClassQueue, Slots, Turn
@@ -96,17 +107,17 @@ def read_queues(
     missing: frozenset[str],
     without: Collection[str],
     limits: QueueArgs,
-) -> tuple[dict[JobClass, ClassQueue], bool]:
-    """Return the front of each class's queue, and whether a batch is live.
+) -> tuple[dict[JobClass, ClassQueue], bool, bool]:
+    """Return the front of each class's queue, whether a batch is live, and whether it is paused.
 
-    Candidates need no `missing` FAMILY.STAGE, and are of no tenant in `without`.
+    Candidates need no `missing` FAMILY.STAGE, and are of no tenant in `without`. A paused queue has none.
     """
     queues: dict[JobClass, ClassQueue] = {}
     rows = connection.execute(_overview()).all()
     for row in rows:
         job_class = JobClass(row.job_class)
         candidates = defaultdict[Account, list[Candidate]](list)
-        if row.length and (free := slots.get(job_class)):
+        if row.length and not row.is_paused and (free := slots.get(job_class)):
             families = tuple(sorted(free))
             front = _front(job_class, families, missing, limits.max_running, connection.dialect.name)
             lengths = {f"slots_{index}": min(free[family], AT_ONCE) for index, family in enumerate(families)}
@@ -114,7 +125,7 @@ def read_queues(
                 if tenant not in without:
                     candidates[Account(tenant, weight, finish_tag, may_start)].append(Candidate(*job))
         queues[job_class] = ClassQueue(row.length, row.virtual_time, row.last_finish_tag, candidates)
-    return queues, bool(rows[0].has_batches)
+    return queues, bool(rows[0].has_batches), bool(rows[0].is_paused)
 
 
 def claim_turn(
@@ -200,6 +211,7 @@ def _overview() -> CompoundSelect[*tuple[Any, ...]]:
             _latest(accounts.c.virtual_time, job_class).label("virtual_time"),
             _latest(accounts.c.finish_tag, job_class).label("last_finish_tag"),
             select(batches.c.id).where(is_unended).exists().label("has_batches"),
+            is_paused.label("is_paused"),
         )
 
     return union_all(*map(of, JobClass))
@@ -249,7 +261,7 @@ def _claim_first(job_class: JobClass, missing: frozenset[str], max_running: int)
         "started_at": func.coalesce(jobs.c.started_at, Clock()),
         "lease_until": Clock() + bindparam("seconds", type_=Double),
     }
-    return change(and_(jobs.c.id == first.scalar_subquery(), may_start), claimed)
+    return change(and_(jobs.c.id == first.scalar_subquery(), may_start, ~is_paused), claimed)
 
 
 def _backlogged_tenants(job_class: JobClass) -> CTE:

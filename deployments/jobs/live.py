@@ -9,20 +9,21 @@ from sqlalchemy import bindparam, func, literal_column, select
 from deployments.jobs.clock import Clock
 from deployments.jobs.database import Database
 from deployments.jobs.records import COMPLETED, Job, StepReceipt
-from deployments.jobs.tables import batch_lines, batches, is_claimed, is_queued, is_unended, jobs
+from deployments.jobs.tables import batch_lines, batches, is_claimed, is_paused, is_queued, is_unended, jobs
 from deployments.jobs.transitions import JOB
 
 _is_new, _known = jobs.c.attempt == literal_column("0"), jobs.c.work.is_not(None)
 _started = select(jobs.c.family, jobs.c.work, jobs.c.stages, jobs.c.progress, jobs.c.deadline).where(_known)
-_new = select(jobs.c.family, jobs.c.work, func.count(), jobs.c.deadline).where(is_queued, _is_new, _known)
+_new = select(jobs.c.family, jobs.c.work, func.count(), jobs.c.deadline).where(is_queued, _is_new, _known, ~is_paused)
 NEW = _new.group_by(jobs.c.family, jobs.c.work, jobs.c.deadline)
 _deferred = select(func.count()).where(batch_lines.c.batch == batches.c.id, batch_lines.c.place == 0).scalar_subquery()
 UNREAD = (
     select(batches.c.deadline, func.sum(batches.c.total - batches.c.taken + _deferred), batches.c.deadline - Clock())
-    .where(is_unended, batches.c.outcome.is_(None))
+    .where(is_unended, batches.c.outcome.is_(None), ~is_paused)
     .group_by(batches.c.deadline)
 )
-REQUEUED, CLAIMED = _started.where(is_queued, ~_is_new), _started.where(is_claimed)
+REQUEUED = _started.where(is_queued, ~_is_new, ~is_paused)
+CLAIMED = _started.where(is_claimed)
 COMPLETED_SINCE = (
     select(jobs.c.family, jobs.c.work, jobs.c.stages, jobs.c.completed_at)
     .where(jobs.c.completed_at > bindparam("at"), jobs.c.status == COMPLETED, _known)
@@ -71,7 +72,10 @@ class CompletedJob:
 
 
 class LiveJobs:
-    """Queries over recent jobs. Those for work leave out the rows of older versions, which have none."""
+    """Queries over recent jobs. Those for work leave out the rows of older versions, which have none.
+
+    They also leave out all that waits in a paused queue: replicas would be started for nothing.
+    """
 
     def __init__(self, database: Database) -> None:
         self._database = database

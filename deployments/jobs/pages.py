@@ -7,7 +7,7 @@ notes the id and the creation time of each deleted row in `deleted_rows`, whoeve
 from collections.abc import Sequence
 from typing import Any
 
-from sqlalchemy import Connection, Row, Select, Table, delete, select, tuple_, union_all
+from sqlalchemy import ColumnElement, Connection, Row, Select, Table, delete, select, true, tuple_, union_all
 
 from aiprod_components.errors import NotFoundError, shown
 from deployments.jobs.clock import Clock
@@ -15,7 +15,7 @@ from deployments.jobs.database import Database
 from deployments.jobs.tables import deleted_rows
 
 CURSOR_DAYS = 7  # for which a list can be continued after a deleted row
-NOUNS = {"jobs": "video", "files": "file", "batches": "batch"}  # by table
+NOUNS = {"jobs": "video", "files": "file", "batches": "batch", "operator_acts": "act"}  # by table
 
 
 def read_page(
@@ -23,18 +23,18 @@ def read_page(
     table: Table,
     wanted: Select[Any],
     *,
-    tenant: str,
+    tenant: str | None,
     after: str | None,
     limit: int,
     order: str,
 ) -> tuple[Sequence[Row[Any]], bool]:
-    """Return a page of the tenant's wanted rows, and whether there are more.
+    """Return a page of the wanted rows of a tenant (None: of all), and whether there are more.
 
     Raises NotFoundError for an `after` that is unknown, or another tenant's.
     """
     key = (table.c.created_at, table.c.id)
     is_falling = order == "desc"
-    page = wanted.where(table.c.tenant == tenant).limit(limit + 1)
+    page = wanted.where(_is_of(table, tenant)).limit(limit + 1)
     page = page.order_by(*(column.desc() if is_falling else column for column in key))
     if after is not None:
         cursor = tuple_(*_find_cursor(connection, table, tenant=tenant, id=after))
@@ -50,9 +50,13 @@ def purge_cursors(database: Database) -> None:
         connection.execute(delete(deleted_rows).where(deleted_rows.c.deleted_at < oldest))
 
 
-def _find_cursor(connection: Connection, table: Table, *, tenant: str, id: str) -> Row[float, str]:
+def _is_of(table: Table, tenant: str | None) -> ColumnElement[bool]:
+    return true() if tenant is None else table.c.tenant == tenant
+
+
+def _find_cursor(connection: Connection, table: Table, *, tenant: str | None, id: str) -> Row[float, str]:
     def find_in(rows: Table) -> Select[float, str]:
-        return select(rows.c.created_at, rows.c.id).where(rows.c.id == id, rows.c.tenant == tenant)
+        return select(rows.c.created_at, rows.c.id).where(rows.c.id == id, _is_of(rows, tenant))
 
     deleted = find_in(deleted_rows).where(deleted_rows.c.of_table == table.name)
     cursor = connection.execute(union_all(find_in(table), deleted)).first()

@@ -190,11 +190,12 @@ class Claim:
 
 @dataclass(frozen=True)
 class Look:
-    """The turns that a dispatcher should claim, whether other jobs will still wait, and whether a batch is live."""
+    """The turns that a dispatcher should claim, whether other jobs will still wait, a batch is live, and the queue is paused."""
 
     turns: list[Turn]
     leaves_jobs: bool
     has_batches: bool
+    is_paused: bool
 
 
 @dataclass(frozen=True)

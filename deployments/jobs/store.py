@@ -8,7 +8,7 @@ from sqlalchemy.sql.dml import ReturningUpdate
 
 from aiprod_components.errors import ConflictError
 from deployments.config.settings import QueueArgs
-from deployments.jobs import claiming, notifications
+from deployments.jobs import claiming, notifications, retrying
 from deployments.jobs.admission import QueueRoom, admit, check_quota, find_by_key, refund
 from deployments.jobs.announcing import Announcer
 from deployments.jobs.clock import Clock
@@ -155,7 +155,7 @@ class JobStore:
     def look(self, slots: Slots, missing: frozenset[str], without: Collection[str] = (), most: int = claiming.AT_ONCE) -> Look:
         """Choose whose jobs get the free slots: none that needs a `missing` FAMILY.STAGE, and no tenant in `without`."""
         with self._database.read() as connection:
-            queues, has_batches = claiming.read_queues(connection, slots, missing=missing, without=without, limits=self._limits)
+            queues, has_batches, is_paused = claiming.read_queues(connection, slots, missing=missing, without=without, limits=self._limits)
         for job_class, queue in queues.items():
             if not queue.length and queue.virtual_time < queue.last_finish_tag:
                 with self._database.write(lasts=False) as connection:
@@ -163,7 +163,7 @@ class JobStore:
         turns = choose_turns(queues, slots, most=most)
         waiting = sum(queue.length for queue in queues.values())
         chosen = sum(len(turn.families) for turn in turns)
-        return Look(turns, leaves_jobs=waiting > chosen, has_batches=has_batches)
+        return Look(turns, leaves_jobs=waiting > chosen, has_batches=has_batches, is_paused=is_paused)
 
     def claim_turn(self, turn: Turn, owner: str, lease_seconds: float, missing: frozenset[str]) -> list[Job]:
         """Claim the jobs of a turn, as far as they are still there. `owner` must end them, or renew their leases in time."""
@@ -230,8 +230,7 @@ class JobStore:
         with self._database.write() as connection:
             ids = connection.scalars(first).all()
             failed = end(connection, ending(jobs.c.id.in_(ids), FAILURE), error=error, kept_seconds=self._kept_seconds)
-            for job in sorted(failed, key=lambda job: (job.tenant, job.created_at)):
-                refund(connection, job)
+            refund(connection, failed)
         self._announce(failed)
         return failed
 
@@ -272,17 +271,31 @@ class JobStore:
 
         A dispatcher that works on it notices at its next heartbeat.
         """
-        live = and_(_owned(tenant, id), jobs.c.status.in_(LIVE))
-        with self._database.write() as connection:
-            if cancelled := end(
-                connection, ending(live, {"status": CANCELLED, "expires_at": _after_keeping}), kept_seconds=self._kept_seconds
-            ):
-                refund(connection, cancelled[0])
-                self._announce(cancelled)
-                return cancelled[0]
+        if cancelled := self._cancel(_owned(tenant, id)):
+            return cancelled[0]
         if (job := self.get_owned(tenant, id)) is not None and job.status != CANCELLED:
             raise ConflictError(f"video {id} is {job.status} and cannot be cancelled any more; delete it if it is not wanted")
         return job
+
+    def cancel_all(self, ids: Collection[str]) -> list[Job]:
+        """Cancel those of the jobs that are live, whoever owns them, and return them."""
+        return self._cancel(jobs.c.id.in_(ids))
+
+    def _cancel(self, which: ColumnElement[bool]) -> list[Job]:
+        live = and_(which, jobs.c.status.in_(LIVE))
+        statement = ending(live, {"status": CANCELLED, "expires_at": _after_keeping})
+        with self._database.write() as connection:
+            cancelled = end(connection, statement, kept_seconds=self._kept_seconds)
+            refund(connection, cancelled)
+        self._announce(cancelled)
+        return cancelled
+
+    def revive(self, ids: Collection[str]) -> list[Job]:
+        """Requeue those of the ended jobs that can be retried, and return them."""
+        with self._database.write() as connection:
+            revived = retrying.revive(connection, ids)
+        self._announce(revived)
+        return revived
 
     def expire(self, ids: Collection[str]) -> None:
         """Let ended jobs expire now, so that a sweep completes their deletion if it is interrupted."""

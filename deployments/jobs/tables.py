@@ -327,6 +327,7 @@ batches = Table(
     Column("hosts", JSON(none_as_null=True)),
     Column("version", Integer, nullable=False, server_default="0"),
     Column("key_id", Words),
+    Column("endpoint", Words, nullable=False, server_default="/v1/videos"),
 )
 is_unended = batches.c.ended_at.is_(None)
 Index(None, batches.c.tenant, batches.c.created_at, batches.c.id)

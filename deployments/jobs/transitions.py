@@ -1,6 +1,6 @@
 """The changes of a job's status, each as one UPDATE that only works while the claim holds.
 
-    claim ──► in_progress ──► finish, fail, cancel
+    claim ──► in_progress ──► finish, fail, cancel ──► an operator's retry (`retrying.py`)
       ▲           │
       └─ release, retry, reap
 

@@ -25,14 +25,21 @@ class Eraser:
         self._index = ResultIndex(storage.database)
         self._loose: set[str] = set()
 
-    def erase(self, ids: Sequence[str]) -> None:
-        """Remove ended jobs. Their rows go last, so that a deletion which fails halfway can be repeated."""
+    def erase(self, ids: Sequence[str]) -> bool:
+        """Remove those of the jobs that have ended, and return whether all have.
+
+        Their rows go last, so that a deletion which fails halfway can be repeated.
+        """
         storage = self._storage
         with suppress(StorageFullError):  # the files below make room
             storage.jobs.expire(ids)
-        for job in ids:
-            storage.artifacts.delete_under(job_folder(job))
-        storage.database.run_deletion(self._erase_results, ids)
+        # Only now: until a job has expired, an operator can retry it.
+        live = storage.jobs.live_among(ids)
+        if ended := [job for job in ids if job not in live]:
+            for job in ended:
+                storage.artifacts.delete_under(job_folder(job))
+            storage.database.run_deletion(self._erase_results, ended)
+        return not live
 
     def _erase_results(self, ids: Sequence[str]) -> None:
         storage = self._storage

@@ -32,12 +32,15 @@ from deployments.service.auth import ADMIN, WRITE, Authenticator, Caller
 from deployments.service.batches import BatchService
 from deployments.service.catalogue import describe_plan, list_models
 from deployments.service.content import Content, find_content, for_viewer, not_completed
+from deployments.service.dispatchers import Dispatchers
 from deployments.service.estimates import Estimator
 from deployments.service.following import Followed
 from deployments.service.idempotency import check_key, hash_request
 from deployments.service.intake import Intake, Origin
 from deployments.service.job_plans import moderated
 from deployments.service.links import Links
+from deployments.service.operator import OperatorService
+from deployments.service.operator_documents import BulkFields
 from deployments.service.pages import USUAL_LIMIT, Page, check_page, page_of
 from deployments.service.queue_positions import QueuePositions
 from deployments.service.reading.body import Body
@@ -46,6 +49,7 @@ from deployments.service.reading.request_reader import PlannedRequest, RequestRe
 from deployments.service.streaming import Piece, Streams
 from deployments.service.timelines import Timelines
 from deployments.service.upload_room import CountBytes
+from deployments.service.usage import UsageService
 from deployments.service.watching import Watcher
 from deployments.storage.artifacts import preview_key
 from deployments.storage.stores import Storage
@@ -88,13 +92,6 @@ Event = VideoEvent | PreviewEvent
 Planned = tuple[PlannedRequest, Job | None]
 
 
-class Dispatchers:
-    """Messages to the dispatchers. They may get lost: a dispatcher also looks into the database."""
-
-    def __init__(self, wake: Callable[[], Awaitable[None]], cancel: Callable[[str], Awaitable[None]]) -> None:
-        self.wake, self.cancel = wake, cancel
-
-
 class VideoService:
     """Every operation on videos. Raises AiprodErrors only. It holds at most `most_streams` of all tenants together."""
 
@@ -119,6 +116,8 @@ class VideoService:
         self.links = Links(storage.pepper, self._authenticator)
         self.upload_room = self._intake.room
         self.batches = BatchService(storage, dispatchers.wake, self.upload_room)
+        self.operator = OperatorService(storage, dispatchers, self._positions, reader.names)
+        self.usage = UsageService(args.analytics, storage.database, reader.names)
 
     @property
     def content_origins(self) -> list[str]:
@@ -199,11 +198,12 @@ class VideoService:
 
     async def get(self, video_id: str, *, caller: Caller, wait: float = 0.0) -> Video:
         """Return a video; with `wait` once its status is final, or after so many seconds."""
+        owner = await self.operator.find_owner(video_id, caller=caller)
         if wait:
             with self.reserve_stream(caller), suppress(TimeoutError):
                 async with asyncio.timeout(wait):
-                    return await self._describe(await self.ended(video_id, caller=caller))
-        return await self._describe(await self._find_job(video_id, caller))
+                    return await self._describe(await self.ended(video_id, caller=owner))
+        return await self._describe(await self._find_job(video_id, owner))
 
     async def list(
         self, *, caller: Caller, after: str | None = None, limit: int = USUAL_LIMIT, order: str = "desc", status: str | None = None
@@ -215,8 +215,11 @@ class VideoService:
 
     async def cancel(self, video_id: str, *, caller: Caller) -> Video:
         """Cancel a job. Returns once its computation has stopped."""
+        owner = await self.operator.find_owner(video_id, caller=caller)
+        if owner != caller:  # this logs it; the lines below find the job cancelled, or refuse
+            await self.operator.cancel(BulkFields(ids=[video_id]), caller=caller)
         run_deletion = self._storage.database.run_deletion
-        job = await in_database_thread(run_deletion, self._storage.jobs.cancel, caller.tenant, _check_id(video_id))
+        job = await in_database_thread(run_deletion, self._storage.jobs.cancel, owner.tenant, _check_id(video_id))
         if job is None:
             raise _not_found(video_id)
         if job.owner is not None:
@@ -226,10 +229,15 @@ class VideoService:
 
     async def delete(self, video_id: str, *, caller: Caller) -> DeletedVideo:
         job = await self._find_job(video_id, caller)
-        if job.status in LIVE:
+
+        async def end() -> None:
             with suppress(ConflictError):  # it has just ended
                 await self.cancel(video_id, caller=caller)
-        await in_store_thread(self._eraser.erase, [job.id])
+
+        if job.status in LIVE:
+            await end()
+        while not await in_store_thread(self._eraser.erase, [job.id]):
+            await end()  # an operator has just retried it
         return {"id": job.id, "object": "video.deleted", "deleted": True}
 
     async def watch(self, video_id: str, *, caller: Caller, previews: bool = True) -> AsyncGenerator[Event, None]:

@@ -10,6 +10,7 @@ from pathlib import Path
 from aiprod_components.errors import ConfigError
 from deployments.config.settings import ApiArgs
 from deployments.disks import Space
+from deployments.jobs.acts import ActLog
 from deployments.jobs.analytics import EndedJobs
 from deployments.jobs.batches import BatchStore
 from deployments.jobs.database import Database, open_database
@@ -37,6 +38,7 @@ class Storage:
     files: FileStore
     live: LiveJobs
     ended: EndedJobs
+    acts: ActLog
     outbox: Outbox
     gauges: GaugeReader
     keys: KeyStore
@@ -80,6 +82,7 @@ def open_storage(args: ApiArgs) -> Storage:
         files=files,
         live=LiveJobs(database),
         ended=EndedJobs(database, gpu_hour_price=args.analytics.gpu_hour_price),
+        acts=ActLog(database),
         outbox=Outbox(database),
         gauges=GaugeReader(database),
         keys=KeyStore(database, pepper),

@@ -13,11 +13,12 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any
+from typing import Any, cast
 
 from ray.exceptions import RayError
 from ray.serve.exceptions import RayServeException
 
+from deployments.api.cluster_drain import ClusterDrain
 from deployments.autoscaling.live_work import LiveWork
 from deployments.config.defaults import API, DEFAULTS, DISPATCHER, MODERATOR, SHARED
 from deployments.config.settings import ApiArgs
@@ -25,8 +26,8 @@ from deployments.dispatcher.dispatcher import Dispatcher
 from deployments.head.cluster import Cluster
 from deployments.head.survey import Survey
 from deployments.messages.weights import StageWeights
+from deployments.service.dispatchers import Dispatchers
 from deployments.service.reading.request_reader import RequestReader
-from deployments.service.videos import Dispatchers
 from testbed.servers.api import READER, Api, make_api
 from testbed.servers.serve_calls import Deployment, Process, Request
 
@@ -89,7 +90,8 @@ class ServeStandIn(Cluster):
             with suppress(RayError, RayServeException):
                 await self.dispatchers.broadcast("cancel", job_id).results_async()
 
-        return make_api(folder, reader, dispatchers=Dispatchers(wake, cancel), cluster=self, **settings)
+        drain = ClusterDrain(self, cast(Any, self))
+        return make_api(folder, reader, dispatchers=Dispatchers(wake, cancel, drain), cluster=self, **settings)
 
     def broadcast(self, method: str, *arguments: object) -> Any:
         """Call all dispatchers that there are now."""
@@ -126,6 +128,10 @@ class ServeStandIn(Cluster):
     def is_draining(self) -> bool:
         self.has_head.wait()
         return self.draining
+
+    def set_draining(self, is_draining: bool) -> None:
+        self.has_head.wait()
+        self.draining = is_draining
 
     def count_machines(self) -> int:
         return 1

@@ -13,9 +13,11 @@ from deployments.api.http.content_routes import ContentRoutes
 from deployments.api.http.documents import describe_api
 from deployments.api.http.image_routes import ImageRoutes
 from deployments.api.http.model_routes import ModelRoutes
+from deployments.api.http.operator_routes import OperatorRoutes
 from deployments.api.http.other_sites import OtherSites
 from deployments.api.http.routing import add_route
 from deployments.api.http.server_routes import ClusterStatus, ServerRoutes
+from deployments.api.http.usage_routes import UsageRoutes
 from deployments.api.http.video_routes import VideoRoutes
 from deployments.api.proxies import SlashRedirects, UnderPrefix
 from deployments.api.tracing import TracedRequests
@@ -40,6 +42,8 @@ def make_app(service: VideoService, reader: RequestReader, cluster: ClusterStatu
         ImageRoutes(service),
         BatchRoutes(service.batches),
         ModelRoutes(reader),
+        UsageRoutes(service.usage),
+        OperatorRoutes(service.operator),
         server,
     )
     for router in routers:

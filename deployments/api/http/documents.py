@@ -17,6 +17,7 @@ from deployments.service.following import LONGEST_ID, MOST_IN_FLIGHT, EndedVideo
 from deployments.service.image_answers import Images
 from deployments.service.links import LinkedVideo, LinkFields, VideoLinks
 from deployments.service.live_graph import Graph
+from deployments.service.operator_documents import BulkFields, BulkResult, OperatorAct, OperatorJob, OperatorStatus
 from deployments.service.pages import Page
 from deployments.service.problems import ProblemDocument
 from deployments.service.reading.derived_requests import ExtensionFields, FinishFields, RemixFields
@@ -24,6 +25,7 @@ from deployments.service.reading.image_requests import ImageFields
 from deployments.service.reading.request_reader import RequestReader
 from deployments.service.reading.uploads import URL_KEYS
 from deployments.service.timelines import TimelineList
+from deployments.service.usage import UsageReport
 
 JSON = "application/json"
 PROBLEM = "application/problem+json"
@@ -82,6 +84,12 @@ SCHEMAS: Mapping[str, Any] = {
     "VideoPlan": VideoPlan,
     "Graph": Graph,
     "TimelineList": TimelineList,
+    "UsageReport": UsageReport,
+    "OperatorStatus": OperatorStatus,
+    "OperatorJobPage": Page[OperatorJob],
+    "BulkFields": BulkFields,
+    "BulkResult": BulkResult,
+    "OperatorActPage": Page[OperatorAct],
     "Liveness": Liveness,
     "Readiness": Readiness,
     "Problem": ProblemDocument,
@@ -112,6 +120,7 @@ TAGS = {
     "/v1/files": "Batches",
     "/v1/batches": "Batches",
     "/v1/model": "Models",
+    "/v1/operator": "Operator",
     "/": "Server",
 }
 SERVERS = [{"url": "/", "description": "The server that this document comes from."}]

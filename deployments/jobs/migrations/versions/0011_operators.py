@@ -1,5 +1,6 @@
 """Record each job's key and end user, and add what operators need: a pause, a log, and indexes.
 
+A batch also gets its endpoint.
 An older version leaves the new columns empty, and does not know the pause.
 """
 
@@ -13,6 +14,7 @@ down_revision = "0010"
 def upgrade() -> None:
     # In the order in which the server's transactions lock them.
     op.add_column("batches", sa.Column("key_id", sa.Text))
+    op.add_column("batches", sa.Column("endpoint", sa.Text, nullable=False, server_default="/v1/videos"))
     for table in ("jobs", "ended_jobs"):
         op.add_column(table, sa.Column("key_id", sa.Text))
         op.add_column(table, sa.Column("end_user", sa.Text))

@@ -1,0 +1,149 @@
+"""Cancel or retry the jobs of a selection, one page in each call.
+
+Pages go from the newest job to the oldest. So a pass ends even while jobs arrive or fail again, and
+the slot of a cancelled job does not go to one that is about to be cancelled.
+
+A transaction changes the jobs of one tenant, and notes them in the log of acts.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass, replace
+
+from sqlalchemy import ColumnElement, Select, and_, func, select
+
+from deployments.jobs.acts import ActLog
+from deployments.jobs.batches import BatchStore
+from deployments.jobs.database import Database
+from deployments.jobs.pages import read_page
+from deployments.jobs.records import CANCELLED, FAILED, Job
+from deployments.jobs.retrying import can_be_retried
+from deployments.jobs.selection import Selection, is_live
+from deployments.jobs.store import JobStore
+from deployments.jobs.tables import batches, is_unended, jobs
+
+AT_ONCE = 500  # jobs of one call
+
+Change = Callable[[Collection[str]], list[Job]]
+
+
+@dataclass(frozen=True)
+class Outcome:
+    """The jobs that a call has changed, and the `after` of the next call if one is needed."""
+
+    jobs: list[Job]
+    next_after: str | None
+
+
+class BulkChanges:
+    """Changes the jobs of any tenant. An `act` is the id of an act that is logged already."""
+
+    def __init__(self, database: Database, store: JobStore, batch_store: BatchStore) -> None:
+        self._database = database
+        self._jobs = store
+        self._batches = batch_store
+        self._log = ActLog(database)
+
+    def count_cancellable(self, selection: Selection) -> tuple[int, int]:
+        """Count the jobs and the batches that would be cancelled."""
+        return self._count(_cancellable(selection)), len(self._find_batches(selection))
+
+    def count_retryable(self, selection: Selection) -> int:
+        return self._count(_retryable(selection))
+
+    def cancel_batches(self, selection: Selection, act: str) -> list[str]:
+        """Stop the batches that would replace a selection's cancelled jobs. Return their ids."""
+
+        def stop(batch_id: str) -> None:
+            with self._database.write():
+                self._batches.stop(batch_id, CANCELLED)
+                self._log.note_changed(act, [batch_id])
+
+        found = self._find_batches(selection)
+        for batch_id in found:
+            self._database.run_deletion(stop, batch_id)
+        return found
+
+    def cancel(self, selection: Selection, after: str | None, act: str) -> Outcome:
+        return self._change_page(self._jobs.cancel_all, _cancellable(selection), after, act)
+
+    def retry(self, selection: Selection, after: str | None, act: str) -> Outcome:
+        return self._change_page(self._jobs.revive, _retryable(selection), after, act)
+
+    def _change_page(
+        self,
+        change: Change,
+        which: ColumnElement[bool],
+        after: str | None,
+        act: str,
+    ) -> Outcome:
+        with self._database.read() as connection:
+            rows, has_more = read_page(
+                connection,
+                jobs,
+                select(jobs.c.id, jobs.c.tenant).where(which),
+                tenant=None,
+                after=after,
+                limit=AT_ONCE,
+                order="desc",
+            )
+        by_tenant = defaultdict[str, list[str]](list)
+        for row in rows:
+            by_tenant[row.tenant].append(row.id)
+        changed: list[Job] = []
+        for ids in by_tenant.values():
+            changed += self._change_jobs(change, which, ids, act)
+        return Outcome(changed, rows[-1].id if has_more else None)
+
+    def _change_jobs(
+        self,
+        change: Change,
+        which: ColumnElement[bool],
+        ids: Sequence[str],
+        act: str,
+    ) -> list[Job]:
+        """Change those of the jobs that still match.
+
+        A heartbeat locks many jobs in any order. So locked ones are skipped at first, and then
+        waited for one at a time.
+        """
+
+        def commit(locking: Select[str]) -> list[Job]:
+            with self._database.write() as connection:
+                if done := change(connection.scalars(locking).all()):
+                    self._log.note_changed(act, [job.id for job in done])
+                return done
+
+        matching = select(jobs.c.id).where(which)
+        unlocked = matching.where(jobs.c.id.in_(ids)).with_for_update(skip_locked=True, of=jobs)
+        changed = self._database.run_deletion(commit, unlocked)
+        for skipped in set(ids) - {job.id for job in changed}:
+            alone = matching.where(jobs.c.id == skipped).with_for_update(of=jobs)
+            changed += self._database.run_deletion(commit, alone)
+        return changed
+
+    def _count(self, which: ColumnElement[bool]) -> int:
+        with self._database.read() as connection:
+            return connection.scalars(select(func.count()).select_from(jobs).where(which)).one()
+
+    def _find_batches(self, selection: Selection) -> list[str]:
+        if not selection.names_only_owners:  # a batch's other lines may not match
+            return []
+        found = select(batches.c.id).where(is_unended, batches.c.outcome.is_(None))
+        if selection.tenant is not None:
+            found = found.where(batches.c.tenant == selection.tenant)
+        if selection.key is not None:
+            found = found.where(batches.c.key_id == selection.key)
+        with self._database.read() as connection:
+            return list(connection.scalars(found))
+
+
+def _cancellable(selection: Selection) -> ColumnElement[bool]:
+    return and_(selection.condition(), is_live)
+
+
+def _retryable(selection: Selection) -> ColumnElement[bool]:
+    """Leave out cancelled jobs, unless they are named by their status or their ids."""
+    if selection.status is None and selection.ids is None:
+        selection = replace(selection, status=FAILED)
+    return and_(selection.condition(), can_be_retried)

@@ -1,0 +1,95 @@
+"""List and count the jobs of all tenants, and pause their queue."""
+
+from dataclasses import dataclass
+
+from sqlalchemy import delete, func, select
+from typing_extensions import TypedDict
+
+from deployments.jobs.acts import ActLog, NewAct
+from deployments.jobs.clock import Clock
+from deployments.jobs.database import Database, Upsert
+from deployments.jobs.pages import read_page
+from deployments.jobs.records import LIVE, Job
+from deployments.jobs.retrying import can_be_retried
+from deployments.jobs.selection import Selection, error_code, is_live
+from deployments.jobs.store import shown_status
+from deployments.jobs.tables import is_claimed, is_failed, jobs, pause
+from deployments.jobs.transitions import JOB
+
+PAUSE = Upsert(pause, lambda new: {"since": pause.c.since}, since=Clock())
+TOTALS = select(
+    select(pause.c.since).scalar_subquery(),
+    select(func.count()).select_from(jobs).where(is_claimed).scalar_subquery(),
+)
+BY_TENANT = (
+    select(jobs.c.tenant, *(func.count().filter(shown_status == each).label(each) for each in LIVE))
+    .where(is_live)
+    .group_by(jobs.c.tenant)
+    .order_by(func.count().desc(), jobs.c.tenant)
+)
+_causes = select(jobs.c.family.label("model"), error_code.label("error"))
+_failed = _causes.where(is_failed, can_be_retried).subquery()
+BY_ERROR = select(_failed, func.count().label("jobs")).group_by(*_failed.c).order_by(func.count().desc(), *_failed.c)
+
+
+class TenantJobs(TypedDict):
+    """The live jobs of a tenant."""
+
+    tenant: str
+    queued: int
+    in_progress: int
+
+
+class FailedJobs(TypedDict):
+    """The number of a model's jobs that have failed with this code, and can be retried."""
+
+    model: str
+    error: str
+    jobs: int
+
+
+@dataclass(frozen=True)
+class Overview:
+    """The state of the queue. The lists begin with the largest numbers."""
+
+    paused_at: float | None
+    claimed: int
+    tenants: list[TenantJobs]
+    failures: list[FailedJobs]
+
+
+class Oversight:
+    """The queue as an operator sees it."""
+
+    def __init__(self, database: Database) -> None:
+        self._database = database
+
+    def page(self, selection: Selection, after: str | None, limit: int) -> tuple[list[Job], bool]:
+        """Return a page of the selected jobs, the newest first, and whether there are more."""
+        with self._database.read() as connection:
+            rows, has_more = read_page(
+                connection,
+                jobs,
+                select(*JOB).where(selection.condition()),
+                tenant=None,
+                after=after,
+                limit=limit,
+                order="desc",
+            )
+        return [Job(*row) for row in rows], has_more
+
+    def overview(self) -> Overview:
+        with self._database.read() as connection:
+            paused_at, claimed = connection.execute(TOTALS).one()
+            tenants = [TenantJobs(**row) for row in connection.execute(BY_TENANT).mappings()]
+            failures = [FailedJobs(**row) for row in connection.execute(BY_ERROR).mappings()]
+        return Overview(paused_at, claimed, tenants, failures)
+
+    def set_paused(self, is_paused: bool, act: NewAct) -> None:
+        """Keep all dispatchers from claiming jobs, or let them again, and log the act."""
+        with self._database.write() as connection:
+            if is_paused:
+                PAUSE(connection, {"id": 1})
+            else:
+                connection.execute(delete(pause))
+            ActLog(self._database).add(act)

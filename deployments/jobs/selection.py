@@ -1,0 +1,66 @@
+"""an operator's filters -> the SQL condition for the jobs that match them"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from sqlalchemy import JSON, ColumnElement, Text, and_, cast, func, select, true, type_coerce
+
+from deployments.jobs.records import FAILED, LIVE
+from deployments.jobs.store import shown_status
+from deployments.jobs.tables import is_claimed, is_failed, is_queued, jobs
+
+# PostgreSQL reads no field of a JSON text with \u0000 or half a surrogate, as a message may have.
+_error_text = func.replace(cast(jobs.c.error, Text), "\\u", "\\n")
+_error = type_coerce(cast(_error_text, Text().with_variant(JSON(), "postgresql")), JSON)
+error_code = _error["code"].as_string()
+# Through the two partial indexes: a page in the order of creation would read all ended jobs.
+_ids = select(jobs.c.id).correlate(None)
+is_live = jobs.c.id.in_(_ids.where(is_queued).union_all(_ids.where(is_claimed)))
+
+
+@dataclass(frozen=True)
+class Selection:
+    """Filters for the jobs of all tenants. None matches any value.
+
+    `status` is the one that clients see. `since` and `until`, which is excluded, limit the time at
+    which a job ended, or at which a live job was created.
+    """
+
+    ids: Sequence[str] | None = None
+    tenant: str | None = None
+    key: str | None = None
+    user: str | None = None
+    model: str | None = None
+    status: str | None = None
+    error: str | None = None
+    since: float | None = None
+    until: float | None = None
+
+    @property
+    def names_only_owners(self) -> bool:
+        """Return whether this is all the work of a tenant, of a key, or of everyone."""
+        return self == Selection(tenant=self.tenant, key=self.key)
+
+    def condition(self) -> ColumnElement[bool]:
+        equal = (
+            (jobs.c.tenant, self.tenant),
+            (jobs.c.key_id, self.key),
+            (jobs.c.end_user, self.user),
+            (jobs.c.family, self.model),
+            (error_code, self.error),
+        )
+        conditions = [column == value for column, value in equal if value is not None]
+        if self.ids is not None:
+            conditions.append(jobs.c.id.in_(self.ids))
+        if self.status in LIVE:
+            conditions += [is_live, shown_status == self.status]
+        elif self.status is not None:
+            conditions.append(jobs.c.status == self.status)
+        if self.status == FAILED or self.error is not None:
+            conditions.append(is_failed)  # for its index
+        time = func.coalesce(jobs.c.completed_at, jobs.c.created_at)
+        if self.since is not None:
+            conditions.append(time >= self.since)
+        if self.until is not None:
+            conditions.append(time < self.until)
+        return and_(true(), *conditions)

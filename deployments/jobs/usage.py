@@ -1,0 +1,125 @@
+"""Add up what the jobs of a period have used, by tenant, key, end user, model and day.
+
+It reads the rows of `analytics.py`, which outlive the jobs. A job counts when it ends.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from datetime import timedelta
+from typing import Annotated, Any, NotRequired, cast
+
+from pydantic import Field
+from sqlalchemy import Select, func, select
+from typing_extensions import TypedDict
+
+from aiprod_components.errors import InvalidRequestError
+from deployments.jobs.analytics import DAY, EPOCH, HOUR
+from deployments.jobs.database import Database
+from deployments.jobs.records import FINAL
+from deployments.jobs.tables import api_keys, ended_jobs, ended_steps
+
+MOST_ROWS = 100_000  # of a report, which is held in memory
+GROUPS = {
+    "tenant": ended_jobs.c.tenant,
+    "key": ended_jobs.c.key_id,
+    "user": ended_jobs.c.end_user,
+    "model": ended_jobs.c.family,
+    "day": ended_jobs.c.day,
+}
+AMOUNTS = ("cost", "replica_seconds", "gpu_seconds")
+DECIMALS = 6
+
+
+class UsageRow(TypedDict):
+    """What a group of jobs has used. Of the first six fields it has those of `group_by`."""
+
+    tenant: NotRequired[str]
+    key: NotRequired[Annotated[str | None, Field(description="The id of the API key.")]]
+    key_name: NotRequired[str | None]
+    user: NotRequired[Annotated[str | None, Field(description="The request's `user`.")]]
+    model: NotRequired[str]
+    day: NotRequired[Annotated[str, Field(description="Such as 2026-11-30, in UTC.")]]
+    completed: int
+    failed: int
+    cancelled: int
+    cost: Annotated[float, Field(description="Predicted work; of cancelled jobs the part done.")]
+    replica_seconds: float
+    gpu_seconds: float
+    money: Annotated[float | None, Field(description="Null if no GPU price is configured.")]
+
+
+@dataclass(frozen=True)
+class UsageQuery:
+    """A period, whose `until` is excluded. `group_by` and `filters` use the names of GROUPS."""
+
+    since: float
+    until: float
+    group_by: Sequence[str]
+    filters: Mapping[str, str]
+
+
+def columns_of(group_by: Sequence[str]) -> list[str]:
+    """Return the fields of a report's rows, in order."""
+    groups = list(group_by)
+    if "key" in groups:
+        groups.insert(groups.index("key") + 1, "key_name")
+    return [*groups, *FINAL, *AMOUNTS, "money"]
+
+
+def read_usage(
+    database: Database,
+    query: UsageQuery,
+    gpu_hour_price: float | None,
+) -> list[UsageRow]:
+    """Return a row for each group, sorted. Raises InvalidRequestError if there are too many."""
+    with database.read() as connection:
+        found = connection.execute(_select_sums(query).limit(MOST_ROWS + 1)).mappings().all()
+        key_names = {key.id: key.name for key in connection.execute(select(api_keys.c.id, api_keys.c.name))}
+    if len(found) > MOST_ROWS:
+        fault = f"group_by {','.join(query.group_by)} gives more than {MOST_ROWS} rows"
+        way_out = "use fewer groups, a shorter period or a filter"
+        raise InvalidRequestError(f"{fault}; {way_out}", field="group_by")
+    columns = columns_of(query.group_by)
+
+    def describe(sums: Mapping[Any, Any]) -> UsageRow:
+        row = {**sums, **{name: round(float(sums[name] or 0), DECIMALS) for name in AMOUNTS}}
+        if "key" in row:
+            row["key_name"] = key_names.get(row["key"])
+        if "day" in row:
+            row["day"] = (EPOCH + timedelta(days=row["day"])).isoformat()
+        if gpu_hour_price is not None:
+            row["money"] = round(row["gpu_seconds"] * gpu_hour_price / HOUR, DECIMALS)
+        return cast(UsageRow, {name: row.get(name) for name in columns})
+
+    # Sorted here, since the two databases order texts and nulls differently.
+    return sorted(
+        map(describe, found),
+        key=lambda row: [row.get(name) or "" for name in query.group_by],
+    )
+
+
+def _select_sums(query: UsageQuery) -> Select[*tuple[Any, ...]]:
+    job = ended_jobs.c
+    step = ended_steps.c
+    days = (int(query.since // DAY), int(query.until // DAY))  # for the indexes
+    of_steps = select(
+        step.job,
+        func.sum(step.run_seconds).label("seconds"),
+        func.sum(step.run_seconds * step.gpus).label("gpu_seconds"),
+    ).where(step.day.between(*days))
+    if "tenant" in query.filters:
+        of_steps = of_steps.where(step.tenant == query.filters["tenant"])
+    took = of_steps.group_by(step.job).subquery()
+    return (
+        select(
+            *(GROUPS[name].label(name) for name in query.group_by),
+            *(func.count().filter(job.status == status).label(status) for status in FINAL),
+            func.sum(job.cost).label("cost"),
+            func.sum(took.c.seconds).label("replica_seconds"),
+            func.sum(took.c.gpu_seconds).label("gpu_seconds"),
+        )
+        .select_from(ended_jobs.outerjoin(took, took.c.job == job.id))
+        .where(job.day.between(*days), job.ended_at >= query.since, job.ended_at < query.until)
+        .where(*(GROUPS[name] == value for name, value in query.filters.items()))
+        .group_by(*(GROUPS[name] for name in query.group_by))
+    )

@@ -1,0 +1,71 @@
+"""Read the filters that lists of jobs and reports of usage share: a period, and a model."""
+
+import calendar
+import re
+import time
+from contextlib import suppress
+from datetime import UTC, date, datetime
+from typing import Annotated
+
+from pydantic import Field
+
+from aiprod_components.errors import InvalidRequestError, shown
+from deployments.jobs.analytics import DAY
+from deployments.service.reading.model_names import ModelNames
+
+UNITS = {"s": 1, "m": 60, "h": 3600, "d": DAY}
+FORMS = "a month (2026-11), a day (2026-11-30), a time (2026-11-30T08:00Z), seconds since 1970, or how long ago (30m, 2h, 7d)"
+
+
+# Never empty: an unset variable of a shell must not select everyone's jobs.
+Name = Annotated[str, Field(min_length=1, max_length=1000)]
+KeyId = Annotated[str, Field(pattern=r"^key_\w{1,60}$")]  # so that no secret gets into a log
+
+
+def stored_name(model: str | None, names: ModelNames) -> str | None:
+    """Return the name under which a model's jobs are stored. Raises InvalidRequestError."""
+    if model is None:
+        return None
+    if "/" in (family := names.resolve(model)):
+        message = f"model must be a name that jobs show, without a pipeline, got {shown(model)}"
+        raise InvalidRequestError(message, field="model")
+    return family
+
+
+def read_period(since: str | None, until: str | None) -> tuple[float | None, float | None]:
+    """Return the start of `since` and the end of `until`. Raises InvalidRequestError."""
+    start = None if since is None else _read_span(since, field="since")[0]
+    end = None if until is None else _read_span(until, field="until")[1]
+    if start is not None and end is not None and end <= start:
+        message = f"until must be later than since {shown(since)}, got {shown(until)}"
+        raise InvalidRequestError(message, field="until")
+    return start, end
+
+
+def _read_span(text: str, *, field: str) -> tuple[float, float]:
+    """Return the start and the end of a month or a day in UTC, or a moment twice."""
+    with suppress(ValueError):
+        if re.fullmatch(r"\d{4}-\d\d", text):
+            first = date.fromisoformat(f"{text}-01")
+            return _span_of_days(first, calendar.monthrange(first.year, first.month)[1])
+        if re.fullmatch(r"\d{4}-?\d\d-?\d\d", text):
+            return _span_of_days(date.fromisoformat(text), 1)
+        moment = _read_moment(text)
+        return moment, moment
+    raise InvalidRequestError(f"{field} must be {FORMS}, got {shown(text)}", field=field)
+
+
+def _span_of_days(first: date, days: int) -> tuple[float, float]:
+    start = calendar.timegm(first.timetuple())
+    return start, start + days * DAY
+
+
+def _read_moment(text: str) -> float:
+    if ago := re.fullmatch(r"(\d{1,6})([smhd])", text):
+        return time.time() - int(ago[1]) * UNITS[ago[2]]
+    if re.fullmatch(r"\d{9,10}(\.\d+)?", text):
+        return float(text)
+    if ":" not in text:  # Python would read some numbers, such as milliseconds, as a date
+        raise ValueError(text)
+    moment = datetime.fromisoformat(text)
+    return moment.replace(tzinfo=moment.tzinfo or UTC).timestamp()

@@ -1,0 +1,231 @@
+"""Every operation of the scope `operator`. Each is logged with its key before it takes effect."""
+
+import asyncio
+import json
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any
+
+from limits import RateLimitItemPerMinute
+from limits.storage import MemoryStorage
+from limits.strategies import FixedWindowRateLimiter
+
+from aiprod_components.errors import InvalidRequestError, NotFoundError, UnavailableError, shown
+from deployments.jobs.acts import Action, NewAct
+from deployments.jobs.bulk import BulkChanges, Outcome
+from deployments.jobs.oversight import Oversight
+from deployments.jobs.records import CANCELLED, FAILED, LIVE, Job
+from deployments.jobs.selection import Selection
+from deployments.jobs.spans import record_job
+from deployments.jobs.threads import in_database_thread
+from deployments.service.answers import whole_seconds
+from deployments.service.auth import OPERATOR, Caller
+from deployments.service.dispatchers import Dispatchers, DrainProgress
+from deployments.service.filters import read_period, stored_name
+from deployments.service.operator_documents import (
+    BulkFields,
+    BulkResult,
+    Filters,
+    ListFields,
+    OperatorAct,
+    OperatorJob,
+    OperatorStatus,
+    act_object,
+    job_object,
+)
+from deployments.service.pages import Page, page_of
+from deployments.service.queue_positions import QueuePositions
+from deployments.service.reading.model_names import ModelNames
+from deployments.storage.stores import Storage
+from deployments.telemetry.logs import logger
+
+log = logger(__name__)
+
+BULK_SECONDS = 30.0
+SAME_READ = RateLimitItemPerMinute(1, 10)  # is logged once in ten minutes, since pages poll
+
+
+class OperatorService:
+    """Raises AiprodErrors only. Routes check the scope; only `find_owner` does so itself."""
+
+    def __init__(
+        self,
+        storage: Storage,
+        dispatchers: Dispatchers,
+        positions: QueuePositions,
+        names: ModelNames,
+    ) -> None:
+        self._storage = storage
+        self._dispatchers = dispatchers
+        self._positions = positions
+        self._names = names
+        self._oversight = Oversight(storage.database)
+        self._bulk = BulkChanges(storage.database, storage.jobs, storage.batches)
+        self._acts = storage.acts
+        self._logged_reads = FixedWindowRateLimiter(MemoryStorage())
+
+    async def list_jobs(self, asked: ListFields, *, caller: Caller) -> Page[OperatorJob]:
+        selection = self._select(asked)
+        await self._log_read(caller, "list", asked.given())
+        jobs, has_more = await in_database_thread(
+            self._oversight.page,
+            selection,
+            asked.after,
+            asked.limit,
+        )
+        return page_of(await self._describe(jobs), has_more=has_more)
+
+    async def show_job(self, video_id: str, *, caller: Caller) -> OperatorJob:
+        job = await in_database_thread(self._storage.jobs.get, video_id)
+        if job is None:
+            raise NotFoundError(f"no tenant has a job {shown(video_id)}; it may have expired")
+        await self._log_read(caller, "show", {"ids": [job.id]})
+        (described,) = await self._describe([job])
+        return described
+
+    async def find_owner(self, video_id: str, *, caller: Caller) -> Caller:
+        """Return as whom a tenant's route may show a job: for an operator's key, as its owner."""
+        if caller.key_id is None or OPERATOR not in caller.scopes:
+            return caller
+        job = await in_database_thread(self._storage.jobs.get, video_id)
+        if job is None or job.tenant == caller.tenant:
+            return caller
+        await self._log_read(caller, "show", {"ids": [job.id]})
+        return replace(caller, tenant=job.tenant)
+
+    async def cancel(self, asked: BulkFields, *, caller: Caller) -> BulkResult:
+        """Cancel a page of live jobs. Returns once their computation has stopped."""
+        _check_bulk(asked, statuses=LIVE)
+        if asked.error is not None:
+            message = f"error {shown(asked.error)} selects jobs that have ended; leave it out"
+            raise InvalidRequestError(message, field="error")
+        selection = self._select(asked)
+        if asked.dry_run:
+            return _counted(*await in_database_thread(self._bulk.count_cancellable, selection))
+        act = await self._log(caller, "cancel", asked.given())
+        batches = await in_database_thread(self._bulk.cancel_batches, selection, act)
+        outcome = await in_database_thread(
+            self._bulk.cancel,
+            selection,
+            asked.after,
+            act,
+            seconds=BULK_SECONDS,
+        )
+        for job in outcome.jobs:
+            record_job(job)
+        await asyncio.gather(
+            *(self._dispatchers.cancel(job.id) for job in outcome.jobs if job.owner),
+        )
+        return _changed(outcome, batches)
+
+    async def retry(self, asked: BulkFields, *, caller: Caller) -> BulkResult:
+        """Return a page of ended jobs to the queue."""
+        _check_bulk(asked, statuses=(FAILED, CANCELLED))
+        selection = self._select(asked)
+        if asked.dry_run:
+            return _counted(await in_database_thread(self._bulk.count_retryable, selection))
+        await in_database_thread(self._storage.check_space)
+        act = await self._log(caller, "retry", asked.given())
+        outcome = await in_database_thread(
+            self._bulk.retry,
+            selection,
+            asked.after,
+            act,
+            seconds=BULK_SECONDS,
+        )
+        await self._dispatchers.wake()
+        return _changed(outcome)
+
+    async def set_paused(self, is_paused: bool, *, caller: Caller) -> OperatorStatus:
+        act = NewAct(caller.tenant, caller.key_id, "pause" if is_paused else "resume", {})
+        even_if_full = self._storage.database.run_deletion
+        await in_database_thread(even_if_full, self._oversight.set_paused, is_paused, act)
+        _write_line(act)
+        await self._dispatchers.wake()
+        return await self.status()
+
+    async def set_draining(self, is_draining: bool, *, caller: Caller) -> OperatorStatus:
+        if self._dispatchers.drain is None:
+            raise UnavailableError("this API has no cluster to drain; pause the queue instead")
+        await self._log(caller, "drain" if is_draining else "undrain", {})
+        await self._dispatchers.drain.order(is_draining)
+        return await self.status()
+
+    async def status(self) -> OperatorStatus:
+        drain = self._dispatchers.drain
+        progress = DrainProgress() if drain is None else await drain.progress()
+        overview = await in_database_thread(self._oversight.overview)
+        return {
+            "paused": overview.paused_at is not None,
+            "paused_at": whole_seconds(overview.paused_at),
+            "draining": progress.is_draining,
+            "held_jobs": progress.jobs,
+            "claimed_jobs": overview.claimed,
+            "tenants": overview.tenants,
+            "failures": overview.failures,
+        }
+
+    async def list_acts(
+        self,
+        *,
+        after: str | None,
+        limit: int,
+        action: Action | None,
+    ) -> Page[OperatorAct]:
+        acts, has_more = await in_database_thread(self._acts.page, after, limit, action)
+        return page_of([act_object(act) for act in acts], has_more=has_more)
+
+    def _select(self, asked: Filters) -> Selection:
+        since, until = read_period(asked.since, asked.until)
+        model = stored_name(asked.model, self._names)
+        fields: dict[str, Any] = {**asked.given(), "model": model, "since": since, "until": until}
+        return Selection(**fields)
+
+    async def _describe(self, jobs: Sequence[Job]) -> list[OperatorJob]:
+        positions = await self._positions.find(jobs)
+        return [job_object(job, position=positions.get(job.id)) for job in jobs]
+
+    async def _log(self, caller: Caller, action: Action, filters: dict[str, Any]) -> str:
+        """Log an act, and return its id."""
+        act = NewAct(caller.tenant, caller.key_id, action, filters)
+        even_if_full = self._storage.database.run_deletion
+        act_id = await in_database_thread(even_if_full, self._acts.add, act)
+        _write_line(act)
+        return act_id
+
+    async def _log_read(self, caller: Caller, action: Action, filters: dict[str, Any]) -> None:
+        read = json.dumps([caller.key_id, action, filters])
+        if self._logged_reads.test(SAME_READ, read):
+            await self._log(caller, action, filters)
+            self._logged_reads.hit(SAME_READ, read)
+
+
+def _write_line(act: NewAct) -> None:
+    log.info(
+        "operator %s: %s %s",
+        act.key_id or "without a key",
+        act.action,
+        json.dumps(act.selection),
+    )
+
+
+def _check_bulk(asked: BulkFields, *, statuses: Sequence[str]) -> None:
+    if not (asked.all or asked.given()):
+        message = "no filter is given; name jobs by tenant, model or the like, or send all: true"
+        raise InvalidRequestError(message, field="all")
+    if asked.status not in (None, *statuses):
+        message = f"status must be {' or '.join(statuses)} here, got {shown(asked.status)}"
+        raise InvalidRequestError(message, field="status")
+
+
+def _counted(jobs: int, batches: int = 0) -> BulkResult:
+    return {"jobs": jobs, "batches": batches, "ids": [], "next_after": None}
+
+
+def _changed(outcome: Outcome, batches: Sequence[str] = ()) -> BulkResult:
+    return {
+        "jobs": len(outcome.jobs),
+        "batches": len(batches),
+        "ids": [*batches, *(job.id for job in outcome.jobs)],
+        "next_after": outcome.next_after,
+    }
