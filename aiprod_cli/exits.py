@@ -19,6 +19,7 @@ RETURN_SECONDS = 600.0  # that a server which stops while it makes a video has t
 
 # How the API's way out begins -> that of the command line.
 WAYS_OUT = {
+    "; name jobs by tenant": "name jobs by their ids, --tenant, --model or the like, or add --all",
     "; send it as: Authorization": "set AIPROD_API_KEY to one, which `aiprod keys create TENANT` makes",
     "; GET /v1/videos lists": "`aiprod jobs list` shows those there are",
     "; GET /v1/batches lists": "`aiprod batches list` shows those there are",
@@ -42,7 +43,7 @@ class Commands(TyperGroup):
     def invoke(self, ctx: Any) -> Any:
         try:
             return super().invoke(ctx)
-        except typer.Exit:  # a RuntimeError
+        except (typer.Exit, typer.Abort):  # both are RuntimeErrors
             raise
         except (InvalidRequestError, ConfigError) as error:
             _fail(_for_the_shell(error), code=BAD_INPUT)

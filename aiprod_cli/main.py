@@ -20,7 +20,7 @@ from aiprod_cli import k8s
 from aiprod_cli.diagnosis.doctor_command import doctor
 from aiprod_cli.exits import RETURN_SECONDS, AsJson, err, group, print_json
 from aiprod_cli.models import convert, named_models
-from aiprod_cli.serving import drain, keys
+from aiprod_cli.serving import drain, keys, operating, usage
 from aiprod_cli.serving.local_server import CONFIG, START_SECONDS, ServerError, interruptible, place_of, running_server
 from aiprod_cli.sizing import capacity, fit
 from aiprod_cli.terminal import (
@@ -67,6 +67,8 @@ app.command()(train.train)
 app.command()(publish.publish)
 app.add_typer(capacity.capacity)
 app.command()(fit.fit)
+app.add_typer(operating.operator)
+app.command()(usage.usage)
 app.command()(drain.drain)
 app.add_typer(keys.webhooks)
 app.add_typer(k8s.k8s)

@@ -25,6 +25,7 @@ PLAIN = (
 TIMES = ("created_at", "completed_at", "expires_at")
 STAGE_STATE = re.compile(r"stage ([\w.-]+/\w+) is (loading|ready)")  # as deployments/stage/replica.py logs it
 JOB_END = re.compile(r"job (video_\w+ (?:completed|failed) in [^\n\x1b]+)")  # as deployments/dispatcher/dispatcher.py logs it
+PAUSED = re.compile(r"the queue is paused[^\n\x1b]+`")  # as deployments/dispatcher/claim_loop.py logs it
 POLL_SECONDS, LONGEST_LOG = 0.25, 2**24
 CONTROL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")  # all but tab and newline: a terminal would obey them
 LINE_BREAK = re.compile(r"\r\n|[\t-\r\x85\u2028\u2029]")
@@ -190,10 +191,10 @@ def startup_progress(log: IO[bytes] | None, *, console: Terminal) -> Iterator[No
 
 @contextmanager
 def job_lines(log: IO[bytes] | None, *, console: Terminal) -> Iterator[None]:
-    """Print a line for each job that ends inside the block, from the server's log. Without a log nothing is printed."""
+    """Print a line for each job that ends inside the block, and of a pause, from the server's log. Without a log nothing is printed."""
 
     def see(lines: str) -> None:
-        for line in JOB_END.findall(lines):
+        for line in (*JOB_END.findall(lines), *PAUSED.findall(lines)):
             console.say(line)
 
     with nullcontext() if log is None else _following(log, see):

@@ -22,6 +22,7 @@ from aiprod_client.errors import (
     WebhookVerificationError,
 )
 from aiprod_client.many import Result
+from aiprod_client.operating import JobFilter
 from aiprod_client.retries import Retries
 from aiprod_client.settings import Keyframe, VideoSettings
 from aiprod_client.video import (
@@ -53,6 +54,7 @@ __all__ = [
     "Finding",
     "GeneratedVideo",
     "JobError",
+    "JobFilter",
     "JobProgress",
     "Keyframe",
     "NoAnswerError",

@@ -15,6 +15,7 @@ from aiprod_client.connection import Connection, Request
 from aiprod_client.errors import AiprodClientError, NoAnswerError, VideoTimeoutError, error_of_job
 from aiprod_client.events import follow
 from aiprod_client.many import IN_FLIGHT, PATIENCE, Items, Result, Wanted
+from aiprod_client.operating import OperatorCalls
 from aiprod_client.responses import not_aiprod, read_links, read_page, read_record, read_video
 from aiprod_client.retries import DEFAULT_RETRIES, NO_RETRIES, Deadline, Retries
 from aiprod_client.settings import VideoSettings
@@ -30,7 +31,7 @@ Models = list[dict[str, Any]]
 T = TypeVar("T")
 
 
-class Calls(BatchCalls):
+class Calls(OperatorCalls, BatchCalls):
     """The calls of the API.
 
     Each raises AiprodClientError if the server refuses the request, and NoAnswerError if it cannot be reached or does not answer.

@@ -87,6 +87,16 @@ class Client:
     retrieve_batch = _blocking(Calls.retrieve_batch)
     list_batches = _blocking(Calls.list_batches)
     cancel_batch = _blocking(Calls.cancel_batch)
+    usage = _blocking(Calls.usage)
+    usage_csv = _blocking(Calls.usage_csv)
+    operator_status = _blocking(Calls.operator_status)
+    list_jobs = _blocking(Calls.list_jobs)
+    retrieve_job = _blocking(Calls.retrieve_job)
+    cancel_jobs = _blocking(Calls.cancel_jobs)
+    retry_jobs = _blocking(Calls.retry_jobs)
+    set_paused = _blocking(Calls.set_paused)
+    set_draining = _blocking(Calls.set_draining)
+    operator_log = _blocking(Calls.operator_log)
 
     def iterate(self, *, limit: int = 100, order: str = "desc") -> Iterator[VideoJob]:
         return run_each(self.calls.iterate(limit=limit, order=order))

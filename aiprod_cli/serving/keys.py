@@ -94,6 +94,7 @@ def revoke_key(
     if not store.revoke(key):
         raise InvalidRequestError(f"{key} is not a valid key's id; `aiprod keys list` shows them", field="key")
     err.say(f"{key} is revoked")
+    err.say(f"its jobs and batches go on; this ends them: aiprod operator cancel --key {key}")
 
 
 @keys.command("webhook-secret")

@@ -35,6 +35,7 @@ LOOPBACK = "127.0.0.1"
 DEFAULT_PORT, DEFAULT_GRPC_PORT = 8000, 9000
 SHARING = ("keys", "database", "artifacts")  # args of a server for others
 NICENESS = "RAY_worker_niceness"
+TOKEN = "RAY_AUTH_TOKEN"
 ENVIRONMENT = {
     # Serve's replicas take pickled calls from each other on a port of every interface: without the token, nobody else's.
     "RAY_AUTH_MODE": "token",
@@ -269,10 +270,10 @@ def _short_temp() -> Iterator[dict[str, str]]:
 def own_cluster() -> dict[str, str]:
     """Return the environment of a Ray cluster of this machine, which only its own processes can use.
 
-    A niceness of workers that the user has set stays.
+    A token or a niceness of workers that the user has set stays.
     """
-    chosen = {NICENESS: os.environ[NICENESS]} if os.environ.get(NICENESS) else {}
-    return ENVIRONMENT | chosen | {"RAY_AUTH_TOKEN": secrets.token_hex(32)}
+    chosen = {name: os.environ[name] for name in (NICENESS, TOKEN) if os.environ.get(name)}
+    return ENVIRONMENT | {TOKEN: secrets.token_hex(32)} | chosen
 
 
 def _start(config: Path, options: list[str], *, log: IO[bytes] | None, environment: dict[str, str]) -> subprocess.Popen[bytes]:

@@ -65,7 +65,7 @@ def test_a_key_s_id_may_be_typed_in_part(storage: Storage) -> None:
     _, first = storage.keys.create("studio", "a", ["read"], None)
     time.sleep(0.01)  # the database's clock counts milliseconds
     storage.keys.create("studio", "b", ["read"], None)
-    assert run("keys", "revoke", first.id[:-1]).stderr == f"{first.id} is revoked\n"
+    assert run("keys", "revoke", first.id[:-1]).stderr.endswith(f"--key {first.id}\n")
     assert run("keys", "revoke", "last").exit_code == 0
     assert [record.revoked_at is not None for record in storage.keys.list()] == [True, True]
 

@@ -1,0 +1,59 @@
+"""`aiprod usage`: what tenants, keys and end users have used in a period"""
+
+import sys
+from typing import Annotated
+
+import typer
+
+from aiprod_cli.exits import AsJson, ServerUrl, err, print_json
+from aiprod_cli.serving import filters
+from aiprod_cli.terminal import print_rows, printable
+from aiprod_client import Client, JobFilter, Retries
+from aiprod_components.errors import InvalidRequestError
+
+GroupBy = Annotated[
+    list[str] | None,
+    typer.Option(help="Some of tenant,key,user,model,day. [default: tenant,key,user]"),
+]
+
+
+def usage(
+    since: filters.Since = None,
+    until: filters.Until = None,
+    group_by: GroupBy = None,
+    tenant: filters.Tenant = None,
+    key: filters.Key = None,
+    user: filters.User = None,
+    model: filters.Model = None,
+    server: ServerUrl = None,
+    as_csv: Annotated[bool, typer.Option("--csv", help="Print CSV.")] = False,
+    as_json: AsJson = False,
+) -> None:
+    """Report the usage of a period, by default the last 30 days.
+
+    A key with the scope admin or operator sees all tenants, any other key its own.
+    """
+    if as_csv and as_json:
+        raise InvalidRequestError("--csv excludes --json; leave one out", field="csv")
+    where = JobFilter(tenant, key, user, model, since=since, until=until)
+    with Client(server, retries=Retries(most=1)) as client:
+        if as_csv:
+            text = client.usage_csv(where, group_by=group_by or ())
+            typer.echo(printable(text) if sys.stdout.isatty() else text.encode(), nl=False)
+            return
+        report = client.usage(where, group_by=group_by or ())
+    if as_json:
+        print_json(report)
+    elif report["data"]:
+        rows = [[_cell(row[name]) for name in report["columns"]] for row in report["data"]]
+        print_rows(report["columns"], rows, spare=("replica_seconds", "cancelled"))
+    else:
+        err.say("no such job has ended in this period")
+    for warning in report["warnings"]:
+        err.say(warning)
+
+
+def _cell(value: object) -> str:
+    if isinstance(value, float):
+        return f"{value:.2f}"
+    return "-" if value in (None, "") else str(value)

@@ -1,0 +1,172 @@
+"""The operator's calls, and reports of usage. `Client` and `AsyncClient` have these calls.
+
+They return the server's answers as dictionaries, which the reference of the HTTP API describes.
+"""
+
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass
+from typing import Any
+
+from aiprod_client.connection import Connection, Request
+from aiprod_client.responses import read_record
+from aiprod_client.routes import JSON, id_of
+
+ROOT = "/v1/operator"
+SLOW_SECONDS = 90.0  # for a large report, or until cancelled jobs have stopped
+
+Record = dict[str, Any]
+
+
+@dataclass(frozen=True)
+class JobFilter:
+    """Selects the jobs that match all given fields.
+
+    Args:
+      tenant: The tenant that owns them.
+      key: The id of the API key that asked for them.
+      user: The `user` of their requests.
+      model: Their model.
+      status: Their status.
+      error: The code with which they failed.
+      since: When they ended at the earliest, such as "2026-11", "2026-11-30T08:00Z" or "2h".
+        For live jobs it is the time of creation.
+      until: The same at the latest. A month or a day is included.
+    """
+
+    tenant: str | None = None
+    key: str | None = None
+    user: str | None = None
+    model: str | None = None
+    status: str | None = None
+    error: str | None = None
+    since: str | None = None
+    until: str | None = None
+
+
+class OperatorCalls:
+    """The calls that need the scope `operator`, and those of usage."""
+
+    _connection: Connection
+
+    async def operator_status(self) -> Record:
+        """Get whether the server is paused or drained, and count live and failed jobs."""
+        return await self._operate("GET", "status", required="paused")
+
+    async def list_jobs(
+        self,
+        where: JobFilter = JobFilter(),
+        *,
+        limit: int = 20,
+        after: str | None = None,
+    ) -> Record:
+        """Get a page of all tenants' jobs, the newest first."""
+        query = {**asdict(where), "limit": limit, "after": after}
+        return await self._operate("GET", "jobs", required="data", **query)
+
+    async def retrieve_job(self, video_id: str) -> Record:
+        """Get a job of any tenant."""
+        return await self._operate("GET", f"jobs/{id_of(video_id)}", required="id")
+
+    async def cancel_jobs(
+        self,
+        where: JobFilter = JobFilter(),
+        *,
+        ids: Sequence[str] | None = None,
+        all: bool = False,
+        dry_run: bool = False,
+    ) -> Record:
+        """Cancel live jobs of any tenant. Returns how many `jobs` and `batches`, and their `ids`.
+
+        Args:
+          where: Which jobs. With no more than a tenant and a key, their batches are cancelled too.
+          ids: Only these jobs, at most 500.
+          all: Must be true if nothing limits the jobs.
+          dry_run: Count, and change nothing.
+        """
+        return await self._change_all("cancel", **asdict(where), ids=ids, all=all, dry_run=dry_run)
+
+    async def retry_jobs(
+        self,
+        where: JobFilter = JobFilter(),
+        *,
+        ids: Sequence[str] | None = None,
+        all: bool = False,
+        dry_run: bool = False,
+    ) -> Record:
+        """Return failed jobs to the queue, under their own ids. It is called as `cancel_jobs` is."""
+        return await self._change_all("retry", **asdict(where), ids=ids, all=all, dry_run=dry_run)
+
+    async def set_paused(self, is_paused: bool) -> Record:
+        """Pause or resume the queue of all clusters. Returns what `operator_status` does."""
+        return await self._operate("POST" if is_paused else "DELETE", "pause", required="paused")
+
+    async def set_draining(self, is_draining: bool) -> Record:
+        """Drain the cluster that answers, or undo that. Returns what `operator_status` does."""
+        return await self._operate("POST" if is_draining else "DELETE", "drain", required="paused")
+
+    async def operator_log(
+        self,
+        *,
+        action: str | None = None,
+        limit: int = 20,
+        after: str | None = None,
+    ) -> Record:
+        """Get a page of what operators have done, the newest first."""
+        query = {"action": action, "limit": limit, "after": after}
+        return await self._operate("GET", "log", required="data", **query)
+
+    async def usage(
+        self,
+        where: JobFilter = JobFilter(),
+        *,
+        group_by: Sequence[str] = (),
+    ) -> Record:
+        """Add up ended jobs: your own, or with the scope `admin` those of all tenants.
+
+        Args:
+          where: Which jobs, without `status` and `error`. The default period is the last 30 days.
+          group_by: Some of tenant, key, user, model and day. The default is the first three.
+        """
+        answer = await self._connection.send(_ask_usage(where, group_by, "json"))
+        return read_record(answer, required="data")
+
+    async def usage_csv(
+        self,
+        where: JobFilter = JobFilter(),
+        *,
+        group_by: Sequence[str] = (),
+    ) -> str:
+        """Return the rows of `usage` as CSV."""
+        return (await self._connection.send(_ask_usage(where, group_by, "csv"))).text
+
+    async def _operate(self, method: str, path: str, *, required: str, **query: Any) -> Record:
+        answer = await self._connection.send(Request(method, f"{ROOT}/{path}", _given(query)))
+        return read_record(answer, required=required)
+
+    async def _change_all(self, action: str, **body: Any) -> Record:
+        """Send a request for each page of jobs, and add up the answers."""
+        total: Record = {"jobs": 0, "batches": 0, "ids": []}
+        while True:
+            request = Request(
+                "POST",
+                f"{ROOT}/{action}",
+                headers={"content-type": JSON},
+                content=json.dumps(_given(body)).encode(),
+                timeout=SLOW_SECONDS,
+            )
+            page = read_record(await self._connection.send(request), required="ids")
+            for name in total:
+                total[name] += page[name]
+            if page["next_after"] is None:
+                return total
+            body["after"] = page["next_after"]
+
+
+def _ask_usage(where: JobFilter, group_by: Sequence[str], form: str) -> Request:
+    query = {**asdict(where), "group_by": ",".join(group_by) or None, "format": form}
+    return Request("GET", "/v1/usage", _given(query), timeout=SLOW_SECONDS)
+
+
+def _given(fields: Mapping[str, Any]) -> Record:
+    return {name: value for name, value in fields.items() if value is not None}
