@@ -7,7 +7,6 @@ const ENDS = ["completed", "failed", "cancelled"];
 const HEIGHT = 100; // of the chart of days, in SVG units
 
 const dayOf = text => new Date(`${text}T00:00Z`).toLocaleDateString(undefined, { dateStyle: "medium", timeZone: "UTC" });
-const long = seconds => (seconds >= 7200 ? `${(seconds / 3600).toFixed(1)} h` : duration(seconds));
 const sum = (rows, name) => rows.reduce((all, row) => all + row[name], 0);
 
 export function Analytics({ graph }) {
@@ -39,7 +38,8 @@ function Figures({ found: { days, families, usage, failures, findings, gpu_hour_
     ${families.length > 0 && html`
       <${Card} id="times" title="Time of each stage">
         ${families.map(family => html`<${Times} key=${family.family} ...${family} served=${graph?.families?.[family.family]?.stages ?? []} />`)}
-        <p class="help">Half of the steps took no longer than p50, 95 of 100 no longer than p95. Steps found in the cache took no time.</p>
+        <p class="help">Half of the steps took no longer than p50, 95 of 100 no longer than p95. Steps found in the cache took no time.
+          Waits leave out the jobs of batches.</p>
       <//>`}
     <${Card} id="usage" title="Used by each tenant"><${Usage} usage=${usage} price=${price} /><//>
     <${Card} id="failures" title="Why jobs failed">
@@ -108,19 +108,23 @@ function Column({ day, x, scale }) {
   });
 }
 
-function Times({ family, waited, completed, stages, served }) {
+function Times({ family, waited, waited_at_stages: atStages, completed, stages, served }) {
   const placeOf = ({ stage }) => served.findIndex(({ name }) => name === stage); // in the order of the work
   const rows = [
-    { name: "Waiting for its turn", times: waited },
-    ...stages.toSorted((one, other) => placeOf(one) - placeOf(other)).map(({ stage, ran, cache_hits: hits }) => ({ name: words(stage), times: ran, hits })),
+    { name: "Waiting in the queue", times: waited, isWait: true },
+    ...stages.toSorted((one, other) => placeOf(one) - placeOf(other)).flatMap(stage => [
+      { name: `${words(stage.stage)}, waiting`, times: stage.waited, isWait: true },
+      { name: `${words(stage.stage)}, running`, times: stage.ran, hits: stage.cache_hits },
+    ]),
+    { name: "Waiting at all stages", times: atStages, isWait: true },
     { name: "Whole job, when completed", times: completed },
   ];
   const most = Math.max(...rows.map(({ times }) => times.p95_seconds ?? 0), 1e-9);
   const timeOf = seconds => (seconds === null ? "none" : duration(seconds));
   return html`
     <${Table} label=${family} heads=${[heads("What"), barHead(), heads("p50", "p95", "Count", "From the cache")]}>
-      ${rows.map(({ name, times: { p50_seconds: half, p95_seconds: slow, count: times }, hits }) => html`
-        <tr key=${name}>
+      ${rows.map(({ name, times: { p50_seconds: half, p95_seconds: slow, count: times }, hits, isWait }) => html`
+        <tr key=${name} class=${isWait ? "wait" : undefined}>
           <th scope="row">${name}</th><${Bar} most=${most} value=${half ?? 0} beyond=${slow ?? 0} />
           <td>${timeOf(half)}</td><td>${timeOf(slow)}</td><td>${times}</td><td>${hits ?? ""}</td>
         </tr>`)}
@@ -139,7 +143,7 @@ function Usage({ usage, price }) {
       ${usage.map(row => html`
         <tr key=${`${row.tenant} ${row.family}`}>
           <th scope="row">${row.tenant}</th><td class="name">${row.family}</td><${Bar} most=${most} value=${row.replica_seconds} />
-          <td>${row.jobs}</td><td>${long(row.replica_seconds)}</td><td>${long(row.gpu_seconds)}</td>
+          <td>${row.jobs}</td><td>${duration(row.replica_seconds)}</td><td>${duration(row.gpu_seconds)}</td>
           <td>${row.cost.toFixed(2)}</td>${inMoney && html`<td>${row.money.toFixed(2)}</td>`}
         </tr>`)}
     <//>

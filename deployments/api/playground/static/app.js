@@ -15,6 +15,7 @@ import { MOST_LISTED, draftOf, remember, remixed, useVideos } from "./videos.js"
 import { Button, NARROW, reducesMotion, html, render, useEffect, useRef, useState } from "./view.js";
 
 const BUSY_MS = 3000, IDLE_MS = 12_000; // between two polls of the graph and the list
+const GRAPH_MS = 15_000; // for its answer: a request that hangs must not end the polling
 const SILENT = new Set(["locked", "unreachable", "rate_limited"]); // shown elsewhere, or soon over
 
 const focusPrompt = () => document.getElementById("field-prompt").focus();
@@ -22,7 +23,8 @@ const focusCard = id => (document.querySelector(`[data-id="${id}"] .open`) ?? do
 
 function Page({ families }) {
   const state = useSession(), videos = useVideos(), { hash, page, detail } = usePlace();
-  const [draft, setDraft] = useState(() => emptyDraft(families[0])), made = useDraft(families, draft);
+  const [draft, setDraft] = useState(() => emptyDraft(families[0]));
+  const made = useDraft(families, draft, videos.list.find(({ status }) => status === "completed")?.id);
   const [graph, setGraph] = useState(null), [notice, setNotice] = useState(null), [announcement, announce] = useState("");
   const viewer = useRef(null);
   const ids = hash ? hash.split(",") : videos.list.slice(0, 1).map(({ id }) => id); // several are shown side by side
@@ -36,10 +38,12 @@ function Page({ families }) {
   const acts = useActs({ videos, families, family: made.family, hash, viewer, setDraft, setNotice, announce, warn, note });
 
   usePolling(async () => {
-    const looks = [videos.refresh(isLive(watched) ? watched.id : undefined), read("v1/graph", { quiet: true }).then(setGraph)];
+    const graphRead = read("v1/graph", { quiet: true, signal: AbortSignal.timeout(GRAPH_MS) }).then(setGraph);
+    if (page?.pollMs) return graphRead.catch(() => {});
+    const looks = [videos.refresh(isLive(watched) ? watched.id : undefined), graphRead];
     const failed = (await Promise.allSettled(looks)).find(({ reason }) => reason instanceof Problem);
     if (failed) warn(failed.reason);
-  }, videos.list.some(isLive) ? BUSY_MS : IDLE_MS);
+  }, page?.pollMs ?? (videos.list.some(isLive) ? BUSY_MS : IDLE_MS));
 
   useEffect(() => { // the address names videos that are not in the list's first page
     if (!hash || !videos.loaded) return;
@@ -60,7 +64,7 @@ function Page({ families }) {
     <${Banners} state=${state} notice=${notice} dismiss=${() => setNotice(null)} />
     ${page && html`<${page.View} graph=${graph} detail=${detail} />`}
     <main hidden=${Boolean(page)}>
-      <${Composer} families=${families} draft=${draft} setDraft=${setDraft} made=${made} onMade=${acts.arrived} />
+      <${Composer} families=${families} draft=${draft} setDraft=${setDraft} made=${made} graph=${graph} onMade=${acts.arrived} />
       <div class="results">
         <section class="viewer" aria-labelledby="viewer-title">
           <h2 id="viewer-title" class="away" tabindex="-1" ref=${viewer}>

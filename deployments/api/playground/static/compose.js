@@ -1,10 +1,12 @@
 // The form that creates videos from a draft (model, pipeline, prompt, values), with its errors and its plan
 import { call, read } from "./api.js";
+import { Expected } from "./expected.js";
 import { beginningAt, makeFrame, stillFor } from "./firstframe.js";
 import { Given, Settings, focusField, placeOf } from "./form.js";
 import { ideasOf, isDemo } from "./ideas.js";
+import { mediumOf, smallCopy } from "./pictures.js";
 import { Sample } from "./samples.js";
-import { GIVEN, bodyOf, check, fieldsOf, fitted, groupOf, makesStills, requestOf, snapped } from "./schema.js";
+import { GIVEN, SHAPING, bodyOf, check, fieldsOf, fitted, groupOf, makesStills, requestOf, snapped } from "./schema.js";
 import { Snippets } from "./snippets.js";
 import { TASKS, hasSpeeds, speedOf, taskOf, tasksOf, withFiles, withTask } from "./tasks.js";
 import { Button, Ideas, NARROW, Select, Tabs, Warnings, faultAttributes, html, useEffect, useMemo, useRef, useState, words } from "./view.js";
@@ -17,16 +19,17 @@ export function emptyDraft(family) {
   return { model: family.id, task: "text", pipeline: family.default_pipeline, prompt: "", values: {} };
 }
 
-/** Derive from a draft everything that the page shows of it. */
-export function useDraft(families, draft) {
+/** Derive from a draft everything that the page shows of it. A new `completed` video renews its expected time. */
+export function useDraft(families, draft, completed) {
   const family = families.find(({ id }) => id === draft.model) ?? families[0];
   const pipeline = draft.pipeline in family.pipelines ? draft.pipeline : family.default_pipeline;
   const task = taskOf({ ...draft, pipeline }, family);
-  const fields = useMemo(() => fieldsOf(family, pipeline, TASKS[task], draft.values), [family, pipeline, task, draft.values.reference_shows]);
+  const choices = [draft.values.reference_shows, ...SHAPING.map(name => Boolean(draft.values[name]))];
+  const fields = useMemo(() => fieldsOf(family, pipeline, TASKS[task], draft.values), [family, pipeline, task, ...choices]);
   const body = useMemo(() => bodyOf(fields, draft.values, { model: `${family.id}/${pipeline}`, prompt: draft.prompt }), [fields, draft]);
   const wrong = useMemo(() => ({ ...promptFault(draft.prompt, family.limits), ...check(fields, draft.values) }), [fields, draft]);
   const still = useMemo(() => stillFor({ family, task, fields, body }, draft.values), [body]); // what has to be made first
-  return { family, pipeline, task, fields, body, still, wrong, ...usePlan(still ?? body, wrong, ideasOf(family)[0].text) };
+  return { family, pipeline, task, fields, body, still, wrong, ...usePlan(still ?? body, wrong, ideasOf(family)[0].text, completed) };
 }
 
 function promptFault(prompt, limits) {
@@ -36,26 +39,35 @@ function promptFault(prompt, limits) {
 }
 
 /** Ask the server for the plan or its error, a moment after the last change, unless the form has errors itself. */
-function usePlan(body, wrong, example) {
+function usePlan(body, wrong, example, completed) {
   const [answer, setAnswer] = useState({});
   const fine = Object.keys(wrong).every(path => path === "prompt");
   useEffect(() => {
     const stop = new AbortController();
-    const large = Object.values(body.files).reduce((sum, { size }) => sum + size, 0) > PLANNING_BYTES;
-    if (!fine || large) return setAnswer({});
+    if (!fine) return setAnswer({});
     const record = { ...body.record, prompt: body.record.prompt.trim() || example };
-    const ask = () => read("v1/plans", { method: "POST", quiet: true, signal: stop.signal, ...requestOf({ ...body, record }) }).then(
-      plan => setAnswer({ plan }),
+    const ask = () => planOf(record, body.files, stop.signal).then(
+      plan => stop.signal.aborted || setAnswer({ plan }),
       problem => stop.signal.aborted || setAnswer({ planProblem: problem.status === 400 ? problem : undefined }),
     );
     const timer = setTimeout(ask, PLANNING_DELAY);
     return () => { clearTimeout(timer); stop.abort(); };
-  }, [body]);
+  }, [body, completed]);
   return answer;
 }
 
+const areLarge = files => Object.values(files).reduce((sum, { size }) => sum + size, 0) > PLANNING_BYTES;
+
+/** Ask for a plan, which needs only the proportions of large photos. Nothing if the files stay too large. */
+async function planOf(record, given, signal) {
+  const files = { ...given };
+  if (areLarge(given)) for (const name in given) files[name] = await smallCopy(given[name]);
+  if (areLarge(files)) return undefined;
+  return read("v1/plans", { method: "POST", quiet: true, signal, ...requestOf({ record, files }) });
+}
+
 /** `onMade` is called with the new videos and the draft of each. */
-export function Composer({ families, draft, setDraft, made, onMade }) {
+export function Composer({ families, draft, setDraft, made, graph, onMade }) {
   const { family, pipeline, task, fields, body, still, wrong, plan, planProblem } = made;
   const [tried, setTried] = useState(false), [busy, setBusy] = useState(false), [refusal, setRefusal] = useState({});
   const attempt = useRef({}), [count, setCount] = useState(1), [wide] = useState(innerWidth >= NARROW);
@@ -100,7 +112,7 @@ export function Composer({ families, draft, setDraft, made, onMade }) {
   const changed = Object.values(draft.values).some(value => value !== undefined);
   const reset = () => setDraft(old => ({ ...old, values: {} }));
   const onKey = event => event.key === "Enter" && (event.ctrlKey || event.metaKey) && submit(event);
-  const shared = { fields, values: draft.values, faults, set };
+  const shared = { fields, values: draft.values, faults, set, planned: plan?.size };
   const choice = html`<${Pipeline} family=${family} pipeline=${pipeline} choose=${name => setDraft(old => ({ ...old, pipeline: name }))} />`;
   return html`
     <form class="composer" aria-labelledby="compose-title" onSubmit=${submit} onKeyDown=${onKey} noValidate>
@@ -122,6 +134,7 @@ export function Composer({ families, draft, setDraft, made, onMade }) {
       <${Snippets} body=${body} />
       <div class="send">
         ${refusal.message && html`<p class="alert" role="alert">${refusal.message}</p>`}
+        <${Expected} plan=${still && !isFrameFirst ? undefined : plan} graph=${graph} times=${count} />
         <div class="actions">
           <button class="primary" aria-busy=${String(busy)}>
             ${busy ? "Creating…" : isFrameFirst ? "Create the first frame" : count > 1 ? `Create ${count} variations` : `Create ${makesStills(family) ? "picture" : "video"}`}</button>
@@ -155,7 +168,7 @@ function useFiles(take) {
   }, []);
 }
 
-/** Fit the settings that nobody chose to a given picture or clip: the size, the length, and the part of a retake. */
+/** Fit the settings that nobody chose to a given picture or clip: the size of drawn paths, the length, and the part of a retake. */
 function useFit(fields, values, change) {
   const file = ["reference_video", "input_reference", "keyframes", "sound"].filter(name => fields.some(field => field.name === name))
     .map(name => (name === "keyframes" ? values.keyframes?.[0]?.image_url : values[name])).find(Boolean);
@@ -178,7 +191,7 @@ function useFit(fields, values, change) {
 }
 
 async function shapeOf(file) {
-  if (file.type.startsWith("image/")) return createImageBitmap(file);
+  if (mediumOf(file) === "image") return createImageBitmap(file);
   const video = document.createElement("video"), url = URL.createObjectURL(file);
   try {
     await new Promise((loaded, failed) => Object.assign(video, { onloadedmetadata: loaded, onerror: failed, src: url }));
@@ -240,7 +253,7 @@ function Prompt({ draft, setDraft, family, fault, warnings = [] }) {
     </div>`;
 }
 
-const Model = ({ families, family, choose }) => families.length > 1 && html`
+const Model = ({ families, family, choose }) => html`
   <${Select} id="field-model" label="Model" data-path="model" value=${family.id} options=${families.map(({ id }) => [id, id])} choose=${choose} />`;
 
 /** Every pipeline by its name, for those that no task stands for. */

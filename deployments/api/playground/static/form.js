@@ -1,6 +1,7 @@
 // The form's controls. Each has the path of its field, so that errors are shown at the right one
 import { Button, Icon, IconButton, reducesMotion, duration, html, useEffect, useMemo, useRef, useState, words } from "./view.js";
 import { Keyframes } from "./keyframes.js";
+import { PICTURE_TYPES, mediumOf } from "./pictures.js";
 import { Tracks } from "./tracks.js";
 import { GIVEN, applies, groupOf, groupsOf, numberOf, snapped, snappedSize } from "./schema.js";
 
@@ -48,9 +49,9 @@ export function Settings({ more, ...shared }) {
   });
 }
 
-function Controls({ fields, inside, values, faults, set }) {
+function Controls({ fields, inside, values, faults, set, planned }) {
   const [frames, rate, size] = ["num_frames", "fps", "size"].map(name => values[name] ?? fields.find(field => field.name === name)?.initial);
-  const video = { frames: frames > 0 ? frames : 1, rate: rate > 0 ? rate : 1, size, picture: values.input_reference };
+  const video = { frames: frames > 0 ? frames : 1, rate: rate > 0 ? rate : 1, size, planned, picture: values.input_reference };
   return inside.filter(field => applies(field, values)).map(field => html`
     <${Field} key=${field.name} field=${field} path=${field.name} value=${values[field.name]} faults=${faults} video=${video}
       set=${value => set(field.name, value)} />`);
@@ -144,7 +145,7 @@ function Toggle({ field, value, set, common }) {
     </label>`;
 }
 
-function Size({ field, value, set, common }) {
+function Size({ field, value, set, common, planned }) {
   const isGiven = field.asGiven && value === undefined;
   const chosen = isGiven ? "x" : value ?? field.initial, preset = isGiven || field.sizes.some(size => size.value === chosen);
   const [width, height] = chosen.split("x"), settle = () => set(snappedSize(field, chosen));
@@ -153,7 +154,8 @@ function Size({ field, value, set, common }) {
       <legend>Size</legend>
       <div class="chips">
         ${field.asGiven && html`
-          <label class="chip"><input type="radio" name="size" checked=${isGiven} onChange=${() => set(undefined)} /><span>As given</span></label>`}
+          <label class="chip"><input type="radio" name="size" checked=${isGiven} onChange=${() => set(undefined)} />
+            <span>As given<small>${isGiven && planned?.replace("x", " × ")}</small></span></label>`}
         ${field.sizes.map(size => html`
           <label key=${size.name} class="chip">
             <input type="radio" name="size" checked=${size.value === chosen} onChange=${() => set(size.value)} />
@@ -245,7 +247,7 @@ function Rows({ field, path, value = [], faults, set, common }) {
 }
 
 const MEDIA = {
-  picture: ["image/png,image/jpeg,image/webp,image/avif,image/gif", "picture", ({ url }) => html`<img src=${url} alt="" />`],
+  picture: [PICTURE_TYPES, "picture", ({ url }) => html`<img src=${url} alt="" />`],
   footage: ["video/mp4,video/quicktime,video/webm", "video", ({ url }) => html`<video src=${url} muted></video>`],
   sound: ["audio/*,video/mp4,video/webm", "sound", ({ url }) => html`<audio src=${url}></audio>`],
 };
@@ -258,7 +260,7 @@ function Medium({ field, value, set, common }) {
   const take = files => files[0] && set(files[0]);
   const drop = event => { // other kinds of files are for the form, which finds their task
     const [file] = event.dataTransfer.files;
-    if (!file?.type.startsWith({ picture: "image", footage: "video", sound: "audio" }[field.kind])) return;
+    if (!file || mediumOf(file) !== { picture: "image", footage: "video", sound: "audio" }[field.kind]) return;
     event.preventDefault();
     take([file]);
   };

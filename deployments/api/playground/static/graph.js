@@ -1,105 +1,169 @@
-// The graph of a plan: a lane for each stage with its queue, a column for each step
-import { count, html, plain, useEffect, useRef, useState, words } from "./view.js";
+// The live graph: every stage with its replicas, busy share, queue and wait, and the bottleneck
+import { Timelines } from "./timelines.js";
+import { percent, stagesOf, verdictsOf } from "./verdicts.js";
+import { Button, count, duration, html, useEffect, useRef, useState, words } from "./view.js";
 
-const LANE = 46, BOX = 34, PAD = 8, ROUND = 6, LETTER = 6.4;
+export const POLL_MS = 2000;
+const STALE_MS = 10_000;
+const HISTORY_MS = 300_000; // that a stage's chart shows
+const WITHOUT_REPLICA = { asleep: "Asleep", loading: "Starting", down: "Down" };
 
-/** `steps`: the plan's steps ({name, stage, inputs}). `done`: names of finished steps. `current`: the step that runs. */
-export function Graph({ family, steps, done, current }) {
-  const [frame, width] = useWidth();
-  const stages = lanesOf(family, steps);
+const placeOf = ({ model, name }) => `${model}.${name}`;
+const poolName = name => name.replace(/\.stages$/, ""); // as in the config
+const waitOf = ({ wait_seconds: wait }) => (wait === null ? "–" : duration(wait));
+
+/** `detail`: the id of a job whose timeline is shown first. */
+export function GraphPage({ graph, detail }) {
+  const page = useRef(null);
+  const title = useRef(null);
+  const { history, isStale } = useHistory(graph);
+  useEffect(() => title.current.focus(), []);
+  const readAt = history.length > 0 && new Date(history.at(-1).at).toLocaleTimeString();
   return html`
-    <div class="graph" ref=${frame}>
-      ${width > 0 && html`<${Picture} stages=${stages} steps=${steps} done=${done} current=${current} width=${width} />`}
-      <ul class="away">${stages.map(stage => html`<li key=${stage.name}>${spoken(stage, steps, done, current)}</li>`)}</ul>
+    <main class="wall ${isStale ? "stale" : ""}" ref=${page}>
+      <div class="over">
+        <h2 tabindex="-1" ref=${title}>Graph <small>${readAt && `as of ${readAt}`}</small></h2>
+        ${document.fullscreenEnabled && html`
+          <${Button} icon="expand" class="quiet" onClick=${() => page.current.requestFullscreen()}>Full screen<//>`}
+      </div>
+      ${isStale && html`<p class="alert" role="alert">The server gives no new figures. This page keeps asking.</p>`}
+      ${graph && html`<${Summary} graph=${graph} />`}
+      <div class="models">${graph && html`<${Models} graph=${graph} history=${history} />`}</div>
+      <${Timelines} chosen=${detail} pollMs=${POLL_MS} />
+    </main>`;
+}
+
+/** The busy shares since the page was opened, and whether new ones have stopped coming. */
+function useHistory(graph) {
+  const [history, setHistory] = useState([]);
+  const [isStale, setStale] = useState(false);
+  useEffect(() => {
+    if (graph) {
+      const at = Date.now();
+      const busy = new Map(stagesOf(graph).map(stage => [placeOf(stage), stage.busy]));
+      setHistory(old => [...old.filter(sample => sample.at > at - HISTORY_MS), { at, busy }]);
+    }
+    setStale(false);
+    const timer = setTimeout(setStale, STALE_MS, true);
+    return () => clearTimeout(timer);
+  }, [graph]);
+  return { history, isStale };
+}
+
+function Summary({ graph }) {
+  const total = status => Object.values(graph.families).reduce((sum, { jobs }) => sum + jobs[status], 0);
+  const verdicts = verdictsOf(graph);
+  return html`
+    <div class="summary">
+      <ul class="verdict">
+        ${verdicts.map(({ tone, title, text }) => html`
+          <li key=${title} class=${tone}><strong>${title}</strong> <span>${text}</span></li>`)}
+      </ul>
+      <p class="away" role="status">${verdicts.map(({ title }) => title).join(". ")}</p>
+      <dl class="totals">
+        <${Figure} name="Running">${graph.jobs.in_progress}<//>
+        <${Figure} name="Queued">${graph.jobs.queued}<//>
+        <${Figure} name="Done in 15 min">${total("completed")}<//>
+        <${Figure} name="Failed in 15 min" class=${total("failed") ? "bad" : ""}>${total("failed")}<//>
+      </dl>
     </div>`;
 }
 
-function useWidth() {
-  const ref = useRef(null), [width, setWidth] = useState(0);
-  useEffect(() => {
-    const observer = new ResizeObserver(([entry]) => setWidth(Math.floor(entry.contentRect.width)));
-    observer.observe(ref.current);
-    return () => observer.disconnect();
-  }, []);
-  return [ref, width];
-}
+const Figure = ({ name, children, ...more }) => html`<div ...${more}><dt>${name}</dt><dd>${children}</dd></div>`;
 
-/** The family's stages in the order in which they work, then others of the plan. */
-function lanesOf(family, steps) {
-  const known = family?.stages ?? [];
-  const missing = [...new Set(steps.map(({ stage }) => stage))].filter(name => !known.some(stage => stage.name === name));
-  return [...known, ...missing.map(name => ({ name }))];
-}
-
-const stateOf = (step, done, current) => (current?.step === step.name ? "running" : done.has(step.name) ? "done" : "to-come");
-const replicasOf = ({ replicas }) => (replicas === undefined ? "" : replicas === 0 ? "asleep" : count(replicas, "replica"));
-
-function spoken(stage, steps, done, current) {
-  const { queued = 0, running = 0 } = stage;
-  const own = steps.filter(step => step.stage === stage.name);
-  const names = own.map(step => `${plain(step.name)} (${stateOf(step, done, current).replace("-", " ")})`).join(", ");
-  const facts = [replicasOf(stage), `${running} running`, `${queued} waiting`, names ? `steps: ${names}` : "no step of this plan"];
-  return `${words(stage.name)}: ${facts.filter(Boolean).join(", ")}.`;
-}
-
-function Picture({ stages, steps, done, current, width }) {
-  const head = width < 480 ? 132 : 168, column = (width - head - PAD) / Math.max(steps.length, 1);
-  const pill = Math.min(column - 14, 116);
-  const dots = steps.some(({ name }) => plain(name).length * LETTER + 16 > pill); // the table has the names
-  const half = dots ? 6 : pill / 2;
-  const lane = Object.fromEntries(stages.map((stage, place) => [stage.name, place * LANE + LANE / 2]));
-  const middle = place => head + PAD + column * (place + 0.5);
-  const spots = Object.fromEntries(steps.map(({ name, stage }, place) => [name, { x: middle(place), y: lane[stage] }]));
-  const states = Object.fromEntries(steps.map(step => [step.name, stateOf(step, done, current)]));
-  const edges = steps.flatMap(({ name, inputs }) => inputs.filter(from => from in spots).map(from => [from, name]));
+function Models({ graph, history }) {
+  const stages = stagesOf(graph);
+  const membersOf = name => stages.filter(({ pool }) => pool === name);
+  const shared = Object.keys(graph.pools).filter(name => membersOf(name).length > 1);
   return html`
-    <svg width=${width} height=${stages.length * LANE} viewBox="0 0 ${width} ${stages.length * LANE}" aria-hidden="true" focusable="false">
-      ${stages.map(stage => html`<line class="lane" x1=${head} x2=${width} y1=${lane[stage.name]} y2=${lane[stage.name]} />`)}
-      ${edges.map(([from, to]) => html`<path class="edge ${states[to]}" d=${route(spots[from], spots[to], half)} />`)}
-      ${stages.map(stage => html`<${Stage} stage=${stage} y=${lane[stage.name]} width=${head} here=${current?.stage === stage.name} />`)}
-      ${steps.map(({ name }) => html`
-        <${Step} name=${name} at=${spots[name]} half=${half} dots=${dots} current=${current} state=${states[name]} />`)}
+    ${Object.entries(graph.families).map(([name, model]) => html`
+      <${Model} key=${name} name=${name} ...${model}>
+        ${stages.filter(stage => stage.model === name).map(stage => html`
+          <${Stage} key=${stage.name} stage=${stage} pool=${graph.pools[stage.pool]}
+            isShared=${shared.includes(stage.pool)} history=${history} />`)}
+      <//>`)}
+    ${shared.length > 0 && html`
+      <section class="card-box" aria-labelledby="shared-title">
+        <h3 id="shared-title">Shared replicas</h3>
+        <ul class="pools">
+          ${shared.map(name => html`
+            <${SharedPool} key=${name} name=${name} pool=${graph.pools[name]} stages=${membersOf(name)} />`)}
+        </ul>
+      </section>`}
+    <p class="help">Busy shares and mean waits are of the last minute. Charts show up to five minutes.</p>`;
+}
+
+function Model({ name, status, jobs, fault, stages, children }) {
+  return html`
+    <section class="card-box model" aria-label="Model ${name}">
+      <div class="over">
+        <h3>${name} ${status !== "RUNNING" && html`<small>${words(status.toLowerCase())}</small>`}</h3>
+        <p>${jobs.in_progress} running · ${jobs.queued} queued · ${jobs.completed} done${
+          jobs.failed > 0 && html` · <strong>${jobs.failed} failed</strong>`}</p>
+      </div>
+      ${fault ? html`<p class="alert">${fault}</p>` : html`<ul class="flow">${children}</ul>`}
+      ${stages.filter(stage => stage.fault).map(stage => html`
+        <p key=${stage.name} class="fault">${words(stage.name)}: ${stage.fault}</p>`)}
+    </section>`;
+}
+
+function Stage({ stage, pool, isShared, history }) {
+  const { name, replicas, running, queued, busy, isBottleneck } = stage;
+  const isIdle = !busy && !running && !queued;
+  const share = busy === null ? "Up" : html`${percent(busy)} <small>busy</small>`;
+  return html`
+    <li class="tile ${pool.state} ${isBottleneck ? "bottleneck" : isIdle ? "idle" : ""}" data-stage=${name}>
+      <h4>${words(name)}</h4>
+      ${isBottleneck && html`<p class="flag">Bottleneck</p>`}
+      <p class="where" title=${pool.reason ?? stage.pool}>
+        ${isShared ? `${replicas} shared: ${poolName(stage.pool)}` : count(replicas, "replica")}</p>
+      <div class="gauge">
+        <${Chart} samples=${history.map(sample => [sample.at, sample.busy.get(placeOf(stage)) ?? 0])} />
+        <p>${WITHOUT_REPLICA[pool.state] ?? share}</p>
+      </div>
+      <dl>
+        <${Figure} name="Running">${running}<//>
+        <${Figure} name="Queued">${queued}<//>
+        <${Figure} name="Wait">${waitOf(stage)}<//>
+      </dl>
+    </li>`;
+}
+
+/** Shares over time, as pairs, across the whole width. */
+function Chart({ samples }) {
+  if (!samples.length) return null;
+  const [began, first] = samples[0];
+  const [ended] = samples.at(-1);
+  const points = samples.map(([at, share]) => `${1 - (ended - at) / (ended - began || 1)},${1 - share}`);
+  const line = `0,${1 - first} ${points.join(" ")}`;
+  return html`
+    <svg viewBox="0 0 1 1" preserveAspectRatio="none" aria-hidden="true" focusable="false">
+      <polygon points="0,1 ${line} 1,1" /><polyline points=${line} />
     </svg>`;
 }
 
-/** A connection: right along the lane of its source, then up or down the column of its target. */
-function route(from, to, half) {
-  if (from.y === to.y) return `M${from.x + half} ${from.y}H${to.x - half}`;
-  const down = Math.sign(to.y - from.y), end = to.y - down * (half === 6 ? 6 : 13);
-  return `M${from.x + half} ${from.y}H${to.x - ROUND}q${ROUND} 0 ${ROUND} ${down * ROUND}V${end}`;
-}
-
-function Stage({ stage, y, width, here }) {
-  const top = y - BOX / 2, narrow = width < 150;
-  const busy = here || stage.running > 0;
+/** A shared process or pool, and which stages its time goes to. */
+function SharedPool({ name, pool, stages }) {
+  const working = stages.filter(({ busy }) => busy >= 0.005).sort((one, other) => other.busy - one.busy);
+  const facts = [
+    WITHOUT_REPLICA[pool.state] ?? count(pool.replicas, "replica"),
+    pool.busy !== null && `${percent(pool.busy)} busy`,
+    `${pool.queued} queued`,
+    pool.wait_seconds !== null && `wait ${waitOf(pool)}`,
+  ];
   return html`
-    <g class="stage ${busy ? "busy" : ""}">
-      <rect x="0.5" y=${top + 0.5} width=${width - 1} height=${BOX - 1} rx="8" />
-      <circle class="light" cx="13" cy=${y} r="3" />
-      <text class="name" x="24" y=${narrow || !replicasOf(stage) ? y + 4 : y - 2.5}>${words(stage.name)}</text>
-      ${!narrow && html`<text class="replicas" x="24" y=${y + 11}>${replicasOf(stage)}</text>`}
-      ${stage.queued > 0 && html`<${Queue} n=${stage.queued} x=${width - 8} y=${y} narrow=${narrow} />`}
-    </g>`;
-}
-
-/** A queue's length as a number, and as dots while it is short. */
-function Queue({ n, x, y, narrow }) {
-  const tokens = narrow ? 0 : Math.min(n, 4);
-  return html`
-    <g class="queue">
-      ${Array.from({ length: tokens }, (_, place) => html`<rect x=${x - 20 - place * 6} y=${y - 4} width="4" height="8" rx="1" />`)}
-      <text x=${x} y=${y + 4} text-anchor="end">${n}</text>
-    </g>`;
-}
-
-function Step({ name, at, half, dots, current, state }) {
-  const share = state === "running" && current.total ? current.done / current.total : 0;
-  if (dots) return html`<circle class="step ${state}" cx=${at.x} cy=${at.y} r="6" />`;
-  const left = at.x - half;
-  return html`
-    <g class="step ${state}">
-      <rect x=${left} y=${at.y - 13} width=${2 * half} height="26" rx="13" />
-      ${share > 0 && html`<rect class="share" x=${left} y=${at.y - 13} width=${Math.max(26, 2 * half * share)} height="26" rx="13" />`}
-      <text x=${at.x} y=${at.y + 4} text-anchor="middle">${plain(name)}</text>
-    </g>`;
+    <li>
+      <div class="over">
+        <h4>${poolName(name)} ${stages.some(stage => stage.isBottleneck) && html`<span class="flag">Bottleneck</span>`}</h4>
+        <p>${facts.filter(Boolean).join(" · ")}</p>
+      </div>
+      <div class="shares" aria-hidden="true">
+        ${working.map(stage => html`
+          <span key=${placeOf(stage)} data-stage=${stage.name} style=${{ width: `${100 * stage.busy}%` }}></span>`)}
+      </div>
+      <ul class="swatches">
+        ${working.map(stage => html`
+          <li key=${placeOf(stage)} data-stage=${stage.name}>${words(stage.name)} of ${stage.model}, ${percent(stage.busy)}</li>`)}
+      </ul>
+    </li>`;
 }

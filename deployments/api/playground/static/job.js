@@ -1,6 +1,6 @@
 // The panel of one video: its picture, progress, actions and facts
 import { hasKey, media } from "./api.js";
-import { Button, Icon, Warnings, reducesMotion, copied, duration, faultAttributes, html, useEffect, useRef, useResult, useState, words } from "./view.js";
+import { Button, Icon, Warnings, reducesMotion, copied, count, duration, faultAttributes, html, useEffect, useRef, useResult, useState, words } from "./view.js";
 import { usePlaying } from "./playing.js";
 import { isLive, isSound } from "./stream.js";
 
@@ -176,7 +176,10 @@ export const day = seconds => seconds && DAYS.format(new Date(seconds * 1000));
 function checksOf({ stages = [] }) {
   const verdicts = stages.flatMap(({ verdict }) => verdict ?? []), refused = verdicts.find(({ flagged }) => flagged);
   if (refused) return `Refused ${refused.subject}`;
-  return verdicts.length ? `${verdicts.reduce((sum, { checked }) => sum + checked, 0)} texts and frames passed` : null;
+  const isOfRequest = ({ step }) => step === "check_request";
+  const frames = stages.filter(step => !isOfRequest(step)).reduce((sum, { verdict }) => sum + (verdict?.checked ?? 0), 0);
+  const passed = [stages.some(isOfRequest) && "The request", frames && count(frames, "frame")].filter(Boolean);
+  return passed.length ? `${passed.join(" and ")} passed` : null;
 }
 
 function Facts({ video }) {
@@ -187,6 +190,7 @@ function Facts({ video }) {
     "Kept until": day(video.expires_at) ?? (video.status === "completed" ? "you delete it" : undefined),
     Noticed: video.findings?.map(({ text }) => text).join("; "),
     Moderation: checksOf(video),
+    Timeline: html`<a href="#graph/${video.id}">where its time went</a>`,
     From: video.remixed_from_video_id && html`<a href="#${video.remixed_from_video_id}">an earlier video</a>`,
     Finishes: video.finished_from_video_id && html`<a href="#${video.finished_from_video_id}">a draft</a>`,
   };

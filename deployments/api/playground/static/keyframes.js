@@ -1,4 +1,5 @@
 // Pictures on a timeline
+import { PICTURE_TYPES } from "./pictures.js";
 import { numberOf, placed } from "./schema.js";
 import { Icon, IconButton, duration, html, useEffect, useMemo, useRef } from "./view.js";
 
@@ -34,7 +35,7 @@ export function Keyframes({ field, path, value = [], faults, set, common, frames
       <label class="file">
         <${Icon} name="picture" />
         <span>${rows.length ? "More pictures" : "Pictures"}<small>Choose or drop them, the first one first</small></span>
-        <input ref=${input} type="file" multiple class="away" accept="image/png,image/jpeg,image/webp" ...${common}
+        <input ref=${input} type="file" multiple class="away" accept=${PICTURE_TYPES} ...${common}
           onChange=${e => { add(e.target.files); e.target.value = ""; }} />
       </label>
     </fieldset>`;

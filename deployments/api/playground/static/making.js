@@ -1,6 +1,6 @@
 // "How it was made": a video's steps with their times and estimated costs, and the graph of the stages that took them
-import { Graph } from "./graph.js";
 import { List, day } from "./job.js";
+import { PlanGraph } from "./plan.js";
 import { isLive, isSound } from "./stream.js";
 import { count, duration, html, plain, words } from "./view.js";
 
@@ -13,7 +13,7 @@ export function Making({ video, plan, drafted, family }) {
       <summary><h2>${title}</h2>${made && html`<small>${sumOf(video, costs)}</small>`}</summary>
       ${made && html`<${Timings} stages=${video.stages} costs=${costs} />`}
       <h3>The stages</h3>
-      <${Graph} family=${family} ...${pictured(video, plan, drafted)} />
+      <${PlanGraph} family=${family} ...${pictured(video, plan, drafted)} />
       ${video && html`<${List} facts=${factsOf(video)} />`}
     </details>`;
 }

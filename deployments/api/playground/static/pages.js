@@ -1,10 +1,14 @@
 // The pages beside that of the videos
 import { Analytics } from "./analytics.js";
+import { GraphPage, POLL_MS } from "./graph.js";
 import { Operator } from "./operator.js";
 import { Usage } from "./usage.js";
 
-/** By their names in the address, #NAME or #NAME/DETAIL. A `View` renders a <main>, and gets `graph` and `detail`. */
+/** By their names in the address, #NAME or #NAME/DETAIL. A `View` renders a <main>, and gets `graph` and `detail`.
+ *
+ * A page with `pollMs` gets the graph so often, and says by itself when none comes. */
 export const PAGES = new Map([
+  ["graph", { title: "Graph", View: GraphPage, pollMs: POLL_MS }],
   ["analytics", { title: "Analytics", View: Analytics }],
   ["usage", { title: "Usage", View: Usage }],
   ["operator", { title: "Operator", View: Operator }],

@@ -2,7 +2,7 @@
 import { timed } from "./tracks.js";
 import { words } from "./view.js";
 
-const ELSEWHERE = new Set(["model", "pipeline", "prompt", "seconds", "strict", "flow", "draft"]); // num_frames replaces seconds; nobody types a flow; a button makes drafts
+const ELSEWHERE = new Set(["model", "pipeline", "prompt", "seconds", "strict", "flow", "draft", "user"]); // num_frames replaces seconds; nobody types a flow; a button makes drafts
 const LABELS = {
   num_frames: "Length", num_inference_steps: "Steps", guidance_scale: "Guidance", fps: "Frames per second", loras: "LoRAs",
   input_reference: "First frame", first_frame_model: "First frame made by", image_strength: "Hold on to the first frame", scale: "Scale", image_url: "Picture",
@@ -33,21 +33,24 @@ const INSTEAD = { first_frame_model: "input_reference" }; // one or the other is
 const SHAPE = ["size", "num_frames", "fps"];
 // Pipeline -> what the server takes from the given clip or sound, in place of the defaults in its schema.
 const AS_GIVEN = { retake: SHAPE, optical_flow: SHAPE, audio_to_video: ["num_frames"] };
+export const SHAPING = ["input_reference", "keyframes", "last_frame", "reference_video"]; // give their proportions
 export const makesStills = ({ limits }) => limits.max_frames === 1;
 
 /** A pipeline's fields in the form's order; of a task, if it is given: without those that it hides, with the one that it needs. */
-export function fieldsOf(family, pipeline, { hides = [], needs } = {}, { reference_shows } = {}) {
+export function fieldsOf(family, pipeline, { hides = [], needs } = {}, values = {}) {
   const root = family.pipelines[pipeline].fields;
   const idle = new Set([...ELSEWHERE, ...(makesStills(family) ? ["num_frames", "fps"] : [])]);
   const abilities = { ...family.abilities, loras: usable(family).length > 0, camera: family.abilities.camera?.length > 0 };
   const names = Object.keys(root.properties).filter(name => !idle.has(name) && abilities[name] !== false);
-  const taken = needs === "reference_video" && reference_shows === "control" ? SHAPE : AS_GIVEN[pipeline] ?? [];
+  const taken = needs === "reference_video" && values.reference_shows === "control" ? SHAPE : AS_GIVEN[pipeline] ?? [];
   // Sound files may have any length, and at a clip's own rate the server finds the nearest.
   const grid = "size" in root.properties && !taken.includes("fps") ? family.grid : { ...family.grid, time: 1 };
   const required = [...(root.required ?? []), needs], unit = grid.space * ("upscale" in root.properties ? 2 : 1); // a draft has half the size
   const shown = names.filter(name => ![name, NEEDS[name], INSTEAD[name]].some(one => hides.includes(one)));
   const fields = shown.map(name => bounded(describe(name, root.properties[name], root, required), { ...family, grid, unit }));
-  for (const field of fields) field.asGiven = taken.includes(field.name);
+  // Paths are in pixels, so the page has to know their size.
+  const isShaped = !shown.includes("tracks") && SHAPING.some(name => shown.includes(name) && values[name]);
+  for (const field of fields) field.asGiven = taken.includes(field.name) || (isShaped && field.name === "size");
   return fields.sort((one, other) => (PLACE[one.name] ?? 99) - (PLACE[other.name] ?? 99));
 }
 
@@ -186,13 +189,20 @@ export function snappedSize({ unit, limits: { min_side: least, max_side: most } 
   return size.split("x").map(fit).join("x");
 }
 
+/** A size of these proportions, with no more than the model's usual area. */
+function usualSize(field, ratio) {
+  const [width, height] = field.initial.split("x");
+  const across = Math.max(Math.round(Math.sqrt(width * height * ratio) / field.unit), 1) * field.unit;
+  const down = Math.floor((width * height) / across / field.unit) * field.unit;
+  return snappedSize(field, `${across}x${down}`);
+}
+
 /** Settings that suit a picture or clip of this shape, where none were chosen. */
 export function fitted(fields, values, { width, height, seconds }) {
   const field = name => fields.find(one => one.name === name);
   const isOpen = name => field(name) && !field(name).asGiven && values[name] === undefined;
-  const off = size => { const [wide, high] = size.split("x"); return Math.abs(Math.log((wide * height) / (high * width))); };
   const change = {};
-  if (width && isOpen("size")) change.size = field("size").sizes.map(({ value }) => value).reduce((best, size) => (off(size) < off(best) ? size : best));
+  if (width && isOpen("size")) change.size = usualSize(field("size"), width / height);
   if (!(seconds > 0)) return change; // a picture or a sound
   const { schema, initial } = field("num_frames"), rate = values.fps ?? field("fps").initial;
   const most = 1 + Math.floor((seconds * rate + 0.01 - 1) / schema.every) * schema.every;
@@ -261,8 +271,10 @@ const isDefault = ({ initial, asGiven }, value) => !asGiven && same(value, initi
 export function bodyOf(fields, values, basics) {
   const files = {}, field = name => fields.find(one => one.name === name), valueOr = name => values[name] ?? field(name)?.initial;
   const keyframes = values.keyframes && placed(values.keyframes, valueOr("num_frames"));
-  const tracks = field("tracks") && values.tracks && timed(values.tracks, valueOr("num_frames"), snappedSize(field("size"), valueOr("size")));
-  const record = { ...basics, ...recordOf(fields, { ...values, keyframes, tracks }, files) }, { num_frames, ...others } = record;
+  const size = field("size") && snappedSize(field("size"), valueOr("size"));
+  const tracks = field("tracks") && values.tracks && timed(values.tracks, valueOr("num_frames"), size);
+  const record = { ...basics, ...recordOf(fields, { ...values, keyframes, tracks }, files), ...(tracks && { size }) };
+  const { num_frames, ...others } = record;
   const lacksRate = num_frames > 1 && field("fps")?.asGiven && !record.fps; // browsers do not tell a clip's frame rate
   return { record: lacksRate ? { ...others, seconds: num_frames / valueOr("fps") } : record, files };
 }

@@ -1,4 +1,5 @@
 // What people come for, the pipelines that do it, and what a dropped file chooses. Does not touch the page
+import { mediumOf } from "./pictures.js";
 import { controlsOf } from "./schema.js";
 
 const FAST = "distilled";
@@ -46,7 +47,7 @@ export function withTask(draft, family, task, speed = speedOf(draft)) {
 
 /** The draft with files that were dropped or pasted, and the task that they are for; the same draft if there is none. */
 export function withFiles(draft, family, files) {
-  const of = type => files.filter(file => file.type.startsWith(`${type}/`)), has = task => tasksOf(family).includes(task);
+  const of = type => files.filter(file => mediumOf(file) === type), has = task => tasksOf(family).includes(task);
   const pictures = of("image"), [clip] = of("video"), [sound] = of("audio"), task = taskOf(draft, family);
   const give = (chosen, values) => ({ ...withTask(draft, family, chosen), values: { ...draft.values, ...values } });
   const clipTask = [["retake", "motion"].includes(task) && task, "follow", "retake"].find(name => name && has(name));

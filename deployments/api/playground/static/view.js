@@ -13,6 +13,7 @@ const ICONS = {
   close: "M6 6l12 12M18 6L6 18",
   copy: "M9 9h10v11H9zM5 15V4h10",
   down: "M12 4v11m0 0l-4.5-4.5M12 15l4.5-4.5M5 20h14",
+  expand: "M4 9V4h5M15 4h5v5M20 15v5h-5M9 20H4v-5",
   extend: "M4 7h9v10H4zM16 12h5m-2.2-2.5L21.3 12l-2.5 2.5",
   key: "M4 16a4 4 0 1 0 8 0a4 4 0 1 0-8 0M10.9 13.1L20 4M16.5 7.5l2.5 2.5",
   link: "M10 14a4 4 0 0 0 5.700 0l3-3a4 4 0 0 0-5.700-5.700L12 6.300M14 10a4 4 0 0 0-5.700 0l-3 3a4 4 0 0 0 5.700 5.700L12 17.700",
@@ -126,6 +127,8 @@ export function plain(step) {
 export const count = (n, one, many = `${one}s`) => `${n} ${n === 1 ? one : many}`;
 
 export function duration(seconds) {
-  if (seconds >= 90) return `${Math.floor(seconds / 60)} min ${Math.round(seconds % 60)} s`;
+  const whole = Math.round(seconds);
+  if (seconds >= 7200) return `${(seconds / 3600).toFixed(1)} h`;
+  if (seconds >= 90) return `${Math.floor(whole / 60)} min ${whole % 60} s`;
   return seconds >= 0.9995 ? `${+seconds.toPrecision(3)} s` : `${Math.round(seconds * 1000)} ms`;
 }

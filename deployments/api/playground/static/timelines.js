@@ -1,0 +1,114 @@
+// The timelines of jobs: when each waited in the queue, and when each of its steps waited and ran
+import { read } from "./api.js";
+import { usePolling } from "./hooks.js";
+import { duration, html, plain, useEffect, useRef, useState, words } from "./view.js";
+
+const LISTED = 7; // running jobs, and ended ones
+const ANSWER_MS = 15_000;
+
+/** The latest jobs, after the one that is `chosen` by its id. */
+export function Timelines({ chosen, pollMs }) {
+  const { value: latest, problem } = usePolled(`v1/timelines?limit=${LISTED}`, pollMs);
+  const jobs = latest?.data ?? [];
+  const longest = Math.max(...jobs.map(({ seconds }) => seconds));
+  const stages = new Set(jobs.flatMap(({ steps }) => steps.map(({ stage }) => stage)));
+  const whose = latest && (latest.tenant === null ? "of all tenants" : `of tenant ${latest.tenant}`);
+  return html`
+    <section class="card-box timelines" aria-labelledby="timelines-title">
+      <h3 id="timelines-title">Jobs <small>${whose}</small></h3>
+      ${chosen && html`<${Chosen} key=${chosen} id=${chosen} pollMs=${pollMs} />`}
+      ${problem && html`<p class="fault">${problem.message}</p>`}
+      ${latest && !jobs.length && html`<p class="hint">Each job gets a timeline here once it starts.</p>`}
+      <ul>
+        ${jobs.map(job => html`
+          <li key=${job.id}>
+            <a href="#graph/${job.id}" aria-current=${job.id === chosen ? "true" : undefined}>
+              <${Heading} job=${job} />
+              <${Track} queue=${job.queue_seconds} steps=${job.steps} seconds=${job.seconds} whole=${longest} />
+            </a>
+          </li>`)}
+      </ul>
+      ${jobs.length > 0 && html`
+        <ul class="swatches">
+          <li class="waiting">Waiting</li>
+          ${[...stages].sort().map(stage => html`<li key=${stage} data-stage=${stage}>${words(stage)}</li>`)}
+        </ul>`}
+    </section>`;
+}
+
+/** A route's latest answer, and the problem of the last try. */
+function usePolled(path, pollMs) {
+  const [result, setResult] = useState({});
+  usePolling(async () => {
+    try {
+      setResult({ value: await read(path, { quiet: true, signal: AbortSignal.timeout(ANSWER_MS) }) });
+    } catch (problem) {
+      setResult(old => ({ ...old, problem }));
+    }
+  }, pollMs);
+  return result;
+}
+
+function Heading({ job: { id, model, tenant, status, error, steps, seconds } }) {
+  const step = steps.find(({ state }) => state === "running") ?? steps.find(({ state }) => state === "waiting");
+  const doing = step && `${words(step.stage)}, ${step.state}`;
+  return html`
+    <span class="heading">
+      <span><strong>${model}</strong> <small>${tenant} · ${id.slice(-6)}</small></span>
+      <span class="doing ${status}">${error ? `Failed: ${error}` : doing ?? words(status)}</span>
+      <span>${duration(seconds)}</span>
+    </span>`;
+}
+
+/** Bars on an axis of `whole` seconds, of which the job has taken `seconds`. Runs cover waits. */
+function Track({ queue = 0, steps = [], whole, seconds = whole }) {
+  const share = time => `${(100 * time) / (whole || 1)}%`;
+  const span = (at, length) => ({ left: share(at), width: share(length) });
+  return html`
+    <span class="track" aria-hidden="true">
+      <span class="lifetime" style=${span(0, seconds)}></span>
+      <span class="waiting" style=${span(0, queue)}></span>
+      ${steps.map(step => html`
+        <span class="waiting" data-stage=${step.stage} style=${span(step.at_seconds, step.waited_seconds)}></span>`)}
+      ${steps.filter(step => step.ran_seconds).map(step => html`
+        <span class="working" data-stage=${step.stage}
+          style=${span(step.at_seconds + step.waited_seconds, step.ran_seconds)}></span>`)}
+    </span>`;
+}
+
+function Chosen({ id, pollMs }) {
+  const { value: job, problem } = usePolled(`v1/timelines/${encodeURIComponent(id)}`, pollMs);
+  const box = useRef(null);
+  useEffect(() => { if (job || problem) box.current.focus(); }, [Boolean(job || problem)]);
+  return html`
+    <section class="one-job" aria-label="Timeline of the chosen job" tabindex="-1" ref=${box}>
+      <div class="over"><code>${job?.id}</code><a href="#graph">Close</a></div>
+      ${problem && html`<p class="fault">${problem.message}</p>`}
+      ${job && html`<${Heading} job=${job} /><${Steps} job=${job} />`}
+    </section>`;
+}
+
+function Steps({ job: { steps, seconds, queue_seconds: queue } }) {
+  const aboutOf = ({ stage, state, attempt }) =>
+    [words(stage), state !== "done" && state, attempt > 1 && `attempt ${attempt}`].filter(Boolean).join(", ");
+  return html`
+    <table class="timings">
+      <thead><tr>
+        <th scope="col">Step</th><th scope="col" class="axis"><span class="away">As bars</span></th>
+        <th scope="col">Waited</th><th scope="col">Ran</th>
+      </tr></thead>
+      <tbody>
+        <tr>
+          <th scope="row">Queue</th><td><${Track} queue=${queue} whole=${seconds} /></td>
+          <td>${duration(queue)}</td><td></td>
+        </tr>
+        ${steps.map((step, place) => html`
+          <tr key=${place}>
+            <th scope="row" title=${step.replica && `On replica ${step.replica}`}>
+              ${plain(step.step)}<small>${aboutOf(step)}</small></th>
+            <td><${Track} steps=${[step]} whole=${seconds} /></td>
+            <td>${duration(step.waited_seconds)}</td><td>${duration(step.ran_seconds)}</td>
+          </tr>`)}
+      </tbody>
+    </table>`;
+}
