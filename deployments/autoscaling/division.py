@@ -64,7 +64,7 @@ class _Division:
             name: min(max(shares[name], bid.least), bid.most)  # `most` wins, as in Serve
             for name, bid in self.bids.items()
         }
-        return self._make_room(bounded, self.bids.keys(), within=math.inf)
+        return self._make_room(bounded, self.bids.keys())
 
     def fill(self, shares: Shares) -> Shares:
         """Hand out the empty cards: by work, and evenly where there is none."""
@@ -106,14 +106,20 @@ class _Division:
         has_work = replicas <= min(bid.useful, bid.most)
         return has_work and self._finish(name, replicas) >= PAYBACK_STARTS * self.start
 
-    def _make_room(self, shares: Shares, givers: Collection[str], *, within: float) -> Shares:
+    def _make_room(
+        self,
+        shares: Shares,
+        givers: Collection[str],
+        *,
+        within: float | None = None,
+    ) -> Shares:
         """Take replicas until the cards suffice, from givers that still finish `within` seconds."""
         shares = dict(shares)
         while self._free(shares) < 0:
             able = [name for name in givers if shares[name] > self.bids[name].least]
             lags = {name: self._lag(name, shares[name] - 1) for name in able}
             giver = min(able, key=lambda name: (lags[name], -shares[name]), default=None)
-            if giver is None or lags[giver] > within:
+            if giver is None or (within is not None and lags[giver] >= within):
                 break
             shares[giver] -= 1
         return shares

@@ -130,8 +130,9 @@ def faded(need: float, elapsed: float, *, smoothing: float) -> float:
 
 
 class WorkPolicy:
-    """Serve's autoscaling policy for a family or a shared process. It never blocks Serve's controller: a thread reads what the dispatchers publish.
+    """Serve's autoscaling policy for a family or a shared process.
 
+    It never blocks Serve's controller: a thread reads what the dispatchers publish.
     Serve applies each deployment's delays to the answer, and lets a replica end its calls before it stops.
     """
 

@@ -7,12 +7,12 @@ from dataclasses import replace
 from deployments.autoscaling.demand import Rates, group, seconds_left
 from deployments.autoscaling.live_work import LiveWork
 from deployments.config.defaults import SHARED
-from deployments.head.stages import NO_HOSTS
 from deployments.jobs.live import LiveJobs, NewJobs, StartedJob, Unread
 from deployments.jobs.work import Task, from_text
 
 LEARNED_AT_ONCE = 200  # completed jobs; a new dispatcher learns from the latest so many
 SHARE = 0.9  # of the time until a batch's deadline in which it should be done; the rest is for wrong estimates
+NO_HOSTS: Mapping[str, str] = {}
 
 
 class LiveWorkPublisher:

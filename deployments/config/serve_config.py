@@ -6,7 +6,7 @@ place, as in `miniature.denoiser.num_replicas`, and name the value and the way o
 
 import math
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -55,11 +55,18 @@ def check_config(path: str | Path) -> dict[str, Any]:
     return read_config(path)[0]
 
 
-def read_config(path: str | Path) -> tuple[dict[str, Any], tuple[Family, ...]]:
-    """Return the config and its families, which the check has to build anyway. Raises ConfigError like `check_config`."""
+def read_config(
+    path: str | Path,
+    *,
+    elsewhere: Container[str] = (),
+) -> tuple[dict[str, Any], tuple[Family, ...]]:
+    """Return the config and its families, which the check has to build anyway. Raises ConfigError like `check_config`.
+
+    The families named in `elsewhere` have their folders on other machines, and are not built.
+    """
     file = _read(path)
     config = file.content
-    built = {name: _build(args) for name, args in _served(config).items()}
+    built = {name: _build(args) for name, args in _served(config).items() if name not in elsewhere}
     _refuse(file, [*_family_faults(config, built), *_exposure_faults(config)])
     return config, tuple(family for family in built.values() if isinstance(family, Family))
 
@@ -186,10 +193,10 @@ def _family_faults(config: Mapping[str, Any], built: Mapping[str, Family | Aipro
     """Check that families can be built, and that the API will find them: in shared processes, or in an application of the family's name."""
     served = _served(config)
     for application in applications_of(FAMILY_BUILDER, config):
-        name, family = _name(application), built[_name(application)]
+        name, family = _name(application), built.get(_name(application))
         if isinstance(family, AiprodError):
             yield f"{name}.args: {family.message}"
-        else:
+        elif family is not None:
             if family.name != name:
                 yield f"{name}.args.name is {family.name!r}; give the application the family's name"
             yield from _folder_faults(family, at=f"{name}.args")
@@ -205,12 +212,22 @@ def _family_faults(config: Mapping[str, Any], built: Mapping[str, Family | Aipro
         if application.get("name") != API:
             yield f"{_name(application)}.name must be {API!r}: stages look for the dispatcher there"
         for offered in (application.get("args") or {}).get("families") or []:
-            unbuilt = isinstance(built.get(offered.get("name")), AiprodError)  # said above
-            # Other args can mean the same family, as when one side writes a default out.
-            if offered not in served.values() and not unbuilt and _build(offered) != built.get(offered.get("name")):
-                own = served.get(offered.get("name"))
+            own = served.get(offered["name"])
+            if own is None or not _is_same_family(offered, own, built.get(offered["name"])):
                 there = "no application here has these args" if own is None else f"application {offered['name']} has {own}; write the same"
                 yield f"{_name(application)}.args.families has {offered}, but {there}"
+
+
+def _is_same_family(
+    args: Mapping[str, Any],
+    own: Mapping[str, Any],
+    built: Family | AiprodError | None,
+) -> bool:
+    """Return whether `args` mean the family that was `built` of `own`. Its error is said elsewhere."""
+    if {**args, "shared_stages": None} == {**own, "shared_stages": None}:
+        return True
+    # Other args can mean the same family, as when one side writes a default out.
+    return isinstance(built, AiprodError) or (built is not None and _build(args) == built)
 
 
 def _is_denoiser_with_ranks(deployment: Mapping[str, Any]) -> bool:
@@ -226,12 +243,12 @@ def _sharing_faults(config: Mapping[str, Any], built: Mapping[str, Family | Aipr
         slots = total_slots(config) * len(application["args"]["families"])
         yield from slot_faults(application, at=name, slots=slots)
         for number, args in enumerate(application["args"]["families"]):
-            at, family = f"{name}.args.families.{number}", built[args["name"]]
+            at, family = f"{name}.args.families.{number}", built.get(args["name"])
             if isinstance(family, AiprodError):
                 yield f"{at}: {family.message}"
-            elif args != served[args["name"]] and _build(args) != family:
-                yield f"{at} is {args}, but elsewhere {family.name} has {served[args['name']]}; write the same, or choose another name"
-            else:
+            elif not _is_same_family(args, served[args["name"]], family):
+                yield f"{at} is {args}, but elsewhere {args['name']} has {served[args['name']]}; write the same, or choose another name"
+            elif family is not None:
                 yield from _folder_faults(family, at=at)
                 stages = SharedArgs.model_validate(application["args"]).stages_of(family)
                 if Sample.stage in stages and (fault := family.unshared_fault):

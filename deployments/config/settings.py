@@ -117,7 +117,7 @@ class SharedArgs(_Strict):
     """A shared process: stages of one or more families on one device.
 
     families  args of the families, as the API has them
-    stages    those of their stages that it serves; default: all. The others belong to other shared processes, or to a family's own application
+    stages    those of their stages that it serves; default: all. The others belong to other applications
     """
 
     families: list[FamilyArgs] = Field(min_length=1)

@@ -78,7 +78,7 @@ class JobWorker:
         self._weights = {name: KnownWeights(name, stages_of(family), cluster) for name, family in families.items()}
         self._gates = BatchGates(
             lambda place: stages.now.spare.get(place, 1),
-            host_of=lambda place: stages.now.hosts.get(place),
+            host_of=lambda place: stages.now.hosts.get(place),  # noqa: PLW0108 - `now` changes
         )
         # Apart, since a batch's job holds its uploads while it waits behind interactive ones.
         self._rooms = {job_class: UploadRoom(UPLOAD_BYTES, small_bytes=MAX_BYTES) for job_class in JobClass}

@@ -72,3 +72,16 @@ def test_each_completed_job_is_learned_from_once(database, store, told):
     publisher.publish()
     (group,) = told["miniature"]
     assert group.seconds["denoiser"] == pytest.approx(8.0 + 0.05 * 792.0)
+
+
+def test_a_shared_process_has_the_work_of_its_stages_in_all_models(database, store, told):
+    for family in "ab":
+        create(store, work=WORK, family=family)
+        store.finish(Claim.of(claim(store, families=[family])), {}, LINES, None)
+    for family in "ab":
+        create(store, work=WORK, family=family)
+    hosts = {f"{family}.{stage}": "pool" for family in "ab" for stage in ("text_encoder", "refiner")}
+    LiveWorkPublisher(LiveJobs(database), ["a", "b"], told.__setitem__).publish(hosts)
+    assert told["a"][0].seconds == pytest.approx({"denoiser": 8.0, "pool.stages": 2.1})
+    for family, group in zip("ab", told["pool"], strict=True):
+        assert group.seconds == pytest.approx({f"{family}.denoiser": 8.0, "stages": 2.1})

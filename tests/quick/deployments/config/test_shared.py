@@ -34,6 +34,25 @@ def test_a_family_is_in_one_shared_process_or_divided_among_several(applications
 
 POOLS = {"name": "miniature", "route_prefix": None, "import_path": "deployments.graph:family", "args": dict(MINIATURE)}
 POLICY = {"autoscaling_policy": {"policy_function": "deployments.autoscaling:WorkPolicy"}}
+SHARING = POOLS | {"args": MINIATURE | {"shared_stages": ["text_encoder"]}}
+AT_ONCE = {"max_replicas": 3, "upscale_delay_s": 0, "downscale_delay_s": 0}
+
+
+def on_cards(*, count=4, named="miniature.denoiser", gpus=1, **scaling):
+    """Return a family and a shared pool that divide fixed cards."""
+    cards = {"count": count, "deployments": {named: 1, "card.stages": 1}}
+    policy = {"autoscaling_policy": POLICY["autoscaling_policy"] | {"policy_kwargs": {"cards": [cards]}}}
+    denoiser = {
+        "name": "denoiser",
+        "autoscaling_config": AT_ONCE | scaling,
+        "ray_actor_options": {"num_gpus": gpus},
+    }
+    pool = process(stages=["text_encoder"], more=policy, autoscaling_config=AT_ONCE)
+    return [SHARING | policy | {"deployments": [denoiser]}, pool]
+
+
+def test_a_family_and_its_shared_pool_divide_fixed_cards(tmp_path):
+    assert [family.name for family in read(on_cards(), tmp_path)[1]] == ["miniature"]
 
 
 @pytest.mark.parametrize(
@@ -54,10 +73,22 @@ POLICY = {"autoscaling_policy": {"policy_function": "deployments.autoscaling:Wor
         ([process(stages=SAMPLING, user_config={"prompts": ["a"]})], "these stages encode no prompts"),
         ([process(ray_actor_options={"num_gpus": 2})], "num_gpus is 2 ... one device"),
         ([process(placement_group_bundles=[{"CPU": 1}] * 2, placement_group_strategy="STRICT_PACK")], "has 2 ranks"),
-        ([process(more=POLICY)], "card.autoscaling_policy is deployments.autoscaling:WorkPolicy, which scales pools"),
+        ([process(more=POLICY)], "card.stages.autoscaling_config is missing"),
+        ([process(more=POLICY, autoscaling_config={"max_replicas": 5})], "max_replicas is 5 ... slots"),
+        ([SHARING], "miniature.args.shared_stages has text_encoder"),
+        ([POOLS | {"args": MINIATURE | {"shared_stages": ["vae"]}}], "vae is no stage"),
+        ([SHARING | {"deployments": [{"name": "text_encoder"}]}], "miniature.text_encoder ... shared_stages"),
+        ([SHARING, process(families=[MINIATURE | {"cache": 0.1}], stages=["text_encoder"])], "but elsewhere"),
+        (on_cards(count=0), "cards.0.count"),
+        (on_cards(count=1), "cards.0.count is 1 ... 2 cards"),
+        (on_cards(count=3, initial_replicas=3), "cards.0.count is 3 ... initial_replicas"),
+        (on_cards(named="miniature.denoizer"), "miniature.denoizer ... miniature.denoiser"),
+        (on_cards(downscale_delay_s=60), "denoiser.autoscaling_config.downscale_delay_s is 60"),
+        (on_cards(gpus=2), "miniature.denoiser takes 2 GPUs"),
+        ([on_cards()[0], on_cards(count=5)[1]], "cards.0.deployments has card.stages"),
     ],
 )
 def test_a_mistake_is_named_with_its_place(applications, message, tmp_path):
-    with pytest.raises(ConfigError, match=r"line \d+: ") as caught:
+    with pytest.raises(ConfigError, match=r"lines? [\d, ]+: ") as caught:
         read(applications, tmp_path)
     assert mentions(caught.value.message, f"line ... {message}")

@@ -57,3 +57,14 @@ def test_a_family_in_shared_processes_is_as_far_as_each_of_its_stages():
     assert (survey.applications["wan"], survey.applications["flux"]) == ("DEPLOYING", "RUNNING")
     assert survey.replicas["wan.text_encoder"] == survey.replicas["flux.denoiser"] == 1
     assert "wan.denoiser" not in survey.serving | survey.loading and "aiprod-pool=nowhere" in survey.why_unplaced("wan.denoiser")
+
+
+@pytest.mark.parametrize(("own", "pool"), [("RUNNING", "DEPLOYING"), ("DEPLOYING", "RUNNING")])
+def test_a_family_with_a_shared_pool_waits_for_both_applications(own, pool):
+    applications = {
+        "wan": {"status": own, "deployments": {}},
+        "text": shared({"families": [{"name": "wan"}], "stages": ["text_encoder"]}, pool),
+    }
+    survey = survey_of(applications, NODES, now=100.0)
+    assert survey.applications["wan"] == "DEPLOYING"
+    assert survey.deployment_of("wan.text_encoder") == "text.stages"

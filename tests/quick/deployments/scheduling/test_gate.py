@@ -64,3 +64,16 @@ def test_a_waiting_call_of_a_batch_finds_a_new_replica(monkeypatch):
         await asyncio.wait_for(second, 20)
 
     asyncio.run(run())
+
+
+def test_the_batches_of_all_models_share_the_gate_of_a_shared_pool():
+    async def run():
+        gates = batch_gates.BatchGates(lambda place: 1, host_of=lambda place: "decoders")
+        leave = await gates.enter(Standing(), "a.vae_decoder", 1)
+        second = asyncio.create_task(gates.enter(Standing(), "b.vae_decoder", 1))
+        await asyncio.sleep(0.01)
+        assert not second.done()
+        leave()
+        await asyncio.wait_for(second, 20)
+
+    asyncio.run(run())
