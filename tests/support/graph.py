@@ -24,8 +24,8 @@ from deployments.config.defaults import SHARED_BUILDER
 from deployments.local_cluster import start_ray
 from deployments.telemetry import span_export
 from deployments.worker_errors import wait_for_worker
+from testbed.servers.forked_workers import forking
 from tests.support.collector import Collector, collecting, sent_to
-from tests.support.forked_workers import forking
 from tests.support.loopback import LOOPBACK
 
 ROOT = Path(__file__).parents[2]

@@ -14,7 +14,7 @@ from ray import serve
 from deployments.config.settings import FamilyArgs
 from deployments.local_cluster import start_ray
 from deployments.stage.replica import StageReplica
-from tests.support.forked_workers import forking
+from testbed.servers.forked_workers import forking
 from tests.support.graph import ENVIRONMENT, MODULES
 
 SHARE = {"CPU": 0.1}

@@ -17,7 +17,7 @@ from typing import Any
 import httpx2
 
 from deployments.local_cluster import without_dashboard
-from tests.support.forked_workers import forking
+from testbed.servers.forked_workers import forking
 from tests.support.graph import ENVIRONMENT, MODULES, PATIENCE, graph_config, serve_client
 from tests.support.held import Ask, Held, held
 from tests.support.loopback import LOOPBACK

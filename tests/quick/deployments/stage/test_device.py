@@ -18,7 +18,7 @@ from aiprod_components.errors import ConfigError
 from aiprod_components.local import best_device
 from deployments.local_cluster import start_ray
 from deployments.stage.device import INDUCTOR, TRITON, granted_device, keep_compiled_code
-from tests.support.forked_workers import forking
+from testbed.servers.forked_workers import forking
 from tests.support.graph import ENVIRONMENT
 from tests.support.held import Ask, Held, held
 

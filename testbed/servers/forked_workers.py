@@ -42,7 +42,7 @@ def forking(folder: Path, modules: Iterable[str]) -> Iterator[dict[str, str]]:
     command = [sys.executable, "-P", __file__, SERVE, address, *modules]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as server:
         try:
-            assert b"ready\n" in server.stdout, "the fork server ended; its error is on stderr"
+            assert server.stdout and b"ready\n" in server.stdout, "the fork server ended; its error is on stderr"
             yield {"py_executable": shlex.join([sys.executable, "-I", "-S", __file__, address])}
         finally:
             server.kill()
