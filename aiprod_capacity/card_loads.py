@@ -15,7 +15,7 @@ from aiprod_capacity.requests import default_request, smallest_request
 from aiprod_components.families.base import Family
 from aiprod_components.families.options import GROUP
 from aiprod_components.pipelines.video_request import VideoRequest
-from aiprod_components.room import room_in_pool
+from aiprod_components.room import Room, room_in_pool
 from aiprod_components.stage_table import OFFLOADED
 
 CERTAIN = 0.9  # of the rehearsed memory beside the weights, which is right within 10 %
@@ -62,6 +62,8 @@ def _needs_of(
     for each in group:
         if each.family == family.name and rehearsal.calls(each.stage):
             room = room_in_pool(card.memory_gb * 1e9, weights=weights, share=each.gpus, processes=processes)
+            if each.room is not None:
+                room = Room(each.room, each.room)
             needs[each] = rehearsal.needs_in(room, each.stage, (changed or {}).get(each.stage))
     return needs
 

@@ -2,6 +2,7 @@
 
 import re
 from dataclasses import dataclass, replace
+from functools import cached_property
 from typing import Literal
 
 from aiprod_components.errors import InvalidRequestError
@@ -10,6 +11,7 @@ from aiprod_components.room import MARGIN, PROCESS_GB
 # What large kernels reach of these figures. No figure here was measured on a card.
 OF_ARITHMETIC, OF_BANDWIDTH = 0.7, 0.8
 START = 5e-6  # seconds to start a kernel
+COPY_SPEED = 10e9  # bytes a second from main memory that is not pinned; assumed
 
 Numbers = Literal["float8", "16 bits", "tf32", "float32"]  # in which a card multiplies
 
@@ -30,6 +32,12 @@ class CardKind:
     float32: float | None = None
     float8: float | None = None
     price: float = 0.0
+
+    @cached_property
+    def sheet(self) -> str:
+        """The name of the known card with its speed or, if there is none, with the nearest memory."""
+        same = [each for each in CARDS if (each.tflops, each.bandwidth) == (self.tflops, self.bandwidth)]
+        return min(same or CARDS, key=lambda each: abs(each.memory_gb - self.memory_gb)).name
 
     def fits(self, peak: float, *, processes: int = 1) -> bool:
         """Return whether so many processes have room that need `peak` bytes together."""

@@ -7,7 +7,7 @@ from itertools import combinations
 from typing import Any
 
 from aiprod_capacity.cards import CARDS, CardKind, format_bytes
-from aiprod_capacity.main_memory import offloaded_bytes
+from aiprod_capacity.main_memory import offloaded_bytes, waiting_bytes
 from aiprod_capacity.placed_stages import divides_tokens
 from aiprod_capacity.rehearsal import Rehearsal, StageNeeds
 from aiprod_components.calls import SampleRest
@@ -50,8 +50,8 @@ class ProcessFit:
     """The bytes that all stages need in one process, which loads equal networks once.
 
     `peak` has all `weights` on the card. If that does not fit, the process `moves` them.
-    `main_memory` has offloaded weights, `host_loras`, and the copies of the weights that move;
-    where none move, the largest stage on its way to the card.
+    `main_memory` has offloaded weights, `host_loras`, the `waiting` frames and uploads,
+    and the copies of the weights that move; where none move, the largest stage on its way to the card.
     """
 
     weights: float
@@ -59,6 +59,7 @@ class ProcessFit:
     moves: bool
     loras: float
     host_loras: float
+    waiting: float
     main_memory: float
 
 
@@ -90,13 +91,15 @@ def fit_together(rehearsal: Rehearsal, family: Family, card: CardKind) -> Proces
     offloaded = sum(added[stage] * memory_of(family, stage, needs)[1] for stage, needs in stages.items())
     loading = max(needs.weights for stage, needs in stages.items() if stage not in resident)
     host_loras = loras_on_host(family)
+    waiting = waiting_bytes(stages)
     return ProcessFit(
         weights=weights,
         peak=weights + working,
         moves=moves,
         loras=sum(added[stage] * loras_on_card(family, stage) for stage in stages),
         host_loras=host_loras,
-        main_memory=offloaded + (weights if moves else loading) + host_loras,
+        waiting=waiting,
+        main_memory=offloaded + (weights if moves else loading) + host_loras + waiting,
     )
 
 

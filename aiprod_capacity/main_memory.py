@@ -1,6 +1,9 @@
-"""weights that wait beside a GPU -> the main memory that they take, and that this machine has"""
+"""weights and frames that wait beside a GPU -> the main memory that they take, and that this machine has"""
+
+from collections.abc import Iterable
 
 from aiprod_components.room import total_bytes
+from deployments.config.settings import HOST_BYTES
 
 # Offloaded blocks are pinned on their way: two at a time, each tensor rounded up to a power of two. Of Wan 2.2 5B's 30 that is at most
 # this share of the weights. Text encoders travel without pinning.
@@ -11,6 +14,11 @@ FOR_WEIGHTS = 0.9  # of main memory; the processes themselves take the rest
 def offloaded_bytes(stage: str, weights: float) -> float:
     """Return the main memory of a stage with `offload: group`, whose weights are stored in so many bytes."""
     return weights if stage == "text_encoder" else weights * (1 + PINNED)
+
+
+def waiting_bytes(stages: Iterable[str]) -> int:
+    """Return what `host_bytes` lets these stages hold: prepared uploads, and frames to encode."""
+    return HOST_BYTES * len({"vae_encoder", "vae_decoder"}.intersection(stages))
 
 
 def room_for_weights() -> float:

@@ -13,6 +13,7 @@ from aiprod_components.stages import stages_of
 from deployments.config.defaults import FAMILY_BUILDER, SHARED_BUILDER
 from deployments.config.serve_config import applications_of
 from deployments.config.settings import SharedArgs
+from deployments.stage.card_choice import CARDS, ROOM, read_room
 
 
 @dataclass(frozen=True)
@@ -22,7 +23,7 @@ class PlacedStage:
     `gpus` is what a replica asks for, and `replicas` how many may share a card. `ranks` share the work of one replica.
     `is_certain`: whether it starts with the server and keeps all its weights on the card while it computes. `shared` names its shared
     process, in which one stage computes at a time and the others' weights make room. `added` is the share of its weights
-    that no earlier stage of that process has.
+    that no earlier stage of that process has. `cards` and `room` are what its deployment states, if it does.
     """
 
     family: str
@@ -35,6 +36,8 @@ class PlacedStage:
     is_certain: bool
     shared: str | None = None
     added: float = 1.0
+    cards: str = ""
+    room: float | None = None
 
     @property
     def name(self) -> str:
@@ -66,10 +69,18 @@ def find_placed_stages(config: Mapping[str, Any], families: Sequence[Family]) ->
     return placed
 
 
+def variables_of(deployment: Mapping[str, Any]) -> dict[str, str]:
+    """Return the environment variables that a deployment sets."""
+    environment = (deployment.get("ray_actor_options") or {}).get("runtime_env") or {}
+    return environment.get("env_vars") or {}
+
+
 def _place(family: Family, stages: Sequence[str], deployment: Mapping[str, Any], *, shared: str | None = None) -> list[PlacedStage]:
     gpus = float((deployment.get("ray_actor_options") or {}).get("num_gpus") or 0)
     is_scaled = deployment.get("num_replicas") == "auto" or bool(deployment.get("autoscaling_config"))
     shares, offloaded, ranks = stored_shares(family), resident_shares(family), len(deployment.get("placement_group_bundles") or ()) or 1
+    cards = variables_of(deployment).get(CARDS, "")
+    room = read_room(variables_of(deployment).get(ROOM))
     return [
         PlacedStage(
             family.name,
@@ -77,10 +88,12 @@ def _place(family: Family, stages: Sequence[str], deployment: Mapping[str, Any],
             weights=weight_bytes(family, stage) * shares.get(stage, 1),
             resident=offloaded.get(stage, 1),
             gpus=gpus,
-            replicas=1 if is_scaled else max(min(deployment.get("num_replicas") or 1, int(1 / gpus)), 1),
+            replicas=1 if is_scaled or cards else max(min(deployment.get("num_replicas") or 1, int(1 / gpus)), 1),
             ranks=ranks if divides_tokens(family, stage, ranks=ranks) else 1,
             is_certain=not is_scaled and not offloaded,
             shared=shared,
+            cards=cards,
+            room=room and room.planned,
         )
         for stage in stages
         if gpus and stage in stages_of(family) and stage not in family.missing_weights
@@ -105,7 +118,17 @@ def certain_groups(placed: Sequence[PlacedStage], *, cards: int) -> list[list[Pl
 
 
 def likely_groups(placed: Sequence[PlacedStage]) -> list[list[PlacedStage]]:
-    """Return the stages that share a card as Ray packs them: all fractions of a GPU where they fit into one, else each by itself."""
+    """Return the stages that share a card: those that name it, and the others as Ray packs them."""
+    on_card: dict[str, list[PlacedStage]] = {}
+    for each in placed:
+        for card in filter(None, each.cards.split(",")):
+            on_card.setdefault(card, []).append(each)
+    named = [group for stages in dict.fromkeys(map(tuple, on_card.values())) for group in _at_once(stages)]
+    return named + _packed([each for each in placed if not each.cards])
+
+
+def _packed(placed: Sequence[PlacedStage]) -> list[list[PlacedStage]]:
+    """Return all fractions of a GPU together where they fit into one, else each stage by itself."""
     sharing = _at_once([each for each in placed if each.gpus < 1])
     if not sharing or round(sum(each.gpus * each.replicas for each in sharing[0]), 4) > 1:
         return [[each] for each in placed]

@@ -177,7 +177,9 @@ def parse_gpus(text: str) -> tuple[Pool, ...]:
         if found is None:
             way_out = "write CARD:COUNT or CARD:COUNT@PRICE, such as H100:8,L4:2@0.80"
             raise InvalidRequestError(f"--gpus has {part!r}; {way_out}", field="gpus")
-        name = "-".join(re.findall(r"[a-z0-9]+", find_card(found["card"]).name.lower()))
+        card = find_card(found["card"])
+        title = card.sheet if card.tflops else card.name
+        name = "-".join(re.findall(r"[a-z0-9]+", title.lower()))
         names[name] += 1
         pool = Pool(
             name=name if names[name] == 1 else f"{name}-{names[name]}",
@@ -188,6 +190,23 @@ def parse_gpus(text: str) -> tuple[Pool, ...]:
         )
         pools.append(pool)
     return tuple(pools)
+
+
+def pools_of(cards: Sequence[CardKind]) -> tuple[Pool, ...]:
+    """Return a pool for each kind among a machine's cards, in the order of their first ones."""
+    parts: list[str] = []
+    for card, count in Counter(cards).items():
+        name = re.sub("[,:@]", " ", card.name)
+        parts.append(f"{name} {card.memory_gb:g}GB:{count}")
+    return parse_gpus(",".join(parts))
+
+
+def with_gpus(pools: Sequence[Pool]) -> list[Pool]:
+    """Return the pools that have GPUs. Raises InvalidRequestError if none has."""
+    if found := [pool for pool in pools if pool.cards]:
+        return found
+    way_out = "give one an accelerator, or name the cards as in --gpus H100:8"
+    raise InvalidRequestError(f"pools: no pool has a GPU; {way_out}", field="pools")
 
 
 def count_gpus(shares: Sequence[float]) -> int:

@@ -19,7 +19,6 @@ from aiprod_capacity.operations import Operation
 from aiprod_components.calls import DecodeVideo, Denoise, DenoiseSound, LoraUse, Pause, Refine, Sample
 from aiprod_components.errors import ConfigError
 from aiprod_components.families.base import Family
-from aiprod_components.families.weight_sizes import stored_shares
 from aiprod_components.local import NoProgress
 from aiprod_components.plan import Call, Plan, fill
 from aiprod_components.room import Room
@@ -105,21 +104,14 @@ class Rehearsal:
         family = self._family
         return {stage: self.needs_of(stage) for stage in stages_of(family) if stage not in family.missing_weights}
 
-    def for_config(self, card: CardKind | None = None) -> dict[str, dict[str, float]]:
-        """Return `sizes` and `working` as configs are made by them: the weights of each stage without float8, and its bytes beside them.
-
-        A VAE counts with the tiles that it takes when nothing is spare on the card, by default the rehearsed one.
-        """
-        shares = stored_shares(self._family)
-        alone = room_of(self._family, META) if card is None else room_alone(self._family, card.memory_gb * 1e9)
-        return {
-            "sizes": {stage: needs.weights / shares.get(stage, 1) for stage, needs in self.stages.items()},
-            "working": {stage: self.needs_in(Room(0.0, alone.most), stage).working for stage in self.stages},
-        }
+    def passes_of(self, stage: str) -> int:
+        """Return how often the plan runs a stage's network."""
+        steps = [step for step in self._plan.steps if step.call.stage == stage]
+        return sum(self._plan.work_of(step).network_calls for step in steps)
 
     def needs_in(self, room: Room, stage: str, family: Family | None = None) -> StageNeeds:
         """Return what a stage needs when its VAE, if it runs one, has this room."""
-        if stage in WITH_VAE and self.calls(stage) and room != self._family.room:
+        if stage in WITH_VAE and self.calls(stage) and room != room_of(self._family, META):
             return self.needs_of(stage, replace(family or self._family, room=room))
         return self.needs_of(stage, family)
 

@@ -2,7 +2,7 @@
 
 import json
 import math
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -10,6 +10,7 @@ from typing import Any
 import yaml
 
 from aiprod_capacity.model import UNLIMITED
+from aiprod_capacity.placed_stages import variables_of
 from aiprod_capacity.pools import LABEL, Pools
 from aiprod_capacity.scenario import Deployment, ReplicaLimits
 from aiprod_components.architectures import family_without_weights
@@ -19,6 +20,7 @@ from aiprod_components.hub import is_named
 from deployments.config.defaults import DISPATCHER, SHARED_BUILDER, with_defaults
 from deployments.config.serve_config import API_BUILDER, FAMILY_BUILDER, applications_of, load_config, served_args, total_slots
 from deployments.config.settings import FamilyArgs
+from deployments.stage import card_choice
 
 MOST_SLOTS = 1000  # per dispatcher
 ROOM = 1.25  # planned slots for each slot that the simulation used
@@ -98,7 +100,7 @@ def with_sizes(served: Served, sizes: Sizes, pools: Pools) -> dict[str, Any]:
     if shared := sorted({family for family, _ in sizes.replicas} & served.shared):
         raise InvalidRequestError(
             f"config: {shared[0]} is served by a shared process, and a plan sizes a pool for each stage; leave --output out, or start "
-            "from a config with pools, as `aiprod fit --count 2 --save` writes it",
+            "from a config with pools, as `aiprod fit --pools --save` writes it",
             field="config",
         )
     config = json.loads(json.dumps(served.config))  # in which no two deployments share a part
@@ -128,6 +130,23 @@ def with_sizes(served: Served, sizes: Sizes, pools: Pools) -> dict[str, Any]:
     return config
 
 
+def with_models(
+    config: Mapping[str, Any],
+    applications: Sequence[Mapping[str, Any]],
+    families: Sequence[Mapping[str, Any]],
+    *,
+    slots: int,
+) -> dict[str, Any]:
+    """Return a copy of the config with these applications beside its API, which offers `families`."""
+    apis = json.loads(json.dumps(applications_of(API_BUILDER, config)))
+    for api in apis:
+        api["args"]["families"] = [dict(each) for each in families]
+        dispatcher = _deployment_of(api, DISPATCHER)
+        count = dispatcher.get("num_replicas")
+        _size_dispatcher(dispatcher, slots, least=count if isinstance(count, int) else 1)
+    return {**config, "applications": [*applications, *apis]}
+
+
 def _deployment_of(application: dict[str, Any], name: str) -> dict[str, Any]:
     """Return a deployment of an application, which gets one where it has none."""
     deployments = application.setdefault("deployments", [])
@@ -141,7 +160,10 @@ def _size_stage(deployment: dict[str, Any], replicas: int, stage: str, pools: Po
     deployment.pop("autoscaling_config", None)
     deployment["num_replicas"] = replicas
     deployment["user_config"] = {**(deployment.get("user_config") or {}), "threads": share.threads}
+    deployment.pop("max_replicas_per_node", None)
     options: dict[str, Any] = {**(deployment.get("ray_actor_options") or {}), "num_cpus": share.cpus}
+    for name in (card_choice.CARDS, card_choice.KEEP_VISIBLE, card_choice.ROOM):  # of a layout, which these pools replace
+        variables_of(deployment).pop(name, None)
     if share.gpus:
         # The pool's label implies the kind of GPU.
         options.pop("accelerator_type", None)
@@ -149,8 +171,8 @@ def _size_stage(deployment: dict[str, Any], replicas: int, stage: str, pools: Po
     deployment["ray_actor_options"] = options
 
 
-def _size_dispatcher(dispatcher: dict[str, Any], slots: int) -> None:
-    replicas = math.ceil(slots / MOST_SLOTS)
+def _size_dispatcher(dispatcher: dict[str, Any], slots: int, *, least: int = 1) -> None:
+    replicas = max(math.ceil(slots / MOST_SLOTS), least)
     dispatcher.pop("autoscaling_config", None)
     dispatcher["num_replicas"] = replicas
     dispatcher["user_config"] = {**(dispatcher.get("user_config") or {}), "slots": math.ceil(slots / replicas)}

@@ -23,6 +23,7 @@ from aiprod_cli.models import convert, named_models
 from aiprod_cli.serving import drain, keys, operating, usage
 from aiprod_cli.serving.local_server import CONFIG, START_SECONDS, ServerError, interruptible, place_of, running_server
 from aiprod_cli.sizing import capacity, fit
+from aiprod_cli.sizing.options import AsPools, TypicalField, typical_request
 from aiprod_cli.terminal import (
     Terminal,
     Warn,
@@ -191,6 +192,8 @@ def serve(
     model: Annotated[str | None, typer.Option(help="Serve this family with a config made for this machine's GPUs, such as ltx2.")] = None,
     weights: Annotated[str | None, typer.Option(help="The folder of weights for --model, or ORG/NAME on the hub.")] = None,
     arg: named_models.FamilyArg = None,
+    pools: AsPools = False,
+    request: TypicalField = None,
     save: Annotated[Path | None, typer.Option(help="Write the config that was made for --model to this file.")] = None,
     data: Annotated[Path | None, typer.Option(help="The folder of jobs, videos and keys. [default: the config's]")] = None,
     keys: Annotated[bool, typer.Option("--keys", help="Ask every client for an API key, as `keys: true` in the config does.")] = False,
@@ -211,13 +214,16 @@ def serve(
 ) -> None:
     """Run the server on this machine until Ctrl-C. Prints a line for each video that is made."""
     family = _family_to_serve(name, model=model, weights=weights, more=arg or (), config=config, save=save)
+    if family is None and (pools or request):
+        option = "--pools" if pools else "--request"
+        raise InvalidRequestError(f"{option} needs --model, such as --model ltx2", field="model")
     args = _api_args(keys=keys, origins=allow_origin, data=data, moderation=moderation)
     create_key = _key_command(config, data)
     keeps_videos = config is None  # an operator's config means the same here as on a cluster
     with ExitStack() as stack:
         if family is not None:
             config = save or Path(stack.enter_context(TemporaryDirectory())) / "serve_config.yaml"
-            _make_config(family, config)
+            _plan_config(family, config, stack, request=typical_request(request), pools=pools)
         log = None if verbose else stack.enter_context(NamedTemporaryFile(prefix="aiprod-serve-", suffix=".log", delete=False))
         if log is not None:
             err.say(f"the server's log is {log.name}")
@@ -276,18 +282,12 @@ def _family_to_serve(
     return named_models.family_args(chosen, name if model and name else weights, more)
 
 
-def _make_config(args: dict[str, Any], path: Path) -> None:
+def _plan_config(args: dict[str, Any], path: Path, stack: ExitStack, *, request: dict[str, Any], pools: bool) -> None:
     named_models.checked(args)
     with err.status("looking at the GPUs and the weights"):
-        from aiprod_capacity.main_memory import total_bytes
-        from aiprod_cli.serving.made_config import find_cards, make_config
-        from aiprod_cli.serving.memory_check import rehearse_default
+        from aiprod_cli.serving.planned_start import planned_config
 
-        more = {key: value for key, value in args.items() if key not in ("name", "weights")}
-        cards = find_cards()
-        made = make_config(args["name"], args.get("weights"), cards, more=more, main_memory=total_bytes(), **rehearse_default(args, cards))
-    made.write(path)
-    err.say(made.summary)
+        stack.enter_context(planned_config(args, path, request=request, pools=pools, say=err.say))
 
 
 app.command()(doctor)

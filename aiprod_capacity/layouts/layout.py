@@ -1,5 +1,6 @@
 """What the planner returns: which deployments run on which cards, and what that yields."""
 
+import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Literal, NamedTuple
@@ -8,6 +9,16 @@ from aiprod_capacity.pools import Pool
 
 Form = Literal["shared", "pools"]  # all stages in one process, or a deployment for each
 HOST = "host"  # the bottleneck when the cards wait for the encoding of files
+GOAL = 0.95  # of the cards; a layout that uses less says why
+MOST_THREADS = 8  # of a replica beside a card
+
+
+@dataclass(frozen=True)
+class Machine:
+    """The one machine that has all cards: its cores, and its bytes of main memory for weights."""
+
+    cores: float = math.inf
+    main_memory: float = math.inf
 
 
 class Place(NamedTuple):
@@ -24,12 +35,14 @@ class Place(NamedTuple):
 class Deployment:
     """Equal processes, at most one on a card.
 
-    places    what it serves: equal stages of some families, or all stages in a shared process
-    replicas  how many there are in each pool; none for a light stage that is left to the CPU
-    gpus      what each asks of Ray
-    busy      the share of its card's time for which a replica computes
-    room      bytes that a VAE's tiles may take
-    batch     the most requests in a sampler step that leave its neighbours their memory
+    places       what it serves: equal stages of some families, or all stages in a shared process
+    replicas     how many there are in each pool; none for a stage that lacks its weights
+    gpus         what each asks of a node with one card
+    busy         the share of its card's time that a replica takes
+    cards        the numbers of its cards, counted through the given pools
+    takes_turns  whether its pool's cards can pass between it and other deployments
+    room         bytes that a VAE's tiles may take
+    batch        the most requests in a sampler step that leave its neighbours their memory
     """
 
     name: str
@@ -37,6 +50,8 @@ class Deployment:
     replicas: Mapping[str, int]
     gpus: float
     busy: float
+    cards: tuple[int, ...] = ()
+    takes_turns: bool = False
     room: float | None = None
     batch: int | None = None
 
@@ -51,7 +66,6 @@ class Layout:
 
     families  the args of each family, with the `options` that the planner has added
     pools     nodes of one card each, with the CPUs and the main memory that their stages need
-    origins   for each of these, the given pool whose cards it has
     use       the share of all given cards that computes, weighted by their speed
     limit     what keeps that below the goal, if anything does
     moves     whether weights take turns on a card
@@ -63,7 +77,6 @@ class Layout:
     families: tuple[Mapping[str, Any], ...]
     options: Mapping[str, Mapping[str, Any]]
     pools: tuple[Pool, ...]
-    origins: Mapping[str, str]
     deployments: tuple[Deployment, ...]
     videos_per_hour: float
     use: float
@@ -78,6 +91,10 @@ class Layout:
         """The price of the cards that it takes; None unless all have one."""
         prices = [pool.price * pool.cards for pool in self.pools]
         return sum(prices) if all(prices) else None
+
+    @property
+    def cost_per_1000(self) -> float | None:
+        return self.cost_per_hour and 1000 * self.cost_per_hour / self.videos_per_hour
 
 
 @dataclass(frozen=True)

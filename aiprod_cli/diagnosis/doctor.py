@@ -12,7 +12,6 @@ from pathlib import Path
 import av
 import torch
 
-from aiprod_capacity.main_memory import total_bytes
 from aiprod_cli.diagnosis.xformers_check import describe_mismatch
 from aiprod_client.client import Client
 from aiprod_client.connection import DEFAULT_SERVER
@@ -23,6 +22,7 @@ from aiprod_components.hub import cache_of
 from aiprod_components.kernels.attention import backend_for
 from aiprod_components.local import best_device
 from aiprod_components.miniature.advice import FOR_SCENES
+from aiprod_components.room import total_bytes
 from deployments.config.settings import ApiArgs
 from deployments.version import find_version
 

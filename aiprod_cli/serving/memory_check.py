@@ -1,25 +1,18 @@
 """a serve config and the GPUs of this machine -> a refusal before the start, or a warning beside it
 
 Rehearsing a large model takes up to half a minute. So the start waits for a rehearsal only where the weights nearly fill a card.
-Rehearsals run in a child process, since torch and diffusers would stay in this one for as long as the server runs.
 """
 
-import json
-import os
-import subprocess
-import sys
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import asdict
-from tempfile import TemporaryFile
 from typing import Any
 
 from aiprod_capacity import main_memory
 from aiprod_capacity.cards import CardKind, format_bytes
 from aiprod_capacity.placed_stages import (
     Group,
-    PlacedStage,
     certain_groups,
     describe_group,
     find_placed_stages,
@@ -27,38 +20,12 @@ from aiprod_capacity.placed_stages import (
     main_memory_of,
 )
 from aiprod_cli.serving import made_config
-from aiprod_cli.serving.server_setup import ServerError, child_environment
-from aiprod_components.errors import AiprodError
+from aiprod_cli.serving.rehearsing import REFUSALS, WARNINGS, asking
+from aiprod_cli.serving.server_setup import ServerError
 from aiprod_components.families.base import Family
-from aiprod_components.families.weight_sizes import weight_bytes
-from aiprod_components.stages import stages_of
 from deployments.config.serve_config import served_args
-from deployments.config.settings import FamilyArgs
 
 ROOM = 4e9  # bytes beside the weights that are enough for a smallest video: twice what that of LTX-2 takes
-AMPLE = 20e9  # bytes beside the weights that are enough for a stage's part of any default video; CogVideoX's decoder takes 16 GB
-SMALLEST, DEFAULT, NEEDS = "smallest", "default", "needs"
-
-
-def rehearse_default(args: Mapping[str, Any], cards: Sequence[CardKind]) -> dict[str, Any]:
-    """Return what `make_config` must know to choose options for this machine. Raises AiprodError.
-
-    That is its `main_memory`, and the `sizes` and `working` of the default video where the choice depends on them.
-    """
-    if not cards:
-        return {}
-    family, known = FamilyArgs.model_validate(args).make(), {"main_memory": main_memory.room_for_weights()}
-    if "offload" not in family.options.names() or not is_tight(family, cards):
-        return known
-    smallest = min(cards, key=lambda card: card.memory_gb)
-    with _asking({"video": NEEDS, "families": [args], "card": asdict(smallest)}) as answers:
-        return known | answers().get(family.name, {})
-
-
-def is_tight(family: Family, cards: Sequence[CardKind]) -> bool:
-    """Return whether a default video might not fit beside a stage's weights."""
-    weights = [weight_bytes(family, stage) for stage in stages_of(family) if stage not in family.missing_weights]
-    return not min(cards, key=lambda card: card.memory_gb).fits(max(weights, default=0) + AMPLE)
 
 
 def check_memory(config: Mapping[str, Any], families: Sequence[Family]) -> CardKind | None:
@@ -81,7 +48,7 @@ def check_memory(config: Mapping[str, Any], families: Sequence[Family]) -> CardK
     if (least := main_memory_of(placed, card)[0]) > main_memory.total_bytes():
         raise ServerError(_lack_of_main_memory(f"at least {format_bytes(least)}", families))
     if tight := [group for group in groups if _most_weights(group, families) + ROOM > card.memory_gb * 1e9]:
-        with _asking(_question(SMALLEST, config, tight, card)) as answers:
+        with asking(REFUSALS, _question(config, tight, card), is_urgent=True) as answers:
             refusals = answers()
         # A family that has room is served, though another one has none.
         if refusals and all(refusals.get(family.name) for family in families):
@@ -95,7 +62,7 @@ def warning_of_memory(config: Mapping[str, Any], families: Sequence[Family], car
     placed = find_placed_stages(config, families)
     if (most := main_memory_of(placed, card)[1]) > main_memory.room_for_weights():
         warn(f"warning: {_lack_of_main_memory(f'up to {format_bytes(most)}', families)}")
-    with _asking(_question(DEFAULT, config, likely_groups(placed), card)) as answers:
+    with asking(WARNINGS, _question(config, likely_groups(placed), card), is_urgent=False) as answers:
 
         def tell() -> None:
             for warnings in answers().values():
@@ -124,56 +91,6 @@ def _most_weights(group: Group, families: Sequence[Family]) -> float:
     return sum(each.weights * (2 if each.family in wide else 1) for each in group)
 
 
-def _question(video: str, config: Mapping[str, Any], groups: Sequence[Group], card: CardKind) -> dict[str, Any]:
+def _question(config: Mapping[str, Any], groups: Sequence[Group], card: CardKind) -> dict[str, Any]:
     placed = [[asdict(each) for each in group] for group in groups]
-    return {"video": video, "families": served_args(config), "groups": placed, "card": asdict(card)}
-
-
-@contextmanager
-def _asking(question: Mapping[str, Any]) -> Iterator[Callable[[], dict[str, Any]]]:
-    """Start the child, and give a function that waits for its findings by family. A child that fails has found nothing."""
-    with TemporaryFile("w+") as file:
-        json.dump(question, file)
-        file.seek(0)
-        child = subprocess.Popen(
-            [sys.executable, "-m", __name__],
-            env=child_environment() | {"CUDA_VISIBLE_DEVICES": ""},  # it must take none of the memory that it counts
-            stdin=file,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.DEVNULL,
-        )
-
-    def answers() -> dict[str, Any]:
-        said = child.communicate()[0]
-        return json.loads(said.splitlines()[-1]) if child.returncode == 0 and said else {}
-
-    try:
-        yield answers
-    finally:
-        child.kill()
-        child.wait()
-
-
-def _answer(question: Mapping[str, Any]) -> dict[str, Any]:
-    """Return what the rehearsals find, by family. One that cannot be rehearsed is left out."""
-    if question["video"] == DEFAULT and hasattr(os, "nice"):  # not on Windows
-        os.nice(19)  # the stages start meanwhile
-    from aiprod_capacity.card_loads import find_refusals, find_warnings
-    from aiprod_capacity.rehearsal import Rehearsal
-    from aiprod_capacity.requests import default_request
-
-    if question["video"] == NEEDS:
-        family = FamilyArgs.model_validate(question["families"][0]).make()
-        return {family.name: Rehearsal(family, default_request(family).plan(family), CardKind(**question["card"])).for_config()}
-    find = find_refusals if question["video"] == SMALLEST else find_warnings
-    groups = [[PlacedStage(**each) for each in group] for group in question["groups"]]
-    found: dict[str, list[str]] = {}
-    for args in question["families"]:
-        if own := [group for group in groups if any(each.family == args["name"] for each in group)]:
-            with suppress(AiprodError):
-                found[args["name"]] = list(find(FamilyArgs.model_validate(args).make(), own, CardKind(**question["card"])))
-    return found
-
-
-if __name__ == "__main__":
-    sys.stdout.write(f"\n{json.dumps(_answer(json.load(sys.stdin)))}\n")
+    return {"families": served_args(config), "groups": placed, "card": asdict(card)}

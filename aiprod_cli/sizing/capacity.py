@@ -1,24 +1,32 @@
-"""`aiprod capacity …`: plan replicas and costs for a traffic, and measure the stage times for it
+"""`aiprod capacity …`: lay models out on cards, plan replicas for a latency, and measure stage times
 
 The server's modules are imported inside the commands, since importing Ray takes seconds.
 """
 
 from pathlib import Path
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
 from aiprod_cli.exits import AsJson, ServerUrl, err, group, print_json
+from aiprod_cli.models.named_models import FamilyArg, checked, family_args
 from aiprod_cli.serving.local_server import CONFIG
+from aiprod_cli.sizing.options import MOST_JOBS, TypicalField, typical_request
 from aiprod_cli.terminal import Terminal, make_table
 from aiprod_cli.videos.outputs import check_output
 from aiprod_client.client import Client
 from aiprod_components.errors import AiprodError, InvalidRequestError
 
-EXAMPLES = Path(__file__).parents[2] / "aiprod_capacity" / "miniature"  # in a checkout a link to examples/capacity/miniature
-MOST_JOBS = 1000  # that a calibration reads
+if TYPE_CHECKING:
+    from aiprod_capacity.layouts.layout import Choice
+    from aiprod_capacity.pools import Pools
 
-capacity = group("capacity", help="Plan replicas per stage and their cost for a traffic.")
+EXAMPLES = Path(__file__).parents[2] / "aiprod_capacity" / "miniature"  # in a checkout a link to examples/capacity/miniature
+TIMES = EXAMPLES / "times.yaml"
+POOLS = EXAMPLES / "pools.yaml"
+SLO = "p95=60s"
+
+capacity = group("capacity", help="Lay models out on GPUs, or plan the replicas that keep a latency.")
 
 TrafficFile = Annotated[Path | None, typer.Option("--traffic", help="The traffic to plan for: a YAML file, see docs/capacity.md.")]
 Output = Annotated[Path | None, typer.Option("--output", "-o", help="Write the planned serve config to this file.")]
@@ -28,25 +36,103 @@ Config = Annotated[Path, typer.Option("--config", help="The serve config to star
 @capacity.callback(invoke_without_command=True, no_args_is_help=False)
 def plan(
     context: typer.Context,
+    model: Annotated[list[str] | None, typer.Option(help="A model to lay out. Can be repeated. [default: the config's]")] = None,
+    gpus: Annotated[str | None, typer.Option(help="The cards to lay out, such as H100:8,L4:2, or H100:8@2.50 with a price.")] = None,
+    arg: FamilyArg = None,
+    request: TypicalField = None,
+    server: Annotated[str | None, typer.Option(metavar="URL", help="Size the layout by the receipts of this server's videos.")] = None,
     traffic: TrafficFile = None,
-    slo: Annotated[str, typer.Option(help="The latency to keep, such as p95=60s,p50=20s.")] = "p95=60s",
-    times: Annotated[Path, typer.Option(help="The times of the stages: a YAML file.")] = EXAMPLES / "times.yaml",
-    pools: Annotated[Path, typer.Option(help="Where stages run, and prices: a YAML file.")] = EXAMPLES / "pools.yaml",
+    slo: Annotated[str, typer.Option(help="The latency to keep, such as p95=60s,p50=20s.")] = SLO,
+    times: Annotated[Path, typer.Option(help="The times of the stages: a YAML file.")] = TIMES,
+    pools: Annotated[Path, typer.Option(help="The hardware and its prices: a YAML file.")] = POOLS,
     config: Config = CONFIG,
     output: Output = None,
     as_json: AsJson = False,
 ) -> None:
-    """Simulate a traffic and show the fewest replicas that keep the latency. Exit code 1: no number does."""
+    """Lay models out on cards. For pools that name their stages, show the fewest replicas that keep a latency.
+
+    Exit code 1: no number does.
+    """
     if context.invoked_subcommand is not None:
         return
-    if traffic is None:
-        raise InvalidRequestError(f"traffic is missing; name a file with --traffic, such as {EXAMPLES / 'traffic.yaml'}", field="traffic")
+    from aiprod_capacity.pools import Pools, parse_gpus
+    from aiprod_components.written_values import read_model
+
     if output is not None:
         check_output(output)
+    if gpus is not None:
+        _refuse("and --gpus both name the cards; leave one out", pools=pools != POOLS)
+    where = read_model(pools, Pools) if gpus is None else Pools(pools=parse_gpus(gpus))
+    if any(pool.stages for pool in where.pools):
+        _refuse("needs cards, such as --gpus H100:8", model=model, arg=arg, request=request, server=server)
+        _simulate(traffic, slo, where, times=times, config=config, output=output, as_json=as_json)
+        return
+    _refuse("needs --pools that name their stages; a layout makes the most videos", slo=slo != SLO)
+    _refuse("needs --model; a config has the args of its own models", arg=arg and not model)
+    with err.status("rehearsing without weights"):
+        from aiprod_capacity.layouts.planner import plan_layout
+        from aiprod_capacity.serve_config import read_served
+        from aiprod_cli.sizing.layouts import find_costs
+        from deployments.config.serve_config import served_args
+
+        served = read_served(config)
+        named = [family_args(each, None, arg or ()) for each in model or ()]
+        costs = find_costs(
+            named or served_args(served.config),
+            where.pools,
+            families=[checked(args).make() for args in named] or list(served.families.values()),
+            request=typical_request(request),
+            traffic=traffic,
+            server=server,
+            times=None if times == TIMES else times,
+        )
+        choice = plan_layout(costs, where.pools, form="pools")
+    _show_layout(choice, dict(served.config), output=output, as_json=as_json)
+
+
+def _refuse(reason: str, **options: object) -> None:
+    if given := next((name for name, value in options.items() if value), None):
+        raise InvalidRequestError(f"--{given} {reason}", field=given)
+
+
+def _show_layout(choice: "Choice", config: dict[str, Any], *, output: Path | None, as_json: bool) -> None:
+    """Print a cluster's layout, and write a copy of the config with it."""
+    from aiprod_capacity.layouts.applications import cluster_applications
+    from aiprod_capacity.layouts.report import describe_choice, lines_of
+    from aiprod_capacity.pools import LABEL
+    from aiprod_capacity.serve_config import with_models, write_config
+
+    layout = choice.layout
+    report = describe_choice(choice)
+    lines = lines_of(choice)
+    if output is not None:
+        planned = with_models(config, cluster_applications(layout), layout.families, slots=layout.slots)
+        title = f"Written by `aiprod capacity`, for nodes with one GPU and their pool as the label {LABEL}."
+        write_config(planned, output, comment="\n".join([title, *lines]))
+        report["output"] = str(output)
+        lines.append(f"written: {output}")
+    if as_json:
+        print_json(report)
+    else:
+        Terminal().say("\n".join(lines))
+
+
+def _simulate(
+    traffic: Path | None,
+    slo: str,
+    where: "Pools",
+    *,
+    times: Path,
+    config: Path,
+    output: Path | None,
+    as_json: bool,
+) -> None:
+    if traffic is None:
+        way_out = f"name a file with --traffic, such as {EXAMPLES / 'traffic.yaml'}, or cards with --gpus"
+        raise InvalidRequestError(f"traffic is missing; {way_out}", field="traffic")
     with err.status("simulating"):
         from aiprod_capacity.computed_times import completed
         from aiprod_capacity.plan import make_plan
-        from aiprod_capacity.pools import Pools
         from aiprod_capacity.report import report_of, sizes_of
         from aiprod_capacity.scenario import Setting
         from aiprod_capacity.serve_config import read_served, with_sizes, write_config
@@ -57,7 +143,7 @@ def plan(
         from deployments.config.serve_config import check_config, load_config
 
         promised, asked = parse_slo(slo), read_model(traffic, Traffic)
-        served, where = read_served(config), read_model(pools, Pools)
+        served = read_served(config)
         known = completed(read_model(times, Times), asked, served.families, where)
         made = make_plan(Setting(asked, served.families, known, where, served.slots, served.limits), promised)
     report = report_of(made, served)
@@ -82,7 +168,7 @@ def calibrate(
     output: Annotated[Path, typer.Option("--output", "-o", help="The times file to write.")],
     result: Annotated[Path | None, typer.Option("--result", help="The JSON of a load test; its rows need the jobs' stages or ids.")] = None,
     traffic: TrafficFile = None,
-    pools: Annotated[Path, typer.Option(help="Where the stages ran: a YAML file.")] = EXAMPLES / "pools.yaml",
+    pools: Annotated[Path, typer.Option(help="Where the stages ran: a YAML file.")] = POOLS,
     config: Config = CONFIG,
     server: ServerUrl = None,
     as_json: AsJson = False,

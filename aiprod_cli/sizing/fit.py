@@ -1,5 +1,6 @@
 """`aiprod fit`: say what a video needs of a GPU, without a GPU and without weights"""
 
+import math
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
@@ -7,16 +8,17 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from aiprod_capacity.cards import CardKind, find_card, format_bytes
-from aiprod_capacity.main_memory import room_for_weights
 from aiprod_cli.exits import AsJson, err, print_json
 from aiprod_cli.models.named_models import FamilyArg, checked, family_args, make_with, split_model
+from aiprod_cli.sizing.options import AsPools
 from aiprod_cli.terminal import Terminal, make_table
 from aiprod_cli.videos.outputs import check_output
 from aiprod_client.settings import VideoSettings
 from aiprod_components.errors import AiprodError, InvalidRequestError
 
 if TYPE_CHECKING:  # torch takes seconds to import
-    from aiprod_capacity.rehearsal import Rehearsal
+    from aiprod_capacity.layouts.rehearsed import Rehearsed
+    from aiprod_cli.serving.made_config import MadeConfig
     from aiprod_components.families.base import Family
 
 
@@ -30,7 +32,8 @@ def fit(
     arg: FamilyArg = None,
     picture: Annotated[bool, typer.Option("--picture", help="Begin with a picture. Models that need one always do.")] = False,
     save: Annotated[Path | None, typer.Option(help="Write a serve config for the GPUs of this machine, or for --count of --card.")] = None,
-    count: Annotated[int, typer.Option(min=1, help="How many cards --save plans for where this machine has none.")] = 1,
+    count: Annotated[int, typer.Option(min=1, help="How many cards to plan a layout for; --save prefers this machine's.")] = 1,
+    pools: AsPools = False,
     as_json: AsJson = False,
 ) -> None:
     """Show what each stage of a video needs of a GPU. Exit code 1: one does not fit on the card."""
@@ -49,6 +52,8 @@ def fit(
     with err.status("rehearsing without weights"):
         from aiprod_capacity.fit import describe, describe_together, fit_together
         from aiprod_capacity.fit import fit as fit_stages
+        from aiprod_capacity.layouts.rehearsed import Rehearsed
+        from aiprod_capacity.layouts.report import describe_choice, lines_of
         from aiprod_capacity.rehearsal import Rehearsal
         from aiprod_capacity.requests import PROMPT, grey_picture
         from aiprod_cli.videos.inprocess import understand
@@ -70,14 +75,22 @@ def fit(
         "stages": describe(fits, kind),
         "shared_process": describe_together(together),
     }
+    lines: list[str] = []
     try:
-        if save is not None:
-            report["saved"] = _save(args, rehearsal, card=kind, count=count, path=save)
+        if save is not None or count > 1 or pools:
+            typical = Rehearsed(asked.request, rehearsal)
+            made = _make_config(args, family, typical, [kind] * count, pools=pools, is_saved=bool(save))
+            assert made.choice is not None
+            report["layout"] = describe_choice(made.choice)
+            lines = lines_of(made.choice)
+            if save is not None:
+                made.write(save)
+                report["saved"] = made.summary
     finally:  # the needs say why there is no config
         if as_json:
             print_json(report)
         else:
-            _print(report)
+            _print(report, lines)
     if lacking:
         raise AiprodError(f"{kind.name} is too small for {', '.join(lacking)}")
 
@@ -101,19 +114,30 @@ def _family(args: dict[str, Any], pipeline: str) -> "Family":
     return replace(published, title=title, options=published.options.changed(**{key: given[key] for key in given.keys() - {"name"}}))
 
 
-def _save(args: dict[str, Any], rehearsal: "Rehearsal", *, card: CardKind, count: int, path: Path) -> str:
-    """Write a config for the cards of this machine or, where it has none, for `count` of this kind."""
+def _make_config(
+    args: dict[str, Any],
+    family: "Family",
+    typical: "Rehearsed",
+    cards: list[CardKind],
+    *,
+    pools: bool,
+    is_saved: bool,
+) -> "MadeConfig":
+    """Make a config for these cards. One that is saved is for those of this machine, if it has any."""
+    from aiprod_capacity.layouts.costs import COMPUTED
+    from aiprod_capacity.layouts.rehearsed import work_of
+    from aiprod_capacity.layouts.variants import costs_of
+    from aiprod_capacity.main_memory import room_for_weights
     from aiprod_cli.serving.made_config import find_cards, make_config
 
-    more = {key: value for key, value in args.items() if key not in ("name", "weights")}
-    here = find_cards()
-    known: dict[str, Any] = {**rehearsal.for_config(), **({"main_memory": room_for_weights()} if here else {})}
-    made = make_config(args["name"], args.get("weights"), here or [card] * count, more=more, **known)
-    made.write(path)
-    return made.summary
+    here = find_cards() if is_saved else []
+    costs = costs_of([work_of(args, family, [typical], here or cards)], source=COMPUTED)
+    if here:
+        return make_config(costs, here, main_memory=room_for_weights(), pools=pools)
+    return make_config(costs, cards, cpus=math.inf, pools=pools)
 
 
-def _print(report: dict[str, Any]) -> None:
+def _print(report: dict[str, Any], layout: list[str]) -> None:
     card = report["card"]
     numbers = ("weights", "at most", "work", "time")
     rows = (
@@ -139,7 +163,9 @@ def _print(report: dict[str, Any]) -> None:
         console.say(f"encoding takes about {host:.1f} CPU seconds beside the card")
     _print_together(report["shared_process"], console)
     console.say(f"{report['family']}; {report['pipeline']}, {report['video']}")
-    if report["stages"][0]["seconds"] is not None:
+    for line in layout:
+        console.say(line)
+    if report["stages"][0]["seconds"] is not None and not layout:
         console.say(f"times are computed from the data sheet of {card['name']}, not measured")
     if "saved" in report:
         console.say(f"written: {report['saved']}")

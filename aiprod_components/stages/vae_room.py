@@ -52,7 +52,7 @@ def room_of_replica(
 ) -> Room:
     """Return the room of one of the stages of a `process`, which has a `share` of one of its machine's `cards`.
 
-    Ray does not say who has the rest of a card. As in made configs, that is the family's other pools, of which those that sample
+    Ray does not say who has the rest of a card. That is taken to be the family's other pools, of which those that sample
     have cards of their own where there are several.
     """
     if len(process) > 1 or share >= 1:

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
@@ -11,8 +11,10 @@ import httpx2
 import psutil
 
 from aiprod_capacity.cards import find_card
+from aiprod_capacity.layouts.variants import estimate_costs
 from aiprod_cli.serving.local_server import free_port, running_server
 from aiprod_cli.serving.made_config import make_config
+from aiprod_components.stage_table import SAMPLING
 from benchmarks.idle_cards.workloads import FILES, Model
 from testbed.simulated_card.timeline import Timeline
 
@@ -47,10 +49,14 @@ class SimulatedServer:
 
 @contextmanager
 def simulated_server(model: Model, form: str, *, cores: int) -> Iterator[SimulatedServer]:
-    """Serve a model in a `shared` process on one card, or in `pools`."""
-    is_pools = form == "pools"
-    kinds = [find_card("H100")] * (model.cards if is_pools else 1)
-    made = make_config(model.family, str(model.folder()), kinds, cpus=cores, pools=is_pools)
+    """Serve a model in a `shared` process on one card, or in `pools` with one replica each."""
+    costs = estimate_costs({"name": model.family, "weights": str(model.folder())}, find_card("H100"))
+    if form == "pools":
+        # Planned for a card that holds all; `_replace_cards` then gives each sampler its own.
+        made = make_config(costs, [find_card("1000GB")], cpus=cores, pools=True)
+        made = replace(made, summary=f"{model.cards} × H100; one for each sampler, one for the {OTHERS}")
+    else:
+        made = make_config(costs, [find_card("H100")], cpus=cores)
     with TemporaryDirectory() as scratch, (FILES / "server.log").open("wb") as log:
         folder = Path(scratch)
         cards = _replace_cards(made.config, folder)
@@ -68,7 +74,7 @@ def _replace_cards(config: dict[str, Any], folder: Path) -> dict[str, Timeline]:
     for deployment in config["applications"][0]["deployments"]:
         options = deployment.get("ray_actor_options", {})
         if gpus := options.pop("num_gpus", 0):
-            name = deployment["name"] if gpus == 1 else OTHERS
+            name = deployment["name"] if gpus == 1 or deployment["name"] in SAMPLING else OTHERS
             cards[name] = Timeline(folder / name.replace(" ", "_"))
             cards[name].reset(stretch=0)
             variables = {"AIPROD_ARCHITECTURE": RECORD, "SIMULATED_CARD": str(cards[name].folder), "AIPROD_START_CACHE_GB": "0"}

@@ -7,7 +7,7 @@ from importlib.metadata import distributions
 from pathlib import Path
 
 from aiprod_cli.serving.local_server import free_port, running_server
-from aiprod_cli.serving.made_config import make_config
+from aiprod_cli.serving.made_config import make_cpu_config
 from benchmarks.measuring import ROOT
 from deployments.config.defaults import SHARED, SHARED_BUILDER
 from testbed.servers.programs import CORES, Running, running_program
@@ -16,7 +16,8 @@ from testbed.servers.programs import CORES, Running, running_program
 @contextmanager
 def aiprod(model: Path, scratch: Path, *, is_shared: bool) -> Iterator[Running]:
     """Run the config that `aiprod serve FOLDER` makes without a GPU, with `threads: auto`; or the same in one process."""
-    made = make_config("wan", str(model), [], cpus=CORES, more={"precision": "float32", "video_preset": "medium"})
+    args = {"name": "wan", "weights": str(model), "precision": "float32", "video_preset": "medium"}
+    made = make_cpu_config(args, cpus=CORES)
     served, _ = made.config["applications"]
     if is_shared:
         deployment = {"name": SHARED, "user_config": {}, "ray_actor_options": {"num_cpus": 0.05}}

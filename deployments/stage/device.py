@@ -16,6 +16,7 @@ from aiprod_components.room import Room
 from aiprod_components.stage_table import WITH_VAE
 from aiprod_components.stages.vae_room import room_of_replica, total_memory
 from deployments.machine import has_gpu
+from deployments.stage.card_choice import ROOM, read_room, take_card
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)
@@ -31,6 +32,8 @@ def granted_device() -> torch.device:
     if not ray.is_initialized() or ray.get_runtime_context().get_actor_id() is None:
         return best_device()
     gpus = [str(each) for each in ray.get_gpu_ids()]
+    if gpus and (card := take_card()) is not None:
+        gpus = [card]
     if not gpus and has_gpu():
         log.warning("this replica computes on the CPU: its node has a GPU, but its ray_actor_options have no num_gpus")
     # Ray shows all GPUs to an actor that has none, and libraries open a context on any that they see.
@@ -49,6 +52,8 @@ def granted_room(family: Family, stage: str, *, process: Sequence[tuple[Family, 
     """Return the room on the GPU for the tiles of one of this process's stages. None: it has no VAE, or no GPU."""
     if device.type == "cpu" or stage not in WITH_VAE:
         return None
+    if (stated := read_room(os.environ.get(ROOM))) is not None:
+        return stated
     share, cards = _granted_cards()
     return room_of_replica(family, stage, process=process, memory=total_memory(device), share=share, cards=cards)
 

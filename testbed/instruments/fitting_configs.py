@@ -6,11 +6,13 @@ from pathlib import Path
 
 from aiprod_capacity.cards import MARGIN, CardKind
 from aiprod_capacity.fit import memory_of
+from aiprod_capacity.layouts.costs import COMPUTED, Costs
+from aiprod_capacity.layouts.rehearsed import Rehearsed, work_of
+from aiprod_capacity.layouts.variants import costs_of
 from aiprod_capacity.placed_stages import find_placed_stages, main_memory_of
 from aiprod_capacity.rehearsal import Rehearsal, outlined
 from aiprod_capacity.requests import default_request
 from aiprod_cli.serving.made_config import make_config
-from aiprod_cli.serving.memory_check import is_tight
 from aiprod_cli.serving.server_setup import ServerError
 from aiprod_components.architectures import make_family
 from aiprod_components.families.base import Family
@@ -19,6 +21,7 @@ from deployments.config.serve_config import served_args
 from testbed.models.true_sizes import NAMED, NAMED_LTX2
 
 CARDS = [CardKind(f"{size} GB", size) for size in (24, 48, 80, 141)]
+USUAL_CARDS = CARDS[:3]
 MODELS = (*NAMED, *NAMED_LTX2)
 
 
@@ -29,18 +32,27 @@ def rehearse_default(folder: Path) -> tuple[Family, Rehearsal]:
     return plain, Rehearsal(plain, default_request(plain).plan(plain))
 
 
+def default_costs(folder: Path) -> Costs:
+    """Return the costs of that video on cards of 24 to 80 GB."""
+    plain, rehearsal = rehearse_default(folder)
+    args = {"name": plain.name, "weights": str(folder)}
+    work = work_of(args, plain, [Rehearsed(default_request(plain), rehearsal)], USUAL_CARDS)
+    return costs_of([work], source=COMPUTED)
+
+
 def row_of(folder: Path) -> str:
     """Return the cells after a model's name."""
     plain, rehearsal = rehearse_default(folder)
     video = default_request(plain).video
     size = f"{video.width}x{video.height}" + f"x{video.num_frames}" * (video.num_frames > 1)
-    return " | ".join([size, *(_cell(plain, rehearsal, card) for card in CARDS)])
+    costs = default_costs(folder)
+    return " | ".join([size, *(_cell(plain, rehearsal, costs, card) for card in CARDS)])
 
 
-def _cell(plain: Family, rehearsal: Rehearsal, card: CardKind) -> str:
+def _cell(plain: Family, rehearsal: Rehearsal, costs: Costs, card: CardKind) -> str:
     """Return the args that serve chooses, the gigabytes on the card with them, and those in main memory."""
-    weights, needs = str(plain.weights), rehearsal.for_config(card) if is_tight(plain, [card]) else {}
-    config = make_config(plain.name, weights, [card], sizes=needs.get("sizes", {}), working=needs.get("working", {})).config
+    weights = str(plain.weights)
+    config = make_config(costs, [card]).config
     (args,) = served_args(config)
     options = {name: value for name, value in args.items() if name not in ("name", "weights")}
     family = make_family(plain.name, weights=weights, **options)

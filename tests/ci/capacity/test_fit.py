@@ -11,7 +11,7 @@ import pytest
 import torch
 from typer.testing import CliRunner
 
-from aiprod_capacity.cards import MARGIN, PROCESS_GB, CardKind, find_card
+from aiprod_capacity.cards import CardKind, find_card
 from aiprod_capacity.computed_times import completed
 from aiprod_capacity.rehearsal import Meter, Rehearsal
 from aiprod_cli.main import app
@@ -112,23 +112,9 @@ def test_an_arg_that_the_model_does_not_take_is_refused(model: str, arg: str, sa
 def test_the_saved_config_is_valid(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(made_config, "find_cards", list)
     code, report = run("miniature", "--card", "H100", "--count", "3", "--frames", "5", "--save", str(tmp_path / "made.yaml"))
-    assert code == 0 and mentions(report["saved"], "3 × H100 ... 1 denoiser ... 1 refiner ... GPU each")
+    assert code == 0 and mentions(report["saved"], "3 × H100 ... shared processes")
+    assert report["layout"]["use"] == pytest.approx(1) and report["layout"]["alternative"]["form"] == "pools"
     assert check_config(tmp_path / "made.yaml")
-
-
-@pytest.mark.slow
-def test_the_saved_batch_leaves_room_for_the_weights_as_they_are_served(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(made_config, "find_cards", list)
-    # The room into which the VAE's tiles may grow depends on the card, and would blur the limit.
-    monkeypatch.setattr(made_config.Needs, "in_pools", lambda needs, stages, card: needs.of(stages))
-    stages = {each["stage"]: each for each in run("miniature")[1]["stages"] if each["stage"] != "denoiser"}  # which has a card of its own
-    another = stages["refiner"]["peak_gb"] - stages["refiner"]["weights_gb"]
-    pair = MARGIN * (sum(each["peak_gb"] for each in stages.values()) + another) + PROCESS_GB * len(stages)
-    for room, batch in ((another / 2, 2), (-another / 2, 1)):
-        path = tmp_path / f"{batch}.yaml"
-        assert run("miniature", "--card", f"{pair + room}GB", "--count", "2", "--save", str(path))[0] == 0
-        refiner = next(each for each in check_config(path)["applications"][0]["deployments"] if each["name"] == "refiner")
-        assert refiner["user_config"]["batch"] == batch
 
 
 @pytest.mark.parametrize(

@@ -15,13 +15,12 @@ from aiprod_capacity.cards import MARGIN, PROCESS_GB, CardKind
 from aiprod_capacity.placed_stages import PlacedStage, certain_groups, find_placed_stages, likely_groups, weight_bytes
 from aiprod_cli.serving import made_config
 from aiprod_cli.serving.local_server import ServerError, free_port, running_server
-from aiprod_cli.serving.made_config import make_config
-from aiprod_cli.serving.memory_check import check_memory, rehearse_default, warning_of_memory
+from aiprod_cli.serving.memory_check import check_memory, warning_of_memory
 from aiprod_components.architectures import make_family
 from aiprod_components.families.base import Family
 from aiprod_components.stages import stages_of
 from deployments.config.defaults import SHARED, SHARED_BUILDER
-from testbed.models.tiny_diffusers import wan, wan_transformer
+from tests.support.capacity.layouts import made_for
 from tests.support.tiny_models import make_folder, write_model
 from tests.support.wording import mentions
 
@@ -37,7 +36,7 @@ def cards(monkeypatch: pytest.MonkeyPatch) -> Cards:
 
 
 def config_for(count: int = 1) -> dict[str, Any]:
-    return make_config("miniature", None, [H100] * count, pools=True).config
+    return made_for([H100] * count, pools=True).config
 
 
 def alone(stage: str, family: Family = MINIATURE, **changes: Any) -> list[list[PlacedStage]]:
@@ -67,7 +66,7 @@ def test_the_start_waits_for_no_rehearsal_where_the_weights_leave_room(
 
 def test_a_card_without_room_for_the_smallest_video_is_refused_before_anything_starts(cards: Cards, tmp_path: Path):
     cards(TIGHT)
-    make_config("miniature", None, [H100], pools=True).write(path := tmp_path / "made.yaml")
+    made_for([H100], pools=True).write(path := tmp_path / "made.yaml")
     said = r"together: .*\(32x32, 1 frame\).*T4 with \d+ MB.*\d+ MB; "
     with pytest.raises(ServerError, match=said), running_server(path, port=free_port(), data=tmp_path, patience=0):
         pass
@@ -106,8 +105,14 @@ def test_replicas_on_one_card_are_added_up():
     assert list(find_warnings(MINIATURE, alone("denoiser", gpus=0.5, replicas=2), holding(560)))
 
 
+def test_stages_that_name_a_card_share_it_with_one_replica_each():
+    fullest = max(likely_groups(find_placed_stages(config_for(3), [MINIATURE])), key=len)
+    assert {"denoiser", "refiner"} < {each.stage for each in fullest} and {each.replicas for each in fullest} == {1}
+
+
 def test_fractions_of_a_gpu_share_one_of_several_cards():
-    shared, *own = likely_groups(find_placed_stages(config_for(3), [MINIATURE]))
+    placed = find_placed_stages(config_for(), [MINIATURE])
+    shared, *own = likely_groups([replace(each, gpus=1) if each.stage in ("denoiser", "refiner") else each for each in placed])
     assert len(shared) > 1 and [[each.stage for each in group] for group in own] == [["denoiser"], ["refiner"]]
 
 
@@ -160,11 +165,3 @@ def test_offloaded_weights_need_main_memory(cards: Cards, monkeypatch: pytest.Mo
         monkeypatch.setattr(main_memory, "total_bytes", lambda share=share: share * weights)
         with warning_of_memory(config, [family], check_memory(config, [family]) or H100, warnings.append):
             assert len(warnings) == count and all("of main memory" in each for each in warnings)
-
-
-@pytest.mark.slow
-def test_serve_is_told_the_needs_of_the_default_video_where_a_card_is_tight(tmp_path: Path):
-    wan(transformer=wan_transformer(rope_max_seq_len=64)).save_pretrained(tmp_path)  # with positions for the default video
-    args = {"name": "wan", "weights": str(tmp_path)}
-    assert rehearse_default(args, []) == {} and rehearse_default(args, [H100]).keys() == {"main_memory"}
-    assert rehearse_default(args, [CardKind("T4", 16)])["working"]["vae_decoder"] > 4 * 480 * 832 * 3 * 4  # four frames in float32

@@ -23,6 +23,7 @@ from aiprod_components.hub import fetch_folder
 from aiprod_components.stages import make_stage
 from deployments.config.settings import FamilyArgs
 from testbed.models import tiny_diffusers as models
+from tests.support.capacity.layouts import made_for
 from tests.support.commands import aiprod, weights_in
 from tests.support.diffusers.asking import Served
 from tests.support.diffusers.loras import write_lora
@@ -188,10 +189,10 @@ def test_wrong_args_are_refused(args, message, hub):
 
 
 def test_no_config_counts_on_a_saving_that_an_arg_rules_out(folder_of):
-    made = partial(made_config.make_config, "wan", str(folder_of("wan-2.1")), [CardKind("L4", 24)], sizes={"denoiser": 57e9})
+    made = partial(made_for, [CardKind("L4", 24)], "wan", weights=str(folder_of("wan-2.1")), sizes={"denoiser": 57e9})
     assert made().config["applications"][0]["args"]["families"][0]["offload"] == "group"
     with pytest.raises(ServerError, match="too small; leave out --arg offload"):
-        made(more={"offload": "none"})
+        made(offload="none")
 
 
 def test_a_gated_model_comes_with_a_token(hub, monkeypatch):

@@ -7,17 +7,18 @@ from contextlib import nullcontext
 import pytest
 
 from aiprod_capacity.cards import CardKind
+from aiprod_capacity.layouts.variants import estimate_costs
 from aiprod_cli.serving.made_config import make_config
-from aiprod_cli.serving.server_setup import ServerError
 from aiprod_components.errors import ConfigError
 from deployments.config.serve_config import check_config, served_args
+from tests.support.capacity.layouts import made_for
 
 SMALL = [CardKind("L4", 24)]
 
 
 def chosen(folder, denoiser, **more):
     sizes = {"text_encoder": 11.4e9, "denoiser": denoiser, "vae_decoder": 0.5e9}
-    args = make_config("wan", str(folder), SMALL, sizes=sizes, more=more).config["applications"][0]["args"]["families"][0]
+    args = made_for(SMALL, "wan", weights=str(folder), sizes=sizes, **more).config["applications"][0]["args"]["families"][0]
     return {name: args.get(name) for name in ("precision", "split")}
 
 
@@ -32,45 +33,38 @@ def test_a_folder_that_leaves_one_transformer_out_is_not_split(folder_of, tmp_pa
     assert chosen(index.parent, 28.6e9) == {"precision": "float8", "split": None}
 
 
-@pytest.mark.parametrize(
-    ("count", "main_memory", "options", "replicas"),
-    [
-        pytest.param(2, 256e9, {"split": True}, {"stages": 2}, id="two cards"),
-        pytest.param(2, 128e9, {"precision": "float8"}, {"denoiser": 1}, id="main memory has no room for the weights twice"),
-        pytest.param(3, 256e9, {"split": True}, {"denoiser": 1, "denoiser_2": 1}, id="three cards"),
-    ],
-)
-def test_several_cards_keep_the_precision_that_one_keeps(count, main_memory, options, replicas, folder_of, tmp_path):
-    sizes, working = {"text_encoder": 11.4e9, "denoiser": 57.2e9, "vae_decoder": 0.5e9}, {"denoiser": 3.8e9, "vae_decoder": 9e9}
-    weights = str(folder_of("wan-2.2-a14b"))
-    made = make_config("wan", weights, [CardKind("L40S", 48)] * count, sizes=sizes, working=working, main_memory=main_memory)
+@pytest.mark.parametrize(("main_memory", "form"), [(256e9, "shared"), (128e9, "pools")])
+def test_several_cards_keep_the_precision_that_one_keeps(main_memory, form, folder_of, tmp_path):
+    args = {"name": "wan", "weights": str(folder_of("wan-2.2-a14b"))}
+    cards = [CardKind("L40S", 48)] * 3
+    costs = estimate_costs(args, cards[0], {"text_encoder": 11.4e9, "denoiser": 57.2e9})
+    made = make_config(costs, cards, main_memory=main_memory)
     made.write(tmp_path / "made.yaml")
-    config = check_config(tmp_path / "made.yaml")
-    whole = [each for each in config["applications"][0]["deployments"] if each.get("ray_actor_options", {}).get("num_gpus") == 1]
-    assert served_args(config) == [{"name": "wan", "weights": weights, **options}]
-    assert {each["name"]: each["num_replicas"] for each in whole} == replicas
+    assert served_args(check_config(tmp_path / "made.yaml")) == [args | {"split": True}]
+    assert made.choice.layout.form == form
 
 
 @pytest.mark.parametrize("more", [{}, {"cache": 0.1}], ids=["pools would offload", "pools do not fit"])
 def test_two_small_cards_serve_with_the_args_of_one(more, folder_of):
     sizes, weights = {"text_encoder": 11.4e9, "denoiser": 57.2e9, "vae_decoder": 0.5e9}, str(folder_of("wan-2.2-a14b"))
-    one, two = (served_args(make_config("wan", weights, SMALL * count, sizes=sizes, more=more).config) for count in (1, 2))
+    one, two = (served_args(made_for(SMALL * count, "wan", weights=weights, sizes=sizes, **more).config) for count in (1, 2))
     assert one == two == [{"name": "wan", "weights": weights, "precision": "float8", "split": True, **more}]
 
 
 def test_parallel_is_refused_since_no_made_config_has_ranks(folder_of):
-    with pytest.raises(ServerError, match=r"--arg parallel: guidance"):
+    with pytest.raises(ConfigError, match=r"--arg parallel: guidance"):
         chosen(folder_of("wan-2.1"), 2.8e9, parallel="guidance")
 
 
-@pytest.mark.parametrize(("cards", "bundles"), [(1, 1), (2, 1), (2, 2)], ids=["a shared process", "pools", "ranks"])
-def test_a_written_config_takes_parallel_only_with_ranks(cards, bundles, folder_of, tmp_path):
-    made = make_config("wan", str(folder_of("wan-2.1")), SMALL * cards)
+@pytest.mark.parametrize(("pools", "bundles"), [(False, 1), (True, 1), (True, 2)], ids=["a shared process", "pools", "ranks"])
+def test_a_written_config_takes_parallel_only_with_ranks(pools, bundles, folder_of, tmp_path):
+    made = made_for(SMALL, "wan", weights=str(folder_of("wan-2.1")), pools=pools)
     served, api = made.config["applications"]
     for args in (*served["args"].get("families", [served["args"]]), *api["args"]["families"]):
         args["parallel"] = "guidance"
     if bundles > 1:
         denoiser = next(each for each in served["deployments"] if each["name"] == "denoiser")
+        denoiser["ray_actor_options"]["num_gpus"] = 1
         denoiser |= {"placement_group_bundles": [{"CPU": 1, "GPU": 1}] * bundles, "placement_group_strategy": "STRICT_PACK"}
     made.write(tmp_path / "made.yaml")
     with nullcontext() if bundles > 1 else pytest.raises(ConfigError, match=r"wan\.args\..*parallel: guidance .* leave parallel out"):

@@ -22,13 +22,14 @@ from aiprod_capacity.pools import Pools
 from aiprod_capacity.rehearsal import Rehearsal, StageNeeds, cut_after
 from aiprod_capacity.requests import default_request, smallest_request
 from aiprod_cli.main import app
-from aiprod_cli.serving.memory_check import AMPLE
+from aiprod_cli.serving.planned_start import AMPLE
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.hf.placement import blocks_of
 from aiprod_components.catalogue import CATALOGUE
 from aiprod_components.pipelines import parse_request
 from deployments.jobs.work import graph_of
 from testbed.instruments import fitting_configs, process_memory, true_size
+from testbed.instruments.stage_costs import recorded
 from testbed.models.tiny_diffusers import MODELS, VARIANTS
 from testbed.models.true_sizes import NAMED, write_true_model
 from tests.support.capacity.settings import times, traffic
@@ -81,7 +82,11 @@ def test_a_true_model_is_accepted_planned_priced_and_rehearsed(name: str, true_f
         least = 0.4 if stage.startswith("vae") else 0.99  # of Wan's VAE, each stage keeps only its half
         assert on_disk * least < each.weights < (2 if stage.startswith("vae") else 1.15) * on_disk + 0.3e9, stage  # some are in float32
     assert needs["vae_decoder"].working > 3 * 2 * family.video.pixels  # the frames themselves
-    assert max(fitting_configs.rehearse_default(true_folder(name))[1].for_config()["working"].values()) < AMPLE
+    stages = fitting_configs.default_costs(true_folder(name)).models[0].variants[0].stages
+    assert max(each.ways[-1].working for each in stages.values()) < AMPLE
+    for stage, kept in recorded(name).models[0].variants[0].stages.items() if name in NAMED else ():
+        now, then = ((each.least, each.ways[0].seconds["H100"]) for each in (stages[stage], kept))
+        assert now == pytest.approx(then, rel=0.05), f"run python -m benchmarks.stage_costs --models {name}"
 
 
 @pytest.mark.parametrize("name", one_of_each_class("wan-2.1-i2v", turn=1))

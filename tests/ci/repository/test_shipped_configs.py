@@ -19,7 +19,6 @@ import yaml
 
 from aiprod_capacity.cards import CardKind
 from aiprod_capacity.placed_stages import weight_bytes
-from aiprod_cli.serving.made_config import make_config
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.aiprod.sizes import COMPONENTS
 from aiprod_components.architectures.diffusers.family import DiffusersFamily
@@ -37,6 +36,7 @@ from deployments.stage.weight_swap import SwappableStage
 from testbed.models.tiny_diffusers import MODELS
 from testbed.models.tiny_ltx2 import make_lora
 from testbed.models.true_sizes import bytes_in_bfloat16, true_networks
+from tests.support.capacity.layouts import made_for
 from tests.support.diffusers.cases import one_of_each_class
 from tests.support.graph import ROOT
 from tests.support.ltx2.fixtures import SHORT
@@ -211,7 +211,7 @@ def test_the_configs_that_are_made_for_24_48_and_80_gb_make_videos(model: str, f
     name, weights = model.removesuffix("-distilled"), None if model == "miniature" else str(folder_of(model))
     sizes = true_bytes(model, make_family(name, weights=weights))
     for memory, card in CARDS.items():
-        made = make_config(name, weights, [card], sizes=sizes)
+        made = made_for([card], name, sizes=sizes, **({"weights": weights} if weights else {}))
         made.write(tmp_path / f"{memory}.yaml")
         assert_videos_are_made(tmp_path / f"{memory}.yaml")
 
@@ -227,5 +227,5 @@ def test_the_configs_that_are_made_for_24_48_and_80_gb_make_videos(model: str, f
 )
 def test_options_are_chosen_by_the_true_size_and_not_the_tiny_one(model: str, memory: int, options: Any, folder_of: FolderOf) -> None:
     args = {"name": model, "weights": str(folder_of(model))}
-    made = make_config(model, args["weights"], [CARDS[memory]], sizes=true_bytes(model, make_family(**args)))
+    made = made_for([CARDS[memory]], **args, sizes=true_bytes(model, make_family(**args)))
     assert served_args(made.config) == [args | options]

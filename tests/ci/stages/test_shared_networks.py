@@ -17,6 +17,7 @@ from aiprod_components.local import LocalStages, run_plan
 from aiprod_components.pipelines import parse_request
 from aiprod_components.stages import make_stage, stages_of
 from aiprod_components.stages.lora_cache import lora_cache_of
+from deployments.config.settings import HOST_BYTES
 from deployments.stage.card import Card
 from deployments.stage.weight_groups import count_bytes, find_weights
 from testbed.models.tiny_ltx2 import make_lora
@@ -102,7 +103,7 @@ def test_fit_counts_equal_networks_once_and_loras_up_to_their_budgets():
     weights = {stage: needs.weights for stage, needs in rehearsal.stages.items()}
     assert roomy.weights <= sum(weights.values()) - weights["vae_decoder"]
     assert (roomy.moves, roomy.loras, roomy.host_loras) == (False, pytest.approx(2000, rel=0.1), 3000)
-    assert (full.moves, full.main_memory) == (True, full.weights + 3000)
+    assert (full.moves, full.main_memory) == (True, full.weights + 3000 + 2 * HOST_BYTES)
 
 
 def test_fit_needs_no_video_decoder():

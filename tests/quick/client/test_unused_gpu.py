@@ -6,10 +6,10 @@ import pytest
 import yaml
 
 from aiprod_capacity.cards import CardKind
-from aiprod_cli.serving.made_config import make_config
 from aiprod_cli.serving.unused_gpu import unused_gpu_warnings
 from aiprod_components.architectures import make_family
 from deployments import machine
+from tests.support.capacity.layouts import made_for
 from tests.support.graph import CONFIG, ROOT
 
 MINIATURE = make_family("miniature")
@@ -25,7 +25,7 @@ def _a_gpu(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 def test_the_default_config_says_that_it_uses_the_cpu_and_the_advice_uses_the_gpu() -> None:
     (warning,) = unused_gpu_warnings(yaml.safe_load(CONFIG.read_text()), [MINIATURE])
     assert "miniature computes every stage on the CPU" in warning and warning.endswith("aiprod serve --model miniature")
-    assert not list(unused_gpu_warnings(make_config("miniature", None, [CardKind("L4", 24.0)]).config, [MINIATURE]))
+    assert not list(unused_gpu_warnings(made_for([CardKind("L4", 24.0)]).config, [MINIATURE]))
 
 
 def test_a_stage_that_was_forgotten_is_named() -> None:

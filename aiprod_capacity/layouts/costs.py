@@ -1,0 +1,90 @@
+"""What the planner knows of models: the memory and the seconds of their stages.
+
+Seconds and streamed bytes are those of an average video of the whole traffic. So a model that gets
+a third of the requests counts a third of its own.
+"""
+
+from collections.abc import Mapping
+from typing import Any
+
+from aiprod_components.families.options import FLOAT8, GROUP, PRODUCTS
+from aiprod_components.models.tile_choice import WORKSPACE
+from aiprod_components.written_values import Strict
+
+COMPUTED = "computed from the cards' data sheets, not measured"
+
+
+class Way(Strict):
+    """A way to do a stage's work: the bytes beside its weights, and the seconds on each known card."""
+
+    working: float
+    seconds: Mapping[str, float]
+
+
+class StageCost(Strict):
+    """What a stage takes.
+
+    networks      the bytes of each on the card; equal networks have the same key
+    ways          by falling memory; a VAE has several, with smaller and smaller tiles
+    host_seconds  CPU seconds beside the card
+    offloaded     bytes of main memory for weights that are `streamed` to the card in each pass
+    buffers       bytes of main memory for frames, uploads and LoRAs
+    """
+
+    networks: Mapping[str, float]
+    ways: tuple[Way, ...]
+    host_seconds: float = 0.0
+    offloaded: float = 0.0
+    streamed: float = 0.0
+    buffers: float = 0.0
+
+    @property
+    def weights(self) -> float:
+        return sum(self.networks.values())
+
+    @property
+    def least(self) -> float:
+        """The least bytes that it needs of a card."""
+        return self.weights + self.ways[-1].working
+
+    def way_in(self, room: float) -> Way:
+        """Return the way that the stage takes in so many bytes."""
+        return next((way for way in self.ways if WORKSPACE * way.working <= room), self.ways[-1])
+
+
+class Variant(Strict):
+    """The stages of a model with some options that save memory."""
+
+    options: Mapping[str, Any]
+    stages: Mapping[str, StageCost]
+
+    @property
+    def sacrifice(self) -> int:
+        """What it gives up: 0 nothing, 1 the exact frames for float8, 2 speed for offloading."""
+        return 2 if "offload" in self.options else int("precision" in self.options)
+
+
+class ModelCost(Strict):
+    """A model's args and its variants, the plain one first. `unloaded` stages lack their weights."""
+
+    args: Mapping[str, Any]
+    variants: tuple[Variant, ...]
+    unloaded: tuple[str, ...] = ()
+
+    @property
+    def name(self) -> str:
+        return self.args["name"]
+
+    @property
+    def barred(self) -> list[str]:
+        """The args that rule out a saving."""
+        given = [name for name in ("precision", "offload") if name in self.args]
+        return [name for name in given if self.args[name] not in (FLOAT8, PRODUCTS, GROUP)]
+
+
+class Costs(Strict):
+    """The models to serve. `source` says where their seconds come from; None: they are not known."""
+
+    models: tuple[ModelCost, ...]
+    source: str | None
+    is_measured: bool = False

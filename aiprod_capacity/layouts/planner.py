@@ -1,0 +1,219 @@
+"""the costs of stages, and cards -> the layout that makes the most videos
+
+Both forms are planned: shared processes, and a deployment for each stage. Float8 changes the frames
+and offloading slows every step, so a model gets them only where nothing fits without.
+"""
+
+import math
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from aiprod_capacity.cards import format_bytes
+from aiprod_capacity.layouts.arranging import arrangements
+from aiprod_capacity.layouts.costs import Costs, ModelCost, StageCost, Variant
+from aiprod_capacity.layouts.layout import GOAL, Choice, Form, Layout, Machine, Place
+from aiprod_capacity.layouts.processes import Process, shared_process, stage_processes
+from aiprod_capacity.layouts.sizing import size_layout
+from aiprod_capacity.layouts.throughput import LEAST_SECONDS, Flow, Load, Supply, find_flow
+from aiprod_capacity.pools import Pool, with_gpus
+from aiprod_components.errors import ConfigError
+
+FORMS: tuple[Form, ...] = ("shared", "pools")
+TIE = 0.995  # of the most videos; among layouts that reach it, the cheapest and simplest is taken
+FOR_SHIFTS = 0.85  # of the most videos, which is enough if the models can then exchange their cards
+
+
+@dataclass(frozen=True)
+class Candidate:
+    """An arrangement, with the variant of each model."""
+
+    variants: Sequence[Variant]
+    flow: Flow
+
+
+def plan_layout(
+    costs: Costs,
+    pools: Sequence[Pool],
+    *,
+    form: Form | None = None,
+    machine: Machine | None = None,
+) -> Choice:
+    """Choose a layout of this `form`, or of the better one, for the cards of a `machine` or a cluster.
+
+    Raises ConfigError, which names the memory that is lacking, if there is none.
+    """
+    supplies = [_supply_of(pool, costs) for pool in with_gpus(pools)]
+    found: dict[Form, Layout | str] = {}
+    sacrifices: dict[Form, int] = {}
+    for each in FORMS:
+        best = _best_within_main_memory(costs.models, supplies, each, machine)
+        if best is None:
+            found[each] = _lack(costs.models, supplies, each, machine)
+        else:
+            found[each] = size_layout(costs.models, best.variants, best.flow, supplies, machine)
+            sacrifices[each] = sum(variant.sacrifice for variant in best.variants)
+    chosen = found.pop(form or _better_form(found, sacrifices, is_timed=costs.source is not None))
+    if isinstance(chosen, str):
+        raise ConfigError(chosen)
+    (other,) = found.values()
+    is_timed = costs.is_measured or all(each.card.tflops for each in supplies)
+    return Choice(chosen, other, costs.source if is_timed else None)
+
+
+def _supply_of(pool: Pool, costs: Costs) -> Supply:
+    card = pool.card
+    stages = [cost for model in costs.models for cost in model.variants[0].stages.values()]
+    seconds = sum(cost.ways[0].seconds[card.sheet] for cost in stages)
+    return Supply(pool, card, pool.cards, 1 / max(seconds, LEAST_SECONDS))
+
+
+def _better_form(
+    found: Mapping[Form, Layout | str],
+    sacrifices: Mapping[Form, int],
+    *,
+    is_timed: bool,
+) -> Form:
+    shared = found["shared"]
+    pools = found["pools"]
+    if isinstance(pools, str):
+        return "shared"
+    if isinstance(shared, str):
+        return "pools"
+    if sacrifices["shared"] != sacrifices["pools"]:
+        return min(FORMS, key=sacrifices.__getitem__)
+    return "pools" if is_timed and shared.videos_per_hour < TIE * pools.videos_per_hour else "shared"
+
+
+def _best_within_main_memory(
+    models: Sequence[ModelCost],
+    supplies: Sequence[Supply],
+    form: Form,
+    machine: Machine | None,
+) -> Candidate | None:
+    """Return the best candidate. Where a machine cannot feed all of its cards, the slowest stay idle."""
+    main_memory = math.inf if machine is None else machine.main_memory
+    left = sorted(supplies, key=lambda each: -each.speed)
+    while left:
+        is_possible = False
+        for candidates in _candidates_by_sacrifice(models, left, form):
+            is_possible |= bool(candidates)
+            if held := [each for each in candidates if _beside(each.flow.loads) <= main_memory]:
+                return _choose(held, shifts=machine is None and len(models) > 1)
+        if not is_possible:
+            break
+        slowest = left.pop()
+        if slowest.count > 1:
+            left.append(replace(slowest, count=slowest.count - 1))
+    return None
+
+
+def _beside(loads: Sequence[Load]) -> float:
+    """Return the bytes of weights in main memory.
+
+    Offloading on a single card is the last resort, which only the check at the start refuses.
+    """
+    is_single = sum(load.count for load in loads) == 1
+    total = 0.0
+    for load in loads:
+        for each in load.processes:
+            moving = each.weights if each.moves_on(load.supply.card) else 0.0
+            total += load.count * (moving + (0.0 if is_single else each.offloaded))
+    return total
+
+
+def _candidates_by_sacrifice(
+    models: Sequence[ModelCost],
+    supplies: Sequence[Supply],
+    form: Form,
+) -> Iterator[list[Candidate]]:
+    """Yield the candidates without sacrifices. Then the model with the largest stage makes one more."""
+    left = [list(model.variants) for model in models]
+    while True:
+        tried = [[each for each in own if each.sacrifice == own[0].sacrifice] for own in left]
+        whole = [own[0] for own in tried]
+        split = [own[-1] for own in tried]
+        yield [
+            Candidate(variants, find_flow(loads))
+            for variants in ([whole] if whole == split else [whole, split])
+            for processes in _process_sets(_stages_of(models, variants), form)
+            for loads in arrangements(processes, supplies)
+        ]
+        able = [number for number, own in enumerate(left) if len(own) > len(tried[number])]
+        if not able:
+            return
+        largest = max(able, key=lambda number: max(cost.least for cost in split[number].stages.values()))
+        left[largest] = left[largest][len(tried[largest]) :]
+
+
+def _stages_of(models: Sequence[ModelCost], variants: Sequence[Variant]) -> dict[Place, StageCost]:
+    pairs = zip(models, variants, strict=True)
+    return {Place(model.name, stage): cost for model, each in pairs for stage, cost in each.stages.items()}
+
+
+def _process_sets(stages: Mapping[Place, StageCost], form: Form) -> Iterator[list[Process]]:
+    if form == "pools":
+        yield stage_processes(stages)
+        return
+    names = list(dict.fromkeys(place.family for place in stages))
+    yield [shared_process(stages, names)]
+    if len(names) > 1:
+        yield [shared_process(stages, [name]) for name in names]
+
+
+def _choose(candidates: Sequence[Candidate], *, shifts: bool) -> Candidate:
+    """Return the fastest candidate, unless one that is nearly as fast serves better.
+
+    `shifts`: the traffic may shift between models, whose samplers should then be in one pool.
+    """
+
+    def sampling(candidate: Candidate) -> list[Load]:
+        return [load for load in candidate.flow.loads if any(each.samples for each in load.processes)]
+
+    def has_one_speed(candidate: Candidate) -> bool:
+        return len({load.supply.speed for load in sampling(candidate)}) <= 1
+
+    def can_shift(candidate: Candidate) -> bool:
+        loads = sampling(candidate)
+        return len({load.pool for load in loads}) == len({load.supply for load in loads})
+
+    def expense(candidate: Candidate) -> tuple[float, ...]:
+        loads = candidate.flow.loads
+        options = sum(len(each.options) for each in candidate.variants)
+        pools = len({load.pool for load in loads})
+        return sum(load.count for load in loads), options, pools, len(loads), candidate.flow.period
+
+    if shifts:
+        candidates = list(filter(can_shift, _reaching(FOR_SHIFTS, candidates))) or candidates
+    # A video that is sampled on a much slower card takes many times as long, for little gain.
+    candidates = list(filter(has_one_speed, _reaching(GOAL, candidates))) or candidates
+    return min(_reaching(TIE, candidates), key=expense)
+
+
+def _reaching(share: float, candidates: Sequence[Candidate]) -> list[Candidate]:
+    shortest = min(each.flow.period for each in candidates)
+    return [each for each in candidates if share * each.flow.period <= shortest]
+
+
+def _lack(
+    models: Sequence[ModelCost],
+    supplies: Sequence[Supply],
+    form: Form,
+    machine: Machine | None,
+) -> str:
+    """Say which memory prevents every layout of a form, and the way out."""
+    card = max((each.card for each in supplies), key=lambda card: card.memory_gb)
+    processes = stage_processes(_stages_of(models, [model.variants[-1] for model in models]))
+    largest = max(processes, key=lambda each: each.least)
+    total = format_bytes(sum(each.least for each in processes))
+    size = f"{card.memory_gb:.0f} GB"
+    if not card.fits(largest.least):
+        problem = f"{largest.name} needs {format_bytes(largest.least)}, for which a GPU of {size} is too small"
+    elif machine is not None and _best_within_main_memory(models, supplies, form, None):
+        main_memory = f"{format_bytes(machine.main_memory)} of main memory"
+        problem = f"the stages need {total}, for which a GPU of {size} with {main_memory} is too small"
+    else:
+        count = sum(each.count for each in supplies)
+        problem = f"the stages need {total} in processes of their own, for which {count} × {size} is too small"
+    barred = dict.fromkeys(name for model in models for name in model.barred)
+    without = "".join(f"leave out --arg {name}, " for name in barred)
+    return f"{problem}; {without}plan for a smaller video, or use more or larger GPUs"

@@ -1,0 +1,121 @@
+"""models and their typical requests -> a rehearsal of each request -> the costs of their stages"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Any
+
+from aiprod_capacity.cards import CARDS, CardKind
+from aiprod_capacity.layouts.costs import COMPUTED, Costs, Way
+from aiprod_capacity.layouts.variants import ModelWork, StageWork, costs_of, make_family_for_layout, with_options
+from aiprod_capacity.layouts.workload import Typical, plan_requests
+from aiprod_capacity.pools import Pool, with_gpus
+from aiprod_capacity.rehearsal import Rehearsal
+from aiprod_components.families.base import Family
+from aiprod_components.families.weight_sizes import stored_shares
+from aiprod_components.models.tile_choice import WORKSPACE
+from aiprod_components.pipelines.video_request import VideoRequest
+from aiprod_components.room import LEAST_ROOM, Room
+from aiprod_components.stage_table import WITH_VAE
+from aiprod_components.stages.vae_room import room_alone
+from deployments.jobs.work import graph_of
+
+SMALL_TILES = 1 / 12  # of a card; a VAE that takes less is not rehearsed with smaller ones
+
+
+@dataclass(frozen=True)
+class Rehearsed:
+    """A request, its rehearsal, and its share of the traffic."""
+
+    request: VideoRequest
+    rehearsal: Rehearsal
+    share: float = 1.0
+
+
+def rehearse_models(
+    models: Sequence[Mapping[str, Any]],
+    pools: Sequence[Pool],
+    requests: Sequence[Typical] = (),
+) -> Costs:
+    """Return the costs of the models with these args. Raises AiprodError."""
+    families = [make_family_for_layout(args) for args in models]
+    return costs_of(rehearse_work(models, families, pools, requests), source=COMPUTED)
+
+
+def rehearse_work(
+    models: Sequence[Mapping[str, Any]],
+    families: Sequence[Family],
+    pools: Sequence[Pool],
+    requests: Sequence[Typical],
+) -> list[ModelWork]:
+    """Rehearse each request, and return the work of each model. Raises AiprodError."""
+    cards = [pool.card for pool in with_gpus(pools)]
+    largest = max(cards, key=lambda card: card.memory_gb)
+    planned = plan_requests(requests, families)
+    works: list[ModelWork] = []
+    for args, family in zip(models, families, strict=True):
+        own = [(each, share) for each, share in planned if each.family.name == family.name]
+        done = [Rehearsed(each.request, Rehearsal(family, each.plan, largest), share) for each, share in own]
+        works.append(work_of(args, family, done, cards))
+    return works
+
+
+def work_of(
+    args: Mapping[str, Any],
+    family: Family,
+    requests: Sequence[Rehearsed],
+    cards: Sequence[CardKind],
+) -> ModelWork:
+    """Add up a model's requests: seconds by their shares, and the memory of the largest."""
+    stages: dict[str, StageWork] = {}
+    for stage in requests[0].rehearsal.stages:
+        needs = [(each.rehearsal.stages[stage], each.share) for each in requests]
+        stages[stage] = StageWork(
+            weights=max(each.weights for each, _ in needs) / stored_shares(family).get(stage, 1),
+            ways=_ways(family, stage, requests, cards),
+            host_seconds=sum(share * each.host_cpu_seconds for each, share in needs),
+            passes=sum(each.share * each.rehearsal.passes_of(stage) for each in requests),
+        )
+    if (encoder := stages.get("vae_encoder")) and not encoder.ways[0].working:
+        # Other requests may bring a picture.
+        working = min(stages["vae_decoder"].ways[-1].working, LEAST_ROOM)
+        way = Way(working=working, seconds=encoder.ways[0].seconds)
+        stages["vae_encoder"] = replace(encoder, ways=(way,))
+    return ModelWork(args, family, stages, _second_share(family, requests))
+
+
+def _ways(
+    family: Family,
+    stage: str,
+    requests: Sequence[Rehearsed],
+    cards: Sequence[CardKind],
+) -> tuple[Way, ...]:
+    """Return the way on the largest card, and for a VAE those with half the memory of the one before."""
+    sizes = [card.memory_gb * 1e9 for card in cards]
+    ways = [_way_in(room_alone(family, max(sizes)), stage, requests)]
+    while stage in WITH_VAE and ways[-1].working > SMALL_TILES * min(sizes):
+        room = WORKSPACE * ways[-1].working / 2
+        smaller = _way_in(Room(room, room), stage, requests)
+        if smaller.working < ways[-1].working:
+            ways.append(smaller)
+        if smaller.working > room:  # these are its smallest tiles
+            break
+    return tuple(ways)
+
+
+def _way_in(room: Room, stage: str, requests: Sequence[Rehearsed]) -> Way:
+    needs = [(each.rehearsal.needs_in(room, stage), each.share) for each in requests if each.rehearsal.calls(stage)]
+    seconds = {card.name: sum(share * each.seconds(card) for each, share in needs) for card in CARDS}
+    return Way(working=max((each.working for each, _ in needs), default=0), seconds=seconds)
+
+
+def _second_share(family: Family, requests: Sequence[Rehearsed]) -> float:
+    """Return the share of the sampling that the second of two transformers does."""
+    if not family.can_split:
+        return 0.0
+    split = with_options(family, {"split": True})
+    units = {"denoiser": 0.0, "denoiser_2": 0.0}
+    for each in requests:
+        for task in graph_of(each.request.plan(split)).tasks:
+            if task.stage in units:
+                units[task.stage] += each.share * task.units
+    return units["denoiser_2"] / (sum(units.values()) or 1)

@@ -1,0 +1,102 @@
+"""Describe a choice of layout, as JSON and in lines for people."""
+
+from typing import Any
+
+from aiprod_capacity.layouts.layout import Choice, Deployment, Layout
+
+TITLES = {"shared": "shared processes", "pools": "a pool for each stage"}
+
+
+def describe_choice(choice: Choice) -> dict[str, Any]:
+    """Return the chosen layout with the `alternative`. Figures are null where seconds are not known."""
+    is_timed = choice.source is not None
+    if isinstance(choice.other, str):
+        other = {"form": _other_form(choice), "cannot": choice.other}
+    else:
+        other = _describe(choice.other, is_timed=is_timed) | {"cannot": None}
+    return _describe(choice.layout, is_timed=is_timed) | {"alternative": other, "times": choice.source}
+
+
+def _describe(layout: Layout, *, is_timed: bool) -> dict[str, Any]:
+    figures = {
+        "videos_per_hour": layout.videos_per_hour,
+        "cost_per_1000_videos": layout.cost_per_1000,
+        "use": layout.use,
+        "bottleneck": layout.bottleneck,
+        "limit": layout.limit,
+        "encoding_cores": layout.cores,
+    }
+    deployments = [
+        {
+            "name": each.name,
+            "serves": [str(place) for place in each.places],
+            "replicas": each.replicas,
+            "busy": each.busy if is_timed else None,
+        }
+        for each in layout.deployments
+    ]
+    return {
+        "form": layout.form,
+        "options": layout.options,
+        "pools": [pool.model_dump(exclude_defaults=True) | {"max": pool.max} for pool in layout.pools],
+        "deployments": deployments,
+        "cost_per_hour": layout.cost_per_hour,
+        **(figures if is_timed else dict.fromkeys(figures)),
+    }
+
+
+def summary_of(layout: Layout) -> str:
+    """Say in one line what form a layout has, and which options."""
+    parts = [TITLES[layout.form]]
+    if layout.moves:
+        parts.append("idle weights wait in main memory")
+    for family, options in layout.options.items():
+        owner = f" for {family}" if len(layout.options) > 1 else ""
+        parts += [f"{name}: {str(value).lower()}{owner}" for name, value in options.items()]
+    return ", ".join(parts)
+
+
+def lines_of(choice: Choice) -> list[str]:
+    """Return the layout, its deployments and its figures."""
+    layout = choice.layout
+    pools = ", ".join(f"{pool.name} ({pool.cards} × {pool.card.name})" for pool in layout.pools)
+    placed = [_line_of(each, choice) for each in layout.deployments if each.replicas]
+    return [f"{summary_of(layout)}; on {pools}", *placed, *figures_of(choice)]
+
+
+def _line_of(deployment: Deployment, choice: Choice) -> str:
+    where = " and ".join(f"{count} on {pool}" for pool, count in deployment.replicas.items())
+    line = f"  {deployment.name}: {where}"
+    if choice.source is not None:
+        line += f", {deployment.busy:.0%} busy"
+    if choice.layout.form == "pools" and len(deployment.places) > 1:
+        line += f", also for {', '.join(place.family for place in deployment.places[1:])}"
+    return line
+
+
+def figures_of(choice: Choice) -> list[str]:
+    """Return the videos an hour, their price, the bottleneck and the alternative that lost."""
+    if choice.source is None:
+        return ["videos an hour are not computed: the seconds of this model on these cards are not known"]
+    layout = choice.layout
+    lines = [_yield_of(layout), f"bottleneck: {layout.bottleneck}; encoding takes {layout.cores:.1f} cores"]
+    if layout.limit is not None:
+        lines.append(f"limited by {layout.limit}")
+    if isinstance(choice.other, str):
+        lines.append(f"not possible: {TITLES[_other_form(choice)]}, since {choice.other}")
+    else:
+        lines.append(f"not chosen: {summary_of(choice.other)}; {_yield_of(choice.other)}")
+    return [*lines, f"times: {choice.source}"]
+
+
+def _yield_of(layout: Layout) -> str:
+    rate = layout.videos_per_hour
+    videos = f"{rate:,.0f}" if rate >= 100 else f"{rate:.3g}"
+    line = f"{videos} videos an hour, using {layout.use:.0%} of the cards"
+    if layout.cost_per_hour is None:
+        return line
+    return f"{line}; {layout.cost_per_hour:,.2f} an hour, {layout.cost_per_1000:,.2f} for 1,000 videos"
+
+
+def _other_form(choice: Choice) -> str:
+    return "pools" if choice.layout.form == "shared" else "shared"

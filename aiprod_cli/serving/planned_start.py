@@ -1,0 +1,88 @@
+"""`aiprod serve MODEL`: plan the layout for this machine, and wait for a rehearsal only if it matters"""
+
+import threading
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import asdict
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from aiprod_capacity.cards import CardKind
+from aiprod_capacity.layouts.costs import Costs
+from aiprod_capacity.layouts.report import figures_of, lines_of
+from aiprod_capacity.layouts.variants import estimate_costs, make_family_for_layout
+from aiprod_capacity.main_memory import room_for_weights
+from aiprod_cli.serving import made_config
+from aiprod_cli.serving.rehearsing import COSTS, asking
+from aiprod_cli.serving.server_setup import ServerError
+
+AMPLE = 20e9  # bytes beside the weights that are enough for a stage's part of any default video
+
+
+@contextmanager
+def planned_config(
+    args: Mapping[str, Any],
+    path: Path,
+    *,
+    request: Mapping[str, Any],
+    pools: bool,
+    say: Callable[[str], None],
+) -> Iterator[None]:
+    """Write a config, and `say` what it yields: at once, or from a thread while the block runs.
+
+    `request` has the fields of the typical one. Raises AiprodError and ServerError.
+    """
+    family = make_family_for_layout(args)
+    if request:
+        from aiprod_capacity.layouts.workload import plan_requests
+
+        plan_requests([(request, 1)], [family])  # a mistake in it is reported here, not by the child
+    is_remote = family.architecture.outline is None
+    cards = [] if is_remote else made_config.find_cards()
+    if not cards:
+        made = made_config.make_cpu_config(args)
+        made.write(path)
+        say(made.summary)
+        yield
+        return
+
+    estimate = estimate_costs(args, min(cards, key=lambda card: card.memory_gb))
+    waits = pools or bool(request) or needs_rehearsal(estimate, cards)
+    make = partial(made_config.make_config, cards=cards, main_memory=room_for_weights(), pools=pools)
+    question = {"families": [args], "cards": [asdict(card) for card in cards], "request": request}
+    with asking(COSTS, question, is_urgent=waits) as answers:
+
+        def rehearsed() -> Costs:
+            found = answers()
+            return Costs.model_validate(found) if found else estimate
+
+        def tell_figures() -> None:
+            with suppress(ServerError):  # the check of memory warns of that
+                later = make(rehearsed())
+                is_served = later.config["applications"][0] == made.config["applications"][0]
+                if is_served and later.choice is not None and later.choice.source:
+                    say("\n".join(figures_of(later.choice)))
+
+        made = make(rehearsed() if waits else estimate)
+        made.write(path)
+        if waits and made.choice is not None:
+            say("\n".join(lines_of(made.choice)))
+        else:
+            say(made.summary)
+            threading.Thread(target=tell_figures, daemon=True).start()
+        yield
+
+
+def needs_rehearsal(estimate: Costs, cards: Sequence[CardKind]) -> bool:
+    """Return whether the layout depends on seconds, or on the memory of the default video.
+
+    Equal cards that each hold the whole model get shared processes anyway. So does a single card
+    that holds each stage.
+    """
+    if len(set(cards)) > 1:
+        return True
+    plain, *savings = estimate.models[0].variants
+    weights = [cost.weights for cost in plain.stages.values()]
+    held = sum(weights) if len(cards) > 1 else max(weights)
+    return not cards[0].fits(held + (AMPLE if savings else 0))

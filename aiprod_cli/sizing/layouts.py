@@ -1,0 +1,66 @@
+"""a command's models and its source of traffic -> the costs that a layout is planned from"""
+
+from collections.abc import Mapping, Sequence
+from itertools import islice
+from pathlib import Path
+from typing import Any
+
+from aiprod_capacity.layouts import workload
+from aiprod_capacity.layouts.costs import COMPUTED, Costs
+from aiprod_capacity.layouts.rehearsed import rehearse_work
+from aiprod_capacity.layouts.variants import costs_of, make_family_for_layout
+from aiprod_capacity.pools import Pool, with_gpus
+from aiprod_capacity.times import Times
+from aiprod_capacity.traffic import Traffic
+from aiprod_cli.sizing.options import MOST_JOBS
+from aiprod_client.client import Client
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.families.base import Family
+from aiprod_components.written_values import read_model
+
+
+def find_costs(
+    models: Sequence[Mapping[str, Any]],
+    pools: Sequence[Pool],
+    *,
+    families: Sequence[Family] = (),
+    request: Mapping[str, Any] | None = None,
+    traffic: Path | None = None,
+    server: str | None = None,
+    times: Path | None = None,
+) -> Costs:
+    """Rehearse the models, which are made from their args unless `families` has them.
+
+    Measured seconds, of a `server` or in `times`, count for the first pool's card. Raises AiprodError.
+    """
+    _refuse_both(request=request, traffic=traffic, server=server)
+    _refuse_both(server=server, times=times)
+    card = with_gpus(pools)[0].card
+    families = families or [make_family_for_layout(args) for args in models]
+    names = [family.name for family in families]
+    requests: list[workload.Typical] = [({"model": name, **(request or {})}, 1) for name in names]
+    measured = {}
+    source = COMPUTED
+    if traffic is not None:
+        requests = workload.requests_of_traffic(read_model(traffic, Traffic))
+    if server is not None:
+        with Client(server) as client:
+            jobs = [job.record for job in islice(client.iterate(), MOST_JOBS)]
+        jobs = workload.finished_jobs(jobs, names)
+        requests = workload.requests_of_jobs(jobs)
+        measured = workload.seconds_of_jobs(jobs)
+        source = f"the receipts of {len(jobs)} videos, taken to be from {card.name}"
+    if times is not None:
+        known = read_model(times, Times)
+        measured = workload.seconds_of_times(known, requests, families)
+        source = f"{known.source}, taken to be from {card.name}" if measured else COMPUTED
+    works = rehearse_work(models, families, pools, requests)
+    works = [workload.with_measured(each, measured, card) for each in works]
+    return costs_of(works, source=source, is_measured=bool(measured))
+
+
+def _refuse_both(**options: object) -> None:
+    given = [name for name, value in options.items() if value]
+    if len(given) > 1:
+        problem = f"--{given[0]} and --{given[1]} both say what the work is"
+        raise InvalidRequestError(f"{problem}; leave one out", field=given[1])

@@ -1,0 +1,129 @@
+"""`aiprod serve` and `aiprod capacity` plan layouts. The cards are pretended, and no server starts."""
+
+import json
+import queue
+from contextlib import nullcontext
+from types import SimpleNamespace
+
+import pytest
+import yaml
+from typer.testing import CliRunner
+
+from aiprod_capacity.cards import CardKind
+from aiprod_cli import main
+from aiprod_cli.serving import made_config, planned_start, rehearsing
+from aiprod_cli.serving.server_setup import CONFIG, ServerError
+from aiprod_client.client import Client
+from deployments.config.serve_config import check_config
+from tests.support.tiny_models import write_model
+from tests.support.wording import mentions
+
+H100 = CardKind("NVIDIA H100 80GB HBM3", 85.02)
+SMALL = {"pipeline": "ti2vid_one_stage", "size": "32x32", "num_frames": 1}
+ASKED = [word for name, value in SMALL.items() for word in ("--request", f"{name}={value}")]
+
+
+def aiprod(*words):
+    return CliRunner().invoke(main.app, list(map(str, words)), catch_exceptions=False)
+
+
+def capacity(*words):
+    ended = aiprod("capacity", *words, "--json")
+    assert ended.exit_code == 0, ended.stderr
+    return json.loads(ended.stdout)
+
+
+@pytest.fixture
+def waited(monkeypatch):
+    """Give the machine two cards, rehearse in this process, and note whether the start waits for that."""
+    waits = []
+
+    def asking(subject, question, *, is_urgent):
+        waits.append(is_urgent)
+        found = rehearsing.answer(json.loads(json.dumps({"subject": subject, **question, "request": SMALL})))
+        return nullcontext(lambda: json.loads(json.dumps(found)))
+
+    def refuse(*_, **__):
+        raise ServerError("not started")
+
+    monkeypatch.setattr(made_config, "find_cards", lambda: [H100] * 2)
+    monkeypatch.setattr(planned_start, "asking", asking)
+    monkeypatch.setattr(main, "running_server", refuse)
+    return waits
+
+
+def test_serve_plans_pools_for_the_gpus_of_the_machine(waited, tmp_path):
+    said = aiprod("serve", "miniature", "--pools", *ASKED, "--save", tmp_path / "made.yaml").stderr
+    assert mentions(" ".join(said.split()), "miniature.denoiser: 2 ... videos an hour ... bottleneck ... not chosen ... not started")
+    assert waited == [True] and len(check_config(tmp_path / "made.yaml")["applications"][0]["deployments"]) > 1
+
+
+def test_serve_tells_the_figures_later_where_the_layout_is_certain(waited, tmp_path):
+    lines = queue.Queue()
+    with planned_start.planned_config({"name": "miniature"}, tmp_path / "made.yaml", request={}, pools=False, say=lines.put):
+        assert waited == [False] and "shared processes" in lines.get_nowait()
+        assert "videos an hour" in lines.get(timeout=60)
+
+
+@pytest.mark.slow
+def test_a_child_process_rehearses_the_costs():
+    question = {"families": [{"name": "miniature"}], "cards": [{"name": "L4", "memory_gb": 24}], "request": SMALL}
+    with rehearsing.asking(rehearsing.COSTS, question, is_urgent=True) as answers:
+        assert answers()["source"]
+
+
+def test_a_traffic_file_sizes_the_models_of_a_config_and_equal_stages_get_one_pool(tmp_path):
+    folder = str(write_model("wan-2.1", tmp_path / "wan"))
+    families = [{"name": "a", "weights": folder}, {"name": "b", "weights": folder, "cache": 0.1}]
+    config = yaml.safe_load(CONFIG.read_text())
+    served, api = config["applications"]
+    own = [served | {"name": each["name"], "args": each, "deployments": []} for each in families]
+    config["applications"] = [*own, api | {"args": {"families": families}}]
+    (tmp_path / "given.yaml").write_text(yaml.safe_dump(config))
+    body = {"size": "32x32", "num_frames": 1}
+    classes = [
+        {"name": name, "request": body | {"model": name}, "arrival": {"kind": "at", "seconds": [0] * count}}
+        for name, count in (("a", 9), ("b", 1))
+    ]
+    (tmp_path / "traffic.yaml").write_text(yaml.safe_dump({"name": "two", "seconds": 1, "classes": classes}))
+    files = ["--config", tmp_path / "given.yaml", "--traffic", tmp_path / "traffic.yaml", "-o", tmp_path / "planned.yaml"]
+    found = {each["name"]: each for each in capacity("--gpus", "0.9GB:14", *files)["deployments"]}  # a card holds one process
+    assert found["a.text_encoder"]["serves"] == ["a.text_encoder", "b.text_encoder"]
+    assert sum(found["a.denoiser"]["replicas"].values()) > 3 * sum(found["b.denoiser"]["replicas"].values())
+    assert check_config(tmp_path / "planned.yaml")["applications"][0]["autoscaling_policy"]["policy_kwargs"]["cards"]
+
+
+def test_a_servers_receipts_replace_the_computed_seconds(monkeypatch, tmp_path):
+    def job(seconds, **changes):
+        stages = [{"step": "draft", "stage": "denoiser", "queued_seconds": 50, "run_seconds": seconds}]
+        return SimpleNamespace(record={"model": "miniature", "status": "completed", "stages": stages, **SMALL, **changes})
+
+    jobs = [job(10), job(30), job(500, status="failed"), job(500, model="other")]
+    monkeypatch.setattr(Client, "iterate", lambda _: iter(jobs))
+    (tmp_path / "pools.yaml").write_text("pools: [{name: cpu, api: true}, {name: big, accelerator: H100, gpus: 1, max: 4}]")
+    report = capacity("--pools", tmp_path / "pools.yaml", "--server", "http://127.0.0.1:1")
+    assert report["videos_per_hour"] == pytest.approx(4 * 3600 / 20, rel=0.01)
+
+
+def test_a_file_of_times_replaces_the_computed_seconds(tmp_path):
+    (tmp_path / "times.yaml").write_text("{source: a test, stages: {miniature: {denoiser: {seconds_per_call: 60}}}}")
+    report = capacity("--model", "miniature", "--gpus", "L4:2", *ASKED, "--times", tmp_path / "times.yaml")
+    assert report["videos_per_hour"] == pytest.approx(120, rel=0.01)
+
+
+@pytest.mark.parametrize(
+    ("words", "said"),
+    [
+        ("capacity --model miniature", "--model ... --gpus"),
+        ("capacity --gpus H100 --slo p95=5s", "--slo"),
+        ("capacity --gpus H100 --request steps", "FIELD=VALUE"),
+        ("capacity --gpus H100 --request size=large", "size"),
+        ("capacity --gpus H100 --request seed=1 --traffic t.yaml", "--request ... --traffic"),
+        ("capacity --gpus H100 --model miniature --model miniature", "miniature ... twice"),
+        ("serve --pools", "--pools ... --model"),
+        ("serve miniature --request size=large", "size"),
+    ],
+)
+def test_options_that_cannot_be_planned_for_are_refused(words, said, waited):
+    ended = aiprod(*words.split())
+    assert ended.exit_code == 2 and mentions(ended.stderr, said)
