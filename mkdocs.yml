@@ -65,6 +65,7 @@ nav:
           - vae.md
           - encoding.md
           - upgrades.md
+          - graph.md
           - telemetry.md
           - analytics.md
       - Run a cluster:

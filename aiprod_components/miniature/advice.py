@@ -33,17 +33,18 @@ def warn_of_prompts(prompts: Sequence[str], *, loras: Iterable[str] = ()) -> str
     unknown = [word for plain, word in found.items() if plain not in taught]
     faults = []
     if any(read_prompt(reduce(lambda text, ground: text.replace(ground, ""), grounds[prompt], prompt)).has_several for prompt in prompts):
-        faults.append("It cannot draw two things, nor a second colour")
+        faults.append("cannot draw two things, nor a second colour")
     if thing := next((thing for prompt in prompts for thing in other_things(prompt)), None):
-        faults.append(f"It has no {thing}: a thing is {one_of(COLOURS)}")
+        faults.append(f"has no {thing}: a thing is {one_of(COLOURS)}")
     if unknown:
         more = f" and {len(unknown) - MOST_NAMED} more" if len(unknown) > MOST_NAMED else ""
-        faults.append(f"It did not understand: {', '.join(unknown[:MOST_NAMED])}{more}")
+        faults.append(f"did not understand: {', '.join(unknown[:MOST_NAMED])}{more}")
     if not faults:
         return None
     example = _examples()[language_of(" ".join(prompts))]
     draws = f"one {one_of(lexicons()['en']['shape'])} on a ground of {one_of(BACKGROUNDS)}"
-    said = f'This demo model draws {draws}, such as "{example["idea"]}"; anything else needs {serve_real(FOR_SCENES)}. {". ".join(faults)}'
+    advice = f'It draws {draws}, such as "{example["idea"]}"; anything else needs {serve_real(FOR_SCENES)}'
+    said = f"This demo model {'. It '.join(faults)}. {advice}"
     return f"{example['intro']} {said}" if "intro" in example else said
 
 

@@ -43,21 +43,22 @@ def world(pattern="plain"):
 def test_a_warning_says_what_the_model_draws_and_stays_short():
     assert warn_of_prompts(["a red ball", "an orange star on a gray background"]) is None
     said = (
-        "This demo model draws one ball, square, triangle, star, ring or cross on a ground of black, gray, navy, brown or teal, "
+        "This demo model did not understand: {}. "
+        "It draws one ball, square, triangle, star, ring or cross on a ground of black, gray, navy, brown or teal, "
         'such as "a big orange ball moves right slowly on a navy background"; anything else needs a real model, on a GPU and with the '
-        "extra diffusers: `aiprod serve wan2.2-5b`. It did not understand: "
+        "extra diffusers: `aiprod serve wan2.2-5b`"
     )
-    assert warn_of_prompts(["a cat", "a Cat at sunset"]) == said + "Cat, sunset"
-    assert warn_of_prompts(["a green ball on a white background"]) == said + "white background"
+    assert warn_of_prompts(["a cat", "a Cat at sunset"]) == said.format("Cat, sunset")
+    assert warn_of_prompts(["a green ball on a white background"]) == said.format("white background")
     assert warn_of_prompts(["a Zorb moves", "my ball"], loras=["zorb", "my-two"]) is None
     many = [f"wrd{number}" for number in range(100)]
-    assert warn_of_prompts([" ".join(many)]) == f"{said}{', '.join(many[:12])} and 88 more"
+    assert warn_of_prompts([" ".join(many)]) == said.format(f"{', '.join(many[:12])} and 88 more")
 
 
 def test_colours_are_judged_by_what_has_them():
     assert warn_of_prompts(["a red ball on a dark blue background"]) is None
-    assert warn_of_prompts(["a red ball on a blue background"]).endswith("It did not understand: blue background")
-    assert "It has no Black ball: a thing is red, " in warn_of_prompts(["a Black ball on a gray background"])
+    assert warn_of_prompts(["a red ball on a blue background"]).startswith("This demo model did not understand: blue background.")
+    assert "has no Black ball: a thing is red, " in warn_of_prompts(["a Black ball on a gray background"])
 
 
 @pytest.mark.parametrize("clip", CLIPS)

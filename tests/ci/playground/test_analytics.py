@@ -19,14 +19,17 @@ KEY = "ap_0123456789abcdef"
 ROUTE = "GET /v1/analytics"
 UNTIL = date(2026, 9, 21)
 COUNTS = {0: (6, 3, 1), 2: (4, 0, 0)}  # by days ago
-STAGES = (StageTimes("denoiser", Spread(40, 20.0, 95.0), 2), StageTimes("text_encoder", Spread(10, 0.25, 0.5), 30))
+STAGES = (
+    StageTimes("denoiser", Spread(40, 20.0, 95.0), 2, Spread(40, 35.0, 80.0)),
+    StageTimes("text_encoder", Spread(10, 0.25, 0.5), 30, Spread(10, 1.0, 2.0)),
+)
 FOUND = Analytics(
     since=UNTIL - timedelta(days=6),
     until=UNTIL,
     tenant=None,
     gpu_hour_price=2.5,
     days=tuple(Day(UNTIL - timedelta(days=ago), *COUNTS.get(ago, (0, 0, 0))) for ago in range(6, -1, -1)),
-    families=(FamilyTimes("ltx2", Spread(13, 1.0, 30.0), Spread(10, 60.0, 130.0), STAGES),),
+    families=(FamilyTimes("ltx2", Spread(13, 1.0, 30.0), Spread(10, 60.0, 130.0), STAGES, Spread(13, 36.0, 82.0)),),
     usage=(
         Usage("acme", "ltx2", 9, 7300.0, 14_600.0, 81.5, 10.1389),
         Usage("a-tenant-with-a-long-name-of-its-own", "ltx2", 5, 60.0, 120.0, 2.0, 0.0833),
@@ -73,9 +76,12 @@ def test_figures_are_tables_and_bars_which_say_so_without_a_gpu_and_a_price(look
     heights = [float(bar.get_attribute("height")) for bar in page.locator(".days .part").all()]
     assert heights == pytest.approx([40.0, 60.0, 30.0, 10.0])
     assert texts(page, "ltx2") == [
-        ["Waiting for its turn", "1 s", "30 s", "13", ""],
-        ["Text encoder", "250 ms", "500 ms", "10", "30"],
-        ["Denoiser", "20 s", "1 min 35 s", "40", "2"],
+        ["Waiting in the queue", "1 s", "30 s", "13", ""],
+        ["Text encoder, waiting", "1 s", "2 s", "10", ""],
+        ["Text encoder, running", "250 ms", "500 ms", "10", "30"],
+        ["Denoiser, waiting", "35 s", "80 s", "40", ""],
+        ["Denoiser, running", "20 s", "1 min 35 s", "40", "2"],
+        ["Waiting at all stages", "36 s", "82 s", "13", ""],
         ["Whole job, when completed", "60 s", "2 min 10 s", "10", ""],
     ]
     assert texts(page, "By tenant and model")[0] == ["acme", "ltx2", "9", "2.0 h", "4.1 h", "81.50", "10.14"]

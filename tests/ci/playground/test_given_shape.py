@@ -1,4 +1,4 @@
-"""With a given clip, the video has the size, length and rate that the form shows."""
+"""With a given clip or picture, the video has the size, length and rate that the form shows."""
 
 import pytest
 import torch
@@ -6,6 +6,7 @@ import torch
 from aiprod_components.media.encode import encode_chunks
 from deployments.api.playground.samples import FOLDER
 from tests.support.playground.actions import PROMPT, choose, create, expect, fill, violations
+from tests.support.playground.fixtures import picture
 
 
 def give_clip(page, *, frames, rate):
@@ -78,3 +79,15 @@ def test_a_sound_has_its_own_length_after_a_short_clip_and_can_be_given_again(pa
         page.locator("#field-sound").set_input_files(FOLDER / "orange-ball.mp4")
         expect(page.locator("#field-num_frames")).to_have_value("")
         page.get_by_role("button", name="Reset the settings").click()
+
+
+def test_a_large_upright_photo_keeps_its_shape_until_a_size_is_chosen_even_the_default(page):
+    photo = picture("green", size=(90, 160))
+    photo["buffer"] += bytes(4_000_000)  # more than the page sends for a plan
+    choose(page, "Image")
+    fill(page, PROMPT, seconds=0.3)
+    page.locator("#field-input_reference").set_input_files(photo)
+    expect(page.get_by_role("radio", name="As given 96")).to_be_checked()
+    assert made(page)[0] == "96x160"
+    page.get_by_role("radio", name="Square").check()
+    assert made(page)[0] == "128x128"

@@ -301,7 +301,7 @@ def test_what_was_made_is_counted_and_the_draft_and_the_video_are_still_there_af
     watching.get_by_role("link", name="Analytics").press("Enter")
     expect(watching.get_by_role("heading", name="Analytics")).to_be_focused()
     expect(watching.locator(".days .part")).not_to_have_count(0)
-    expect(watching.get_by_role("region", name="miniature").get_by_role("row", name="Denoiser")).to_be_visible()
+    expect(watching.get_by_role("region", name="miniature").get_by_role("row", name="Denoiser, running")).to_be_visible()
     expect(watching.get_by_role("region", name="By tenant and model").get_by_role("row", name="local miniature")).to_be_visible()
     assert not watching.locator(".screen video").is_visible()
     watching.get_by_role("link", name="Videos").click()

@@ -1,5 +1,7 @@
 """A long video of the miniature plays in Chromium while it is made, with a moderator."""
 
+import re
+
 import pytest
 
 from tests.support.moderation.stand_in import moderations
@@ -22,5 +24,5 @@ def test_a_video_plays_before_its_second_chunk_is_made_and_goes_on_over_a_broken
         page.wait_for_function(f"() => Math.abs({PLAYER}.duration - 65 / 16) < 0.1")  # the sound ends with a whole packet
         page.get_by_role("link", name="Download").wait_for()
         assert page.evaluate(f"() => [{PLAYER}.src, {PLAYER}.buffered.length, {PLAYER}.error]") == [source, 1, None]
-        page.get_by_text("texts and frames passed").wait_for()
+        page.get_by_text(re.compile(r"The request and \d+ frames passed")).wait_for()
         assert page.get_by_label("Play while it is made").count() == 1

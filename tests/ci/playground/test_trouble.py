@@ -214,12 +214,8 @@ def test_dropped_files_choose_their_task_among_those_that_the_model_can_do(page:
     expect(page.get_by_role("radio", name="Retake", exact=True)).to_be_checked()
 
 
-def test_a_picture_chooses_the_size_that_suits_it_and_another_file_is_refused_at_its_field(page: Any) -> None:
+def test_a_file_that_is_no_picture_is_refused_at_its_field(page: Any) -> None:
     choose(page, "Image")
-    page.locator("#field-input_reference").set_input_files([picture("green", size=(640, 360))])
-    expect(page.get_by_label("Wide")).to_be_checked()
-    page.locator("#field-input_reference").set_input_files([picture("green", size=(360, 640))])
-    expect(page.get_by_label("Tall")).to_be_checked()
     page.locator("#field-input_reference").set_input_files([{"name": "no.png", "mimeType": "image/png", "buffer": b"no picture"}])
     expect(page.locator("#field-input_reference-fault")).to_contain_text("“First frame”")
 

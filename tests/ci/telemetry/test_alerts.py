@@ -71,7 +71,18 @@ COMPLETED = f'aiprod_jobs_ended_total{{family="m",status="completed",reason="",{
 WAIT = 'aiprod_stage_queued_seconds_bucket{family="m",stage="denoiser",dispatcher="a",le="%s"}'
 FREE = 'aiprod_disk_free_bytes{store="artifacts"}'
 DISK = {'aiprod_disk_size_bytes{store="artifacts"}': "1000x40", 'aiprod_disk_reserve_bytes{store="artifacts"}': "10x40"}
+UPTIME = f"aiprod_dispatcher_uptime_seconds{{{DISPATCHER}}}"
+COUNTED = {
+    "AiprodJobsFail": FAILED,
+    "AiprodAttemptsAreLost": f'aiprod_lease_losses_total{{reason="expired",{DISPATCHER}}}',
+    "AiprodJobsArePutBack": f'aiprod_attempts_total{{family="m",outcome="put_back",{DISPATCHER}}}',
+    "AiprodWebhooksGivenUp": f'aiprod_webhook_deliveries_total{{result="given_up",{DISPATCHER}}}',
+}
 CASES = [
+    # A burst before a new dispatcher's first scrape counts; an old dispatcher's past does not.
+    *((name, {series: "_x28 12x12", UPTIME: "_x28 9+60x12"}, True) for name, series in COUNTED.items()),
+    *((name, {series: "_x28 12x12", UPTIME: "_x28 9000+60x12"}, False) for name, series in COUNTED.items()),
+    ("AiprodJobsFail", {COMPLETED: "0x25 17x15", FAILED: "0x28 10x12", UPTIME: "9000+60x40"}, True),
     ("AiprodMetricsAbsent", {"aiprod_dispatchers": "1x40"}, False),
     ("AiprodMetricsAbsent", {"aiprod_dispatchers": "1x20 _x20"}, True),
     ("AiprodApplicationNotRunning", {'aiprod_application_running{application="m"}': "0x2 1x40"}, False),

@@ -11,7 +11,6 @@ from tests.support.telemetry.prometheus import RAYS, needs_prometheus, reading
 pytestmark = pytest.mark.timeout(PATIENCE + 120)
 
 OF_GPUS = {"ray_node_gpus_utilization", "ray_node_gram_used"}
-# Which nothing has happened to that would make a series of them: no job failed for lack of a lease, nobody waits for a webhook.
 BODY = {"prompt": "a blue square", "num_frames": 5, "size": "64x64", "num_inference_steps": 3, "seed": 77}
 
 

@@ -32,7 +32,8 @@ def test_figures_are_told_in_money_where_a_gpu_hour_has_a_price(make_api: MakeAp
     assert (usage["tenant"], usage["family"], usage["jobs"]) == ("local", "miniature", 1)
     assert (usage["replica_seconds"], usage["gpu_seconds"], usage["money"]) == (90.0, 180.0, 0.2) and usage["cost"] > 0
     ran = {"count": 1, "p50_seconds": 90.0, "p95_seconds": 90.0}
-    assert found["families"][0]["stages"] == [{"stage": "denoiser", "ran": ran, "cache_hits": 0}]
+    waited = {"count": 1, "p50_seconds": 0.5, "p95_seconds": 0.5}
+    assert found["families"][0]["stages"] == [{"stage": "denoiser", "ran": ran, "cache_hits": 0, "waited": waited}]
     assert found["failures"] == [] and len(told(api)["days"]) == 30
 
 
@@ -60,3 +61,24 @@ def test_days_that_cannot_be_looked_back_on_are_told(api: Api) -> None:
         error = answer.json()["error"]
         assert (answer.status_code, error["param"]) == (400, "days") and f"got {days!r}" in error["message"], error
         assert days != "401" or "less than or equal to 400" in error["message"]
+
+
+def test_a_past_month_has_its_own_days_and_jobs(api: Api) -> None:
+    make(api)
+    found = told(api, since="2020-11-01", until="2020-11-30")
+    assert (found["since"], found["until"], found["usage"]) == ("2020-11-01", "2020-11-30", [])
+    assert told(api, until="2020-11-30", days=30) == found
+    assert told(api, since=told(api)["since"])["usage"] != []
+
+
+def test_a_period_that_cannot_be_is_refused_by_its_field(api: Api) -> None:
+    fields = {
+        "since=2020-12-01&until=2020-11-01": "since",
+        "since=2000-01-01": "since",
+        "since=november": "since",
+        "since=2020-11-01&days=30": "days",
+        "until=0001-01-01": "until",
+    }
+    for query, field in fields.items():
+        answer = api.client().get(f"/v1/analytics?{query}")
+        assert (answer.status_code, answer.json()["error"]["param"]) == (400, field), query

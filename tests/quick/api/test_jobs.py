@@ -169,7 +169,7 @@ def test_videos_of_one_status_are_listed(api: Api) -> None:
 def test_warnings_stay_with_the_job_and_older_jobs_have_none(api: Api) -> None:
     client, video = api.client(), made(api, prompt="a cat surfs", size="96x96")
     (said,) = video["warnings"]
-    assert said.endswith("It did not understand: cat, surfs")
+    assert "did not understand: cat, surfs." in said
     assert client.get(f"/v1/videos/{video['id']}").json()["warnings"] == [said]
     assert client.post("/v1/plans", json={**SMALL, "prompt": "a cat surfs", "size": "96x96"}).json()["warnings"] == [said]
     assert made(api, size="96x96")["warnings"] == []
@@ -195,6 +195,6 @@ def test_a_file_comes_with_how_it_was_made_and_its_warnings_in_ascii(api: Api) -
         strange, known = headers("a 猫 surfs"), headers("a red ball")
         long = headers("猫" * 160, num_frames=121, next_prompts=["狗" * 160, "鱼" * 160])
     assert FILE_HEADERS.keys() <= strange.keys()
-    assert json.loads(strange["x-aiprod-warnings"])[0].endswith("did not understand: 猫, surfs")
+    assert "did not understand: 猫, surfs." in json.loads(strange["x-aiprod-warnings"])[0]
     assert json.loads(long["x-aiprod-warnings"])[0].endswith("…") and len(long["x-aiprod-warnings"]) <= 2000
     assert "x-aiprod-warnings" not in known

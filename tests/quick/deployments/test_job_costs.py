@@ -172,7 +172,7 @@ def test_results_that_were_not_reported_are_found_by_the_next_request_and_counte
     async def scene(world):
         await world.make(prompt="a blue ball", seed=1)
         other, same = await world.make(prompt="a blue ball", seed=2), await world.make(prompt="a blue ball", seed=1)
-        samples = [sample for family in await world.dispatcher.figures() for sample in family.samples]
+        samples = [sample for family in await world.dispatcher.figures() for sample in family.samples if sample.value]
         counts = {sample.labels["stage"]: sample.value for sample in samples if sample.name == "aiprod_stage_run_seconds_count"}
         return [[each["step"] for each in video["stages"] if each["cache_hit"]] for video in (other, same)], counts, world.calls["report"]
 

@@ -2,24 +2,28 @@
 
 import asyncio
 import threading
+from dataclasses import replace
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from aiprod_components.errors import NumericalError, WeightsChangedError
+from aiprod_components.media.technical_check import LOOKS
 from deployments.api.metrics_page import VERSION, page
 from deployments.config.settings import ApiArgs
 from deployments.dispatcher.dispatcher import Dispatcher
 from deployments.dispatcher.job_run import JobRun
 from deployments.jobs.records import COMPLETED, Claim
 from deployments.messages.orders import ForJob, Report
+from deployments.service.problems import JOB_STATUS
+from deployments.storage.stores import open_storage
 from deployments.telemetry.metric_table import METRICS
 from deployments.version import RELEASE
 from testbed.servers.api import make_api
 from testbed.servers.serve_stand_in import ServeStandIn
 from tests.support.api.databases import add_empty_database
 from tests.support.deployments.listening import saying, serving
-from tests.support.deployments.stages_here import Stages, abandon, ask, ended, working
+from tests.support.deployments.stages_here import Stages, abandon, ask, ended, new_job, working
 from tests.support.nobody import NOBODY
 from tests.support.receipts import receipt
 
@@ -84,6 +88,33 @@ def test_what_jobs_took_and_found_is_counted(args, monkeypatch):
     assert found.value("aiprod_findings_total", family="miniature", kind="cut") == 2
     assert found.value("aiprod_object_store_bytes_total", kind="step") == found.value("aiprod_kept_bytes") > 0
     assert found.value("aiprod_object_store_bytes_total", kind="video") == len("thumbnailspritesheetvideo")
+
+
+def test_every_series_is_there_before_the_first_job(args, monkeypatch):
+    def series(found):
+        return {(each.name, *sorted((each.labels | {"dispatcher": ""}).items())) for each in found.samples}
+
+    before = measured(args, Stages(), monkeypatch, jobs=0)
+    assert series(before) == series(measured(args, Stages(), monkeypatch, jobs=2))
+    counted = {name for metric in METRICS if metric.kind != "gauge" for name in metric.series}
+    assert {(each.name, each.value) for each in before.samples if each.name in counted} == {(name, 0) for name in counted}
+    assert {each.labels.get("reason") for each in before.samples} >= {*JOB_STATUS, "internal", "engine_failed"}
+    assert {each.labels.get("kind") for each in before.samples} >= LOOKS.keys()
+
+
+def test_a_removed_model_has_its_series_before_its_jobs_fail(args, monkeypatch):
+    add_empty_database(args.folder)
+    open_storage(args).jobs.create(replace(new_job(1), family="gone"))
+    labels = {("family", "gone"), ("reason", "model_not_found")}
+
+    async def run():
+        async with working(args, Stages(), monkeypatch) as dispatcher, asyncio.timeout(30):
+            while True:
+                samples = (await page_of(args, dispatcher)).samples
+                if values := {each.value for each in samples if labels <= each.labels.items()}:
+                    return values
+
+    assert asyncio.run(run()) == {0}
 
 
 def test_a_failed_job_is_counted_by_its_errors_code(args, monkeypatch):

@@ -201,7 +201,7 @@ def test_a_folder_that_is_cut_off_leaves_the_miniature_serving_and_ltx2_says_why
     assert reason.endswith("fetch it again")
     refused = http.post("/v1/videos", json={**REQUEST, "model": "ltx2"})
     assert refused.status_code == 503 and reason in refused.json()["detail"]
-    assert http.get("/v1/graph").json()["families"]["ltx2"] == {"status": "DEPLOY_FAILED", "stages": [], "fault": reason}
+    assert http.get("/v1/graph").json()["families"]["ltx2"].items() >= {"status": "DEPLOY_FAILED", "stages": [], "fault": reason}.items()
     assert [model["id"] for model in http.get("/v1/models").json()["data"]] == ["miniature"]
 
 

@@ -47,10 +47,12 @@ class Prometheus:
 
 
 @contextmanager
-def reading(folder: Path, targets: Mapping[str, str]) -> Iterator[Prometheus]:
-    """Reads HOST:PORT/metrics of each target (by its job's name) every five seconds."""
+def reading(folder: Path, targets: Mapping[str, str], *, seconds: int = 5, rules: Any = None) -> Iterator[Prometheus]:
+    """Reads HOST:PORT/metrics of each target (by its job's name) and evaluates `rules`, every so many seconds."""
     scrapes = [{"job_name": name, "static_configs": [{"targets": [place]}]} for name, place in targets.items()]
-    config = {"global": {"scrape_interval": "5s", "scrape_timeout": "5s"}, "scrape_configs": scrapes}
+    times = dict.fromkeys(("scrape_interval", "scrape_timeout", "evaluation_interval"), f"{seconds}s")
+    config = {"global": times, "scrape_configs": scrapes, "rule_files": ["rules.yaml"]}
+    (folder / "rules.yaml").write_text(yaml.safe_dump(rules or {"groups": []}))
     (folder / "prometheus.yaml").write_text(yaml.safe_dump(config))
     place = f"127.0.0.1:{free_port()}"
     options = [f"--config.file={folder / 'prometheus.yaml'}", f"--storage.tsdb.path={folder / 'data'}", f"--web.listen-address={place}"]

@@ -9,6 +9,8 @@ from sqlalchemy import func, select, text, update
 from deployments.config.settings import QueueArgs
 from deployments.jobs.analytics import Day, EndedJobs, Failure, FamilyTimes, Noticed, Spread, StageTimes, Usage, record_ended
 from deployments.jobs.database import open_database
+from deployments.jobs.gauges import GaugeReader
+from deployments.jobs.live import LiveJobs
 from deployments.jobs.records import Claim
 from deployments.jobs.store import JobStore
 from deployments.jobs.tables import ended_findings, ended_jobs, ended_steps
@@ -68,8 +70,38 @@ def test_percentiles_are_nearest_ranks_by_stage(database, store, ended):
         "miniature",
         waited=Spread(40, 5.0, 9.5),
         completed=Spread(40, 20.0, 38.0),
-        stages=(StageTimes("denoiser", Spread(40, 10.0, 19.0), 0), StageTimes("upsampler", Spread(1, 7.0, 7.0), 0)),
+        stages=(
+            StageTimes("denoiser", Spread(40, 10.0, 19.0), 0, Spread(40, 0, 0)),
+            StageTimes("upsampler", Spread(1, 7.0, 7.0), 0, Spread(1, 0, 0)),
+        ),
+        waited_at_stages=Spread(40, 0, 0),
     )
+
+
+@pytest.mark.parametrize(("beside", "together"), [(4.0, 116.0), (100.0, 143.875)])
+def test_waits_at_stages_are_counted_without_batches_and_within_the_job(database, store, ended, beside, together):
+    job = create(store)
+    now = job.created_at // 1
+    steps = [line("denoiser", 28.0, queued_seconds=112.0), line("vae_encoder", 0.0, queued_seconds=beside)]
+    job = replace(job, status="completed", receipts=steps, created_at=now - 144, started_at=now - 143.875, completed_at=now)
+    with database.write() as connection:
+        record_ended(connection, [job, replace(job, id="video_of_a_batch", deadline=now)])
+    (family,) = ended.analyse(1).families
+    assert family.waited == Spread(1, 0.125, 0.125)
+    assert family.stages[0].waited == Spread(1, 112.0, 112.0)
+    assert family.waited_at_stages == Spread(1, together, together)
+
+
+def test_the_live_graph_counts_recent_ends_and_finds_the_latest_jobs(database, store):
+    make(store)
+    with database.write() as connection:
+        connection.execute(update(ended_jobs).values(ended_at=ended_jobs.c.ended_at - 1000))
+    failed, running, _ = (create(store) for _ in range(3))
+    store.fail(Claim.of(claim(store)), LOST, [])
+    store.report(Claim.of(claim(store)))
+    counts = {"queued": 1, "in_progress": 1, "completed": 0, "failed": 1}
+    assert GaugeReader(database).read_flow().jobs == {"miniature": counts}
+    assert [job.id for job in LiveJobs(database).latest("ada", 1)] == [running.id, failed.id]
 
 
 def test_of_two_the_first_is_the_median_and_of_equals_any(store, ended):
@@ -115,7 +147,7 @@ def test_cached_steps_count_no_seconds(store, ended):
     make(store, line("text_encoder", 0.0, cache_hit=True), line("denoiser", 2.0))
     make(store, line("text_encoder", 0.0, cache_hit=True), line("denoiser", 0.0, cache_hit=True))
     (family,) = ended.analyse(1).families
-    assert family.stages == (StageTimes("denoiser", Spread(1, 2.0, 2.0), 1), StageTimes("text_encoder", NONE, 2))
+    assert family.stages == (StageTimes("denoiser", Spread(1, 2.0, 2.0), 1, Spread(1, 0, 0)), StageTimes("text_encoder", NONE, 2, NONE))
 
 
 def test_findings_are_counted_by_kind_and_family(database, store, ended):
