@@ -56,6 +56,8 @@ nav:
           - training.md
       - Run a server:
           - operations.md
+          - operator.md
+          - usage.md
           - security.md
           - proxies.md
           - starting.md

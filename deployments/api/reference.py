@@ -4,7 +4,7 @@ import json
 import sys
 from collections.abc import Iterable, Iterator, Mapping
 from tempfile import TemporaryDirectory
-from typing import Any
+from typing import Any, cast
 
 from aiprod_components.architectures import make_family
 from deployments.api.http.app import make_app
@@ -162,7 +162,7 @@ def describe_miniature() -> dict[str, Any]:
     reader = RequestReader({miniature.name: miniature})
     with TemporaryDirectory() as folder:
         args = ApiArgs.model_validate({"families": [{"name": miniature.name}], "data": folder, "keys": True})
-        service = VideoService(args, reader, open_storage(args), Dispatchers(_nothing, _nothing))
+        service = VideoService(args, reader, open_storage(args), Dispatchers(_nothing, _nothing, cast(Any, None)))
         return make_app(service, reader, ClusterStatus(_nothing, _nothing, _nothing, _nothing, keys=args.keys)).openapi()
 
 

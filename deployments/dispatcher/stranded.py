@@ -54,6 +54,10 @@ class StrandedJobs:
             families = connection.scalars(select(jobs.c.family).where(is_queued).distinct()).all()
             self.unserved = [family for family in families if family not in stages.families]
             lacks = list(self._find_lacks(families, stages, config))
+            for lack in lacks:
+                if lack.code == UnknownModelError.code and lack.reason not in self._since:
+                    way_out = "`aiprod operator jobs --status queued` lists them"
+                    log.warning("%s, so its jobs may fail in %g h; %s", lack.reason, lack.hours, way_out)
             self._since = {lack.reason: self._since.get(lack.reason, now) for lack in lacks}
             lasting = [lack for lack in lacks if now - self._since[lack.reason] >= lack.hours * 3600]
             overdue = [lack for lack in lasting if not _is_served_elsewhere(connection, lack)]

@@ -22,11 +22,8 @@ class Drain(Protocol):
 
 @dataclass
 class Dispatchers:
-    """Messages to the dispatchers. `wake` and `cancel` may get lost: these read the database too.
-
-    A service without a cluster has no `drain`.
-    """
+    """Messages to the dispatchers. `wake` and `cancel` may get lost: these read the database too."""
 
     wake: Callable[[], Awaitable[None]]
     cancel: Callable[[str], Awaitable[None]]
-    drain: Drain | None = None
+    drain: Drain

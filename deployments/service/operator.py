@@ -10,7 +10,7 @@ from limits import RateLimitItemPerMinute
 from limits.storage import MemoryStorage
 from limits.strategies import FixedWindowRateLimiter
 
-from aiprod_components.errors import InvalidRequestError, NotFoundError, UnavailableError, shown
+from aiprod_components.errors import InvalidRequestError, NotFoundError, shown
 from deployments.jobs.acts import Action, NewAct
 from deployments.jobs.bulk import BulkChanges, Outcome
 from deployments.jobs.oversight import Oversight
@@ -20,7 +20,7 @@ from deployments.jobs.spans import record_job
 from deployments.jobs.threads import in_database_thread
 from deployments.service.answers import whole_seconds
 from deployments.service.auth import OPERATOR, Caller
-from deployments.service.dispatchers import Dispatchers, DrainProgress
+from deployments.service.dispatchers import Dispatchers
 from deployments.service.filters import read_period, stored_name
 from deployments.service.operator_documents import (
     BulkFields,
@@ -145,15 +145,12 @@ class OperatorService:
         return await self.status()
 
     async def set_draining(self, is_draining: bool, *, caller: Caller) -> OperatorStatus:
-        if self._dispatchers.drain is None:
-            raise UnavailableError("this API has no cluster to drain; pause the queue instead")
         await self._log(caller, "drain" if is_draining else "undrain", {})
         await self._dispatchers.drain.order(is_draining)
         return await self.status()
 
     async def status(self) -> OperatorStatus:
-        drain = self._dispatchers.drain
-        progress = DrainProgress() if drain is None else await drain.progress()
+        progress = await self._dispatchers.drain.progress()
         overview = await in_database_thread(self._oversight.overview)
         return {
             "paused": overview.paused_at is not None,

@@ -20,7 +20,7 @@ from deployments.config.settings import ApiArgs
 from deployments.head.cluster import Cluster
 from deployments.head.survey import Survey
 from deployments.jobs.records import Claim, Job
-from deployments.service.dispatchers import Dispatchers
+from deployments.service.dispatchers import Dispatchers, DrainProgress
 from deployments.service.reading.request_reader import RequestReader
 from deployments.service.videos import VideoService
 from deployments.storage.artifacts import file_key, video_prefix
@@ -96,6 +96,19 @@ class IdleCluster:
         return SimpleNamespace(results_async=results_async)
 
 
+@dataclass
+class DrainStandIn:
+    """Remembers the order, as a cluster without dispatchers would."""
+
+    is_draining: bool = False
+
+    async def order(self, is_draining: bool) -> None:
+        self.is_draining = is_draining
+
+    async def progress(self) -> DrainProgress:
+        return DrainProgress(self.is_draining, jobs=0)
+
+
 def make_api(
     folder: Path, reader: RequestReader = READER, *, dispatchers: Dispatchers | None = None, cluster: Cluster | None = None, **settings: Any
 ) -> Api:
@@ -119,7 +132,7 @@ def make_api(
     loaded = LoadedFamilies(reader.families, reader.faults, default=args.families[0].name)
     asked: Any = cluster or IdleCluster(reader)
     report = ClusterReport(args, loaded, storage, cluster=asked, dispatchers=asked)
-    service = VideoService(args, reader, storage, dispatchers or Dispatchers(wake, cancel))
+    service = VideoService(args, reader, storage, dispatchers or Dispatchers(wake, cancel, DrainStandIn()))
     status = ClusterStatus(
         readiness,
         report.graph,

@@ -37,7 +37,7 @@ from tests.support.served import serving
 from tests.support.training.awkward import moving, write
 
 SERVER = "http://127.0.0.1:8000"  # of the pages
-WITH_MINIATURE = ("README", "videos", "client", "operations", "streams", "links", "security", "telemetry")
+WITH_MINIATURE = ("README", "videos", "client", "operations", "operator", "usage", "streams", "links", "security", "telemetry")
 RUN = (*WITH_MINIATURE, "ltx2", "models", "training", "capacity", "judging")
 # A page, or the words of a command -> what it would need.
 ONLY_PARSED = {

@@ -34,7 +34,7 @@ def test_a_get_that_has_waited_in_vain_answers_the_status_and_frees_its_place(ap
 
 
 def test_an_ingress_that_all_tenants_together_have_filled_refuses_streams(api):
-    full = service.VideoService(api.args, api.reader, api.storage, service.Dispatchers(None, None), most_streams=2)
+    full = service.VideoService(api.args, api.reader, api.storage, service.Dispatchers(None, None, None), most_streams=2)
     first, second, third = (Caller(tenant, frozenset()) for tenant in "abc")
     with full.reserve_stream(first):
         with full.reserve_stream(second), pytest.raises(RateLimitedError, match="holds 2 streams"), full.reserve_stream(third):
