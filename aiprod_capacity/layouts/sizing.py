@@ -182,11 +182,13 @@ def _pool(name: str, flow: Flow, full: Flow) -> Pool:
     nodes = [[*together, each] for each in in_turn] or [list(together)]
     size = PROCESS_BYTES + max(sum(_main_memory(each, loads[0]) for each in node) for node in nodes)
     cores = 1 + max(sum(_cores(each, flow) for each in node) for node in nodes)
+    cards = sum(load.count for load in loads)
+    kept = cards * given.min // given.max
     sizes = {
         "name": name,
         "gpus": 1,
-        "min": len(nodes),
-        "max": sum(load.count for load in loads),
+        "min": max(len(nodes), kept),
+        "max": cards,
         "cpus": _cpus_a_card(given) or cores,
         "memory": f"{math.ceil(size / 2**30)}Gi",
         "price_per_hour": given.price or None,

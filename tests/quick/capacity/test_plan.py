@@ -215,7 +215,7 @@ def test_the_hourly_cost_is_that_of_all_pools() -> None:
 @pytest.mark.parametrize(
     ("change", "message"),
     [
-        ({"stages": {}}, "stages"),
+        ({"price_per_hour": None}, "price_per_hour"),
         ({"stages": {"denoiser": {"cpus": 1}}}, "does not fit this pool; set gpus"),
         ({"stages": {"denoiser": {"gpus": 1.5}}}, "at most 1 or whole, got 1.5"),
         ({"cores": 2}, "an accelerator, or cores"),
