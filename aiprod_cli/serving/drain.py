@@ -8,6 +8,8 @@ import os
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from pathlib import Path
+from tempfile import gettempdir
 from typing import TYPE_CHECKING, Annotated
 from urllib.parse import urlsplit
 
@@ -53,11 +55,16 @@ def drain(
 @contextmanager
 def _order(server: str | None, *, is_draining: bool) -> Iterator[CountJobs]:
     with Client(server, timeout=API_SECONDS, retries=Retries(most=1)) as client:
-        means_this_node = server is None and any(map(os.environ.get, OF_A_NODE))
-        if means_this_node and not _can_drain_this_node(client):
+        if server is None and _is_node() and not _can_drain_this_node(client):
             yield from _order_through_ray(is_draining)
         else:
             yield _order_through_api(client, is_draining)
+
+
+def _is_node() -> bool:
+    """Return whether the environment names a Ray cluster, or `ray start` has left its address."""
+    address_file = Path(os.environ.get("RAY_TMPDIR") or gettempdir(), "ray", "ray_current_cluster")
+    return any(map(os.environ.get, OF_A_NODE)) or os.access(address_file, os.R_OK)
 
 
 def _can_drain_this_node(client: Client) -> bool:

@@ -17,7 +17,7 @@ from deployments.service.pages import MOST_LISTED, USUAL_LIMIT
 Id = Annotated[str, Field(pattern=r"^[A-Za-z0-9_-]{1,80}$")]
 
 
-class Filters(BaseModel, extra="forbid", coerce_numbers_to_str=True):
+class Filters(BaseModel, extra="forbid"):
     """Selects the jobs that match all given fields."""
 
     tenant: Name | None = Field(default=None, description="Jobs of this tenant.")
@@ -47,7 +47,7 @@ class ListFields(Filters):
     limit: int = Field(default=USUAL_LIMIT, ge=1, le=MOST_LISTED, description="Jobs per page.")
 
 
-class BulkFields(Filters):
+class BulkFields(Filters, strict=True):
     """Selects the jobs to cancel or retry: those that match all given fields."""
 
     ids: Annotated[list[Id], Field(min_length=1, max_length=AT_ONCE)] | None = Field(

@@ -48,4 +48,5 @@ def test_every_answer_is_as_the_document_says(document: Any, number: int) -> Non
 
 def test_what_follows_from_an_answer_is_as_the_document_says(document: Any) -> None:
     """Create, then ask for, cancel, remix and delete what was created, in whatever order."""
-    document.as_state_machine().run(settings=hypothesis.settings(SETTINGS, max_examples=6, stateful_step_count=8))
+    unpaused = document.exclude(path="/v1/operator/pause")  # or a request would wait for ever
+    unpaused.as_state_machine().run(settings=hypothesis.settings(SETTINGS, max_examples=6, stateful_step_count=8))

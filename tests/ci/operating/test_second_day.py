@@ -125,3 +125,15 @@ def test_nothing_is_cancelled_without_a_filter_or_a_yes(tmp_path, monkeypatch):
         assert "--all" in refused(run("operator", "cancel", server=server.server.url), code=2)
         assert run("operator", "cancel", "--all", server=server.server.url).exit_code == 1
         assert json.loads(say(server, "operator cancel --all --yes --json"))["ids"] == [video]
+
+
+@pytest.mark.slow
+def test_a_cluster_on_ray_serve_is_drained_through_its_api(graph):
+    with graph.client() as client:
+        try:
+            assert aiprod("drain", "--wait", "--server", graph.url).exit_code == 0
+            path = f"/v1/videos/{client.post('/v1/videos', json=SHORT).json()['id']}"
+            assert client.get(path, params={"wait": 2}).json()["status"] == "queued"
+        finally:
+            assert aiprod("drain", "--undo", "--server", graph.url).exit_code == 0
+        assert client.get(path, params={"wait": 100}).json()["status"] == "completed"
