@@ -46,7 +46,12 @@ class Ingress:
         if (client := ray_internals.serve_client.load()(raise_if_no_controller_running=False)) is not None:  # None in Serve's local mode
             check_exposure(args, host=client.http_config.host or "0.0.0.0")
         self._loaded = load_families(args)
-        self._reader = RequestReader(self._loaded.families, faults=self._loaded.faults, default=self._loaded.default).prepare()
+        self._reader = RequestReader(
+            self._loaded.families,
+            faults=self._loaded.faults,
+            default=self._loaded.default,
+            aliases=args.aliases,
+        ).prepare()
         self._dispatcher = cluster.connected(dispatcher)
         self._waking = Notices(lambda ids: self._dispatcher.wake.remote(), about="new jobs")
         storage = open_storage(args)
@@ -66,6 +71,7 @@ class Ingress:
             keys=self._args.keys,
             allowed_origins=self._args.allowed_origins,
             public_url=self._args.public_url,
+            cancelled_as=self._args.cancelled_as,
         )
         return make_app(self._service, self._reader, cluster)
 

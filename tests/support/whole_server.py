@@ -56,10 +56,10 @@ class WholeServer:
         self.server.start()
         stack.callback(self.server.stop)
         key = self.api.key("a") if self.api.args.keys else None
-        address = stack.enter_context(serving_grpc(self.cluster.make_api(folder, reader, **settings)))
+        self.grpc_address = stack.enter_context(serving_grpc(self.cluster.make_api(folder, reader, **settings)))
         self.http = self.http_of("a")
         self.client = stack.enter_context(Client(self.server.url, api_key=key))
-        self.grpc = stack.enter_context(GrpcClient(address, api_key=key))
+        self.grpc = stack.enter_context(GrpcClient(self.grpc_address, api_key=key))
 
     def _deploy(self):
         self.cluster.on_the_way = self._intercept

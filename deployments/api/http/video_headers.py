@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Sequence
+from urllib.parse import quote
 
 from deployments.service.answers import StageLine, Video
 
@@ -13,6 +14,9 @@ FILE_HEADERS = {
     "x-aiprod-frames-sha256": "SHA-256 of the decoded frames.",
     "x-aiprod-warnings": "The video's `warnings` as a JSON list in ASCII, long ones shortened. Absent without any.",
     "server-timing": "Milliseconds of each step, of waiting for replicas (`queue`), and in total.",
+    "x-model": "Its model. This header and the next two are those of vLLM-Omni.",
+    "x-inference-time-s": "Seconds that the whole request took.",
+    "x-stage-durations": "Seconds of work by stage, as a JSON object.",
 }
 MOST_WARNINGS = 2000  # characters: proxies refuse an answer whose headers exceed some kilobytes
 
@@ -27,6 +31,9 @@ def video_headers(video: Video, *, seconds: float) -> dict[str, str]:
         "x-aiprod-seed": str(video["seed"]),
         "x-aiprod-pipeline": video["pipeline"],
         "x-aiprod-frames-sha256": video["frames_sha256"] or "",
+        "x-model": quote(video["model"]),
+        "x-inference-time-s": f"{seconds:.3f}",
+        "x-stage-durations": json.dumps(video["stage_durations"]),
     }
 
 

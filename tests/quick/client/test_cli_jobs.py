@@ -195,3 +195,11 @@ def test_a_draft_is_listed_as_one_and_finished(server: Server, tmp_path: Path) -
     assert run("jobs", "list", server=server.url).stdout.splitlines()[1].split()[:2] == [draft, "draft"]
     video = json.loads(run("jobs", "finish", "last", "-o", str(tmp_path / "video.mp4"), "--json", server=server.url).stdout)
     assert (video["status"], video["draft"], video["finished_from_video_id"]) == ("completed", False, draft)
+
+
+def test_a_link_is_printed_alone(server, ids):
+    printed = run("jobs", "link", ids[0][:14], "--to", "thumbnail", server=server.url).stdout
+    assert server.api.client().get(printed.strip()).content == FILES["thumbnail"][1]
+    before = time.time()
+    links = run("jobs", "link", "last", "--expires-in", "2d", "--json", server=server.url).stdout
+    assert before <= json.loads(links)["expires_at"] - 2 * 86_400 <= time.time() + 1

@@ -31,7 +31,10 @@ TROUBLE = {
 def open_routes(server, video_id):
     """Name the routes by which frames of an existing job leave, or a link to them."""
     path, found = f"/v1/videos/{video_id}", set()
+    links = server.http.post(f"{path}/links").json()
     for variant in VARIANTS:
+        if not server.http.get(links[variant]).is_error:
+            found.add(f"link {variant}")
         for headers in ({}, {"range": "bytes=0-99"}):
             if not server.http.get(f"{path}/content", params={"variant": variant}, headers=headers).is_error:
                 found.add(f"content {variant}")
@@ -64,7 +67,7 @@ def test_checks_are_steps_of_the_plan_and_change_neither_frames_nor_cost(tmp_pat
     assert (video["frames_sha256"], video["cost"], plan["totals"]) == (plain["frames_sha256"], plain["cost"], plain_plan["totals"])
     assert [(each.flagged, each.checked) for each in (job.stages[-1].verdict, message.stages[-1].verdict)] == [(False, 2)] * 2
     assert dict(job_facts(job))["moderation"] == "nothing refused; 3 texts and frames checked"
-    assert {"content video", "content thumbnail", "DownloadVideo spritesheet", "edits"} <= routes
+    assert {"content video", "content thumbnail", "link video", "DownloadVideo spritesheet", "edits"} <= routes
 
 
 @pytest.mark.parametrize(
