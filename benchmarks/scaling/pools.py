@@ -43,7 +43,7 @@ from deployments.jobs.work import graph_of
 from loadtests.result import latency_at
 
 TRAFFIC, CARD_TIMES, PAGE = ROOT / "benchmarks/traces/studio.yaml", RESULTS / "card_times.json", ROOT / "docs/capacity.md"
-SECTION = re.compile(r"(?<=<!-- benchmarks.pools -->\n).*(?=<!-- end -->)", re.DOTALL)
+SECTION = re.compile(r"(?<=<!-- benchmarks.pools -->\n).*?(?=<!-- end -->)", re.DOTALL)
 # Dollars an hour: Modal's list prices of 2026-05-07, by techbytes.app/posts/serverless-gpu-pricing-matrix-modal-replicate-lambda-2026
 PRICES = {"H100": 3.95, "L4": 0.80}
 

@@ -1,0 +1,137 @@
+"""a workload and a form -> the planner's applications, with simulated cards in place of GPUs"""
+
+from collections import Counter
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
+from typing import Any
+
+from aiprod_capacity.layouts.applications import NO_DELAYS, cluster_applications
+from aiprod_capacity.layouts.costs import StageCost
+from aiprod_capacity.layouts.planner import plan_layout
+
+from aiprod_capacity.graph import graphs_of
+from aiprod_capacity.layouts.layout import Deployment, Form, Layout, Place
+from aiprod_components.stage_table import STAGES
+from benchmarks.layouts.seats import Seat, Timing
+from benchmarks.layouts.workloads import Workload
+from deployments.config.autoscaling import POLICY
+from deployments.config.defaults import FAMILY, SHARED
+from deployments.config.settings import FamilyArgs
+
+# Assumed: to start a process, and to load its weights.
+PROCESS_SECONDS = 12.0
+BYTES_A_SECOND = 1e9
+ENCODING_CORES = 2  # assumed for each file
+
+Options = dict[str, Any]
+
+
+@dataclass(frozen=True)
+class Case:
+    """A layout and its applications. `is_divided`: each model has its own cards for good."""
+
+    workload: Workload
+    layout: Layout
+    applications: list[Options]
+    is_divided: bool = False
+
+    def seats(self) -> dict[str, Seat]:
+        """Return the seat of each APPLICATION.DEPLOYMENT that the layout puts on cards."""
+        planned = {place: each for each in self.layout.deployments for place in each.places}
+        calls = self._count_calls()
+        seats: dict[str, Seat] = {}
+        for application in self.applications:
+            for name in {each["name"] for each in application["deployments"]} - {FAMILY}:
+                deployment = planned[_a_place_of(application, name)]
+                if deployment.replicas:
+                    seats[f"{application['name']}.{name}"] = self._seat(deployment, calls)
+        return seats
+
+    def _count_calls(self) -> Counter[Place]:
+        families = {args["name"]: FamilyArgs(**args).make() for args in self.layout.families}
+        graphs = graphs_of(self.workload.traffic({name: [0.0] for name in families}), families)
+        return Counter(Place(task.family, task.stage) for graph in graphs for task in graph.tasks)
+
+    def _seat(self, deployment: Deployment, calls: Mapping[Place, int]) -> Seat:
+        workload = self.workload
+        costs = {place: self._cost_of(place) for place in deployment.places}
+        timings: dict[str, Timing] = {}
+        for place in costs.keys() & calls.keys():
+            cost = costs[place]
+            way = cost.ways[0] if deployment.room is None else cost.way_in(deployment.room)
+            # Costs are those of an average video of all families.
+            scale = len(workload.families) / calls[place] / workload.faster
+            timings[str(place)] = Timing(
+                card=scale * way.seconds[workload.card],
+                host=scale * cost.host_seconds / ENCODING_CORES,
+            )
+        networks = {name: size for cost in costs.values() for name, size in cost.networks.items()}
+        pools = [pool for pool in self.layout.pools if pool.name in deployment.replicas]
+        return Seat(
+            name="-".join(deployment.replicas) if deployment.gpus > 0.5 else deployment.name,
+            cards=[f"{pool.name}-{number}" for pool in pools for number in range(pool.cards)],
+            start=(PROCESS_SECONDS + sum(networks.values()) / BYTES_A_SECOND) / workload.faster,
+            timings=timings,
+        )
+
+    def _cost_of(self, place: Place) -> StageCost:
+        model = next(each for each in self.workload.costs().models if each.name == place.family)
+        options = self.layout.options[place.family]
+        return next(each for each in model.variants if each.options == options).stages[place.stage]
+
+
+def _a_place_of(application: Options, deployment: str) -> Place:
+    args = application["args"]
+    if deployment != SHARED:
+        return Place(args["name"], deployment)
+    return Place(args["families"][0]["name"], args.get("stages", ["denoiser"])[0])
+
+
+def planned(workload: Workload, form: Form) -> Layout:
+    return plan_layout(workload.costs(), workload.pools(), form=form).layout
+
+
+def pools(workload: Workload) -> Case:
+    """Serve a deployment for each stage, as the planner writes it for a cluster."""
+    layout = planned(workload, "pools")
+    return Case(workload, layout, cluster_applications(layout, scales=workload.shifts))
+
+
+def whole(workload: Workload) -> Case:
+    """Give each model its share of the cards, with all of its stages in one process on each."""
+    costs = workload.costs()
+    share = workload.pools(workload.count // len(costs.models))
+    alone = [costs.model_copy(update={"models": (model,)}) for model in costs.models]
+    layouts = [plan_layout(each, share, form="shared").layout for each in alone]
+    (pool,) = layouts[0].pools
+    layout = replace(
+        layouts[0],  # its videos are those of all models, since its costs are a share of theirs
+        families=tuple(each.families[0] for each in layouts),
+        options={name: own for each in layouts for name, own in each.options.items()},
+        pools=(pool.model_copy(update={"max": workload.count}),),
+        deployments=tuple(each.deployments[0] for each in layouts),
+        slots=sum(each.slots for each in layouts),
+    )
+    return Case(workload, layout, cluster_applications(layout, scales=False), is_divided=True)
+
+
+def scaled(workload: Workload) -> Case:
+    """Let whole replicas exchange their cards by the same policy as pools."""
+    case = whole(workload)
+    names = {f"{each['name']}.{SHARED}": 1 for each in case.applications}
+    for application in case.applications:
+        arguments = {"cards": [{"count": workload.count, "deployments": names}]}
+        application["autoscaling_policy"] = {"policy_function": POLICY, "policy_kwargs": arguments}
+        (deployment,) = application["deployments"]
+        deployment["max_ongoing_requests"] = STAGES["denoiser"].ongoing  # to free a card as soon
+        deployment["autoscaling_config"] = {
+            "min_replicas": 1,
+            "initial_replicas": deployment.pop("num_replicas"),
+            "max_replicas": workload.count,
+            **NO_DELAYS,
+        }
+    return replace(case, is_divided=False)
+
+
+FORMS: Mapping[str, Callable[[Workload], Case]] = {"whole": whole, "scaled": scaled, "pools": pools}
+CASES = ("fastwan-whole", "fastwan-pools", "wans-whole", "wans-scaled", "wans-pools")

@@ -1,0 +1,27 @@
+"""What a replica is told of its simulated card. All seconds are those of the benchmark's clock."""
+
+from collections.abc import Mapping
+
+from aiprod_components.written_values import Strict
+
+SEAT = "SIMULATED_SEAT"  # the variable with a replica's `Seat`
+CARDS = "SIMULATED_CARDS"  # the variable with the folder of the cards
+
+
+class Timing(Strict):
+    """The seconds of a call on the card, and those that follow on the host."""
+
+    card: float
+    host: float
+
+
+class Seat(Strict):
+    """A replica's place on one of some `cards`, each of which has one seat of this `name`.
+
+    The replica takes `start` seconds to start. `timings` are by FAMILY.STAGE.
+    """
+
+    name: str
+    cards: list[str]
+    start: float
+    timings: Mapping[str, Timing]

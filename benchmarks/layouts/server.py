@@ -1,0 +1,117 @@
+"""Run a case on a Ray cluster of this machine, which counts seats on simulated cards for GPUs."""
+
+import copy
+import os
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
+
+import ray
+import yaml
+from ray import serve
+from ray.serve.schema import ServeDeploySchema
+
+from aiprod_cli.serving.local_server import LOOPBACK, free_port
+from aiprod_components.architectures import ADDED
+from benchmarks.layouts.cases import Case, Options
+from benchmarks.layouts.seats import CARDS, SEAT, Seat
+from deployments import ray_internals
+from deployments.config.autoscaling import PolicyArgs
+from deployments.config.defaults import API, API_BUILDER, DISPATCHER, INGRESS
+from deployments.config.serve_config import check_config
+from deployments.local_cluster import describe_unready, start_ray
+from testbed.servers.forked_workers import forking
+
+RECORD = "benchmarks.layouts.in_replica:ARCHITECTURE"
+START_SECONDS = 600
+PRELOADED = (
+    *("fastapi", "grpc", "pandas", "pyarrow.json", "pydantic.v1", "opentelemetry.sdk.trace"),
+    *("aiohttp", "requests", "uvicorn", "deployments.storage.stores"),
+    *("benchmarks.scaling.simulated_cards", "aiprod_components.warm_up"),
+)
+UNUSED = {"min_replicas": 0, "initial_replicas": 0, "max_replicas": 1}
+DRAIN_LOOP_SECONDS = 2.0  # Serve's default
+
+
+@contextmanager
+def simulated_server(case: Case) -> Iterator[str]:
+    """Start the case's server, and give its URL."""
+    seats = case.seats()
+    address: dict[str, Any] = {"host": LOOPBACK, "port": free_port()}
+    with ExitStack() as stack:
+        scratch = TemporaryDirectory(prefix="r", dir="/tmp", ignore_cleanup_errors=True)
+        folder = Path(stack.enter_context(scratch))
+        os.environ[CARDS] = str(folder)
+        applications = [_simulated(each, seats, case.workload.faster) for each in case.applications]
+        file = folder / "config.yaml"
+        file.write_text(yaml.safe_dump({"applications": [*applications, _api(case, folder)]}))
+        config = ServeDeploySchema.model_validate(check_config(file))
+        start_ray(
+            folder,
+            runtime_env=stack.enter_context(forking(folder, PRELOADED)),
+            resources={seat.name: len(seat.cards) for seat in seats.values()},
+            object_store_memory=500_000_000,
+            log_to_driver=False,
+        )
+        stack.callback(ray.shutdown)
+        serve.start(proxy_location="HeadOnly", http_options=address)
+        ray_internals.serve_client.load()().deploy_apps(config)
+        _wait_until_running()
+        yield f"http://{LOOPBACK}:{address['port']}"
+
+
+def _simulated(application: Options, seats: Mapping[str, Seat], faster: float) -> Options:
+    """Return the application on simulated cards, with its times shortened."""
+    application = copy.deepcopy(application)
+    for deployment in application["deployments"]:
+        _seat_deployment(deployment, seats.get(f"{application['name']}.{deployment['name']}"))
+        deployment["graceful_shutdown_wait_loop_s"] = DRAIN_LOOP_SECONDS / faster
+        scaling = deployment.get("autoscaling_config", {})
+        scaling |= {key: value / faster for key, value in scaling.items() if key.endswith("_s")}
+    if policy := application.get("autoscaling_policy"):
+        arguments = policy["policy_kwargs"] = PolicyArgs(**policy["policy_kwargs"]).model_dump()
+        arguments["horizon_seconds"] /= faster
+        arguments["smoothing_seconds"] /= faster
+        for cards in arguments["cards"]:
+            cards["start_seconds"] = max(seats[name].start for name in cards["deployments"])
+    return application
+
+
+def _seat_deployment(deployment: Options, seat: Seat | None) -> None:
+    deployment.pop("max_replicas_per_node", None)
+    deployment["ray_actor_options"] = {"num_cpus": 0}
+    if seat is None or not seat.timings:
+        deployment.pop("num_replicas", None)
+        deployment["autoscaling_config"] = dict(UNUSED)
+        return
+    deployment["user_config"] = {"threads": 1, "batch": 1}  # videos that fill a card gain nothing
+    deployment["ray_actor_options"] |= {
+        "resources": {seat.name: 1},
+        "runtime_env": {"env_vars": {ADDED: RECORD, SEAT: seat.model_dump_json()}},
+    }
+
+
+def _api(case: Case, folder: Path) -> Options:
+    free = {"ray_actor_options": {"num_cpus": 0}}
+    families = [dict(each) for each in case.layout.families]
+    return {
+        "name": API,
+        "route_prefix": "/",
+        "import_path": API_BUILDER,
+        "args": {"families": families, "data": str(folder / "data"), "rate": "100000/minute"},
+        "deployments": [
+            {"name": INGRESS, **free},
+            {"name": DISPATCHER, "user_config": {"slots": case.layout.slots}, **free},
+        ],
+    }
+
+
+def _wait_until_running() -> None:
+    deadline = time.monotonic() + START_SECONDS
+    while (states := {each.status for each in serve.status().applications.values()}) != {"RUNNING"}:
+        if "DEPLOY_FAILED" in states or time.monotonic() > deadline:
+            raise RuntimeError(f"the server did not start: {describe_unready(serve.status())}")
+        time.sleep(1)

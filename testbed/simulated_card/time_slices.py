@@ -1,0 +1,44 @@
+"""A stand-in for a GPU that several processes use: all that have work advance at the same speed.
+
+Its state is a file. Changing from one process to another costs nothing, unlike on a real card.
+"""
+
+import fcntl
+import json
+import time
+import uuid
+from collections.abc import Mapping
+from pathlib import Path
+
+
+def advance(work: Mapping[str, float], seconds: float) -> dict[str, float]:
+    """Return what is left of each piece of work after so many seconds of the card."""
+    left = dict(work)
+    while left:
+        least = min(left.values())
+        if least * len(left) > seconds:
+            return {name: own - seconds / len(left) for name, own in left.items()}
+        seconds -= least * len(left)
+        left = {name: own - least for name, own in left.items() if own > least}
+    return left
+
+
+def compute(card: Path, seconds: float) -> None:
+    """Wait until the card has given this thread so many seconds."""
+    name = uuid.uuid4().hex
+    work = _update(card, {name: seconds})
+    while name in work:
+        time.sleep(sum(min(each, work[name]) for each in work.values()))  # unless more work comes
+        work = _update(card, {})
+
+
+def _update(card: Path, added: Mapping[str, float]) -> dict[str, float]:
+    with card.open("a+") as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        file.seek(0)
+        since, before = json.loads(file.read() or "[0, {}]")
+        now = time.monotonic()
+        work = {**advance(before, now - since), **added}
+        file.truncate(0)
+        json.dump([now, work], file)
+    return work
