@@ -126,7 +126,7 @@ def retry(
 ) -> None:
     """Return failed jobs to the queue, under their own ids. Jobs of batches are left out.
 
-    Cancelled jobs are retried only with --status cancelled, or by their ids.
+    Cancelled and refused jobs need their ids, --status cancelled or --error moderation_blocked.
     """
     where = JobFilter(tenant, key, user, model, status, error, since, until)
     with _client(server) as client:

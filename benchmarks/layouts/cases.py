@@ -5,12 +5,11 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
+from aiprod_capacity.graph import graphs_of
 from aiprod_capacity.layouts.applications import NO_DELAYS, cluster_applications
 from aiprod_capacity.layouts.costs import StageCost
-from aiprod_capacity.layouts.planner import plan_layout
-
-from aiprod_capacity.graph import graphs_of
 from aiprod_capacity.layouts.layout import Deployment, Form, Layout, Place
+from aiprod_capacity.layouts.planner import plan_layout
 from aiprod_components.stage_table import STAGES
 from benchmarks.layouts.seats import Seat, Timing
 from benchmarks.layouts.workloads import Workload

@@ -7,8 +7,8 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 import numpy as np
-from aiprod_capacity.layouts.costs import Costs
 
+from aiprod_capacity.layouts.costs import Costs
 from aiprod_capacity.pools import Pool, parse_gpus
 from aiprod_capacity.traffic import At, Traffic, TrafficClass
 from benchmarks.measuring import ROOT

@@ -82,6 +82,7 @@ class JobRun:
             dispatcher=self.dispatcher,
             carries=tuple(source for source in dict.fromkeys(step.inputs) if self._carriers.get(source) == name),
             draft=self._results.for_draft(step),
+            retried_at=job.retried_at,
         )
         return Order(name, step.call, whose)
 

@@ -8,19 +8,20 @@ A transaction changes the jobs of one tenant, and notes them in the log of acts.
 
 from collections import defaultdict
 from collections.abc import Callable, Collection, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from sqlalchemy import ColumnElement, Select, and_, func, select
 
+from aiprod_components.errors import ModerationError
 from deployments.jobs.acts import ActLog
 from deployments.jobs.batches import BatchStore
 from deployments.jobs.database import Database
 from deployments.jobs.pages import read_page
-from deployments.jobs.records import CANCELLED, FAILED, Job
+from deployments.jobs.records import CANCELLED, Job
 from deployments.jobs.retrying import can_be_retried
-from deployments.jobs.selection import Selection, is_live
+from deployments.jobs.selection import Selection, error_code, is_live
 from deployments.jobs.store import JobStore
-from deployments.jobs.tables import batches, is_unended, jobs
+from deployments.jobs.tables import batches, is_failed, is_unended, jobs
 
 AT_ONCE = 500  # jobs of one call
 
@@ -143,7 +144,9 @@ def _cancellable(selection: Selection) -> ColumnElement[bool]:
 
 
 def _retryable(selection: Selection) -> ColumnElement[bool]:
-    """Leave out cancelled jobs, unless they are named by their status or their ids."""
-    if selection.status is None and selection.ids is None:
-        selection = replace(selection, status=FAILED)
-    return and_(selection.condition(), can_be_retried)
+    """Leave out the jobs that were cancelled or refused on purpose, unless they are named."""
+    conditions = [selection.condition(), can_be_retried]
+    is_named = selection.ids or selection.error or selection.status == CANCELLED
+    if not is_named:
+        conditions += [is_failed, error_code != ModerationError.code]
+    return and_(*conditions)

@@ -56,6 +56,7 @@ class ForJob:
     dispatcher: str = ""
     carries: tuple[str, ...] = ()
     draft: ForDraft = ForDraft()
+    retried_at: float | None = None  # by an operator
 
     @property
     def location(self) -> str:

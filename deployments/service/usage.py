@@ -1,6 +1,5 @@
 """a request for usage -> the report that its caller may see, as an object or as CSV"""
 
-import asyncio
 import csv
 import io
 import time
@@ -13,13 +12,12 @@ from aiprod_components.errors import ForbiddenError, InvalidRequestError, shown
 from deployments.config.settings import AnalyticsArgs
 from deployments.jobs.analytics import DAY
 from deployments.jobs.database import Database
-from deployments.jobs.threads import database_limit, in_database_thread
 from deployments.jobs.usage import GROUPS, UsageQuery, UsageRow, columns_of, read_usage
 from deployments.service.auth import ADMIN, Caller
 from deployments.service.filters import FORMS, KeyId, Name, read_period, stored_name
 from deployments.service.reading.model_names import ModelNames
+from deployments.service.reports import ReportQueue
 
-REPORT_SECONDS = 60.0
 USUAL_DAYS = 30
 FORMULA_STARTS = ("=", "+", "-", "@")
 
@@ -59,13 +57,13 @@ class UsageReport(TypedDict):
 
 
 class UsageService:
-    """Makes one report at a time, since it may read millions of rows."""
+    """Makes reports of usage. Raises AiprodErrors only."""
 
     def __init__(self, args: AnalyticsArgs, database: Database, names: ModelNames) -> None:
         self._names = names
         self._args = args
         self._database = database
-        self._reading = asyncio.Lock()
+        self._queue = ReportQueue()
 
     async def report(self, asked: UsageFields, *, caller: Caller) -> UsageReport:
         """Report on all tenants to an admin, and else on the caller's own."""
@@ -80,14 +78,7 @@ class UsageService:
             filters["model"] = model
         query = UsageQuery(since, until, _read_groups(asked.group_by), filters)
         price = self._args.gpu_hour_price
-        async with database_limit(REPORT_SECONDS), self._reading:
-            rows = await in_database_thread(
-                read_usage,
-                self._database,
-                query,
-                price,
-                seconds=REPORT_SECONDS,
-            )
+        rows = await self._queue.run(read_usage, self._database, query, price, tenant=caller.tenant)
         kept = self._args.kept_days
         warning = f"only the last {kept} days are kept (analytics.kept_days); earlier jobs are missing"
         return {

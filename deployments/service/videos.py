@@ -25,7 +25,7 @@ from deployments.config.settings import ApiArgs
 from deployments.jobs.analytics import Analytics
 from deployments.jobs.records import COMPLETED, FINAL, LIVE, Job
 from deployments.jobs.spans import record_job
-from deployments.jobs.threads import database_limit, in_database_thread
+from deployments.jobs.threads import in_database_thread
 from deployments.results.erasing import Eraser
 from deployments.service.answers import DeletedVideo, Video, video_object
 from deployments.service.auth import ADMIN, WRITE, Authenticator, Caller
@@ -46,6 +46,7 @@ from deployments.service.queue_positions import QueuePositions
 from deployments.service.reading.body import Body
 from deployments.service.reading.derived_requests import DerivedRequests, split_source
 from deployments.service.reading.request_reader import PlannedRequest, RequestReader
+from deployments.service.reports import ReportQueue
 from deployments.service.streaming import Piece, Streams
 from deployments.service.timelines import Timelines
 from deployments.service.upload_room import CountBytes
@@ -57,7 +58,6 @@ from deployments.storage.threads import in_store_thread
 from deployments.telemetry.traces import current
 
 PREVIEW_SECONDS = 2.0  # to read one: the job's next status must not wait for a bucket that hangs
-ANALYTICS_SECONDS = 60.0
 CONTENT_SECONDS = 10.0  # to find a file, however many requests wait for a bucket that hangs
 MOST_STREAMS = 200  # of one tenant, with requests that wait for a video: each takes one of the ingress's concurrent requests
 
@@ -112,7 +112,7 @@ class VideoService:
         self._streams: Counter[tuple[str, bool]] = Counter()
         self._estimator = Estimator(storage.live, gpu_hour_price=args.analytics.gpu_hour_price)
         self.timelines = Timelines(storage)
-        self._analysing = asyncio.Lock()
+        self._reports = ReportQueue()
         self.links = Links(storage.pepper, self._authenticator)
         self.upload_room = self._intake.room
         self.batches = BatchService(storage, dispatchers.wake, self.upload_room)
@@ -338,10 +338,9 @@ class VideoService:
         return await asyncio.to_thread(list_models, self._reader)
 
     async def analytics(self, days: int, last_day: date | None = None, *, caller: Caller) -> Analytics:
-        """Count ended jobs: all tenants' for an admin, else the caller's. Runs one query at a time, since it may read millions of rows."""
+        """Count ended jobs: all tenants' for an admin, else the caller's."""
         tenant = None if ADMIN in caller.scopes else caller.tenant
-        async with database_limit(ANALYTICS_SECONDS), self._analysing:
-            return await in_database_thread(self._storage.ended.analyse, days, tenant, last_day, seconds=ANALYTICS_SECONDS)
+        return await self._reports.run(self._storage.ended.analyse, days, tenant, last_day, tenant=caller.tenant)
 
     async def _find_source(self, body: Body, caller: Caller) -> tuple[Job | None, Body]:
         """Return the job of the finished video that a body names, and the rest of the body. No job: the video is an upload."""

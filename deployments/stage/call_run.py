@@ -162,7 +162,7 @@ class CallRun:
         )
         if job is not None and (reporter := self._reporter) is not None:
             store = partial(self._cache.store, job.artifacts)
-            turn.notes = StepNotes(store, note_key(job.claim.id, order.step), is_over=reporter.is_over)
+            turn.notes = StepNotes(store, note_key(job.claim.id, order.step, job.retried_at), is_over=reporter.is_over)
             # Only the calls of a stepped stage wait between their steps.
             self._progress.worked = lambda: time.monotonic() - reporter.began_at if turn.state is None else turn.seconds
         return turn

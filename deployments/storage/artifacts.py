@@ -76,8 +76,10 @@ def upload_key(job: str, digest: str) -> str:
     return f"videos/{job}/uploads/{digest}"
 
 
-def note_key(job: str, step: str) -> str:
-    return f"videos/{job}/notes/{step}"
+def note_key(job: str, step: str, retried_at: float | None = None) -> str:
+    """Name a step's notes. A retried job gets new ones, or it would find the same failure again."""
+    key = f"videos/{job}/notes/{step}"
+    return key if retried_at is None else f"{key}.{retried_at}"
 
 
 def batch_file_key(file: str) -> str:

@@ -75,7 +75,8 @@ class OperatorRoutes:
     async def retry_jobs(self, request: Request, caller: Authorized) -> Response:
         """Return up to 500 failed jobs to the queue, under their own ids.
 
-        Cancelled jobs are retried only if `status` or `ids` names them, and those of batches never.
+        Cancelled jobs, and those that moderation has refused, are retried only if `ids`, `status`
+        (cancelled) or `error` names them. The jobs of batches never are.
         """
         return JSONResponse(await self._service.retry(await _read_filters(request), caller=caller))
 

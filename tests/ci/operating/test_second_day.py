@@ -49,7 +49,7 @@ def test_an_outages_jobs_are_retried_checked_again_and_billed(tmp_path, moderato
         assert "moderation_unavailable" in say(server, f"jobs show {lost}")
 
         moderator.on_picture = verdict
-        assert say(server, "operator retry --tenant a") == "2 jobs retried\n"
+        assert say(server, f"operator retry --tenant a {lost} {blocked}") == "2 jobs retried\n"
         assert server.ended(lost)["status"] == "completed"
         assert server.http.get(f"/v1/videos/{lost}/content").is_success
         assert server.runs.count("draft") == 1

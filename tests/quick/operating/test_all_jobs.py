@@ -165,7 +165,8 @@ def test_a_retried_job_keeps_its_id_and_gets_new_attempts(site):
     assert {event.payload["type"] for event in events} == {"video.failed", "video.completed"}
 
 
-def test_cancelled_jobs_are_retried_only_by_name_and_those_of_batches_or_expired_never(site):
+def test_cancelled_or_refused_jobs_are_retried_only_by_name_and_some_never(site):
+    refused = site.failed(code="moderation_blocked")
     expired = site.failed()
     site.jobs.expire([expired])
     cancelled = site.queued()
@@ -174,6 +175,7 @@ def test_cancelled_jobs_are_retried_only_by_name_and_those_of_batches_or_expired
     assert site.act("retry", all=True)["ids"] == []
     assert site.act("retry", ids=[expired, of_batch])["ids"] == []
     assert site.act("retry", status="cancelled")["ids"] == [cancelled]
+    assert site.act("retry", error="moderation_blocked")["ids"] == [refused]
 
 
 def test_retried_jobs_count_towards_quota_and_queue_again(site):

@@ -1,5 +1,6 @@
 """Reports of usage for a period, by tenant, key and end user."""
 
+import asyncio
 import csv
 import io
 from dataclasses import replace
@@ -7,6 +8,7 @@ from datetime import datetime
 
 from deployments.jobs import usage
 from deployments.jobs.analytics import record_ended
+from deployments.service.reports import ReportQueue
 from tests.support.api.asking import SMALL
 from tests.support.receipts import receipt
 
@@ -113,3 +115,14 @@ def test_what_cannot_be_reported_is_refused_by_name(site, monkeypatch):
     ):
         answer = site.operator.get(f"/v1/usage?{query}")
         assert (answer.status_code, answer.json()["error"]["param"]) == (400, field), query
+
+
+def test_a_tenants_many_reports_hold_up_anothers_only_once():
+    queue = ReportQueue()
+    made = []
+
+    async def ask():
+        await asyncio.gather(*(queue.run(made.append, name, tenant=name) for name in "aaab"))
+
+    asyncio.run(ask())
+    assert "".join(made) == "abaa"
