@@ -6,6 +6,8 @@ import io
 from dataclasses import replace
 from datetime import datetime
 
+import pytest
+
 from deployments.jobs import usage
 from deployments.jobs.analytics import record_ended
 from deployments.service.reports import ReportQueue
@@ -38,7 +40,7 @@ def test_a_request_counts_for_its_key_and_user_also_once_its_video_is_deleted(si
         "completed": 1,
         "failed": 0,
         "cancelled": 0,
-        "cost": round(video["cost"], 6),
+        "cost": pytest.approx(video["cost"], abs=1e-3),  # a video shows three decimals
         "replica_seconds": 1805.0,
         "gpu_seconds": 3600.0,
         "money": 2.0,
