@@ -9,6 +9,7 @@ import re
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import aclosing, contextmanager, nullcontext
 from functools import partial
+from operator import attrgetter
 from tempfile import TemporaryFile
 from typing import Any, TypeVar
 from urllib.parse import unquote
@@ -22,6 +23,7 @@ from aiprod_components import errors
 from deployments.api.bearer import bearer_key
 from deployments.api.failed_requests import report_error
 from deployments.api.grpc.errors import details_of, status_code_of
+from deployments.api.grpc.health import HEALTH_RPCS, HealthService
 from deployments.api.grpc.streams import create_each, follow_each
 from deployments.api.grpc.uploads import receive_media
 from deployments.api.local_clients import check_local, is_loopback
@@ -48,6 +50,7 @@ CHUNK_BYTES = 256 * 1024
 STREAM_BYTES = 4 * 2**20  # of one call of StreamVideo: Serve's proxy would hold all that a slow client has not read
 
 Deployment = TypeVar("Deployment", bound=type)
+FindMethod = Callable[[Any], Callable[..., Any]]  # a deployment -> what answers an RPC
 
 
 class GrpcService:
@@ -57,7 +60,10 @@ class GrpcService:
     """
 
     def __init__(self, service: VideoService, *, health: Callable[[], Awaitable[dict[str, Any]]], local_only: bool) -> None:
-        self._service, self._health, self._local_only = service, health, local_only
+        self._service = service
+        self._health = health
+        self._local_only = local_only
+        self.standard_health = HealthService(SERVICE.full_name, health)
 
     async def create_video(self, request: pb.CreateVideoRequest, context: RayServegRPCContext) -> pb.CreateVideoResponse:
         return await self._create(self._service.create, request, context)
@@ -198,7 +204,7 @@ class GrpcService:
     async def create_batch(self, request: pb.CreateBatchRequest, context: RayServegRPCContext) -> pb.Batch:
         caller, key = await self._caller(context, scope=WRITE), _metadata(context, "idempotency-key")
         given = {"completion_window": request.completion_window or None, "metadata": dict(request.metadata) or None}
-        fields = {"input_file_id": request.input_file_id, "endpoint": ENDPOINT, **given}
+        fields = {"input_file_id": request.input_file_id, "endpoint": request.endpoint or ENDPOINT, **given}
         return _batch(await self._service.batches.create(fields, caller=caller, idempotency_key=key))
 
     async def get_batch(self, request: pb.GetBatchRequest, context: RayServegRPCContext) -> pb.Batch:
@@ -234,8 +240,10 @@ class GrpcService:
 
 def add_grpc_methods(kind: Deployment) -> Deployment:
     """Add a method for each RPC, with the RPC's name, that `self.grpc_service` answers."""
-    for rpc in RPCS:
-        setattr(kind, rpc.name, _streaming(rpc.name) if rpc.server_streaming else _unary(rpc.name))
+    for owner, rpcs in (("grpc_service", RPCS), ("grpc_service.standard_health", HEALTH_RPCS)):
+        for rpc in rpcs:
+            wrap = _streaming if rpc.server_streaming else _unary
+            setattr(kind, rpc.name, wrap(rpc.name, attrgetter(f"{owner}.{method_of(rpc.name)}")))
     return kind
 
 
@@ -245,18 +253,18 @@ def method_of(rpc: str) -> str:
 
 
 # Serve passes the context by name, as `grpc_context`.
-def _unary(rpc: str) -> Callable[[Any, Message, RayServegRPCContext], Awaitable[Message]]:
+def _unary(rpc: str, find: FindMethod) -> Callable[[Any, Message, RayServegRPCContext], Awaitable[Message]]:
     async def answer(self: Any, request: Message, grpc_context: RayServegRPCContext) -> Message:
         with _report_errors(grpc_context, rpc=rpc):
-            return await getattr(self.grpc_service, method_of(rpc))(request, grpc_context)
+            return await find(self)(request, grpc_context)
 
     return answer
 
 
-def _streaming(rpc: str) -> Callable[[Any, Message, RayServegRPCContext], AsyncGenerator[Message, None]]:
+def _streaming(rpc: str, find: FindMethod) -> Callable[[Any, Message, RayServegRPCContext], AsyncGenerator[Message, None]]:
     async def answer(self: Any, request: Message, grpc_context: RayServegRPCContext) -> AsyncGenerator[Message, None]:
         with _report_errors(grpc_context, rpc=rpc):
-            async with aclosing(getattr(self.grpc_service, method_of(rpc))(request, grpc_context)) as messages:
+            async with aclosing(find(self)(request, grpc_context)) as messages:
                 async for message in messages:
                     yield message
 

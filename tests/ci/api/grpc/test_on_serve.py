@@ -8,6 +8,8 @@ import grpc
 import httpx2
 import pytest
 from google.protobuf.descriptor_pool import DescriptorPool
+from grpc_health.v1.health_pb2 import HealthCheckRequest, HealthCheckResponse
+from grpc_health.v1.health_pb2_grpc import HealthStub
 from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoReflectionDescriptorDatabase
 
 from aiprod_client.grpc_client import GrpcClient, ask_for
@@ -63,6 +65,13 @@ def test_who_stops_generating_cancels_the_video(client: GrpcClient) -> None:
     assert client.get(video_id).status != Video.CANCELLED
     events.close()
     eventually(lambda: client.get(video_id).status == Video.CANCELLED)
+
+
+def test_a_standard_probe_needs_no_metadata(target):
+    with grpc.insecure_channel(target) as channel:
+        stub = HealthStub(channel)
+        assert stub.Check(HealthCheckRequest(), timeout=PATIENCE).status == HealthCheckResponse.SERVING
+        assert next(stub.Watch(HealthCheckRequest(), timeout=PATIENCE)).status == HealthCheckResponse.SERVING
 
 
 def test_reflection_shows_the_service(target: str) -> None:

@@ -9,9 +9,11 @@ from typing import Any
 
 import grpc
 from google.protobuf.message import Message
+from grpc_health.v1.health_pb2_grpc import add_HealthServicer_to_server
 from ray.serve._private.grpc_util import _truncate_message
 from ray.serve.grpc_util import RayServegRPCContext
 
+from deployments.api.grpc.health import HEALTH_RPCS
 from deployments.api.grpc.servicer import RPCS, GrpcService, add_grpc_methods
 from deployments.api.proto.aiprod.v1.video_pb2_grpc import add_VideoServiceServicer_to_server
 from testbed.servers.api import Api
@@ -49,6 +51,7 @@ def serving_grpc(api: Api, *, local_only: bool = False, port: int = 0) -> Iterat
 async def _start(ingress: Ingress, port: int) -> tuple[grpc.aio.Server, int]:
     server = grpc.aio.server(options=[("grpc.max_receive_message_length", -1)])
     add_VideoServiceServicer_to_server(_StandInProxy(ingress), server)
+    add_HealthServicer_to_server(_StandInProxy(ingress), server)
     port = server.add_insecure_port(f"127.0.0.1:{port}")
     await server.start()
     return server, port
@@ -59,7 +62,7 @@ class _StandInProxy:
     where an exception was raised, details are cut, and an exception without a code is told as it is."""
 
     def __init__(self, ingress: Ingress) -> None:
-        for rpc in RPCS:
+        for rpc in (*RPCS, *HEALTH_RPCS):
             setattr(self, rpc.name, (_stream if rpc.server_streaming else _unary)(getattr(ingress, rpc.name)))
 
 

@@ -389,7 +389,7 @@ class CurrentStep(_message.Message):
     def __init__(self, step: _Optional[str] = ..., stage: _Optional[str] = ..., done: _Optional[int] = ..., total: _Optional[int] = ...) -> None: ...
 
 class StepReceipt(_message.Message):
-    __slots__ = ("step", "stage", "replica", "queued_seconds", "run_seconds", "cache_hit", "attempt", "verdict", "host_seconds")
+    __slots__ = ("step", "stage", "replica", "queued_seconds", "run_seconds", "cache_hit", "attempt", "verdict", "host_seconds", "ended_at")
     STEP_FIELD_NUMBER: _ClassVar[int]
     STAGE_FIELD_NUMBER: _ClassVar[int]
     REPLICA_FIELD_NUMBER: _ClassVar[int]
@@ -399,6 +399,7 @@ class StepReceipt(_message.Message):
     ATTEMPT_FIELD_NUMBER: _ClassVar[int]
     VERDICT_FIELD_NUMBER: _ClassVar[int]
     HOST_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    ENDED_AT_FIELD_NUMBER: _ClassVar[int]
     step: str
     stage: str
     replica: str
@@ -408,7 +409,8 @@ class StepReceipt(_message.Message):
     attempt: int
     verdict: Verdict
     host_seconds: float
-    def __init__(self, step: _Optional[str] = ..., stage: _Optional[str] = ..., replica: _Optional[str] = ..., queued_seconds: _Optional[float] = ..., run_seconds: _Optional[float] = ..., cache_hit: _Optional[bool] = ..., attempt: _Optional[int] = ..., verdict: _Optional[_Union[Verdict, _Mapping]] = ..., host_seconds: _Optional[float] = ...) -> None: ...
+    ended_at: float
+    def __init__(self, step: _Optional[str] = ..., stage: _Optional[str] = ..., replica: _Optional[str] = ..., queued_seconds: _Optional[float] = ..., run_seconds: _Optional[float] = ..., cache_hit: _Optional[bool] = ..., attempt: _Optional[int] = ..., verdict: _Optional[_Union[Verdict, _Mapping]] = ..., host_seconds: _Optional[float] = ..., ended_at: _Optional[float] = ...) -> None: ...
 
 class Verdict(_message.Message):
     __slots__ = ("flagged", "subject", "categories", "scores", "checked")
@@ -478,7 +480,7 @@ class DeleteFileResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class CreateBatchRequest(_message.Message):
-    __slots__ = ("input_file_id", "completion_window", "metadata")
+    __slots__ = ("input_file_id", "completion_window", "metadata", "endpoint")
     class MetadataEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -489,10 +491,12 @@ class CreateBatchRequest(_message.Message):
     INPUT_FILE_ID_FIELD_NUMBER: _ClassVar[int]
     COMPLETION_WINDOW_FIELD_NUMBER: _ClassVar[int]
     METADATA_FIELD_NUMBER: _ClassVar[int]
+    ENDPOINT_FIELD_NUMBER: _ClassVar[int]
     input_file_id: str
     completion_window: str
     metadata: _containers.ScalarMap[str, str]
-    def __init__(self, input_file_id: _Optional[str] = ..., completion_window: _Optional[str] = ..., metadata: _Optional[_Mapping[str, str]] = ...) -> None: ...
+    endpoint: str
+    def __init__(self, input_file_id: _Optional[str] = ..., completion_window: _Optional[str] = ..., metadata: _Optional[_Mapping[str, str]] = ..., endpoint: _Optional[str] = ...) -> None: ...
 
 class GetBatchRequest(_message.Message):
     __slots__ = ("id",)

@@ -1,0 +1,55 @@
+"""gRPC's standard health service, for probes and load balancers. It answers as `/readyz` does."""
+
+import asyncio
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from typing import Any
+
+from grpc_health.v1 import health_pb2
+from grpc_health.v1.health_pb2 import HealthCheckRequest, HealthCheckResponse
+from ray.serve.grpc_util import RayServegRPCContext
+
+from aiprod_components.errors import NotFoundError, RateLimitedError, shown
+
+HEALTH_RPCS = health_pb2.DESCRIPTOR.services_by_name["Health"].methods
+POLL_SECONDS = 1.0
+# An endless call would keep its replica from draining. The protocol lets clients call again.
+POLLS_PER_WATCH = 60
+MOST_WATCHES = 32  # they need no key, and each takes one of the ingress's concurrent requests
+
+
+class HealthService:
+    """One method for each RPC. It knows the service `name`, and the empty name for the server."""
+
+    def __init__(self, name: str, health: Callable[[], Awaitable[dict[str, Any]]]) -> None:
+        self._name = name
+        self._health = health
+        self._watches = 0
+
+    async def check(self, request: HealthCheckRequest, context: RayServegRPCContext) -> HealthCheckResponse:
+        answer = await self._answer(request.service)
+        if answer.status == HealthCheckResponse.SERVICE_UNKNOWN:
+            message = f"service {shown(request.service)} is unknown; name {self._name}, or none"
+            raise NotFoundError(message, field="service")
+        return answer
+
+    async def watch(self, request: HealthCheckRequest, context: RayServegRPCContext) -> AsyncGenerator[HealthCheckResponse, None]:
+        if self._watches >= MOST_WATCHES:
+            raise RateLimitedError(f"{MOST_WATCHES} clients watch the health already; call Check")
+        self._watches += 1
+        try:
+            last = None
+            for _ in range(POLLS_PER_WATCH):
+                answer = await self._answer(request.service)
+                if answer != last:
+                    yield answer
+                last = answer
+                await asyncio.sleep(POLL_SECONDS)
+        finally:
+            self._watches -= 1
+
+    async def _answer(self, service: str) -> HealthCheckResponse:
+        if service not in ("", self._name):
+            return HealthCheckResponse(status=HealthCheckResponse.SERVICE_UNKNOWN)
+        if (await self._health())["status"] == "ready":
+            return HealthCheckResponse(status=HealthCheckResponse.SERVING)
+        return HealthCheckResponse(status=HealthCheckResponse.NOT_SERVING)
