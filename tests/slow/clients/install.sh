@@ -1,0 +1,9 @@
+#!/bin/sh
+# Install LiteLLM's proxy from PyPI, and OpenAI's client and the TypeScript tools from npm.
+set -eu
+target=${1:?name a folder outside the repository}
+
+python -m venv "$target"
+"$target/bin/pip" install --no-compile 'litellm[proxy]==1.115.1'
+npm install --prefix "$target" --no-audit --no-fund --ignore-scripts \
+  openai openapi-fetch openapi-typescript typescript@5
