@@ -44,13 +44,13 @@ means none, and `{}` as `projected_guidance` or `audio_guidance` means that obje
 The fields of SGLang, vLLM-Omni and LiteLLM are [translated](moving.md#fields). Unknown fields and query parameters are refused.
 Within the model's limits, a length or size that it cannot make becomes the nearest one, and `warnings` of the answer say so; `strict`
 refuses it instead. `num_frames` is exact, while `seconds` may differ by a frame without a warning: 5 at 16 fps become 81 frames, and the
-answer says `"seconds": "5.0625"`.
+answer says `"seconds": "5.0625"`. OpenAI's sizes become the nearest even beyond the limits. Without `size`, or with `auto`, a picture
+or video gives its [shape](uploads.md#the-shape-of-the-video).
 
 """
 UPLOADS = f"""Uploads have at most {UPLOAD_LIMITS["picture_bytes"] / 1e6:g} MB (pictures) or {UPLOAD_LIMITS["video_bytes"] / 1e6:g} MB \
-(videos and sounds), {UPLOAD_LIMITS["side"]} pixels a side,
-{UPLOAD_LIMITS["pixels"] / 1e6:.0f} megapixels and {UPLOAD_LIMITS["seconds"]} s.
-See [uploads](uploads.md) for the ways to send large files."""
+(videos and sounds).
+See [uploads](uploads.md) for their other limits, and for the ways to send large files."""
 
 
 def make_reference(document: Mapping[str, Any]) -> str:

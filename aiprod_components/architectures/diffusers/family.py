@@ -153,6 +153,10 @@ class DiffusersFamily(FolderFamily):
         return self.kind.guidance == "embedded"
 
     @property
+    def takes_true_cfg_scale(self) -> bool:
+        return self.kind.scale == "true_cfg_scale"
+
+    @property
     def always_encodes(self) -> bool:
         return self.kind.pipeline == WAN_VACE
 

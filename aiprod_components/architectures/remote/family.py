@@ -31,6 +31,12 @@ class RemoteFamily(Family):
     servers: tuple[str, ...]
     engine: Engine
 
+    @property
+    def hub_name(self) -> str | None:
+        """What its own server calls it, unless that is a path there."""
+        model = self.options.model
+        return model if model and not model.startswith("/") else None
+
     def replicas_fault(self, stage: str) -> str | None:
         return f"{self.engine.title} swaps videos that overlap" if stage == "engine" and self.engine.swaps_results else None
 

@@ -20,6 +20,7 @@ class ModelRoutes:
 
     def __init__(self, reader: RequestReader) -> None:
         self._reader = reader
+        self._describing = asyncio.Lock()  # reads must not fill the threads that all tenants share
 
     def routes(self) -> list[Route]:
         models = answers({JSON: ref("ModelList")})
@@ -33,12 +34,15 @@ class ModelRoutes:
 
     async def list_models(self) -> Response:
         """List the served models with their pipelines, fields, defaults and limits."""
-        return JSONResponse(await asyncio.to_thread(catalogue.list_models, self._reader))
+        async with self._describing:
+            return JSONResponse(await asyncio.to_thread(catalogue.list_models, self._reader))
 
     async def get_model(self, model: ModelName) -> Response:
         """Get one model, as the list describes it."""
         family = self._reader.find_family(model)
-        return JSONResponse(await asyncio.to_thread(catalogue.describe_family, family, self._reader))
+        async with self._describing:
+            described = await asyncio.to_thread(catalogue.describe_family, family, self._reader)
+        return JSONResponse(described)
 
     async def get_model_info(self) -> Response:
         """Get the name of the server's only model. SGLang's benchmark asks for it."""

@@ -13,17 +13,33 @@ from typing import Any, Literal, get_args
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.families.base import Family
 from aiprod_components.families.lora_names import names_meant
+from aiprod_components.families.loras import LoraFile
 from deployments.service.reading.body import Body, check_count, drop_blanks, parse_text, whole_numbers
 from deployments.service.reading.uploads import MEDIA_NAMES
 
-# What vLLM-Omni calls the parts of a `lora`.
+# What vLLM-Omni and SGLang call the parts of a `lora`.
 LORA_NAMES = ("name", "lora_name", "adapter")
 LORA_PATHS = ("path", "local_path", "lora_path", "lora_local_path")
 LORA_SCALES = ("scale", "lora_scale")
-LORA_KEYS = (*LORA_NAMES, *LORA_PATHS, *LORA_SCALES, "int_id", "lora_int_id")
+LORA_KEYS = (*LORA_NAMES, *LORA_PATHS, *LORA_SCALES, "target", "int_id", "lora_int_id")
+LORA_TARGETS = {"high": "transformer", "low": "transformer_2"}
+TASKS = ("T2V", "I2V", "TI2V", "S2V", "V2V", "T2I")
 
 # Every request gets the model's full quality, whichever level it names.
-Quality = Literal["auto", "default", "standard", "low", "medium", "high", "xhigh", "max", "hd", "lossless"]
+Quality = Literal[
+    "auto",
+    "default",
+    "standard",
+    "low",
+    "medium",
+    "high",
+    "xhigh",
+    "max",
+    "hd",
+    "lossless",
+    "exact",
+    "extra-high",
+]
 
 
 @dataclass(frozen=True)
@@ -80,21 +96,32 @@ class ByModel:
     apply: Callable[[str, Any, Body, Family], Body]
 
 
-def _read_lora(name: str, value: Any, rest: Body, family: Family) -> Body:
+def _read_loras(name: str, value: Any, rest: Body, family: Family) -> Body:
+    """Read one LoRA, or SGLang's list of them."""
+    parsed = parse_text(value, field=name)
+    listed = parsed if isinstance(parsed, list) else [parsed]
+    known = family.loras
+    loras = [_read_lora(_read_object(each, field=name), known) for each in listed]
+    return _rename(rest, "loras", loras, source=name) if loras else rest
+
+
+def _read_lora(lora: Mapping[str, Any], known: Mapping[str, LoraFile]) -> dict[str, Any]:
     """Find a LoRA by its file's name, or else by its label. No request opens a path."""
-    lora = _read_object(value, field=name)
     if unknown := [key for key in lora if key not in LORA_KEYS]:
-        field = f"{name}.{unknown[0]}"
+        field = f"lora.{unknown[0]}"
         raise InvalidRequestError(f"{field} is not a field; send name and scale", field=field)
     files = [PurePosixPath(str(lora[key])).name for key in LORA_PATHS if lora.get(key)]
     names = [file.removesuffix(".safetensors") for file in files]
     names += [str(lora[key]) for key in LORA_NAMES if lora.get(key)]
     if not names:
-        raise InvalidRequestError(f"{name} needs a name or a path, got {shown(lora)}", field=name)
-    known = family.loras
-    served = [each for each in names if names_meant(each, known=known)[0] in known]
+        raise InvalidRequestError(f"lora needs a name or a path, got {shown(lora)}", field="lora")
+    name = next((each for each in names if names_meant(each, known=known)[0] in known), names[0])
+    own_target = LORA_TARGETS.get(known[name].noise) if name in known else None
+    if lora.get("target") not in (None, "all", own_target):
+        way_out = "high_noise or low_noise in a file's name decides; leave it out"
+        raise _unsupported("lora.target", lora["target"], way_out)
     scale = next((lora[key] for key in LORA_SCALES if lora.get(key) is not None), 1.0)
-    return _rename(rest, "loras", [{"name": (served or names)[0], "scale": scale}], source=name)
+    return {"name": name, "scale": scale}
 
 
 def _read_true_cfg(name: str, value: Any, rest: Body, family: Family) -> Body:
@@ -122,6 +149,11 @@ def _read_sound(name: str, value: Any, rest: Body, family: Family) -> Body:
     return rule.apply(name, value, rest)
 
 
+def _read_audio(name: str, value: Any, rest: Body, family: Family) -> Body:
+    rule = Neutral((family.makes_sound,), "the model decides whether there is sound; leave it out")
+    return rule.apply(name, value, rest)
+
+
 ENCODING = "the operator sets the encoding, by video_crf and video_preset; leave it out"
 CACHING = "the operator turns the block cache on, by the model's option cache; leave it out"
 PROFILING = "each video has the seconds of its steps in `stages`; leave it out"
@@ -129,24 +161,39 @@ PROFILING = "each video has the seconds of its steps in `stages`; leave it out"
 # Rules apply in this order, so a field comes before those that it may turn into.
 FIELDS: Mapping[str, Wrapper | Synonym | Neutral | Ignored | ByModel] = {
     "extra_body": Wrapper(),
+    "extra_json": Wrapper(),
+    "extra_args": Wrapper(),
     "extra_params": Wrapper(),
     "diffusers_kwargs": Wrapper(),
     "video_params": Wrapper(),
     "image_reference": Synonym("input_reference"),
+    "input_references": Synonym("input_reference"),
     "reference_url": Synonym("input_reference"),
     "video_reference": Synonym("reference_video"),
     "video_url": Synonym("reference_video"),
     "audio_reference": Synonym("sound"),
     "sample_solver": Synonym("sampler"),
+    "cfg_gate_step": Synonym("guidance_reuse_after"),
+    "duration": Synonym("seconds"),
     "safety_identifier": Synonym("user", yields=True),
     "num_outputs_per_prompt": Synonym("n"),
     "n": Neutral((1,), "a request makes one video; send a request for each"),
     "quality": Neutral(get_args(Quality), "num_inference_steps sets the quality"),
     "style": Neutral(("vivid",), "describe the style in the prompt"),
     "partial_images": Neutral((0,), "pictures are not streamed; leave it out"),
-    "task_type": Neutral(("T2V", "I2V", "TI2V", "T2I"), "the media decide the task; leave it out"),
+    "task_type": Neutral((*TASKS, *map(str.lower, TASKS)), "the media decide; leave it out"),
     "generator_device": Neutral(("cpu", "cuda"), "noise is drawn on the CPU; leave it out"),
     "enable_teacache": Neutral((False,), CACHING),
+    "enable_cache_dit": Neutral((False,), CACHING),
+    "cache_dit_params": Ignored(),
+    "attention_backend_override": Neutral((), "the operator sets the model's option attention"),
+    "allow_dynamic_batching": Ignored(),
+    "vae_decoder": Neutral(("full",), "ask for a draft to get a rough video sooner"),
+    "use_diffusion_decoder": Neutral((False,), "leave it out"),
+    "preview_interval": Neutral((0,), "GET /v1/videos/{id}/events sends previews; leave it out"),
+    "progressive_mode": Neutral(("fullres",), "leave it out"),
+    "progressive_levels": Ignored(),
+    "progressive_delta": Ignored(),
     "enable_frame_interpolation": Neutral((False,), "some models have double_frame_rate instead"),
     "frame_interpolation_exp": Ignored(),
     "frame_interpolation_scale": Ignored(),
@@ -169,15 +216,17 @@ FIELDS: Mapping[str, Wrapper | Synonym | Neutral | Ignored | ByModel] = {
     "return_stage_metrics": Ignored(),
     "vae_use_slicing": Ignored(),
     "vae_use_tiling": Ignored(),
-    "lora": ByModel(_read_lora),
+    "lora": ByModel(_read_loras),
     "true_cfg_scale": ByModel(_read_true_cfg),
     "max_sequence_length": ByModel(_read_text_length),
     "generate_sound": ByModel(_read_sound),
+    "generate_audio": ByModel(_read_audio),
 }
 # Our own fields that some models lack -> the values that ask nothing of them.
 TURNED_OFF: Mapping[str, tuple[object, ...]] = {
     "guidance_scale": (0, 1),
     "guidance_rescale": (0,),
+    "guidance_reuse_after": (1,),
     "enhance_prompt": (False,),
 }
 MAY_HOLD_MEDIA = frozenset(

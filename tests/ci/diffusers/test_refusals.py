@@ -191,3 +191,12 @@ def test_a_picture_in_a_form_is_refused_too(reader: RequestReader) -> None:
     body = Body({"prompt": "a red ball"}, files={"input_reference": picture()}, is_json=True)
     with pytest.raises(InvalidRequestError, match="input_reference: wan begins with text alone"):
         reader.read(body)
+
+
+def test_true_cfg_scale_is_the_guidance_of_qwen_image_and_refused_where_that_is_embedded(folder_of):
+    body = parse_json(b'{"prompt": "a fox", "guidance_scale": 1.0, "true_cfg_scale": 3.0}')
+    qwen, flux = (RequestReader({"it": make_family("it", weights=str(folder_of(name)))}) for name in ("qwen-image", "flux-dev"))
+    assert qwen.read(body).request.guidance_scale == 3
+    with pytest.raises(InvalidRequestError) as refused:
+        flux.read(body)
+    assert refused.value.field == "true_cfg_scale"
