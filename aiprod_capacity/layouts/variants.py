@@ -169,8 +169,8 @@ def _network_shares(family: Family, stage: str) -> dict[str, float]:
     networks = networks_in(family, stage)
     if len(networks) < 2:
         return {networks[0].name if networks else stage: 1.0}
-    total = weight_bytes(family, stage)
-    return {each.name: each.weight_bytes() / total for each in networks}
+    sizes = {each.name: each.weight_bytes() or 1 for each in networks}  # random ones have no header
+    return {name: size / sum(sizes.values()) for name, size in sizes.items()}
 
 
 def _in_a_pass(family: Family, stage: str) -> float:
