@@ -54,6 +54,8 @@ class FixedCards:
         before = {name: self.shares.get(name, post.target) for name, post in posts.items()}
         bids = {name: self._bid(name, post, before[name], now) for name, post in posts.items()}
         cards = self._usable(bids, now)
+        if cards < self.args.count:  # replicas that wait for a node would compete for a freed card
+            bids = {name: replace(bid, most=max(bid.ready, bid.least)) for name, bid in bids.items()}
         if len(posts) < len(self.args.deployments):  # the others may be about to start on theirs
             cards = min(cards, sum(bid.cards * before[name] for name, bid in bids.items()))
         self.shares = divide(cards, bids, before, start=self.args.start_seconds)
@@ -139,5 +141,9 @@ class Board:
 
 @cache
 def the_board() -> Board:
-    """Return this process's board. Serve would copy a variable with each policy that it pickles."""
+    """Return this process's board.
+
+    Serve pickles this package by value, which would give each policy a copy of a variable or of a
+    plain function. A cached function is pickled by its name.
+    """
     return Board()

@@ -74,9 +74,12 @@ class _Division:
             bid = self.bids[name]
             return shares[name] < bid.most and bid.cards <= self._free(shares)
 
+        def rank(name: str) -> tuple[float, int]:
+            lag = self._lag(name, shares[name]) if self.bids[name].ready else 0.0
+            return lag, -shares[name]
+
         while takers := list(filter(has_room, shares)):
-            taker = max(takers, key=lambda name: (self._lag(name, shares[name]), -shares[name]))
-            shares[taker] += 1
+            shares[max(takers, key=rank)] += 1
         return shares
 
     def balance(self, shares: Shares, *, givers: Collection[str]) -> Shares:

@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 from ray.serve.autoscaling_policy import _apply_app_level_autoscaling_config
 from ray.serve.config import AutoscalingConfig, AutoscalingPolicy
 
+from deployments.autoscaling import WorkPolicy
 from deployments.autoscaling.board import the_board
 from deployments.autoscaling.division import Bid, divide
 from deployments.autoscaling.live_work import Group, LiveWorkReader
@@ -133,7 +134,7 @@ def jobs(count, horizon=0.0):
     return (Group(count, {"stages": 40.0 * count}, horizon),)
 
 
-def test_the_cards_follow_the_traffic_and_stay_when_it_ends(serve):
+def test_the_cards_follow_the_traffic(serve):
     serve.work["a"] = jobs(100)
     assert serve.run(START) == {"a": 7, "b": 1}
     assert serve.run(2 * START) == {"a": 8, "b": 0}
@@ -141,8 +142,10 @@ def test_the_cards_follow_the_traffic_and_stay_when_it_ends(serve):
     assert serve.run(15) == {"a": 7, "b": 1}
     serve.work = {"a": jobs(100), "b": jobs(300)}
     assert serve.run(15) == {"a": 2, "b": 6}
-    serve.work = {"a": (), "b": ()}
-    assert serve.run(10 * START) == {"a": 2, "b": 6}
+
+
+def test_cards_stay_where_they_are_without_work(serve):
+    assert serve.run(20 * START) == {"a": 4, "b": 4}
 
 
 def test_a_batch_takes_only_idle_cards_and_gives_them_back(serve):
@@ -181,7 +184,7 @@ def test_a_needed_stage_whose_nodes_are_lost_gets_a_card_of_the_others(serve):
 
 
 def test_a_shared_pool_gets_no_more_replicas_than_the_models_can_feed(serve):
-    serve.policies["pool"] = serve.load_policy()
+    serve.policies["pool"] = _apply_app_level_autoscaling_config(WorkPolicy())
     serve.targets["pool"] = serve.ready["pool"] = serve.calls["pool"] = 0
     fed = tuple(Group(100, {f"{name}.stages": 4000.0, "stages": 1000.0}) for name in "ab")
     serve.work = {"a": jobs(100), "b": jobs(100), "pool": fed}
