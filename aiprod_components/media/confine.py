@@ -6,6 +6,9 @@ again; any other user cannot even start a process or a thread.
 
 On Linux (x86-64 and 64-bit ARM) a seccomp filter also refuses every system call that is not in `SYSTEM_CALLS`. So the process cannot
 delete, rename, execute, signal, trace or raise its limits, not even as root. Its output is still not to be trusted.
+
+The decoder of HEIC cannot work without a thread. With `threads` the filter lets the process start threads, which share all of its
+limits, but still no process.
 """
 
 import ctypes
@@ -48,26 +51,37 @@ SYSTEM_CALLS: dict[str, tuple[int, int]] = {
     "exit": (60, 93),
     "exit_group": (231, 94),
 }
+THREAD_CALLS = {"set_robust_list": (273, 99), "rseq": (334, 293)}  # by which a new thread begins
+CLONE = (56, 220)
+CLONE3 = 435
+CLONE_THREAD = 0x00010000
+NEW_NAMESPACES = 0x7E020000
 MACHINES = {"x86_64": (0xC000003E, 0), "aarch64": (0xC00000B7, 1)}  # audit architecture, column in SYSTEM_CALLS
 
 # Constants of prctl(2), seccomp(2) and classic BPF.
 SET_DEATH_SIGNAL, SET_SECCOMP, SET_NO_NEW_PRIVILEGES = 1, 22, 38
 FILTER_MODE = 2
 LOAD, JUMP_IF_EQUAL, RETURN = 0x20, 0x15, 0x06
-NUMBER_AT, MACHINE_AT = 0, 4  # offsets in struct seccomp_data
+JUMP_IF_ANY_BIT = 0x45
+NUMBER_AT, MACHINE_AT, FLAGS_AT = 0, 4, 16  # offsets in struct seccomp_data
 ALLOW, REFUSE = 0x7FFF0000, 0x00050000 | 1  # EPERM
+NO_SUCH_CALL = 0x00050000 | 38  # ENOSYS
 
 
-def confine(*, cpu_seconds: int, memory_bytes: int) -> None:
+def confine(*, cpu_seconds: int, memory_bytes: int, threads: bool = False) -> None:
     """Apply all limits; they cannot be undone. Raises OSError when a limit is refused."""
     _limit(resource.RLIMIT_CPU, cpu_seconds, grace=1)  # SIGXCPU, then SIGKILL
-    for limit in (resource.RLIMIT_CORE, resource.RLIMIT_FSIZE, resource.RLIMIT_NPROC, resource.RLIMIT_NOFILE):
+    for limit in (resource.RLIMIT_CORE, resource.RLIMIT_FSIZE, resource.RLIMIT_NOFILE):
         _limit(limit, 0)
+    if not threads:  # Linux counts threads as processes
+        _limit(resource.RLIMIT_NPROC, 0)
+    is_filtered = False
     if sys.platform == "linux":
         _limit(resource.RLIMIT_AS, memory_bytes)
         _prctl(SET_DEATH_SIGNAL, signal.SIGKILL)  # otherwise the process would outlive a parent that is killed
-        if os.uname().machine in MACHINES:
-            _filter_system_calls()
+        is_filtered = os.uname().machine in MACHINES and _filter_system_calls(threads=threads)
+    if not is_filtered:  # then nothing else forbids new processes
+        _limit(resource.RLIMIT_NPROC, 0)
 
 
 def _limit(kind: int, most: int, *, grace: int = 0) -> None:
@@ -77,18 +91,35 @@ def _limit(kind: int, most: int, *, grace: int = 0) -> None:
     resource.setrlimit(kind, (min(most, highest), highest))
 
 
-def _filter_system_calls() -> None:
-    """Install the seccomp filter. On a kernel without seccomp this does nothing."""
+def _filter_system_calls(*, threads: bool) -> bool:
+    """Install the seccomp filter. Return False on a kernel without seccomp."""
     machine, place = MACHINES[os.uname().machine]
-    allowed = [numbers[place] for numbers in SYSTEM_CALLS.values()]
+    calls = SYSTEM_CALLS | THREAD_CALLS if threads else SYSTEM_CALLS
+    allowed = [numbers[place] for numbers in calls.values()]
     count = len(allowed)
-    steps = [(LOAD, 0, 0, MACHINE_AT), (JUMP_IF_EQUAL, 0, count + 1, machine), (LOAD, 0, 0, NUMBER_AT)]
+    steps = [(LOAD, 0, 0, MACHINE_AT), (JUMP_IF_EQUAL, 1, 0, machine), (RETURN, 0, 0, REFUSE), (LOAD, 0, 0, NUMBER_AT)]
+    if threads:
+        steps += _thread_steps(CLONE[place])
     steps += [(JUMP_IF_EQUAL, count - index, 0, number) for index, number in enumerate(allowed)]
     steps += [(RETURN, 0, 0, REFUSE), (RETURN, 0, 0, ALLOW)]
     code = ctypes.create_string_buffer(b"".join(struct.pack("=HBBI", *step) for step in steps))
     program = ctypes.create_string_buffer(struct.pack("@HP", len(steps), ctypes.addressof(code)))
-    if _prctl(SET_NO_NEW_PRIVILEGES, 1):
-        _prctl(SET_SECCOMP, FILTER_MODE, ctypes.addressof(program))
+    return _prctl(SET_NO_NEW_PRIVILEGES, 1) and _prctl(SET_SECCOMP, FILTER_MODE, ctypes.addressof(program))
+
+
+def _thread_steps(clone: int) -> list[tuple[int, int, int, int]]:
+    """Return the steps that allow `clone` for threads alone. Other calls go on to the next steps."""
+    return [
+        # A filter cannot read the flags of clone3. Where that is missing, libc calls clone.
+        (JUMP_IF_EQUAL, 0, 1, CLONE3),
+        (RETURN, 0, 0, NO_SUCH_CALL),
+        (JUMP_IF_EQUAL, 0, 5, clone),
+        (LOAD, 0, 0, FLAGS_AT),
+        (JUMP_IF_ANY_BIT, 2, 0, NEW_NAMESPACES),
+        (JUMP_IF_ANY_BIT, 0, 1, CLONE_THREAD),
+        (RETURN, 0, 0, ALLOW),
+        (RETURN, 0, 0, REFUSE),
+    ]
 
 
 def _prctl(option: int, *values: int) -> bool:

@@ -24,20 +24,20 @@ from aiprod_components.errors import InvalidMediaError
 from aiprod_components.media.colour_profiles import to_srgb
 from aiprod_components.media.colour_tags import profile_of
 
-FORMATS = ("PNG", "JPEG", "WEBP", "AVIF", "GIF")
+FORMATS = ("PNG", "JPEG", "WEBP", "AVIF", "HEIF", "GIF")
+# A phone's photo of 64 megapixels, or its panorama. Beyond the next two limits it is read at half size.
+PHOTO_SIDE = 16384
+PHOTO_PIXELS = 8192 * 8192
 MAX_SIDE = 8192
 MAX_PIXELS = 7680 * 4320  # an 8K frame
 MAX_PIXELS_TOGETHER = 2 * MAX_PIXELS  # of all pictures of a body
-MAX_BYTES = 20_000_000
+MAX_BYTES = 32_000_000
 MAX_SCANS = 100  # in a JPEG: each scan decodes all pixels again; progressive files have about ten
 
 JPEG_START = b"\xff\xd8"
 # The marker of a JPEG segment with a length. It excludes escaped bytes in the pixel data, and markers without a length.
 SEGMENT = re.compile(rb"\xff([^\x00\x01\xd0-\xd7\xff])")
 SCAN, END = b"\xda", b"\xd9"
-
-# The first box of a HEIC file, which iPhones take pictures in. Its brand may also be the general one, mif1.
-HEIC_START = re.compile(rb".{4}ftyp(?:hei[cxms]|hev[cx]|mif1|msf1)", re.DOTALL)
 
 # Primaries and transfer curve of a PNG (its chunk cICP) or an AVIF file, which Pillow passes over: HDR pictures have them, and no profile.
 COLOUR_TAGS = re.compile(rb"(?:\0\0\0\x04cICP|colrnclx\0)(.)\0?(.)", re.DOTALL)
@@ -48,6 +48,13 @@ TAGS_WITHIN = 1_000_000  # bytes: they come before the pixels
 Image.preinit()  # PNG, JPEG and GIF
 AvifImagePlugin.DEFAULT_MAX_THREADS = 1  # the sandbox allows no other threads
 PARTS = (copy, ImageColor, ImagePalette, MpoImagePlugin, TiffImagePlugin, WebPImagePlugin)
+
+
+def load_heic() -> None:
+    """Teach Pillow HEIC. Only processes that get such a file load its libraries."""
+    from pillow_heif import register_heif_opener
+
+    register_heif_opener(decode_threads=0, thumbnails=False, depth_images=False, aux_images=False)
 
 
 def decode_picture(data: bytes, *, field: str, most: int = MAX_PIXELS) -> Image.Image:
@@ -62,19 +69,23 @@ def decode_picture(data: bytes, *, field: str, most: int = MAX_PIXELS) -> Image.
         with warnings.catch_warnings():
             # Pillow's own warning comes at a lower size than our limits, which are checked below, before any pixel is decoded.
             warnings.simplefilter("ignore", Image.DecompressionBombWarning)
-            image = Image.open(io.BytesIO(data), formats=FORMATS)
-        if max(image.size) > MAX_SIDE or image.width * image.height > MAX_PIXELS:
+            image = Image.open(io.BytesIO(data), formats=[name for name in FORMATS if name in Image.OPEN])
+        if max(image.size) > PHOTO_SIDE or image.width * image.height > PHOTO_PIXELS:
             raise _too_large(field, f"{image.width}x{image.height}")
-        if image.width * image.height > most:
+        if image.width * image.height / _reduction(image) ** 2 > most:
             raise InvalidMediaError(
                 f"{field}: a request's pictures must have at most {MAX_PIXELS_TOGETHER} pixels together; make them smaller", field=field
             )
-        return _as_rgb(ImageOps.exif_transpose(image), profile=image.info.get("icc_profile") or _tagged_profile(data))
+        profile = image.info.get("icc_profile") or _tagged_profile(data)
+        if _reduction(image) > 1:
+            image.draft(None, (max(image.width // 2, 1), max(image.height // 2, 1)))  # JPEG alone can
+        ImageOps.exif_transpose(image, in_place=True)
+        if image.mode in ("RGB", "RGBA") and "transparency" not in image.info:
+            image = _reduced(image)  # before its colours are converted, which takes longer
+        return _reduced(_as_rgb(image, profile=profile))
     except (InvalidMediaError, MemoryError):
         raise
     except UnidentifiedImageError as error:
-        if HEIC_START.match(data):
-            raise InvalidMediaError(f"{field} is a HEIC picture, which cannot be read here; save it as JPEG", field=field) from error
         raise InvalidMediaError(f"{field} is not a picture; send one of {', '.join(FORMATS)}", field=field) from error
     except Image.DecompressionBombError as error:
         pixels = re.search(r"\d+ pixels", str(error))  # the exception has no width and height
@@ -94,6 +105,15 @@ def fit_picture(image: Image.Image, *, height: int, width: int, stretch: float =
     return image.resize((width, height), Image.Resampling.BILINEAR, box=(left, top, left + across, top + down))
 
 
+def _reduction(image: Image.Image) -> int:
+    return 2 if max(image.size) > MAX_SIDE or image.width * image.height > MAX_PIXELS else 1
+
+
+def _reduced(image: Image.Image) -> Image.Image:
+    factor = _reduction(image)
+    return image.reduce(factor) if factor > 1 else image
+
+
 def _scans(data: bytes) -> int:
     """Count the scans of a JPEG up to its end marker; cameras append other data after it."""
     count, at = 0, len(JPEG_START)
@@ -104,7 +124,7 @@ def _scans(data: bytes) -> int:
 
 
 def _too_large(field: str, size: str) -> InvalidMediaError:
-    limits = f"at most {MAX_SIDE} pixels a side and {MAX_PIXELS} in all"
+    limits = f"at most {PHOTO_SIDE} pixels a side and {PHOTO_PIXELS} in all"
     return InvalidMediaError(f"{field} must be {limits}, got {size}; make it smaller", field=field)
 
 

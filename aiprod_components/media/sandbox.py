@@ -8,6 +8,7 @@ its pipes; `confine` limits what it can do. The parent also limits its wall-cloc
 import io
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -27,6 +28,8 @@ END_SECONDS = 5.0  # for the child to exit after it closed its pipe
 # At most this many children at a time, since each may use a whole processor. Further requests wait.
 CHILD_SLOTS = BoundedSemaphore(os.cpu_count() or 1)
 PICTURE_TASKS = ("check_picture", "read_picture", "read_whole_picture", "watch_picture")
+# The first box of a HEIC file. Its brand may also be the general one, mif1.
+HEIC_START = re.compile(rb".{4}ftyp(?:he[iv][cxms]|mif1|msf1)", re.DOTALL)
 CHILD = """
 import json, sys
 sys.path[:], limits = json.loads(sys.argv[1])
@@ -119,8 +122,9 @@ class Answers:
 def read_in_sandbox(tasks: Sequence[Task], *, limits: Limits, descriptors: Sequence[int] = ()) -> Iterator[Answers]:
     """Start a child, which inherits the open files `descriptors`, and send it all tasks. Raises UnavailableError when it cannot start."""
     only_pictures = all(task.kind in PICTURE_TASKS for task in tasks)
+    has_heic = any(task.kind in PICTURE_TASKS and HEIC_START.match(task.data) for task in tasks)
     with_files = replace(limits, memory_bytes=limits.memory_bytes + sum(len(task.data) for task in tasks))
-    with CHILD_SLOTS, start_child(with_files, only_pictures=only_pictures, descriptors=descriptors) as process:
+    with CHILD_SLOTS, start_child(with_files, only_pictures=only_pictures, has_heic=has_heic, descriptors=descriptors) as process:
         with _kill_after(process, START_SECONDS):
             await_ready(process)
         with _kill_after(process, limits.wall_seconds) as late:
@@ -129,12 +133,19 @@ def read_in_sandbox(tasks: Sequence[Task], *, limits: Limits, descriptors: Seque
 
 
 @contextmanager
-def start_child(limits: Limits, *, only_pictures: bool = False, descriptors: Sequence[int] = ()) -> Iterator[subprocess.Popen[bytes]]:
+def start_child(
+    limits: Limits, *, only_pictures: bool = False, has_heic: bool = False, descriptors: Sequence[int] = ()
+) -> Iterator[subprocess.Popen[bytes]]:
     """Start a child process that inherits no environment, and no open files but `descriptors`; kill and reap it at the end.
 
-    One for `only_pictures` starts in half the time.
+    One for `only_pictures` starts in half the time. Only one that `has_heic` may start threads.
     """
-    arguments = {"cpu_seconds": limits.cpu_seconds, "memory_bytes": limits.memory_bytes, "only_pictures": only_pictures}
+    arguments = {
+        "cpu_seconds": limits.cpu_seconds,
+        "memory_bytes": limits.memory_bytes,
+        "only_pictures": only_pictures,
+        "has_heic": has_heic,
+    }
     command = [sys.executable, "-I", "-S", "-c", CHILD, json.dumps([import_path(), arguments])]
     pipe = subprocess.PIPE
     try:

@@ -9,15 +9,18 @@ from typing import Any
 
 from aiprod_components.errors import InvalidMediaError
 from aiprod_components.media.confine import confine
+from aiprod_components.media.picture_decoder import load_heic
 from aiprod_components.media.sandbox_messages import MAX_ERROR, receive, send
 from aiprod_components.media.sandbox_pictures import Answer, PictureReaders, Upload
 
 
-def serve(*, cpu_seconds: int, memory_bytes: int, only_pictures: bool = False) -> None:
+def serve(*, cpu_seconds: int, memory_bytes: int, only_pictures: bool = False, has_heic: bool = False) -> None:
     """Run all tasks, then exit the process at once: a confined interpreter cannot shut down normally."""
     readers = PictureReaders() if only_pictures else _all_readers()
+    if has_heic:
+        load_heic()
     source, sink = os.fdopen(0, "rb"), os.fdopen(1, "wb")
-    confine(cpu_seconds=cpu_seconds, memory_bytes=memory_bytes)
+    confine(cpu_seconds=cpu_seconds, memory_bytes=memory_bytes, threads=has_heic)
     send(sink, {"ready": True})
     sink.flush()
     os.close(2)  # nobody reads stderr from here on: a file with many warnings would fill the pipe and block

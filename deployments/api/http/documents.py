@@ -215,7 +215,7 @@ VIDEO_FORM = {
 def _edit(*videos: dict[str, Any]) -> dict[str, Any]:
     return {
         "type": "object",
-        "description": "Also takes the fields of pipeline ic_lora. Size and length default to those of the source video.",
+        "description": "Also takes the fields of pipeline ic_lora. Shape and length default to those of the source video.",
         "properties": {"prompt": TEXT, "video": {"anyOf": list(videos)}},
         "required": ["prompt", "video"],
         "additionalProperties": True,

@@ -85,7 +85,7 @@ class _Sent(BaseModel):
 class PictureReference(_Sent):
     """A picture as a data URL."""
 
-    image_url: DataUrl = Field(description="data:image/png;base64,… (or JPEG, WebP, AVIF, GIF)")
+    image_url: DataUrl = Field(description="data:image/png;base64,… (or JPEG, HEIC, WebP, AVIF, GIF)")
 
 
 class FootageReference(_Sent):
@@ -103,7 +103,7 @@ class SoundReference(_Sent):
 class SentPicture(_Sent):
     """A picture: as a data URL, or as a file of the same multipart body."""
 
-    image_url: DataUrl | None = Field(default=None, description="data:image/png;base64,… (or JPEG, WebP, AVIF, GIF)")
+    image_url: DataUrl | None = Field(default=None, description="data:image/png;base64,… (or JPEG, HEIC, WebP, AVIF, GIF)")
     file: str | None = Field(default=None, description="Name of a file in the same multipart body.")
 
 
@@ -143,7 +143,7 @@ MEDIA: dict[str, dict[str, Any]] = {
         ],
     },
     "reference_video": {
-        "reference_video": _medium(FootageReference, "video/mp4", "Video to follow, cropped to its middle."),
+        "reference_video": _medium(FootageReference, "video/mp4", "Video to follow."),
         "reference_strength": Annotated[Strength, Field(1.0, description="How closely to follow the video; 1 is closest.")],
     },
     "sound": {"sound": _medium(SoundReference, "audio/wav", "Sound to make the pictures for.")},

@@ -131,7 +131,7 @@ def test_what_is_connected_reaches_the_server(comfy: ComfyUI, api: Server) -> No
     comfy.make({**nodes, "out": video("все входы", model="miniature/ti2vid_one_stage", height=0, **given)})
     (body,) = api.bodies("POST /v1/videos")
     assert (body["prompt"], body["negative_prompt"], body["loras"]) == ("все входы", "", [{"name": "distilled", "scale": 0.5}])
-    assert (body["width"], body["height"]) == (64, 128) and "input_reference" in body
+    assert (body["width"], body["height"]) == (64, pytest.approx(43, abs=2)) and "input_reference" in body
 
 
 def follow(comfy: ComfyUI, api: Server, **nodes: Any) -> bytes:

@@ -66,7 +66,7 @@ BAD = {
     "NaN guidance": ({"guidance_scale": float("nan")}, "guidance_scale", "finite"),
     "an unknown field": ({"colour": "red"}, "colour", "the fields are"),
     "a truncated picture": ({"input_reference": image_url(picture()[:-30])}, "input_reference", "save it again"),
-    "a picture 30,000 pixels wide": ({"input_reference": image_url(picture(30_000, 2))}, "input_reference", "8192"),
+    "a picture 30,000 pixels wide": ({"input_reference": image_url(picture(30_000, 2))}, "input_reference", "16384"),
 }
 
 

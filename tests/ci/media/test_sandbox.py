@@ -20,7 +20,7 @@ from PIL import Image
 from aiprod_components.errors import InvalidMediaError, UnavailableError
 from aiprod_components.media import sandbox
 from aiprod_components.media.footage import check_footage, footage_from_answer, footage_task, read_footage
-from aiprod_components.media.picture_decoder import FORMATS
+from aiprod_components.media.picture_decoder import FORMATS, load_heic
 from aiprod_components.media.pictures import REMEDY, check_picture, picture_task, read_picture
 from aiprod_components.media.sandbox import CHECKING, Answers, Limits, Task, read_in_sandbox
 from aiprod_components.media.sandbox_messages import MAX_HEADER, send
@@ -64,6 +64,7 @@ def test_the_sandbox_reads_every_format(tmp_path: Path):
     titled = film[:codec] + b"S_XYZ" + film[codec + 5 :]
     titled = titled[:track_type] + b"\x83\x81\x11" + titled[track_type + 3 :]  # of subtitles
     films = {"mp4 with sound": with_sound(tmp_path, container="mp4"), "mkv with sound": film, "mkv with subtitles": titled}
+    load_heic()
     media = check_media(
         pictures={kind: as_file(Image.new("RGB", (8, 8)), kind) for kind in FORMATS},
         footage=films | {container: encoded(gray([40, 50, 60]), tmp_path, container=container) for container in CODECS},

@@ -68,7 +68,7 @@ def test_a_form_is_read_like_json(server):
     [
         ({"n": 11}, "n"),
         ({"n": 0}, "n"),
-        ({"size": "1024x1024"}, "size"),
+        ({"size": "2048x2048"}, "size"),
         ({"stream": True}, "stream"),
         ({"style": "natural"}, "style"),
         ({"background": "transparent"}, "background"),

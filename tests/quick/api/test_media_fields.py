@@ -76,7 +76,7 @@ def wide() -> bytes:
 
 @pytest.mark.parametrize(
     ("data", "message"),
-    [(b"a text", "not a picture"), (picture()[:-30], "damaged"), (wide(), "at most 8192 pixels a side")],
+    [(b"a text", "not a picture"), (picture()[:-30], "damaged"), (wide(), "at most 16384 pixels a side")],
     ids=["text", "cut", "wide"],
 )
 def test_a_picture_that_is_none_is_refused(data: bytes, message: str) -> None:

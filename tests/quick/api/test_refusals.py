@@ -26,7 +26,7 @@ REFUSED: dict[str, tuple[dict[str, Any], str | None, str]] = {
     "a long prompt": ({"prompt": "x" * 501}, "prompt", "at most 500 bytes"),
     "a size off the grid": ({"size": "100x64", "strict": True}, "size", "got 100x64; nearest is 96x64"),
     "a size beyond the limit": ({"size": "64x512"}, "size", "height ... 32 to 256, got 512 ... 32x256"),
-    "a size for another model": ({"size": "1280x720"}, "size", "got 720 ... 224x128"),
+    "a size for another model": ({"size": "1920x1080"}, "size", "got 1080 ... 224x128"),
     "a width without a height": ({"width": 64}, "height", "required beside width ... size"),
     "a width beside a size": ({"width": 64, "height": 64, "size": "96x64"}, "size", "leave one out"),
     "a size in words": ({"size": "large"}, "size", "WIDTHxHEIGHT ... got 'large'"),

@@ -102,3 +102,12 @@ def test_a_tighter_limit_of_the_parent_is_kept():
     tight = f"import resource; resource.setrlimit(resource.RLIMIT_AS, ({600 << 20}, {600 << 20}))\n"
     code = "try:\n    bytearray(700 << 20)\nexcept MemoryError:\n    print('no more')"
     assert confined(code, memory_bytes=1 << 30, before=tight).stdout == b"no more\n"
+
+
+def test_a_process_that_may_start_threads_starts_no_process_and_they_are_confined(tmp_path: Path) -> None:
+    in_thread = "thread = threading.Thread(target=os.mkdir, args=[folder + '/made']); thread.start(); thread.join()"
+    told = json.dumps([import_path(), {"thread": in_thread, "process": ESCAPES["start a process"]}, str(tmp_path)])
+    attempts = ATTEMPTS.replace("confine(", "confine(threads=True, ")
+    process = subprocess.run([sys.executable, "-I", "-S", "-c", attempts, told], capture_output=True, timeout=60, check=True)
+    assert json.loads(process.stdout) == {"thread": "done", "process": "PermissionError"}
+    assert not list(tmp_path.iterdir())
