@@ -13,6 +13,7 @@ from aiprod_client.connection import Connection, Request
 from aiprod_client.errors import AiprodClientError
 from aiprod_client.responses import read_record, video_of
 from aiprod_client.routes import VIDEOS, id_of
+from aiprod_client.settings import Media, read_media
 from aiprod_client.video import JobError, VideoJob
 
 MOST_LINES, MOST_BYTES = 50_000, 200_000_000  # of a batch
@@ -63,14 +64,24 @@ class BatchCalls:
             if count > MOST_LINES or len(content) > MOST_BYTES:
                 message = f"a batch has at most {MOST_LINES} requests and {MOST_BYTES} bytes; split it before request {count}"
                 raise AiprodClientError(message, code="invalid_request", param="requests")
-        form = httpx2.Request(
-            "POST", "http://encoded.invalid", data={"purpose": "batch"}, files={"file": ("requests.jsonl", bytes(content))}
-        )
+        return await self._upload(bytes(content), name="requests.jsonl", purpose="batch")
+
+    async def upload_media(self, media: Media) -> str:
+        """Upload a picture, a video or a sound once for many requests, and return the id of its file.
+
+        Args:
+          media: The file's bytes or its path. Requests name it as in `{"input_reference": {"file_id": ID}}`.
+        """
+        return await self._upload(read_media(media), name="medium", purpose="user_data")
+
+    async def _upload(self, content: bytes, *, name: str, purpose: str) -> str:
+        files = {"file": (name, content)}
+        form = httpx2.Request("POST", "http://encoded.invalid", data={"purpose": purpose}, files=files)
         request = Request("POST", "/v1/files", content=form.read(), headers={"content-type": form.headers["content-type"]})
         return (await self._record(request))["id"]
 
     async def delete_file(self, file_id: str) -> None:
-        """Delete a file of requests or of results."""
+        """Delete a file of requests, of results, or a medium."""
         await self._connection.send(Request("DELETE", f"/v1/files/{id_of(file_id)}"))
 
     async def create_batch(self, file_id: str, *, hours: int = 24, idempotency_key: str | None = None) -> Batch:
@@ -117,7 +128,7 @@ class BatchCalls:
                 async for record in self._results(now, after=known):
                     if record["line"] not in seen:
                         seen.add(record["line"])
-                        yield _result_of(record)
+                        yield await self._result_of(record)
             if len(seen) == known and not now.is_final:
                 await self._connection.backend.sleep(POLL_SECONDS)
 
@@ -131,6 +142,14 @@ class BatchCalls:
             for line in content.data.splitlines():
                 yield json.loads(line)
 
+    async def _result_of(self, record: dict[str, Any]) -> BatchResult:
+        if (error := record["error"]) is not None:
+            return BatchResult(record["custom_id"], None, JobError(error["code"], error["message"]))
+        made = record["response"]["body"]
+        if "id" not in made:  # a batch of pictures names their jobs
+            made = await self._record(Request("GET", f"{VIDEOS}/{id_of(made['data'][0]['id'])}"))
+        return BatchResult(record["custom_id"], video_of(made), None)
+
     async def _record(self, request: Request, *, required: str = "id") -> dict[str, Any]:
         return read_record(await self._connection.send(request), required=required)
 
@@ -142,9 +161,3 @@ def _path_of(batch: str | Batch) -> str:
 def _batch_of(record: dict[str, Any]) -> Batch:
     counts = record["request_counts"]
     return Batch(record["id"], record["status"], counts["total"], counts["completed"], counts["failed"], record)
-
-
-def _result_of(record: dict[str, Any]) -> BatchResult:
-    if (error := record["error"]) is not None:
-        return BatchResult(record["custom_id"], None, JobError(error["code"], error["message"]))
-    return BatchResult(record["custom_id"], video_of(record["response"]["body"]), None)

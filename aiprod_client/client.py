@@ -82,6 +82,7 @@ class Client:
     ready = _blocking(Calls.ready)
     applications = _blocking(Calls.applications)
     upload_requests = _blocking(Calls.upload_requests)
+    upload_media = _blocking(Calls.upload_media)
     delete_file = _blocking(Calls.delete_file)
     create_batch = _blocking(Calls.create_batch)
     retrieve_batch = _blocking(Calls.retrieve_batch)

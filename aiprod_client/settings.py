@@ -33,7 +33,7 @@ class Keyframe:
     """A picture that the video shows at a frame.
 
     Args:
-      picture: A PNG, JPEG, WebP, AVIF or GIF file: its bytes or its path.
+      picture: A PNG, JPEG, HEIC, WebP, AVIF or GIF file: its bytes or its path.
       frame: The number of the frame, from 0.
       strength: How closely the frame follows the picture: above 0, at most 1.
     """
@@ -50,7 +50,7 @@ class VideoSettings:
     Args:
       model: A model family, or `FAMILY/PIPELINE`.
       pipeline: How the video is made. By default the settings decide.
-      size: `WIDTHxHEIGHT` in pixels, such as `128x128`.
+      size: `WIDTHxHEIGHT` in pixels, such as `128x128`. By default, or with `auto`, a given picture or video keeps its shape.
       num_frames: Length in frames; 1 makes a picture.
       seconds: Length in seconds, instead of `num_frames`.
       fps: Frames per second.
@@ -66,7 +66,7 @@ class VideoSettings:
       draft: Stop early with a rough video, at about a third of the cost. A server can finish it later.
       best_of: How many drafts to make; the best is finished.
       quality_threshold: Make one more draft if none has this score, from 0 to 1.
-      image: A picture that the video begins with: a PNG, JPEG, WebP, AVIF or GIF file.
+      image: A picture that the video begins with: a PNG, JPEG, HEIC, WebP, AVIF or GIF file.
       image_strength: How closely the first frame follows `image`: above 0, at most 1.
       first_frame_model: Another model, which makes the first frame instead of a given `image`.
       last_frame: A picture that the video ends with.
@@ -74,7 +74,7 @@ class VideoSettings:
       mask: A picture that is white where `reference_video` is made anew, and black where it is kept.
       mask_video: The same for each frame, as a video.
       keyframes: Pictures for other frames.
-      reference_video: A video that the new one follows, cropped to its middle: an mp4, mov or webm file.
+      reference_video: A video that the new one follows: an mp4, mov or webm file.
       reference_strength: How closely it follows it: above 0, at most 1.
       control: What it follows of that video, such as `flow`; `canny`, the edges, unless named.
       tracks: Paths that things follow, instead of `reference_video`: for each the points (frame, x, y), in pixels of the video.
@@ -131,9 +131,9 @@ class VideoSettings:
         body: dict[str, Any] = {"prompt": prompt, **{name: value for name in plain if (value := getattr(self, name)) is not None}}
         for setting, (name, key) in FILES.items():
             if (media := getattr(self, setting)) is not None:
-                body[name] = {key: _data_url(media, otherwise="video/mp4" if key == "video_url" else _ANY)}
+                body[name] = {key: data_url(media, key)}
         if self.reference_images:
-            body["reference_images"] = [{"image_url": _data_url(picture, otherwise=_ANY)} for picture in self.reference_images]
+            body["reference_images"] = [{"image_url": data_url(picture, "image_url")} for picture in self.reference_images]
         if self.keyframes:
             body["keyframes"] = [_keyframe(keyframe) for keyframe in self.keyframes]
         if tracks := _without_arrays(self.tracks):
@@ -163,14 +163,16 @@ def _without_arrays(value: Any) -> Any:
 
 def _keyframe(keyframe: Keyframe) -> dict[str, Any]:
     strength = {} if keyframe.strength is None else {"strength": keyframe.strength}
-    return {"frame": keyframe.frame, "image_url": _data_url(keyframe.picture, otherwise=_ANY), **strength}
+    return {"frame": keyframe.frame, "image_url": data_url(keyframe.picture, "image_url"), **strength}
 
 
 def read_media(media: Media) -> bytes:
     return media if isinstance(media, bytes) else Path(media).read_bytes()
 
 
-def _data_url(media: Media, *, otherwise: str) -> str:
+def data_url(media: Media, key: str) -> str:
+    """Return a file as the URL that a body has under `key`."""
+    otherwise = "video/mp4" if key == "video_url" else _ANY
     data = read_media(media)
     media_type = next((kind for start, kind in _MEDIA_TYPES.items() if data.startswith(start)), otherwise)
     return f"data:{media_type};base64,{base64.b64encode(data).decode()}"

@@ -11,13 +11,13 @@ from pydantic_core import from_json
 
 from aiprod_components.errors import InvalidRequestError, shown
 from deployments.jobs.batches import Batch, DeferredLine
-from deployments.service.batch_input import ENDPOINT, EXAMPLE
+from deployments.service.batch_input import EXAMPLE, IMAGES_ENDPOINT
 from deployments.service.reading.body import Body, check_count, check_marks
+from deployments.service.reading.image_requests import read_images
 from deployments.storage.artifacts import ArtifactStore, batch_file_key
 
 LONGEST_ID = 512
 CHUNK_BYTES = 1 << 18
-ROUTE = {"method": "POST", "url": ENDPOINT}
 CUSTOM_ID = re.compile(rb'"custom_id"\s*:\s*("(?:[^"\\]|\\.){1,%d}")' % LONGEST_ID)
 
 
@@ -45,23 +45,25 @@ class Line:
                     found = from_json(written[1])
         return found if _is_id(found) else None
 
-    def body(self) -> Body:
-        """Return the body of the line's request. Raises InvalidRequestError."""
+    def body(self, endpoint: str) -> Body:
+        """Return the body of the line's job, in a batch for this endpoint. Raises InvalidRequestError."""
         record = self._record()
         check_count(record)
         if not _is_id(custom_id := record.get("custom_id")):
             message = f"custom_id must be a text of 1 to {LONGEST_ID} characters, got {shown(custom_id)}; write lines such as {EXAMPLE}"
             raise InvalidRequestError(message, field="custom_id")
-        for name, only in ROUTE.items():
+        route = {"method": "POST", "url": endpoint}
+        for name, only in route.items():
             if record.get(name, only) != only:
                 raise InvalidRequestError(f"{name} must be {only}, got {shown(record[name])}", field=name)
-        if unknown := sorted(record.keys() - {"custom_id", "body", *ROUTE}):
+        if unknown := sorted(record.keys() - {"custom_id", "body", *route}):
             raise InvalidRequestError(
                 f"{shown(unknown[0])} is not a field of a line; put it into body, as in {EXAMPLE}", field=unknown[0][:80]
             )
         if not isinstance(body := record.get("body"), dict):
             raise InvalidRequestError(f"body must be a JSON object, got {shown(body)}; write lines such as {EXAMPLE}", field="body")
-        return Body(body, is_json=True)
+        sent = Body(body, is_json=True)
+        return _picture_body(sent) if endpoint == IMAGES_ENDPOINT else sent
 
     def _record(self) -> dict[str, Any]:
         check_marks(self.text)
@@ -72,6 +74,17 @@ class Line:
         if not isinstance(record, dict):
             raise InvalidRequestError(f"the line must be a JSON object, got {shown(record)}; write lines such as {EXAMPLE}")
         return record
+
+
+def _picture_body(sent: Body) -> Body:
+    asked, bodies = read_images(sent)
+    if asked.n != 1:
+        message = f"n must be 1 in a batch, got {asked.n}; write a line for each picture"
+        raise InvalidRequestError(message, field="n")
+    if asked.response_format == "url":
+        message = "response_format url would expire before a batch is read; leave it out"
+        raise InvalidRequestError(message, field="response_format")
+    return bodies[0]
 
 
 def _is_id(value: Any) -> bool:

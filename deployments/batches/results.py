@@ -1,5 +1,6 @@
 """a refused line, or the end of its job -> its result; all results of a batch -> its output file and its error file"""
 
+import base64
 import json
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
@@ -12,10 +13,13 @@ from deployments.jobs.batches import EXPIRED, Batch, OpenLine, Result
 from deployments.jobs.files import OUTPUT, NewFile, new_file_id
 from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, Job
 from deployments.service.answers import video_object
+from deployments.service.batch_input import IMAGES_ENDPOINT
+from deployments.service.image_answers import describe_image, describe_images
 from deployments.service.problems import problem_of
-from deployments.storage.artifacts import batch_file_key
+from deployments.storage.artifacts import batch_file_key, file_key
 from deployments.storage.stores import Storage
 
+MOST_INLINE_BYTES = 1_000_000_000  # of an output file with pictures: half of a tenant's default room
 UNEXPECTED = "the server failed on this line; its log says why under the batch's id"
 # A batch's outcome -> the error of the lines that it has not finished.
 UNFINISHED: dict[str | None, dict[str, Any]] = {
@@ -36,8 +40,15 @@ def refused(batch: Batch, line: OpenLine, error: Exception) -> Result:
 def ended(batch: Batch, line: OpenLine, job: Job | None) -> Result:
     """Return the result of a line whose job has ended, was deleted, or will never be created."""
     if job is not None and job.status == COMPLETED:
-        return _result(batch, line, answer=(200, dict(video_object(job, position=None))), error=None)
+        return _result(batch, line, answer=(200, _answer(batch, job)), error=None)
     return _result(batch, line, answer=None, error=(job and job.error) or _unfinished(batch, line))
+
+
+def _answer(batch: Batch, job: Job) -> dict[str, Any]:
+    """Describe a completed job. A picture's content stays out of the database."""
+    if batch.endpoint == IMAGES_ENDPOINT:
+        return dict(describe_images(job, [describe_image(job)]))
+    return dict(video_object(job, position=None))
 
 
 def _unfinished(batch: Batch, line: OpenLine) -> dict[str, Any]:
@@ -80,6 +91,8 @@ def _write_files(batch: Batch, storage: Storage) -> dict[str, NewFile]:
         written = {kind: stack.enter_context(TemporaryFile()) for kind in counts}
         for result in _all_results(batch, storage):
             kind = "output" if result["error"] is None else "error"
+            if kind == "output" and batch.endpoint == IMAGES_ENDPOINT:
+                _add_picture(result, storage, has_room=written[kind].tell() < MOST_INLINE_BYTES)
             written[kind].write(json.dumps(result).encode() + b"\n")
             counts[kind] += 1
         for kind, content in written.items():
@@ -88,6 +101,29 @@ def _write_files(batch: Batch, storage: Storage) -> dict[str, NewFile]:
                 content.seek(0)
                 storage.artifacts.put(batch_file_key(files[kind].id), content)
     return files
+
+
+def _add_picture(result: Result, storage: Storage, *, has_room: bool) -> None:
+    """Put the picture into its result, or a warning that says why it is not there."""
+    assert result["response"] is not None, "the line was completed"
+    answer = result["response"]["body"]
+    (image,) = answer["data"]
+    if not has_room:
+        answer["warnings"].append(f"the output file is full; download /v1/videos/{image['id']}/content")
+    elif (data := _read_picture(image["id"], storage)) is None:
+        answer["warnings"].append("the picture was deleted before the batch ended")
+    else:
+        image["b64_json"] = base64.b64encode(data).decode()
+
+
+def _read_picture(job_id: str, storage: Storage) -> bytes | None:
+    job = storage.jobs.get(job_id)
+    if job is None or job.output is None:
+        return None
+    try:
+        return storage.artifacts.get(file_key(job.output["prefix"], "video"))
+    except MissingArtifactError:
+        return None
 
 
 def _all_results(batch: Batch, storage: Storage) -> Iterator[Result]:

@@ -10,7 +10,7 @@ Each dispatcher keeps the last kind of wait to itself: another may have the mode
 import asyncio
 import time
 from collections.abc import Collection
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import islice
@@ -33,9 +33,11 @@ from deployments.jobs.batches import Batch, Deferral, LiveBatch, Obstacle, OpenL
 from deployments.jobs.records import FAILED
 from deployments.jobs.threads import in_database_thread
 from deployments.outgoing import host_of
+from deployments.service.batch_input import IMAGES_ENDPOINT
 from deployments.service.intake import Intake, Origin, PreparedJob
 from deployments.service.problems import is_unexpected, problem_of
 from deployments.service.reading.body import Body
+from deployments.service.reading.image_requests import picture_errors
 from deployments.service.reading.media_downloads import web_urls
 from deployments.service.reading.request_reader import PlannedRequest, RequestReader
 from deployments.storage.stores import Storage
@@ -71,7 +73,7 @@ class LineTaker:
     @cached_property
     def _reader(self) -> RequestReader:
         loaded = self._loaded
-        return RequestReader(loaded.families, faults=loaded.faults, default=loaded.default)
+        return RequestReader(loaded.families, faults=loaded.faults, default=loaded.default, aliases=self._args.aliases)
 
     @cached_property
     def _intake(self) -> Intake:
@@ -150,7 +152,7 @@ class LineTaker:
         async with self._intake.threads.reserve(batch.tenant, media=False) as run:
             row = OpenLine(line.number, await run(line.custom_id), None)
             try:
-                body = await run(line.body)
+                body = await run(line.body, batch.endpoint)
                 failing = await run(self._failing_hosts, batch, body) if batch.hosts else []
                 if failing and (deferral := await self._find_pause(batch, line, failing)):
                     return await in_database_thread(self._defer, batch, line, row, deferral)
@@ -181,7 +183,8 @@ class LineTaker:
 
     async def _submit(self, batch: Batch, line: Line, row: OpenLine, body: Body) -> Batch | None:
         with self._intake.room.hold(batch.tenant) as count:
-            planned = await self._intake.plan(body, tenant=batch.tenant, count=count)
+            with picture_errors() if batch.endpoint == IMAGES_ENDPOINT else nullcontext():
+                planned = await self._intake.plan(body, tenant=batch.tenant, count=count)
             # A batch that is stopped now must not leave uploads without a job.
             return await asyncio.shield(self._store(batch, line, row, planned))
 

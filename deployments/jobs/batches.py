@@ -49,7 +49,7 @@ class FailingHost(TypedDict):
 
 
 class Response(TypedDict):
-    """What `POST /v1/videos` answered to a line: an error, or the video as it was when it was completed."""
+    """What the batch's endpoint answered to a line: an error, or the video as it was when it was completed."""
 
     status_code: int
     request_id: str
@@ -76,6 +76,7 @@ class NewBatch:
     labels: dict[str, str] | None
     kept_seconds: int
     idempotency_key: str | None
+    endpoint: str
 
 
 @dataclass(frozen=True)

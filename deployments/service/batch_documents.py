@@ -46,7 +46,7 @@ class BatchFields(BaseModel, extra="forbid"):
     """A batch to create."""
 
     input_file_id: str = Field(description="A file of requests.")
-    endpoint: Literal["/v1/videos"]
+    endpoint: Literal["/v1/videos", "/v1/images/generations"]
     completion_window: Annotated[str, AfterValidator(_check_window)] = Field(
         default="24h", description=f"`1h` to `{MOST_HOURS}h`. Lines that are not finished by then expire."
     )
@@ -93,7 +93,7 @@ class Obstacle(TypedDict):
 
 
 class Batch(TypedDict):
-    """A batch of videos."""
+    """A batch of videos or pictures."""
 
     id: str
     object: Literal["batch"]
@@ -147,7 +147,7 @@ def batch_object(batch: batches.Batch) -> Batch:
     return {
         "id": batch.id,
         "object": "batch",
-        "endpoint": "/v1/videos",
+        "endpoint": batch.endpoint,
         "input_file_id": batch.input_file,
         "completion_window": f"{batch.hours}h",
         "status": cast(BatchStatus, batch.status),

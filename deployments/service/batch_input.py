@@ -8,6 +8,7 @@ from aiprod_components.text_files import MARKS
 from deployments.service.reading.body import MAX_BYTES
 
 ENDPOINT = "/v1/videos"
+IMAGES_ENDPOINT = "/v1/images/generations"
 # The limits of a file, as with OpenAI.
 MOST_LINES = 50_000
 MOST_BYTES = 200_000_000

@@ -21,7 +21,7 @@ from deployments.service.batch_input import copy_lines
 from deployments.service.content import Content
 from deployments.service.idempotency import check_key
 from deployments.service.pages import USUAL_LIMIT, Page, check_page, page_of
-from deployments.service.reading.body_threads import WAITING_PER_TENANT, BodyThreads
+from deployments.service.reading.body_threads import BodyThreads
 from deployments.service.temporary_space import temporary_space
 from deployments.service.upload_room import CountBytes, UploadRoom
 from deployments.storage.artifacts import batch_file_key
@@ -30,6 +30,7 @@ from deployments.storage.threads import in_store_thread
 
 JSON_LINES, BYTES = "application/jsonl", "application/octet-stream"
 MOST_RESULTS = 100  # on a page
+MOST_UPLOADS = 16  # of a tenant at a time
 LONGEST_NAME = 255  # of a file
 
 Fields = TypeVar("Fields", bound=BaseModel)
@@ -47,8 +48,8 @@ class BatchService:
     @contextmanager
     def reserve_upload(self, caller: Caller) -> Iterator[CountBytes]:
         """Count an upload while it is on this machine's disk. Raises RateLimitedError when the tenant has too many."""
-        if self._uploads[caller.tenant] >= WAITING_PER_TENANT:
-            raise RateLimitedError(f"{WAITING_PER_TENANT} of your files are being uploaded; try again when one is stored")
+        if self._uploads[caller.tenant] >= MOST_UPLOADS:
+            raise RateLimitedError(f"{MOST_UPLOADS} of your files are being uploaded; try again when one is stored")
         self._uploads[caller.tenant] += 1
         try:
             with self._room.hold(caller.tenant) as count:
@@ -105,7 +106,7 @@ class BatchService:
         if idempotency_key is not None:
             check_key(idempotency_key)
         hours, kept = int(asked.completion_window.removesuffix("h")), asked.output_expires_after.seconds
-        new = NewBatch(caller.tenant, asked.input_file_id, hours, asked.metadata, kept, idempotency_key)
+        new = NewBatch(caller.tenant, asked.input_file_id, hours, asked.metadata, kept, idempotency_key, asked.endpoint)
         batch = await in_database_thread(self._create_if_space, new, caller.key_id)
         await self._wake()
         return batch

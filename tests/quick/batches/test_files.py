@@ -10,8 +10,8 @@ import pytest
 
 from deployments.service import batches as batch_service
 from deployments.service.auth import WRITE
+from deployments.service.batches import MOST_UPLOADS
 from deployments.service.reading import stored_media
-from deployments.service.reading.body_threads import WAITING_PER_TENANT
 from tests.support.batches.fixtures import SMALL, line, until
 from tests.support.bodies import image_url, picture
 
@@ -84,7 +84,7 @@ def test_a_client_that_leaves_stores_nothing_outside_its_limits(world):
 def test_a_tenant_has_only_so_many_uploads_at_a_time(world):
     caller = world.run(world.api.service.authenticate(None, scope=WRITE))
     with ExitStack() as uploads:
-        for _ in range(WAITING_PER_TENANT):
+        for _ in range(MOST_UPLOADS):
             uploads.enter_context(world.api.service.batches.reserve_upload(caller))
         with pytest.raises(openai.RateLimitError, match="are being uploaded"):
             world.send([line("a")])

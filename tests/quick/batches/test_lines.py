@@ -38,7 +38,7 @@ def test_lines_are_the_same_in_any_form_and_from_any_place(prompts, encoding, en
     batch, found = SimpleNamespace(input_file="", input_bytes=stored.tell(), read_bytes=0, read_lines=0), []
     with mock.patch.object(lines, "CHUNK_BYTES", chunk):
         while (each := next(unread_lines(batch, store), None)) is not None:
-            found.append((each.custom_id(), each.body().fields["prompt"]))
+            found.append((each.custom_id(), each.body("/v1/videos").fields["prompt"]))
             batch.read_bytes, batch.read_lines = each.end, each.number
     assert found == [(prompt, prompt) for prompt in prompts]
 
@@ -50,7 +50,7 @@ def test_a_damaged_line_is_read_or_refused(at, removed, put):
     damaged = Line(1, 0, whole[:at] + put + whole[at + removed :])
     assert damaged.custom_id() == "ball" or at < len('{"custom_id": "ball"')
     with suppress(InvalidRequestError):
-        assert damaged.body().fields == json.loads(damaged.text)["body"]
+        assert damaged.body("/v1/videos").fields == json.loads(damaged.text)["body"]
 
 
 def test_a_line_or_blank_lines_beyond_their_limits_are_refused(monkeypatch):

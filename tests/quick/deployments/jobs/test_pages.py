@@ -22,7 +22,7 @@ class Listed:
             return files.create(NewFile(new_file_id(), tenant, "a.jsonl", INPUT, 1, 1), 3600)
 
         def add_batch(tenant):
-            return batches.create(NewBatch(tenant, add_file(tenant).id, 24, None, 3600, None))
+            return batches.create(NewBatch(tenant, add_file(tenant).id, 24, None, 3600, None, "/v1/videos"))
 
         self.add, self.page = {
             "jobs": (lambda tenant: create(store, tenant), lambda tenant, after: store.list(tenant, after, 2, "desc")),
