@@ -34,6 +34,7 @@ BETWEEN_VALUES = re.compile(r"([\s,]+|(#|//|```).*)*+")
 NEXT_OBJECT = re.compile(r"\n[ \t]*(?={)")
 JSON_START = re.compile(r"""{|\[\s*([][{"\d]|//|#)""")
 ROW_NAME = re.compile(r'"\d+"')  # R numbers its rows, and has no cell for that among the names
+QUOTED_CELL = re.compile(r'\s*"([^"]|"")*+"\s*(,|$)')
 SEPARATORS = ",;\t|"
 HEAD = 100  # lines among which the names of the columns are looked for
 # A part of the parser's words -> what to do.
@@ -109,17 +110,24 @@ def read_table(path: str | Path, *, columns: Columns = ()) -> list[Record]:
     They tell the line of names from titles above it, and are the keys and values of a JSON object such as {"a.mp4": "a caption"}.
     Columns without a name are left out, as are empty cells, and columns with one name give a list.
     """
+    lines, note = read_lines(path)
+    text = "\n".join(lines)
+    if (begin := _next_value(text, 0)) == len(text):
+        raise InvalidRequestError(f"{path} is empty; write a line with the names of its columns, and one for each row", field=str(path))
+    records = _json_records(text, begin, columns) if JSON_START.match(text, begin) else _csv_records(lines, path, columns)
+    return [_judged(record, note=note) for record in records]
+
+
+def read_lines(path: str | Path) -> tuple[list[str], str]:
+    """Return the lines of a table or a list, and a note if its code page was guessed."""
     data = _read_bytes(path, InvalidRequestError)
     if kind := next((kind for begin, kind in NO_TABLES.items() if data.startswith(begin)), None):
         raise InvalidRequestError(f"{path} is {kind}; save the table as CSV", field=str(path))
     written = _decode(data, path, InvalidRequestError, errors="surrogateescape").split("\n")
     # Before parsing: in GBK and Shift-JIS the second byte of a character may be a backslash, a bar or a bracket.
     code_page = guess_code_page(written)
-    text = "\n".join(lines := [from_code_page(line, code_page) or line for line in written])
-    if (begin := _next_value(text, 0)) == len(text):
-        raise InvalidRequestError(f"{path} is empty; write a line with the names of its columns, and one for each row", field=str(path))
-    records = _json_records(text, begin, columns) if JSON_START.match(text, begin) else _csv_records(lines, path, columns)
-    return [_judged(record, note="" if lines == written else was_read_as(code_page)) for record in records]
+    lines = [from_code_page(line, code_page) or line for line in written]
+    return lines, "" if lines == written else was_read_as(code_page)
 
 
 def read_records(path: str | Path, *, columns: Columns = ()) -> list[tuple[int, dict[str, Any]]]:
@@ -200,6 +208,8 @@ def _csv_records(lines: Sequence[str], path: str | Path, columns: Columns) -> It
         line, (cells, taken) = at + 1, _cells(lines, at, separator)
         if cells and cells[-1] and len(cells) == len(names) + 1 and ROW_NAME.match(lines[at]):
             del cells[0]
+        elif cells and len(names) == taken == 1 and not QUOTED_CELL.match(lines[at]):
+            cells = [lines[at].strip()] if any(cells) else []  # with one column, commas are text
         at += taken - 1
         if cells is None:
             yield Record(line, {}, "has a quotation mark that is not closed; close it, and write one inside of a text twice")

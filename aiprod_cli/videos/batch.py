@@ -1,6 +1,7 @@
 """`aiprod batch`: a file of prompts -> a batch on a server -> a folder of videos; `aiprod batches …`: the batches of a server"""
 
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Annotated
@@ -10,27 +11,33 @@ import typer
 from aiprod_cli.exits import FAILED, RETURN_SECONDS, AsJson, ServerUrl, err, group, print_json
 from aiprod_cli.terminal import moment, print_rows, progress_lines
 from aiprod_cli.videos.batch_folder import TABLE, BatchFolder, Outcome, Pending, name_of
-from aiprod_cli.videos.batch_rows import Row, read_rows
+from aiprod_cli.videos.batch_requests import Medium, Row
 from aiprod_cli.videos.options import with_settings
 from aiprod_cli.videos.outputs import ENDINGS
-from aiprod_client.batches import Batch, BatchResult
+from aiprod_client.batches import MOST_LINES, Batch, BatchResult
 from aiprod_client.client import Client
 from aiprod_client.errors import AiprodClientError
 from aiprod_client.retries import Retries
 from aiprod_client.settings import VideoSettings
 
 QUICK, PATIENT = Retries(most=1), Retries(most=round(RETURN_SECONDS / Retries.longest_delay))
-SHOWN_ERRORS = 5
+SHOWN_MESSAGES = 5
+# The media of one batch: half of what a tenant may store by default.
+MOST_MEDIA = 5000
+MOST_MEDIA_BYTES = 1_000_000_000
 
 batches = group("batches", help="List and cancel the batches of a server.")
 
 
 @with_settings
 def batch(
-    file: Annotated[Path, typer.Argument(help="A table with a column `prompt`, JSON lines, or a prompt on each line.", show_default=False)],
+    file: Annotated[
+        Path, typer.Argument(help="A table or workbook with a column `prompt`, JSON lines, or a prompt on each line.", show_default=False)
+    ],
     output: Annotated[Path, typer.Option("--output", "-o", help=f"The folder for the videos and {TABLE}.", show_default=False)],
     hours: Annotated[int, typer.Option(min=1, max=168, help="Rows that are not finished after so many hours expire.")] = 24,
     server: ServerUrl = None,
+    ignore_column: Annotated[list[str] | None, typer.Option(metavar="NAME", help="A column to leave out. Can be repeated.")] = None,
     *,
     settings: VideoSettings,
 ) -> None:
@@ -39,21 +46,39 @@ def batch(
     Ctrl-C stops the waiting alone. The same command goes on where it was, and makes what is missing or has changed. Exit code 1: a row has
     no video.
     """
-    rows = read_rows(file, settings)
+    from aiprod_cli.videos.batch_rows import read_rows  # loads the pipelines, which other commands do without
+
+    rows = read_rows(file, settings, ignored=ignore_column or (), say=err.say)
     with Client(server, retries=QUICK) as client:
         client.list_batches(limit=1)  # only a server that has answered is given time to return
     folder = BatchFolder(output)
+    rows = folder.recognize(rows)
     try:
         with Client(server, retries=PATIENT) as client:
             _make(client, [row for row in rows if row.error is None], folder, hours=hours)
     finally:
         folder.write_table(rows)
-    failed = [outcome for outcome in map(folder.outcome_of, rows) if outcome.error]
-    for outcome in failed[:SHOWN_ERRORS]:
+    outcomes = [folder.outcome_of(row) for row in rows]
+    _show_warnings(outcomes)
+    failed = [outcome for outcome in outcomes if outcome.error]
+    for outcome in failed[:SHOWN_MESSAGES]:
         err.say(f"{outcome.id}: {outcome.error}")
     err.say(f"{len(rows) - len(failed)} of {len(rows)} videos are in {output}; {output / TABLE} lists all rows")
     if failed:
         raise typer.Exit(FAILED)
+
+
+def _show_warnings(outcomes: Iterable[Outcome]) -> None:
+    """Show each warning once, with the first row that has it."""
+    ids = defaultdict[str, list[str]](list)
+    for outcome in outcomes:
+        for warning in outcome.warnings:
+            ids[warning].append(outcome.id)
+    for warning, (first, *others) in list(ids.items())[:SHOWN_MESSAGES]:
+        rows = f"{first} and {len(others)} more" if others else first
+        err.say(f"warning for {rows}: {warning}")
+    if len(ids) > SHOWN_MESSAGES:
+        err.say(f"{TABLE} has all {len(ids)} warnings")
 
 
 def _make(client: Client, rows: Sequence[Row], folder: BatchFolder, *, hours: int) -> None:
@@ -67,10 +92,56 @@ def _make(client: Client, rows: Sequence[Row], folder: BatchFolder, *, hours: in
                 raise
             err.say("the server does not have the batch of the last run; its missing rows are sent again")
             folder.forget_pending()
-    if missing := [row for row in rows if not folder.has_video(row.id, row.digest) and tried.get(row.id) != row.digest]:
-        pending = Pending(client.upload_requests((row.id, row.body) for row in missing), hours, {row.id: row.digest for row in missing})
+            _delete_files(client, pending.media_ids)
+    missing = [row for row in rows if not folder.has_video(row.id, row.digest) and tried.get(row.id) != row.digest]
+    parts = list(_parts(missing))
+    if len(parts) > 1:
+        err.say(f"the rows and their media need {len(parts)} batches, which are sent one after another")
+    for part in parts:
+        pending = _upload(client, part, hours=hours)
         folder.write_pending(pending)
         _collect(client, pending, folder)
+
+
+def _parts(rows: Iterable[Row]) -> Iterator[list[Row]]:
+    """Split rows into batches whose media the server can store at once."""
+    part: list[Row] = []
+    media: set[Medium] = set()
+    size = 0
+    for row in rows:
+        if len(part) >= MOST_LINES or len(media) >= MOST_MEDIA or size >= MOST_MEDIA_BYTES:
+            yield part
+            part = []
+            media = set()
+            size = 0
+        part.append(row)
+        new = row.media - media
+        media |= new
+        size += sum(medium.size for medium in new)
+    if part:
+        yield part
+
+
+def _upload(client: Client, rows: Sequence[Row], *, hours: int) -> Pending:
+    """Upload each medium once, then the requests. If that fails, delete the media again."""
+    media = {medium for row in rows for medium in row.media}
+    file_ids: dict[Medium, str] = {}
+    try:
+        with progress_lines(console=err) as show:
+            for medium in media:
+                file_ids[medium] = client.upload_media(medium.source)
+                show("media", "uploading", len(file_ids), len(media))
+        file_id = client.upload_requests((row.id, row.body_with(file_ids)) for row in rows)
+    except BaseException:
+        _delete_files(client, file_ids.values())
+        raise
+    return Pending(file_id, hours, {row.id: row.digest for row in rows}, list(file_ids.values()))
+
+
+def _delete_files(client: Client, file_ids: Iterable[str | None]) -> None:
+    with suppress(AiprodClientError):  # then they expire; until then they count towards the tenant's limit
+        for file_id in filter(None, file_ids):
+            client.delete_file(file_id)
 
 
 def _collect(client: Client, pending: Pending, folder: BatchFolder) -> bool:
@@ -86,10 +157,10 @@ def _collect(client: Client, pending: Pending, folder: BatchFolder) -> bool:
         err.say(f"stopped waiting; the batch goes on, the same command collects it, and this ends it: aiprod batches cancel {sent.id}")
         raise
     folder.forget_pending()
-    with suppress(AiprodClientError):  # then they expire; until then they count towards the tenant's limit
+    _delete_files(client, pending.media_ids)
+    with suppress(AiprodClientError):
         ended = client.retrieve_batch(sent).record
-        for file_id in filter(None, (ended["output_file_id"], ended["error_file_id"], pending.file_id)):
-            client.delete_file(file_id)
+        _delete_files(client, (ended["output_file_id"], ended["error_file_id"], pending.file_id))
     return not sent.is_final
 
 
@@ -103,7 +174,7 @@ def _download(client: Client, result: BatchResult, *, id: str, digest: str, fold
         if error.status != 404:
             raise
         return Outcome(id, digest, error="the video was deleted or has expired before it was downloaded; run the command again")
-    return Outcome(id, digest, name, video.id, video.seed)
+    return Outcome(id, digest, name, video.id, video.seed, warnings=video.warnings)
 
 
 def _state(now: Batch) -> str:

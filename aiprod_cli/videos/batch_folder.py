@@ -9,12 +9,14 @@ import csv
 import hashlib
 import json
 import re
-from collections.abc import Iterable
+from collections import defaultdict, deque
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
+from itertools import chain, count
 from pathlib import Path
 
-from aiprod_cli.videos.batch_rows import Row
+from aiprod_cli.videos.batch_requests import INLINE_DIGEST_LENGTH, Row
 from aiprod_components.errors import InvalidRequestError
 
 TABLE = "results.csv"
@@ -30,6 +32,7 @@ class Pending:
     file_id: str
     hours: int
     digests: dict[str, str]
+    media_ids: Sequence[str] = ()  # of the files that its requests name
 
 
 @dataclass(frozen=True)
@@ -42,6 +45,7 @@ class Outcome:
     video: str = ""
     seed: int | None = None
     error: str = ""
+    warnings: Sequence[str] = ()
 
 
 class BatchFolder:
@@ -57,6 +61,16 @@ class BatchFolder:
             with suppress(ValueError):  # the command was killed while it wrote this line
                 outcome = Outcome(**json.loads(line))
                 self._outcomes[outcome.id] = outcome
+
+    def recognize(self, rows: Sequence[Row]) -> list[Row]:
+        """Give each row the id and the digest under which its request was made or sent before."""
+        known = {made.id: made.digest for made in self._outcomes.values() if self.has_video(made.id, made.digest)}
+        if (pending := self.read_pending()) is not None:
+            known |= pending.digests
+        inline = {digest for digest in known.values() if len(digest) == INLINE_DIGEST_LENGTH}
+        if inline:
+            rows = [_with_known_digest(row, inline) for row in rows]
+        return _with_known_ids(rows, known)
 
     def read_pending(self) -> Pending | None:
         return Pending(**json.loads(self._pending.read_bytes())) if self._pending.exists() else None
@@ -89,10 +103,36 @@ class BatchFolder:
         with (self.path / TABLE).open("w", encoding="utf-8-sig", errors="replace", newline="") as file:
             # All in quotes, so that no text is split where a spreadsheet expects semicolons.
             table = csv.writer(file, quoting=csv.QUOTE_ALL)
-            table.writerow(("id", "prompt", "file", "seed", "video", "error"))
+            table.writerow(("id", "prompt", "file", "seed", "video", "error", "warnings"))
             for row in rows:
                 made = self.outcome_of(row)
-                table.writerow((_as_text(row.id), _as_text(row.prompt), _as_text(made.file), made.seed, made.video, _as_text(made.error)))
+                cells = (row.id, row.prompt, made.file, made.seed, made.video, made.error, " | ".join(made.warnings))
+                table.writerow(_as_text(cell) if isinstance(cell, str) else cell for cell in cells)
+
+
+def _with_known_digest(row: Row, inline: set[str]) -> Row:
+    digest = row.inline_digest()
+    return replace(row, digest=digest) if digest in inline else row
+
+
+def _with_known_ids(rows: Sequence[Row], known: Mapping[str, str]) -> list[Row]:
+    """Give rows that have moved their earlier ids. Equal rows get one each, and new rows unused ones."""
+
+    def stays(row: Row) -> bool:
+        return row.has_own_id or row.error is not None or known.get(row.id) == row.digest
+
+    taken = {row.id for row in rows if stays(row) and row.error is None}
+    earlier = defaultdict[str, deque[str]](deque)
+    for free in sorted(known.keys() - taken):
+        earlier[known[free]].append(free)
+    ids = {row.id: earlier[row.digest].popleft() for row in rows if not stays(row) and earlier[row.digest]}
+    taken.update(ids.values())
+    for row in rows:
+        if not stays(row) and row.id not in ids:
+            names = chain([row.id], (f"{row.id}-{number}" for number in count(2)))
+            ids[row.id] = next(name for name in names if name not in taken)
+            taken.add(ids[row.id])
+    return [row if stays(row) else replace(row, id=ids[row.id]) for row in rows]
 
 
 def name_of(id: str, ending: str) -> str:

@@ -1,106 +1,217 @@
-"""a table, JSON lines or plain lines -> a request for each row, with the id that names its video"""
+"""the records of a file, and the command's options -> a request for each row"""
 
+import base64
 import hashlib
-import json
-import re
-from collections.abc import Mapping
-from dataclasses import dataclass, fields, replace
-from functools import cached_property
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import replace
 from pathlib import Path
-from typing import Any, get_args
+from typing import Any
 
-from aiprod_cli.videos.outputs import for_a_picture
-from aiprod_client.batches import MOST_BYTES, MOST_LINES
-from aiprod_client.settings import FILES, VideoSettings
+from aiprod_cli.videos.batch_columns import FIELDS, field_of, is_blank, read_cell, resembled_field
+from aiprod_cli.videos.batch_requests import Medium, Row, digest_of
+from aiprod_cli.videos.outputs import PICTURES, for_a_picture
+from aiprod_cli.videos.prompt_files import PROMPT_COLUMNS, Say, read_prompt_file
+from aiprod_client.batches import MOST_LINES
+from aiprod_client.settings import VideoSettings
 from aiprod_components.errors import InvalidRequestError, shown
-from aiprod_components.text_files import Record, read_table, read_text
+from aiprod_components.media.video_probe import MAX_BYTES
+from aiprod_components.pipelines import PIPELINES, SCHEDULE
+from aiprod_components.text_files import Record
 from aiprod_components.words import words_in
+from deployments.service.batch_input import ENDPOINT, IMAGES_ENDPOINT
+from deployments.service.reading.body import Body
+from deployments.service.reading.image_requests import read_images
+from deployments.service.reading.uploads import PICTURE_LISTS, URL, URL_KEYS
 
-TEXTS = {"prompt", "custom_id", "webhook_url", *FILES, *(each.name for each in fields(VideoSettings) if str in get_args(each.type))}
-OTHER_NAMES = {"id": "custom_id", "frames": "num_frames", "steps": "num_inference_steps"}
-TABLES = (".csv", ".tsv", ".json", ".jsonl", ".ndjson", ".xlsx", ".xls", ".ods")  # the last are refused with a way out
-TABLE_BEGINS = re.compile(r'(?i)\s*(\[?\s*{\s*"|(.*[,;\t|])?[ "]*prompt[ "]*[,;\t|\n])')
-# The same length in another unit: a row that has one of them takes neither from the options.
+Fields = dict[str, Any]
+
 LENGTHS = {"seconds", "num_frames"}
-LONGEST_WORDS, LONGEST_ID = 40, 512
+# Two ways to say the same: a row that has one does not take the other from the options.
+ALTERNATIVES = (
+    ({"seconds"}, {"num_frames"}),
+    ({"size"}, {"width", "height"}),
+    ({"input_reference"}, {"first_frame_model"}),
+    ({"mask"}, {"mask_video"}),
+    ({"lora"}, {"loras"}),
+    ({"sigmas"}, SCHEDULE),
+)
+LONGEST_WORDS = 40
+LONGEST_ID = 512
+SHOWN_COLUMNS = 20
 
 
-@dataclass(frozen=True)
-class Row:
-    """A request with its id, or the reason why the row is none."""
+def read_rows(
+    path: Path,
+    settings: VideoSettings,
+    *,
+    ignored: Collection[str] = (),
+    say: Say = lambda note: None,
+) -> list[Row]:
+    """Read a file's rows without the `ignored` columns; `settings` fill in what they leave out.
 
-    id: str
-    prompt: str
-    body: dict[str, Any]
-    error: str | None = None
-
-    @cached_property
-    def digest(self) -> str:
-        return hashlib.sha256(json.dumps(self.body, sort_keys=True).encode()).hexdigest()[:16]
-
-
-def read_rows(path: Path, settings: VideoSettings) -> list[Row]:
-    """Read a file's rows; `settings` fill in what they leave out. Raises InvalidRequestError for a file that cannot be a batch."""
-    records = _records(path)
+    Raises InvalidRequestError for a file that cannot be a batch.
+    """
+    records = read_prompt_file(path, say)
     if not 1 <= len(records) <= MOST_LINES:
         way_out = "split it" if records else "write a prompt on each line"
-        raise InvalidRequestError(f"{path} has {len(records)} rows, and a batch 1 to {MOST_LINES}; {way_out}", field="file")
-    usual = {name: value for name, value in for_a_picture(settings).body("").items() if name != "prompt"}
-    rows, lines, size = list[Row](), dict[str, int](), 0
-    for position, record in enumerate(records, 1):
-        row = _row(record, position=position, usual=usual, folder=path.parent)
-        if (size := size + len(json.dumps(row.body))) > MOST_BYTES:  # now: the media of all rows may not fit into memory
-            message = f"{path} has more than {MOST_BYTES} bytes with its media; split it before line {record.line}, or name smaller files"
-            raise InvalidRequestError(message, field="file")
-        if (known := lines.get(row.id.casefold())) is not None:
-            row = replace(row, error=f"has the id {shown(row.id)} of line {known}; give each row its own")
-        elif len(row.id) > LONGEST_ID:
-            row = replace(row, error=f"has an id of {len(row.id)} characters; write at most {LONGEST_ID}")
-        lines.setdefault(row.id.casefold(), record.line)
-        rows.append(row if row.error is None else replace(row, error=f"line {record.line} {row.error}"))
+        message = f"{path} has {len(records)} rows, and a batch 1 to {MOST_LINES}; {way_out}"
+        raise InvalidRequestError(message, field="file")
+    reader = _RowReader(records, settings, folder=path.parent, ignored=ignored)
+    rows = [row for position, record in enumerate(records, 1) for row in reader.read(record, position)]
+    if reader.left_out:
+        columns = ", ".join(map(shown, sorted(reader.left_out)[:SHOWN_COLUMNS]))
+        say(f"these columns are not fields of a request, and are left out: {columns}")
     return rows
 
 
-def _records(path: Path) -> list[Record]:
-    """Read a table, or else a prompt from each line. A file is a table by its name, or if it begins like one."""
-    if path.suffix.lower() in TABLES or TABLE_BEGINS.match(text := read_text(path)):
-        return read_table(path, columns=[("prompt",)])
-    return [Record(number, {"prompt": line.strip()}) for number, line in enumerate(text.split("\n"), 1) if line.strip()]
+class _RowReader:
+    """Reads the records of one file, in order."""
+
+    def __init__(self, records: list[Record], settings: VideoSettings, *, folder: Path, ignored: Collection[str]) -> None:
+        self.left_out: set[str] = set()
+        self._folder = folder
+        self._ignored = {column.casefold() for column in ignored}
+        self._files: dict[str, Medium] = {}
+        self._lines_by_id: dict[str, int] = {}
+        self._options = _hold_media(for_a_picture(settings).body(""))
+        del self._options["prompt"]
+        names = {field_of(column) for record in records for column in self._cells(record.fields)}
+        self._prompt_column = next((name for name in PROMPT_COLUMNS if name in names), "prompt")
+
+    def read(self, record: Record, position: int) -> Iterator[Row]:
+        """Yield a record's request, or one for each picture that it asks for."""
+        cells = self._cells(record.fields)
+        outer = {field_of(column): cell for column, cell in cells.items()}
+        is_line = isinstance(outer.get("body"), dict)  # in OpenAI's shape
+        prompt = outer["body"].get("prompt") if is_line else outer.get(self._prompt_column)
+        row = _named_row(outer.get("custom_id"), prompt=str(prompt or ""), position=position)
+        try:
+            if record.fault:
+                raise InvalidRequestError(record.fault)
+            own, blanks = self._fields(self._cells(outer["body"]) if is_line else cells, is_line=is_line)
+            bodies = self._bodies(own, url=outer.get("url") if is_line else None)
+            ids = [row.id, *(f"{row.id}-{number}" for number in range(2, len(bodies) + 1))]
+            for each in ids:
+                self._claim(each, record.line)
+        except InvalidRequestError as error:
+            # An error that names a field is a whole sentence.
+            yield replace(row, error=f"line {record.line}{':' if error.field else ''} {error.message}")
+            return
+        for each, body in zip(ids, bodies, strict=True):
+            yield replace(row, id=each, body=body, digest=digest_of(body), blanks=blanks)
+
+    def _cells(self, cells: Fields) -> Fields:
+        return {column: cell for column, cell in cells.items() if column.casefold() not in self._ignored}
+
+    def _fields(self, cells: Fields, *, is_line: bool) -> tuple[Fields, Fields]:
+        """Return a row's filled and blank fields. Only a table's row may have columns of its own."""
+        own: Fields = {}
+        blanks: Fields = {}
+        unknown: list[str] = []
+        for column, cell in cells.items():
+            field = "prompt" if field_of(column) == self._prompt_column else field_of(column)
+            if field == "custom_id":
+                continue
+            if is_blank(field, cell):
+                blanks[field] = cell
+            elif is_line or field in FIELDS:
+                field, value = (field, cell) if is_line else read_cell(field, cell)
+                if own.setdefault(field, value) != value:
+                    raise InvalidRequestError(f"sets {field} twice; {_how_to_ignore(column)}")
+            else:
+                unknown.append(column)
+        if "prompt" not in own:
+            raise InvalidRequestError("has no prompt; write one, or remove the row")
+        for column in unknown:
+            if meant := resembled_field(field_of(column), beside=own):
+                raise InvalidRequestError(f"has {shown(column)}: did you mean {meant}? If not, {_how_to_ignore(column)}")
+        self.left_out.update(unknown)
+        return own, blanks
+
+    def _bodies(self, own: Fields, *, url: Any) -> list[Fields]:
+        """Return the body of each job that a row's route makes."""
+        body = self._complete(own)
+        if url in (None, ENDPOINT):
+            return [body]
+        if url != IMAGES_ENDPOINT:
+            raise InvalidRequestError(f"has the url {shown(url)}; write {ENDPOINT} or {IMAGES_ENDPOINT}")
+        fields = {name: value for name, value in body.items() if name in own or name not in LENGTHS}
+        _, pictures = read_images(Body(fields, is_json=True))
+        return [picture.fields for picture in pictures]
+
+    def _complete(self, own: Fields) -> Fields:
+        """Return a row's body, with the files that it names and the options that it leaves open."""
+        body = dict(own)
+        for field in own.keys() & URL_KEYS.keys():
+            body[field] = self._medium(own[field], URL_KEYS[field])
+        for field in own.keys() & PICTURE_LISTS:
+            pictures = own[field] if isinstance(own[field], list) else [own[field]]
+            body[field] = [self._medium(picture, "image_url") for picture in pictures]
+        if own.get("output_format") in PICTURES and LENGTHS.isdisjoint(own):
+            body["num_frames"] = 1
+        replaced = _replaced_options(body)
+        return {name: value for name, value in self._options.items() if name not in replaced} | body
+
+    def _medium(self, value: Any, key: str) -> Any:
+        if not isinstance(value, str) or URL.match(value):
+            return value
+        if value not in self._files:
+            self._files[value] = _find_medium(value, self._folder)
+        return {key: self._files[value]}
+
+    def _claim(self, id: str, line: int) -> None:
+        if (known := self._lines_by_id.get(id.casefold())) is not None:
+            raise InvalidRequestError(f"has the id {shown(id)} of line {known}; give each row its own")
+        if len(id) > LONGEST_ID:
+            raise InvalidRequestError(f"has an id of {len(id)} characters; write at most {LONGEST_ID}")
+        self._lines_by_id[id.casefold()] = line
 
 
-def _named(record: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a record under the API's names: people write `Negative prompt`."""
-    names = (re.sub(r"[\s-]+", "_", name.strip().lower()) for name in record)
-    return {OTHER_NAMES.get(name, name): value for name, value in zip(names, record.values(), strict=True)}
+def _named_row(own_id: Any, *, prompt: str, position: int) -> Row:
+    if not is_blank("custom_id", own_id):
+        return Row(str(own_id), prompt, {}, has_own_id=True)
+    words = "-".join(words_in(prompt.lower()))[:LONGEST_WORDS]
+    return Row(f"{position:05}-{words}".strip("-"), prompt, {})
 
 
-def _row(record: Record, *, position: int, usual: Mapping[str, Any], folder: Path) -> Row:
-    cells = _named(record.fields)
-    given = cells.pop("custom_id", None)
-    # A line in OpenAI's shape has its fields in `body`.
-    own = cells["body"] if isinstance(cells.get("body"), dict) else {name: _typed(name, value) for name, value in cells.items()}
-    prompt = str(own.get("prompt") or "")
-    custom_id = f"{position:05}-{'-'.join(words_in(prompt.lower()))[:LONGEST_WORDS]}".strip("-") if given in (None, "") else str(given)
-    if record.fault:
-        return Row(custom_id, prompt, {}, record.fault)
-    paths = {name: folder / value for name, value in own.items() if name in FILES and isinstance(value, str) and not _is_url(value)}
+def _replaced_options(own: Fields) -> set[str]:
+    """Return the options that a row sets in other words."""
+    replaced = {"pipeline"} if str(own.get("model")).rpartition("/")[2] in PIPELINES else set[str]()
+    for one, other in ALTERNATIVES:
+        if not one.isdisjoint(own):
+            replaced |= other
+        if not other.isdisjoint(own):
+            replaced |= one
+    return replaced
+
+
+def _how_to_ignore(column: str) -> str:
+    return f"leave the column out with --ignore-column {shown(column)}"
+
+
+def _find_medium(name: str, folder: Path) -> Medium:
+    """Hash the file that a cell names, also with Windows' backslashes. Raises InvalidRequestError."""
     try:
-        media = VideoSettings(**paths).body(prompt)  # pyright: ignore[reportArgumentType]
+        path = folder / name
+        if not path.exists():
+            path = folder / name.replace("\\", "/")
+        size = path.stat().st_size
+        if not 1 <= size <= MAX_BYTES:
+            raise InvalidRequestError(f"names a file of {size} bytes, {shown(name)}; it must have 1 to {MAX_BYTES}")
+        with path.open("rb") as file:
+            return Medium(hashlib.file_digest(file, "sha256").hexdigest(), size, path)
     except (OSError, ValueError) as error:
-        return Row(custom_id, prompt, {}, f"names a file that cannot be read ({error}); paths begin in {folder.absolute()}")
-    own = media | {FILES.get(name, [name])[0]: value for name, value in own.items() if name not in paths}
-    return Row(custom_id, prompt, {name: value for name, value in usual.items() if not (name in LENGTHS and LENGTHS & own.keys())} | own)
+        message = f"names a file that cannot be read ({error}); paths begin in {folder.absolute()}"
+        raise InvalidRequestError(message) from error
 
 
-def _is_url(text: str) -> bool:
-    return text.lower().startswith(("data:", "http://", "https://"))
-
-
-def _typed(name: str, value: Any) -> Any:
-    """Return the value that a cell stands for. Spreadsheets write TRUE, and in many countries 2,5."""
-    if name in TEXTS or not isinstance(value, str):
+def _hold_media(value: Any, key: str = "") -> Any:
+    """Replace the data URLs in the options' body by media, so that each is uploaded once."""
+    if isinstance(value, Mapping):
+        return {name: _hold_media(inner, name) for name, inner in value.items()}
+    if isinstance(value, list):
+        return [_hold_media(inner) for inner in value]
+    if key not in URL_KEYS.values() or not str(value).startswith("data:"):
         return value
-    try:
-        return json.loads(value.lower() if value.lower() in ("true", "false") else re.sub(r"\A(-?\d+),(\d\d?)\Z", r"\1.\2", value))
-    except ValueError:
-        return value
+    data = base64.b64decode(value.partition(",")[2])
+    return Medium(hashlib.sha256(data).hexdigest(), len(data), data)

@@ -75,7 +75,7 @@ def with_settings(command: Callable[..., None]) -> Callable[..., None]:
         chosen["keyframes"] = tuple(map(_keyframe, chosen["keyframes"] or []))
         chosen["reference_images"] = tuple(_read(Path(file), field="reference_images") for file in chosen["reference_images"] or [])
         chosen["tracks"] = tuple(map(_track, chosen["tracks"] or []))
-        chosen["loras"] = once(map(_lora, chosen["loras"] or []), option="--lora")
+        chosen["loras"] = once(map(read_lora, chosen["loras"] or []), option="--lora")
         named = [(name, value) for name in ALSO_BY_SET if (value := chosen.pop(name)) is not None]
         others = [*map(_other, chosen["more"] or []), *named]
         chosen["more"] = once(others, option="--set")
@@ -112,7 +112,7 @@ def _track(text: str) -> list[tuple[int, float, float]]:
     return [(int(point[1]), float(point[2]), float(point[3])) for point in points if point is not None]
 
 
-def _lora(text: str) -> tuple[str, float]:
+def read_lora(text: str) -> tuple[str, float]:
     name, _, scale = text.partition("=")
     try:
         return name, float(scale or 1)

@@ -8,7 +8,6 @@ import shlex
 import pytest
 
 from aiprod_cli.videos import batch as command
-from aiprod_cli.videos import batch_rows
 from aiprod_cli.videos.batch_folder import name_of
 from aiprod_cli.videos.batch_rows import read_rows
 from aiprod_client import VideoSettings
@@ -54,19 +53,32 @@ def test_a_file_gives_the_same_requests_however_it_is_saved(name, tmp_path):
 
 
 def test_a_file_that_cannot_be_a_batch_is_refused_before_anything_is_sent(tmp_path):
-    files = {"long.txt": ("a ball\n" * 50_001, "has 50001 rows, and a batch 1 to 50000"), "a.csv": ("text\na ball\n", "column `prompt`")}
+    files = {"long.txt": ("a ball\n" * 50_001, "has 50001 rows, and a batch 1 to 50000"), "a.csv": ("idea\na ball\n", "column `prompt`")}
     for name, (text, message) in files.items():
         (tmp_path / name).write_text(text)
         with pytest.raises(InvalidRequestError, match=message):
             read_rows(tmp_path / name, VideoSettings())
 
 
-def test_rows_are_read_only_until_their_media_are_too_much(tmp_path, monkeypatch):
-    monkeypatch.setattr(batch_rows, "MOST_BYTES", 100_000)
-    (tmp_path / "first.png").write_bytes(bytes(30_000))
-    (tmp_path / "rows.csv").write_text("prompt,image\n" + "a ball,first.png\n" * 100)
-    with pytest.raises(InvalidRequestError, match="split it before line 4,"):
-        read_rows(tmp_path / "rows.csv", VideoSettings())
+def test_photos_are_uploaded_once_keep_their_shape_and_warnings_are_shown(world, tmp_path, monkeypatch):
+    def upload(client, media):
+        uploads.append(media.name)
+        return original(client, media)
+
+    uploads = []
+    original = command.Client.upload_media
+    monkeypatch.setattr(command.Client, "upload_media", upload)
+    monkeypatch.setattr(command, "MOST_MEDIA", 2)
+    for name, size in {"tall": (90, 160), "wide": (160, 90), "square": (90, 90)}.items():
+        (tmp_path / name).write_bytes(picture(*size))
+    (tmp_path / "rows.csv").write_text("prompt,image\na ball,tall\na star,tall\na ball,wide\na ball,square\n")
+    world.start_dispatcher()
+    result = run("batch", str(tmp_path / "rows.csv"), "-o", str(tmp_path), "--frames", "6", server=world.server.url)
+    assert [job.shown["size"] for job in world.videos()] == ["96x160", "96x160", "160x96", "128x128"], result.output
+    assert sorted(uploads) == ["square", "tall", "wide"]
+    assert (len(list(world.openai.batches.list())), list(world.openai.files.list())) == (2, [])
+    assert result.stderr.count("6 became 5") == 1
+    assert all("6 became 5" in row["warnings"] for row in table_of(tmp_path))
 
 
 def test_bad_rows_fail_alone_and_texts_stay_texts_in_the_table(world, tmp_path):
@@ -114,6 +126,8 @@ def test_the_command_goes_on_where_it_was_and_makes_only_what_is_missing(world, 
     prompts.write_text("a ball\nA star!\nwait for it\n")
     assert (batch().exit_code, [job.shown["prompt"] for job in world.videos()[3:]]) == (0, ["a ball", "A star!"])
     assert (batch().exit_code, len(world.videos()), list(world.openai.files.list())) == (0, 5, [])
+    prompts.write_text(f"a square\n{prompts.read_text()}")
+    assert (batch().exit_code, len(world.videos()), len(list(folder.glob("*.mp4")))) == (0, 6, 4)
 
 
 def test_batches_are_listed_and_cancelled(world):

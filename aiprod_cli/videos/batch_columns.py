@@ -1,0 +1,99 @@
+"""the names and cells that people write -> the fields and values of a request"""
+
+import json
+import math
+import re
+from collections.abc import Collection
+from dataclasses import fields
+from difflib import get_close_matches
+from functools import cache
+from typing import Any, get_args
+
+from aiprod_cli.videos.options import read_lora
+from aiprod_client.settings import VideoSettings
+from aiprod_components.pipelines import PIPELINES
+from aiprod_components.pipelines.field_errors import OTHER_NAMES
+from deployments.service.reading import other_clients
+from deployments.service.reading.other_clients import Ignored, Neutral, Synonym
+from deployments.service.reading.request_reader import INTERNAL, RENAMED, VideoFields
+from deployments.service.reading.uploads import MEDIA_NAMES
+
+# A field -> other names of its column that can mean nothing else.
+COLUMN_NAMES = {
+    "custom_id": "id",
+    "negative_prompt": "negative neg_prompt",
+    "num_frames": "frames frame_num",
+    "seconds": "duration",
+    "fps": "frame_rate",
+    "size": "resolution",
+    "num_inference_steps": "steps num_steps inference_steps sampling_steps sample_steps",
+    "guidance_scale": "cfg cfg_scale guidance",
+    "input_reference": "image image_path image_file image_url img_path input_image first_frame photo picture",
+    "last_frame": "last_frame_path last_image",
+    "reference_images": "reference_image",
+    "sound": "audio_path",
+}
+SYNONYMS = {
+    **{name: field for field, names in COLUMN_NAMES.items() for name in names.split()},
+    **{name: rule.ours for name, rule in other_clients.FIELDS.items() if isinstance(rule, Synonym)},
+}
+FIELDS = {
+    *("custom_id", "size", *VideoFields.model_fields, *MEDIA_NAMES),
+    *(RENAMED.get(name, name) for each in PIPELINES.values() for name in each.model_fields if name not in INTERNAL),
+    # A table's `style` or `quality` is its own, not the field of another server.
+    *(name for name, rule in other_clients.FIELDS.items() if not isinstance(rule, Neutral | Ignored)),
+}
+TEXTS = {
+    *("prompt", "custom_id", "webhook_url", "user", "input_reference"),
+    *(each.name for each in fields(VideoSettings) if str in get_args(each.type)),
+}
+# What pandas, R, databases and spreadsheets write into an empty cell.
+NULLS = {"null", "NULL", "None", "nan", "NaN", "NA", "<NA>", "N/A", "n/a", "#N/A", "\\N"}
+LIKE_A_TYPO = 0.75  # one wrong letter in four
+
+
+@cache
+def field_of(column: str) -> str:
+    """Return a column's name as the API spells it: people write `Negative prompt` or `numFrames`."""
+    words = re.findall(r"[^\W_]+", re.sub(r"(?<=[a-z]{2})(?=[A-Z])", " ", column))
+    name = "_".join(words).lower() or column
+    return SYNONYMS.get(name, name)
+
+
+def resembled_field(name: str, *, beside: Collection[str]) -> str | None:
+    """Return the field that an unknown column may mean, unless the row has that field `beside` it."""
+    return next((field for field in _similar_fields(name) if field not in beside), None)
+
+
+@cache
+def _similar_fields(name: str) -> list[str]:
+    called_so = [field for field, others in OTHER_NAMES.items() if name in others.split()]
+    alike = [each for each in (*FIELDS, *SYNONYMS) if each[:1] == name[:1] and abs(len(each) - len(name)) <= 1]
+    misspelt = get_close_matches(name, alike, n=1, cutoff=LIKE_A_TYPO)
+    meant = (SYNONYMS.get(each, each) for each in (*called_so, *misspelt))
+    return [field for field in meant if field in FIELDS and field != "custom_id"]
+
+
+def is_blank(field: str, cell: Any) -> bool:
+    """Return whether a cell says nothing, so that an option may fill it in."""
+    if not isinstance(cell, str):
+        return cell is None or (isinstance(cell, float) and math.isnan(cell))
+    if not cell.strip():
+        return field != "negative_prompt"  # which turns the model's own off
+    return cell in NULLS and field not in ("prompt", "custom_id")
+
+
+def read_cell(field: str, cell: Any) -> tuple[str, Any]:
+    """Return the field and the value that a cell stands for. Raises InvalidRequestError."""
+    if field in TEXTS or not isinstance(cell, str):
+        return field, cell
+    if field in ("lora", "loras") and not cell.startswith(("[", "{")):
+        chosen = (read_lora(each.replace(",", ".")) for each in re.split(r";|,(?!\d)", cell) if each.strip())
+        return "loras", [{"name": name.strip(), "scale": scale} for name, scale in chosen]
+    # Spreadsheets write TRUE, and in many countries 2,5.
+    if cell.lower() in ("true", "false"):
+        return field, cell.lower() == "true"
+    try:
+        return field, json.loads(re.sub(r"\A(-?\d+),(\d\d?)\Z", r"\1.\2", cell))
+    except ValueError:
+        return field, cell

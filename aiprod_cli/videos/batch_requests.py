@@ -1,0 +1,79 @@
+"""The requests of `aiprod batch`. They name their media, which are read only to be uploaded."""
+
+import hashlib
+import json
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+from aiprod_client.settings import data_url
+
+INLINE_DIGEST_LENGTH = 16
+
+
+@dataclass(frozen=True)
+class Medium:
+    """A file that stands in a body in place of its URL. Files with the same content are equal."""
+
+    digest: str
+    size: int
+    source: Path | bytes = field(compare=False, repr=False)
+
+
+@dataclass(frozen=True)
+class Row:
+    """A request with its id, or the reason why the row is none."""
+
+    id: str
+    prompt: str
+    body: dict[str, Any]
+    digest: str = ""  # by which a folder knows the request
+    error: str | None = None
+    has_own_id: bool = False
+    blanks: Mapping[str, Any] = field(default_factory=dict[str, Any])  # its nulls and empty texts
+
+    @property
+    def media(self) -> set[Medium]:
+        return set(_media_in(self.body))
+
+    def body_with(self, file_ids: Mapping[Medium, str]) -> dict[str, Any]:
+        """Return the body to send, which names the uploaded files."""
+        return _replace_media(self.body, lambda _, medium: {"file_id": file_ids[medium]})
+
+    def inline_digest(self) -> str:
+        """Hash the body with its blanks and data URLs, as the folders of earlier releases know it."""
+        body = _replace_media(self.body, lambda key, medium: {key: data_url(medium.source, key)})
+        return _hash({**self.blanks, **body})[:INLINE_DIGEST_LENGTH]
+
+
+def digest_of(body: Mapping[str, Any]) -> str:
+    """Hash a request by its fields and the content of its media."""
+    return _hash(_replace_media(body, lambda key, medium: {key: medium.digest}))
+
+
+def _hash(body: Mapping[str, Any]) -> str:
+    return hashlib.sha256(json.dumps(body, sort_keys=True).encode()).hexdigest()
+
+
+def _media_in(value: Any) -> Iterator[Medium]:
+    if isinstance(value, Medium):
+        yield value
+    elif isinstance(value, dict | list):
+        for inner in value.values() if isinstance(value, dict) else value:
+            yield from _media_in(inner)
+
+
+def _replace_media(value: Any, entry: Callable[[str, Medium], dict[str, str]]) -> Any:
+    """Replace each medium and its key by what `entry` returns for the two."""
+    if isinstance(value, list):
+        return [_replace_media(inner, entry) for inner in value]
+    if not isinstance(value, dict):
+        return value
+    replaced: dict[str, Any] = {}
+    for key, inner in value.items():
+        if isinstance(inner, Medium):
+            replaced |= entry(key, inner)
+        else:
+            replaced[key] = _replace_media(inner, entry)
+    return replaced

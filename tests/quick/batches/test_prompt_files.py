@@ -1,0 +1,144 @@
+"""`aiprod batch` takes the files that people have, and knows a row by its content."""
+
+import hashlib
+import json
+from zipfile import ZipFile
+
+import pytest
+
+from aiprod_cli.videos.batch_folder import BatchFolder, Outcome
+from aiprod_cli.videos.batch_rows import read_rows
+from aiprod_client import VideoSettings
+from aiprod_components.errors import InvalidRequestError
+
+BALL = {"prompt": "a ball"}
+
+
+@pytest.fixture
+def notes():
+    return []
+
+
+@pytest.fixture
+def read(tmp_path, notes):
+    def rows_of(name, text, ignored=(), **options):
+        (tmp_path / name).write_text(text, encoding="utf-8")
+        return read_rows(tmp_path / name, VideoSettings(**options), ignored=ignored, say=notes.append)
+
+    return rows_of
+
+
+@pytest.mark.parametrize(
+    "columns",
+    ["concept,motion_level", "Category,Challenge,Note", "tag,include,exclude", "prompt_id,style,task,url,description"],
+    ids=["Movie Gen Bench", "PartiPrompts", "GenEval", "near fields"],
+)
+def test_columns_of_ones_own_are_left_out_and_named_once(read, notes, columns):
+    rows = read("a.csv", f"Prompt,{columns}\n" + f"a ball,{columns}\n" * 2)
+    (note,) = notes
+    assert [row.body for row in rows] == [BALL, BALL]
+    assert all(column in note for column in columns.split(","))
+
+
+@pytest.mark.parametrize(("column", "meant"), [("sead", "seed"), ("negativ prompt", "negative_prompt"), ("aspect_ratio", "size")])
+def test_a_column_that_resembles_a_field_is_refused_unless_it_is_ignored(read, column, meant):
+    table = f"prompt,{column}\na ball,7\n"
+    assert meant in read("a.csv", table)[0].error
+    assert read("a.csv", table, ignored=[column])[0].body == BALL
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        '{"prompt": "a ball", "model": null, "seed": null}',
+        '{"body": {"prompt": "a ball", "model": "", "seed": NaN}}',
+        '{"data": [{"caption": "a ball", "image_path": null, "video_path": null}]}',
+        "# exported\nprompt,model,seed\na ball,NULL,NA\n",
+        "# summer\n#a star\na ball\n",
+    ],
+)
+def test_options_fill_in_what_is_empty_and_comments_are_no_rows(read, text):
+    (row,) = read("a.txt", text, model="wan", seed=7)
+    assert row.body == {**BALL, "model": "wan", "seed": 7}
+
+
+def test_a_row_overrides_an_option_under_any_name(read):
+    table = "prompt,width,height,frameRate,Duration,LoRA\na ball,64,96,8,2,ink=0.5; glow\n"
+    (row,) = read("a.csv", table, size="128x128", fps=16, num_frames=9, loras={"oil": 1.0})
+    loras = [{"name": "ink", "scale": 0.5}, {"name": "glow", "scale": 1.0}]
+    assert row.body == {**BALL, "width": 64, "height": 96, "fps": 8, "seconds": 2, "loras": loras}
+
+
+def test_a_table_of_one_column_keeps_its_commas_and_quotes(read):
+    rows = read("a.csv", 'prompt\na ball, bouncing\n"a star, slowly"\n"Stop" on a sign\n')
+    assert [row.body["prompt"] for row in rows] == ["a ball, bouncing", "a star, slowly", '"Stop" on a sign']
+
+
+@pytest.mark.parametrize(
+    ("name", "text"), [("a.txt", "{\\rtf1 a ball}"), ("a.yaml", "- a ball"), ("a.txt", "all:\n  - a ball"), ("a.xlsx", "a ball")]
+)
+def test_other_formats_are_refused(read, name, text):
+    with pytest.raises(InvalidRequestError) as caught:
+        read(name, text)
+    assert caught.value.field == "file"
+
+
+def test_a_workbook_is_read_from_its_sheet_with_prompts(tmp_path):
+    def cell(value):
+        if isinstance(value, str):
+            return f'<table:table-cell office:value-type="string"><text:p>{value}</text:p></table:table-cell>'
+        return f'<table:table-cell office:value-type="float" office:value="{value}"/>'
+
+    def sheet(name, *rows):
+        lines = "".join(f"<table:table-row>{''.join(map(cell, row))}</table:table-row>" for row in rows)
+        return f'<table:table table:name="{name}">{lines}</table:table>'
+
+    shots = sheet("Shots", ["Prompts"], ["ID", "Prompt", "Seconds"], ["# summer"], [12, "a ball", 0.5])
+    with ZipFile(tmp_path / "a.ods", "w") as book:
+        book.writestr("mimetype", "application/vnd.oasis.opendocument.spreadsheet")
+        book.writestr("META-INF/manifest.xml", "<manifest:manifest/>")
+        book.writestr("content.xml", f"<office:spreadsheet>{sheet('About', ['ours'])}{shots}</office:spreadsheet>")
+    (row,) = read_rows(tmp_path / "a.ods", VideoSettings())
+    assert (row.id, row.body) == ("12", {**BALL, "seconds": 0.5})
+
+
+def test_a_line_for_pictures_makes_pictures_and_another_route_nothing(read):
+    pictures = {"custom_id": "a", "url": "/v1/images/generations", "body": {**BALL, "n": 2, "quality": "high"}}
+    *rows, chat = read("a.jsonl", json.dumps([pictures, {"url": "/v1/responses", "body": BALL}]), seconds=5, seed=7)
+    still = {**BALL, "num_frames": 1, "output_format": "png"}
+    assert {row.id: row.body for row in rows} == {"a": {**still, "seed": 7}, "a-2": {**still, "seed": 8}}
+    assert "/v1/responses" in chat.error
+
+
+def test_one_photo_serves_all_rows_by_option_or_by_column(read, tmp_path):
+    (tmp_path / "a.png").write_bytes(photo := bytes(3_000_000))
+    rows = read("a.csv", "prompt,image_path\n" + "a ball,a.png\na ball,\n" * 30, image=photo)
+    assert len(rows) == 60 and len({row.digest for row in rows}) == 1
+    assert len({medium for row in rows for medium in row.media}) == 1
+
+
+def test_moved_rows_keep_their_videos_and_a_new_row_overwrites_none(read, tmp_path):
+    folder = BatchFolder(tmp_path)
+    for row in read("a.csv", "prompt,seed\na ball,1\na star,\na star,\n"):
+        (tmp_path / row.id).touch()
+        folder.note(Outcome(row.id, row.digest, file=row.id))
+    rows = folder.recognize(read("a.csv", "prompt,seed\na ball,2\na ball,1\n" + "a star,\n" * 3))
+    assert len({row.id for row in rows}) == 5
+    assert [folder.has_video(row.id, row.digest) for row in rows] == [False, True, True, True, False]
+
+
+def test_the_folder_of_an_earlier_release_goes_on(read, tmp_path):
+    def released_digest(prompt):
+        body = {"input_reference": {"image_url": "data:image/png;base64,iVBORw=="}, "prompt": prompt, "seed": None}
+        return hashlib.sha256(json.dumps(body).encode()).hexdigest()[:16]
+
+    made = {"id": "00001-made", "digest": released_digest("made"), "file": "made.mp4", "video": "v", "seed": 1, "error": ""}
+    sent = {"00002-sent": released_digest("sent")}
+    (tmp_path / "made.mp4").touch()
+    (tmp_path / ".results.jsonl").write_text(json.dumps(made))
+    (tmp_path / ".pending.json").write_text(json.dumps({"file_id": "file-1", "hours": 24, "digests": sent}))
+    text = json.dumps([{"prompt": prompt, "seed": None} for prompt in ("new", "made", "sent")])
+    folder = BatchFolder(tmp_path)
+    _, second, third = folder.recognize(read("a.json", text, image=b"\x89PNG"))
+    assert folder.has_video(second.id, second.digest)
+    assert {third.id: third.digest} == sent
