@@ -13,9 +13,14 @@ from deployments.jobs.tables import is_claimed, is_failed, is_queued, jobs
 _error_text = func.replace(cast(jobs.c.error, Text), "\\u", "\\n")
 _error = type_coerce(cast(_error_text, Text().with_variant(JSON(), "postgresql")), JSON)
 error_code = _error["code"].as_string()
-# Through the two partial indexes: a page in the order of creation would read all ended jobs.
-_ids = select(jobs.c.id).correlate(None)
-is_live = jobs.c.id.in_(_ids.where(is_queued).union_all(_ids.where(is_claimed)))
+# Live jobs come from their two partial indexes. A page in the order of creation ends at the oldest
+# of them, or it would read all ended jobs. "+ 0" keeps that minimum from reading them instead.
+_ages = select(jobs.c.id, jobs.c.created_at).correlate(None)
+_live = _ages.where(is_queued).union_all(_ages.where(is_claimed)).subquery().c
+is_live = and_(
+    jobs.c.id.in_(select(_live.id)),
+    jobs.c.created_at >= select(func.min(_live.created_at + 0)).scalar_subquery(),
+)
 
 
 @dataclass(frozen=True)

@@ -102,23 +102,16 @@ def _select_sums(query: UsageQuery) -> Select[*tuple[Any, ...]]:
     job = ended_jobs.c
     step = ended_steps.c
     days = (int(query.since // DAY), int(query.until // DAY))  # for the indexes
-    of_steps = select(
-        step.job,
-        func.sum(step.run_seconds).label("seconds"),
-        func.sum(step.run_seconds * step.gpus).label("gpu_seconds"),
-    ).where(step.day.between(*days))
-    if "tenant" in query.filters:
-        of_steps = of_steps.where(step.tenant == query.filters["tenant"])
-    took = of_steps.group_by(step.job).subquery()
+    once = func.coalesce(step.place, 0) == 0  # the join repeats a job for each of its steps
     return (
         select(
             *(GROUPS[name].label(name) for name in query.group_by),
-            *(func.count().filter(job.status == status).label(status) for status in FINAL),
-            func.sum(job.cost).label("cost"),
-            func.sum(took.c.seconds).label("replica_seconds"),
-            func.sum(took.c.gpu_seconds).label("gpu_seconds"),
+            *(func.count().filter(once, job.status == status).label(status) for status in FINAL),
+            func.sum(job.cost).filter(once).label("cost"),
+            func.sum(step.run_seconds).label("replica_seconds"),
+            func.sum(step.run_seconds * step.gpus).label("gpu_seconds"),
         )
-        .select_from(ended_jobs.outerjoin(took, took.c.job == job.id))
+        .select_from(ended_jobs.outerjoin(ended_steps, step.job == job.id))
         .where(job.day.between(*days), job.ended_at >= query.since, job.ended_at < query.until)
         .where(*(GROUPS[name] == value for name, value in query.filters.items()))
         .group_by(*(GROUPS[name] for name in query.group_by))

@@ -16,7 +16,7 @@ const FIELDS = [
   { name: "error", label: "Error code" },
   { name: "key", label: "Key id" },
   { name: "user", label: "End user" },
-  { name: "since", label: "Since", placeholder: "2h" },
+  { name: "since", label: "Since", placeholder: "such as 2h" },
   { name: "until", label: "Until" },
 ];
 
@@ -129,12 +129,12 @@ const RowButton = ({ text, of, onClick }) => html`
 
 function Failures({ rows, propose, filter }) {
   if (!rows.length) return html`<p class="hint">There are none to retry.</p>`;
-  const head = [names("Error", "Model"), heads("Jobs"), actionsHead()];
+  const head = [heads("Error and model", "Jobs"), actionsHead()];
   return html`
     <${Table} alone label="By error and model" heads=${head}>
       ${rows.map(({ error, model, jobs }) => html`
         <tr key="${error} ${model}">
-          <th scope="row">${error}</th><td class="name">${model}</td><td>${jobs}</td>
+          <th scope="row">${error}<small>${model}</small></th><td>${jobs}</td>
           <td>
             <${RowButton} text="List" of="${error} of ${model}" onClick=${() => filter({ error, model })} />
             <${RowButton} text="Retry" of="${error} of ${model}"
