@@ -87,7 +87,7 @@ def _route(operation: Mapping[str, Any]) -> Surface:
     answers = [(status, answer.get("content", {"": {}})) for status, answer in sorted(operation["responses"].items())]
     found = {
         "parameters": {
-            f"{each['in']} {each['name']}": _body(each, is_required=each["required"]) for each in operation.get("parameters", ())
+            f"{each['in']} {each['name']}": _body(each, is_required=each.get("required", False)) for each in operation.get("parameters", ())
         },
         "takes": {kind: _body(body) for kind, body in operation.get("requestBody", {}).get("content", {}).items()},
         "answers": {

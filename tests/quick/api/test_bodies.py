@@ -14,7 +14,7 @@ from deployments.api.http import bodies
 from deployments.api.http.bodies import PARSED_AT_ONCE
 from deployments.api.proto.aiprod.v1.video_pb2 import CreateVideoRequest
 from deployments.api.proto.messages import read_body
-from deployments.service.reading import body, request_reader
+from deployments.service.reading import body
 from deployments.service.reading.body import MAX_VALUES, MOST_MARKS, Body, check_marks, parse_form, parse_json
 from testbed.servers.api import READER
 from tests.support.api.asking import data_url, received
@@ -71,7 +71,7 @@ def test_too_many_values_are_refused_before_they_are_parsed(name: str, monkeypat
 
 
 def test_too_many_values_in_the_texts_of_a_form_are_refused_before_they_are_parsed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(request_reader, "from_json", refuse)
+    monkeypatch.setattr("deployments.service.reading.body.from_json", refuse)
     few = "[" + "[]," * (MOST_MARKS // 8) + "[]]"
     crowds: list[list[tuple[str, str | bytes]]] = [
         [("loras", CROWDS["lists"].decode()[5:-1])],

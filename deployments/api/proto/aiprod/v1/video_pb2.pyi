@@ -281,7 +281,7 @@ class Preview(_message.Message):
     def __init__(self, data: _Optional[bytes] = ..., media_type: _Optional[str] = ...) -> None: ...
 
 class Video(_message.Message):
-    __slots__ = ("id", "status", "model", "pipeline", "prompt", "progress", "created_at", "completed_at", "expires_at", "seconds", "size", "num_frames", "fps", "seed", "error", "remixed_from_video_id", "priority", "queue_position", "current", "stages", "cost", "media_type", "frames_sha256", "warnings", "findings", "quality", "draft", "finished_from_video_id", "extended_from_video_id", "stream_broken")
+    __slots__ = ("id", "status", "model", "pipeline", "prompt", "progress", "created_at", "completed_at", "expires_at", "seconds", "size", "num_frames", "fps", "seed", "error", "remixed_from_video_id", "priority", "queue_position", "current", "stages", "cost", "media_type", "frames_sha256", "warnings", "findings", "quality", "draft", "finished_from_video_id", "extended_from_video_id", "stream_broken", "num_outputs", "stage_durations", "inference_time_s")
     class Status(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         STATUS_UNSPECIFIED: _ClassVar[Video.Status]
@@ -296,6 +296,13 @@ class Video(_message.Message):
     COMPLETED: Video.Status
     FAILED: Video.Status
     CANCELLED: Video.Status
+    class StageDurationsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: float
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[float] = ...) -> None: ...
     ID_FIELD_NUMBER: _ClassVar[int]
     STATUS_FIELD_NUMBER: _ClassVar[int]
     MODEL_FIELD_NUMBER: _ClassVar[int]
@@ -326,6 +333,9 @@ class Video(_message.Message):
     FINISHED_FROM_VIDEO_ID_FIELD_NUMBER: _ClassVar[int]
     EXTENDED_FROM_VIDEO_ID_FIELD_NUMBER: _ClassVar[int]
     STREAM_BROKEN_FIELD_NUMBER: _ClassVar[int]
+    NUM_OUTPUTS_FIELD_NUMBER: _ClassVar[int]
+    STAGE_DURATIONS_FIELD_NUMBER: _ClassVar[int]
+    INFERENCE_TIME_S_FIELD_NUMBER: _ClassVar[int]
     id: str
     status: Video.Status
     model: str
@@ -356,7 +366,10 @@ class Video(_message.Message):
     finished_from_video_id: str
     extended_from_video_id: str
     stream_broken: bool
-    def __init__(self, id: _Optional[str] = ..., status: _Optional[_Union[Video.Status, str]] = ..., model: _Optional[str] = ..., pipeline: _Optional[str] = ..., prompt: _Optional[str] = ..., progress: _Optional[int] = ..., created_at: _Optional[int] = ..., completed_at: _Optional[int] = ..., expires_at: _Optional[int] = ..., seconds: _Optional[str] = ..., size: _Optional[str] = ..., num_frames: _Optional[int] = ..., fps: _Optional[float] = ..., seed: _Optional[int] = ..., error: _Optional[_Union[VideoError, _Mapping]] = ..., remixed_from_video_id: _Optional[str] = ..., priority: _Optional[int] = ..., queue_position: _Optional[int] = ..., current: _Optional[_Union[CurrentStep, _Mapping]] = ..., stages: _Optional[_Iterable[_Union[StepReceipt, _Mapping]]] = ..., cost: _Optional[float] = ..., media_type: _Optional[str] = ..., frames_sha256: _Optional[str] = ..., warnings: _Optional[_Iterable[str]] = ..., findings: _Optional[_Iterable[_Union[Finding, _Mapping]]] = ..., quality: _Optional[float] = ..., draft: _Optional[bool] = ..., finished_from_video_id: _Optional[str] = ..., extended_from_video_id: _Optional[str] = ..., stream_broken: _Optional[bool] = ...) -> None: ...
+    num_outputs: int
+    stage_durations: _containers.ScalarMap[str, float]
+    inference_time_s: float
+    def __init__(self, id: _Optional[str] = ..., status: _Optional[_Union[Video.Status, str]] = ..., model: _Optional[str] = ..., pipeline: _Optional[str] = ..., prompt: _Optional[str] = ..., progress: _Optional[int] = ..., created_at: _Optional[int] = ..., completed_at: _Optional[int] = ..., expires_at: _Optional[int] = ..., seconds: _Optional[str] = ..., size: _Optional[str] = ..., num_frames: _Optional[int] = ..., fps: _Optional[float] = ..., seed: _Optional[int] = ..., error: _Optional[_Union[VideoError, _Mapping]] = ..., remixed_from_video_id: _Optional[str] = ..., priority: _Optional[int] = ..., queue_position: _Optional[int] = ..., current: _Optional[_Union[CurrentStep, _Mapping]] = ..., stages: _Optional[_Iterable[_Union[StepReceipt, _Mapping]]] = ..., cost: _Optional[float] = ..., media_type: _Optional[str] = ..., frames_sha256: _Optional[str] = ..., warnings: _Optional[_Iterable[str]] = ..., findings: _Optional[_Iterable[_Union[Finding, _Mapping]]] = ..., quality: _Optional[float] = ..., draft: _Optional[bool] = ..., finished_from_video_id: _Optional[str] = ..., extended_from_video_id: _Optional[str] = ..., stream_broken: _Optional[bool] = ..., num_outputs: _Optional[int] = ..., stage_durations: _Optional[_Mapping[str, float]] = ..., inference_time_s: _Optional[float] = ...) -> None: ...
 
 class Finding(_message.Message):
     __slots__ = ("kind", "at_seconds", "text")
