@@ -66,6 +66,7 @@ class Layout:
 
     families  the args of each family, with the `options` that the planner has added
     pools     nodes of one card each, with the CPUs and the main memory that their stages need
+    unused    how many cards of each given pool it leaves out
     use       the share of all given cards that computes, weighted by their speed
     limit     what keeps that below the goal, if anything does
     moves     whether weights take turns on a card
@@ -77,6 +78,7 @@ class Layout:
     families: tuple[Mapping[str, Any], ...]
     options: Mapping[str, Mapping[str, Any]]
     pools: tuple[Pool, ...]
+    unused: Mapping[str, int]
     deployments: tuple[Deployment, ...]
     videos_per_hour: float
     use: float

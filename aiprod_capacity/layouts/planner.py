@@ -81,7 +81,10 @@ def _better_form(
         return "pools"
     if sacrifices["shared"] != sacrifices["pools"]:
         return min(FORMS, key=sacrifices.__getitem__)
-    return "pools" if is_timed and shared.videos_per_hour < TIE * pools.videos_per_hour else "shared"
+    # Shared processes that keep their cards busy do so for other requests too, which pools may not.
+    enough = GOAL if shared.use >= GOAL else 1.0
+    is_slower = shared.videos_per_hour < enough * pools.videos_per_hour
+    return "pools" if is_timed and is_slower else "shared"
 
 
 def _best_within_main_memory(

@@ -39,6 +39,7 @@ def _describe(layout: Layout, *, is_timed: bool) -> dict[str, Any]:
         "form": layout.form,
         "options": layout.options,
         "pools": [pool.model_dump(exclude_defaults=True) | {"max": pool.max} for pool in layout.pools],
+        "unused_cards": layout.unused,
         "deployments": deployments,
         "cost_per_hour": layout.cost_per_hour,
         **(figures if is_timed else dict.fromkeys(figures)),
@@ -61,7 +62,8 @@ def lines_of(choice: Choice) -> list[str]:
     layout = choice.layout
     pools = ", ".join(f"{pool.name} ({pool.cards} × {pool.card.name})" for pool in layout.pools)
     placed = [_line_of(each, choice) for each in layout.deployments if each.replicas]
-    return [f"{summary_of(layout)}; on {pools}", *placed, *figures_of(choice)]
+    unused = [f"  left out: {count} of {pool}, which would add little" for pool, count in layout.unused.items()]
+    return [f"{summary_of(layout)}; on {pools}", *placed, *unused, *figures_of(choice)]
 
 
 def _line_of(deployment: Deployment, choice: Choice) -> str:

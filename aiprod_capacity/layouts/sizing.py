@@ -54,6 +54,7 @@ def size_layout(
         families=tuple({**model.args, **variant.options} for model, variant in pairs),
         options={model.name: variant.options for model, variant in pairs},
         pools=tuple(_pool(name, flow, full) for name in sorted({load.pool for load in flow.loads})),
+        unused=_unused(flow, supplies),
         deployments=tuple(deployments),
         videos_per_hour=3600 / period,
         use=use,
@@ -63,6 +64,13 @@ def size_layout(
         cores=needed_cores,
         slots=max(JOBS_A_CARD * cards + math.ceil(min(needed_cores, cards)), BATCH_SLOTS),
     )
+
+
+def _unused(flow: Flow, supplies: Sequence[Supply]) -> dict[str, int]:
+    left = {each.pool.name: each.count for each in supplies}
+    for load in flow.loads:
+        left[load.supply.pool.name] -= load.count
+    return {name: count for name, count in left.items() if count}
 
 
 def _given_cores(flow: Flow) -> float:
@@ -87,7 +95,7 @@ def _memory_limit(flow: Flow, supplies: Sequence[Supply], machine: Machine | Non
     """Say what keeps the cards from computing. With room for everything on each, nothing would."""
     card = min((each.card for each in supplies), key=lambda card: card.memory_gb)
     processes = list(flow.seconds)
-    idle = sum(each.count for each in supplies) - sum(load.count for load in flow.loads)
+    idle = sum(_unused(flow, supplies).values())
     is_shared = flow.bottleneck.is_shared
     peaks = [each.peak_on(card) if is_shared else each.least for each in processes]
     offloaded = sum(each.offloaded for each in processes)

@@ -54,9 +54,10 @@ def test_a_small_card_takes_the_light_stage_that_has_no_room_on_the_large_ones()
     assert [each.replicas for each in layout.deployments] == [{"l4": 1}, {"h100": 4}]
 
 
-@pytest.mark.parametrize(("gpus", "cards"), [("H100:4,A100:4", 8), ("H100:8,L4:1", 8)])
-def test_slower_cards_sample_only_where_they_add_much(gpus, cards):
-    assert counts(planned(costs_by_hand(denoiser=(10, 40)), gpus, form="pools")) == {"denoiser": cards}
+@pytest.mark.parametrize(("gpus", "unused"), [("H100:4,A100:4", {}), ("H100:8,L4:1", {"l4": 1})])
+def test_slower_cards_sample_only_where_they_add_much(gpus, unused):
+    layout = planned(costs_by_hand(denoiser=(10, 40)), gpus, form="pools")
+    assert (counts(layout), layout.unused) == ({"denoiser": 8}, unused)
 
 
 def test_too_few_cores_are_the_bottleneck():
