@@ -97,20 +97,21 @@ def cluster_applications(
     if scales:
         arguments: Options = {"horizon_seconds": HORIZON_SECONDS}
         if exchanged:
-            arguments["cards"] = list(exchanged.values())
+            arguments["cards"] = list({str(each): each for each in exchanged.values()}.values())
         for application in applications:
             application["autoscaling_policy"] = {"policy_function": POLICY, "policy_kwargs": arguments}
     return _unshared(applications)
 
 
 def _exchanged_cards(layout: Layout) -> dict[str, Options]:
-    """Return the policy's `cards` for each pool in which several models take turns."""
+    """Return the policy's `cards` for each pool in which several models take turns. Pools may have the same."""
     exchanged: dict[str, Options] = {}
     for pool in layout.pools:
         in_turn = [each for each in layout.deployments if each.takes_turns and pool.name in each.replicas]
         if len({each.places[0].family for each in in_turn}) > 1:
             names = [".".join(_served_as(each, layout)) for each in in_turn]
-            exchanged[pool.name] = {"count": pool.cards, "deployments": dict.fromkeys(names, 1)}
+            count = sum(each.cards for each in layout.pools if each.name in in_turn[0].replicas)
+            exchanged[pool.name] = {"count": count, "deployments": dict.fromkeys(names, 1)}
     return exchanged
 
 

@@ -2,7 +2,7 @@
 
 A card that has every process is never idle, whatever their seconds. Where memory forbids that, some
 processes ride on every card that has room for them. The others form groups, which divide the cards
-by their seconds.
+by their seconds. Or the samplers divide all cards, and the other stages divide the room beside them.
 """
 
 import math
@@ -41,6 +41,39 @@ def arrangements(processes: Sequence[Process], supplies: Sequence[Supply]) -> It
             loads = _with_riders(_apportion(groups, used, allows), riders, allows)
             if {each for load in loads for each in load.processes} == set(processes):
                 yield _with_pools(loads)
+    if loads := _beside_samplers(processes, by_speed[0], fits):
+        yield loads
+
+
+def _beside_samplers(processes: Sequence[Process], supply: Supply, allows: Allows) -> list[Load]:
+    """Give every card a sampler, and one of the groups that fit beside the largest sampler.
+
+    Each group has a pool. Samplers take turns in all of these, so every pair has a load, even
+    without cards.
+    """
+    busiest = sorted(processes, key=lambda each: -each.work)
+    samplers = [each for each in busiest if each.samples]
+    others = [each for each in busiest if not each.samples]
+    if not samplers or not others:
+        return []
+    largest = max(samplers, key=lambda each: each.least)
+    groups = _pack(others, (largest,), supply.card)
+    sampling = _apportion([(each,) for each in samplers], [supply], allows)
+    beside = _apportion(groups, [supply], lambda group, _: allows((largest, *group), supply))
+    left = {load.processes: load.count for load in sampling}
+    loads: list[Load] = []
+    for number, load in enumerate(sorted(beside, key=lambda load: -load.count), start=1):
+        free = load.count
+        for sampler, cards in left.items():
+            count = min(free, cards)
+            free -= count
+            left[sampler] -= count
+            loads.append(Load(supply, count, sampler + load.processes, _pool_name(supply, number)))
+    return loads
+
+
+def _pool_name(supply: Supply, number: int) -> str:
+    return supply.pool.name + (f"-part{number}" if number > 1 else "")
 
 
 def _divisions(processes: Sequence[Process], card: CardKind) -> Iterator[tuple[Group, tuple[Group, ...]]]:
@@ -132,8 +165,7 @@ def _with_pools(loads: Sequence[Load]) -> list[Load]:
         key = (load.supply, staying, takes_turns)
         if key not in names:
             numbers[load.supply] += 1
-            number = numbers[load.supply]
-            names[key] = load.supply.pool.name + (f"-part{number}" if number > 1 else "")
+            names[key] = _pool_name(load.supply, numbers[load.supply])
         named.append(Load(load.supply, load.count, load.processes, names[key]))
     return named
 

@@ -36,7 +36,7 @@ class Deployment:
     """Equal processes, at most one on a card.
 
     places       what it serves: equal stages of some families, or all stages in a shared process
-    replicas     how many there are in each pool; none for a stage that lacks its weights
+    replicas     how many there are in each pool that it may use; none for a stage that lacks its weights
     gpus         what each asks of a node with one card
     busy         the share of its card's time that a replica takes
     cards        the numbers of its cards, counted through the given pools

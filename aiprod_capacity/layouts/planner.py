@@ -5,6 +5,7 @@ and offloading slows every step, so a model gets them only where nothing fits wi
 """
 
 import math
+from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
@@ -166,7 +167,7 @@ def _process_sets(stages: Mapping[Place, StageCost], form: Form) -> Iterator[lis
 def _choose(candidates: Sequence[Candidate], *, shifts: bool) -> Candidate:
     """Return the fastest candidate, unless one that is nearly as fast serves better.
 
-    `shifts`: the traffic may shift between models, whose samplers should then be in one pool.
+    `shifts`: the traffic may shift between models, whose samplers should then have the same pools.
     """
 
     def sampling(candidate: Candidate) -> list[Load]:
@@ -176,8 +177,11 @@ def _choose(candidates: Sequence[Candidate], *, shifts: bool) -> Candidate:
         return len({load.supply.speed for load in sampling(candidate)}) <= 1
 
     def can_shift(candidate: Candidate) -> bool:
-        loads = sampling(candidate)
-        return len({load.pool for load in loads}) == len({load.supply for load in loads})
+        samplers = defaultdict[tuple[Supply, str], set[Process]](set)
+        for load in sampling(candidate):
+            samplers[load.supply, load.pool].update(each for each in load.processes if each.samples)
+        different = {(supply, frozenset(each)) for (supply, _), each in samplers.items()}
+        return len(different) == len({supply for supply, _ in samplers})
 
     def expense(candidate: Candidate) -> tuple[float, ...]:
         loads = candidate.flow.loads

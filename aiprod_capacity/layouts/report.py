@@ -67,7 +67,7 @@ def lines_of(choice: Choice) -> list[str]:
 
 
 def _line_of(deployment: Deployment, choice: Choice) -> str:
-    where = " and ".join(f"{count} on {pool}" for pool, count in deployment.replicas.items())
+    where = " and ".join(f"{count} on {pool}" for pool, count in deployment.replicas.items() if count)
     line = f"  {deployment.name}: {where}"
     if choice.source is not None:
         line += f", {deployment.busy:.0%} busy"

@@ -127,7 +127,8 @@ def _deployment(
 ) -> Deployment:
     starts = accumulate((each.count for each in supplies), initial=0)
     next_card = dict(zip((each.pool.name for each in supplies), starts, strict=False))
-    replicas = Counter[str]()
+    in_turn = {load.pool for load in flow.loads if process in _members(load.pool, flow, full)[1]}
+    replicas = Counter(dict.fromkeys(in_turn, 0))
     cards: list[int] = []
     for load in flow.loads:
         first = next_card[load.supply.pool.name]
@@ -144,7 +145,7 @@ def _deployment(
         gpus=gpus,
         busy=flow.seconds[process] / period if process.work else 0.0,
         cards=tuple(sorted(cards)),
-        takes_turns=any(process in _members(pool, flow, full)[1] for pool in replicas),
+        takes_turns=bool(in_turn),
         room=room if process.tiles and gpus < 1 else None,
         batch=_largest_batch(process, room) if process.samples and gpus < 1 else None,
     )
@@ -153,8 +154,9 @@ def _deployment(
 def _members(pool: str, flow: Flow, full: Flow) -> tuple[set[Process], set[Process]]:
     """Return the processes that may be on any card of a pool together, and those that take turns."""
     present = {each for load in flow.loads if load.pool == pool for each in load.processes}
-    together = present.intersection(*(load.processes for load in full.loads if load.pool == pool))
-    return together, present - together
+    possible = [set(load.processes) for load in full.loads if load.pool == pool]
+    everywhere = possible[0].intersection(*possible)
+    return present & everywhere, present.union(*possible) - everywhere
 
 
 def _share_of(process: Process, pool: str, flow: Flow, full: Flow) -> float:
@@ -195,7 +197,7 @@ def _pool(name: str, flow: Flow, full: Flow) -> Pool:
     sizes = {
         "name": name,
         "gpus": 1,
-        "min": max(len(nodes), kept),
+        "min": max(min(len(nodes), cards), kept),
         "max": cards,
         "cpus": _cpus_a_card(given) or cores,
         "memory": f"{math.ceil(size / 2**30)}Gi",

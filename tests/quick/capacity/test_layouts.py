@@ -115,6 +115,12 @@ def test_three_wans_share_their_equal_stages_and_exchange_their_cards():
     assert cards["count"] >= 11 and {f"{name}.denoiser" for name in names[:2]} <= cards["deployments"].keys()
 
 
+def test_light_stages_that_exclude_each_other_get_no_card_of_their_own():
+    costs = costs_by_hand(text_encoder=(11, 0.03), denoiser=(32, 10), refiner=(32, 10), vae_decoder=(4, 0.5))
+    layout = planned(costs, "L40S:12", form="pools")
+    assert counts(layout)["denoiser"] == counts(layout)["refiner"] == 6 and layout.use > 0.97
+
+
 def test_gpus_are_read_with_counts_and_prices():
     pools = parse_gpus("h100:8, L4@0.5,H100:2@2")
     assert [(each.name, each.cards, each.price) for each in pools] == [("h100", 8, 3.95), ("l4", 1, 0.5), ("h100-2", 2, 2)]
