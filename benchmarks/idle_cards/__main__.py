@@ -25,7 +25,7 @@ from benchmarks.measuring import circumstances, read_options
 
 
 def main() -> None:
-    options = read_options(__doc__, only=",".join(WORKLOADS), forms=",".join(FORMS), seconds=180.0, jobs=3, cores=8, out=RESULT)
+    options = read_options(__doc__, only=",".join(WORKLOADS), forms=",".join(FORMS), seconds=180.0, jobs=6, cores=8, out=RESULT)
     names = _choose("--only", options.only, tuple(WORKLOADS))
     forms = _choose("--forms", options.forms, FORMS)
     cores = len(os.sched_getaffinity(0))

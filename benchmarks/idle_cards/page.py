@@ -18,8 +18,9 @@ the time that their [rehearsal](capacity.md) computes. That time is stretched so
 four times as long on two cores. `--only retake --forms shared` measures a single case.
 """
 FIGURES = """
-Clients keep {jobs} videos unfinished at any time. A window begins when the first video is completed, and ends with a later one. For pools,
-the table shows the busiest card. {measured}
+Clients keep the given number of jobs unfinished. Three are too few for `canny`, whose reference takes the host nearly as long as a video
+takes the card. A window begins when the first video is completed, and ends with a later one. For pools,
+the table shows the busiest card. In a window of few videos, the CPU time includes work for other ones. {measured}
 
 """
 CAUSES = """
@@ -73,9 +74,8 @@ def idle_section(cases: dict[str, Any]) -> str:
             figures.append((title, form if form == "shared" else f"{form}: {case['card']}", *_cells(case)))
             largest = islice(case["idle_causes"].items(), MOST_CAUSES)
             causes.append((workload.title, form, ", ".join(f"{seconds:.2f} `{cause}`" for cause, seconds in largest)))
-    jobs = " or ".join(sorted({str(case["jobs"]) for case in cases.values()}))
-    text = FIGURES.format(jobs=jobs, measured=" ".join(dict.fromkeys(map(measured, cases.values()))))
-    heads = ("workload", "form", "videos", "card idle", "unstretched", "host CPU a video", "peak memory")
+    text = FIGURES.format(measured=" ".join(dict.fromkeys(map(measured, cases.values()))))
+    heads = ("workload", "form", "jobs", "videos", "card idle", "unstretched", "host CPU a video", "peak memory")
     return HEAD + text + table(heads, figures) + CAUSES + table(("workload", "form", "causes"), causes) + METHOD
 
 
@@ -83,6 +83,7 @@ def _cells(case: dict[str, Any]) -> tuple[str, ...]:
     idle = case["idle_share"]
     unstretched = idle / (idle + (1 - idle) / case["stretch"])
     return (
+        str(case["jobs"]),
         f"{case['videos']} in {case['seconds']:.0f} s",
         f"{100 * idle:.1f} %",
         f"{100 * unstretched:.1f} %",
