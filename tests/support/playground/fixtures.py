@@ -124,7 +124,7 @@ def open_page(tab: Open, servers: set[str]) -> Iterator[Open]:
             return page
 
         yield open_page
-    assert faults == []
+    assert faults == [], faults
 
 
 def leave(page: Any) -> None:
