@@ -126,6 +126,7 @@ def test_altered_expired_and_other_jobs_links_do_not_play(site, server, client, 
     assert video in logged and "token" not in logged
 
 
+@pytest.mark.slow
 def test_a_stream_plays_before_its_end_and_breaks_off_visibly(server, client, http, open_other_site):
     server.held.add("video")
     links = client.links(server.ask(LONG))

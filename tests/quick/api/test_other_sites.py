@@ -35,8 +35,8 @@ def test_a_page_may_send_its_key_and_read_all_that_is_answered(origins: list[str
 def test_a_page_can_read_errors_too(make_api: MakeApi, monkeypatch: pytest.MonkeyPatch) -> None:
     api = make_api(keys=True, allowed_origins=[APP])
     client, page = api.client(api.key("a")), {"origin": APP}
-    monkeypatch.setattr(api.storage.jobs, "counts", lambda: 1 / 0)
-    answers = [api.client().get("/v1/videos", headers=page), client.get("/v1/none", headers=page), client.get("/v1/graph", headers=page)]
+    monkeypatch.setattr(api.storage.jobs, "list", lambda *asked: 1 / 0)
+    answers = [api.client().get("/v1/videos", headers=page), client.get("/v1/none", headers=page), client.get("/v1/videos", headers=page)]
     assert [(answer.status_code, answer.headers["access-control-allow-origin"]) for answer in answers] == [
         (401, APP),
         (404, APP),

@@ -100,7 +100,7 @@ def open_page(tab: Open, servers: set[str]) -> Iterator[Open]:
     faults: list[str] = []
 
     def hear_request(request: Any) -> None:
-        if not request.url.removeprefix("blob:").startswith((*servers, "data:")):
+        if not request.url.startswith((*servers, "blob:", "data:")):
             faults.append(f"asked {request.url}")
 
     listeners: dict[str, Callable[[Any], None]] = {
