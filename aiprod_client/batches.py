@@ -146,8 +146,13 @@ class BatchCalls:
         if (error := record["error"]) is not None:
             return BatchResult(record["custom_id"], None, JobError(error["code"], error["message"]))
         made = record["response"]["body"]
-        if "id" not in made:  # a batch of pictures names their jobs
-            made = await self._record(Request("GET", f"{VIDEOS}/{id_of(made['data'][0]['id'])}"))
+        if "status" not in made:  # a batch of pictures only names their jobs
+            try:
+                made = await self._record(Request("GET", f"{VIDEOS}/{id_of(made['data'][0]['id'])}"))
+            except AiprodClientError as gone:
+                if gone.code != "not_found":
+                    raise
+                return BatchResult(record["custom_id"], None, JobError(gone.code, gone.message))
         return BatchResult(record["custom_id"], video_of(made), None)
 
     async def _record(self, request: Request, *, required: str = "id") -> dict[str, Any]:

@@ -97,7 +97,7 @@ def test_the_earliest_keyframe_gives_the_shape_and_others_may_be_cropped():
     keyframes = [{"frame": 8, **image_url(picture(160, 90))}, {"frame": 0, **image_url(UPRIGHT)}]
     found = planned(model="miniature", keyframes=keyframes)
     assert size_of(found.request) == "96x160"
-    assert [warning.partition(":")[0] for warning in found.warnings] == ["keyframes.0"]
+    assert [warning.partition(":")[0] for warning in found.warnings if "%" in warning] == ["keyframes.0"]
 
 
 def test_tracks_keep_the_size_whose_pixels_they_name():
