@@ -9,6 +9,7 @@ import yaml
 from ray.serve.config import AutoscalingPolicy
 from ray.serve.schema import DeploymentSchema, ServeApplicationSchema, ServeDeploySchema
 
+from aiprod_capacity.pools import Pools
 from aiprod_components.lab.recipe_files import read_recipe
 from deployments.config.autoscaling import policy_faults
 from deployments.config.defaults import DISPATCHER, SHARED, SHARED_BUILDER
@@ -25,6 +26,8 @@ def test_a_config_in_the_manual_has_only_options_that_exist(block, tmp_path):
             (check_application if entry.keys() & {"args", "import_path", "deployments"} else check_deployment)(entry)
     elif "component" in snippet:
         read_recipe(file)
+    elif "pools" in snippet:
+        Pools.model_validate(snippet)
     elif "scrape_configs" in snippet:
         if shutil.which("promtool") is None:
             pytest.skip("promtool is not installed")
