@@ -21,13 +21,13 @@ NOUNS = {"jobs": "video", "files": "file", "batches": "batch", "operator_acts": 
 def read_page(
     connection: Connection,
     table: Table,
-    wanted: Select[Any],
+    wanted: Select[*tuple[Any, ...]],
     *,
     tenant: str | None,
     after: str | None,
     limit: int,
     order: str,
-) -> tuple[Sequence[Row[Any]], bool]:
+) -> tuple[Sequence[Row[*tuple[Any, ...]]], bool]:
     """Return a page of the wanted rows of a tenant (None: of all), and whether there are more.
 
     Raises NotFoundError for an `after` that is unknown, or another tenant's.
