@@ -196,7 +196,9 @@ class Pool:
             return float("inf")
         busy = self._load["busy"] or 0.0
         wait = self._load["wait_seconds"] or 0.0
-        if busy < SATURATED and wait < LONG_WAIT_SECONDS:
+        # The long waits of a cold start say nothing once its jobs have moved on.
+        has_backlog = wait >= LONG_WAIT_SECONDS and any(stage.steps for stage in self._stages)
+        if busy < SATURATED and not has_backlog:
             return 0.0
         return _total(self._stages, "waited_seconds") + busy * WINDOW_SECONDS
 

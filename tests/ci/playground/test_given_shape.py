@@ -5,6 +5,7 @@ import torch
 
 from aiprod_components.media.encode import encode_chunks
 from deployments.api.playground.samples import FOLDER
+from tests.support.parameters import slow_but
 from tests.support.playground.actions import PROMPT, choose, create, expect, fill, violations
 from tests.support.playground.fixtures import picture
 
@@ -81,9 +82,10 @@ def test_a_sound_has_its_own_length_after_a_short_clip_and_can_be_given_again(pa
         page.get_by_role("button", name="Reset the settings").click()
 
 
-def test_a_large_upright_photo_keeps_its_shape_until_a_size_is_chosen_even_the_default(page):
+@pytest.mark.parametrize("padding", slow_but([0, 4_000_000], 0), ids=["small", "too large for a plan"])
+def test_an_upright_photo_keeps_its_shape_until_a_size_is_chosen_even_the_default(page, padding):
     photo = picture("green", size=(90, 160))
-    photo["buffer"] += bytes(4_000_000)  # more than the page sends for a plan
+    photo["buffer"] += bytes(padding)
     choose(page, "Image")
     fill(page, PROMPT, seconds=0.3)
     page.locator("#field-input_reference").set_input_files(photo)

@@ -29,8 +29,9 @@ def stage_of(graph, model, name):
         (load(400, running=7, waits=[2] * 7), load(60, queued=9, waits=[50] * 9), "vae_decoder"),
         (load(5, running=7, queued=9, waits=[2] * 9), load(), "denoiser"),
         (load(420, waits=[90]), load(9, waits=[0]), None),
+        (load(9, waits=[200]), load(queued=2, waits=[3, 3]), "vae_decoder"),
     ],
-    ids=["light load", "saturated", "seven wait for one", "a burst begins", "it is over"],
+    ids=["light load", "saturated", "seven wait for one", "a burst begins", "it is over", "after a cold start"],
 )
 def test_the_bottleneck_is_the_stage_that_holds_jobs_up_now(denoiser, decoder, found):
     activity = {"wan-5b": {"denoiser": denoiser, "vae_decoder": decoder}}
@@ -84,6 +85,7 @@ def test_a_real_server_shows_a_held_step_in_its_graph_and_timeline(tmp_path, mon
         def read(path="/v1/graph", kind=live_graph.Graph):
             return TypeAdapter(kind).validate_json(server.http.get(path).content, extra="forbid")
 
+        server.make(SHORT | {"seed": 4})  # which loads the stages
         server.held.add("draft")
         video = server.ask(SHORT)
         eventually(lambda: bottlenecks(read()) == {"miniature": "denoiser"})
@@ -94,7 +96,7 @@ def test_a_real_server_shows_a_held_step_in_its_graph_and_timeline(tmp_path, mon
         graph = read()
         steps = {step["step"]: step for step in read(f"/v1/timelines/{video}", Timeline)["steps"]}
     assert bottlenecks(graph) == {}
-    assert graph["families"]["miniature"]["jobs"] == no_jobs() | {"completed": 1}
+    assert graph["families"]["miniature"]["jobs"] == no_jobs() | {"completed": 2}
     denoiser = stage_of(graph, "miniature", "denoiser")
-    assert denoiser["wait_seconds"] == pytest.approx(steps["draft"]["waited_seconds"], abs=0.001)
+    assert denoiser["wait_seconds"] >= steps["draft"]["waited_seconds"] / 2 - 0.001, "a rounded mean of two"
     assert steps["video"]["at_seconds"] > steps["draft"]["at_seconds"] + held["waited_seconds"]

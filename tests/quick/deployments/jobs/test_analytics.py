@@ -268,6 +268,10 @@ def test_jobs_that_ended_before_are_counted_when_the_database_is_brought_up_to_d
         triggers = "TRIGGER note_deleted_jobs" if postgres is None else "FUNCTION announce_job, order_job, note_deleted CASCADE"
         for later in (triggers, "INDEX ix_jobs_queued_of_batches", "TABLE result_owners", "TABLE accounts", "TABLE deleted_rows"):
             connection.execute(text(f"DROP {later}"))
+        for later in ("TABLE pause", "TABLE operator_acts", "INDEX ix_jobs_failed", "INDEX ix_jobs_created_at_id"):
+            connection.execute(text(f"DROP {later}"))
+        for column in ("key_id", "end_user", "retried_at"):
+            connection.execute(text(f"ALTER TABLE jobs DROP COLUMN {column}"))
         connection.execute(text("ALTER TABLE tenants DROP COLUMN last_created_at"))
         for table, column in (("fairness", "live_bound"), ("tenants", "live_bound"), ("jobs", "watched"), ("jobs", "deadline")):
             connection.execute(text(f"ALTER TABLE {table} DROP COLUMN {column}"))
