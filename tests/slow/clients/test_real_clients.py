@@ -35,7 +35,19 @@ HERE = Path(__file__).parent
 TINY = {"wan2.2-t2v": "wan-2.2-a14b", "wan2.2-i2v": "wan-2.2-a14b-i2v"}
 T2V = "Wan-AI/Wan2.2-T2V-A14B-Diffusers"
 I2V = "Wan-AI/Wan2.2-I2V-A14B-Diffusers"
-OFFLINE = {"HF_HUB_OFFLINE": "1", "LITELLM_LOCAL_MODEL_COST_MAP": "True", "REDOCLY_TELEMETRY": "off"}
+LITELLM_DOWNLOADS = (
+    "MODEL_COST_MAP",
+    "ANTHROPIC_BETA_HEADERS",
+    "AUTOROUTER_PRESETS",
+    "BLOG_POSTS",
+    "POLICY_TEMPLATES",
+)
+OFFLINE = {
+    "HF_HUB_OFFLINE": "1",
+    "REDOCLY_TELEMETRY": "off",
+    "LITELLM_TELEMETRY_DISABLED": "true",
+    **{f"LITELLM_LOCAL_{name}": "True" for name in LITELLM_DOWNLOADS},
+}
 GATEWAY_KEY = "sk-only-for-this-test"
 SGLANG = os.environ.get("AIPROD_TEST_SGLANG", "")
 CLIENTS = os.environ.get("AIPROD_TEST_CLIENTS", "")
