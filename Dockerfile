@@ -1,4 +1,4 @@
-# One image for every pod: the graph, the API and Ray. Non-root, and its file system may be read-only but for /tmp.
+# One image for every pod: the graph, the API and Ray. Non-root, and its file system may be read-only but for /tmp and /var/lib/aiprod.
 #   docker build --target cpu -t aiprod:0.2.0-cpu --build-arg TORCH_INDEX=URL .
 #   docker build --target gpu -t aiprod:0.2.0-gpu --build-arg EXTRAS=gpu,diffusers,train,postgresql,c2pa,telemetry .
 # Built from `git archive`, the image also knows its commit: docs/versions.md#images
@@ -25,6 +25,8 @@ COPY aiprod_capacity aiprod_capacity
 COPY aiprod aiprod
 COPY aiprod_cli aiprod_cli
 COPY examples/capacity examples/capacity
+COPY k8s/base k8s/base
+COPY k8s/components k8s/components
 COPY k8s/drain.sh k8s/drain.sh
 COPY k8s/overlays k8s/overlays
 COPY .commit ./
@@ -41,8 +43,9 @@ RUN groupadd --gid 10001 aiprod \
 COPY --from=build /opt/venv /opt/venv
 COPY --from=build /app /app
 # Nobody reaches Ray's ports without a token: a container that is started without one does not start.
+# Fetched and converted weights and compiled code all lie below XDG_CACHE_HOME, so a pod moves them with one variable.
 ENV PATH=/opt/venv/bin:$PATH HOME=/tmp AIPROD_DATA=/var/lib/aiprod RAY_AUTH_MODE=token RAY_USAGE_STATS_ENABLED=0 \
-    AIPROD_START_CACHE=/var/lib/aiprod/start-cache PYTHONDONTWRITEBYTECODE=1 PYTHONUNBUFFERED=1
+    XDG_CACHE_HOME=/var/lib/aiprod/cache PYTHONDONTWRITEBYTECODE=1 PYTHONUNBUFFERED=1
 WORKDIR /app
 USER 10001:10001
 EXPOSE 8000 9000
@@ -52,12 +55,12 @@ HEALTHCHECK --interval=10s --timeout=5s --start-period=7200s --retries=3 \
 CMD ["aiprod", "serve"]
 
 FROM cpu AS gpu
-# Triton compiles a launcher for each kernel where it runs.
+# Triton compiles a launcher for each kernel where it runs, and `compile` needs C++.
 USER 0:0
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends gcc=4:12.2.0-3 libc6-dev=2.36-9+deb12u* \
+    && apt-get install -y --no-install-recommends g++=4:12.2.0-3 gcc=4:12.2.0-3 libc6-dev=2.36-9+deb12u* \
     && rm -rf /var/lib/apt/lists/*
-# Compiled code lies on the volume, where the next container finds it.
+# GKE mounts the driver at /usr/local/nvidia, and leaves it to the image to look there.
 ENV NVIDIA_VISIBLE_DEVICES=all NVIDIA_DRIVER_CAPABILITIES=compute,utility,video \
-    TRITON_CACHE_DIR=/var/lib/aiprod/compiled/triton TORCHINDUCTOR_CACHE_DIR=/var/lib/aiprod/compiled/inductor
+    LD_LIBRARY_PATH=/usr/local/nvidia/lib:/usr/local/nvidia/lib64 PATH=$PATH:/usr/local/nvidia/bin
 USER 10001:10001

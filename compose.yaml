@@ -10,6 +10,7 @@ x-aiprod: &aiprod
     PGUSER: aiprod
     PGDATABASE: aiprod
     PGPASSWORD: ${PGPASSWORD:?run sh compose/make-env.sh first}
+    AIPROD_ADMIN_DATABASE: postgresql+psycopg://  # for `aiprod keys` without --config
     AWS_REGION: us-east-1
     AWS_ENDPOINT_URL: http://s3:9000
     AWS_ALLOW_HTTP: "true"

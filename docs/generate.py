@@ -34,6 +34,8 @@ VARIABLES = {
         "AIPROD_DATA": "The data folder, with database, artifacts, pepper and trained LoRAs; by default `~/.local/share/aiprod`.",
         "AIPROD_PEPPER": "The secret from which API keys, links and webhook secrets derive: a long random text, the same on all machines. "
         "By default the file `pepper` of the data folder.",
+        "AIPROD_ADMIN_DATABASE": "The database of `aiprod keys`, `tenants` and `webhooks` if their config names none. "
+        "API pods and Compose set it.",
         "AIPROD_WATERMARK_KEY": "The key of the invisible watermark. The default is public, so its mark informs but proves nothing.",
         "AIPROD_ARCHITECTURE": "For benchmarks: the record of one more architecture, as `package.module:NAME`.",
         "AIPROD_DEVICE": "`cpu` takes the CPU [in the place of a GPU](installing.md#gpus), also of one that Ray has granted.",

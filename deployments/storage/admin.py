@@ -1,5 +1,6 @@
 """Open the storage that a serve_config.yaml names, for the operator's commands."""
 
+import os
 from pathlib import Path
 
 from pydantic import ValidationError
@@ -10,10 +11,21 @@ from deployments.config.defaults import API_BUILDER
 from deployments.config.settings import ApiArgs
 from deployments.storage.stores import Storage, open_storage
 
+DATABASE = "AIPROD_ADMIN_DATABASE"  # set in containers, where the default config is not the server's
+
 
 def open_admin(config: Path) -> Storage:
     """Open the storage of the config's API. Raises ConfigError."""
-    return open_storage(_api_args(config))
+    args = _api_args(config)
+    if args.database is None and args.data is None:
+        args = args.model_copy(update={"database": os.environ.get(DATABASE) or None})
+    is_in_kuberay = "KUBERAY_GEN_RAY_START_CMD" in os.environ
+    if is_in_kuberay and not (args.database and os.environ.get("AIPROD_PEPPER")):
+        # A new database or pepper would be created, whose keys open nothing.
+        lacking = "AIPROD_PEPPER" if args.database else DATABASE
+        way_out = "run this in a pod with the label aiprod-api=yes"
+        raise ConfigError(f"this pod has no {lacking}; {way_out}", field=lacking)
+    return open_storage(args)
 
 
 def _api_args(config: Path) -> ApiArgs:
