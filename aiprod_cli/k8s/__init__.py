@@ -3,12 +3,15 @@
 The commands import the modules beside this one when they run: these need the extra `k8s`.
 """
 
+import os
 from contextlib import suppress
+from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from aiprod_cli.exits import AsJson, err, group, print_json
+from aiprod_cli.exits import AsJson, group, print_json
+from aiprod_cli.k8s.overlay_commands import init, render, warn
 from aiprod_cli.terminal import printable
 from aiprod_components.errors import InvalidRequestError
 
@@ -23,25 +26,57 @@ k8s = group("k8s", help="Run the graph on Kubernetes, with KubeRay. Needs the ex
 Context = Annotated[str | None, typer.Option(help="A context of the kubeconfig. [default: the current one]")]
 Namespace = Annotated[str, typer.Option("--namespace", "-n", help="The namespace of the graph.")]
 Name = Annotated[str, typer.Option(help="The name of the RayService.")]
+Source = Annotated[str, typer.Argument(metavar="OVERLAY", help="A kustomize folder, a file, or - for stdin.", show_default=False)]
+DefaultNamespace = Annotated[str, typer.Option("--namespace", "-n", help="For manifests that name no namespace.")]
+VARIABLES = "Environment variables to copy into it, such as PGPASSWORD or HF_TOKEN."
+
+k8s.command()(init)
+k8s.command()(render)
+
+
+@k8s.command()
+def secret(
+    source: Source,
+    variables: Annotated[list[str] | None, typer.Argument(metavar="VARIABLE", help=VARIABLES, show_default=False)] = None,
+    context: Context = None,
+    namespace: DefaultNamespace = "aiprod",
+) -> None:
+    """Create or complete an overlay's Secret. It generates the pepper and the trial stores' passwords, once."""
+    from aiprod_cli.k8s.api_server import ApiServer
+    from aiprod_cli.k8s.manifests import read_manifests
+    from aiprod_cli.k8s.secrets import write_secret
+
+    given = {name: os.environ.get(name, "") for name in variables or ()}
+    if unset := ", ".join(name.partition("=")[0] for name in given if not given[name]):
+        way_out = "export each variable, and give only its name"
+        raise InvalidRequestError(f"the environment has no {unset}; {way_out}", field="variables")
+    manifests = read_manifests(source, namespace=namespace)
+    for key, outcome in sorted(write_secret(ApiServer(context), manifests, given).items()):
+        typer.echo(f"secret/aiprod {key} {outcome}")
 
 
 @k8s.command()
 def apply(
-    source: Annotated[str, typer.Argument(metavar="OVERLAY", help="A kustomize folder, a file, or - for stdin.", show_default=False)],
+    source: Source,
     context: Context = None,
-    namespace: Annotated[str, typer.Option("--namespace", "-n", help="For manifests that name no namespace.")] = "aiprod",
+    namespace: DefaultNamespace = "aiprod",
     force: Annotated[bool, typer.Option("--force", help="Take over fields that others have set (kubectl's --force-conflicts).")] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Let the cluster check the manifests without changing anything.")] = False,
     wait: Annotated[
         bool, typer.Option("--wait", help="Wait until the RayService serves this, then drain the cluster it replaced.")
     ] = False,
     timeout: Annotated[int, typer.Option(min=0, metavar="SECONDS", help="How long --wait waits.")] = 1800,
+    unchecked: Annotated[
+        bool, typer.Option("--unchecked", help="Accept stale files and any Serve config, as for an image of another release.")
+    ] = False,
 ) -> None:
     """Check the manifests, then create or update what they describe (server-side apply)."""
     from aiprod_cli.k8s.api_server import ApiServer
     from aiprod_cli.k8s.applying import Change
+    from aiprod_cli.k8s.config_check import check_service
     from aiprod_cli.k8s.manifests import read_manifests
     from aiprod_cli.k8s.pools import resize_pools
+    from aiprod_cli.k8s.rendering import refuse_stale
     from aiprod_cli.k8s.rollout import Rollout
     from aiprod_cli.k8s.service import read_service
 
@@ -49,8 +84,13 @@ def apply(
     places = [{"namespace": each.namespace, "name": each.name} for each in manifests if each.kind == "RayService"]
     if wait and not places:
         raise InvalidRequestError(f"{source} has no RayService to wait for; leave out --wait", field="wait")
+    if not unchecked:
+        refuse_stale(Path(source))
     server = ApiServer(context)
     change = Change(server, manifests, force=force)
+    for manifest in manifests:
+        if manifest.kind == "RayService" and not unchecked:
+            check_service(manifest.body, warn=warn)
     if dry_run:
         for manifest in manifests:
             typer.echo(f"{manifest} serverside-applied (server dry run)")
@@ -140,6 +180,6 @@ def _drain_retiring(server: "ApiServer", service: "Service") -> None:
             drain_cluster(server, service, cluster, seconds=DRAIN_SECONDS)
         except KubernetesError as error:
             way_out = f"try `aiprod k8s drain --cluster {cluster}`; jobs that it holds when it is deleted get another attempt"
-            err.say(f"warning: the old cluster {cluster} still claims jobs: {error}; {way_out}")
+            warn(f"the old cluster {cluster} still claims jobs: {error}; {way_out}")
         else:
             typer.echo(f"raycluster.ray.io/{cluster} finishes its jobs and claims no more")

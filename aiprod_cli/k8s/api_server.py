@@ -27,6 +27,7 @@ REQUEST_SECONDS = 30.0
 # Only an API server that says it is busy is asked again.
 RETRIES = Retry(total=3, connect=0, read=0, other=0, status_forcelist=[429], allowed_methods=None, raise_on_status=False, retry_after_max=5)
 APPLY, JSON_PATCH = "application/apply-patch+yaml", "application/json-patch+json"
+MERGE_PATCH = "application/merge-patch+json"
 WAYS_OUT = {
     401: "log in to the cluster again, or name another --context",
     403: "docs/kubernetes.md lists the rights that each command needs",
@@ -71,6 +72,11 @@ class ApiServer:
     def items(self, path: str, **query: str) -> list[Object]:
         """Return the objects of a collection."""
         return (self.find(path, **query) or {}).get("items") or []
+
+    def create(self, path: str, body: Object) -> Object:
+        """Add an object to a collection, and return it."""
+        query = {"fieldManager": "aiprod"}
+        return self._read("POST", path, query=query, body=body, content_type="application/json")
 
     def patch(self, path: str, body: object, *, content_type: str, **query: str) -> Object:
         """Change an object, and return it."""

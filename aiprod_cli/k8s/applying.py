@@ -1,12 +1,15 @@
 """manifests -> checks of kinds, Secrets and a dry run -> server-side apply"""
 
+import re
 from collections.abc import Iterator, Sequence
+from functools import partial
 from urllib.parse import quote
 
 from aiprod_cli.k8s.api_server import APPLY, ApiServer, KubernetesError, Object, UnavailableError
 from aiprod_cli.k8s.manifests import Manifest
 
 OPERATORS = {"ray.io": "KubeRay", "monitoring.coreos.com": "Prometheus' operator"}  # by the API group that each one installs
+KUBERAY = "kuberay-operator"  # its name as a manager of fields
 
 
 class Change:
@@ -54,7 +57,7 @@ class Change:
             missing = sorted(key for key in keys if key and key not in there)
             if missing or not secrets:
                 problem = f"lacks {', '.join(missing)}" if missing else "does not exist"
-                yield f"Secret {name} {problem}; pods in namespace {namespace} would wait: docs/kubernetes.md shows how to create it"
+                yield f"Secret {name} {problem}; pods in namespace {namespace} would wait: `aiprod k8s secret OVERLAY` creates it"
 
     def _refusals(self, created_namespaces: set[str]) -> Iterator[str]:
         for manifest in self._manifests:
@@ -72,7 +75,15 @@ class Change:
         namespace = f"/namespaces/{quote(manifest.namespace)}" if resource["namespaced"] else ""
         path = f"{_root(manifest.api_version)}{namespace}/{resource['name']}/{quote(manifest.name)}"
         # Client-side apply keeps a copy in an annotation, for which KubeRay's objects are too large.
-        self._server.patch(path, manifest.body, content_type=APPLY, fieldValidation="Strict", force=str(self._force).lower(), **query)
+        send = partial(self._server.patch, path, manifest.body, content_type=APPLY, **query)
+        try:
+            send(fieldValidation="Strict", force=str(self._force).lower())
+        except KubernetesError as error:
+            # KubeRay decides nothing in a spec. It owns fields where it had to add its finalizer.
+            managers = set(re.findall(r'conflicts? with "([^"]+)"', str(error)))
+            if managers != {KUBERAY} or manifest.kind not in ("RayService", "RayJob"):
+                raise
+            send(fieldValidation="Strict", force="true")
 
 
 def _resources(server: ApiServer, versions: set[str]) -> dict[tuple[str, str], Object]:

@@ -17,12 +17,13 @@ from aiprod_components.errors import InvalidRequestError
 def choose_pods(server: ApiServer, who: str, *, namespace: str, name: str) -> list[Pod]:
     """Return the pods of a deployment, a pool or a pod's name. A pool of the service never means the pods of another Ray cluster."""
     service, everyone = find_service(server, namespace=namespace, name=name), read_pods(server, namespace=namespace)
-    pool = (service and service.pool_of(who)) or who
-    is_own_pool = service is not None and pool in (HEAD, *(each.name for each in service.pools))
+    wanted = (service and service.pools_of(who)) or [who]
+    is_own_pool = service is not None and wanted[0] in (HEAD, *(each.name for each in service.pools))
     pods = service.pods if service and is_own_pool else everyone
-    if chosen := [pod for pod in pods if who == pod.name or pool == pod.pool]:
+    if chosen := [pod for pod in pods if who == pod.name or pod.pool in wanted]:
         return chosen
     if is_own_pool:
+        pool = " or ".join(wanted)
         raise InvalidRequestError(f"pool {pool} of RayService {name} has no pod now; `aiprod k8s status` shows its pods", field="who")
     pools = ", ".join(dict.fromkeys(pod.pool for pod in everyone)) or "none"
     raise InvalidRequestError(f"namespace {namespace} has no deployment, pool or pod {who}; its pools are {pools}", field="who")

@@ -48,7 +48,7 @@ class Manifest:
 def read_manifests(source: str, *, namespace: str) -> list[Manifest]:
     """Return the manifests of a source: namespaces first, and last the RayServices, which start pods that need the rest."""
     if source != "-" and not Path(source).exists():
-        where = "the overlays lie in AIPROD's repository, under k8s/overlays: name one there, or run this in a clone"
+        where = "`aiprod k8s init` writes an overlay, and a clone has some under k8s/overlays"
         raise InvalidRequestError(f"{source} is neither a folder nor a file here; {where}", field="source")
     if Path(source).is_dir():
         text = _kustomize(source)

@@ -6,10 +6,11 @@ from urllib.parse import quote
 
 import yaml
 
+from aiprod_capacity.pools import LABEL as POOL
 from aiprod_cli.k8s.api_server import ApiServer, KubernetesError, Object
+from deployments.head.unplaced import matches
 
 HEAD = "head"
-POOL = "aiprod-pool"  # the label by which stages choose their nodes
 NO_MAXIMUM = 2**31 - 1  # KubeRay's default
 
 
@@ -114,14 +115,19 @@ class Service:
         """Those of the active and the pending cluster that there are, by their role."""
         return {role: cluster for role, cluster in {"active": self.active, "pending": self.pending}.items() if cluster}
 
-    def pool_of(self, deployment: str) -> str | None:
-        """Return the pool that the Serve config puts a deployment into, or None if there is no such deployment."""
+    def pools_of(self, stage: str) -> list[str]:
+        """Return the pools in which the Serve config puts a stage or another deployment, of any model."""
         try:
-            applications = yaml.safe_load(self.serve_config)["applications"]
-            deployments = [each for application in applications for each in application.get("deployments") or []]
-            return next((each["ray_actor_options"]["label_selector"][POOL] for each in deployments if each["name"] == deployment), None)
-        except (yaml.YAMLError, AttributeError, KeyError, TypeError):  # nobody has checked it, and a broken one is a reason to read logs
-            return None
+            selectors = [
+                deployment["ray_actor_options"]["label_selector"][POOL]
+                for application in yaml.safe_load(self.serve_config)["applications"]
+                for deployment in application.get("deployments") or []
+                if stage in (deployment["name"], *application.get("args", {}).get("stages", ()))
+            ]
+            names = [pool.name for pool in self.pools]
+            return [name for name in names if any(matches(name, each) for each in selectors)]
+        except (yaml.YAMLError, AttributeError, KeyError, TypeError):  # a broken config is a reason to read logs
+            return []
 
 
 def ray_path(namespace: str, plural: str, name: str = "") -> str:

@@ -1,4 +1,4 @@
-# The environment of every pod. Passwords are in the Secret of the same name; docs/kubernetes.md says how to create it.
+# The environment of every pod. Passwords are in the Secret of the same name, which `aiprod k8s secret` creates.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -39,5 +39,6 @@ data:
   # Only /tmp can be written.
   HOME: /tmp
   AIPROD_DATA: /tmp/aiprod
+  XDG_CACHE_HOME: /tmp/cache
   TRITON_CACHE_DIR: /tmp/triton
   TORCHINDUCTOR_CACHE_DIR: /tmp/inductor

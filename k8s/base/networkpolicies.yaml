@@ -27,14 +27,19 @@ spec:
   egress:
     - to:
         - podSelector: *ray
-    - to:
-        - namespaceSelector:
-            matchLabels:
-              kubernetes.io/metadata.name: kube-system
-          podSelector:
-            matchLabels:
-              k8s-app: kube-dns
-      ports:
+---
+# The rule names no peer. The resolver may be a pod, a cache on the node, or the cloud's own, each at another address.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: dns
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/part-of: aiprod
+  policyTypes: [Egress]
+  egress:
+    - ports:
         - {protocol: UDP, port: 53}
         - {protocol: TCP, port: 53}
 ---
@@ -119,7 +124,7 @@ spec:
       ports:
         - {protocol: TCP, port: 5432}
 ---
-# Every stage uses the bucket. Port 443 also carries webhooks, if they are on. The cloud's metadata address is excluded.
+# Every stage uses the bucket. Port 443 also carries weights from the hub, and webhooks. The cloud's metadata address is excluded.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -128,7 +133,6 @@ spec:
   podSelector:
     matchLabels:
       app.kubernetes.io/part-of: aiprod
-      app.kubernetes.io/component: ray
   policyTypes: [Egress]
   egress:
     - to:

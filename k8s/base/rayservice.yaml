@@ -5,6 +5,8 @@ metadata:
   name: aiprod
   labels:
     app.kubernetes.io/part-of: aiprod
+  # KubeRay would add this by writing the whole object. It would then own the worker groups, and the next apply would conflict.
+  finalizers: [ray.io/rayservice-finalizer]
 spec:
   # Start a new cluster, and remove the old one when the new one serves. The incremental strategy does not route gRPC.
   upgradeStrategy:
@@ -28,6 +30,8 @@ spec:
           port: 9000
           targetPort: 9000
           appProtocol: kubernetes.io/h2c
+    # As Go writes it, so that a controller's update of the metadata does not count as a new spec.
+    status: {loadBalancer: {}}
   rayClusterConfig:
     rayVersion: 2.60.0
     # Ray's ports need a token, because replicas execute pickled calls. KubeRay creates one for each cluster.
@@ -102,6 +106,9 @@ spec:
               envFrom:
                 - configMapRef:
                     name: aiprod
+              # Serve may build an application here, which reads the model's configs.
+              env:
+                - {name: HF_TOKEN, valueFrom: {secretKeyRef: {name: aiprod, key: HF_TOKEN, optional: true}}}
               resources:
                 requests: {cpu: "2", memory: 8Gi}
                 limits: {cpu: "2", memory: 8Gi}
@@ -128,7 +135,17 @@ spec:
               volumeMounts:
                 - name: tmp
                   mountPath: /tmp
+                - name: redis-ca
+                  mountPath: /etc/redis-ca
+                  readOnly: true
           volumes:
+            # For a Redis with a private authority, which RAY_REDIS_CA_CERT then names.
+            - name: redis-ca
+              secret:
+                secretName: aiprod
+                optional: true
+                items:
+                  - {key: REDIS_CA, path: ca.crt}
             - name: tmp
               emptyDir:
                 sizeLimit: 20Gi

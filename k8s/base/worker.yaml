@@ -1,4 +1,4 @@
-# The pod of a worker group. k8s/render.py adds what an overlay's pools.yaml sets for its pool.
+# The pod of a worker group. `aiprod k8s render` adds what an overlay's pools.yaml sets for its pool.
 metadata:
   labels:
     app.kubernetes.io/part-of: aiprod
@@ -31,7 +31,7 @@ spec:
             name: aiprod
       env: []
       lifecycle:
-        # Drain the Ray node, within fewer seconds than the pod has; k8s/render.py replaces the number for pools of spot nodes.
+        # Drain the Ray node, within fewer seconds than the pod has; rendering replaces the number for pools of spot nodes.
         preStop:
           exec:
             command: [bash, /app/k8s/drain.sh, "840"]

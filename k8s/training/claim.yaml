@@ -1,4 +1,4 @@
-# Clips, runs and the cache of latents, which all workers read and write.
+# Clips, runs, fetched weights and the cache of latents, which all workers read and write.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

@@ -5,10 +5,13 @@ metadata:
   name: aiprod-training
   labels:
     app.kubernetes.io/part-of: aiprod
+  # KubeRay would add this by writing the whole object. It would then own the worker groups, and the next apply would conflict.
+  finalizers: [ray.io/rayjob-finalizer]
 spec:
   # The head has no GPU, so the command names the device and the memory of each card.
+  # The model is fetched to /data/cache. For weights of your own, put them below /data, and name them with --weights.
   entrypoint: >-
-    aiprod train /data/clips --folder /data/runs/zorb --trigger zorb --model ltx2 --weights /models/LTX-2.3 --workers 2
+    aiprod train /data/clips --folder /data/runs/zorb --trigger zorb --model wan2.2-5b --workers 2
     device=cuda memory=80
   # KubeRay asks the head itself: the NetworkPolicies let no other pod submit jobs.
   submissionMode: HTTPMode
@@ -52,6 +55,7 @@ spec:
                 - {name: XDG_CACHE_HOME, value: /data/cache}
                 - {name: AIPROD_DATA, value: /data}
                 - {name: RAY_USAGE_STATS_ENABLED, value: "0"}
+                - {name: HF_TOKEN, valueFrom: {secretKeyRef: {name: aiprod, key: HF_TOKEN, optional: true}}}
               resources:
                 requests: {cpu: "4", memory: 16Gi}
                 limits: {cpu: "4", memory: 16Gi}
@@ -63,7 +67,6 @@ spec:
               volumeMounts:
                 - {name: tmp, mountPath: /tmp}
                 - {name: training, mountPath: /data}
-                - {name: models, mountPath: /models, readOnly: true}
           volumes:
             - name: tmp
               emptyDir:
@@ -71,10 +74,6 @@ spec:
             - name: training
               persistentVolumeClaim:
                 claimName: aiprod-training
-            - name: models
-              persistentVolumeClaim:
-                claimName: aiprod-models
-                readOnly: true
     workerGroupSpecs:
       - groupName: training
         replicas: 2

@@ -2,12 +2,15 @@
 
 import asyncio
 import json
+import os
 import re
 import signal
 import subprocess
+import sys
 from collections.abc import Callable, Iterator
 from itertools import count
 from pathlib import Path
+from zipfile import ZipFile
 
 import pytest
 import yaml
@@ -15,10 +18,14 @@ from typer.testing import CliRunner, Result
 
 from aiprod_cli.k8s import api_server, rollout
 from aiprod_cli.main import app
+from aiprod_components.catalogue import CATALOGUE
+from testbed.models.true_sizes import write_true_model
 from tests.support.cluster.apiserver import PATIENCE, ControlPlane, control_plane, until
+from tests.support.hub import running_hub
 from tests.support.k8s.manifests import NAMES, OVERLAYS, Document, cluster, groups, manifests, of_kind, rayservice, read
 from tests.support.k8s.stand_ins import NODE, OTHER_NODE, RUNNING, StandInKubelet, StandInKubeRay, pods_of, stand_in_kubelet
 from tests.support.k8s.strict import needs_crd
+from tests.support.tiny_models import write_model
 
 pytestmark = pytest.mark.hosts
 
@@ -158,7 +165,94 @@ def start_training(kuberay: StandInKubeRay) -> None:
     kuberay.start_cluster("aiprod-training-t", job=read(K8S / "training/rayjob.yaml")[0])
 
 
+# From a model's name
+
+
+@pytest.fixture
+def installed(tmp_path: Path) -> Path:
+    """A folder with what the wheel installs."""
+    subprocess.run(
+        [sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", tmp_path], cwd=K8S.parent, check=True, timeout=PATIENCE
+    )
+    with ZipFile(next(tmp_path.glob("*.whl"))) as wheel:
+        wheel.extractall(tmp_path / "installed")
+    return tmp_path / "installed"
+
+
+def test_the_pages_three_commands_lead_from_a_name_to_a_service(plane: ControlPlane, installed: Path, tmp_path: Path, monkeypatch) -> None:
+    """With the wheel, outside the checkout, in a namespace that does not exist. The hub has configs of the true size."""
+    commands = re.findall(r"```sh\n(.*?)```", PAGE.read_text(encoding="utf-8"), re.DOTALL)[0]
+    assert len(commands.splitlines()) == 3
+    kuberay = StandInKubeRay(plane, "from-a-name")
+    script = commands.replace("k8s init", f"k8s init -n {kuberay.namespace}")
+    with running_hub(tmp_path / "hub", monkeypatch) as hub:
+        model = write_true_model("wan2.2-5b", tmp_path / "wan", tiny=lambda name: write_model(name, tmp_path / name))
+        hub.publish(CATALOGUE["wan2.2-5b"].repository, model)
+        environment = os.environ | {
+            "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
+            "PYTHONPATH": f"{installed}:{installed / 'aiprod_own_client'}",
+            "HF_ENDPOINT": hub.url,
+            "HF_HOME": str(tmp_path),
+            "HF_HUB_OFFLINE": "0",
+        }
+        with subprocess.Popen(["timeout", str(PATIENCE), "bash", "-ec", script], cwd=tmp_path, env=environment) as shell:
+            until(lambda: shell.poll() is not None or plane.http.get(kuberay.service).is_success, "the RayService")
+            kuberay.start_cluster("aiprod-a")
+            kuberay.report(active="aiprod-a", applications=RUNNING)
+        assert shell.returncode == 0
+
+        overlay = tmp_path / "overlay"
+        again = run("apply", str(overlay))
+        assert "job.batch/aiprod-weights-" in succeeds(again) and again.stderr == ""
+        assert plane.get(kuberay.service)["metadata"]["generation"] == 1
+        kustomization = overlay / "kustomization.yaml"
+        kustomization.write_text(kustomization.read_text().replace("-gpu", "-gpu-next"))
+        assert "aiprod k8s render" in fails(run("apply", str(overlay)), 2)
+        succeeds(run("render", str(overlay)))
+        succeeds(run("apply", str(overlay)))
+
+
+def test_the_secret_takes_what_is_named_and_keeps_its_pepper(kuberay: StandInKubeRay, monkeypatch) -> None:
+    def write(*names: str) -> Result:
+        return run("secret", "-", *names, "--namespace", kuberay.namespace, text=json.dumps(service()[0]))
+
+    path = f"/api/v1/namespaces/{kuberay.namespace}/secrets/aiprod"
+    kuberay.plane.delete(path)
+    for name in (*KEYS, "HF_TOKEN"):
+        monkeypatch.setenv(name, "hunter2")
+    assert "PGPASSWORD REDIS_PASSWORD" in fails(write(), 2)
+    assert "hunter2" not in fails(write("PGPASSWORD=hunter2"), 2) + succeeds(write("PGPASSWORD", "REDIS_PASSWORD"))
+    first = kuberay.plane.get(path)["data"]
+    assert first.keys() == {"PGPASSWORD", "REDIS_PASSWORD", "AIPROD_PEPPER"}
+    assert "AIPROD_PEPPER" in fails(write("AIPROD_PEPPER"), 2)
+    succeeds(write("HF_TOKEN"))
+    assert kuberay.plane.get(path)["data"] == first | {"HF_TOKEN": "aHVudGVyMg=="}
+
+
 # apply
+
+
+@pytest.mark.parametrize("has_finalizer", [True, False], ids=["as shipped", "of an earlier release"])
+@pytest.mark.parametrize("kind", ["rayservices", "rayjobs"])
+def test_a_second_apply_succeeds_after_kuberays_own_write(kuberay: StandInKubeRay, kind: str, has_finalizer: bool) -> None:
+    (document,) = service() if kind == "rayservices" else read(K8S / "training/rayjob.yaml")
+    group = (document["spec"].get("rayClusterConfig") or document["spec"]["rayClusterSpec"])["workerGroupSpecs"][0]
+    if not has_finalizer:
+        del document["metadata"]["finalizers"]
+        group.pop("scaleStrategy", None)
+    path = f"/apis/ray.io/v1/namespaces/{kuberay.namespace}/{kind}/{document['metadata']['name']}"
+    succeeds(apply(kuberay, [document]))
+    kuberay.add_finalizer(path)
+    assert kuberay.plane.get(path)["metadata"]["generation"] == (1 if has_finalizer else 2)
+    group["maxReplicas"] += 1
+    succeeds(apply(kuberay, [document]))
+
+
+def test_a_config_that_does_not_fit_its_pools_is_applied_only_unchecked(kuberay: StandInKubeRay) -> None:
+    documents = overlay("kind")
+    cluster(documents)["workerGroupSpecs"].remove(groups(documents)["denoise"])
+    assert "miniature.denoiser" in fails(apply(kuberay, documents), 2) and stored(kuberay) == []
+    succeeds(apply(kuberay, documents, "--unchecked"))
 
 
 @pytest.mark.usefixtures("prometheus")

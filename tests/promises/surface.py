@@ -41,7 +41,6 @@ from deployments.service.catalogue import list_models
 from deployments.service.problems import status_of
 from deployments.service.reading.request_reader import RequestReader
 from deployments.telemetry.metric_table import METRICS
-from k8s.render import Pools as WorkerPools
 from tests.promises import packages
 from tests.promises.packages import RELEASED
 from tests.promises.schemas import fields, interface, model, options
@@ -243,7 +242,7 @@ def _files() -> Surface:
     """Those that commands read."""
     planner = {"traffic.yaml": Traffic, "times.yaml": Times, "pools.yaml": Pools}
     recipes = {f"recipe of {name}": recipe for name, (recipe, _) in COMPONENTS.items()}
-    return {name: model(kind) for name, kind in {**planner, "k8s pools.yaml": WorkerPools, **recipes}.items()}
+    return {name: model(kind) for name, kind in {**planner, "k8s pools.yaml": Pools, **recipes}.items()}
 
 
 def _variables(source: str) -> Iterator[str]:

@@ -14,6 +14,7 @@ ROUTE = re.compile(
     r"(?P<api>/api/models)?/(?P<repository>[^/]+/[^/]+)(/(?P<what>revision|tree|resolve)/(?P<revision>[^/]+)/?(?P<file>.*))?"
 )
 TOKEN = "hf_accepted"
+HASHED = 1 << 27  # bytes; the files of a model at its true size are a header and gigabytes of hole
 
 
 class Hub(ThreadingHTTPServer):
@@ -22,9 +23,9 @@ class Hub(ThreadingHTTPServer):
     Files of `gated` repositories need the token. The connection breaks at the begin of each file whose name is in `broken`.
     """
 
-    def __init__(self):
-        super().__init__(("127.0.0.1", 0), Handler)
-        self.url, self.commits, self.gated, self.broken, self.sent = f"http://127.0.0.1:{self.server_port}", {}, set(), set(), []
+    def __init__(self, address="127.0.0.1"):
+        super().__init__((address, 0), Handler)
+        self.url, self.commits, self.gated, self.broken, self.sent = f"http://{address}:{self.server_port}", {}, set(), set(), []
 
     def publish(self, repository, folder):
         commits = self.commits.setdefault(repository, {})
@@ -51,7 +52,7 @@ class Handler(BaseHTTPRequestHandler):
         if (file := files.get(route["file"])) is None:
             return self._answer(404, b"", {"X-Error-Code": "EntryNotFound"})
         if asked := re.fullmatch(r"bytes=(\d+)-(\d+)", self.headers["Range"] or ""):
-            return self._answer(206, file.read_bytes()[int(asked[1]) : int(asked[2]) + 1], {})
+            return self._answer(206, _begin(file, int(asked[2]) + 1)[int(asked[1]) :], {})
         hub.sent += [route["file"]] * (self.command == "GET")
         return self._answer(
             200, file.read_bytes(), {"X-Repo-Commit": commit, "ETag": f'"{_oid(file)}"'}, is_cut=route["file"] in hub.broken
@@ -71,14 +72,19 @@ class Handler(BaseHTTPRequestHandler):
         pass
 
 
+def _begin(file, size):
+    with file.open("rb") as opened:
+        return opened.read(min(size, file.stat().st_size))
+
+
 def _oid(file):
-    return hashlib.sha1(b"blob %d\0" % file.stat().st_size + file.read_bytes()).hexdigest()
+    return hashlib.sha1(b"blob %d\0" % file.stat().st_size + _begin(file, HASHED)).hexdigest()
 
 
 @contextmanager
-def running_hub(cache, monkeypatch):
+def running_hub(cache, monkeypatch, *, address="127.0.0.1"):
     """The library reads its variables once, so what it has made of them is replaced."""
-    with Hub() as hub:
+    with Hub(address) as hub:
         monkeypatch.setattr(constants, "ENDPOINT", hub.url)
         monkeypatch.setattr(constants, "HUGGINGFACE_CO_URL_TEMPLATE", hub.url + "/{repo_id}/resolve/{revision}/{filename}")
         monkeypatch.setattr(hf_api.api, "endpoint", hub.url)

@@ -1,10 +1,6 @@
-# Node selectors are labels of NVIDIA's GPU feature discovery; in a cloud, put its own here (cloud.google.com/gke-accelerator: nvidia-l4).
-models: aiprod-models
+# Planned by `aiprod k8s init`. After a change, run `aiprod k8s render` on this folder.
 pools:
-  - {name: cpu, min: 2, max: 4, cpus: 4, memory: 16Gi, api: true}
-  - {name: text, min: 1, max: 2, cpus: 4, memory: 48Gi, gpus: 1, node_selector: {nvidia.com/gpu.product: NVIDIA-L4}}
-  - {name: small, min: 1, max: 2, cpus: 4, memory: 32Gi, gpus: 1, node_selector: {nvidia.com/gpu.product: NVIDIA-L4}}
-  - {name: denoise, min: 1, max: 4, cpus: 8, memory: 128Gi, gpus: 1, idle_seconds: 600, node_selector: {nvidia.com/gpu.product: NVIDIA-H100-80GB-HBM3}}
-  - {name: refine, min: 2, max: 8, cpus: 8, memory: 128Gi, gpus: 1, idle_seconds: 600, node_selector: {nvidia.com/gpu.product: NVIDIA-H100-80GB-HBM3}}
-  - {name: decode, min: 1, max: 6, cpus: 8, memory: 32Gi, gpus: 1, node_selector: {nvidia.com/gpu.product: NVIDIA-L4}}
-  - {name: flow, min: 0, max: 2, cpus: 4, memory: 16Gi, gpus: 1, node_selector: {nvidia.com/gpu.product: NVIDIA-L4}}
+- {name: cpu, min: 2, max: 4, cpus: 4, memory: 16Gi, api: true}
+- {name: h100, accelerator: H100, gpus: 1, min: 2, max: 7, cpus: 8, memory: 59Gi, price_per_hour: 3.95}
+- {name: h100-part2, accelerator: H100, gpus: 1, min: 1, cpus: 3, memory: 69Gi, price_per_hour: 3.95, max: 1}
+models: aiprod-models

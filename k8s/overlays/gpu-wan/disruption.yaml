@@ -1,4 +1,4 @@
-# Written by `python -m k8s.render` from serve_config.yaml, pools.yaml and ../../base/worker.yaml; change those.
+# Written by `aiprod k8s render`. Change serve_config.yaml or pools.yaml, or add a patch.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -28,7 +28,7 @@ spec:
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: aiprod-text
+  name: aiprod-h100
   labels:
     app.kubernetes.io/part-of: aiprod
 spec:
@@ -36,30 +36,4 @@ spec:
   selector:
     matchLabels:
       app.kubernetes.io/part-of: aiprod
-      aiprod-pool: text
----
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: aiprod-denoise
-  labels:
-    app.kubernetes.io/part-of: aiprod
-spec:
-  minAvailable: 1
-  selector:
-    matchLabels:
-      app.kubernetes.io/part-of: aiprod
-      aiprod-pool: denoise
----
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: aiprod-decode
-  labels:
-    app.kubernetes.io/part-of: aiprod
-spec:
-  minAvailable: 1
-  selector:
-    matchLabels:
-      app.kubernetes.io/part-of: aiprod
-      aiprod-pool: decode
+      aiprod-pool: h100

@@ -1,64 +1,90 @@
-# Wan 2.2 A14B, text to video, on pools of H100 and L4 (24 GB). A denoiser has two transformers of 57 GB together, in bfloat16; docs/models.md has the
-# sizes of other models. The weights are yours, on the volume that every pod mounts at /models, and have their own licence.
+# Planned by `aiprod k8s init`. After a change, run `aiprod k8s render` on this folder.
+#
+# a pool for each stage; on h100 (8 × H100)
+#   wan.text_encoder: 1 on h100, 0% busy
+#   wan.denoiser: 8 on h100, 100% busy
+#   wan.vae_decoder: 1 on h100, 3% busy
+#   wan.optical_flow: 1 on h100, 0% busy
+#   left out: 2 of l4, which would add little
+# 142 videos an hour, using 97% of the cards; 31.60 an hour, 222.85 for 1,000 videos
+# bottleneck: wan.denoiser; encoding takes 0.1 cores
+# not chosen: shared processes; 142 videos an hour, using 97% of the cards; 31.60 an hour, 222.70 for 1,000 videos
+# times: computed from the cards' data sheets, not measured
 
 proxy_location: EveryNode
-
-http_options:
-  host: 0.0.0.0
-  port: 8000
-  keep_alive_timeout_s: 620  # more than a cloud's load balancer keeps idle connections, or it answers 502 now and then
-
+http_options: {host: 0.0.0.0, port: 8000, keep_alive_timeout_s: 620}
 grpc_options:
   port: 9000
-  grpc_servicer_functions:
-    - deployments.api.proto.aiprod.v1.video_pb2_grpc.add_VideoServiceServicer_to_server
-    - grpc_health.v1.health_pb2_grpc.add_HealthServicer_to_server
-
+  grpc_servicer_functions: [deployments.api.proto.aiprod.v1.video_pb2_grpc.add_VideoServiceServicer_to_server, grpc_health.v1.health_pb2_grpc.add_HealthServicer_to_server]
 applications:
-  - name: wan
-    route_prefix: null
-    import_path: deployments.graph:family
-    args: &wan {name: wan, weights: /models/Wan2.2-T2V-A14B}
-    autoscaling_policy:  # scale by the work of live jobs, within what each pool's pods can hold
-      policy_function: deployments.autoscaling:WorkPolicy
-      policy_kwargs: {horizon_seconds: 300}
-    deployments:
-      - name: text_encoder
-        autoscaling_config: {min_replicas: 1, max_replicas: 2, target_ongoing_requests: 2, upscale_delay_s: 10, downscale_delay_s: 300}
-        user_config: {threads: 4}
-        ray_actor_options: {num_cpus: 1, num_gpus: 1, label_selector: {aiprod-pool: text}}
-      - name: denoiser
-        max_queued_requests: 64
-        autoscaling_config: {min_replicas: 1, max_replicas: 8, target_ongoing_requests: 1, upscale_delay_s: 10, downscale_delay_s: 600}
-        user_config: {threads: 4}
-        ray_actor_options: {num_cpus: 1, num_gpus: 1, label_selector: {aiprod-pool: denoise}}
-      - name: vae_decoder  # also encodes the file, which needs CPUs
-        max_queued_requests: 64
-        graceful_shutdown_timeout_s: 300
-        autoscaling_config: {min_replicas: 1, max_replicas: 4, target_ongoing_requests: 1, upscale_delay_s: 10, downscale_delay_s: 300}
-        user_config: {threads: 8}
-        ray_actor_options: {num_cpus: 4, num_gpus: 1, label_selector: {aiprod-pool: decode}}
-      - name: optical_flow  # few requests need it: its pod starts with the first of them
-        autoscaling_config: {min_replicas: 0, max_replicas: 1, target_ongoing_requests: 1, upscale_delay_s: 10, downscale_delay_s: 300}
-        user_config: {threads: 4}
-        ray_actor_options: {num_cpus: 1, num_gpus: 1, label_selector: {aiprod-pool: flow}}
-      - name: family  # for programs with a Serve handle; its process starts with their first call
-        autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 1, target_ongoing_requests: 64}
-        ray_actor_options: {num_cpus: 0.1, label_selector: {aiprod-pool: cpu}}
-
-  - name: api
-    route_prefix: /
-    import_path: deployments.graph:api
-    args:
-      families: [*wan]
-      keys: true
-      database: postgresql+psycopg://  # PGHOST, PGUSER and PGDATABASE of the ConfigMap, PGPASSWORD of the Secret
-      artifacts: s3://aiprod-videos/artifacts
-    deployments:
-      - name: ingress
-        num_replicas: 2
-        ray_actor_options: {num_cpus: 1, label_selector: {aiprod-pool: cpu}}
-      - name: dispatcher
-        num_replicas: 2
-        user_config: {slots: 16, lease_seconds: 15}
-        ray_actor_options: {num_cpus: 1, label_selector: {aiprod-pool: cpu}}
+- name: wan
+  route_prefix: null
+  import_path: deployments.graph:family
+  args: &id001 {name: wan, weights: /models/Wan2.2-T2V-A14B}
+  deployments:
+  - name: text_encoder
+    autoscaling_config: {min_replicas: 1, max_replicas: 8, upscale_delay_s: 10, downscale_delay_s: 600}
+    user_config: {threads: 5}
+    ray_actor_options:
+      num_cpus: 0.02
+      num_gpus: 0.25
+      label_selector: {aiprod-pool: h100}
+    max_replicas_per_node: 1
+    graceful_shutdown_timeout_s: 300
+  - name: denoiser
+    autoscaling_config: {min_replicas: 1, max_replicas: 8, upscale_delay_s: 10, downscale_delay_s: 600}
+    user_config: {threads: 5, batch: 1}
+    ray_actor_options:
+      num_cpus: 0.02
+      num_gpus: 0.25
+      label_selector: {aiprod-pool: h100}
+    max_replicas_per_node: 1
+  - name: vae_decoder
+    autoscaling_config: {min_replicas: 1, max_replicas: 8, upscale_delay_s: 10, downscale_delay_s: 600}
+    user_config: {threads: 5}
+    ray_actor_options:
+      num_cpus: 0.02
+      num_gpus: 0.25
+      runtime_env:
+        env_vars: {AIPROD_VAE_ROOM_GB: '1.941'}
+      label_selector: {aiprod-pool: h100}
+    max_replicas_per_node: 1
+  - name: optical_flow
+    autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 8, upscale_delay_s: 10, downscale_delay_s: 600}
+    user_config: {threads: 5}
+    ray_actor_options:
+      num_cpus: 0.02
+      num_gpus: 0.25
+      label_selector: {aiprod-pool: h100}
+    max_replicas_per_node: 1
+  - name: family
+    autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 1, target_ongoing_requests: 64}
+    ray_actor_options:
+      num_cpus: 0.02
+      label_selector: {aiprod-pool: cpu}
+  autoscaling_policy:
+    policy_function: deployments.autoscaling:WorkPolicy
+    policy_kwargs: {horizon_seconds: 300}
+- name: api
+  route_prefix: /
+  import_path: deployments.graph:api
+  args:
+    families:
+    - *id001
+    keys: true
+    database: postgresql+psycopg://
+    artifacts: s3://aiprod-videos/artifacts
+  deployments:
+  - name: ingress
+    num_replicas: 2
+    max_replicas_per_node: 1
+    ray_actor_options:
+      num_cpus: 1
+      label_selector: {aiprod-pool: cpu}
+  - name: dispatcher
+    num_replicas: 2
+    max_replicas_per_node: 1
+    user_config: {slots: 13}
+    ray_actor_options:
+      num_cpus: 1
+      label_selector: {aiprod-pool: cpu}

@@ -1,98 +1,153 @@
-# Written by `python -m k8s.render` from serve_config.yaml, pools.yaml and ../../base/worker.yaml; change those.
+# Written by `aiprod k8s render`. Change serve_config.yaml or pools.yaml, or add a patch.
 apiVersion: ray.io/v1
 kind: RayService
 metadata:
   name: aiprod
+  labels:
+    app.kubernetes.io/part-of: aiprod
 spec:
   serveConfigV2: |
-    # AIPROD v2 on GPUs: denoiser and refiner on H100, encoders and decoders on L4. The weights are yours, on the volume that every pod mounts
-    # at /models.
+    # Planned by `aiprod k8s init`. After a change, run `aiprod k8s render` on this folder.
+    #
+    # a pool for each stage; on h100 (8 × H100), l4 (1 × L4)
+    #   aiprod.text_encoder: 1 on l4, 2% busy
+    #   aiprod.vae_encoder: 1 on l4, 0% busy
+    #   aiprod.audio_encoder: 1 on l4, 0% busy
+    #   aiprod.denoiser: 8 on h100, 76% busy
+    #   aiprod.upsampler: 1 on h100, 3% busy
+    #   aiprod.refiner: 8 on h100, 20% busy
+    #   aiprod.audio_decoder: 1 on l4, 1% busy
+    #   aiprod.vae_decoder: 4 on h100, 8% busy
+    #   aiprod.optical_flow: 1 on l4, 0% busy
+    #   left out: 1 of l4, which would add little
+    # 6,290 videos an hour, using 97% of the cards; 32.40 an hour, 5.15 for 1,000 videos
+    # bottleneck: aiprod.denoiser; encoding takes 4.0 cores
+    # not chosen: shared processes; 6,283 videos an hour, using 97% of the cards; 31.60 an hour, 5.03 for 1,000 videos
+    # times: computed from the cards' data sheets, not measured
 
     proxy_location: EveryNode
-
-    http_options:
-      host: 0.0.0.0
-      port: 8000
-      keep_alive_timeout_s: 620  # more than a cloud's load balancer keeps idle connections, or it answers 502 now and then
-
+    http_options: {host: 0.0.0.0, port: 8000, keep_alive_timeout_s: 620}
     grpc_options:
       port: 9000
-      grpc_servicer_functions:
-        - deployments.api.proto.aiprod.v1.video_pb2_grpc.add_VideoServiceServicer_to_server
-        - grpc_health.v1.health_pb2_grpc.add_HealthServicer_to_server
-
+      grpc_servicer_functions: [deployments.api.proto.aiprod.v1.video_pb2_grpc.add_VideoServiceServicer_to_server, grpc_health.v1.health_pb2_grpc.add_HealthServicer_to_server]
     applications:
-      - name: aiprod
-        route_prefix: null
-        import_path: deployments.graph:family
-        args: &aiprod {name: aiprod, weights: /models/aiprod}
-        autoscaling_policy:  # scale by the work of live jobs, within what each pool's pods can hold
-          policy_function: deployments.autoscaling:WorkPolicy
-          policy_kwargs: {horizon_seconds: 20}
-        deployments:
-          - name: text_encoder  # two share a GPU
-            autoscaling_config: {min_replicas: 1, max_replicas: 4, target_ongoing_requests: 2, upscale_delay_s: 10, downscale_delay_s: 300}
-            user_config: {threads: 4}
-            ray_actor_options: {num_cpus: 1, num_gpus: 0.5, label_selector: {aiprod-pool: text}}
-          - name: vae_encoder
-            autoscaling_config: {min_replicas: 1, max_replicas: 2, target_ongoing_requests: 2, upscale_delay_s: 10, downscale_delay_s: 300}
-            user_config: {threads: 4}
-            ray_actor_options: {num_cpus: 1, num_gpus: 0.4, label_selector: {aiprod-pool: small}}
-          - name: audio_encoder
-            graceful_shutdown_timeout_s: 30
-            autoscaling_config: {min_replicas: 1, max_replicas: 1, target_ongoing_requests: 2, upscale_delay_s: 10, downscale_delay_s: 300}
-            user_config: {threads: 4}
-            ray_actor_options: {num_cpus: 0.5, num_gpus: 0.1, label_selector: {aiprod-pool: small}}
-          - name: denoiser
-            max_queued_requests: 64
-            autoscaling_config: {min_replicas: 1, max_replicas: 8, target_ongoing_requests: 1, upscale_delay_s: 10, downscale_delay_s: 600}
-            user_config: {threads: 4}
-            ray_actor_options: {num_cpus: 2, num_gpus: 1, label_selector: {aiprod-pool: denoise}}
-          - name: upsampler  # one of each small stage fits on a GPU
-            graceful_shutdown_timeout_s: 300
-            autoscaling_config: {min_replicas: 1, max_replicas: 2, target_ongoing_requests: 1, upscale_delay_s: 10, downscale_delay_s: 300}
-            user_config: {threads: 4}
-            ray_actor_options: {num_cpus: 1, num_gpus: 0.4, label_selector: {aiprod-pool: small}}
-          - name: refiner
-            max_queued_requests: 64
-            autoscaling_config: {min_replicas: 1, max_replicas: 4, target_ongoing_requests: 1, upscale_delay_s: 10, downscale_delay_s: 600}
-            user_config: {threads: 4}
-            ray_actor_options: {num_cpus: 2, num_gpus: 1, label_selector: {aiprod-pool: refine}}
-          - name: audio_decoder
-            graceful_shutdown_timeout_s: 300
-            autoscaling_config: {min_replicas: 1, max_replicas: 1, target_ongoing_requests: 1, upscale_delay_s: 10, downscale_delay_s: 300}
-            user_config: {threads: 4}
-            ray_actor_options: {num_cpus: 0.5, num_gpus: 0.1, label_selector: {aiprod-pool: small}}
-          - name: vae_decoder  # also encodes the file, which needs CPUs
-            max_queued_requests: 64
-            graceful_shutdown_timeout_s: 300
-            autoscaling_config: {min_replicas: 1, max_replicas: 4, target_ongoing_requests: 1, upscale_delay_s: 10, downscale_delay_s: 300}
-            user_config: {threads: 8}
-            ray_actor_options: {num_cpus: 4, num_gpus: 1, label_selector: {aiprod-pool: decode}}
-          - name: optical_flow  # few requests need it: its pod starts with the first of them
-            autoscaling_config: {min_replicas: 0, max_replicas: 1, target_ongoing_requests: 1, upscale_delay_s: 10, downscale_delay_s: 300}
-            user_config: {threads: 4}
-            ray_actor_options: {num_cpus: 1, num_gpus: 1, label_selector: {aiprod-pool: flow}}
-          - name: family  # for programs with a Serve handle; its process starts with their first call
-            autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 1, target_ongoing_requests: 64}
-            ray_actor_options: {num_cpus: 0.1, label_selector: {aiprod-pool: cpu}}
-
-      - name: api
-        route_prefix: /
-        import_path: deployments.graph:api
-        args:
-          families: [*aiprod]
-          keys: true
-          database: postgresql+psycopg://  # PGHOST, PGUSER and PGDATABASE of the ConfigMap, PGPASSWORD of the Secret
-          artifacts: s3://aiprod-videos/artifacts
-        deployments:
-          - name: ingress
-            num_replicas: 2
-            ray_actor_options: {num_cpus: 1, label_selector: {aiprod-pool: cpu}}
-          - name: dispatcher
-            num_replicas: 2
-            user_config: {slots: 16, lease_seconds: 15}
-            ray_actor_options: {num_cpus: 1, label_selector: {aiprod-pool: cpu}}
+    - name: aiprod
+      route_prefix: null
+      import_path: deployments.graph:family
+      args: &id001 {name: aiprod, weights: /models/aiprod}
+      deployments:
+      - name: text_encoder
+        autoscaling_config: {min_replicas: 1, max_replicas: 1, upscale_delay_s: 10, downscale_delay_s: 600}
+        user_config: {threads: 3}
+        ray_actor_options:
+          num_cpus: 0.02
+          num_gpus: 0.2
+          label_selector: {aiprod-pool: l4}
+        max_replicas_per_node: 1
+        graceful_shutdown_timeout_s: 300
+      - name: vae_encoder
+        autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 1, upscale_delay_s: 10, downscale_delay_s: 600}
+        user_config: {threads: 3}
+        ray_actor_options:
+          num_cpus: 0.02
+          num_gpus: 0.2
+          runtime_env:
+            env_vars: {AIPROD_VAE_ROOM_GB: '8.314'}
+          label_selector: {aiprod-pool: l4}
+        max_replicas_per_node: 1
+        graceful_shutdown_timeout_s: 300
+      - name: audio_encoder
+        autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 1, upscale_delay_s: 10, downscale_delay_s: 600}
+        user_config: {threads: 3}
+        ray_actor_options:
+          num_cpus: 0.02
+          num_gpus: 0.2
+          label_selector: {aiprod-pool: l4}
+        max_replicas_per_node: 1
+        graceful_shutdown_timeout_s: 300
+      - name: denoiser
+        autoscaling_config: {min_replicas: 1, max_replicas: 8, upscale_delay_s: 10, downscale_delay_s: 600}
+        user_config: {threads: 7}
+        ray_actor_options:
+          num_cpus: 0.02
+          num_gpus: 0.25
+          label_selector: {aiprod-pool: h100}
+        max_replicas_per_node: 1
+      - name: upsampler
+        autoscaling_config: {min_replicas: 1, max_replicas: 8, upscale_delay_s: 10, downscale_delay_s: 600}
+        user_config: {threads: 7}
+        ray_actor_options:
+          num_cpus: 0.02
+          num_gpus: 0.25
+          label_selector: {aiprod-pool: h100}
+        max_replicas_per_node: 1
+        graceful_shutdown_timeout_s: 300
+      - name: refiner
+        autoscaling_config: {min_replicas: 1, max_replicas: 8, upscale_delay_s: 10, downscale_delay_s: 600}
+        user_config: {threads: 7}
+        ray_actor_options:
+          num_cpus: 0.02
+          num_gpus: 0.25
+          label_selector: {aiprod-pool: h100}
+        max_replicas_per_node: 1
+      - name: audio_decoder
+        autoscaling_config: {min_replicas: 1, max_replicas: 1, upscale_delay_s: 10, downscale_delay_s: 600}
+        user_config: {threads: 3}
+        ray_actor_options:
+          num_cpus: 0.02
+          num_gpus: 0.2
+          label_selector: {aiprod-pool: l4}
+        max_replicas_per_node: 1
+        graceful_shutdown_timeout_s: 300
+      - name: vae_decoder
+        autoscaling_config: {min_replicas: 1, max_replicas: 8, upscale_delay_s: 10, downscale_delay_s: 600}
+        user_config: {threads: 7}
+        ray_actor_options:
+          num_cpus: 0.02
+          num_gpus: 0.25
+          runtime_env:
+            env_vars: {AIPROD_VAE_ROOM_GB: '8.314'}
+          label_selector: {aiprod-pool: h100}
+        max_replicas_per_node: 1
+      - name: optical_flow
+        autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 1, upscale_delay_s: 10, downscale_delay_s: 600}
+        user_config: {threads: 3}
+        ray_actor_options:
+          num_cpus: 0.02
+          num_gpus: 0.2
+          label_selector: {aiprod-pool: l4}
+        max_replicas_per_node: 1
+      - name: family
+        autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 1, target_ongoing_requests: 64}
+        ray_actor_options:
+          num_cpus: 0.02
+          label_selector: {aiprod-pool: cpu}
+      autoscaling_policy:
+        policy_function: deployments.autoscaling:WorkPolicy
+        policy_kwargs: {horizon_seconds: 300}
+    - name: api
+      route_prefix: /
+      import_path: deployments.graph:api
+      args:
+        families:
+        - *id001
+        keys: true
+        database: postgresql+psycopg://
+        artifacts: s3://aiprod-videos/artifacts
+      deployments:
+      - name: ingress
+        num_replicas: 2
+        max_replicas_per_node: 1
+        ray_actor_options:
+          num_cpus: 1
+          label_selector: {aiprod-pool: cpu}
+      - name: dispatcher
+        num_replicas: 2
+        max_replicas_per_node: 1
+        user_config: {slots: 16}
+        ray_actor_options:
+          num_cpus: 1
+          label_selector: {aiprod-pool: cpu}
   rayClusterConfig:
     workerGroupSpecs:
     - groupName: cpu
@@ -105,6 +160,7 @@ spec:
       rayStartParams:
         metrics-export-port: '8080'
         dashboard-agent-listen-port: '52365'
+      scaleStrategy: {}
       template:
         metadata:
           labels:
@@ -150,6 +206,8 @@ spec:
                 secretKeyRef:
                   name: aiprod
                   key: AIPROD_PEPPER
+            - name: AIPROD_ADMIN_DATABASE
+              value: postgresql+psycopg://
             - name: AWS_ACCESS_KEY_ID
               valueFrom:
                 secretKeyRef:
@@ -162,11 +220,29 @@ spec:
                   name: aiprod
                   key: AWS_SECRET_ACCESS_KEY
                   optional: true
+            - name: GOOGLE_SERVICE_ACCOUNT_KEY
+              valueFrom:
+                secretKeyRef:
+                  name: aiprod
+                  key: GOOGLE_SERVICE_ACCOUNT_KEY
+                  optional: true
+            - name: AZURE_STORAGE_ACCOUNT_KEY
+              valueFrom:
+                secretKeyRef:
+                  name: aiprod
+                  key: AZURE_STORAGE_ACCOUNT_KEY
+                  optional: true
             - name: AIPROD_WATERMARK_KEY
               valueFrom:
                 secretKeyRef:
                   name: aiprod
                   key: AIPROD_WATERMARK_KEY
+                  optional: true
+            - name: HF_TOKEN
+              valueFrom:
+                secretKeyRef:
+                  name: aiprod
+                  key: HF_TOKEN
                   optional: true
             lifecycle:
               preStop:
@@ -228,538 +304,23 @@ spec:
             operator: Equal
             value: cpu
             effect: NoSchedule
-    - groupName: text
-      replicas: 1
-      minReplicas: 1
-      maxReplicas: 2
-      idleTimeoutSeconds: 300
-      labels:
-        aiprod-pool: text
-      rayStartParams:
-        metrics-export-port: '8080'
-        dashboard-agent-listen-port: '52365'
-      template:
-        metadata:
-          labels:
-            app.kubernetes.io/part-of: aiprod
-            app.kubernetes.io/component: ray
-            aiprod-pool: text
-        spec:
-          automountServiceAccountToken: false
-          enableServiceLinks: false
-          restartPolicy: Never
-          terminationGracePeriodSeconds: 900
-          securityContext:
-            runAsNonRoot: true
-            runAsUser: 10001
-            runAsGroup: 10001
-            fsGroup: 10001
-            fsGroupChangePolicy: OnRootMismatch
-            seccompProfile:
-              type: RuntimeDefault
-          containers:
-          - name: ray-worker
-            image: aiprod
-            imagePullPolicy: IfNotPresent
-            ports:
-            - name: serve
-              containerPort: 8000
-            - name: serve-grpc
-              containerPort: 9000
-            - name: metrics
-              containerPort: 8080
-            envFrom:
-            - configMapRef:
-                name: aiprod
-            env:
-            - name: AWS_ACCESS_KEY_ID
-              valueFrom:
-                secretKeyRef:
-                  name: aiprod
-                  key: AWS_ACCESS_KEY_ID
-                  optional: true
-            - name: AWS_SECRET_ACCESS_KEY
-              valueFrom:
-                secretKeyRef:
-                  name: aiprod
-                  key: AWS_SECRET_ACCESS_KEY
-                  optional: true
-            - name: AIPROD_WATERMARK_KEY
-              valueFrom:
-                secretKeyRef:
-                  name: aiprod
-                  key: AIPROD_WATERMARK_KEY
-                  optional: true
-            lifecycle:
-              preStop:
-                exec:
-                  command:
-                  - bash
-                  - /app/k8s/drain.sh
-                  - '840'
-            startupProbe:
-              httpGet:
-                path: /api/local_raylet_healthz
-                port: 52365
-              periodSeconds: 5
-              timeoutSeconds: 5
-              failureThreshold: 60
-            livenessProbe:
-              httpGet:
-                path: /api/local_raylet_healthz
-                port: 52365
-              periodSeconds: 10
-              timeoutSeconds: 5
-              failureThreshold: 12
-            readinessProbe:
-              httpGet:
-                path: /-/healthz
-                port: 8000
-              periodSeconds: 5
-              timeoutSeconds: 5
-              failureThreshold: 2
-            securityContext:
-              allowPrivilegeEscalation: false
-              readOnlyRootFilesystem: true
-              capabilities:
-                drop:
-                - ALL
-            volumeMounts:
-            - name: tmp
-              mountPath: /tmp
-            - name: models
-              mountPath: /models
-              readOnly: true
-            resources:
-              requests:
-                cpu: '4'
-                memory: 32Gi
-                nvidia.com/gpu: '1'
-              limits:
-                cpu: '4'
-                memory: 32Gi
-                nvidia.com/gpu: '1'
-          volumes:
-          - name: tmp
-            emptyDir:
-              sizeLimit: 20Gi
-          - name: models
-            persistentVolumeClaim:
-              claimName: aiprod-models
-              readOnly: true
-          nodeSelector:
-            nvidia.com/gpu.product: NVIDIA-L4
-          tolerations:
-          - key: nvidia.com/gpu
-            operator: Exists
-            effect: NoSchedule
-          - key: aiprod-pool
-            operator: Equal
-            value: text
-            effect: NoSchedule
-    - groupName: small
-      replicas: 1
-      minReplicas: 1
-      maxReplicas: 2
-      idleTimeoutSeconds: 300
-      labels:
-        aiprod-pool: small
-      rayStartParams:
-        metrics-export-port: '8080'
-        dashboard-agent-listen-port: '52365'
-      template:
-        metadata:
-          labels:
-            app.kubernetes.io/part-of: aiprod
-            app.kubernetes.io/component: ray
-            aiprod-pool: small
-        spec:
-          automountServiceAccountToken: false
-          enableServiceLinks: false
-          restartPolicy: Never
-          terminationGracePeriodSeconds: 900
-          securityContext:
-            runAsNonRoot: true
-            runAsUser: 10001
-            runAsGroup: 10001
-            fsGroup: 10001
-            fsGroupChangePolicy: OnRootMismatch
-            seccompProfile:
-              type: RuntimeDefault
-          containers:
-          - name: ray-worker
-            image: aiprod
-            imagePullPolicy: IfNotPresent
-            ports:
-            - name: serve
-              containerPort: 8000
-            - name: serve-grpc
-              containerPort: 9000
-            - name: metrics
-              containerPort: 8080
-            envFrom:
-            - configMapRef:
-                name: aiprod
-            env:
-            - name: AWS_ACCESS_KEY_ID
-              valueFrom:
-                secretKeyRef:
-                  name: aiprod
-                  key: AWS_ACCESS_KEY_ID
-                  optional: true
-            - name: AWS_SECRET_ACCESS_KEY
-              valueFrom:
-                secretKeyRef:
-                  name: aiprod
-                  key: AWS_SECRET_ACCESS_KEY
-                  optional: true
-            - name: AIPROD_WATERMARK_KEY
-              valueFrom:
-                secretKeyRef:
-                  name: aiprod
-                  key: AIPROD_WATERMARK_KEY
-                  optional: true
-            lifecycle:
-              preStop:
-                exec:
-                  command:
-                  - bash
-                  - /app/k8s/drain.sh
-                  - '840'
-            startupProbe:
-              httpGet:
-                path: /api/local_raylet_healthz
-                port: 52365
-              periodSeconds: 5
-              timeoutSeconds: 5
-              failureThreshold: 60
-            livenessProbe:
-              httpGet:
-                path: /api/local_raylet_healthz
-                port: 52365
-              periodSeconds: 10
-              timeoutSeconds: 5
-              failureThreshold: 12
-            readinessProbe:
-              httpGet:
-                path: /-/healthz
-                port: 8000
-              periodSeconds: 5
-              timeoutSeconds: 5
-              failureThreshold: 2
-            securityContext:
-              allowPrivilegeEscalation: false
-              readOnlyRootFilesystem: true
-              capabilities:
-                drop:
-                - ALL
-            volumeMounts:
-            - name: tmp
-              mountPath: /tmp
-            - name: models
-              mountPath: /models
-              readOnly: true
-            resources:
-              requests:
-                cpu: '4'
-                memory: 32Gi
-                nvidia.com/gpu: '1'
-              limits:
-                cpu: '4'
-                memory: 32Gi
-                nvidia.com/gpu: '1'
-          volumes:
-          - name: tmp
-            emptyDir:
-              sizeLimit: 20Gi
-          - name: models
-            persistentVolumeClaim:
-              claimName: aiprod-models
-              readOnly: true
-          nodeSelector:
-            nvidia.com/gpu.product: NVIDIA-L4
-          tolerations:
-          - key: nvidia.com/gpu
-            operator: Exists
-            effect: NoSchedule
-          - key: aiprod-pool
-            operator: Equal
-            value: small
-            effect: NoSchedule
-    - groupName: denoise
+    - groupName: h100
       replicas: 1
       minReplicas: 1
       maxReplicas: 8
-      idleTimeoutSeconds: 600
-      labels:
-        aiprod-pool: denoise
-      rayStartParams:
-        metrics-export-port: '8080'
-        dashboard-agent-listen-port: '52365'
-      template:
-        metadata:
-          labels:
-            app.kubernetes.io/part-of: aiprod
-            app.kubernetes.io/component: ray
-            aiprod-pool: denoise
-        spec:
-          automountServiceAccountToken: false
-          enableServiceLinks: false
-          restartPolicy: Never
-          terminationGracePeriodSeconds: 900
-          securityContext:
-            runAsNonRoot: true
-            runAsUser: 10001
-            runAsGroup: 10001
-            fsGroup: 10001
-            fsGroupChangePolicy: OnRootMismatch
-            seccompProfile:
-              type: RuntimeDefault
-          containers:
-          - name: ray-worker
-            image: aiprod
-            imagePullPolicy: IfNotPresent
-            ports:
-            - name: serve
-              containerPort: 8000
-            - name: serve-grpc
-              containerPort: 9000
-            - name: metrics
-              containerPort: 8080
-            envFrom:
-            - configMapRef:
-                name: aiprod
-            env:
-            - name: AWS_ACCESS_KEY_ID
-              valueFrom:
-                secretKeyRef:
-                  name: aiprod
-                  key: AWS_ACCESS_KEY_ID
-                  optional: true
-            - name: AWS_SECRET_ACCESS_KEY
-              valueFrom:
-                secretKeyRef:
-                  name: aiprod
-                  key: AWS_SECRET_ACCESS_KEY
-                  optional: true
-            - name: AIPROD_WATERMARK_KEY
-              valueFrom:
-                secretKeyRef:
-                  name: aiprod
-                  key: AIPROD_WATERMARK_KEY
-                  optional: true
-            lifecycle:
-              preStop:
-                exec:
-                  command:
-                  - bash
-                  - /app/k8s/drain.sh
-                  - '840'
-            startupProbe:
-              httpGet:
-                path: /api/local_raylet_healthz
-                port: 52365
-              periodSeconds: 5
-              timeoutSeconds: 5
-              failureThreshold: 60
-            livenessProbe:
-              httpGet:
-                path: /api/local_raylet_healthz
-                port: 52365
-              periodSeconds: 10
-              timeoutSeconds: 5
-              failureThreshold: 12
-            readinessProbe:
-              httpGet:
-                path: /-/healthz
-                port: 8000
-              periodSeconds: 5
-              timeoutSeconds: 5
-              failureThreshold: 2
-            securityContext:
-              allowPrivilegeEscalation: false
-              readOnlyRootFilesystem: true
-              capabilities:
-                drop:
-                - ALL
-            volumeMounts:
-            - name: tmp
-              mountPath: /tmp
-            - name: models
-              mountPath: /models
-              readOnly: true
-            resources:
-              requests:
-                cpu: '8'
-                memory: 96Gi
-                nvidia.com/gpu: '1'
-              limits:
-                cpu: '8'
-                memory: 96Gi
-                nvidia.com/gpu: '1'
-          volumes:
-          - name: tmp
-            emptyDir:
-              sizeLimit: 20Gi
-          - name: models
-            persistentVolumeClaim:
-              claimName: aiprod-models
-              readOnly: true
-          nodeSelector:
-            nvidia.com/gpu.product: NVIDIA-H100-80GB-HBM3
-          tolerations:
-          - key: nvidia.com/gpu
-            operator: Exists
-            effect: NoSchedule
-          - key: aiprod-pool
-            operator: Equal
-            value: denoise
-            effect: NoSchedule
-    - groupName: refine
-      replicas: 1
-      minReplicas: 1
-      maxReplicas: 4
-      idleTimeoutSeconds: 600
-      labels:
-        aiprod-pool: refine
-      rayStartParams:
-        metrics-export-port: '8080'
-        dashboard-agent-listen-port: '52365'
-      template:
-        metadata:
-          labels:
-            app.kubernetes.io/part-of: aiprod
-            app.kubernetes.io/component: ray
-            aiprod-pool: refine
-        spec:
-          automountServiceAccountToken: false
-          enableServiceLinks: false
-          restartPolicy: Never
-          terminationGracePeriodSeconds: 900
-          securityContext:
-            runAsNonRoot: true
-            runAsUser: 10001
-            runAsGroup: 10001
-            fsGroup: 10001
-            fsGroupChangePolicy: OnRootMismatch
-            seccompProfile:
-              type: RuntimeDefault
-          containers:
-          - name: ray-worker
-            image: aiprod
-            imagePullPolicy: IfNotPresent
-            ports:
-            - name: serve
-              containerPort: 8000
-            - name: serve-grpc
-              containerPort: 9000
-            - name: metrics
-              containerPort: 8080
-            envFrom:
-            - configMapRef:
-                name: aiprod
-            env:
-            - name: AWS_ACCESS_KEY_ID
-              valueFrom:
-                secretKeyRef:
-                  name: aiprod
-                  key: AWS_ACCESS_KEY_ID
-                  optional: true
-            - name: AWS_SECRET_ACCESS_KEY
-              valueFrom:
-                secretKeyRef:
-                  name: aiprod
-                  key: AWS_SECRET_ACCESS_KEY
-                  optional: true
-            - name: AIPROD_WATERMARK_KEY
-              valueFrom:
-                secretKeyRef:
-                  name: aiprod
-                  key: AIPROD_WATERMARK_KEY
-                  optional: true
-            lifecycle:
-              preStop:
-                exec:
-                  command:
-                  - bash
-                  - /app/k8s/drain.sh
-                  - '840'
-            startupProbe:
-              httpGet:
-                path: /api/local_raylet_healthz
-                port: 52365
-              periodSeconds: 5
-              timeoutSeconds: 5
-              failureThreshold: 60
-            livenessProbe:
-              httpGet:
-                path: /api/local_raylet_healthz
-                port: 52365
-              periodSeconds: 10
-              timeoutSeconds: 5
-              failureThreshold: 12
-            readinessProbe:
-              httpGet:
-                path: /-/healthz
-                port: 8000
-              periodSeconds: 5
-              timeoutSeconds: 5
-              failureThreshold: 2
-            securityContext:
-              allowPrivilegeEscalation: false
-              readOnlyRootFilesystem: true
-              capabilities:
-                drop:
-                - ALL
-            volumeMounts:
-            - name: tmp
-              mountPath: /tmp
-            - name: models
-              mountPath: /models
-              readOnly: true
-            resources:
-              requests:
-                cpu: '8'
-                memory: 96Gi
-                nvidia.com/gpu: '1'
-              limits:
-                cpu: '8'
-                memory: 96Gi
-                nvidia.com/gpu: '1'
-          volumes:
-          - name: tmp
-            emptyDir:
-              sizeLimit: 20Gi
-          - name: models
-            persistentVolumeClaim:
-              claimName: aiprod-models
-              readOnly: true
-          nodeSelector:
-            nvidia.com/gpu.product: NVIDIA-H100-80GB-HBM3
-          tolerations:
-          - key: nvidia.com/gpu
-            operator: Exists
-            effect: NoSchedule
-          - key: aiprod-pool
-            operator: Equal
-            value: refine
-            effect: NoSchedule
-    - groupName: decode
-      replicas: 1
-      minReplicas: 1
-      maxReplicas: 4
       idleTimeoutSeconds: 300
       labels:
-        aiprod-pool: decode
+        aiprod-pool: h100
       rayStartParams:
         metrics-export-port: '8080'
         dashboard-agent-listen-port: '52365'
+      scaleStrategy: {}
       template:
         metadata:
           labels:
             app.kubernetes.io/part-of: aiprod
             app.kubernetes.io/component: ray
-            aiprod-pool: decode
+            aiprod-pool: h100
         spec:
           automountServiceAccountToken: false
           enableServiceLinks: false
@@ -800,11 +361,29 @@ spec:
                   name: aiprod
                   key: AWS_SECRET_ACCESS_KEY
                   optional: true
+            - name: GOOGLE_SERVICE_ACCOUNT_KEY
+              valueFrom:
+                secretKeyRef:
+                  name: aiprod
+                  key: GOOGLE_SERVICE_ACCOUNT_KEY
+                  optional: true
+            - name: AZURE_STORAGE_ACCOUNT_KEY
+              valueFrom:
+                secretKeyRef:
+                  name: aiprod
+                  key: AZURE_STORAGE_ACCOUNT_KEY
+                  optional: true
             - name: AIPROD_WATERMARK_KEY
               valueFrom:
                 secretKeyRef:
                   name: aiprod
                   key: AIPROD_WATERMARK_KEY
+                  optional: true
+            - name: HF_TOKEN
+              valueFrom:
+                secretKeyRef:
+                  name: aiprod
+                  key: HF_TOKEN
                   optional: true
             lifecycle:
               preStop:
@@ -848,12 +427,12 @@ spec:
               readOnly: true
             resources:
               requests:
-                cpu: '8'
-                memory: 32Gi
+                cpu: '7'
+                memory: 15Gi
                 nvidia.com/gpu: '1'
               limits:
-                cpu: '8'
-                memory: 32Gi
+                cpu: '7'
+                memory: 15Gi
                 nvidia.com/gpu: '1'
           volumes:
           - name: tmp
@@ -863,32 +442,58 @@ spec:
             persistentVolumeClaim:
               claimName: aiprod-models
               readOnly: true
-          nodeSelector:
-            nvidia.com/gpu.product: NVIDIA-L4
           tolerations:
           - key: nvidia.com/gpu
             operator: Exists
             effect: NoSchedule
           - key: aiprod-pool
             operator: Equal
-            value: decode
+            value: h100
             effect: NoSchedule
-    - groupName: flow
-      replicas: 0
-      minReplicas: 0
-      maxReplicas: 2
+          affinity:
+            nodeAffinity:
+              requiredDuringSchedulingIgnoredDuringExecution:
+                nodeSelectorTerms:
+                - matchExpressions:
+                  - key: nvidia.com/gpu.product
+                    operator: In
+                    values:
+                    - NVIDIA-H100-80GB-HBM3
+                    - NVIDIA-H100-PCIe
+                    - NVIDIA-H100-NVL
+                - matchExpressions:
+                  - key: cloud.google.com/gke-accelerator
+                    operator: In
+                    values:
+                    - nvidia-h100-80gb
+                    - nvidia-h100-mega-80gb
+                - matchExpressions:
+                  - key: karpenter.k8s.aws/instance-gpu-name
+                    operator: In
+                    values:
+                    - h100
+                - matchExpressions:
+                  - key: eks.amazonaws.com/instance-gpu-name
+                    operator: In
+                    values:
+                    - h100
+    - groupName: l4
+      replicas: 1
+      minReplicas: 1
+      maxReplicas: 1
       idleTimeoutSeconds: 300
       labels:
-        aiprod-pool: flow
+        aiprod-pool: l4
       rayStartParams:
         metrics-export-port: '8080'
         dashboard-agent-listen-port: '52365'
+      scaleStrategy: {}
       template:
         metadata:
           labels:
             app.kubernetes.io/part-of: aiprod
             app.kubernetes.io/component: ray
-            aiprod-pool: flow
+            aiprod-pool: l4
         spec:
           automountServiceAccountToken: false
           enableServiceLinks: false
@@ -929,11 +534,29 @@ spec:
                   name: aiprod
                   key: AWS_SECRET_ACCESS_KEY
                   optional: true
+            - name: GOOGLE_SERVICE_ACCOUNT_KEY
+              valueFrom:
+                secretKeyRef:
+                  name: aiprod
+                  key: GOOGLE_SERVICE_ACCOUNT_KEY
+                  optional: true
+            - name: AZURE_STORAGE_ACCOUNT_KEY
+              valueFrom:
+                secretKeyRef:
+                  name: aiprod
+                  key: AZURE_STORAGE_ACCOUNT_KEY
+                  optional: true
             - name: AIPROD_WATERMARK_KEY
               valueFrom:
                 secretKeyRef:
                   name: aiprod
                   key: AIPROD_WATERMARK_KEY
+                  optional: true
+            - name: HF_TOKEN
+              valueFrom:
+                secretKeyRef:
+                  name: aiprod
+                  key: HF_TOKEN
                   optional: true
             lifecycle:
               preStop:
@@ -977,12 +600,12 @@ spec:
               readOnly: true
             resources:
               requests:
-                cpu: '4'
-                memory: 16Gi
+                cpu: '3'
+                memory: 15Gi
                 nvidia.com/gpu: '1'
               limits:
-                cpu: '4'
-                memory: 16Gi
+                cpu: '3'
+                memory: 15Gi
                 nvidia.com/gpu: '1'
           volumes:
           - name: tmp
@@ -992,13 +615,35 @@ spec:
             persistentVolumeClaim:
               claimName: aiprod-models
               readOnly: true
-          nodeSelector:
-            nvidia.com/gpu.product: NVIDIA-L4
           tolerations:
           - key: nvidia.com/gpu
             operator: Exists
             effect: NoSchedule
           - key: aiprod-pool
             operator: Equal
-            value: flow
+            value: l4
             effect: NoSchedule
+          affinity:
+            nodeAffinity:
+              requiredDuringSchedulingIgnoredDuringExecution:
+                nodeSelectorTerms:
+                - matchExpressions:
+                  - key: nvidia.com/gpu.product
+                    operator: In
+                    values:
+                    - NVIDIA-L4
+                - matchExpressions:
+                  - key: cloud.google.com/gke-accelerator
+                    operator: In
+                    values:
+                    - nvidia-l4
+                - matchExpressions:
+                  - key: karpenter.k8s.aws/instance-gpu-name
+                    operator: In
+                    values:
+                    - l4
+                - matchExpressions:
+                  - key: eks.amazonaws.com/instance-gpu-name
+                    operator: In
+                    values:
+                    - l4

@@ -1,4 +1,4 @@
-# Written by `python -m k8s.render` from serve_config.yaml, pools.yaml and ../../base/worker.yaml; change those.
+# Written by `aiprod k8s render`. Change serve_config.yaml or pools.yaml, or add a patch.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -4,11 +4,10 @@ namespace: aiprod
 resources:
   - ../../base
   - disruption.yaml
-  - stores.yaml
-  - networkpolicies.yaml
+components:
+  - ../../components/stores
 patches:
   - path: rayservice.yaml
-  - path: environment.yaml
   # A smaller head than on a GPU cluster.
   - target: {kind: RayService, name: aiprod}
     patch: |-

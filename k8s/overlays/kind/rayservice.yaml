@@ -1,8 +1,10 @@
-# Written by `python -m k8s.render` from serve_config.yaml, pools.yaml and ../../base/worker.yaml; change those.
+# Written by `aiprod k8s render`. Change serve_config.yaml or pools.yaml, or add a patch.
 apiVersion: ray.io/v1
 kind: RayService
 metadata:
   name: aiprod
+  labels:
+    app.kubernetes.io/part-of: aiprod
 spec:
   serveConfigV2: |
     # The miniature on CPUs, for a cluster on your own machine (kind). Of its pools `denoise` grows with the work, and `flow` is empty until it is needed.
@@ -105,6 +107,7 @@ spec:
       rayStartParams:
         metrics-export-port: '8080'
         dashboard-agent-listen-port: '52365'
+      scaleStrategy: {}
       template:
         metadata:
           labels:
@@ -150,6 +153,8 @@ spec:
                 secretKeyRef:
                   name: aiprod
                   key: AIPROD_PEPPER
+            - name: AIPROD_ADMIN_DATABASE
+              value: postgresql+psycopg://
             - name: AWS_ACCESS_KEY_ID
               valueFrom:
                 secretKeyRef:
@@ -162,11 +167,29 @@ spec:
                   name: aiprod
                   key: AWS_SECRET_ACCESS_KEY
                   optional: true
+            - name: GOOGLE_SERVICE_ACCOUNT_KEY
+              valueFrom:
+                secretKeyRef:
+                  name: aiprod
+                  key: GOOGLE_SERVICE_ACCOUNT_KEY
+                  optional: true
+            - name: AZURE_STORAGE_ACCOUNT_KEY
+              valueFrom:
+                secretKeyRef:
+                  name: aiprod
+                  key: AZURE_STORAGE_ACCOUNT_KEY
+                  optional: true
             - name: AIPROD_WATERMARK_KEY
               valueFrom:
                 secretKeyRef:
                   name: aiprod
                   key: AIPROD_WATERMARK_KEY
+                  optional: true
+            - name: HF_TOKEN
+              valueFrom:
+                secretKeyRef:
+                  name: aiprod
+                  key: HF_TOKEN
                   optional: true
             lifecycle:
               preStop:
@@ -231,6 +254,7 @@ spec:
       rayStartParams:
         metrics-export-port: '8080'
         dashboard-agent-listen-port: '52365'
+      scaleStrategy: {}
       template:
         metadata:
           labels:
@@ -277,11 +301,29 @@ spec:
                   name: aiprod
                   key: AWS_SECRET_ACCESS_KEY
                   optional: true
+            - name: GOOGLE_SERVICE_ACCOUNT_KEY
+              valueFrom:
+                secretKeyRef:
+                  name: aiprod
+                  key: GOOGLE_SERVICE_ACCOUNT_KEY
+                  optional: true
+            - name: AZURE_STORAGE_ACCOUNT_KEY
+              valueFrom:
+                secretKeyRef:
+                  name: aiprod
+                  key: AZURE_STORAGE_ACCOUNT_KEY
+                  optional: true
             - name: AIPROD_WATERMARK_KEY
               valueFrom:
                 secretKeyRef:
                   name: aiprod
                   key: AIPROD_WATERMARK_KEY
+                  optional: true
+            - name: HF_TOKEN
+              valueFrom:
+                secretKeyRef:
+                  name: aiprod
+                  key: HF_TOKEN
                   optional: true
             lifecycle:
               preStop:
@@ -346,6 +388,7 @@ spec:
       rayStartParams:
         metrics-export-port: '8080'
         dashboard-agent-listen-port: '52365'
+      scaleStrategy: {}
       template:
         metadata:
           labels:
@@ -392,11 +435,29 @@ spec:
                   name: aiprod
                   key: AWS_SECRET_ACCESS_KEY
                   optional: true
+            - name: GOOGLE_SERVICE_ACCOUNT_KEY
+              valueFrom:
+                secretKeyRef:
+                  name: aiprod
+                  key: GOOGLE_SERVICE_ACCOUNT_KEY
+                  optional: true
+            - name: AZURE_STORAGE_ACCOUNT_KEY
+              valueFrom:
+                secretKeyRef:
+                  name: aiprod
+                  key: AZURE_STORAGE_ACCOUNT_KEY
+                  optional: true
             - name: AIPROD_WATERMARK_KEY
               valueFrom:
                 secretKeyRef:
                   name: aiprod
                   key: AIPROD_WATERMARK_KEY
+                  optional: true
+            - name: HF_TOKEN
+              valueFrom:
+                secretKeyRef:
+                  name: aiprod
+                  key: HF_TOKEN
                   optional: true
             lifecycle:
               preStop:

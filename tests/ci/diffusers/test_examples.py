@@ -6,10 +6,10 @@ from pathlib import Path
 import pytest
 import yaml
 
+from aiprod_capacity.pools import LABEL as POOL
 from aiprod_components.architectures import make_family
 from aiprod_components.stages import stages_of
 from deployments.graph import check_config
-from k8s.render import POOL
 from tests.support.diffusers.fixtures import FolderOf
 from tests.support.graph import ROOT
 
@@ -21,16 +21,15 @@ EXAMPLES = {
     "examples/diffusers/two-pools-48gb.yaml": {"wan": "wan-2.2-a14b"},
 }
 SHARED = "examples/diffusers/two-models-24gb.yaml"  # test_shared_on_serve.py runs it
-OVERLAY = {"k8s/overlays/gpu-wan/serve_config.yaml": {"wan": "wan-2.2-a14b"}}
 
 
 def test_there_is_a_line_here_for_every_example() -> None:
     assert {path.relative_to(ROOT).as_posix() for path in (ROOT / "examples/diffusers").glob("*.yaml")} == {*EXAMPLES, SHARED}
 
 
-@pytest.mark.parametrize("path", [*EXAMPLES, *OVERLAY])
+@pytest.mark.parametrize("path", EXAMPLES)
 def test_an_example_is_accepted_and_its_stages_fit_their_gpus(path: str, folder_of: FolderOf, tmp_path: Path) -> None:
-    models, config = {**EXAMPLES, **OVERLAY}[path], yaml.safe_load((ROOT / path).read_text(encoding="utf-8"))
+    models, config = EXAMPLES[path], yaml.safe_load((ROOT / path).read_text(encoding="utf-8"))
     *families, api = config["applications"]
     for family in families:  # the API's args are the same objects
         family["args"]["weights"] = str(folder_of(models[family["name"]]))

@@ -16,7 +16,7 @@ from aiprod_cli.k8s import api_server
 from aiprod_cli.k8s.api_server import ApiServer, UnavailableError
 from aiprod_cli.k8s.manifests import read_manifests
 from aiprod_cli.k8s.rollout import judge
-from aiprod_cli.k8s.service import Cluster, Condition, Event, Service
+from aiprod_cli.k8s.service import Cluster, Condition, Event, Pool, Service
 from aiprod_cli.main import app
 
 RUNNING = {"api": {"status": "RUNNING", "serveDeploymentStatuses": {"ingress": {"status": "UPSCALING"}}}}
@@ -161,7 +161,14 @@ def test_no_request_waits_for_ever_for_a_silent_server(port: socket.socket, monk
 
 @pytest.mark.parametrize("config", ["", "{", "applications: [a]", "applications: [{deployments: [{name: denoiser}]}]"])
 def test_a_broken_serve_config_puts_no_stage_into_a_pool(config: str) -> None:
-    assert replace(SERVING, serve_config=config).pool_of("denoiser") is None
+    assert replace(SERVING, serve_config=config).pools_of("denoiser") == []
+
+
+def test_a_stage_is_found_in_all_its_pools_also_where_models_share_it() -> None:
+    deployment = {"name": "stages", "ray_actor_options": {"label_selector": {"aiprod-pool": "in(h100,l4)"}}}
+    config = {"applications": [{"args": {"stages": ["text_encoder"]}, "deployments": [deployment]}]}
+    pools = [Pool(name, 1, 1, 1, []) for name in ("cpu", "h100", "l4")]
+    assert replace(SERVING, serve_config=json.dumps(config), pools=pools).pools_of("text_encoder") == ["h100", "l4"]
 
 
 def test_a_drain_cannot_be_undone_and_waited_for() -> None:

@@ -12,10 +12,15 @@ import yaml
 from ray.serve._private import constants as serve_constants
 from typer.main import get_command
 
+from aiprod_capacity.pools import LABEL as POOL
+from aiprod_capacity.pools import Pools
+from aiprod_cli.k8s.config_check import check_service
+from aiprod_cli.k8s.rendering import stale_files
 from aiprod_cli.main import app
 from aiprod_components.errors import ConfigError
 from deployments.config.serve_config import check_config
-from k8s.render import OVERLAYS, POOL, Pool, Pools, StartCache, rendered, worker_group
+from k8s.plan import MODELS, planned
+from k8s.render import OVERLAYS
 from tests.support.k8s.manifests import NAMES, Document, manifests, needs_kubectl, of_kind, rayservice, read, serve_config
 from tests.support.k8s.references import reference_faults
 from tests.support.k8s.strict import needs_crd, schema_faults
@@ -67,10 +72,15 @@ def test_kubectl_builds_an_overlay_with_pinned_images_in_its_namespace(overlay: 
     assert all(each["metadata"]["namespace"] == "aiprod" for each in documents if each["kind"] != "Namespace")
 
 
+@pytest.mark.parametrize("overlay", MODELS)
+def test_a_gpu_overlay_is_what_the_planner_chooses(overlay: str) -> None:
+    for name, text in planned(overlay).items():
+        assert read(OVERLAYS / overlay / name) == [yaml.safe_load(text)], "run `python -m k8s.plan`"
+
+
 @pytest.mark.parametrize("overlay", NAMES)
 def test_rendered_files_are_current(overlay: str) -> None:
-    for name, text in rendered(OVERLAYS / overlay).items():
-        assert (OVERLAYS / overlay / name).read_text(encoding="utf-8") == text, f"{overlay}/{name}: run `python -m k8s.render`"
+    assert list(stale_files(OVERLAYS / overlay)) == [], "run `python -m k8s.render`"
 
 
 @pytest.mark.parametrize("overlay", NAMES)
@@ -83,6 +93,7 @@ def test_the_serve_config_in_the_manifest_is_the_one_beside_it(overlay: str) -> 
 @pytest.mark.parametrize("overlay", NAMES)
 def test_a_serve_config_is_accepted(overlay: str, tiny: dict[str, Path], tmp_path: Path) -> None:
     assert check_config(with_weights(overlay, tiny, tmp_path))["proxy_location"] == "EveryNode"
+    check_service(rayservice(manifests(overlay)), warn=pytest.fail)
 
 
 def test_a_typo_in_any_line_of_a_serve_config_is_found(tiny: dict[str, Path], tmp_path: Path) -> None:
@@ -97,29 +108,14 @@ def test_a_typo_in_any_line_of_a_serve_config_is_found(tiny: dict[str, Path], tm
             except ConfigError:
                 continue
             unseen.append(path)
-    assert [path for path in unseen if not path.endswith(".aiprod-pool")] == []  # labels are compared with the pools'
+    # Labels are compared with the pools', and Ray takes any key in a runtime_env.
+    assert [path for path in unseen if not path.endswith(".aiprod-pool") and ".runtime_env." not in path] == []
 
 
 @pytest.mark.parametrize("overlay", NAMES)
 def test_a_new_haproxy_lets_requests_of_the_old_one_end(overlay: str) -> None:
     (environment,) = (each["data"] for each in of_kind(manifests(overlay), "ConfigMap") if each["metadata"]["name"] == "aiprod")
     assert int(environment["RAY_SERVE_HAPROXY_HARD_STOP_AFTER_S"]) >= serve_constants.RAY_SERVE_HAPROXY_TIMEOUT_CLIENT_S
-
-
-def test_a_pool_of_spot_nodes_drains_within_the_notice_that_they_give() -> None:
-    pool = Pool(name="spot", min=0, max=1, cpus=1, memory="1Gi", notice_seconds=15)
-    (container,) = worker_group(pool, models=None)["template"]["spec"]["containers"]
-    assert container["lifecycle"]["preStop"]["exec"]["command"][-1] == "15"
-
-
-def test_the_start_cache_lies_on_its_claim_and_knows_its_limit():
-    pool = Pool(name="denoise", min=0, max=1, cpus=1, memory="1Gi")
-    pod = worker_group(pool, models=None, cache=StartCache(claim="kept", gigabytes=200))["template"]["spec"]
-    (container,) = pod["containers"]
-    variables = {each["name"]: each.get("value") for each in container["env"]}
-    (volume,) = (each["name"] for each in container["volumeMounts"] if each["mountPath"] == variables["AIPROD_START_CACHE"])
-    assert {"name": volume, "persistentVolumeClaim": {"claimName": "kept"}} in pod["volumes"]
-    assert variables["AIPROD_START_CACHE_GB"] == "200"
 
 
 def test_a_typo_in_pools_yaml_is_found() -> None:

@@ -1,6 +1,5 @@
-"""Examples and GPU overlays: every stage has a pool with room for it; stages without a node are named with the reason."""
+"""Examples: every stage has a pool with room for it; stages without a node are named with the reason."""
 
-import math
 import re
 from collections import defaultdict
 
@@ -8,16 +7,15 @@ import pytest
 import yaml
 from ray.serve.schema import ServeDeploySchema
 
+from aiprod_capacity.pools import LABEL as POOL
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import ConfigError
 from aiprod_components.stages import stages_of
-from deployments.config.autoscaling import POLICY
 from deployments.config.settings import ApiArgs
 from deployments.graph import check_config
 from deployments.head.cluster import RAY
 from deployments.head.unplaced import matches, unplaced
 from deployments.storage import stores as storage
-from k8s.render import OVERLAYS, POOL
 from tests.support.graph import ROOT
 from tests.support.ltx2.examples import packed, with_weights
 from tests.support.tiny_models import make_folder
@@ -79,20 +77,6 @@ def test_the_nodes_in_an_examples_header_have_room_for_all_replicas(example, ltx
         for order in (sorted(shares), sorted(shares, reverse=True)):
             assert len(packed(order)) <= gpus * nodes, (pool, order)
         assert cores[pool] <= cpus * nodes
-
-
-@pytest.mark.parametrize("overlay", ["gpu", "gpu-ltx2", "gpu-wan"])
-def test_the_gpu_overlays_scale_by_work_within_what_their_pools_hold(overlay):
-    """At the most, pool by pool: one replica more of any scaled stage would not fit."""
-    config = yaml.safe_load((OVERLAYS / overlay / "serve_config.yaml").read_text())
-    assert config["applications"][0]["autoscaling_policy"]["policy_function"] == POLICY
-    pools = {pool["name"]: pool for pool in yaml.safe_load((OVERLAYS / overlay / "pools.yaml").read_text())["pools"]}
-    for stage in config["applications"][0]["deployments"]:
-        if stage["name"] != "family" and (scaling := stage.get("autoscaling_config")):
-            pool, share = pools[stage["ray_actor_options"]["label_selector"][POOL]], stage["ray_actor_options"]["num_gpus"]
-            room = math.floor(1 / share + 1e-9) * pool["gpus"]
-            assert scaling["max_replicas"] <= pool["max"] * room, stage["name"]
-            assert scaling["min_replicas"] <= pool["min"] * room, stage["name"]
 
 
 NODES = [

@@ -18,7 +18,6 @@ from aiprod_components.lab.world.grammar import read_lexicon
 from aiprod_components.text_files import read_json, read_text
 from aiprod_components.written_values import read_model
 from deployments.config.serve_config import load_config
-from k8s.render import Pools as WorkerPools
 
 ROOT = Path(__file__).parents[3]
 EXAMPLES = ROOT / "examples/capacity/miniature"
@@ -30,7 +29,7 @@ KINDS: dict[str, tuple[Path, Callable[[Path], Any]]] = {
     "times": (EXAMPLES / "times.yaml", lambda path: read_model(path, Times)),
     "recipe": (ROOT / "aiprod_components/training/recipes/preview.yaml", read_recipe),
     "lexicon": (ROOT / "aiprod_components/miniature/lexicon/fr.toml", lambda path: read_lexicon("fr", read_text(path))),
-    "pools.yaml": (ROOT / "k8s/overlays/kind/pools.yaml", lambda path: read_model(path, WorkerPools)),
+    "pools.yaml": (ROOT / "k8s/overlays/kind/pools.yaml", lambda path: read_model(path, Pools)),
     "result.json": (ROOT / "docs/loadtest/result.json", read_json),
 }
 ENCODINGS = ("utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be")

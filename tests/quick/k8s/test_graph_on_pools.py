@@ -7,12 +7,14 @@ from typing import Any
 import pytest
 from ray.autoscaler._private.kuberay.autoscaling_config import _derive_autoscaling_config_from_ray_cr
 
+from aiprod_capacity.pools import LABEL as POOL
 from aiprod_cli.serving.local_server import ENVIRONMENT
 from aiprod_components.architectures import make_family
 from aiprod_components.stage_table import STAGES
 from aiprod_components.stages import stages_of
+from deployments.config.autoscaling import POLICY
 from deployments.config.defaults import with_defaults
-from k8s.render import POOL
+from deployments.head.unplaced import matches
 from tests.support.graph import ROOT
 from tests.support.k8s.manifests import (
     NAMES,
@@ -27,8 +29,6 @@ from tests.support.k8s.manifests import (
     serve_config,
 )
 
-Shares = tuple[float, float]  # of CPUs and of GPUs
-
 
 @pytest.fixture(params=NAMES)
 def documents(request: pytest.FixtureRequest) -> list[Document]:
@@ -39,25 +39,29 @@ def test_every_stage_is_deployed_with_autoscaling(documents: list[Document]) -> 
     named = {"miniature": None, "aiprod": "random"}
     family = serve_config(documents)["applications"][0]["name"]
     there = {each["name"]: each for each in deployments(documents) if each["name"] in STAGES}
-    if family in named:  # the others need a folder: see tests/ci/ltx2/test_examples.py and tests/ci/diffusers/test_examples.py
+    if family in named:  # the others need a folder: see tests/ci/ltx2/test_examples.py and tests/ci/k8s
         assert set(there) == set(stages_of(make_family(family, weights=named[family])))
     for name, stage in there.items():
         scaling = stage["autoscaling_config"]
-        least = 0 if name in ("reward", "optical_flow") else 1  # few requests need them
+        least = int(name in ("text_encoder", "denoiser", "vae_decoder"))  # every request needs them
         assert "num_replicas" not in stage and least <= scaling["min_replicas"] <= scaling["max_replicas"], name
 
 
-@pytest.mark.parametrize("end", ["min", "max"])
-def test_the_least_and_the_most_replicas_fit_their_pool(documents: list[Document], end: str) -> None:
-    """Packed as Ray packs, in either order; resources as Ray's autoscaler reads them from this very manifest."""
-    for pool, (pod, pods) in ray_node_types(documents, end=end).items():
-        wanted = sorted(shares_in(documents, pool, end=end))
-        for order in (wanted, wanted[::-1]):
-            assert len(packed(order, pod=pod)) <= pods, (pool, order, pod, pods)
+def test_the_most_replicas_of_a_stage_fit_its_pools(documents: list[Document]) -> None:
+    """Resources as Ray's autoscaler reads them from this very manifest."""
+    types = node_types(documents)
+    for each in deployments(documents):
+        options = each["ray_actor_options"]
+        pools = [types[name] for name in groups(documents) if matches(name, options["label_selector"][POOL])]
+        most = each.get("num_replicas") or each["autoscaling_config"]["max_replicas"]
+        for resource, option in {"CPU": "num_cpus", "GPU": "num_gpus"}.items():
+            there = sum(pool["resources"].get(resource, 0) * pool["max_workers"] for pool in pools)
+            assert most * options.get(option, 0) <= there, each["name"]
 
 
-def test_a_pool_has_room_for_a_replacement_before_a_pod_is_drained(documents: list[Document]) -> None:
-    assert [name for name, group in groups(documents).items() if group["maxReplicas"] <= group["minReplicas"]] == []
+@pytest.mark.parametrize("overlay", [name for name in NAMES if name != "kind"])
+def test_the_gpu_overlays_scale_by_work(overlay: str) -> None:
+    assert serve_config(manifests(overlay))["applications"][0]["autoscaling_policy"]["policy_function"] == POLICY
 
 
 def test_rays_autoscaler_reads_labels_and_sizes_of_every_pool(documents: list[Document]) -> None:
@@ -152,9 +156,11 @@ def test_from_outside_only_the_ports_of_the_service_are_reached(documents: list[
 
 def test_only_kuberay_reaches_the_dashboard_and_no_pod_the_clouds_metadata(documents: list[Document]) -> None:
     policies = {policy["metadata"]["name"]: policy["spec"] for policy in of_kind(documents, "NetworkPolicy")}
-    ways_out = [peer for policy in policies.values() for rule in policy.get("egress", ()) for peer in rule["to"]]
+    ways_out = [peer for policy in policies.values() for rule in policy.get("egress", ()) for peer in rule.get("to", ())]
     blocks = [peer["ipBlock"] for peer in ways_out if "ipBlock" in peer]
     assert len(blocks) == 4 and all("169.254.0.0/16" in block["except"] for block in blocks)
+    anywhere = [rule for policy in policies.values() for rule in policy.get("egress", ()) if "to" not in rule]
+    assert anywhere == [{"ports": [{"protocol": "UDP", "port": 53}, {"protocol": "TCP", "port": 53}]}]  # whichever resolver it is
     (operator,) = policies["operator-to-head"]["ingress"][0]["from"]
     assert operator["namespaceSelector"] == {"matchLabels": {"kubernetes.io/metadata.name": "kuberay-system"}}
 
@@ -206,29 +212,3 @@ def node_types(documents: list[Document]) -> dict[str, Any]:
     """What Ray's autoscaler makes of the RayCluster."""
     metadata = {"name": "aiprod", "namespace": "aiprod"}
     return _derive_autoscaling_config_from_ray_cr({"metadata": metadata, "spec": cluster(documents)})["available_node_types"]
-
-
-def ray_node_types(documents: list[Document], *, end: str) -> dict[str, tuple[Shares, int]]:
-    """Pool -> what a pod of it has, and how many there are."""
-    found = {name: each for name, each in node_types(documents).items() if name != "headgroup"}
-    return {name: ((each["resources"]["CPU"], each["resources"].get("GPU", 0)), each[f"{end}_workers"]) for name, each in found.items()}
-
-
-def shares_in(documents: list[Document], pool: str, *, end: str) -> Iterable[Shares]:
-    for each in deployments(documents):
-        options = each["ray_actor_options"]
-        if options["label_selector"] == {POOL: pool}:
-            count = each.get("num_replicas") or each["autoscaling_config"][f"{end}_replicas"]
-            yield from [(options["num_cpus"], options.get("num_gpus", 0))] * count
-
-
-def packed(shares: Iterable[Shares], *, pod: Shares) -> list[Shares]:
-    """What is left of each pod, where every share goes to the fullest pod that has room for it."""
-    left: list[Shares] = []
-    for cpus, gpus in shares:
-        room = [place for place, free in enumerate(left) if free[0] >= cpus - 1e-9 and free[1] >= gpus - 1e-9]
-        place = min(room, key=lambda each: (left[each][1], left[each][0])) if room else len(left)
-        free = left[place] if room else pod
-        assert room or (free[0] >= cpus and free[1] >= gpus), f"{(cpus, gpus)} fits no pod of {pod}"
-        left[place : place + 1] = [(free[0] - cpus, free[1] - gpus)]
-    return left

@@ -106,7 +106,7 @@ class Network:
         for command in ("link add hosts type bridge", f"addr add {NET}.1/24 dev hosts", "link set hosts up"):
             sh(f"ip {command}")
 
-    def start(self, name, script, environment) -> Host:
+    def start(self, name, script, environment, *, boot=BOOT) -> Host:
         """Start a host with an empty disk, which runs a shell script. Its name leads to it from now on, at a new address."""
         number = next(self._numbers)
         link, address, disk = f"host{number}", f"{NET}.{number}", self.folder / f"{name}-{number}"
@@ -122,11 +122,11 @@ class Network:
             names.write("".join(f"{at} {each}\n" for each, at in addresses.items()))
             names.truncate()
         environment = {"PATH": f"{ROOT}/.venv/bin:{os.environ['PATH']}", "HOME": "/tmp", "LANG": "C.UTF-8", **environment}
-        boot = {"HOST": name, "NAMES": str(self._names), "ROOT": str(ROOT), "DISK": str(disk)}
+        places = {"HOST": name, "NAMES": str(self._names), "ROOT": str(ROOT), "DISK": str(disk)}
         apart = ["ip", "netns", "exec", link, "unshare", "--mount", "--pid", "--uts", "--ipc", "--fork", "--kill-child", "--mount-proc"]
         with (disk / "console.log").open("w") as log:
             options = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log, "start_new_session": True}
-            process = subprocess.Popen([*apart, "bash", "-ec", BOOT + script], env=environment | boot, **options)
+            process = subprocess.Popen([*apart, "bash", "-ec", boot + script], env=environment | places, **options)
         self.hosts[name] = Host(name, link, address, environment, process, disk)
         return self.hosts[name]
 

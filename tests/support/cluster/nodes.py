@@ -16,6 +16,7 @@ CONFIG = EXAMPLE / "serve_config.yaml"
 KUBERAY = {"RAY_timeout_ms_task_wait_for_death_info": "0", "RAY_gcs_server_request_timeout_seconds": "5", "RAY_SERVE_KV_TIMEOUT_S": "5"}
 # All hosts share a few cores, and no instance profile is to be asked for.
 ONE_MACHINE = {"OMP_NUM_THREADS": "1", "AWS_EC2_METADATA_DISABLED": "true", "REPORTER_UPDATE_INTERVAL_MS": "15000"}
+NO_CLOUD = "echo {} > ~/ray_bootstrap_config.yaml"  # without this file, Ray's dashboard asks the clouds' metadata addresses
 SMALL = "--object-store-memory=200000000"
 POOLS = {"api1": "api", "api2": "api", "cpu": "cpu", "denoise1": "denoise", "denoise2": "denoise"}
 
@@ -71,7 +72,7 @@ class Cluster:
 
     def _start_node(self, name, line):
         variable, options = line.split("=", 1)
-        return self.network.start(self.prefix + name, unit_script(), self._environment | {variable: f"{options} {SMALL}"})
+        return self.network.start(self.prefix + name, f"{NO_CLOUD}; {unit_script()}", self._environment | {variable: f"{options} {SMALL}"})
 
     def _ask(self, path):
         with suppress(httpx2.HTTPError):

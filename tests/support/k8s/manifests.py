@@ -41,7 +41,11 @@ def manifests(overlay: str) -> list[Document]:
 
 @cache
 def _built(overlay: str) -> list[Document]:
-    built = subprocess.run(["kubectl", "kustomize", str(OVERLAYS / overlay)], capture_output=True, text=True, check=False, timeout=60)
+    return kustomize(OVERLAYS / overlay)
+
+
+def kustomize(folder: Path) -> list[Document]:
+    built = subprocess.run(["kubectl", "kustomize", str(folder)], capture_output=True, text=True, check=False, timeout=60)
     assert built.returncode == 0, built.stderr
     return list(yaml.load_all(built.stdout, Loader=yaml.CSafeLoader))
 
@@ -103,7 +107,7 @@ def pod_templates(documents: list[Document]) -> dict[str, Document]:
     """Every pod that there may be, by who makes it."""
     pods = {"head": cluster(documents)["headGroupSpec"]["template"]}
     pods |= {name: group["template"] for name, group in groups(documents).items()}
-    return pods | {each["metadata"]["name"]: each["spec"]["template"] for each in of_kind(documents, "Deployment")}
+    return pods | {each["metadata"]["name"]: each["spec"]["template"] for each in documents if each["kind"] in ("Deployment", "Job")}
 
 
 needs_kubectl = pytest.mark.skipif(not builds_here(), reason="no kubectl with kustomize 5 is installed")

@@ -7,15 +7,27 @@ from typing import Any
 
 from ray.serve._private import constants as serve_constants
 
-from k8s.render import POOL
+from aiprod_capacity.pools import LABEL as POOL
+from deployments.head.unplaced import matches
 from tests.support.k8s.manifests import Document, cluster, deployments, groups, of_kind, pod_templates
 
 # What is in the Secret `aiprod`, by docs/kubernetes.md.
-SECRET_KEYS = {"PGPASSWORD", "AIPROD_PEPPER", "REDIS_PASSWORD", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AIPROD_WATERMARK_KEY"}
+SECRET_KEYS = {
+    "HF_TOKEN",
+    "GOOGLE_SERVICE_ACCOUNT_KEY",
+    "AZURE_STORAGE_ACCOUNT_KEY",
+    "PGPASSWORD",
+    "AIPROD_PEPPER",
+    "REDIS_PASSWORD",
+    "AWS_ACCESS_KEY_ID",
+    "AWS_SECRET_ACCESS_KEY",
+    "AIPROD_WATERMARK_KEY",
+}
 VARIABLES = {
     *SECRET_KEYS,
     *("PGHOST", "PGUSER", "PGDATABASE", "PGSSLMODE", "PGDATA", "AWS_REGION", "AWS_ENDPOINT_URL", "AWS_ALLOW_HTTP"),
     *("HOME", "AIPROD_DATA", "TRITON_CACHE_DIR", "TORCHINDUCTOR_CACHE_DIR", "RAY_USAGE_STATS_ENABLED", "RAY_LOG_TO_STDERR"),
+    *("XDG_CACHE_HOME", "HF_HOME", "TORCH_HOME", "AIPROD_START_CACHE", "AIPROD_START_CACHE_GB", "AIPROD_ADMIN_DATABASE"),
     "RAY_AUTH_SKIP_METRICS",
     *("RAY_health_check_period_ms", "RAY_health_check_timeout_ms", "RAY_health_check_failure_threshold"),
     *("RAY_grpc_client_keepalive_time_ms", "RAY_grpc_client_keepalive_timeout_ms"),
@@ -24,9 +36,7 @@ VARIABLES = {
 }
 # Pods and namespaces that others bring.
 ELSEWHERE = (
-    {"k8s-app": "kube-dns"},
     {"app.kubernetes.io/name": "kuberay-operator"},
-    {"kubernetes.io/metadata.name": "kube-system"},
     {"kubernetes.io/metadata.name": "kuberay-system"},
     {"kubernetes.io/metadata.name": "monitoring"},
 )
@@ -138,7 +148,7 @@ def _stage_faults(documents: list[Document]) -> Iterator[str]:
     labels = [group["labels"] for group in groups(documents).values()]
     for stage in deployments(documents):
         pinned = stage["ray_actor_options"].get("label_selector") or {}
-        if not pinned or not any(pinned.items() <= each.items() for each in labels):
+        if not pinned or not any(matches(each[POOL], pinned[POOL]) for each in labels):
             yield f"{stage['name']}: no pool has {pinned}"
     for name, group in groups(documents).items():
         pod = group["template"]["metadata"]["labels"]

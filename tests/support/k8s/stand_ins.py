@@ -56,6 +56,35 @@ def pods_of(spec: Document, cluster: str) -> dict[str, Document]:
     return pods
 
 
+def ray_pod(cluster: Document, group: Document, *, head: str, variables: dict[str, str]) -> Document:
+    """Return the spec of a group's pod, with the command and the variables that KubeRay gives Ray's container."""
+    spec = copy.deepcopy(group["template"]["spec"])
+    container = spec["containers"][0]
+    limits = container["resources"]["limits"]
+    options = {"metrics-export-port": 8080, "dashboard-agent-listen-port": 52365, "num-cpus": limits["cpu"]}
+    options["memory"] = int(limits["memory"].removesuffix("Gi")) << 30
+    if "nvidia.com/gpu" in limits:
+        options["num-gpus"] = limits["nvidia.com/gpu"]
+    if "labels" in group:
+        options["labels"] = ",".join(f"{key}={value}" for key, value in group["labels"].items())
+    flags = ["block"]
+    added = {"RAY_ADDRESS": f"{head}:6379", "RAY_DASHBOARD_ENABLE_K8S_DISK_USAGE": "1", **variables}
+    if "groupName" in group:
+        options["address"] = added["RAY_ADDRESS"]
+    else:
+        flags += ["head", "no-monitor"] if cluster.get("enableInTreeAutoscaling") else ["head"]
+        added["RAY_ADDRESS"] = "127.0.0.1:6379"
+        if redis := cluster.get("gcsFaultToleranceOptions"):
+            options["redis-password"] = "$REDIS_PASSWORD"
+            added |= {"RAY_REDIS_ADDRESS": redis["redisAddress"], "RAY_external_storage_namespace": head}
+            container["env"].append({"name": "REDIS_PASSWORD", **redis["redisPassword"]})
+    flags += [f"{name}={value}" for name, value in (options | group["rayStartParams"]).items()]
+    start = added["KUBERAY_GEN_RAY_START_CMD"] = " --".join(["ray start", *flags])
+    container["command"] = ["/bin/bash", "-c", "--", f"ulimit -n 65536; {start}"]
+    container["env"] += [{"name": name, "value": value} for name, value in added.items()]
+    return spec
+
+
 @dataclass(frozen=True)
 class StandInKubeRay:
     """KubeRay's part for the RayService `aiprod` of a namespace, and the scheduler's and the kubelet's for its pods."""
@@ -75,8 +104,24 @@ class StandInKubeRay:
     def pods(self) -> str:
         return f"/api/v1/namespaces/{self.namespace}/pods"
 
+    def add_finalizer(self, path: str | None = None) -> None:
+        """Do what KubeRay does first with a RayService or a RayJob: unless it has the finalizer, write the whole typed object."""
+        found = self.plane.get(path or self.service)
+        finalizer = f"ray.io/{found['kind'].lower()}-finalizer"
+        if finalizer in found["metadata"].setdefault("finalizers", []):
+            return
+        found["metadata"]["finalizers"].append(finalizer)
+        spec = found["spec"]
+        if "serveService" in spec:
+            spec["serveService"].setdefault("status", {"loadBalancer": {}})
+        for group in (spec.get("rayClusterConfig") or spec["rayClusterSpec"])["workerGroupSpecs"]:
+            group.setdefault("scaleStrategy", {})
+        headers = {"User-Agent": "kuberay-operator/v1.7.0"}
+        self.plane.http.put(path or self.service, json=found, headers=headers).raise_for_status()
+
     def start_cluster(self, name: str, *, job: Document | None = None) -> None:
         """Create the RayCluster of the service or of a RayJob, with a ready pod in each group that needs any."""
+        self.add_finalizer()
         owner = job or self.plane.get(self.service)
         spec = owner["spec"]["rayClusterSpec" if job else "rayClusterConfig"]
         origin = {"ray.io/originated-from-cr-name": owner["metadata"]["name"], "ray.io/originated-from-crd": owner["kind"]}
@@ -105,6 +150,7 @@ class StandInKubeRay:
 
     def report(self, *, active: str = "", pending: str = "", applications: Document | None = None) -> None:
         """Write the status of the present generation. The applications are those of the pending cluster, if there is one."""
+        self.add_finalizer()
         generation, time = self.plane.get(self.service)["metadata"]["generation"], f"{now():%FT%TZ}"
         status: Document = {"observedGeneration": generation, "lastUpdateTime": time}
         for role, name in {"active": active, "pending": pending}.items():

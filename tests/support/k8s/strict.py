@@ -28,7 +28,13 @@ METADATA = {
     "type": "object",
     "required": ["name"],
     "additionalProperties": False,
-    "properties": {"name": {"type": "string"}, "namespace": {"type": "string"}, "labels": TEXTS, "annotations": TEXTS},
+    "properties": {
+        "name": {"type": "string"},
+        "namespace": {"type": "string"},
+        "labels": TEXTS,
+        "annotations": TEXTS,
+        "finalizers": {"type": "array", "items": {"type": "string"}},
+    },
 }
 DURATION = {"type": "string", "pattern": r"^(\d+h)?(\d+m)?(\d+s)?$"}
 AUTHORIZATION = {

@@ -44,10 +44,11 @@ spec:
       ports:
         - {protocol: TCP, port: 9000}
 ---
+# The base allows the stores' ports by blocks of addresses, which with Cilium (GKE's Dataplane V2) match no pod.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: ray-to-s3
+  name: ray-to-stores
 spec:
   podSelector:
     matchLabels: {app.kubernetes.io/part-of: aiprod, app.kubernetes.io/component: ray}
@@ -55,6 +56,9 @@ spec:
   egress:
     - to:
         - podSelector:
-            matchLabels: {app.kubernetes.io/name: s3}
+            matchExpressions:
+              - {key: app.kubernetes.io/name, operator: In, values: [postgresql, redis, s3]}
       ports:
+        - {protocol: TCP, port: 5432}
+        - {protocol: TCP, port: 6379}
         - {protocol: TCP, port: 9000}

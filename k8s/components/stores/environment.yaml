@@ -1,4 +1,4 @@
-# The stores of this overlay.
+# The addresses of these stores.
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -1,0 +1,172 @@
+"""a planned layout and a site -> the files of an overlay that its operator may edit"""
+
+import math
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import PurePosixPath
+from typing import Any
+
+import yaml
+
+from aiprod_capacity.layouts.applications import cluster_applications
+from aiprod_capacity.layouts.layout import Choice, Layout
+from aiprod_capacity.layouts.report import lines_of
+from aiprod_capacity.pools import LABEL, Cache, Pool, Pools, StartCache
+from aiprod_cli.k8s.pods import API_LABEL, CACHE_CLAIM, MODELS, PART_OF, Object
+from aiprod_cli.k8s.rendering import (
+    BUDGETS,
+    CONFIG,
+    KUSTOMIZATION,
+    POOLS,
+    SERVICE,
+    SHIPPED,
+    WEIGHTS,
+    dump,
+    manifest,
+)
+from aiprod_cli.k8s.site import Site, ports_of
+from aiprod_cli.k8s.weights import Args, download_gigabytes, hub_names, paths
+from aiprod_cli.serving import server_setup
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.start_cache import FREE_SHARE
+from aiprod_components.text_files import read_yaml
+from deployments.config.defaults import API, API_BUILDER, DISPATCHER, FAMILY_BUILDER, INGRESS, with_defaults
+
+API_POOL = Pool(name="cpu", min=2, max=4, cpus=4, memory="16Gi", api=True)
+API_REPLICAS = 2
+DRAIN_SECONDS = 300  # for light stages too, which wait for the card that they share
+MODELS_CLAIM = "aiprod-models"  # of components/models
+ENVIRONMENT = "environment.yaml"
+EGRESS = "egress.yaml"
+SPARE_GB = 20  # of the cache, for what is added later: LoRAs, or a moderator's classifier
+PROXIES = {
+    "proxy_location": "EveryNode",
+    # Longer than a cloud's load balancer keeps idle connections, or it answers 502 now and then.
+    "http_options": {"host": "0.0.0.0", "port": 8000, "keep_alive_timeout_s": 620},
+}
+
+
+def check_paths(families: Sequence[Args]) -> None:
+    """Raise InvalidRequestError for a file of this machine that pods would not find."""
+    for args in families:
+        for arg, path in paths(args).items():
+            if not PurePosixPath(path).is_relative_to(MODELS):
+                problem = f"{arg} of {args['name']} is {path}, which pods do not have"
+                way_out = f"name it on the hub, or put it below {MODELS}, here and on their volume"
+                raise InvalidRequestError(f"{problem}; {way_out}", field=arg)
+
+
+def overlay_files(choice: Choice, site: Site) -> dict[str, str]:
+    """Return the texts by name. Rendering adds the rest."""
+    pools = _pools(choice.layout, site)
+    written = pools.model_dump(mode="json", exclude_defaults=True)
+    for entry, pool in zip(written["pools"], pools.pools, strict=True):
+        entry.update(min=pool.min, max=pool.max)  # also where they are the defaults
+    plan = "".join(f"# {line}\n" for line in lines_of(choice))
+    edit = "# Planned by `aiprod k8s init`. After a change, run `aiprod k8s render` on this folder.\n"
+    files = {
+        CONFIG: f"{edit}#\n{plan}\n{_compact(_serve_config(choice.layout, site))}",
+        POOLS: edit + _compact(written),
+        ENVIRONMENT: "# Variables for all pods, and the address of Redis.\n" + dump(_patches(site)),
+    }
+    if policies := list(_egress(site)):
+        files[EGRESS] = "# Pods may reach the ports of your stores.\n" + dump(policies)
+    components = {
+        "models": pools.models,
+        "monitoring": site.monitoring,
+        "stores": site.trial_stores,
+    }
+    kustomization = {
+        "apiVersion": "kustomize.config.k8s.io/v1beta1",
+        "kind": "Kustomization",
+        "namespace": site.namespace,
+        "resources": [f"{SHIPPED.name}/base", BUDGETS, WEIGHTS, *files.keys() & {EGRESS}],
+        "components": [f"{SHIPPED.name}/components/{name}" for name in components if components[name]],
+        "patches": [{"path": SERVICE}, {"path": ENVIRONMENT}],
+        "images": [site.image_entry],
+    }
+    return files | {KUSTOMIZATION: dump([kustomization])}
+
+
+def _pools(layout: Layout, site: Site) -> Pools:
+    models = MODELS_CLAIM if any(map(paths, layout.families)) else None
+    pools = Pools(pools=(API_POOL, *layout.pools), models=models)
+    sources = {source for args in layout.families for source in hub_names(args).values()}
+    if not sources:
+        return pools
+    fetched = sum(map(download_gigabytes, sources))
+    # Converted weights are no larger than their files, and are kept only while a share is free.
+    size = math.ceil((2 * fetched + SPARE_GB) / (1 - FREE_SHARE))
+    cache = Cache(gigabytes=size, storage_class=site.storage_class, one_node=site.one_node)
+    converted = StartCache(claim=CACHE_CLAIM, gigabytes=fetched)
+    return pools.model_copy(update={"cache": cache, "start_cache": converted})
+
+
+def _serve_config(layout: Layout, site: Site) -> Object:
+    def deployment(name: str, **more: Any) -> Object:
+        # On different pods, so that the API outlives the loss of one.
+        spread = {"num_replicas": API_REPLICAS, "max_replicas_per_node": 1}
+        options = {"num_cpus": 1, "label_selector": {LABEL: API_POOL.name}}
+        return {"name": name, **spread, **more, "ray_actor_options": options}
+
+    slots = math.ceil(layout.slots / API_REPLICAS)
+    api = {
+        "name": API,
+        "route_prefix": "/",
+        "import_path": API_BUILDER,
+        "args": {"families": layout.families, "keys": True, **site.api_args},
+        "deployments": [deployment(INGRESS), deployment(DISPATCHER, user_config={"slots": slots})],
+    }
+    models = cluster_applications(layout, cpu_pool=API_POOL.name)
+    for stage in (each for application in models for each in application["deployments"]):
+        if with_defaults(stage)["graceful_shutdown_timeout_s"] < DRAIN_SECONDS:
+            stage["graceful_shutdown_timeout_s"] = DRAIN_SECONDS
+    applications = [*models, api]
+    _share_args(applications)
+    grpc = read_yaml(server_setup.CONFIG).content["grpc_options"]
+    return {**PROXIES, "grpc_options": grpc, "applications": applications}
+
+
+def _share_args(applications: Sequence[Object]) -> None:
+    """Make each family's args one object, so that YAML has them in one place to edit."""
+    own = {each["name"]: each["args"] for each in applications if each["import_path"] == FAMILY_BUILDER}
+    for args in (each["args"] for each in applications if "families" in each["args"]):
+        args["families"] = [own.setdefault(each["name"], dict(each)) for each in args["families"]]
+
+
+def _patches(site: Site) -> Iterator[Object]:
+    yield manifest("v1", "ConfigMap", "aiprod", data=dict(site.env))
+    if not site.trial_stores:
+        cluster = {"gcsFaultToleranceOptions": {"redisAddress": site.address_of("redis")}}
+        yield manifest("ray.io/v1", "RayService", "aiprod", spec={"rayClusterConfig": cluster})
+
+
+def _egress(site: Site) -> Iterator[Object]:
+    """Open the ports of the given addresses: the base has only the usual ones, and none of pods."""
+    users: dict[str, tuple[Mapping[str, str], Sequence[str | None]]] = {
+        "api-to-own-postgresql": (API_LABEL, [site.database]),
+        "head-to-own-redis": ({LABEL: "head"}, [site.redis]),
+        "all-to-own-endpoints": ({}, list(site.env.values())),
+    }
+    outside = {"ipBlock": {"cidr": "0.0.0.0/0", "except": ["169.254.0.0/16"]}}
+    peers: list[Object] = [outside, {"namespaceSelector": {}}]
+    for name, (labels, addresses) in users.items():
+        if ports := sorted({port for each in addresses for port in ports_of(each or "")}):
+            spec = {
+                "podSelector": {"matchLabels": {**PART_OF, **labels}},
+                "policyTypes": ["Egress"],
+                "egress": [
+                    {"to": peers, "ports": [{"protocol": "TCP", "port": port} for port in ports]},
+                ],
+            }
+            yield manifest("networking.k8s.io/v1", "NetworkPolicy", name, spec=spec)
+
+
+def _compact(content: Object) -> str:
+    """Write flat maps on one line."""
+    return yaml.safe_dump(
+        content,
+        sort_keys=False,
+        default_flow_style=None,
+        allow_unicode=True,
+        width=140,
+    )

@@ -1,0 +1,163 @@
+"""`aiprod k8s init` and `render`, which write an overlay and need no cluster"""
+
+import re
+import shlex
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from aiprod_cli.exits import err
+from aiprod_cli.models.named_models import MODEL, FamilyArg, checked, family_args
+from aiprod_cli.sizing.options import TypicalField, typical_request
+from aiprod_cli.videos.options import once
+from aiprod_components.errors import InvalidRequestError
+
+if TYPE_CHECKING:
+    from aiprod_capacity.pools import Pool
+
+GPUS = "The cards to plan for, such as H100:8,L4:2. A price for an hour may follow: H100:8@3.20."
+ENV = "A variable for all pods, such as AWS_REGION=eu-central-1. Can be repeated."
+
+
+def init(
+    models: Annotated[list[str], typer.Argument(metavar="MODEL", help=MODEL, show_default=False)],
+    gpus: Annotated[str | None, typer.Option(metavar="CARD:COUNT", help=GPUS)] = None,
+    pools: Annotated[Path | None, typer.Option(help="A pools.yaml, in place of --gpus.")] = None,
+    output: Annotated[Path, typer.Option("--output", "-o", help="The folder to write.")] = Path(
+        "overlay",
+    ),
+    image: Annotated[str | None, typer.Option(help="AIPROD's GPU image in your registry.")] = None,
+    database: Annotated[
+        str | None,
+        typer.Option(metavar="URL", help="Your PostgreSQL, without its password."),
+    ] = None,
+    redis: Annotated[
+        str | None,
+        typer.Option(metavar="URL", help="Your Redis, without its password."),
+    ] = None,
+    bucket: Annotated[
+        str | None,
+        typer.Option(metavar="URL", help="Your bucket: s3://…, gs://… or az://…."),
+    ] = None,
+    trial_stores: Annotated[
+        bool,
+        typer.Option("--trial-stores", help="Run these three in the namespace, for trying out."),
+    ] = False,
+    env: Annotated[list[str] | None, typer.Option(metavar="NAME=VALUE", help=ENV)] = None,
+    storage_class: Annotated[
+        str | None,
+        typer.Option(help="The class of the cache volume, which must offer ReadWriteMany."),
+    ] = None,
+    one_node: Annotated[
+        bool,
+        typer.Option("--one-node", help="The cluster has one node, so any storage class will do."),
+    ] = False,
+    monitoring: Annotated[
+        bool,
+        typer.Option("--monitoring", help="Add PodMonitors for Prometheus' operator."),
+    ] = False,
+    namespace: Annotated[
+        str,
+        typer.Option("--namespace", "-n", help="A namespace for AIPROD alone."),
+    ] = "aiprod",
+    arg: FamilyArg = None,
+    request: TypicalField = None,
+    traffic: Annotated[
+        Path | None,
+        typer.Option(help="Plan for the requests of a traffic.yaml."),
+    ] = None,
+    server: Annotated[
+        str | None,
+        typer.Option(metavar="URL", help="Plan by the receipts of a running server."),
+    ] = None,
+    force: Annotated[
+        bool,
+        typer.Option("--force", help="Replace the files of an overlay, with your edits."),
+    ] = False,
+) -> None:
+    """Plan pools for one model or several, and write a complete overlay."""
+    if not force and output.exists() and any(output.iterdir()):
+        way_out = "name another --output, or replace its files with --force"
+        raise InvalidRequestError(f"{output} is not empty; {way_out}", field="output")
+    from aiprod_capacity.layouts.planner import plan_layout
+    from aiprod_capacity.layouts.report import lines_of
+    from aiprod_cli.k8s import rendering
+    from aiprod_cli.k8s.overlay import check_paths, overlay_files
+    from aiprod_cli.k8s.site import Site
+
+    site = Site(
+        image=image,
+        namespace=namespace,
+        database=database,
+        redis=redis,
+        bucket=bucket,
+        trial_stores=trial_stores,
+        env=once(map(_split_variable, env or ()), option="--env"),
+        storage_class=storage_class,
+        one_node=one_node,
+        monitoring=monitoring,
+    )
+    cards = _read_cards(gpus, pools)
+    families = _read_models(models, arg or ())
+    check_paths(families)
+    with err.status("rehearsing without weights"):
+        from aiprod_cli.sizing.layouts import find_costs
+
+        typical = typical_request(request)
+        costs = find_costs(families, cards, request=typical, traffic=traffic, server=server)
+        choice = plan_layout(costs, cards, form="pools")
+    rendering.write_files(output, overlay_files(choice, site))
+    rendering.render(output, warn=warn)
+    typer.echo("\n".join(lines_of(choice)))
+    for gap in site.gaps():
+        warn(gap)
+    folder = shlex.quote(str(output))
+    passwords = "" if trial_stores else " PGPASSWORD REDIS_PASSWORD"
+    err.say(f"{output} is written; next:")
+    err.say(f"  aiprod k8s secret {folder}{passwords}")
+    err.say(f"  aiprod k8s apply {folder} --wait")
+
+
+def render(
+    overlays: Annotated[
+        list[Path],
+        typer.Argument(metavar="OVERLAY", help="A folder with pools.yaml.", show_default=False),
+    ],
+) -> None:
+    """Check an overlay's Serve config against its pools, and write the files that follow from both."""
+    from aiprod_cli.k8s import rendering
+
+    for overlay in overlays:
+        for name in rendering.render(overlay, warn=warn):
+            typer.echo(overlay / name)
+
+
+def warn(text: str) -> None:
+    err.say(f"warning: {text}")
+
+
+def _read_cards(gpus: str | None, file: Path | None) -> Sequence["Pool"]:
+    from aiprod_capacity.pools import Pools, parse_gpus
+    from aiprod_components.written_values import read_model
+
+    if gpus is not None and file is None:
+        return parse_gpus(gpus)
+    if gpus is None and file is not None:
+        return read_model(file, Pools).pools
+    raise InvalidRequestError("give either --gpus, such as H100:8,L4:2, or --pools", field="gpus")
+
+
+def _read_models(models: Sequence[str], more: Sequence[str]) -> list[dict[str, Any]]:
+    """Return the args of each model, with the types that a config has."""
+    families = [checked(family_args(model, None, more)) for model in models]
+    named = ((each.name, each.model_dump(mode="json", exclude_unset=True)) for each in families)
+    return list(once(named, option="MODEL").values())
+
+
+def _split_variable(text: str) -> tuple[str, str]:
+    if found := re.fullmatch(r"([A-Za-z_]\w*)=(.*)", text, re.ASCII | re.DOTALL):
+        return found[1], found[2]
+    example = "such as AWS_REGION=eu-central-1"
+    raise InvalidRequestError(f"--env must be NAME=VALUE, {example}, got {text!r}", field="env")

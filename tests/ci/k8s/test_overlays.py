@@ -1,0 +1,328 @@
+"""`aiprod k8s init` writes whole overlays; rendering and applying refuse what would fail in pods."""
+
+import shutil
+
+import pytest
+import yaml
+from typer.testing import CliRunner
+
+from aiprod_capacity.cards import CARDS
+from aiprod_cli.k8s.config_check import check_service
+from aiprod_cli.k8s.gpu_nodes import GKE, LABELS, MEMORY, node_affinity
+from aiprod_cli.k8s.rendering import refuse_stale, stale_files
+from aiprod_cli.k8s.site import Site, ports_of
+from aiprod_cli.main import app
+from aiprod_components.errors import ConfigError, InvalidRequestError
+from deployments.storage.admin import open_admin
+from tests.support.graph import ROOT
+from tests.support.hub import running_hub
+from tests.support.k8s.manifests import (
+    cluster,
+    groups,
+    kustomize,
+    needs_kubectl,
+    of_kind,
+    pod_templates,
+    read,
+)
+from tests.support.k8s.overlays import TINY, init, k8s, publish
+from tests.support.k8s.references import reference_faults
+from tests.support.k8s.strict import needs_crd, schema_faults
+
+STORES = (
+    "--database",
+    "postgres://ada@db:6543/videos",
+    "--redis",
+    "rediss://state:6380",
+    "--bucket",
+    "s3://ours/videos",
+)
+
+
+@pytest.fixture(scope="module")
+def hub(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("hub")
+    with pytest.MonkeyPatch.context() as patch, running_hub(folder / "cache", patch) as running:
+        for name in TINY:
+            publish(running, name, folder)
+        yield running
+
+
+@pytest.fixture(scope="module")
+def written(hub, tmp_path_factory):
+    folder = init(
+        tmp_path_factory.mktemp("overlay"),
+        "wan2.2-5b",
+        "--gpus",
+        "H100:2",
+        "--trial-stores",
+    )
+    assert not [file for file in hub.sent if file.endswith(".safetensors")]
+    return folder
+
+
+@pytest.fixture
+def overlay(written, tmp_path):
+    return shutil.copytree(written, tmp_path / "overlay")
+
+
+def edit(path, change):
+    (content,) = read(path)
+    change(content)
+    path.write_text(yaml.safe_dump(content))
+
+
+def deployment(config, name):
+    return next(each for application in config["applications"] for each in application["deployments"] if each["name"] == name)
+
+
+def actor(config, name):
+    return deployment(config, name)["ray_actor_options"]
+
+
+def api(config):
+    return config["applications"][-1]["args"]
+
+
+def variables(pod):
+    return {each["name"]: each.get("value") for each in pod["spec"]["containers"][0]["env"]}
+
+
+def rendered_pod(overlay, pool):
+    result = k8s("render", overlay)
+    assert result.exit_code == 0, result.output
+    return groups(read(overlay / "rayservice.yaml"))[pool]["template"]
+
+
+@needs_kubectl
+@needs_crd
+def test_an_overlay_is_whole_and_all_its_pods_fetch_into_one_volume(written):
+    documents = kustomize(written)
+    assert [fault for document in documents for fault in schema_faults(document)] == []
+    assert list(reference_faults(documents)) == []
+    ours = [pod for pod in pod_templates(documents).values() if "app.kubernetes.io/part-of" in pod["metadata"]["labels"]]
+    assert len(ours) == 4
+    for pod in ours:
+        assert variables(pod)["HF_HOME"].startswith("/cache/") and "HF_TOKEN" in variables(pod)
+        claims = [each["persistentVolumeClaim"] for each in pod["spec"]["volumes"] if "persistentVolumeClaim" in each]
+        assert claims == [{"claimName": "aiprod-cache"}]
+
+
+@needs_kubectl
+def test_several_models_get_the_operators_stores_and_a_job_that_fetches_each(hub, tmp_path):
+    site = (
+        *STORES,
+        "--env",
+        "AWS_ENDPOINT_URL=http://minio:9100",
+        "--image",
+        "here:5000/ours:12e4567",
+        "-n",
+        "videos",
+    )
+    documents = kustomize(
+        init(tmp_path, *TINY, "--gpus", "H100:2,L4:1", "--arg", "reference=true", *site),
+    )
+    assert of_kind(documents, "Namespace")[0]["metadata"]["name"] == "videos"
+    assert cluster(documents)["gcsFaultToleranceOptions"]["redisAddress"] == "rediss://state:6380"
+    assert variables(groups(documents)["cpu"]["template"])["AIPROD_ADMIN_DATABASE"] == STORES[1]
+    rules = [rule for policy in of_kind(documents, "NetworkPolicy") for rule in policy["spec"].get("egress", ())]
+    assert {port["port"] for rule in rules for port in rule.get("ports", ())} >= {6543, 6380, 9100}
+    (job,) = of_kind(documents, "Job")
+    for container, _ in zip(job["spec"]["template"]["spec"]["containers"], TINY, strict=True):
+        assert container["image"] == "here:5000/ours:12e4567"
+        assert CliRunner().invoke(app, container["command"][1:]).exit_code == 0
+        assert "transformer/diffusion_pytorch_model.safetensors" in hub.sent
+        hub.sent.clear()
+
+
+MISTAKES = {
+    "aiprod-pool: denoiser": lambda c: actor(c, "denoiser").update(
+        label_selector={"aiprod-pool": "denoiser"},
+    ),
+    "2 GPUs": lambda c: actor(c, "denoiser").update(num_gpus=2),
+    "999 CPUs": lambda c: actor(c, "vae_decoder").update(num_cpus=999),
+    "3 replicas": lambda c: deployment(c, "denoiser").update(
+        autoscaling_config={"min_replicas": 3, "max_replicas": 3},
+    ),
+    "3 GPUs": lambda c: [actor(c, each).update(num_gpus=0.6) for each in ("text_encoder", "denoiser", "vae_decoder")],
+    "http_options.host": lambda c: c["http_options"].update(host="127.0.0.1"),
+    "grpc_options.port": lambda c: c["grpc_options"].update(port=9001),
+    "proxy_location": lambda c: c.update(proxy_location="HeadOnly"),
+    "args.keys": lambda c: api(c).pop("keys"),
+    "args.database": lambda c: api(c).pop("database"),
+    "args.artifacts": lambda c: api(c).pop("artifacts"),
+    "args.families": lambda c: api(c).update(families=[{"name": "miniature"}]),
+    "api.dispatcher": lambda c: actor(c, "dispatcher").pop("label_selector"),
+    "precison": lambda c: api(c)["families"][0].update(precison="float8"),
+    "vae_encoder": lambda c: c["applications"][0]["deployments"].remove(
+        deployment(c, "vae_encoder"),
+    ),
+}
+
+
+@pytest.mark.parametrize("named", MISTAKES)
+def test_a_config_that_would_fail_in_pods_is_neither_rendered_nor_applied(overlay, named):
+    edit(overlay / "serve_config.yaml", MISTAKES[named])
+    (service,) = read(overlay / "rayservice.yaml")
+    result = k8s("render", overlay)
+    assert result.exit_code == 2 and named in result.stderr
+    assert read(overlay / "rayservice.yaml") == [service]
+    service["spec"]["serveConfigV2"] = (overlay / "serve_config.yaml").read_text()
+    with pytest.raises(ConfigError, match=named):
+        check_service(service, warn=pytest.fail)
+
+
+@pytest.mark.parametrize(
+    ("named", "change"),
+    [
+        ("cache: {gigabytes", lambda pools: pools.pop("cache")),
+        ("memory", lambda pools: pools["pools"][0].pop("memory")),
+        ("Big_Pool", lambda pools: pools["pools"][0].update(name="Big_Pool")),
+    ],
+)
+def test_pools_that_cannot_be_pods_are_refused(overlay, named, change):
+    edit(overlay / "pools.yaml", change)
+    result = k8s("render", overlay)
+    assert result.exit_code == 2 and named in result.stderr
+
+
+@pytest.mark.parametrize(
+    ("file", "change", "stale"),
+    [
+        (
+            "serve_config.yaml",
+            lambda config: api(config).update(retention_hours=1),
+            "rayservice.yaml",
+        ),
+        ("pools.yaml", lambda pools: pools["pools"][1].update(max=9), "rayservice.yaml"),
+        ("kustomization.yaml", lambda it: it["images"][0].update(newTag="next"), "weights.yaml"),
+        (
+            "shipped/base/configmap.yaml",
+            lambda older: older["data"].clear(),
+            "shipped/base/configmap.yaml",
+        ),
+    ],
+)
+def test_an_edit_is_refused_until_it_is_rendered_also_below_another_overlay(
+    overlay,
+    file,
+    change,
+    stale,
+):
+    edit(overlay / "rayservice.yaml", lambda _: None)  # a formatter's work does not count
+    edit(overlay / file, change)
+    (overlay.parent / "kustomization.yaml").write_text("resources: [overlay]")
+    assert list(stale_files(overlay)) == [stale]
+    with pytest.raises(ConfigError, match=stale):
+        refuse_stale(overlay.parent)
+    assert k8s("render", overlay).exit_code == 0
+    refuse_stale(overlay.parent)
+
+
+def test_a_pod_has_what_its_template_its_pool_and_the_config_name(overlay):
+    template = shutil.copy(overlay / "shipped/base/worker.yaml", overlay / "worker.yaml")
+    edit(
+        template,
+        lambda pod: pod["spec"]["containers"][0].update(
+            env=[{"name": "TORCH_HOME", "value": "/mine"}],
+        ),
+    )
+    edit(
+        overlay / "pools.yaml",
+        lambda it: it["pools"][1].update(notice_seconds=15, node_selector={"ours": "spot"}),
+    )
+    edit(
+        overlay / "pools.yaml",
+        lambda it: it.update(start_cache={"claim": "kept", "gigabytes": 200}),
+    )
+    moderation = {"text": {"url": "https://moderator.invalid/v1", "key_variable": "MODERATOR_KEY"}}
+    edit(overlay / "serve_config.yaml", lambda config: api(config).update(moderation=moderation))
+    pod = rendered_pod(overlay, "h100")
+    assert variables(pod).items() >= {"TORCH_HOME": "/mine", "MODERATOR_KEY": None, "AIPROD_START_CACHE_GB": "200"}.items()
+    assert {"name": "start-cache", "persistentVolumeClaim": {"claimName": "kept"}} in pod["spec"]["volumes"]
+    assert pod["spec"]["containers"][0]["lifecycle"]["preStop"]["exec"]["command"][-1] == "15"
+    assert pod["spec"]["nodeSelector"] == {"ours": "spot"} and "affinity" not in pod["spec"]
+
+
+@pytest.mark.parametrize("weights", ["ours/private", "/data/wan"])
+def test_weights_that_only_pods_may_reach_are_a_warning(overlay, weights):
+    edit(
+        overlay / "serve_config.yaml",
+        lambda config: api(config)["families"][0].update(weights=weights),
+    )
+    result = k8s("render", overlay)
+    assert result.exit_code == 0 and weights in result.stderr
+
+
+@pytest.mark.parametrize(
+    "config",
+    sorted(ROOT.glob("tests/promises/released/*/configs/k8s/overlays/*/*.yaml")),
+    ids=lambda path: f"{path.parts[-6]}-{path.parent.name}",
+)
+def test_the_config_of_a_released_overlay_is_rendered(overlay, config):
+    shutil.copy(config, overlay)
+    pod = {"max": 2, "cpus": 4, "memory": "16Gi"}
+    with_gpus = [pod | {"name": name, "gpus": 1} for name in ("text", "small", "denoise", "refine", "decode", "flow")]
+    edit(
+        overlay / "pools.yaml",
+        lambda it: it.update(pools=[pod | {"name": "cpu", "api": True}, *with_gpus]),
+    )
+    assert rendered_pod(overlay, "denoise")
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"database": "postgres://ada:hunter2@db/x"},
+        {"database": "postgres://db/x?password=hunter2"},
+        {"redis": "redis://:hunter2@state:6379"},
+        {"env": {"HF_TOKEN": "hunter2"}},
+        {"database": "sqlite:///jobs"},
+        {"bucket": "/data"},
+        {"image": "https://registry/aiprod"},
+        {"namespace": "My Videos"},
+        {"redis": "redis://state:6379", "trial_stores": True},
+    ],
+)
+def test_a_wrong_option_is_named_and_a_password_is_not_repeated(options):
+    with pytest.raises(InvalidRequestError) as refused:
+        Site(**options)
+    assert refused.value.field == next(iter(options)) and "hunter2" not in refused.value.message
+
+
+def test_init_keeps_an_overlay_and_refuses_weights_that_pods_lack(written, tiny, tmp_path):
+    assert "--force" in k8s("init", "miniature", "--gpus", "L4", "-o", written).stderr
+    result = k8s("init", tiny["wan"], "--gpus", "L4", "-o", tmp_path / "new")
+    assert result.exit_code == 2 and "/models" in result.stderr and not (tmp_path / "new").exists()
+
+
+def test_each_host_of_an_address_has_a_port():
+    assert ports_of("postgresql://ada@one:5433,two/aiprod") == {5433, 5432}
+    assert ports_of("eu-central-1") == set()
+
+
+@pytest.mark.parametrize(
+    ("card", "label", "value"),
+    [("l4", GKE, "nvidia-l4"), ("A100 40GB", GKE, "nvidia-tesla-a100"), ("48GB", MEMORY, "41198")],
+)
+def test_nodes_are_found_by_the_name_or_the_memory_of_their_card(card, label, value):
+    (required,) = node_affinity(card)["nodeAffinity"].values()
+    choices = {each["key"]: each["values"] for term in required["nodeSelectorTerms"] for each in term["matchExpressions"]}
+    assert choices[label] == [value]
+    assert LABELS.keys() >= {each.name for each in CARDS}
+
+
+def test_in_a_pod_keys_go_to_the_servers_database_or_nowhere(tmp_path, monkeypatch):
+    monkeypatch.setenv("AIPROD_DATA", str(tmp_path / "data"))
+    monkeypatch.setenv("KUBERAY_GEN_RAY_START_CMD", "ray start")
+    for variable, value in {
+        "AIPROD_ADMIN_DATABASE": f"sqlite:///{tmp_path}/theirs",
+        "AIPROD_PEPPER": "p" * 32,
+    }.items():
+        monkeypatch.delenv(variable, raising=False)
+        with pytest.raises(ConfigError) as refused:
+            open_admin(ROOT / "serve_config.yaml")
+        assert refused.value.field == variable and not list(tmp_path.iterdir())
+        monkeypatch.setenv(variable, value)
+    assert CliRunner().invoke(app, ["keys", "create", "me"]).exit_code == 0
+    assert (tmp_path / "theirs").is_file() and not (tmp_path / "data/jobs.sqlite").exists()
