@@ -10,7 +10,7 @@ INSTALL := PIP_CONSTRAINT=constraints.txt PIP_BUILD_CONSTRAINT=constraints.txt $
 WITH_CUDA := with torch's CUDA build, which is pip's default on Linux
 WITH_CPU := with its CPU build (docs/installing.md says how to choose it)
 
-.PHONY: venv help demo serve check docs test test-ci test-slow test-cluster test-central faults faults-cluster loadtest bench quality lock clean
+.PHONY: venv help demo serve check docs test test-ci test-slow test-cluster test-central test-image faults faults-cluster loadtest bench quality lock clean
 
 venv: $(DEVELOPMENT)  ## install everything into .venv, developers' tools included
 	@echo "$(VENV) is ready; next: make serve (make help lists the rest), or: source $(BIN)/activate && aiprod --help"
@@ -64,6 +64,10 @@ test-cluster: $(DEVELOPMENT)  ## hosts in network namespaces, and a real Kuberne
 
 test-central: $(DEVELOPMENT)  ## of the tests across hosts, those that CI runs
 	tests/cluster/run $(BIN)/pytest -m central tests/cluster
+
+test-image: $(DEVELOPMENT)  ## build the image, and run the manifests' pods in it up to a video and a LoRA; Debian, as root, with micromamba
+	tests/image/build
+	tests/cluster/run $(BIN)/pytest -m image tests/image
 
 faults: $(DEVELOPMENT)  ## 200 jobs under kill -9 and SIGSTOP on both databases: docs/reliability.json, in 12 to 35 minutes
 	$(BIN)/python -m tests.faults.long

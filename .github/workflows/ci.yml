@@ -30,15 +30,16 @@ jobs:
         target: >-
           ${{ (github.event_name == 'push' || github.event_name == 'pull_request')
           && fromJSON('["check", "test", "test-ci", "test-central"]')
-          || fromJSON('["test-slow", "test-cluster"]') }}
+          || fromJSON('["test-slow", "test-cluster", "test-image"]') }}
     env:
       PIP_EXTRA_INDEX_URL: https://download.pytorch.org/whl/cpu
+      TORCH_INDEX: https://download.pytorch.org/whl/cpu
     steps:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - if: matrix.target == 'test-central' || matrix.target == 'test-cluster'
+      - if: matrix.target == 'test-central' || matrix.target == 'test-cluster' || matrix.target == 'test-image'
         uses: mamba-org/setup-micromamba@v2
       - run: .ci/install
       - run: make ${{ matrix.target }}
