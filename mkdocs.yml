@@ -75,6 +75,7 @@ nav:
           - scaling.md
           - hosts.md
           - kubernetes.md
+          - restoring.md
           - load-tests.md
   - Reference:
       - HTTP API: api.md

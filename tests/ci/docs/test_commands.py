@@ -43,6 +43,7 @@ RUN = (*WITH_MINIATURE, "ltx2", "models", "training", "capacity", "judging")
 ONLY_PARSED = {
     "installing": "Docker",
     "kubernetes": "a cluster with KubeRay; tests/cluster runs these commands on an API server",
+    "restoring": "a cluster and its stores; tests/ci/k8s runs the commands for PostgreSQL",
     "hosts": "several hosts; tests/cluster runs these commands in network namespaces",
     "batches": "a dispatcher; tests/quick/batches runs this page with one",
     "controls": "RAFT's published weights",
@@ -56,7 +57,7 @@ ONLY_PARSED = {
 }
 FOREIGN = (
     *("aws", "cd", "cp", "createdb", "curl", "docker", "export", "git", "grpcurl", "helm", "hf", "install", "kind", "kubectl"),
-    *("openssl", "python3", "ray", "serve", "sh", "systemctl", "useradd"),
+    *("base64", "openssl", "pg_dump", "pg_restore", "python3", "ray", "serve", "sh", "systemctl", "useradd"),
 )
 TINY = {"wan2.2-5b": "wan-2.2-5b", "wan2.2-t2v": "wan-2.2-a14b", "flux.1-schnell": "flux-schnell"}  # in the place of published models
 OWN_FILE = re.compile(r"(?:/app/)?((?:examples|k8s|compose|docs|aiprod_components)/[\w./-]+)")
