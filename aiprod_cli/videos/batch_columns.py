@@ -3,6 +3,7 @@
 import json
 import math
 import re
+import unicodedata
 from collections.abc import Collection
 from dataclasses import fields
 from difflib import get_close_matches
@@ -49,6 +50,7 @@ TEXTS = {
 }
 # What pandas, R, databases and spreadsheets write into an empty cell.
 NULLS = {"null", "NULL", "None", "nan", "NaN", "NA", "<NA>", "N/A", "n/a", "#N/A", "\\N"}
+NUMBER = re.compile(r"-?(\d+|\d{1,3}( \d{3})+)(\.\d+|,\d\d?)?")  # not 1,234, which has two readings
 LIKE_A_TYPO = 0.75  # one wrong letter in four
 
 
@@ -93,7 +95,8 @@ def read_cell(field: str, cell: Any) -> tuple[str, Any]:
     # Spreadsheets write TRUE, and in many countries 2,5.
     if cell.lower() in ("true", "false"):
         return field, cell.lower() == "true"
+    number = NUMBER.fullmatch(unicodedata.normalize("NFKC", cell))
     try:
-        return field, json.loads(re.sub(r"\A(-?\d+),(\d\d?)\Z", r"\1.\2", cell))
+        return field, json.loads(number[0].replace(" ", "").replace(",", ".") if number else cell)
     except ValueError:
         return field, cell

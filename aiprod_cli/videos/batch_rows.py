@@ -120,8 +120,6 @@ class _RowReader:
                     raise InvalidRequestError(f"sets {field} twice; {_how_to_ignore(column)}")
             else:
                 unknown.append(column)
-        if "prompt" not in own:
-            raise InvalidRequestError("has no prompt; write one, or remove the row")
         for column in unknown:
             if meant := resembled_field(field_of(column), beside=own):
                 raise InvalidRequestError(f"has {shown(column)}: did you mean {meant}? If not, {_how_to_ignore(column)}")

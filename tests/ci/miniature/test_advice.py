@@ -63,8 +63,9 @@ def test_colours_are_judged_by_what_has_them():
 
 @pytest.mark.parametrize("clip", CLIPS)
 def test_real_clips_are_warned_of(clip):
-    (said,) = warnings(reference_video={"video_url": url(footage(clip).read_bytes(), "video/mp4")}, control="canny", num_frames=9)
-    assert "real footage needs a real model" in said
+    video = {"video_url": url(footage(clip).read_bytes(), "video/mp4")}
+    body = Body({"prompt": "a red ball", "reference_video": video, "num_frames": 9}, is_json=True)
+    assert any("real footage needs a real model" in said for said in READER.read(body).warnings)
 
 
 PROMPTS = {

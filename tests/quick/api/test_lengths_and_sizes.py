@@ -34,13 +34,13 @@ SEVERAL = RequestReader({family.name: family for family in (FAMILY, AIPROD, LONG
         ({"num_frames": 240}, (241, 128, 128), "num_frames: 240 became 241,"),
         ({"size": "186x100"}, (33, 192, 96), "size: 186x100 became 192x96,"),
         (
-            {"size": "250x100", "input_reference": {"image_url": data_url(picture(colour="gray"))}},
+            {"size": "250x100", "input_reference": {"image_url": data_url(picture(50, 20, colour="gray"))}},
             (33, 256, 96),
             "size: 250x100 became 256x96,",
         ),
         ({"seconds": 1.9, "fps": 10}, (21, 128, 128), "seconds: 1.9 became 2.1,"),
         (
-            {"num_frames": 30, "keyframes": [{"frame": 29, "image_url": data_url(picture(colour="gray"))}]},
+            {"num_frames": 30, "keyframes": [{"frame": 29, "image_url": data_url(picture(30, 30, colour="gray"))}]},
             (33, 128, 128),
             "num_frames: 30 became 33",
         ),

@@ -69,6 +69,11 @@ def test_a_row_overrides_an_option_under_any_name(read):
     assert row.body == {**BALL, "width": 64, "height": 96, "fps": 8, "seconds": 2, "loras": loras}
 
 
+@pytest.mark.parametrize(("cell", "value"), [("０．５", 0.5), ("2,5", 2.5), ("1\u00a0234", 1234), ("1,234", "1,234")])
+def test_numbers_are_read_as_people_type_them_unless_they_are_ambiguous(read, cell, value):
+    assert read("a.csv", f"prompt;seconds\na ball;{cell}\n")[0].body["seconds"] == value
+
+
 def test_a_table_of_one_column_keeps_its_commas_and_quotes(read):
     rows = read("a.csv", 'prompt\na ball, bouncing\n"a star, slowly"\n"Stop" on a sign\n')
     assert [row.body["prompt"] for row in rows] == ["a ball, bouncing", "a star, slowly", '"Stop" on a sign']
