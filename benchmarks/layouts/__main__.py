@@ -4,6 +4,7 @@ python -m benchmarks.layouts               all cases, one after the other
 python -m benchmarks.layouts wans-pools    one of them
 
 Each case writes its figures to results/layouts.json and docs/capacity.md when it ends.
+It needs two idle cores: where the table shows the machine over 80 % busy, lower --faster.
 Delete build/layouts to have the stages' times computed anew.
 """
 
@@ -14,25 +15,14 @@ import subprocess
 import sys
 from dataclasses import replace
 
+from aiprod_cli.serving.local_server import own_cluster
 from benchmarks.measuring import RESULTS, ROOT, circumstances
 
 RESULT = RESULTS / "layouts.json"
-ENVIRONMENT = {
-    "PYTHONPATH": str(ROOT),
-    "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0",  # listen on the loopback address alone
-    "RAY_USAGE_STATS_ENABLED": "0",
-    # Dozens of replicas share this machine's cores.
-    "RAY_SERVE_CONTROL_LOOP_INTERVAL_S": "0.2",
-    "RAY_SERVE_METRICS_EXPORT_INTERVAL_MS": "10000",
-    "RAY_SERVE_PROXY_READY_CHECK_TIMEOUT_S": "60",
-    "REPORTER_UPDATE_INTERVAL_MS": "60000",
-    "RAY_LOG_MONITOR_MANY_FILES_THRESHOLD": "0",
-    "RAY_prestart_worker_first_driver": "0",
-}
 
 
 def main() -> None:
-    os.environ.update(ENVIRONMENT)  # before Ray is imported
+    os.environ.update(own_cluster(), PYTHONPATH=str(ROOT))  # before Ray is imported
     from benchmarks.layouts.cases import CASES, FORMS
     from benchmarks.layouts.page import describe, write_page
     from benchmarks.layouts.run import measure

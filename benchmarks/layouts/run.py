@@ -11,7 +11,7 @@ import psutil
 import yaml
 
 from aiprod_capacity.traffic import Traffic
-from benchmarks.layouts.cases import Case, planned, whole
+from benchmarks.layouts.cases import Case, whole
 from benchmarks.layouts.server import simulated_server
 from benchmarks.scaling.capacity import load_test
 from deployments.head.survey import take_survey
@@ -72,7 +72,6 @@ def _shifting_figures(
         "measured": 3600 * len(ends) / ends[-1],
         "planned": 3600 * len(ends) / planned_end,
         "while_arriving": 3600 * sum(end <= seconds for end in ends) / seconds,
-        "planned_for_shared_processes": planned(case.workload, "shared").videos_per_hour,
     }
 
 

@@ -114,4 +114,4 @@ def _wait_until_running() -> None:
     while (states := {each.status for each in serve.status().applications.values()}) != {"RUNNING"}:
         if "DEPLOY_FAILED" in states or time.monotonic() > deadline:
             raise RuntimeError(f"the server did not start: {describe_unready(serve.status())}")
-        time.sleep(1)
+        time.sleep(5)  # the status of dozens of replicas costs CPU time that they need

@@ -120,7 +120,7 @@ WORKLOADS = {
         card="L40S",
         count=12,
         request={"size": "832x480", "num_frames": 81, "num_inference_steps": 4, "guidance_scale": 1},
-        minutes=45,
-        faster=10,
+        minutes=30,
+        faster=6,
     ),
 }
