@@ -14,6 +14,7 @@ from aiprod_components.catalogue import CATALOGUE
 from testbed.instruments.stage_costs import recorded
 from tests.support.capacity.layouts import place_on_nodes, place_on_one_node, replicas_of, with_fewer_steps
 
+MODELS = [name for name in CATALOGUE if name != "ltx2.5"]  # whose widths the testbed does not have
 STEPS = (1, 4 / 100)  # the default, and four passes in the place of 50 guided steps
 CASES = list(product(STEPS, (24, 48, 80), range(1, 17)))
 
@@ -42,9 +43,9 @@ def check_placement(costs, layout, count):
 
 
 @pytest.mark.parametrize("stride", [13, pytest.param(1, marks=pytest.mark.slow)])
-@pytest.mark.parametrize("name", CATALOGUE)
+@pytest.mark.parametrize("name", MODELS)
 def test_a_layout_uses_95_percent_of_the_cards_or_names_the_memory(name, stride):
-    for steps, size, count in CASES[list(CATALOGUE).index(name) % stride :: stride]:
+    for steps, size, count in CASES[MODELS.index(name) % stride :: stride]:
         costs = with_fewer_steps(recorded(name), steps)
         choice = plan_layout(costs, parse_gpus(f"{size}GB:{count}"))
         for layout in (each for each in (choice.layout, choice.other) if not isinstance(each, str)):

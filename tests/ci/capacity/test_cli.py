@@ -94,7 +94,7 @@ def test_a_fault_in_a_file_names_file_and_field(files: dict[str, str]) -> None:
     path.write_text(yaml.safe_dump(pools))
     message = refused(run(*options(files)), code=2)
     assert message.startswith(f"{path}: line ")
-    assert "pools.0.price_per_hour is missing; add it" in message
+    assert "pools.0.price is unknown" in message and "price_per_hour" in message
 
 
 def test_a_traffic_must_be_named() -> None:

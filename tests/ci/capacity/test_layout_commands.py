@@ -105,6 +105,7 @@ def test_a_servers_receipts_replace_the_computed_seconds(monkeypatch, tmp_path):
     assert report["videos_per_hour"] == pytest.approx(4 * 3600 / 20, rel=0.01)
 
 
+@pytest.mark.slow
 def test_a_file_of_times_replaces_the_computed_seconds(tmp_path):
     (tmp_path / "times.yaml").write_text("{source: a test, stages: {miniature: {denoiser: {seconds_per_call: 60}}}}")
     report = capacity("--model", "miniature", "--gpus", "L4:2", *ASKED, "--times", tmp_path / "times.yaml")

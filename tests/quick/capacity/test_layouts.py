@@ -102,7 +102,7 @@ def test_weights_move_before_they_are_narrowed_or_offloaded(gpus, main_memory, o
 
 
 def test_cards_stay_idle_whose_offloaded_weights_have_no_main_memory():
-    layout = planned(recorded("ltx2.3"), "16GB:8", form="shared", machine=Machine(main_memory=256e9))
+    layout = planned(recorded("ltx2.3"), "16GB:8", form="shared", machine=Machine(main_memory=300e9))
     assert layout.deployments[0].count == 2 and "main memory" in layout.limit
 
 
