@@ -12,6 +12,7 @@ from aiprod_components.pipelines.field_errors import validated
 from aiprod_components.pipelines.video_request import MAX_SEED
 from deployments.service.reading.body import BOOLEANS, Body
 from deployments.service.reading.other_clients import Quality, errors_as_sent, translate
+from deployments.service.reading.request_reader import LONGEST_USER
 
 OF_VIDEOS = ("num_frames", "seconds")
 
@@ -52,7 +53,7 @@ def read_images(body: Body) -> tuple[ImageFields, list[Body]]:
     passed = {"prompt": asked.prompt, "output_format": asked.output_format, **(asked.model_extra or {})}
     passed |= {name: value for name, value in (("model", asked.model), ("size", asked.size)) if value not in (None, "auto")}
     if asked.user is not None:
-        passed["user"] = asked.user
+        passed["user"] = asked.user[:LONGEST_USER]  # this route is released without a limit
 
     def body_of(number: int) -> Body:
         own = {"num_frames": 1} | ({} if asked.seed < 0 else {"seed": (asked.seed + number) % (MAX_SEED + 1)})

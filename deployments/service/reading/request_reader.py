@@ -55,6 +55,7 @@ from deployments.service.reading.uploads import MEDIA, MEDIA_NAMES, Uploads, unw
 RENAMED = {"frame_rate": "fps", "image": "input_reference", "extends": "video"}
 PART_OF = {"height": "size", "width": "size"}
 INTERNAL = ("extends",)  # set by extensions, not by clients
+LONGEST_USER = 256
 AUTO = "auto"  # as a size: the same as none
 SIZE_HELP = "WIDTHxHEIGHT in pixels. Left out or `auto`: the shape of a given picture or video, at the default's area."
 SIZE = re.compile(r"\s*(\d{1,5})(?:\.0+)?\s*[xX×*]\s*(\d{1,5})(?:\.0+)?\s*")
@@ -93,7 +94,7 @@ class JobFields(BaseModel):
         default="", max_length=2000, description="URL to notify when the video is completed, failed or cancelled."
     )
     stream: bool = Field(default=False, description="Let a long video be played while it is made, at GET /v1/videos/{id}/stream.")
-    user: str = Field(default="", max_length=256, description="Your end user, for usage reports.")
+    user: str = Field(default="", max_length=LONGEST_USER, description="Your end user, for usage reports.")
 
 
 class VideoFields(JobFields):

@@ -12,6 +12,7 @@ from aiprod_components.errors import InvalidRequestError
 from deployments.service.catalogue import list_models
 from deployments.service.reading.body import Body
 from deployments.service.reading.body_threads import has_media
+from deployments.service.reading.image_requests import read_images
 from deployments.service.reading.other_clients import FIELDS
 from testbed.servers.api import READER
 from tests.support.api.asking import asked, asked_by_form, data_url, made
@@ -193,6 +194,11 @@ def test_a_field_that_another_overrules_gives_a_warning(counts, field, value):
 def test_the_end_user_has_two_names():
     assert asked(safety_identifier="hash").user == "hash"
     assert in_a_form(user="007", safety_identifier="hash").user == "007"
+
+
+def test_a_picture_takes_an_end_user_of_any_length():
+    _, (body,) = read_images(Body({"prompt": "a red ball", "user": "u" * 300}, is_json=True))
+    assert READER.read(body).user == "u" * 256
 
 
 def test_a_completed_video_has_the_figures_that_their_benchmarks_read(api):
