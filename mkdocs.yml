@@ -43,6 +43,7 @@ nav:
           - Controls: controls.md
           - Streams: streams.md
           - links.md
+          - webhooks.md
           - judging.md
           - batches.md
           - playground.md
@@ -57,11 +58,14 @@ nav:
       - Run a server:
           - operations.md
           - operator.md
+          - troubleshooting.md
+          - quotas.md
           - usage.md
           - security.md
           - proxies.md
           - starting.md
           - moderation.md
+          - watermarks.md
           - performance.md
           - memory.md
           - vae.md

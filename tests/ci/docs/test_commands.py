@@ -37,7 +37,7 @@ from tests.support.served import serving
 from tests.support.training.awkward import moving, write
 
 SERVER = "http://127.0.0.1:8000"  # of the pages
-WITH_MINIATURE = ("README", "videos", "client", "operations", "operator", "usage", "streams", "links", "security", "telemetry")
+WITH_MINIATURE = ("README", "videos", "client", "operations", "operator", "usage", "streams", "links", "security", "telemetry", "webhooks")
 RUN = (*WITH_MINIATURE, "ltx2", "models", "training", "capacity", "judging")
 # A page, or the words of a command -> what it would need.
 ONLY_PARSED = {
@@ -48,6 +48,7 @@ ONLY_PARSED = {
     "batches": "a dispatcher; tests/quick/batches runs this page with one",
     "controls": "RAFT's published weights",
     "aiprod serve": "a cluster of its own, which tests/ci/client/test_server.py starts",
+    "aiprod k8s": "a cluster with KubeRay",
     "aiprod keys create monitoring --scope metrics --config": "a pod",
     "aiprod data caption": "a model of the Hub",
     "aiprod publish": "an account of the Hub",

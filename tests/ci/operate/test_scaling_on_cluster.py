@@ -1,6 +1,6 @@
 """Autoscaling on labelled raylets, from zero and back: stages run in their pools, and no work is lost.
 
-`--log-cli-level=INFO` shows the times in docs/measurements.md.
+`--log-cli-level=INFO` shows how long each change takes.
 """
 
 import copy
