@@ -31,6 +31,7 @@ class Feeder:
         self.is_paused = False
         self._storage = storage
         self._announce = announce
+        self._checks_frames = args.checks_frames
         self._taker = LineTaker(args, loaded, storage)
         self._wake = asyncio.Event()
         # Apart: taking lines may wait minutes for their media, and results and cancellations must not wait for that.
@@ -80,7 +81,8 @@ class Feeder:
         batch = live.batch
         storage = self._storage
         if batch.is_settled:
-            return [partial(in_store_thread, results.close, batch, storage, seconds=None)]
+            close = partial(results.close, batch, storage, self._checks_frames)
+            return [partial(in_store_thread, close, seconds=None)]
         due: list[Act] = []
         if batch.outcome is not None:
             due.append(partial(in_database_thread, storage.database.run_deletion, self._cancel_jobs, batch))

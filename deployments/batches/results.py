@@ -7,16 +7,17 @@ from contextlib import ExitStack, suppress
 from tempfile import TemporaryFile
 from typing import Any
 
-from aiprod_components.errors import MissingArtifactError
+from aiprod_components.errors import ConflictError, MissingArtifactError, NotFoundError
 from deployments.batches.lines import unread_lines
 from deployments.jobs.batches import EXPIRED, Batch, OpenLine, Result
 from deployments.jobs.files import OUTPUT, NewFile, new_file_id
 from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, Job
 from deployments.service.answers import video_object
 from deployments.service.batch_input import IMAGES_ENDPOINT
+from deployments.service.content import find_content
 from deployments.service.image_answers import describe_image, describe_images
 from deployments.service.problems import problem_of
-from deployments.storage.artifacts import batch_file_key, file_key
+from deployments.storage.artifacts import batch_file_key
 from deployments.storage.stores import Storage
 
 MOST_INLINE_BYTES = 1_000_000_000  # of an output file with pictures: half of a tenant's default room
@@ -72,9 +73,9 @@ def _result(batch: Batch, line: OpenLine, *, answer: tuple[int, dict[str, Any]] 
     }
 
 
-def close(batch: Batch, storage: Storage) -> None:
+def close(batch: Batch, storage: Storage, must_be_checked: bool) -> None:
     """Write the files of a settled batch, and end it. Of two processes that do this at once, the second removes its files."""
-    files = _write_files(batch, storage)
+    files = _write_files(batch, storage, must_be_checked)
     with storage.database.write():
         if is_first := storage.batches.close(batch, {f"{kind}_file": file.id for kind, file in files.items()}):
             for file in files.values():
@@ -84,7 +85,7 @@ def close(batch: Batch, storage: Storage) -> None:
     storage.batches.delete_lines(batch.id)
 
 
-def _write_files(batch: Batch, storage: Storage) -> dict[str, NewFile]:
+def _write_files(batch: Batch, storage: Storage, must_be_checked: bool) -> dict[str, NewFile]:
     """Store the `output` and the `error` file, if it has any line."""
     counts, files = {"output": 0, "error": 0}, dict[str, NewFile]()
     with ExitStack() as stack:
@@ -92,7 +93,8 @@ def _write_files(batch: Batch, storage: Storage) -> dict[str, NewFile]:
         for result in _all_results(batch, storage):
             kind = "output" if result["error"] is None else "error"
             if kind == "output" and batch.endpoint == IMAGES_ENDPOINT:
-                _add_picture(result, storage, has_room=written[kind].tell() < MOST_INLINE_BYTES)
+                has_room = written[kind].tell() < MOST_INLINE_BYTES
+                _add_picture(result, storage, must_be_checked, has_room=has_room)
             written[kind].write(json.dumps(result).encode() + b"\n")
             counts[kind] += 1
         for kind, content in written.items():
@@ -103,27 +105,31 @@ def _write_files(batch: Batch, storage: Storage) -> dict[str, NewFile]:
     return files
 
 
-def _add_picture(result: Result, storage: Storage, *, has_room: bool) -> None:
+def _add_picture(result: Result, storage: Storage, must_be_checked: bool, *, has_room: bool) -> None:
     """Put the picture into its result, or a warning that says why it is not there."""
     assert result["response"] is not None, "the line was completed"
     answer = result["response"]["body"]
     (image,) = answer["data"]
     if not has_room:
         answer["warnings"].append(f"the output file is full; download /v1/videos/{image['id']}/content")
-    elif (data := _read_picture(image["id"], storage)) is None:
+        return
+    try:
+        data = _read_picture(image["id"], storage, must_be_checked)
+    except (NotFoundError, MissingArtifactError):
         answer["warnings"].append("the picture was deleted before the batch ended")
+    except ConflictError as error:
+        answer["warnings"].append(error.message)
     else:
         image["b64_json"] = base64.b64encode(data).decode()
 
 
-def _read_picture(job_id: str, storage: Storage) -> bytes | None:
+def _read_picture(job_id: str, storage: Storage, must_be_checked: bool) -> bytes:
+    """Read a picture under the rules of a download. Raises what `find_content` raises."""
     job = storage.jobs.get(job_id)
-    if job is None or job.output is None:
-        return None
-    try:
-        return storage.artifacts.get(file_key(job.output["prefix"], "video"))
-    except MissingArtifactError:
-        return None
+    if job is None:
+        raise NotFoundError(f"picture {job_id} does not exist any more")
+    content = find_content(job, "video", storage, must_be_checked)
+    return storage.artifacts.get(content.key)
 
 
 def _all_results(batch: Batch, storage: Storage) -> Iterator[Result]:

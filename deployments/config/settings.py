@@ -179,8 +179,8 @@ class ApiArgs(_Strict):
     public_url       the server's address in links, such as https://example.com/video; default: from each request's headers
     keys             true: every request needs an API key
     allowed_origins  other sites whose pages may call the API from a browser, such as https://app.example; "*": any, which needs keys
-    rate             requests to create, plan, cancel or delete that a key may send to each ingress replica (without keys: all together)
-    read_rate        the same for all other requests, such as polls; default: `rate`, and two a second for each of `queue.max_queued`
+    rate             writes that a key may send to each ingress replica (without keys: all together), and as many reads other than polls
+    read_rate        the same for polls: reads of jobs, batches and files; default: `rate`, and two a second per `queue.max_queued`
     retention_hours  how long finished videos are kept; null: until they are deleted, as `aiprod serve` does for one person
     draft_hours      how long drafts are kept, with what it takes to finish them
     reserve_bytes    new work is refused while the disk of SQLite or of the artifacts has less free; default: a tenth of it, at most 1 GB

@@ -16,7 +16,7 @@ from aiprod_components.errors import ModerationError
 from deployments.jobs.acts import ActLog
 from deployments.jobs.batches import BatchStore
 from deployments.jobs.database import Database
-from deployments.jobs.pages import read_page
+from deployments.jobs.pages import find_cursor, read_page
 from deployments.jobs.records import CANCELLED, Job
 from deployments.jobs.retrying import can_be_retried
 from deployments.jobs.selection import Selection, error_code, is_live
@@ -51,6 +51,11 @@ class BulkChanges:
 
     def count_retryable(self, selection: Selection) -> int:
         return self._count(_retryable(selection))
+
+    def check_cursor(self, after: str) -> None:
+        """Raise NotFoundError for an `after` that is unknown."""
+        with self._database.read() as connection:
+            find_cursor(connection, jobs, tenant=None, id=after)
 
     def cancel_batches(self, selection: Selection, act: str) -> list[str]:
         """Stop the batches that would replace a selection's cancelled jobs. Return their ids."""

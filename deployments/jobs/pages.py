@@ -37,7 +37,7 @@ def read_page(
     page = wanted.where(_is_of(table, tenant)).limit(limit + 1)
     page = page.order_by(*(column.desc() if is_falling else column for column in key))
     if after is not None:
-        cursor = tuple_(*_find_cursor(connection, table, tenant=tenant, id=after))
+        cursor = tuple_(*find_cursor(connection, table, tenant=tenant, id=after))
         page = page.where(tuple_(*key) < cursor if is_falling else tuple_(*key) > cursor)
     rows = connection.execute(page).all()
     return rows[:limit], len(rows) > limit
@@ -54,7 +54,9 @@ def _is_of(table: Table, tenant: str | None) -> ColumnElement[bool]:
     return true() if tenant is None else table.c.tenant == tenant
 
 
-def _find_cursor(connection: Connection, table: Table, *, tenant: str | None, id: str) -> Row[float, str]:
+def find_cursor(connection: Connection, table: Table, *, tenant: str | None, id: str) -> Row[float, str]:
+    """Return the place of a row, even a deleted one. Raises NotFoundError."""
+
     def find_in(rows: Table) -> Select[float, str]:
         return select(rows.c.created_at, rows.c.id).where(rows.c.id == id, _is_of(rows, tenant))
 

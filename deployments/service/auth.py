@@ -51,14 +51,22 @@ class Authenticator:
         # Each ingress replica counts its own requests, so two replicas allow twice the rate. A shared count would add a network call to
         # every request, and the job queue has limits of its own.
         self._writes = (MovingWindowRateLimiter(MemoryStorage()), parse(args.rate))
+        self._others = (MovingWindowRateLimiter(MemoryStorage()), parse(args.rate))
         # A moving window would keep an entry for each poll.
-        self._reads = (FixedWindowRateLimiter(MemoryStorage()), _read_rate(args))
+        self._polls = (FixedWindowRateLimiter(MemoryStorage()), _read_rate(args))
 
-    async def caller(self, key: str | None, *, scope: str, count: bool = True) -> Caller:
+    async def caller(
+        self,
+        key: str | None,
+        *,
+        scope: str,
+        count: bool = True,
+        is_poll: bool = False,
+    ) -> Caller:
         """Return the caller, and `count` a request towards its rate. Raises UnauthenticatedError, ForbiddenError or RateLimitedError."""
         caller = await self._identify(key)
         if count:
-            self.count(caller, scope)
+            self.count(caller, scope, is_poll=is_poll)
         if scope not in caller.scopes:
             raise ForbiddenError(
                 f"the API key lacks the scope {scope} (it has {', '.join(sorted(caller.scopes)) or 'none'}); use a key with it"
@@ -75,12 +83,20 @@ class Authenticator:
             message = "the API key that made the link is not valid any more; ask for a new link"
             raise InvalidLinkError(message, field="token")
         caller = Caller(tenant, frozenset([READ]), key_id, link)
-        self.count(caller, READ)
+        self.count(caller, READ, is_poll=True)
         return caller
 
-    def count(self, caller: Caller, scope: str) -> None:
-        """Count a request towards the rate of writes, or of all others. Raises RateLimitedError."""
-        limiter, rate = self._writes if scope == WRITE else self._reads
+    def count(self, caller: Caller, scope: str, *, is_poll: bool = False) -> None:
+        """Count a request towards the rate of writes, polls or all others. Raises RateLimitedError.
+
+        A poll reads the caller's own jobs, batches or files.
+        """
+        if scope == WRITE:
+            limiter, rate = self._writes
+        elif is_poll:
+            limiter, rate = self._polls
+        else:
+            limiter, rate = self._others
         name = caller.key_id or caller.tenant
         if caller.link is not None:  # a video's viewers must not use up the rate of its key
             name = f"{name} {caller.link.video_id}"
@@ -103,7 +119,7 @@ class Authenticator:
 
 
 def _read_rate(args: ApiArgs) -> RateLimitItem:
-    """Return the configured rate of reads, or `rate` plus the polls of a tenant's full queue."""
+    """Return the configured rate of polls, or `rate` plus the polls of a tenant's full queue."""
     if args.read_rate is not None:
         return parse(args.read_rate)
     rate = parse(args.rate)

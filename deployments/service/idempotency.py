@@ -22,5 +22,6 @@ def check_key(key: str) -> None:
 def hash_request(operation: str, body: Body) -> str:
     """Hash a request. The order of its fields does not matter."""
     files = {name: hashlib.sha256(data).hexdigest() for name, data in body.files.items()}
-    text = json.dumps([operation, body.fields, files], sort_keys=True)
+    fields = body.fields if body.hashed_fields is None else body.hashed_fields
+    text = json.dumps([operation, fields, files], sort_keys=True)
     return hashlib.sha256(text.encode()).hexdigest()

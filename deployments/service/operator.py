@@ -102,6 +102,8 @@ class OperatorService:
         selection = self._select(asked)
         if asked.dry_run:
             return _counted(*await in_database_thread(self._bulk.count_cancellable, selection))
+        if asked.after is not None:  # a refused request must not cancel any batch
+            await in_database_thread(self._bulk.check_cursor, asked.after)
         act = await self._log(caller, "cancel", asked.given())
         batches = await in_database_thread(self._bulk.cancel_batches, selection, act)
         outcome = await in_database_thread(

@@ -125,8 +125,15 @@ class VideoService:
         origin = self._storage.artifacts.origin
         return [] if origin is None else [origin]
 
-    async def authenticate(self, key: str | None, *, scope: str, count: bool = True) -> Caller:
-        return await self._authenticator.caller(key, scope=scope, count=count)
+    async def authenticate(
+        self,
+        key: str | None,
+        *,
+        scope: str,
+        count: bool = True,
+        is_poll: bool = False,
+    ) -> Caller:
+        return await self._authenticator.caller(key, scope=scope, count=count, is_poll=is_poll)
 
     async def plan(self, body: Body, *, caller: Caller) -> PlannedRequest:
         with self.upload_room.hold(caller.tenant) as count:

@@ -102,12 +102,12 @@ class GrpcService:
         return pb.PlanVideoResponse(plan=struct_message(plan), seed=plan["seed"])
 
     async def get_video(self, request: pb.GetVideoRequest, context: RayServegRPCContext) -> pb.Video:
-        caller = await self._caller(context, scope=READ)
+        caller = await self._caller(context, scope=READ, is_poll=True)
         return video_message(await self._service.get(request.id, caller=caller))
 
     async def list_videos(self, request: pb.ListVideosRequest, context: RayServegRPCContext) -> pb.ListVideosResponse:
         page = await self._service.list(
-            caller=await self._caller(context, scope=READ),
+            caller=await self._caller(context, scope=READ, is_poll=True),
             after=request.after if request.HasField("after") else None,
             limit=request.limit if request.HasField("limit") else USUAL_LIMIT,
             order=request.order if request.HasField("order") else "desc",
@@ -125,7 +125,7 @@ class GrpcService:
         return pb.DeleteVideoResponse(id=gone["id"], deleted=gone["deleted"])
 
     async def watch_video(self, request: pb.WatchVideoRequest, context: RayServegRPCContext) -> AsyncGenerator[pb.VideoEvent, None]:
-        caller = await self._caller(context, scope=READ)
+        caller = await self._caller(context, scope=READ, is_poll=True)
         async with aclosing(self._service.watch(request.id, caller=caller)) as events:
             async for event in events:
                 yield pb.VideoEvent(**_event(event))
@@ -135,13 +135,14 @@ class GrpcService:
     ) -> AsyncGenerator[pb.FollowVideosResponse, None]:
         caller = await self._caller(context, scope=READ, count=False)
         with self._service.follow(caller) as followed:
-            answers = follow_each(requests, followed, count_request=partial(self._caller, context, scope=READ))
+            count_request = partial(self._caller, context, scope=READ, is_poll=True)
+            answers = follow_each(requests, followed, count_request=count_request)
             async with aclosing(answers):
                 async for answer in answers:
                     yield answer
 
     async def download_video(self, request: pb.DownloadVideoRequest, context: RayServegRPCContext) -> AsyncGenerator[pb.VideoChunk, None]:
-        caller = await self._caller(context, scope=READ)
+        caller = await self._caller(context, scope=READ, is_poll=True)
         variant = request.variant if request.HasField("variant") else "video"
         content = await self._service.content(request.id, caller=caller, variant=variant)
         start, end = _range(request, size=content.size)
@@ -150,7 +151,7 @@ class GrpcService:
                 yield chunk
 
     async def stream_video(self, request: pb.StreamVideoRequest, context: RayServegRPCContext) -> AsyncGenerator[pb.VideoChunk, None]:
-        caller = await self._caller(context, scope=READ)
+        caller = await self._caller(context, scope=READ, is_poll=True)
         async with aclosing(self._service.stream(request.id, caller=caller, offset=request.offset, length=STREAM_BYTES)) as pieces:
             async for piece in pieces:
                 for at in range(0, len(piece.data), CHUNK_BYTES):
@@ -192,7 +193,8 @@ class GrpcService:
         return ParseDict(dict(file), pb.File(), ignore_unknown_fields=True)
 
     async def download_file(self, request: pb.DownloadFileRequest, context: RayServegRPCContext) -> AsyncGenerator[pb.VideoChunk, None]:
-        content = await self._service.batches.content(request.id, caller=await self._caller(context, scope=READ))
+        caller = await self._caller(context, scope=READ, is_poll=True)
+        content = await self._service.batches.content(request.id, caller=caller)
         async with aclosing(_chunks(content, start=0, end=content.size)) as chunks:
             async for chunk in chunks:
                 yield chunk
@@ -208,10 +210,12 @@ class GrpcService:
         return _batch(await self._service.batches.create(fields, caller=caller, idempotency_key=key))
 
     async def get_batch(self, request: pb.GetBatchRequest, context: RayServegRPCContext) -> pb.Batch:
-        return _batch(await self._service.batches.get(request.id, caller=await self._caller(context, scope=READ)))
+        caller = await self._caller(context, scope=READ, is_poll=True)
+        return _batch(await self._service.batches.get(request.id, caller=caller))
 
     async def list_batches(self, request: pb.ListBatchesRequest, context: RayServegRPCContext) -> pb.ListBatchesResponse:
-        caller, limit = await self._caller(context, scope=READ), request.limit if request.HasField("limit") else USUAL_LIMIT
+        caller = await self._caller(context, scope=READ, is_poll=True)
+        limit = request.limit if request.HasField("limit") else USUAL_LIMIT
         page = await self._service.batches.list(caller=caller, after=request.after or None, limit=limit)
         return ParseDict(dict(page), pb.ListBatchesResponse(), ignore_unknown_fields=True)
 
@@ -232,10 +236,18 @@ class GrpcService:
         caller = await self._caller(context, scope=WRITE)
         return _created(await operation(read_body(request), caller=caller, idempotency_key=_metadata(context, "idempotency-key")))
 
-    async def _caller(self, context: RayServegRPCContext, *, scope: str, count: bool = True) -> Caller:
+    async def _caller(
+        self,
+        context: RayServegRPCContext,
+        *,
+        scope: str,
+        count: bool = True,
+        is_poll: bool = False,
+    ) -> Caller:
         if self._local_only:
             check_local(is_local=is_local(context.peer()), headers=context.invocation_metadata())
-        return await self._service.authenticate(bearer_key(_metadata(context, "authorization")), scope=scope, count=count)
+        key = bearer_key(_metadata(context, "authorization"))
+        return await self._service.authenticate(key, scope=scope, count=count, is_poll=is_poll)
 
 
 def add_grpc_methods(kind: Deployment) -> Deployment:

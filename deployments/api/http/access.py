@@ -27,7 +27,7 @@ class Access:
     needs_keys: bool
     allowed_origins: Sequence[str]
 
-    async def authorize(self, request: Request, scope: str) -> Caller:
+    async def authorize(self, request: Request, scope: str, *, is_poll: bool) -> Caller:
         """Return the caller. Raises UnauthenticatedError, ForbiddenError or RateLimitedError."""
         if not self.needs_keys:
             _check_machine(request)
@@ -36,7 +36,7 @@ class Access:
         if not self.needs_keys:
             _check_origin(request, self.allowed_origins)
         key = bearer_key(request.headers.get("authorization"))
-        return await self.service.authenticate(key, scope=scope)
+        return await self.service.authenticate(key, scope=scope, is_poll=is_poll)
 
 
 def _check_machine(request: Request) -> None:

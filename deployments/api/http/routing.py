@@ -15,8 +15,10 @@ from fastapi.responses import Response
 from aiprod_components.errors import InvalidRequestError, shown
 from deployments.api.http.access import Access
 from deployments.api.http.documents import tag_of
-from deployments.service.auth import Caller
+from deployments.service.auth import READ, Caller
 from deployments.service.idempotency import LONGEST_KEY
+
+POLLED_PATHS = ("/v1/videos", "/v1/images", "/v1/batches", "/v1/files")
 
 
 @dataclass(frozen=True)
@@ -34,6 +36,11 @@ class Route:
     scope: str | None
     responses: dict[int | str, dict[str, Any]]
     extra: Mapping[str, Any] = field(default_factory=dict[str, Any])
+
+    @property
+    def is_poll(self) -> bool:
+        """Return whether it reads the caller's own work, and so counts towards `read_rate`."""
+        return self.scope == READ and self.path.startswith(POLLED_PATHS)
 
 
 async def _authorized(request: Request) -> Caller:
@@ -60,7 +67,7 @@ def add_route(app: FastAPI, route: Route, access: Access) -> None:
     async def admit(request: Request) -> None:
         if route.scope is None:
             return
-        request.state.caller = await access.authorize(request, route.scope)
+        request.state.caller = await access.authorize(request, route.scope, is_poll=route.is_poll)
         if request.query_params:
             _check_query(request, known=query_schemas())
 

@@ -3,14 +3,14 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
 from pydantic import BaseModel, BeforeValidator, Field
 
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.pipelines.field_errors import validated
 from aiprod_components.pipelines.video_request import MAX_SEED
-from deployments.service.reading.body import BOOLEANS, Body
+from deployments.service.reading.body import BOOLEANS, Body, drop_blanks
 from deployments.service.reading.other_clients import Quality, errors_as_sent, translate
 from deployments.service.reading.request_reader import LONGEST_USER
 
@@ -45,21 +45,34 @@ class ImageFields(BaseModel, extra="allow"):
 
 def read_images(body: Body) -> tuple[ImageFields, list[Body]]:
     """Return the route's own fields, and the body of each picture's job. Raises InvalidRequestError."""
+    sent = drop_blanks(body)
     body = translate(body, keep=("n",))
     if length := next((name for name in OF_VIDEOS if name in body.fields), None):
         raise InvalidRequestError(f"{length} is for videos; leave it out, or ask POST /v1/videos", field=length)
     with errors_as_sent(body):
         asked = validated(ImageFields, body.fields)
-    passed = {"prompt": asked.prompt, "output_format": asked.output_format, **(asked.model_extra or {})}
-    passed |= {name: value for name, value in (("model", asked.model), ("size", asked.size)) if value not in (None, "auto")}
+    passed = _job_fields(body, asked)
+    # Stored hashes cover the untranslated fields, without `user`.
+    hashed = _job_fields(sent, asked)
     if asked.user is not None:
         passed["user"] = asked.user[:LONGEST_USER]  # this route is released without a limit
 
     def body_of(number: int) -> Body:
         own = {"num_frames": 1} | ({} if asked.seed < 0 else {"seed": (asked.seed + number) % (MAX_SEED + 1)})
-        return replace(body, fields=passed | {name: value if body.is_json else str(value) for name, value in own.items()})
+        added = {name: value if body.is_json else str(value) for name, value in own.items()}
+        return replace(body, fields=passed | added, hashed_fields=hashed | added)
 
     return asked, [body_of(number) for number in range(asked.n)]
+
+
+def _job_fields(body: Body, asked: ImageFields) -> dict[str, Any]:
+    """Return the fields of a body that describe all its pictures."""
+    own = ImageFields.model_fields
+    fields = {name: value for name, value in body.fields.items() if name not in own}
+    for name in ("model", "size"):
+        if body.fields.get(name) not in (None, "auto"):
+            fields[name] = body.fields[name]
+    return {"prompt": asked.prompt, "output_format": asked.output_format, **fields}
 
 
 @contextmanager

@@ -78,9 +78,7 @@ SECONDS_SCHEMA = {"type": ["string", "number"], "exclusiveMinimum": 0}
 Seconds = Annotated[float, Field(gt=0, allow_inf_nan=False), BeforeValidator(_read_seconds), WithJsonSchema(SECONDS_SCHEMA)]
 
 
-Strict = Annotated[
-    bool, Field(description="Refuse a length or size that the model cannot make exactly, or a large crop, instead of warning.")
-]
+Strict = Annotated[bool, Field(description="Refuse a length or size that the model cannot make exactly, instead of taking the nearest.")]
 Size = Annotated[str, AfterValidator(_read_size)]
 
 
@@ -435,7 +433,7 @@ def _request_fields(fields: BaseModel, body: Body, *, family: Family, pipeline: 
 def _fit(request: VideoRequest, asked: VideoFields, *, family: Family) -> tuple[VideoRequest, list[str]]:
     """Give the request the nearest length and size that the family can make, and say what has changed.
 
-    Raises InvalidRequestError for seconds beyond the limit, and with `strict` for any change or large crop.
+    Raises InvalidRequestError for seconds beyond the limit, and with `strict` for any change.
     """
     rate, seconds, lengths = request.frame_rate, asked.seconds, request.lengths(family)
     if seconds is not None and request.num_frames >= lengths.stop:
@@ -451,9 +449,6 @@ def _fit(request: VideoRequest, asked: VideoFields, *, family: Family) -> tuple[
     has_size = "size" in asked.model_fields_set and dict(asked)["size"] != AUTO
     if has_size and sizes[0] != sizes[1]:
         changes.append(("size", sizes[0], sizes[1]))
-    if asked.strict and (crop := next(large_crops(fitted), None)):
-        field, loss = crop
-        raise InvalidRequestError(f"{field}: {loss}", field=field)
     return fitted, describe_changes(changes, family=family, strict=asked.strict)
 
 

@@ -7,6 +7,9 @@ import openai
 import pytest
 
 from aiprod_components.architectures import make_family
+from deployments.service.idempotency import hash_request
+from deployments.service.reading.body import Body
+from deployments.service.reading.image_requests import read_images
 from deployments.service.reading.request_reader import RequestReader
 from testbed.servers.api import make_api
 from tests.support import served
@@ -54,6 +57,14 @@ def test_the_defaults_of_sglang_and_openai_change_nothing(images, server):
 def test_a_repeated_request_with_its_key_makes_no_more(images):
     first, again = (images.generate(prompt="a red ball", n=2, extra_headers={"idempotency-key": "k" * 255}) for _ in range(2))
     assert first == again and len({image.id for image in first.data}) == 2
+
+
+@pytest.mark.parametrize("size", [{"size": "96x64"}, {"width": 96, "height": 64}])
+def test_a_request_has_the_hash_that_earlier_releases_stored(size):
+    fields = {"prompt": "a red ball", "seed": 7, **size}
+    _, (body,) = read_images(Body({**fields, "user": "me", "quality": "auto"}, is_json=True))
+    released = Body({**fields, "output_format": "png", "num_frames": 1})
+    assert hash_request("create", body) == hash_request("create", released)
 
 
 def test_a_form_is_read_like_json(server):

@@ -22,11 +22,21 @@ def test_polling_does_not_use_up_the_rate_for_creating_but_planning_does(make_ap
     assert client.get(path).status_code == 200
 
 
+def test_costly_reads_have_the_ordinary_rate_apart_from_creating(make_api: MakeApi) -> None:
+    client = make_api(rate="1/hour").client()
+    assert client.get("/v1/models").status_code == 200
+    for name in ("models", "graph", "usage", "analytics", "timelines"):
+        assert client.get(f"/v1/{name}").status_code == 429
+    for name in ("videos", "batches", "files"):
+        assert client.get(f"/v1/{name}").status_code == 200
+    assert client.post("/v1/videos", json=SMALL).status_code == 200
+
+
 def test_each_job_of_a_full_queue_may_be_polled_once_a_second(make_api: MakeApi) -> None:
     service = make_api(queue={"max_queued": 64}).service
 
     async def poll_for_a_minute():
-        return [await service.authenticate(None, scope="read") for _ in range(64 * 60)]
+        return [await service.authenticate(None, scope="read", is_poll=True) for _ in range(64 * 60)]
 
     assert all(asyncio.run(poll_for_a_minute()))
 

@@ -9,7 +9,6 @@ from aiprod_client import VideoSettings
 from aiprod_client.grpc_client import ask_for
 from aiprod_components.architectures.diffusers.family import describe_model
 from aiprod_components.architectures.diffusers.kinds import KINDS, WAN_5B
-from aiprod_components.errors import InvalidRequestError
 from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.fitting import OPENAI_SIZES
 from aiprod_components.pipelines.storage import dump_request, load_request
@@ -84,13 +83,11 @@ def test_openais_size_becomes_the_nearest_with_a_warning(asked, made):
     assert size_of(found.request) == made and asked in warning
 
 
-def test_a_large_crop_gets_a_warning_and_strict_refuses_it():
+def test_a_large_crop_gets_a_warning_even_with_strict():
     fields = {"input_reference": image_url(UPRIGHT), "size": "1280x704"}
     (warning,) = planned(**fields).warnings
     assert warning.startswith("input_reference: 69 %")
-    with pytest.raises(InvalidRequestError) as caught:
-        planned(**fields, strict=True)
-    assert caught.value.field == "input_reference"
+    assert planned(**fields, strict=True).warnings == (warning,)
 
 
 def test_the_earliest_keyframe_gives_the_shape_and_others_may_be_cropped():

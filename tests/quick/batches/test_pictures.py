@@ -31,3 +31,17 @@ def test_the_output_file_has_the_pictures_while_it_has_room(world, monkeypatch):
         job = next(result.video for result in list(client.follow_batch(batch.id)))
         assert base64.b64decode(first.data[0].b64_json) == client.download(job).data
     assert (job.size, job.num_frames) == ("256x256", 1)
+
+
+def test_a_picture_made_before_moderation_was_on_stays_out_of_the_file(world, monkeypatch):
+    close = results.close
+
+    def close_with_moderation(batch, storage, _):
+        close(batch, storage, must_be_checked=True)
+
+    monkeypatch.setattr(results, "close", close_with_moderation)
+    world.start_dispatcher()
+    _, (made,), _ = world.ended(world.send([picture_line("a")], endpoint=IMAGES))
+    answer = ImagesResponse.construct(**made["response"]["body"])
+    assert answer.data[0].b64_json is None
+    assert answer.data[0].id in answer.warnings[-1]

@@ -131,6 +131,10 @@ def test_all_work_of_a_revoked_key_is_cancelled_with_its_batches(site):
         made[key.id] = [answer.json()["id"] for answer in answers]
     leaked, good = made
     site.storage.keys.revoke(leaked)
+    secret, _ = site.storage.keys.create("ops", "second", ["operator"], None)
+    unknown = {"key": good, "after": "video_unknown"}
+    refused = site.api.client(secret).post("/v1/operator/cancel", json=unknown)
+    assert (refused.status_code, refused.json()["error"]["param"]) == (404, "after")
     assert site.act("cancel", key=leaked)["ids"] == made[leaked]
     assert site.act("cancel", model="miniature")["ids"] == made[good][1:]
     statuses = [site.storage.batches.get("ada", batch).status for batch, _ in made.values()]
