@@ -55,7 +55,11 @@ def options_on_serve(config):
     return options
 
 
-@pytest.mark.parametrize("config", [str(path.relative_to(RELEASED)) for path in sorted(RELEASED.rglob("*.yaml"))])
+# The planner sizes the queues of the GPU overlays; tests/ci/k8s compares them with its choice.
+WRITTEN_BY_HAND = [path for path in sorted(RELEASED.rglob("*.yaml")) if not path.match("overlays/gpu*/*")]
+
+
+@pytest.mark.parametrize("config", [str(path.relative_to(RELEASED)) for path in WRITTEN_BY_HAND])
 def test_a_config_still_has_the_queues_and_timeouts_of_its_release(config):
     released, today = (deployments(yaml.safe_load((folder / config).read_text())) for folder in (RELEASED, ROOT))
     assert today.keys() >= released.keys()
