@@ -49,6 +49,7 @@ class Pool(Strict):
     for `idle_seconds` is removed. Ingress and dispatcher run in the pool with `api`, whose pods
     alone get the database's password. Machines that can be taken back (spot) need `notice_seconds`,
     the time between the notice and the end: 15 on GKE, 30 on Azure, 120 on AWS.
+    A pool that is `part_of` another may also use the machines that are reserved for that one.
     """
 
     name: str = Field(min_length=1)
@@ -65,6 +66,7 @@ class Pool(Strict):
     speed: float = Field(default=1.0, gt=0)
 
     node_selector: Mapping[str, str] = {}
+    part_of: str | None = None
     idle_seconds: int = Field(default=300, ge=1)
     api: bool = False
     notice_seconds: int | None = Field(default=None, ge=1)
@@ -95,6 +97,11 @@ class Pool(Strict):
     def cards(self) -> int:
         """The most GPUs that it has. An accelerator without `gpus` means one for each node."""
         return self.max * (self.gpus or int(self.accelerator is not None))
+
+    @property
+    def gibibytes_a_card(self) -> int:
+        """The main memory beside each GPU; 0 where none is given."""
+        return int((self.memory or "0").removesuffix("Gi")) // (self.gpus or 1)
 
     @property
     def price(self) -> float:

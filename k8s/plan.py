@@ -1,11 +1,16 @@
 """Plan the shipped GPU overlays as `aiprod k8s init` does, from recorded costs: `python -m k8s.plan`."""
 
+import math
+
+from aiprod_capacity.layouts.costs import Costs
 from aiprod_capacity.layouts.planner import plan_layout
-from aiprod_capacity.pools import parse_gpus
+from aiprod_capacity.pools import Pools, parse_gpus
 from aiprod_cli.k8s.overlay import overlay_files
 from aiprod_cli.k8s.overlay_commands import warn
 from aiprod_cli.k8s.rendering import CONFIG, POOLS, render, write_files
 from aiprod_cli.k8s.site import Site
+from aiprod_components.families.base import Family
+from aiprod_components.stage_table import SAMPLING, WITH_VAE
 from k8s.render import OVERLAYS
 from testbed.instruments.stage_costs import recorded
 
@@ -20,15 +25,39 @@ MODELS = {
     ),
     "gpu-wan": ("wan2.2-t2v", {"name": "wan", "weights": "/models/Wan2.2-T2V-A14B"}),
 }
+# An overlay -> width, height and frames of its model's default video, and of a large usual one.
+VIDEOS = {
+    "gpu": ((768, 512, 97), (1280, 704, 121)),
+    "gpu-ltx2": ((1536, 1024, 121), (1920, 1088, 121)),
+    "gpu-wan": ((832, 480, 81), (1280, 720, 81)),
+}
+
+
+def costs_of_overlay(overlay: str) -> Costs:
+    """Return the default video's seconds, with memory for the large one and a budget of LoRAs.
+
+    Working memory is taken to grow with the pixels, which is generous for a VAE with tiles.
+    """
+    name, args = MODELS[overlay]
+    default, large = VIDEOS[overlay]
+    record = recorded(name).model_dump()
+    (model,) = record["models"]
+    model.update(args=args, video="x".join(map(str, large)))
+    for variant in model["variants"]:
+        for stage, cost in variant["stages"].items():
+            if stage in SAMPLING:
+                cost["loras"] = Family.lora_gpu_bytes * len(cost["networks"])
+            if stage in (*SAMPLING, *WITH_VAE, "upsampler"):
+                for way in cost["ways"]:
+                    way["working"] *= math.prod(large) / math.prod(default)
+    return Costs.model_validate(record)
 
 
 def planned(overlay: str) -> dict[str, str]:
     """Return an overlay's Serve config and pools. Its stores are in components/environment."""
-    name, args = MODELS[overlay]
-    costs = recorded(name)
-    model = costs.models[0].model_copy(update={"args": args})
-    costs = costs.model_copy(update={"models": (model,)})
-    files = overlay_files(plan_layout(costs, parse_gpus(GPUS), form="pools"), SITE)
+    costs = costs_of_overlay(overlay)
+    given = Pools(pools=parse_gpus(GPUS))
+    files = overlay_files(plan_layout(costs, given.pools, form="pools"), SITE, given)
     return {file: files[file] for file in (CONFIG, POOLS)}
 
 

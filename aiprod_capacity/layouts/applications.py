@@ -22,6 +22,8 @@ Options = dict[str, Any]
 CPUS = 0.02  # that a replica asks for; they do not limit it, and so it starts on any node
 BOOKING = 0.9  # of a GPU, which one replica asks for on behalf of all on its card
 HORIZON_SECONDS = 300  # a new replica needs a node and its weights
+START_SECONDS = 60  # assumed for a replica without its weights
+READ_SPEED = 250e6  # bytes a second, assumed for weights on a network volume
 DELAYS = {"upscale_delay_s": 10, "downscale_delay_s": 600}
 NO_DELAYS = dict.fromkeys(DELAYS, 0)
 
@@ -111,7 +113,12 @@ def _exchanged_cards(layout: Layout) -> dict[str, Options]:
         if len({each.places[0].family for each in in_turn}) > 1:
             names = [".".join(_served_as(each, layout)) for each in in_turn]
             count = sum(each.cards for each in layout.pools if each.name in in_turn[0].replicas)
-            exchanged[pool.name] = {"count": count, "deployments": dict.fromkeys(names, 1)}
+            reading = max(each.loaded for each in in_turn) / READ_SPEED
+            exchanged[pool.name] = {
+                "count": count,
+                "start_seconds": START_SECONDS + round(reading),
+                "deployments": dict.fromkeys(names, 1),
+            }
     return exchanged
 
 

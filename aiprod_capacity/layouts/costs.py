@@ -29,6 +29,7 @@ class StageCost(Strict):
     host_seconds  CPU seconds beside the card
     offloaded     bytes of main memory for weights that are `streamed` to the card in each pass
     buffers       bytes of main memory for frames, uploads and LoRAs
+    loras         bytes of LoRAs that stay on the card between calls
     """
 
     networks: Mapping[str, float]
@@ -37,6 +38,7 @@ class StageCost(Strict):
     offloaded: float = 0.0
     streamed: float = 0.0
     buffers: float = 0.0
+    loras: float = 0.0
 
     @property
     def weights(self) -> float:
@@ -65,11 +67,15 @@ class Variant(Strict):
 
 
 class ModelCost(Strict):
-    """A model's args and its variants, the plain one first. `unloaded` stages lack their weights."""
+    """A model's args and its variants, the plain one first. `unloaded` stages lack their weights.
+
+    `video` is the largest one that the memory is for, as WIDTHxHEIGHTxFRAMES.
+    """
 
     args: Mapping[str, Any]
     variants: tuple[Variant, ...]
     unloaded: tuple[str, ...] = ()
+    video: str | None = None
 
     @property
     def name(self) -> str:

@@ -43,6 +43,7 @@ class Deployment:
     takes_turns  whether its pool's cards can pass between it and other deployments
     room         bytes that a VAE's tiles may take
     batch        the most requests in a sampler step that leave its neighbours their memory
+    loaded       bytes of weights that a replica reads when it starts
     """
 
     name: str
@@ -54,6 +55,7 @@ class Deployment:
     takes_turns: bool = False
     room: float | None = None
     batch: int | None = None
+    loaded: float = 0.0
 
     @property
     def count(self) -> int:
@@ -65,6 +67,7 @@ class Layout:
     """Deployments on cards. All figures are computed for a queue that is never empty.
 
     families  the args of each family, with the `options` that the planner has added
+    videos    the largest video that the memory is planned for, of each rehearsed family
     pools     nodes of one card each, with the CPUs and the main memory that their stages need
     unused    how many cards of each given pool it leaves out
     use       the share of all given cards that computes, weighted by their speed
@@ -77,6 +80,7 @@ class Layout:
     form: Form
     families: tuple[Mapping[str, Any], ...]
     options: Mapping[str, Mapping[str, Any]]
+    videos: Mapping[str, str]
     pools: tuple[Pool, ...]
     unused: Mapping[str, int]
     deployments: tuple[Deployment, ...]

@@ -50,6 +50,11 @@ class Process:
         return max(cost.least for cost in self.stages.values())
 
     @cached_property
+    def loras(self) -> float:
+        """The bytes of idle LoRAs, which it frees for its own work but not for a neighbour's."""
+        return max(cost.loras for cost in self.stages.values())
+
+    @cached_property
     def work(self) -> float:
         """A measure of its work that depends on no card: the seconds on the fastest known one."""
         return sum(min(cost.ways[0].seconds.values()) for cost in self.stages.values())
@@ -140,7 +145,12 @@ def fit_together(processes: Sequence[Process], card: CardKind) -> bool:
     """Return whether processes can compute on a card at once. A shared one needs it whole."""
     if len(processes) > 1 and processes[0].is_shared:
         return False
-    return card.fits(sum(each.least for each in processes), processes=len(processes))
+    return card.fits(_least_together(processes), processes=len(processes))
+
+
+def _least_together(processes: Sequence[Process]) -> float:
+    loras = sum(each.loras for each in processes) if len(processes) > 1 else 0.0
+    return sum(each.least for each in processes) + loras
 
 
 def divide_room(processes: Sequence[Process], card: CardKind) -> dict[Process, float]:
@@ -149,7 +159,7 @@ def divide_room(processes: Sequence[Process], card: CardKind) -> dict[Process, f
     VAEs get what their largest tiles need, the busiest first. The rest is divided among those that
     can use it, for larger videos and for batches.
     """
-    least = sum(each.least for each in processes)
+    least = _least_together(processes)
     spare = room_in_pool(card.memory_gb * 1e9, weights=least, processes=len(processes)).most
     rooms = {each: each.working for each in processes}
     for each in sorted(processes, key=lambda each: -each.work):

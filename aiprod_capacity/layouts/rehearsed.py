@@ -80,7 +80,9 @@ def work_of(
         working = min(stages["vae_decoder"].ways[-1].working, LEAST_ROOM)
         way = Way(working=working, seconds=encoder.ways[0].seconds)
         stages["vae_encoder"] = replace(encoder, ways=(way,))
-    return ModelWork(args, family, stages, _second_share(family, requests))
+    largest = max((each.request.video for each in requests), key=lambda video: video.pixels)
+    video = f"{largest.width}x{largest.height}x{largest.num_frames}"
+    return ModelWork(args, family, stages, _second_share(family, requests), video)
 
 
 def _ways(

@@ -38,6 +38,7 @@ def _describe(layout: Layout, *, is_timed: bool) -> dict[str, Any]:
     return {
         "form": layout.form,
         "options": layout.options,
+        "sized_for": layout.videos,
         "pools": [pool.model_dump(exclude_defaults=True) | {"max": pool.max} for pool in layout.pools],
         "unused_cards": layout.unused,
         "deployments": deployments,
@@ -63,7 +64,8 @@ def lines_of(choice: Choice) -> list[str]:
     pools = ", ".join(f"{pool.name} ({pool.cards} × {pool.card.name})" for pool in layout.pools)
     placed = [_line_of(each, choice) for each in layout.deployments if each.replicas]
     unused = [f"  left out: {count} of {pool}, which would add little" for pool, count in layout.unused.items()]
-    return [f"{summary_of(layout)}; on {pools}", *placed, *unused, *figures_of(choice)]
+    sized = [f"memory of {name}: sized for {video}" for name, video in layout.videos.items()]
+    return [f"{summary_of(layout)}; on {pools}", *placed, *unused, *sized, *figures_of(choice)]
 
 
 def _line_of(deployment: Deployment, choice: Choice) -> str:

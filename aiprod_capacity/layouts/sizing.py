@@ -53,6 +53,7 @@ def size_layout(
         form="shared" if is_shared else "pools",
         families=tuple({**model.args, **variant.options} for model, variant in pairs),
         options={model.name: variant.options for model, variant in pairs},
+        videos={model.name: model.video for model in models if model.video},
         pools=tuple(_pool(name, flow, full) for name in sorted({load.pool for load in flow.loads})),
         unused=_unused(flow, supplies),
         deployments=tuple(deployments),
@@ -148,6 +149,7 @@ def _deployment(
         takes_turns=bool(in_turn),
         room=room if process.tiles and gpus < 1 else None,
         batch=_largest_batch(process, room) if process.samples and gpus < 1 else None,
+        loaded=max(process.weights, process.offloaded),
     )
 
 
@@ -196,11 +198,12 @@ def _pool(name: str, flow: Flow, full: Flow) -> Pool:
     kept = cards * given.min // given.max
     sizes = {
         "name": name,
+        "part_of": given.part_of or (given.name if name != given.name else None),
         "gpus": 1,
         "min": max(min(len(nodes), cards), kept),
         "max": cards,
         "cpus": _cpus_a_card(given) or cores,
-        "memory": f"{math.ceil(size / 2**30)}Gi",
+        "memory": f"{max(math.ceil(size / 2**30), given.gibibytes_a_card)}Gi",
         "price_per_hour": given.price or None,
         "stages": {},
     }

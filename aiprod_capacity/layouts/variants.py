@@ -15,6 +15,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.families.options import GROUP
 from aiprod_components.families.weight_sizes import (
     StageNetwork,
+    loras_on_card,
     loras_on_host,
     networks_in,
     resident_shares,
@@ -54,6 +55,7 @@ class ModelWork:
     family: Family
     stages: Mapping[str, StageWork]
     second: float = 0.5
+    video: str | None = None
 
 
 def make_family_for_layout(args: Mapping[str, Any]) -> Family:
@@ -97,7 +99,13 @@ def costs_of(models: Sequence[ModelWork], *, source: str | None, is_measured: bo
         variants = [_variant(model, options, keys) for options in _savings(model)]
         unloaded = [stage for stage in stages_of(family) if stage not in model.stages]
         args = {name: value for name, value in model.args.items() if name != "shared_stages"}
-        costs.append(ModelCost(args=args, variants=tuple(variants), unloaded=tuple(unloaded)))
+        cost = ModelCost(
+            args=args,
+            variants=tuple(variants),
+            unloaded=tuple(unloaded),
+            video=model.video,
+        )
+        costs.append(cost)
     return Costs(models=tuple(costs), source=source, is_measured=is_measured)
 
 
@@ -161,6 +169,7 @@ def _variant(
             offloaded=offloaded_bytes(stage, stored) if resident < 1 else 0.0,
             streamed=work.passes * _in_a_pass(family, stage) * stored if resident < 1 else 0.0,
             buffers=waiting_bytes([stage]) + (loras_on_host(family) if stage in SAMPLING else 0),
+            loras=loras_on_card(family, stage),
         )
     return Variant(options=options, stages=stages)
 

@@ -98,18 +98,19 @@ def check_service(service: Object, *, warn: Warn) -> None:
 
 def check_on_pools(path: Path, worker_groups: Sequence[Object], *, warn: Warn) -> None:
     """Check a Serve config, and compare it with the pods. Raises ConfigError."""
-    config = load_config(path)
+    config = load_config(path, in_cluster=True)
     groups = [_read_group(group) for group in worker_groups]
     demands = list(_demands(config, groups))
     faults = [*_proxy_faults(config, groups), *_api_faults(config, groups)]
     faults += list(_placement_faults(demands, groups)) or _crowding_faults(demands)
     faults += _cache_faults(config, groups)
     if not faults:
-        _, families = read_config(path, elsewhere=set(_unreadable(config, warn=warn)))
+        elsewhere = set(_unreadable(config, warn=warn))
+        _, families = read_config(path, elsewhere=elsewhere, in_cluster=True)
         faults += _forgotten_stages(config, families, groups)
     if faults:
         raise ConfigError(f"{path}: {'; '.join(faults)}")
-    for warning in _unmounted(config, groups):
+    for warning in (*_without_keys(config), *_unmounted(config, groups)):
         warn(warning)
 
 
@@ -213,8 +214,6 @@ def _api_faults(config: Config, groups: Sequence[Group]) -> Iterator[str]:
         args = ApiArgs.model_validate(application["args"])
         if fault := args.fits_one_machine_only:
             yield f"api.args: {fault}"
-        if not args.keys:
-            yield "api.args.keys is off, and the whole cluster reaches the Service; set keys: true"
         deployments = {each["name"]: each for each in application.get("deployments") or []}
         for name in (INGRESS, DISPATCHER):
             selector = _selector(deployments.get(name, {}))
@@ -222,6 +221,11 @@ def _api_faults(config: Config, groups: Sequence[Group]) -> Iterator[str]:
             if barred := [group for group in selected if not group.has_database]:
                 problem = f"api.{name} may run in {_names(barred)}, without access to the database"
                 yield f"{problem}; give it the label_selector of a pool with api: true"
+
+
+def _without_keys(config: Config) -> Iterator[str]:
+    if not all(each["args"].get("keys") for each in applications_of(API_BUILDER, config)):
+        yield "api.args.keys is off, so only clients in its own pods are answered; set keys: true"
 
 
 def _cache_faults(config: Config, groups: Sequence[Group]) -> Iterator[str]:

@@ -55,23 +55,34 @@ def check_paths(families: Sequence[Args]) -> None:
                 raise InvalidRequestError(f"{problem}; {way_out}", field=arg)
 
 
-def overlay_files(choice: Choice, site: Site) -> dict[str, str]:
-    """Return the texts by name. Rendering adds the rest."""
-    pools = _pools(choice.layout, site)
+def memory_warnings(layout: Layout, given: Pools) -> Iterator[str]:
+    """Name the pools whose pods need more main memory than the operator has given them."""
+    sizes = {pool.name: pool.gibibytes_a_card for pool in given.pools}
+    for pool in layout.pools:
+        size = sizes.get(pool.name) or sizes.get(pool.part_of or "")
+        if size and size < pool.gibibytes_a_card:
+            problem = f"pool {pool.name} has memory {size}Gi a card, too little for its stages"
+            yield f"{problem}; its pods ask for {pool.memory}, so check that the nodes have that"
+
+
+def overlay_files(choice: Choice, site: Site, given: Pools) -> dict[str, str]:
+    """Return the texts by name, for a choice on the `given` pools. Rendering adds the rest."""
+    pools = _pools(choice.layout, site, given)
+    api_pool = next(pool for pool in pools.pools if pool.api)
     written = pools.model_dump(mode="json", exclude_defaults=True)
     for entry, pool in zip(written["pools"], pools.pools, strict=True):
         entry.update(min=pool.min, max=pool.max)  # also where they are the defaults
     plan = "".join(f"# {line}\n" for line in lines_of(choice))
     edit = "# Planned by `aiprod k8s init`. After a change, run `aiprod k8s render` on this folder.\n"
     files = {
-        CONFIG: f"{edit}#\n{plan}\n{_compact(_serve_config(choice.layout, site))}",
+        CONFIG: f"{edit}#\n{plan}\n{_compact(_serve_config(choice.layout, site, api_pool))}",
         POOLS: edit + _compact(written),
         ENVIRONMENT: "# Variables for all pods, and the address of Redis.\n" + dump(_patches(site)),
     }
     if policies := list(_egress(site)):
         files[EGRESS] = "# Pods may reach the ports of your stores.\n" + dump(policies)
     components = {
-        "models": pools.models,
+        "models": pools.models == MODELS_CLAIM,
         "monitoring": site.monitoring,
         "stores": site.trial_stores,
     }
@@ -87,28 +98,49 @@ def overlay_files(choice: Choice, site: Site) -> dict[str, str]:
     return files | {KUSTOMIZATION: dump([kustomization])}
 
 
-def _pools(layout: Layout, site: Site) -> Pools:
-    models = MODELS_CLAIM if any(map(paths, layout.families)) else None
-    pools = Pools(pools=(API_POOL, *layout.pools), models=models)
-    sources = {source for args in layout.families for source in hub_names(args).values()}
-    if not sources:
-        return pools
-    fetched = sum(map(download_gigabytes, sources))
-    # Converted weights are no larger than their files, and are kept only while a share is free.
-    size = math.ceil((2 * fetched + SPARE_GB) / (1 - FREE_SHARE))
-    cache = Cache(gigabytes=size, storage_class=site.storage_class, one_node=site.one_node)
-    converted = StartCache(claim=CACHE_CLAIM, gigabytes=fetched)
-    return pools.model_copy(update={"cache": cache, "start_cache": converted})
+def _pools(layout: Layout, site: Site, given: Pools) -> Pools:
+    """Return the planned pools, with the operator's other pools and volumes or else defaults."""
+    models = given.models or (MODELS_CLAIM if any(map(paths, layout.families)) else None)
+    cache = given.cache
+    converted = given.start_cache
+    if sources := {source for args in layout.families for source in hub_names(args).values()}:
+        fetched = sum(map(download_gigabytes, sources))
+        # Converted weights are no larger than their files, and are kept only while a share is free.
+        cache = cache or Cache(gigabytes=math.ceil((2 * fetched + SPARE_GB) / (1 - FREE_SHARE)))
+        converted = converted or StartCache(claim=CACHE_CLAIM, gigabytes=fetched)
+    if cache is not None:
+        cache = Cache(
+            gigabytes=cache.gigabytes,
+            storage_class=site.storage_class or cache.storage_class,
+            one_node=site.one_node or cache.one_node,
+        )
+    pools = (*_cpu_pools(layout, given), *layout.pools)
+    changes = {"pools": pools, "models": models, "cache": cache, "start_cache": converted}
+    return given.model_copy(update=changes)
 
 
-def _serve_config(layout: Layout, site: Site) -> Object:
+def _cpu_pools(layout: Layout, given: Pools) -> list[Pool]:
+    """Return the given pools without GPUs, and one for the API unless it has one."""
+    pools: dict[str, Pool] = {}
+    for pool in given.pools:
+        if not pool.cards:
+            sizes = {"cpus": pool.cpus or API_POOL.cpus, "memory": pool.memory or API_POOL.memory}
+            pools[pool.name] = pool.model_copy(update=sizes)
+    if not any(pool.api for pool in (*pools.values(), *layout.pools)):
+        pools[API_POOL.name] = pools.get(API_POOL.name, API_POOL).model_copy(update={"api": True})
+    return list(pools.values())
+
+
+def _serve_config(layout: Layout, site: Site, api_pool: Pool) -> Object:
+    replicas = min(API_REPLICAS, api_pool.max)
+
     def deployment(name: str, **more: Any) -> Object:
         # On different pods, so that the API outlives the loss of one.
-        spread = {"num_replicas": API_REPLICAS, "max_replicas_per_node": 1}
-        options = {"num_cpus": 1, "label_selector": {LABEL: API_POOL.name}}
+        spread = {"num_replicas": replicas, "max_replicas_per_node": 1}
+        options = {"num_cpus": 1, "label_selector": {LABEL: api_pool.name}}
         return {"name": name, **spread, **more, "ray_actor_options": options}
 
-    slots = math.ceil(layout.slots / API_REPLICAS)
+    slots = math.ceil(layout.slots / replicas)
     api = {
         "name": API,
         "route_prefix": "/",
@@ -116,7 +148,7 @@ def _serve_config(layout: Layout, site: Site) -> Object:
         "args": {"families": layout.families, "keys": True, **site.api_args},
         "deployments": [deployment(INGRESS), deployment(DISPATCHER, user_config={"slots": slots})],
     }
-    models = cluster_applications(layout, cpu_pool=API_POOL.name)
+    models = cluster_applications(layout, cpu_pool=api_pool.name)
     for stage in (each for application in models for each in application["deployments"]):
         if with_defaults(stage)["graceful_shutdown_timeout_s"] < DRAIN_SECONDS:
             stage["graceful_shutdown_timeout_s"] = DRAIN_SECONDS

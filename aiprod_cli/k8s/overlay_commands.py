@@ -15,7 +15,7 @@ from aiprod_cli.videos.options import once
 from aiprod_components.errors import InvalidRequestError
 
 if TYPE_CHECKING:
-    from aiprod_capacity.pools import Pool
+    from aiprod_capacity.pools import Pools
 
 GPUS = "The cards to plan for, such as H100:8,L4:2. A price for an hour may follow: H100:8@3.20."
 ENV = "A variable for all pods, such as AWS_REGION=eu-central-1. Can be repeated."
@@ -84,7 +84,7 @@ def init(
     from aiprod_capacity.layouts.planner import plan_layout
     from aiprod_capacity.layouts.report import lines_of
     from aiprod_cli.k8s import rendering
-    from aiprod_cli.k8s.overlay import check_paths, overlay_files
+    from aiprod_cli.k8s.overlay import check_paths, memory_warnings, overlay_files
     from aiprod_cli.k8s.site import Site
 
     site = Site(
@@ -99,19 +99,19 @@ def init(
         one_node=one_node,
         monitoring=monitoring,
     )
-    cards = _read_cards(gpus, pools)
+    given = _read_pools(gpus, pools)
     families = _read_models(models, arg or ())
     check_paths(families)
     with err.status("rehearsing without weights"):
         from aiprod_cli.sizing.layouts import find_costs
 
         typical = typical_request(request)
-        costs = find_costs(families, cards, request=typical, traffic=traffic, server=server)
-        choice = plan_layout(costs, cards, form="pools")
-    rendering.write_files(output, overlay_files(choice, site))
+        costs = find_costs(families, given.pools, request=typical, traffic=traffic, server=server)
+        choice = plan_layout(costs, given.pools, form="pools")
+    rendering.write_files(output, overlay_files(choice, site, given))
     rendering.render(output, warn=warn)
     typer.echo("\n".join(lines_of(choice)))
-    for gap in site.gaps():
+    for gap in (*memory_warnings(choice.layout, given), *site.gaps()):
         warn(gap)
     folder = shlex.quote(str(output))
     passwords = "" if trial_stores else " PGPASSWORD REDIS_PASSWORD"
@@ -138,14 +138,14 @@ def warn(text: str) -> None:
     err.say(f"warning: {text}")
 
 
-def _read_cards(gpus: str | None, file: Path | None) -> Sequence["Pool"]:
+def _read_pools(gpus: str | None, file: Path | None) -> "Pools":
     from aiprod_capacity.pools import Pools, parse_gpus
     from aiprod_components.written_values import read_model
 
     if gpus is not None and file is None:
-        return parse_gpus(gpus)
+        return Pools(pools=parse_gpus(gpus))
     if gpus is None and file is not None:
-        return read_model(file, Pools).pools
+        return read_model(file, Pools)
     raise InvalidRequestError("give either --gpus, such as H100:8,L4:2, or --pools", field="gpus")
 
 

@@ -98,7 +98,8 @@ class Pods:
             amounts[GPU] = str(gpus)
             _tolerate(spec, key=GPU, operator="Exists")
         container["resources"] = _resources(amounts)
-        _tolerate(spec, key=LABEL, operator="Equal", value=pool.name)
+        for name in filter(None, (pool.name, pool.part_of)):
+            _tolerate(spec, key=LABEL, operator="Equal", value=name)
         if pool.node_selector:
             spec.setdefault("nodeSelector", {}).update(pool.node_selector)
         elif pool.accelerator:

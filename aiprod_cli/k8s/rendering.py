@@ -127,7 +127,7 @@ def _read_pods(overlay: Path) -> Pods:
         if pool.cpus is None or pool.memory is None:
             way_out = "set both, as in cpus: 8, memory: 64Gi"
             raise ConfigError(f"{at} lacks cpus or memory for its pods; {way_out}", field="pools")
-    return Pods(_read_template(overlay), pools, load_config(overlay / CONFIG))
+    return Pods(_read_template(overlay), pools, load_config(overlay / CONFIG, in_cluster=True))
 
 
 def _read_template(overlay: Path) -> Object:

@@ -14,7 +14,7 @@ from aiprod_capacity.layouts.report import figures_of, lines_of
 from aiprod_capacity.layouts.variants import estimate_costs, make_family_for_layout
 from aiprod_capacity.main_memory import room_for_weights
 from aiprod_cli.serving import made_config
-from aiprod_cli.serving.rehearsing import COSTS, asking
+from aiprod_cli.serving.rehearsing import COSTS, FAILURE, asking
 from aiprod_cli.serving.server_setup import ServerError
 
 AMPLE = 20e9  # bytes beside the weights that are enough for a stage's part of any default video
@@ -51,11 +51,20 @@ def planned_config(
     waits = pools or bool(request) or needs_rehearsal(estimate, cards)
     make = partial(made_config.make_config, cards=cards, main_memory=room_for_weights(), pools=pools)
     question = {"families": [args], "cards": [asdict(card) for card in cards], "request": request}
+    ended = threading.Event()
     with asking(COSTS, question, is_urgent=waits) as answers:
 
         def rehearsed() -> Costs:
             found = answers()
-            return Costs.model_validate(found) if found else estimate
+            if found and FAILURE not in found:
+                return Costs.model_validate(found)
+            reason = found.get(FAILURE, "its process gave no answer; `aiprod fit` repeats it")
+            problem = f"the rehearsal of {family.name} failed ({reason})"
+            if request:
+                raise ServerError(f"{problem}; leave --request out to plan by the weights alone")
+            if not ended.is_set():  # the end of the block kills the child
+                say(f"warning: {problem}; the layout is planned by the weights alone")
+            return estimate
 
         def tell_figures() -> None:
             with suppress(ServerError):  # the check of memory warns of that
@@ -71,7 +80,10 @@ def planned_config(
         else:
             say(made.summary)
             threading.Thread(target=tell_figures, daemon=True).start()
-        yield
+        try:
+            yield
+        finally:
+            ended.set()
 
 
 def needs_rehearsal(estimate: Costs, cards: Sequence[CardKind]) -> bool:

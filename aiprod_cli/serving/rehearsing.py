@@ -16,6 +16,7 @@ from aiprod_components.errors import AiprodError
 COSTS = "costs"
 REFUSALS = "refusals"
 WARNINGS = "warnings"
+FAILURE = "failure"  # the key of the reason why no costs were found
 
 
 @contextmanager
@@ -58,7 +59,10 @@ def _find_costs(question: Mapping[str, Any]) -> dict[str, Any]:
     from aiprod_capacity.pools import pools_of
 
     pools = pools_of([CardKind(**each) for each in question["cards"]])
-    return rehearse_models(question["families"], pools, [(question["request"], 1)]).model_dump()
+    try:
+        return rehearse_models(question["families"], pools, [(question["request"], 1)]).model_dump()
+    except AiprodError as error:
+        return {FAILURE: error.message}
 
 
 def _find_faults(question: Mapping[str, Any]) -> dict[str, Any]:

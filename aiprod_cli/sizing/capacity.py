@@ -20,6 +20,7 @@ from aiprod_components.errors import AiprodError, InvalidRequestError
 if TYPE_CHECKING:
     from aiprod_capacity.layouts.layout import Choice
     from aiprod_capacity.pools import Pools
+    from aiprod_capacity.serve_config import Served
 
 EXAMPLES = Path(__file__).parents[2] / "aiprod_capacity" / "miniature"  # in a checkout a link to examples/capacity/miniature
 TIMES = EXAMPLES / "times.yaml"
@@ -87,7 +88,9 @@ def plan(
             times=None if times == TIMES else times,
         )
         choice = plan_layout(costs, where.pools, form="pools")
-    _show_layout(choice, dict(served.config), output=output, as_json=as_json)
+    if output is not None:
+        _write_layout(choice, served, output, keeps_stages=not named)
+    _show_layout(choice, output=output, as_json=as_json)
 
 
 def _refuse(reason: str, **options: object) -> None:
@@ -95,20 +98,31 @@ def _refuse(reason: str, **options: object) -> None:
         raise InvalidRequestError(f"--{given} {reason}", field=given)
 
 
-def _show_layout(choice: "Choice", config: dict[str, Any], *, output: Path | None, as_json: bool) -> None:
-    """Print a cluster's layout, and write a copy of the config with it."""
+def _write_layout(choice: "Choice", served: "Served", output: Path, *, keeps_stages: bool) -> None:
+    """Write a copy of the config with a cluster's layout, and check it. Raises AiprodError."""
     from aiprod_capacity.layouts.applications import cluster_applications
-    from aiprod_capacity.layouts.report import describe_choice, lines_of
+    from aiprod_capacity.layouts.report import lines_of
+    from aiprod_capacity.layouts.user_configs import keep_user_configs
     from aiprod_capacity.pools import LABEL
     from aiprod_capacity.serve_config import with_models, write_config
+    from deployments.config.serve_config import read_config
 
     layout = choice.layout
+    applications = cluster_applications(layout)
+    if keeps_stages:
+        keep_user_configs(served.config["applications"], applications)
+    planned = with_models(served.config, applications, layout.families, slots=layout.slots)
+    title = f"Written by `aiprod capacity`, for nodes with one GPU and their pool as the label {LABEL}."
+    write_config(planned, output, comment="\n".join([title, *lines_of(choice)]))
+    read_config(output, elsewhere=served.absent)
+
+
+def _show_layout(choice: "Choice", *, output: Path | None, as_json: bool) -> None:
+    from aiprod_capacity.layouts.report import describe_choice, lines_of
+
     report = describe_choice(choice)
     lines = lines_of(choice)
     if output is not None:
-        planned = with_models(config, cluster_applications(layout), layout.families, slots=layout.slots)
-        title = f"Written by `aiprod capacity`, for nodes with one GPU and their pool as the label {LABEL}."
-        write_config(planned, output, comment="\n".join([title, *lines]))
         report["output"] = str(output)
         lines.append(f"written: {output}")
     if as_json:

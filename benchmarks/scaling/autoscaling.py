@@ -158,7 +158,7 @@ def context(run: Elastic, line: Line, config: AutoscalingConfig) -> AutoscalingC
 def summary(setting: Setting, run: Elastic, outcome: Outcome) -> dict[str, Any]:
     latency = outcome.latency
     share = {line.stage: setting.pools.share(line.stage).gpus for line in run.lines}
-    price = {line.stage: setting.pools.of(line.stage).price_per_hour for line in run.lines}
+    price = {line.stage: setting.pools.of(line.stage).price for line in run.lines}
     spent = {line.stage: line.replica_seconds for line in run.lines}
     return {
         "jobs": len(latency),

@@ -7,6 +7,7 @@ Deployments are named APPLICATION.DEPLOYMENT.
 
 import json
 import math
+from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from functools import cache
@@ -19,6 +20,7 @@ log = logger(__name__)
 
 GONE_SECONDS = 30.0  # without a post, after which a deployment counts as deleted
 OVERDUE_STARTS = 10  # without a first replica, after which some of the cards count as lost
+BACKOFF = 8  # times as long a wait, after each freed card on which a deployment did not start
 
 
 @dataclass(frozen=True)
@@ -46,6 +48,7 @@ class FixedCards:
         self.shares: Shares = {}
         self._needed_at: dict[str, float] = {}
         self._served_at: dict[str, float] = {}
+        self._tries = Counter[str]()  # cards freed for a deployment since it last served
         self._proven = args.count
         self._doubted_until = -math.inf
 
@@ -91,15 +94,22 @@ class FixedCards:
         """Return how many cards to divide.
 
         A needed deployment that gets no replica may wait for a lost node. Then only the cards that
-        serve are divided for a while, which makes the others give one up.
+        serve are divided for a while, which makes the others give one up. If that does not
+        help, the deployment is probably broken, so the next try comes much later.
         """
         patience = OVERDUE_STARTS * self.args.start_seconds
+        overdue: list[str] = []
         for name, bid in bids.items():
+            if bid.ready:
+                self._tries[name] = 0
             if bid.ready or bid.is_idle or name not in self._served_at:
                 self._served_at[name] = now
-        since = min((self._served_at[name] for name in bids), default=now)
-        is_overdue = now - max(since, self._doubted_until) > patience
-        if is_overdue and any(bid.ready > bid.least for bid in bids.values()):
+            waited = now - max(self._served_at[name], self._doubted_until)
+            if waited > patience * BACKOFF ** self._tries[name]:
+                overdue.append(name)
+        if overdue and any(bid.ready > bid.least for bid in bids.values()):
+            log.warning("deployment %s has no replica: others free a card", ", ".join(overdue))
+            self._tries.update(overdue)
             self._proven = min(sum(bid.cards * bid.ready for bid in bids.values()), self.args.count)
             self._doubted_until = now + patience
         return self._proven if now < self._doubted_until else self.args.count

@@ -59,28 +59,39 @@ def read_config(
     path: str | Path,
     *,
     elsewhere: Container[str] = (),
+    in_cluster: bool = False,
 ) -> tuple[dict[str, Any], tuple[Family, ...]]:
     """Return the config and its families, which the check has to build anyway. Raises ConfigError like `check_config`.
 
     The families named in `elsewhere` have their folders on other machines, and are not built.
+    A config `in_cluster` may lack keys, and have applications of one's own, which are left out.
     """
-    file = _read(path)
+    file = _read(path, in_cluster=in_cluster)
     config = file.content
     built = {name: _build(args) for name, args in _served(config).items() if name not in elsewhere}
-    _refuse(file, [*_family_faults(config, built), *_exposure_faults(config)])
+    exposure = () if in_cluster else _exposure_faults(config)
+    _refuse(file, [*_family_faults(config, built), *exposure])
     return config, tuple(family for family in built.values() if isinstance(family, Family))
 
 
-def load_config(path: str | Path) -> dict[str, Any]:
+def load_config(path: str | Path, *, in_cluster: bool = False) -> dict[str, Any]:
     """Return the config with its options checked, but not the folders that it names. Raises ConfigError like `check_config`."""
-    return _read(path).content
+    return _read(path, in_cluster=in_cluster).content
 
 
-def _read(path: str | Path) -> YamlFile:
+def _is_foreign(application: Mapping[str, Any]) -> bool:
+    """Return whether an application is an operator's own. A misspelt builder of ours is not."""
+    return not application["import_path"].startswith(API_BUILDER.partition(":")[0])
+
+
+def _read(path: str | Path, *, in_cluster: bool) -> YamlFile:
     file = read_yaml(path, refuse=ConfigError)
     if not isinstance(file.content, dict):
         raise ConfigError(f"{path} is not a Ray Serve config: it has no `applications:`; start from a copy of serve_config.yaml")
     _refuse(file, [describe(file.content, fault, ServeDeploySchema)[1] for fault in correct(file.content, ServeDeploySchema)])
+    if in_cluster:
+        ours = [each for each in file.content["applications"] if not _is_foreign(each)]
+        file.content["applications"] = ours
     _refuse(file, list(_option_faults(file.content)))
     _refuse(file, list(cards_faults({_name(each): each for each in file.content["applications"]})))
     return file

@@ -37,3 +37,16 @@ spec:
     matchLabels:
       app.kubernetes.io/part-of: aiprod
       aiprod-pool: h100
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: aiprod-l4
+  labels:
+    app.kubernetes.io/part-of: aiprod
+spec:
+  minAvailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/part-of: aiprod
+      aiprod-pool: l4

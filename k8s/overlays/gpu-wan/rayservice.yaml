@@ -9,15 +9,16 @@ spec:
   serveConfigV2: |
     # Planned by `aiprod k8s init`. After a change, run `aiprod k8s render` on this folder.
     #
-    # a pool for each stage; on h100 (8 × H100)
-    #   wan.text_encoder: 1 on h100, 0% busy
+    # a pool for each stage; on h100 (8 × H100), l4 (1 × L4)
+    #   wan.text_encoder: 1 on l4, 1% busy
     #   wan.denoiser: 8 on h100, 100% busy
-    #   wan.vae_decoder: 1 on h100, 3% busy
-    #   wan.optical_flow: 1 on h100, 0% busy
-    #   left out: 2 of l4, which would add little
-    # 142 videos an hour, using 97% of the cards; 31.60 an hour, 222.85 for 1,000 videos
+    #   wan.vae_decoder: 1 on l4, 19% busy
+    #   wan.optical_flow: 1 on l4, 0% busy
+    #   left out: 1 of l4, which would add little
+    # memory of wan: sized for 1280x720x81
+    # 142 videos an hour, using 97% of the cards; 32.40 an hour, 227.70 for 1,000 videos
     # bottleneck: wan.denoiser; encoding takes 0.1 cores
-    # not chosen: shared processes; 142 videos an hour, using 97% of the cards; 31.60 an hour, 222.70 for 1,000 videos
+    # not chosen: shared processes, idle weights wait in main memory; 141 videos an hour, using 97% of the cards; 31.60 an hour, 224.09 for 1,000 videos
     # times: computed from the cards' data sheets, not measured
 
     proxy_location: EveryNode
@@ -32,39 +33,38 @@ spec:
       args: &id001 {name: wan, weights: /models/Wan2.2-T2V-A14B}
       deployments:
       - name: text_encoder
-        autoscaling_config: {min_replicas: 1, max_replicas: 8, upscale_delay_s: 10, downscale_delay_s: 600}
-        user_config: {threads: 5}
+        autoscaling_config: {min_replicas: 1, max_replicas: 1, upscale_delay_s: 10, downscale_delay_s: 600}
+        user_config: {threads: 4}
         ray_actor_options:
           num_cpus: 0.02
-          num_gpus: 0.25
-          label_selector: {aiprod-pool: h100}
+          num_gpus: 0.3333
+          label_selector: {aiprod-pool: l4}
         max_replicas_per_node: 1
         graceful_shutdown_timeout_s: 300
       - name: denoiser
         autoscaling_config: {min_replicas: 1, max_replicas: 8, upscale_delay_s: 10, downscale_delay_s: 600}
-        user_config: {threads: 5, batch: 1}
+        user_config: {threads: 2}
         ray_actor_options:
           num_cpus: 0.02
-          num_gpus: 0.25
+          num_gpus: 1
           label_selector: {aiprod-pool: h100}
-        max_replicas_per_node: 1
       - name: vae_decoder
-        autoscaling_config: {min_replicas: 1, max_replicas: 8, upscale_delay_s: 10, downscale_delay_s: 600}
-        user_config: {threads: 5}
+        autoscaling_config: {min_replicas: 1, max_replicas: 1, upscale_delay_s: 10, downscale_delay_s: 600}
+        user_config: {threads: 4}
         ray_actor_options:
           num_cpus: 0.02
-          num_gpus: 0.25
+          num_gpus: 0.3333
           runtime_env:
-            env_vars: {AIPROD_VAE_ROOM_GB: '1.941'}
-          label_selector: {aiprod-pool: h100}
+            env_vars: {AIPROD_VAE_ROOM_GB: '9.818'}
+          label_selector: {aiprod-pool: l4}
         max_replicas_per_node: 1
       - name: optical_flow
-        autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 8, upscale_delay_s: 10, downscale_delay_s: 600}
-        user_config: {threads: 5}
+        autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 1, upscale_delay_s: 10, downscale_delay_s: 600}
+        user_config: {threads: 4}
         ray_actor_options:
           num_cpus: 0.02
-          num_gpus: 0.25
-          label_selector: {aiprod-pool: h100}
+          num_gpus: 0.3333
+          label_selector: {aiprod-pool: l4}
         max_replicas_per_node: 1
       - name: family
         autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 1, target_ongoing_requests: 64}
@@ -93,7 +93,7 @@ spec:
       - name: dispatcher
         num_replicas: 2
         max_replicas_per_node: 1
-        user_config: {slots: 13}
+        user_config: {slots: 14}
         ray_actor_options:
           num_cpus: 1
           label_selector: {aiprod-pool: cpu}
@@ -376,12 +376,12 @@ spec:
               readOnly: true
             resources:
               requests:
-                cpu: '5'
-                memory: 76Gi
+                cpu: '2'
+                memory: 58Gi
                 nvidia.com/gpu: '1'
               limits:
-                cpu: '5'
-                memory: 76Gi
+                cpu: '2'
+                memory: 58Gi
                 nvidia.com/gpu: '1'
           volumes:
           - name: tmp
@@ -426,3 +426,173 @@ spec:
                     operator: In
                     values:
                     - h100
+    - groupName: l4
+      replicas: 1
+      minReplicas: 1
+      maxReplicas: 1
+      idleTimeoutSeconds: 300
+      labels:
+        aiprod-pool: l4
+      rayStartParams:
+        metrics-export-port: '8080'
+        dashboard-agent-listen-port: '52365'
+      scaleStrategy: {}
+      template:
+        metadata:
+          labels:
+            app.kubernetes.io/part-of: aiprod
+            app.kubernetes.io/component: ray
+            aiprod-pool: l4
+        spec:
+          automountServiceAccountToken: false
+          enableServiceLinks: false
+          restartPolicy: Never
+          terminationGracePeriodSeconds: 900
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 10001
+            runAsGroup: 10001
+            fsGroup: 10001
+            fsGroupChangePolicy: OnRootMismatch
+            seccompProfile:
+              type: RuntimeDefault
+          containers:
+          - name: ray-worker
+            image: aiprod
+            imagePullPolicy: IfNotPresent
+            ports:
+            - name: serve
+              containerPort: 8000
+            - name: serve-grpc
+              containerPort: 9000
+            - name: metrics
+              containerPort: 8080
+            envFrom:
+            - configMapRef:
+                name: aiprod
+            env:
+            - name: AWS_ACCESS_KEY_ID
+              valueFrom:
+                secretKeyRef:
+                  name: aiprod
+                  key: AWS_ACCESS_KEY_ID
+                  optional: true
+            - name: AWS_SECRET_ACCESS_KEY
+              valueFrom:
+                secretKeyRef:
+                  name: aiprod
+                  key: AWS_SECRET_ACCESS_KEY
+                  optional: true
+            - name: GOOGLE_SERVICE_ACCOUNT_KEY
+              valueFrom:
+                secretKeyRef:
+                  name: aiprod
+                  key: GOOGLE_SERVICE_ACCOUNT_KEY
+                  optional: true
+            - name: AZURE_STORAGE_ACCOUNT_KEY
+              valueFrom:
+                secretKeyRef:
+                  name: aiprod
+                  key: AZURE_STORAGE_ACCOUNT_KEY
+                  optional: true
+            - name: AIPROD_WATERMARK_KEY
+              valueFrom:
+                secretKeyRef:
+                  name: aiprod
+                  key: AIPROD_WATERMARK_KEY
+                  optional: true
+            - name: HF_TOKEN
+              valueFrom:
+                secretKeyRef:
+                  name: aiprod
+                  key: HF_TOKEN
+                  optional: true
+            lifecycle:
+              preStop:
+                exec:
+                  command:
+                  - bash
+                  - /app/k8s/drain.sh
+                  - '840'
+            startupProbe:
+              httpGet:
+                path: /api/local_raylet_healthz
+                port: 52365
+              periodSeconds: 5
+              timeoutSeconds: 5
+              failureThreshold: 60
+            livenessProbe:
+              httpGet:
+                path: /api/local_raylet_healthz
+                port: 52365
+              periodSeconds: 10
+              timeoutSeconds: 5
+              failureThreshold: 12
+            readinessProbe:
+              httpGet:
+                path: /-/healthz
+                port: 8000
+              periodSeconds: 5
+              timeoutSeconds: 5
+              failureThreshold: 2
+            securityContext:
+              allowPrivilegeEscalation: false
+              readOnlyRootFilesystem: true
+              capabilities:
+                drop:
+                - ALL
+            volumeMounts:
+            - name: tmp
+              mountPath: /tmp
+            - name: models
+              mountPath: /models
+              readOnly: true
+            resources:
+              requests:
+                cpu: '4'
+                memory: 21Gi
+                nvidia.com/gpu: '1'
+              limits:
+                cpu: '4'
+                memory: 21Gi
+                nvidia.com/gpu: '1'
+          volumes:
+          - name: tmp
+            emptyDir:
+              sizeLimit: 20Gi
+          - name: models
+            persistentVolumeClaim:
+              claimName: aiprod-models
+              readOnly: true
+          tolerations:
+          - key: nvidia.com/gpu
+            operator: Exists
+            effect: NoSchedule
+          - key: aiprod-pool
+            operator: Equal
+            value: l4
+            effect: NoSchedule
+          affinity:
+            nodeAffinity:
+              requiredDuringSchedulingIgnoredDuringExecution:
+                nodeSelectorTerms:
+                - matchExpressions:
+                  - key: nvidia.com/gpu.product
+                    operator: In
+                    values:
+                    - NVIDIA-L4
+                - matchExpressions:
+                  - key: cloud.google.com/gke-accelerator
+                    operator: In
+                    values:
+                    - nvidia-l4
+                - matchExpressions:
+                  - key: karpenter.k8s.aws/instance-gpu-name
+                    operator: In
+                    values:
+                    - l4
+                - matchExpressions:
+                  - key: eks.amazonaws.com/instance-gpu-name
+                    operator: In
+                    values:
+                    - l4

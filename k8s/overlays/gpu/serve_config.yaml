@@ -1,17 +1,17 @@
 # Planned by `aiprod k8s init`. After a change, run `aiprod k8s render` on this folder.
 #
-# a pool for each stage; on h100 (8 × H100), l4 (1 × L4)
+# a pool for each stage; on h100 (8 × H100), l4 (2 × L4)
 #   aiprod.text_encoder: 1 on l4, 2% busy
 #   aiprod.vae_encoder: 1 on l4, 0% busy
 #   aiprod.audio_encoder: 1 on l4, 0% busy
 #   aiprod.denoiser: 8 on h100, 76% busy
-#   aiprod.upsampler: 1 on h100, 3% busy
+#   aiprod.upsampler: 2 on l4, 14% busy
 #   aiprod.refiner: 8 on h100, 20% busy
 #   aiprod.audio_decoder: 1 on l4, 1% busy
-#   aiprod.vae_decoder: 4 on h100, 8% busy
+#   aiprod.vae_decoder: 5 on h100, 6% busy
 #   aiprod.optical_flow: 1 on l4, 0% busy
-#   left out: 1 of l4, which would add little
-# 6,290 videos an hour, using 97% of the cards; 32.40 an hour, 5.15 for 1,000 videos
+# memory of aiprod: sized for 1280x704x121
+# 6,316 videos an hour, using 98% of the cards; 33.20 an hour, 5.26 for 1,000 videos
 # bottleneck: aiprod.denoiser; encoding takes 4.0 cores
 # not chosen: shared processes; 6,283 videos an hour, using 97% of the cards; 31.60 an hour, 5.03 for 1,000 videos
 # times: computed from the cards' data sheets, not measured
@@ -28,84 +28,89 @@ applications:
   args: &id001 {name: aiprod, weights: /models/aiprod}
   deployments:
   - name: text_encoder
-    autoscaling_config: {min_replicas: 1, max_replicas: 1, upscale_delay_s: 10, downscale_delay_s: 600}
-    user_config: {threads: 3}
+    autoscaling_config: {min_replicas: 1, max_replicas: 2, upscale_delay_s: 10, downscale_delay_s: 600}
+    user_config: {threads: 4}
     ray_actor_options:
       num_cpus: 0.02
-      num_gpus: 0.2
+      num_gpus: 0.1666
       label_selector: {aiprod-pool: l4}
     max_replicas_per_node: 1
     graceful_shutdown_timeout_s: 300
   - name: vae_encoder
-    autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 1, upscale_delay_s: 10, downscale_delay_s: 600}
-    user_config: {threads: 3}
+    autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 2, upscale_delay_s: 10, downscale_delay_s: 600}
+    user_config: {threads: 4}
     ray_actor_options:
       num_cpus: 0.02
-      num_gpus: 0.2
+      num_gpus: 0.1666
       runtime_env:
-        env_vars: {AIPROD_VAE_ROOM_GB: '8.314'}
+        env_vars: {AIPROD_VAE_ROOM_GB: '16.795'}
       label_selector: {aiprod-pool: l4}
     max_replicas_per_node: 1
     graceful_shutdown_timeout_s: 300
   - name: audio_encoder
-    autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 1, upscale_delay_s: 10, downscale_delay_s: 600}
-    user_config: {threads: 3}
+    autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 2, upscale_delay_s: 10, downscale_delay_s: 600}
+    user_config: {threads: 4}
     ray_actor_options:
       num_cpus: 0.02
-      num_gpus: 0.2
+      num_gpus: 0.1666
       label_selector: {aiprod-pool: l4}
     max_replicas_per_node: 1
     graceful_shutdown_timeout_s: 300
   - name: denoiser
     autoscaling_config: {min_replicas: 1, max_replicas: 8, upscale_delay_s: 10, downscale_delay_s: 600}
-    user_config: {threads: 7}
+    user_config: {threads: 6}
     ray_actor_options:
       num_cpus: 0.02
-      num_gpus: 0.25
+      num_gpus: 0.3333
       label_selector: {aiprod-pool: h100}
+    max_queued_requests: 35
     max_replicas_per_node: 1
   - name: upsampler
-    autoscaling_config: {min_replicas: 1, max_replicas: 8, upscale_delay_s: 10, downscale_delay_s: 600}
-    user_config: {threads: 7}
+    autoscaling_config: {min_replicas: 1, max_replicas: 2, upscale_delay_s: 10, downscale_delay_s: 600}
+    user_config: {threads: 4}
     ray_actor_options:
       num_cpus: 0.02
-      num_gpus: 0.25
-      label_selector: {aiprod-pool: h100}
+      num_gpus: 0.1666
+      label_selector: {aiprod-pool: l4}
+    max_queued_requests: 35
     max_replicas_per_node: 1
     graceful_shutdown_timeout_s: 300
   - name: refiner
     autoscaling_config: {min_replicas: 1, max_replicas: 8, upscale_delay_s: 10, downscale_delay_s: 600}
-    user_config: {threads: 7}
+    user_config: {threads: 6, batch: 4}
     ray_actor_options:
       num_cpus: 0.02
-      num_gpus: 0.25
+      num_gpus: 0.3333
       label_selector: {aiprod-pool: h100}
+    max_queued_requests: 35
     max_replicas_per_node: 1
   - name: audio_decoder
-    autoscaling_config: {min_replicas: 1, max_replicas: 1, upscale_delay_s: 10, downscale_delay_s: 600}
-    user_config: {threads: 3}
+    autoscaling_config: {min_replicas: 1, max_replicas: 2, upscale_delay_s: 10, downscale_delay_s: 600}
+    user_config: {threads: 4}
     ray_actor_options:
       num_cpus: 0.02
-      num_gpus: 0.2
+      num_gpus: 0.1666
       label_selector: {aiprod-pool: l4}
+    max_queued_requests: 35
     max_replicas_per_node: 1
     graceful_shutdown_timeout_s: 300
   - name: vae_decoder
     autoscaling_config: {min_replicas: 1, max_replicas: 8, upscale_delay_s: 10, downscale_delay_s: 600}
-    user_config: {threads: 7}
+    user_config: {threads: 6}
     ray_actor_options:
       num_cpus: 0.02
-      num_gpus: 0.25
+      num_gpus: 0.3333
       runtime_env:
-        env_vars: {AIPROD_VAE_ROOM_GB: '8.314'}
+        env_vars: {AIPROD_VAE_ROOM_GB: '22.196'}
       label_selector: {aiprod-pool: h100}
+    max_queued_requests: 35
     max_replicas_per_node: 1
   - name: optical_flow
-    autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 1, upscale_delay_s: 10, downscale_delay_s: 600}
-    user_config: {threads: 3}
+    autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 2, upscale_delay_s: 10, downscale_delay_s: 600}
+    user_config: {threads: 4}
     ray_actor_options:
       num_cpus: 0.02
-      num_gpus: 0.2
+      num_gpus: 0.1666
       label_selector: {aiprod-pool: l4}
     max_replicas_per_node: 1
   - name: family
@@ -135,7 +140,7 @@ applications:
   - name: dispatcher
     num_replicas: 2
     max_replicas_per_node: 1
-    user_config: {slots: 16}
+    user_config: {slots: 18}
     ray_actor_options:
       num_cpus: 1
       label_selector: {aiprod-pool: cpu}

@@ -54,7 +54,9 @@ def waited(monkeypatch):
 
 def test_serve_plans_pools_for_the_gpus_of_the_machine(waited, tmp_path):
     said = aiprod("serve", "miniature", "--pools", *ASKED, "--save", tmp_path / "made.yaml").stderr
-    assert mentions(" ".join(said.split()), "miniature.denoiser: 2 ... videos an hour ... bottleneck ... not chosen ... not started")
+    assert mentions(
+        " ".join(said.split()), "miniature.denoiser: 2 ... 32x32x1 ... videos an hour ... bottleneck ... not chosen ... not started"
+    )
     assert waited == [True] and len(check_config(tmp_path / "made.yaml")["applications"][0]["deployments"]) > 1
 
 
@@ -63,6 +65,15 @@ def test_serve_tells_the_figures_later_where_the_layout_is_certain(waited, tmp_p
     with planned_start.planned_config({"name": "miniature"}, tmp_path / "made.yaml", request={}, pools=False, say=lines.put):
         assert waited == [False] and "shared processes" in lines.get_nowait()
         assert "videos an hour" in lines.get(timeout=60)
+
+
+@pytest.mark.parametrize("found", [{}, {rehearsing.FAILURE: "it asks for numbers"}])
+def test_a_failed_rehearsal_is_reported_and_no_request_is_ignored(found, waited, monkeypatch):
+    monkeypatch.setattr(planned_start, "asking", lambda *_, **__: nullcontext(lambda: found))
+    said = " ".join(aiprod("serve", "miniature", "--pools").stderr.split())
+    assert mentions(said, " ... ".join(["warning", "rehearsal", *found.values(), "not started"]))
+    said = aiprod("serve", "miniature", *ASKED).stderr
+    assert "--request" in said and "not started" not in said
 
 
 @pytest.mark.slow
@@ -78,6 +89,7 @@ def test_a_traffic_file_sizes_the_models_of_a_config_and_equal_stages_get_one_po
     config = yaml.safe_load(CONFIG.read_text())
     served, api = config["applications"]
     own = [served | {"name": each["name"], "args": each, "deployments": []} for each in families]
+    own[0]["deployments"] = [{"name": "text_encoder", "user_config": {"prompts": ["a kite"]}}]
     config["applications"] = [*own, api | {"args": {"families": families}}]
     (tmp_path / "given.yaml").write_text(yaml.safe_dump(config))
     body = {"size": "32x32", "num_frames": 1}
@@ -88,6 +100,7 @@ def test_a_traffic_file_sizes_the_models_of_a_config_and_equal_stages_get_one_po
     (tmp_path / "traffic.yaml").write_text(yaml.safe_dump({"name": "two", "seconds": 1, "classes": classes}))
     files = ["--config", tmp_path / "given.yaml", "--traffic", tmp_path / "traffic.yaml", "-o", tmp_path / "planned.yaml"]
     found = {each["name"]: each for each in capacity("--gpus", "0.9GB:14", *files)["deployments"]}  # a card holds one process
+    assert "a kite" in (tmp_path / "planned.yaml").read_text()
     assert found["a.text_encoder"]["serves"] == ["a.text_encoder", "b.text_encoder"]
     assert sum(found["a.denoiser"]["replicas"].values()) > 3 * sum(found["b.denoiser"]["replicas"].values())
     assert check_config(tmp_path / "planned.yaml")["applications"][0]["autoscaling_policy"]["policy_kwargs"]["cards"]

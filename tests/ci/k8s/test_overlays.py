@@ -148,7 +148,7 @@ MISTAKES = {
     "http_options.host": lambda c: c["http_options"].update(host="127.0.0.1"),
     "grpc_options.port": lambda c: c["grpc_options"].update(port=9001),
     "proxy_location": lambda c: c.update(proxy_location="HeadOnly"),
-    "args.keys": lambda c: api(c).pop("keys"),
+    "graph:famly": lambda c: c["applications"][0].update(import_path="deployments.graph:famly"),
     "args.database": lambda c: api(c).pop("database"),
     "args.artifacts": lambda c: api(c).pop("artifacts"),
     "args.families": lambda c: api(c).update(families=[{"name": "miniature"}]),

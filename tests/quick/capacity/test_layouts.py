@@ -3,11 +3,14 @@
 import pytest
 
 from aiprod_capacity.layouts.applications import cluster_applications
+from aiprod_capacity.layouts.costs import Costs
 from aiprod_capacity.layouts.layout import HOST, Machine
 from aiprod_capacity.layouts.planner import plan_layout
 from aiprod_capacity.layouts.report import describe_choice, lines_of
+from aiprod_capacity.layouts.user_configs import keep_user_configs
 from aiprod_capacity.pools import Pool, parse_gpus
 from aiprod_components.errors import ConfigError, InvalidRequestError
+from deployments.config.defaults import FAMILY_BUILDER
 from testbed.instruments.stage_costs import recorded, recorded_wans
 from tests.support.capacity.layouts import costs_by_hand
 from tests.support.wording import mentions
@@ -113,12 +116,39 @@ def test_three_wans_share_their_equal_stages_and_exchange_their_cards():
     assert [each["name"] for each in encoder["args"]["families"]] == names
     (cards,) = encoder["autoscaling_policy"]["policy_kwargs"]["cards"]
     assert cards["count"] >= 11 and {f"{name}.denoiser" for name in names[:2]} <= cards["deployments"].keys()
+    assert cards["start_seconds"] == pytest.approx(60 + 33 / 0.25, rel=0.05)  # 33 GB of weights
 
 
 def test_light_stages_that_exclude_each_other_get_no_card_of_their_own():
     costs = costs_by_hand(text_encoder=(11, 0.03), denoiser=(32, 10), refiner=(32, 10), vae_decoder=(4, 0.5))
     layout = planned(costs, "L40S:12", form="pools")
     assert counts(layout)["denoiser"] == counts(layout)["refiner"] == 6 and layout.use > 0.97
+
+
+def test_idle_loras_take_room_from_neighbours_only():
+    record = costs_by_hand(text_encoder=(11, 0.1), denoiser=(62, 40)).model_dump()
+    assert counts(planned(Costs(**record), "H100:4", form="pools"))["denoiser"] == 4
+    record["models"][0]["variants"][0]["stages"]["denoiser"]["loras"] = 20e9
+    assert counts(planned(Costs(**record), "H100:4", form="pools"))["denoiser"] == 3
+
+
+def test_a_plan_keeps_the_settings_of_stages_unless_a_shared_pool_cannot():
+    names = ["wan2.1-14b", "wan2.1-1.3b"]
+    applications = cluster_applications(planned(recorded_wans(names), "H100:4", form="pools"))
+
+    def keep(family, stage, **settings):
+        given = {"import_path": FAMILY_BUILDER, "args": {"name": family}}
+        given["deployments"] = [{"name": stage, "user_config": settings}]
+        keep_user_configs([given], applications)
+
+    keep(names[0], "denoiser", weights="/models/tuned", batch=1)
+    for name in names:
+        keep(name, "text_encoder", prompts=[name])
+    kept = [each.get("user_config", {}) for it in applications for each in it["deployments"]]
+    assert [each["batch"] for each in kept if each.get("weights") == "/models/tuned"] == [1]
+    assert [each["prompts"] for each in kept if "prompts" in each] == [names]
+    with pytest.raises(InvalidRequestError, match="/models/other"):
+        keep(names[0], "text_encoder", weights="/models/other")
 
 
 def test_gpus_are_read_with_counts_and_prices():

@@ -1,5 +1,6 @@
 """Fixed cards follow the work: the division alone, and the policies of several applications."""
 
+from itertools import pairwise
 from types import SimpleNamespace
 
 import pytest
@@ -173,6 +174,13 @@ def test_a_stage_that_fails_to_start_draws_no_cards(serve):
     serve.work = {"a": jobs(10), "b": jobs(1000)}
     for _ in range(30):
         assert serve.run(START)["a"] >= 3
+
+
+def test_a_stage_that_never_starts_seldom_costs_the_others_a_replica(serve):
+    serve.broken = {"b"}
+    serve.work = {"a": jobs(100), "b": jobs(100)}
+    counts = [serve.run(5 * START)["a"] for _ in range(36)]
+    assert sum(after < before for before, after in pairwise(counts)) == 2  # in three hours
 
 
 def test_a_needed_stage_whose_nodes_are_lost_gets_a_card_of_the_others(serve):

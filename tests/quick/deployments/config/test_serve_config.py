@@ -8,6 +8,7 @@ from ray.serve._private.config import ReplicaConfig
 from ray.serve._private.deployment_info import DeploymentInfo
 from ray.serve.schema import ServeApplicationSchema
 
+from aiprod_cli.k8s.overlay import DRAIN_SECONDS
 from aiprod_components.errors import ConfigError
 from aiprod_components.stage_table import STAGES
 from deployments.api.ingress import SPARE_CALLS
@@ -71,6 +72,9 @@ def test_a_config_still_has_the_queues_and_timeouts_of_its_release(config):
         if name == "vae_decoder":  # it has more calls to finish
             shared.add("graceful_shutdown_timeout_s")
             assert effective["graceful_shutdown_timeout_s"] >= released[name]["graceful_shutdown_timeout_s"]
+        elif name in STAGES and config.startswith("k8s/overlays/gpu"):  # it waits for a shared card
+            drain = max(released[name]["graceful_shutdown_timeout_s"], DRAIN_SECONDS)
+            released[name]["graceful_shutdown_timeout_s"] = drain
         same = DEFAULTS[name].keys() - shared - {"user_config", "request_router_config"}
         assert {option: effective[option] for option in same} == {option: released[name][option] for option in same}
 

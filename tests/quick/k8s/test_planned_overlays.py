@@ -1,0 +1,68 @@
+"""Overlays from recorded costs keep what their operator has written."""
+
+import pytest
+import yaml
+
+from aiprod_capacity.layouts.planner import plan_layout
+from aiprod_capacity.pools import Pools, parse_gpus
+from aiprod_cli.k8s.overlay import memory_warnings, overlay_files
+from aiprod_cli.k8s.rendering import CONFIG, POOLS, SERVICE, render, write_files
+from k8s.plan import GPUS, SITE, costs_of_overlay
+from tests.support.k8s.manifests import groups, read, serve_config
+
+FRONT = {"name": "front", "api": True, "min": 1, "max": 1, "cpus": 8, "memory": "32Gi"}
+BIG = {"name": "big", "accelerator": "H100", "gpus": 4, "max": 2, "memory": "800Gi"}
+VOLUMES = {
+    "models": "ours",
+    "cache": {"gigabytes": 7, "storage_class": "nfs"},
+    "start_cache": {"claim": "kept", "gigabytes": 9},
+}
+GIVEN = Pools(pools=[FRONT, BIG], **VOLUMES)
+
+
+@pytest.fixture(scope="module")
+def choice():
+    return plan_layout(costs_of_overlay("gpu-ltx2"), GIVEN.pools, form="pools")
+
+
+@pytest.fixture
+def overlay(choice, tmp_path):
+    write_files(tmp_path, overlay_files(choice, SITE, GIVEN))
+    return tmp_path
+
+
+def test_the_operators_pools_and_volumes_are_kept(overlay):
+    (written,) = read(overlay / POOLS)
+    front, *planned = written.pop("pools")
+    assert front == FRONT and written == VOLUMES
+    assert {pool["memory"] for pool in planned} == {"200Gi"}
+
+
+def test_too_little_memory_is_a_warning(choice):
+    assert not list(memory_warnings(choice.layout, GIVEN))
+    assert "2Gi" in next(memory_warnings(choice.layout, Pools(pools=[BIG | {"memory": "8Gi"}])))
+
+
+def test_a_part_of_a_pool_tolerates_the_taint_of_the_whole(overlay):
+    render(overlay, warn=pytest.fail)
+    pod = groups(read(overlay / SERVICE))["big-part2"]["template"]["spec"]
+    assert "big" in [each.get("value") for each in pod["tolerations"]]
+
+
+def test_an_application_of_ones_own_and_an_api_without_keys_are_rendered(overlay):
+    (config,) = read(overlay / CONFIG)
+    config["applications"][-1]["args"]["keys"] = False
+    own = {"name": "shop", "route_prefix": "/shop", "import_path": "shop:app"}
+    config["applications"].insert(0, own | {"deployments": [{"name": "Till"}]})
+    (overlay / CONFIG).write_text(yaml.safe_dump(config))
+    warnings = []
+    render(overlay, warn=warnings.append)
+    assert serve_config(read(overlay / SERVICE)) == config
+    assert "api.args.keys" in warnings[0]
+
+
+def test_the_shipped_wan_has_room_for_720p_and_its_loras():
+    layout = plan_layout(costs_of_overlay("gpu-wan"), parse_gpus(GPUS), form="pools").layout
+    beside = [each for each in layout.deployments if "h100" in each.replicas]
+    taken = sum(each.loaded + (each.room or 0) for each in beside)
+    assert layout.pools[0].card.fits(taken + 7.5e9 + 4e9, processes=len(beside))
