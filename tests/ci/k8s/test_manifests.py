@@ -19,8 +19,8 @@ from aiprod_cli.k8s.rendering import stale_files
 from aiprod_cli.main import app
 from aiprod_components.errors import ConfigError
 from deployments.config.serve_config import check_config
-from k8s.plan import MODELS, planned
 from k8s.render import OVERLAYS
+from testbed.instruments.gpu_overlays import MODELS, planned
 from tests.support.k8s.manifests import NAMES, Document, manifests, needs_kubectl, of_kind, rayservice, read, serve_config
 from tests.support.k8s.references import reference_faults
 from tests.support.k8s.strict import needs_crd, schema_faults
@@ -75,7 +75,7 @@ def test_kubectl_builds_an_overlay_with_pinned_images_in_its_namespace(overlay: 
 @pytest.mark.parametrize("overlay", MODELS)
 def test_a_gpu_overlay_is_what_the_planner_chooses(overlay: str) -> None:
     for name, text in planned(overlay).items():
-        assert read(OVERLAYS / overlay / name) == [yaml.safe_load(text)], "run `python -m k8s.plan`"
+        assert read(OVERLAYS / overlay / name) == [yaml.safe_load(text)], "run `python -m testbed.instruments.gpu_overlays`"
 
 
 @pytest.mark.parametrize("overlay", NAMES)

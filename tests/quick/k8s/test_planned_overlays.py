@@ -7,7 +7,7 @@ from aiprod_capacity.layouts.planner import plan_layout
 from aiprod_capacity.pools import Pools, parse_gpus
 from aiprod_cli.k8s.overlay import memory_warnings, overlay_files
 from aiprod_cli.k8s.rendering import CONFIG, POOLS, SERVICE, render, write_files
-from k8s.plan import GPUS, SITE, costs_of_overlay
+from testbed.instruments.gpu_overlays import GPUS, SITE, costs_of_overlay
 from tests.support.k8s.manifests import groups, read, serve_config
 
 FRONT = {"name": "front", "api": True, "min": 1, "max": 1, "cpus": 8, "memory": "32Gi"}

@@ -1,4 +1,4 @@
-"""Plan the shipped GPU overlays as `aiprod k8s init` does, from recorded costs: `python -m k8s.plan`."""
+"""Plan the shipped GPU overlays as `aiprod k8s init` does, from recorded costs: `python -m testbed.instruments.gpu_overlays`."""
 
 import math
 
