@@ -20,7 +20,9 @@ four times as long on two cores. `--only retake --forms shared` measures a singl
 FIGURES = """
 Clients keep the given number of jobs unfinished. Three are too few for `canny`, whose reference takes the host nearly as long as a video
 takes the card. A window begins when the first video is completed, and ends with a later one. For pools,
-the table shows the busiest card. In a window of few videos, the CPU time includes work for other ones. {measured}
+the table shows the busiest card. In a window of few videos, the CPU time includes work for other ones.
+
+{measured} That is the newest case; `benchmarks/results/idle_cards.json` has the commit of each.
 
 """
 CAUSES = """
@@ -74,7 +76,8 @@ def idle_section(cases: dict[str, Any]) -> str:
             figures.append((title, form if form == "shared" else f"{form}: {case['card']}", *_cells(case)))
             largest = islice(case["idle_causes"].items(), MOST_CAUSES)
             causes.append((workload.title, form, ", ".join(f"{seconds:.2f} `{cause}`" for cause, seconds in largest)))
-    text = FIGURES.format(measured=" ".join(dict.fromkeys(map(measured, cases.values()))))
+    newest = max(cases.values(), key=lambda case: case["date"])
+    text = FIGURES.format(measured=measured(newest))
     heads = ("workload", "form", "jobs", "videos", "card idle", "unstretched", "host CPU a video", "peak memory")
     return HEAD + text + table(heads, figures) + CAUSES + table(("workload", "form", "causes"), causes) + METHOD
 
