@@ -147,8 +147,12 @@ def test_the_times_of_waiting_leave_out_batches(world):
     world.ended(world.send([line("a")]))
     analytics = world.storage.ended.analyse(2)
     assert ([(each.waited.count, each.completed.count) for each in analytics.families], analytics.usage[0].jobs) == ([(0, 0)], 1)
-    observed = {metric.name for metric in world.run(dispatcher.figures()) if metric.samples}
-    assert "aiprod_gpu_seconds" in observed and not observed & {"aiprod_stage_queued_seconds", "aiprod_job_seconds"}
+    observed = {
+        metric.name
+        for metric in world.run(dispatcher.figures())
+        if any(sample.value for sample in metric.samples if not sample.name.endswith("_created"))
+    }
+    assert "aiprod_attempts" in observed and not observed & {"aiprod_stage_queued_seconds", "aiprod_job_seconds"}
 
 
 def test_lines_beyond_the_whole_quota_fail_and_a_lost_file_fails_its_batch(make_world):

@@ -149,7 +149,7 @@ def test_doctor_finds_a_running_server(server: Server) -> None:
 
 def test_help_begins_with_what_a_new_user_needs() -> None:
     commands = [line.split()[0] for line in run("--help").stdout.partition("Commands:\n")[2].splitlines()]
-    assert commands[:2] == ["serve", "generate"] and "convert" in commands[-9:]
+    assert commands[:2] == ["serve", "generate"] and commands.index("convert") > commands.index("jobs")
 
 
 def test_a_server_that_is_slow_to_say_that_it_is_ready_makes_the_video(server: Server, tmp_path: Path, monkeypatch) -> None:

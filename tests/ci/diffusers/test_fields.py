@@ -30,6 +30,7 @@ ELSEWHERE = {
     "priority",
     "stream",
     "draft",
+    "user",
     "webhook_url",
     "strict",
     "output_format",
