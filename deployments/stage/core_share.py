@@ -79,8 +79,13 @@ def yield_to_later_stages(stages: Sequence[str]) -> None:
 
     With more working stages than cores, the newest requests would slow the last steps of the oldest, and all would queue at the decoder.
     """
+    lower_priority(min(NICENESS.get(stage, 0) for stage in stages))
+
+
+def lower_priority(niceness: int) -> None:
+    """Add to the niceness of this thread, and of the threads and processes that it starts."""
     if sys.platform == "linux":  # elsewhere niceness is the whole process's
-        os.nice(min(NICENESS.get(stage, 0) for stage in stages))
+        os.nice(niceness)
 
 
 def usable_cores() -> int:

@@ -36,9 +36,9 @@ class _Backlog:
 class Finishers:
     """Finishes the answers of one thread that computes. At most `most_bytes` of their pieces wait."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, niceness: int = 0) -> None:
         self.most_bytes = HOST_BYTES
-        self.threads = HostThreads("finish", HOST_CALLS)
+        self.threads = HostThreads("finish", HOST_CALLS, niceness=niceness)
         self._held_bytes = 0
         self._receiving: Future[Any] | None = None  # the answer whose pieces are being computed
         self._changed = threading.Condition()

@@ -17,14 +17,17 @@ from deployments.stage.host_threads import HostThreads
 SMALL_BYTES = 2_000_000
 LIGHT_SHARE = 1 / 16  # of `host_bytes`: a call up to this size does not wait behind larger ones
 MOST_THREADS = 64  # that prepare, fetch and store; they start when they are needed
+# An encoder fills every core just when the card's thread must launch the next frames.
+NICENESS = 10
 
 
 class Host:
     """The threads beside one device. `is_cpu`: that device computes on the same cores."""
 
     def __init__(self, *, is_cpu: bool) -> None:
-        self.threads = HostThreads("host", MOST_THREADS)
-        self.finishers = Finishers()
+        niceness = 0 if is_cpu else NICENESS
+        self.threads = HostThreads("host", MOST_THREADS, niceness=niceness)
+        self.finishers = Finishers(niceness=niceness)
         self._is_cpu = is_cpu
         self._most_bytes = HOST_BYTES
         # Apart, so that a long upload holds up neither another stage nor a photo, and a batch's call,

@@ -12,6 +12,7 @@ import torch
 from aiprod_components.errors import NotReadyError, UnavailableError
 from deployments.config.settings import StageConfig
 from deployments.messages.threads import refuse
+from deployments.stage.core_share import lower_priority
 from deployments.stage.watchdog import Watchdog
 
 T = TypeVar("T")
@@ -23,8 +24,8 @@ _watchdog = contextvars.ContextVar[Watchdog | None]("watchdog", default=None)
 class HostThreads:
     """A pool of up to `count` threads. Work that waits for one begins in the order of its arrival."""
 
-    def __init__(self, name: str, count: int) -> None:
-        self._pool = plain_threads(name, count)
+    def __init__(self, name: str, count: int, *, niceness: int = 0) -> None:
+        self._pool = plain_threads(name, count, niceness=niceness)
         self._lock = threading.Lock()
         self._watched: dict[Future[Any], Watchdog] = {}
         self.hung: Future[Any] | None = None
@@ -91,9 +92,14 @@ def note_advance() -> None:
         watchdog.beat()
 
 
-def plain_threads(name: str, count: int) -> ThreadPoolExecutor:
+def plain_threads(name: str, count: int, *, niceness: int = 0) -> ThreadPoolExecutor:
     """Return threads in which PyTorch starts no OpenMP pool, which would compete with that of the thread that computes."""
-    return ThreadPoolExecutor(count, name, initializer=_take_one_core)
+
+    def set_up() -> None:
+        _take_one_core()
+        lower_priority(niceness)
+
+    return ThreadPoolExecutor(count, name, initializer=set_up)
 
 
 def _take_one_core() -> None:

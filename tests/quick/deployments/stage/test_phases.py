@@ -1,6 +1,8 @@
 """A replica prepares and finishes calls beside the thread that computes."""
 
 import asyncio
+import os
+import sys
 import threading
 import time
 from collections import Counter
@@ -260,6 +262,16 @@ def test_a_prepared_call_holds_up_no_other_stage_or_class_and_no_photo(run):
         await beside.reserve(36_000_000, place="a", standing=Standing())
 
     run(reserve())
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has a niceness for each thread")
+@pytest.mark.parametrize(("is_cpu", "added"), [(True, 0), (False, 10)])
+def test_host_threads_give_way_to_the_thread_that_feeds_a_gpu(is_cpu, added):
+    own = os.nice(0)
+    beside = host.Host(is_cpu=is_cpu)
+    for threads in (beside.threads, beside.finishers.threads):
+        assert threads.submit(lambda: os.nice(0)).result(PATIENCE) == min(own + added, 19)
+    assert os.nice(0) == own
 
 
 def test_host_threads_take_one_core_and_leave_other_threads_theirs():
