@@ -43,6 +43,7 @@ class LoraFuser:
         self._fused: list[tuple[Lora, float]] | None = []
         self._has_written = False
         self._hooks: dict[str, LayerHooks] = {}
+        self._owners: dict[str, tuple[nn.Module, str]] = {}  # each pass asks for a thousand, while the device waits
         self._is_compiled = False
 
     @torch.no_grad()
@@ -132,9 +133,12 @@ class LoraFuser:
 
     def _owner(self, name: str) -> tuple[nn.Module, str]:
         """Return the module that a LoRA's name stands for, with its weight's name; or that of a bare parameter, with the parameter's."""
-        parent, _, own = name.rpartition(".")
-        found: Any = getattr(module := self.model.get_submodule(parent), own)
-        return (found, "weight") if isinstance(found, nn.Module) else (module, own)
+        if name not in self._owners:
+            parent, _, own = name.rpartition(".")
+            module = self.model.get_submodule(parent)
+            found = getattr(module, own)
+            self._owners[name] = (found, "weight") if isinstance(found, nn.Module) else (module, own)
+        return self._owners[name]
 
     def _weight(self, name: str) -> Tensor:
         return getattr(*self._owner(name))
