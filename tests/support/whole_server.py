@@ -51,6 +51,7 @@ class WholeServer:
         add_empty_database(folder)
         self.api = self.cluster.make_api(folder, reader, **settings)
         stack.callback(self.cluster.shutdown)
+        stack.callback(setattr, self.cluster, "draining", False)  # the next server may have this cluster
         self._deploy()
         self.server = Server(self.api)
         self.server.start()
