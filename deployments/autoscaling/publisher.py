@@ -9,6 +9,7 @@ from deployments.autoscaling.live_work import LiveWork
 from deployments.config.defaults import SHARED
 from deployments.jobs.live import LiveJobs, NewJobs, StartedJob, Unread
 from deployments.jobs.work import Task, from_text
+from deployments.scheduling.policy import family_of
 
 LEARNED_AT_ONCE = 200  # completed jobs; a new dispatcher learns from the latest so many
 SHARE = 0.9  # of the time until a batch's deadline in which it should be done; the rest is for wrong estimates
@@ -36,7 +37,7 @@ class LiveWorkPublisher:
         work = self._live_work()
         served = {family: {family} for family in self._families}
         for place, host in hosts.items():
-            served.setdefault(host, set()).add(place.rpartition(".")[0])
+            served.setdefault(host, set()).add(family_of(place))
         for application, families in served.items():
             if any(map(self._rates.know, families)):
                 groups = [

@@ -12,6 +12,7 @@ from aiprod_components.stage_table import STAGES
 from deployments import ray_internals
 from deployments.config.defaults import SHARED, SHARED_BUILDER
 from deployments.head.unplaced import unplaced
+from deployments.scheduling.policy import family_of
 
 # States of a replica that takes calls. A new controller finds the old replicas RECOVERING.
 SERVING = ("RUNNING", "UPDATING", "RECOVERING", "PENDING_MIGRATION")
@@ -77,7 +78,7 @@ def survey_of(applications: Mapping[str, Any], nodes: Sequence[Mapping[str, Any]
     states = {name: getattr(app["status"], "value", app["status"]) for name, app in applications.items()}
     # A family is as far as the worst of the applications with its stages: that one comes last.
     parts = [(name, name) for name, state in states.items() if state != "DELETING"]
-    parts += [(place.rpartition(".")[0], host) for place, host in hosts.items()]
+    parts += [(family_of(place), host) for place, host in hosts.items()]
     parts.sort(key=lambda part: (states[part[1]] != "RUNNING", part[1] not in weakened))
     worst = {name: name for name in states} | dict(parts)
     return Survey(
