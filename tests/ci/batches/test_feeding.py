@@ -147,11 +147,9 @@ def test_the_times_of_waiting_leave_out_batches(world):
     world.ended(world.send([line("a")]))
     analytics = world.storage.ended.analyse(2)
     assert ([(each.waited.count, each.completed.count) for each in analytics.families], analytics.usage[0].jobs) == ([(0, 0)], 1)
-    observed = {
-        metric.name
-        for metric in world.run(dispatcher.figures())
-        if any(sample.value for sample in metric.samples if not sample.name.endswith("_created"))
-    }
+    metrics = world.run(dispatcher.figures())
+    assert "aiprod_gpu_seconds" in {metric.name for metric in metrics if metric.samples}
+    observed = {metric.name for metric in metrics if any(sample.value for sample in metric.samples if not sample.name.endswith("_created"))}
     assert "aiprod_attempts" in observed and not observed & {"aiprod_stage_queued_seconds", "aiprod_job_seconds"}
 
 
