@@ -8,7 +8,7 @@ import httpx2
 import pytest
 from safetensors.torch import load_file
 
-from aiprod_components.media import decode_video
+from aiprod_components.media.decode import decode_video
 from tests.support.cluster.network import NET, PATIENCE, ROOT, Network, until
 from tests.support.cluster.nodes import KUBERAY, ONE_MACHINE
 from tests.support.cluster.stores import SECRET, start_stores
