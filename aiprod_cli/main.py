@@ -194,7 +194,7 @@ def serve(
     arg: named_models.FamilyArg = None,
     pools: AsPools = False,
     request: TypicalField = None,
-    save: Annotated[Path | None, typer.Option(help="Write the config that was made for --model to this file.")] = None,
+    save: Annotated[Path | None, typer.Option(help="Write the config that was made for the model to this file.")] = None,
     data: Annotated[Path | None, typer.Option(help="The folder of jobs, videos and keys. [default: the config's]")] = None,
     keys: Annotated[bool, typer.Option("--keys", help="Ask every client for an API key, as `keys: true` in the config does.")] = False,
     allow_origin: Annotated[
@@ -223,7 +223,7 @@ def serve(
     with ExitStack() as stack:
         if family is not None:
             config = save or Path(stack.enter_context(TemporaryDirectory())) / "serve_config.yaml"
-            _plan_config(family, config, stack, request=typical_request(request), pools=pools)
+            _plan_config(family, config, stack, request=typical_request(request), pools=pools, api_args=args)
         log = None if verbose else stack.enter_context(NamedTemporaryFile(prefix="aiprod-serve-", suffix=".log", delete=False))
         if log is not None:
             err.say(f"the server's log is {log.name}")
@@ -282,12 +282,20 @@ def _family_to_serve(
     return named_models.family_args(chosen, name if model and name else weights, more)
 
 
-def _plan_config(args: dict[str, Any], path: Path, stack: ExitStack, *, request: dict[str, Any], pools: bool) -> None:
+def _plan_config(
+    args: dict[str, Any],
+    path: Path,
+    stack: ExitStack,
+    *,
+    request: dict[str, Any],
+    pools: bool,
+    api_args: dict[str, Any],
+) -> None:
     named_models.checked(args)
     with err.status("looking at the GPUs and the weights"):
         from aiprod_cli.serving.planned_start import planned_config
 
-        stack.enter_context(planned_config(args, path, request=request, pools=pools, say=err.say))
+        stack.enter_context(planned_config(args, path, request=request, pools=pools, api_args=api_args, say=err.say))
 
 
 app.command()(doctor)

@@ -7,7 +7,7 @@ import subprocess
 import sys
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -25,6 +25,7 @@ from aiprod_capacity.serve_config import with_models
 from aiprod_cli.serving.server_setup import CONFIG, ServerError, child_environment
 from aiprod_components.errors import ConfigError
 from aiprod_components.stages import stages_of
+from deployments.config.serve_config import with_api_args
 
 CORES = os.cpu_count() or 1
 CPU_SLOTS = 2
@@ -48,6 +49,10 @@ class MadeConfig:
     config: dict[str, Any]
     summary: str
     choice: Choice | None = None
+
+    def with_api_args(self, args: Mapping[str, Any]) -> "MadeConfig":
+        """Return the config with these args of its API. Raises ConfigError if they are invalid."""
+        return replace(self, config=with_api_args(self.config, args))
 
     def write(self, path: Path) -> None:
         text = yaml.safe_dump(self.config, sort_keys=False, allow_unicode=True, width=140)

@@ -27,11 +27,13 @@ def planned_config(
     *,
     request: Mapping[str, Any],
     pools: bool,
+    api_args: Mapping[str, Any],
     say: Callable[[str], None],
 ) -> Iterator[None]:
     """Write a config, and `say` what it yields: at once, or from a thread while the block runs.
 
-    `request` has the fields of the typical one. Raises AiprodError and ServerError.
+    `request` has the fields of the typical one. The file has the `api_args` too, so that a saved
+    config does not lose its keys or moderation. Raises AiprodError and ServerError.
     """
     family = make_family_for_layout(args)
     if request:
@@ -42,7 +44,7 @@ def planned_config(
     cards = [] if is_remote else made_config.find_cards()
     if not cards:
         made = made_config.make_cpu_config(args)
-        made.write(path)
+        made.with_api_args(api_args).write(path)
         say(made.summary)
         yield
         return
@@ -74,7 +76,7 @@ def planned_config(
                     say("\n".join(figures_of(later.choice)))
 
         made = make(rehearsed() if waits else estimate)
-        made.write(path)
+        made.with_api_args(api_args).write(path)
         if waits and made.choice is not None:
             say("\n".join(lines_of(made.choice)))
         else:

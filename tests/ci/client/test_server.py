@@ -207,7 +207,10 @@ def test_a_config_is_made_for_the_model_and_saved(tmp_path: Path, monkeypatch: p
     lines, started = serve(monkeypatch, "--model", "miniature", "--save", str(made), "--keys", "--allow-origin", "http://localhost:3000")
     assert mentions(lines[0], "no GPU ... CPU")
     assert (started["config"], started["api_args"]) == (made, {"keys": True, "allowed_origins": ["http://localhost:3000"]})
-    assert yaml.safe_load(made.read_text())["applications"][0]["name"] == "miniature"
+    model, api = yaml.safe_load(made.read_text())["applications"]
+    assert model["name"] == "miniature"
+    assert api["args"]["keys"] is True
+    assert api["args"]["allowed_origins"] == ["http://localhost:3000"]
 
 
 @pytest.mark.parametrize(
