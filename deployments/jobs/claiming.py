@@ -100,6 +100,14 @@ class Waiting(NamedTuple):
     position: int
 
 
+class Queues(NamedTuple):
+    """The front of each class's queue. `has_batches`: a batch has not ended."""
+
+    by_class: dict[JobClass, ClassQueue]
+    has_batches: bool
+    is_paused: bool
+
+
 def read_queues(
     connection: Connection,
     slots: Slots,
@@ -107,8 +115,8 @@ def read_queues(
     missing: frozenset[str],
     without: Collection[str],
     limits: QueueArgs,
-) -> tuple[dict[JobClass, ClassQueue], bool, bool]:
-    """Return the front of each class's queue, whether a batch is live, and whether it is paused.
+) -> Queues:
+    """Return the front of each class's queue.
 
     Candidates need no `missing` FAMILY.STAGE, and are of no tenant in `without`. A paused queue has none.
     """
@@ -125,7 +133,7 @@ def read_queues(
                 if tenant not in without:
                     candidates[Account(tenant, weight, finish_tag, may_start)].append(Candidate(*job))
         queues[job_class] = ClassQueue(row.length, row.virtual_time, row.last_finish_tag, candidates)
-    return queues, bool(rows[0].has_batches), bool(rows[0].is_paused)
+    return Queues(queues, has_batches=bool(rows[0].has_batches), is_paused=bool(rows[0].is_paused))
 
 
 def claim_turn(

@@ -155,15 +155,15 @@ class JobStore:
     def look(self, slots: Slots, missing: frozenset[str], without: Collection[str] = (), most: int = claiming.AT_ONCE) -> Look:
         """Choose whose jobs get the free slots: none that needs a `missing` FAMILY.STAGE, and no tenant in `without`."""
         with self._database.read() as connection:
-            queues, has_batches, is_paused = claiming.read_queues(connection, slots, missing=missing, without=without, limits=self._limits)
-        for job_class, queue in queues.items():
+            queues = claiming.read_queues(connection, slots, missing=missing, without=without, limits=self._limits)
+        for job_class, queue in queues.by_class.items():
             if not queue.length and queue.virtual_time < queue.last_finish_tag:
                 with self._database.write(lasts=False) as connection:
                     claiming.end_busy_period(connection, job_class, queue.last_finish_tag)
-        turns = choose_turns(queues, slots, most=most)
-        waiting = sum(queue.length for queue in queues.values())
+        turns = choose_turns(queues.by_class, slots, most=most)
+        waiting = sum(queue.length for queue in queues.by_class.values())
         chosen = sum(len(turn.families) for turn in turns)
-        return Look(turns, leaves_jobs=waiting > chosen, has_batches=has_batches, is_paused=is_paused)
+        return Look(turns, leaves_jobs=waiting > chosen, has_batches=queues.has_batches, is_paused=queues.is_paused)
 
     def claim_turn(self, turn: Turn, owner: str, lease_seconds: float, missing: frozenset[str]) -> list[Job]:
         """Claim the jobs of a turn, as far as they are still there. `owner` must end them, or renew their leases in time."""
