@@ -15,7 +15,7 @@ from deployments.config.defaults import MODERATOR
 from deployments.config.settings import ApiArgs
 from deployments.dispatcher.checked_previews import CheckedPreviews
 from deployments.dispatcher.plan_runner import admit_at_once, run_plan, steps_to_run
-from deployments.dispatcher.stage_load import StepTimes
+from deployments.dispatcher.stage_load import StepTimer
 from deployments.jobs.records import Claim, Job, StepReceipt
 from deployments.jobs.spans import attempt_of
 from deployments.messages.envelope import Sealed
@@ -61,7 +61,7 @@ class JobRun:
         self._output: dict[str, Any] | None = None  # once the video is published; a later try only checks it
         self._checked_previews: CheckedPreviews | None = None
         self.advanced_at = time.monotonic()
-        self.times = StepTimes(job.family)
+        self.times = StepTimer(job.family)
 
     def order(self, step: Step) -> Order:
         """The message that asks a stage for a step."""

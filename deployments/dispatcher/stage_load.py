@@ -76,7 +76,7 @@ class TimedStep:
         return waited if waited >= SURE_WAIT_SECONDS else None
 
 
-class StepTimes:
+class StepTimer:
     """Times the steps of one attempt at a job of `family`."""
 
     def __init__(self, family: str, clock: Callable[[], float] = time.monotonic) -> None:
@@ -135,16 +135,16 @@ class StageLoad:
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
-        self._ended: deque[tuple[float, StepTimes]] = deque()
+        self._ended: deque[tuple[float, StepTimer]] = deque()
 
-    def keep(self, times: StepTimes) -> None:
+    def keep(self, times: StepTimer) -> None:
         """Remember an attempt that has ended."""
         now = self._clock()
         self._ended.append((now, times))
         while self._ended[0][0] < now - WINDOW_SECONDS:
             self._ended.popleft()
 
-    def measure(self, live: Iterable[StepTimes]) -> Activity:
+    def measure(self, live: Iterable[StepTimer]) -> Activity:
         """Return the busy seconds and the waits of each stage."""
         now = self._clock()
         since = now - WINDOW_SECONDS

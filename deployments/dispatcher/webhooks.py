@@ -25,7 +25,7 @@ MOST_AT_ONCE = 128  # deliveries; a receiver that does not answer keeps its plac
 TIMEOUT_SECONDS = 15.0
 LEASE_SECONDS = 60.0  # for which no other dispatcher takes a delivery: the timeout, and time for the database
 MOST_TRIES = 12  # within about five hours, unless the receiver asks for longer pauses
-GONE = 410  # the status by which a receiver refuses all further events
+GONE = 410  # the status by which a receiver asks for no further try of an event
 
 
 def sign(payload: bytes, *, id: str, timestamp: int, secret: str) -> dict[str, str]:

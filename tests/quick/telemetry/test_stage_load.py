@@ -2,7 +2,7 @@
 
 import pytest
 
-from deployments.dispatcher.stage_load import StageLoad, StepTimes
+from deployments.dispatcher.stage_load import StageLoad, StepTimer
 from tests.support.receipts import receipt
 
 
@@ -12,7 +12,7 @@ class Scene:
     def __init__(self):
         self.now = 0.0
         self.load = StageLoad(lambda: self.now)
-        self.times = StepTimes("wan", lambda: self.now)
+        self.times = StepTimer("wan", lambda: self.now)
         self.times.note_sent("draft", "denoiser")
 
     def at(self, seconds):
