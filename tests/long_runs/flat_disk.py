@@ -5,6 +5,7 @@ python -m tests.long_runs.flat_disk --jobs 500 --retention-seconds 2 --sweep-sec
 
 The server is that of the state machine, on SQLite. It prints the largest sizes during each tenth of the jobs.
 Analytics keep their rows for `analytics.kept_days`, and lists the ids of deleted jobs for a week, so these tables are counted apart.
+SQLite's files include the spare one, which grows with the database up to 64 MiB.
 Run it on a quiet machine: the disk holds the jobs of one retention, so more speed looks like growth.
 """
 

@@ -6,4 +6,4 @@ target=${1:?name a folder outside the repository}
 python -m venv "$target"
 "$target/bin/pip" install --no-compile 'litellm[proxy]~=1.108.0'
 npm install --prefix "$target" --no-audit --no-fund --ignore-scripts \
-  openai openapi-fetch openapi-typescript typescript@5
+  openai@6.49 openapi-fetch@0.17 openapi-typescript@7.13 typescript@5.9
