@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 import ray
 import torch
+from ray import serve
 from ray.util.placement_group import placement_group, remove_placement_group
 from ray.util.scheduling_strategies import PlacementGroupSchedulingStrategy
 
@@ -17,6 +18,7 @@ from aiprod_components import devices
 from aiprod_components.errors import ConfigError
 from aiprod_components.local import best_device
 from deployments.local_cluster import start_ray
+from deployments.stage.card_choice import CARDS, KEEP_VISIBLE
 from deployments.stage.device import INDUCTOR, TRITON, granted_device, keep_compiled_code
 from testbed.servers.forked_workers import forking
 from tests.support.graph import ENVIRONMENT
@@ -50,6 +52,20 @@ def _look(gpus: float, environment: dict[str, str], is_simulated: bool, bundle: 
     return seen
 
 
+def _look_in_replicas(cards, count):
+    """Return the cards that so many replicas of one deployment see. All would fit on one."""
+    variables = {CARDS: cards, KEEP_VISIBLE: "1"}
+    actor = {"num_cpus": 0, "num_gpus": 0.1, "runtime_env": {"env_vars": variables}}
+    deployment = serve.deployment(Replica).options(num_replicas=count, ray_actor_options=actor)
+    serve.start(proxy_location="Disabled")
+    handle = serve.run(deployment.bind(), name="cards", route_prefix=None)
+    try:
+        seen = handle.broadcast("look", {}, is_simulated=True).results()
+    finally:
+        serve.delete("cards")
+    return sorted(each["CUDA_VISIBLE_DEVICES"] for each in seen)
+
+
 @contextmanager
 def _two_gpus() -> Iterator[Held]:
     with tempfile.TemporaryDirectory(prefix="r", dir="/tmp", ignore_cleanup_errors=True) as folder:
@@ -57,7 +73,7 @@ def _two_gpus() -> Iterator[Held]:
         with forking(Path(folder), ["torch"]) as forked:
             start_ray(Path(folder), runtime_env=forked, num_cpus=1, num_gpus=2, object_store_memory=10**8)
             try:
-                yield "", {"look": _look}
+                yield "", {"look": _look, "look_in_replicas": _look_in_replicas}
             finally:
                 ray.shutdown()
 
@@ -79,6 +95,9 @@ class TestOnACluster:
         seen = ask("look", 0.1, {}, True)
         assert seen["device"] == "pretend" and seen["CUDA_VISIBLE_DEVICES"] in ("4", "6")
         assert seen["PYTORCH_ALLOC_CONF"] == "expandable_segments:True"
+
+    def test_replicas_spread_over_the_cards_that_their_deployment_names(self, ask):
+        assert ask("look_in_replicas", "0,1", 2) == ["4", "6"]
 
     def test_a_rank_has_the_gpu_of_its_bundle(self, ask: Ask) -> None:
         seen = ask("look", 1, {}, True, 1)
