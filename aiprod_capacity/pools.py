@@ -19,6 +19,8 @@ from aiprod_components.written_values import Strict
 LABEL = "aiprod-pool"
 EDGE = 1e-9  # rounding errors in sums of shares
 GPUS = re.compile(r"(?P<card>[^:@]+)(:(?P<count>[1-9]\d{0,3}))?(@(?P<price>\d{1,9}(\.\d+)?))?")
+# A count without its colon would pass for a part of the card's name, or for its memory.
+STRAY_COUNT = re.compile(r"^\d+\s*[x×* ]\s*(?!g)[a-z]|(^|[\s=x×*])\d{1,3}$", re.IGNORECASE)
 Price = Annotated[float, Field(ge=0, allow_inf_nan=False)]
 
 
@@ -181,7 +183,7 @@ def parse_gpus(text: str) -> tuple[Pool, ...]:
     names = Counter[str]()
     for part in text.split(","):
         found = GPUS.fullmatch(part.strip())
-        if found is None:
+        if found is None or (not found["count"] and STRAY_COUNT.search(found["card"])):
             way_out = "write CARD:COUNT or CARD:COUNT@PRICE, such as H100:8,L4:2@0.80"
             raise InvalidRequestError(f"--gpus has {part!r}; {way_out}", field="gpus")
         card = find_card(found["card"])

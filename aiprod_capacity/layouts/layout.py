@@ -95,8 +95,8 @@ class Layout:
     @property
     def cost_per_hour(self) -> float | None:
         """The price of the cards that it takes; None unless all have one."""
-        prices = [pool.price * pool.cards for pool in self.pools]
-        return sum(prices) if all(prices) else None
+        is_known = all(pool.price or pool.price_per_hour == 0 for pool in self.pools)
+        return sum(pool.price * pool.cards for pool in self.pools) if is_known else None
 
     @property
     def cost_per_1000(self) -> float | None:

@@ -204,7 +204,7 @@ def _pool(name: str, flow: Flow, full: Flow) -> Pool:
         "max": cards,
         "cpus": _cpus_a_card(given) or cores,
         "memory": f"{max(math.ceil(size / 2**30), given.gibibytes_a_card)}Gi",
-        "price_per_hour": given.price or None,
+        "price_per_hour": given.price or given.price_per_hour,  # a given 0 is a price
         "stages": {},
     }
     return given.model_copy(update=sizes)

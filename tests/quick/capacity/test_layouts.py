@@ -151,6 +151,22 @@ def test_a_plan_keeps_the_settings_of_stages_unless_a_shared_pool_cannot():
         keep(names[0], "text_encoder", weights="/models/other")
 
 
+@pytest.mark.parametrize(("gpus", "cost"), [("H100:2@0", 0), ("H100:2@0,H100:1@3", 3)])
+def test_cards_with_a_price_of_zero_cost_nothing(gpus, cost):
+    choice = plan_layout(SMALL, parse_gpus(gpus))
+    assert f"{cost:.2f} an hour" in " ".join(lines_of(choice))
+
+
+@pytest.mark.parametrize("text", ["8", "H100x8", "8xH100", "8 H100", "H100=8", "H100:8@2,50"])
+def test_a_stray_number_is_not_taken_for_one_card(text):
+    with pytest.raises(InvalidRequestError, match="CARD:COUNT"):
+        parse_gpus(text)
+
+
+def test_a_cards_name_may_have_numbers():
+    assert [each.cards for each in parse_gpus("RTX 4090,80 GB,A100 40GB,80:2")] == [1, 1, 1, 2]
+
+
 def test_gpus_are_read_with_counts_and_prices():
     pools = parse_gpus("h100:8, L4@0.5,H100:2@2")
     assert [(each.name, each.cards, each.price) for each in pools] == [("h100", 8, 3.95), ("l4", 1, 0.5), ("h100-2", 2, 2)]
