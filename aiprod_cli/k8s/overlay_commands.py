@@ -78,6 +78,8 @@ def init(
     ] = False,
 ) -> None:
     """Plan pools for one model or several, and write a complete overlay."""
+    if output.is_file():
+        raise InvalidRequestError(f"{output} is a file; name a folder as --output", field="output")
     if not force and output.exists() and any(output.iterdir()):
         way_out = "name another --output, or replace its files with --force"
         raise InvalidRequestError(f"{output} is not empty; {way_out}", field="output")
@@ -108,7 +110,9 @@ def init(
         typical = typical_request(request)
         costs = find_costs(families, given.pools, request=typical, traffic=traffic, server=server)
         choice = plan_layout(costs, given.pools, form="pools")
-    rendering.write_files(output, overlay_files(choice, site, given))
+    files = overlay_files(choice, site, given)
+    rendering.check_files(files)
+    rendering.write_files(output, files)
     rendering.render(output, warn=warn)
     typer.echo("\n".join(lines_of(choice)))
     for gap in (*memory_warnings(choice.layout, given), *site.gaps()):

@@ -12,8 +12,10 @@ would need its own copy of the worker's pod.
 import hashlib
 import json
 import re
+import shlex
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
 import yaml
@@ -21,7 +23,7 @@ import yaml
 from aiprod_capacity.pools import LABEL, Pools
 from aiprod_cli.k8s.config_check import check_on_pools
 from aiprod_cli.k8s.pods import CACHE_CLAIM, PART_OF, Object, Pods
-from aiprod_components.errors import ConfigError
+from aiprod_components.errors import ConfigError, InvalidRequestError
 from aiprod_components.text_files import FAST_LOADER, read_text, read_yaml
 from aiprod_components.written_values import read_model
 from deployments.config.serve_config import load_config
@@ -48,13 +50,24 @@ def render(overlay: Path, *, warn: Callable[[str], None]) -> list[str]:
     return list(stale)
 
 
+def check_files(files: Mapping[str, str]) -> None:
+    """Render an overlay's files in a temporary folder, to check them. Raises AiprodError."""
+    with TemporaryDirectory() as folder:
+        write_files(Path(folder), files)
+        try:
+            render(Path(folder), warn=lambda _: None)
+        except (ConfigError, InvalidRequestError) as error:
+            problem = error.message.replace(f"{folder}/", "the planned ")
+            raise ConfigError(f"nothing was written: {problem}", field=error.field) from error
+
+
 def refuse_stale(folder: Path) -> None:
     """Raise ConfigError if an overlay, or one that it builds on, has not been rendered."""
     if not (folder / KUSTOMIZATION).is_file():
         return
     if (folder / POOLS).is_file() and (folder / CONFIG).is_file():
         if stale := ", ".join(stale_files(folder)):
-            way_out = f"run `aiprod k8s render {folder}`"
+            way_out = f"run `aiprod k8s render {shlex.quote(str(folder))}`"
             raise ConfigError(f"{folder} has stale files ({stale}); {way_out}", field="source")
     else:
         for part in _parts(folder):
@@ -113,8 +126,14 @@ def _read(path: Path) -> Object:
 def _parts(folder: Path) -> list[str]:
     """Return the files and folders that a kustomization includes."""
     content = _read(folder / KUSTOMIZATION)
-    parts = [part for key in ("resources", "components") for part in content.get(key) or ()]
-    return [Path(str(part)).as_posix() for part in parts]
+    parts: list[str] = []
+    for key in ("resources", "components"):
+        listed = content.get(key) or []
+        if not isinstance(listed, list):
+            problem = f"{folder / KUSTOMIZATION}: {key} is {listed!r}"
+            raise ConfigError(f"{problem}; write a list of paths", field=key)
+        parts += [Path(str(part)).as_posix() for part in listed]
+    return parts
 
 
 def _read_pods(overlay: Path) -> Pods:
@@ -184,7 +203,8 @@ def _weights(pods: Pods, *, images: object) -> Iterator[Object]:
     yield manifest("v1", "PersistentVolumeClaim", CACHE_CLAIM, spec=claim)
     if pod := pods.fetcher():
         # The pod of a Job cannot change, so other weights or another image need another name.
-        digest = hashlib.sha256(json.dumps([pod, images], sort_keys=True).encode()).hexdigest()
+        text = json.dumps([pod, images], sort_keys=True, default=str)  # a tag may read as a date
+        digest = hashlib.sha256(text.encode()).hexdigest()
         spec = {"ttlSecondsAfterFinished": JOB_KEPT_SECONDS, "template": pod}
         yield manifest("batch/v1", "Job", f"aiprod-weights-{digest[:8]}", spec=spec)
 

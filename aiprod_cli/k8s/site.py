@@ -4,7 +4,6 @@ import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
-from urllib.parse import urlsplit
 
 from aiprod_cli.k8s.pods import API_KEYS, OPTIONAL_KEYS
 from aiprod_components.errors import InvalidRequestError
@@ -71,9 +70,12 @@ class Site:
                     f"{problem}; leave out one of the two options",
                     field=option,
                 )
-        for name in self.env:
+        for name, value in self.env.items():
             if name in SECRETS:
                 raise InvalidRequestError(f"--env has {name}; {in_secret}", field="env")
+            if PASSWORD.search(value):
+                way_out = "an overlay holds no secrets: add a patch that reads it from a Secret"
+                raise InvalidRequestError(f"--env {name} has a password; {way_out}", field="env")
 
     @property
     def image_entry(self) -> dict[str, str]:
@@ -106,12 +108,12 @@ class Site:
 
 def ports_of(text: str) -> set[int]:
     """Return the ports of a URL, which may have several hosts; none for another text."""
-    if not re.match(r"[a-z+]+://[\w.@-]", text):
+    url = re.match(r"(?P<scheme>[a-z+]+)://(?P<hosts>[\w.@-][^/?#]*)", text)
+    if url is None:
         return set()
-    url = urlsplit(text)
     default = next(
-        (port for scheme, port in DEFAULT_PORTS.items() if url.scheme.startswith(scheme)),
+        (port for scheme, port in DEFAULT_PORTS.items() if url["scheme"].startswith(scheme)),
         0,
     )
-    named = [re.search(r":(\d+)$", host) for host in url.netloc.split(",")]
+    named = [re.search(r":(\d+)$", host) for host in url["hosts"].split(",")]
     return {int(found[1]) if found else default for found in named} - {0}

@@ -1,6 +1,7 @@
 """`aiprod k8s init` writes whole overlays; rendering and applying refuse what would fail in pods."""
 
 import shutil
+from datetime import date
 
 import pytest
 import yaml
@@ -25,7 +26,7 @@ from tests.support.k8s.manifests import (
     pod_templates,
     read,
 )
-from tests.support.k8s.overlays import TINY, init, k8s, publish
+from tests.support.k8s.overlays import SMALL_REQUEST, TINY, init, k8s, publish
 from tests.support.k8s.references import reference_faults
 from tests.support.k8s.strict import needs_crd, schema_faults
 
@@ -277,6 +278,7 @@ def test_the_config_of_a_released_overlay_is_rendered(overlay, config):
         {"database": "postgres://db/x?password=hunter2"},
         {"redis": "redis://:hunter2@state:6379"},
         {"env": {"HF_TOKEN": "hunter2"}},
+        {"env": {"HTTPS_PROXY": "http://ada:hunter2@proxy:3128"}},
         {"database": "sqlite:///jobs"},
         {"bucket": "/data"},
         {"image": "https://registry/aiprod"},
@@ -296,8 +298,38 @@ def test_init_keeps_an_overlay_and_refuses_weights_that_pods_lack(written, tiny,
     assert result.exit_code == 2 and "/models" in result.stderr and not (tmp_path / "new").exists()
 
 
+@pytest.mark.parametrize("name", ["Big_Pool", "cpu"])
+def test_a_refused_init_replaces_no_file(overlay, tmp_path, name):
+    before = {file: file.read_text() for file in overlay.rglob("*.yaml")}
+    pools = tmp_path / "given.yaml"
+    pools.write_text(yaml.safe_dump({"pools": [{"name": name, "accelerator": "L4"}]}))
+    result = k8s("init", "wan2.2-5b", *SMALL_REQUEST, "--pools", pools, "-o", overlay, "--force")
+    assert result.exit_code == 2 and name in result.stderr and "nothing was written" in result.stderr
+    assert {file: file.read_text() for file in overlay.rglob("*.yaml")} == before
+
+
+def test_init_asks_for_a_folder(overlay):
+    result = k8s("init", "miniature", "--gpus", "L4", "-o", overlay / "pools.yaml")
+    assert result.exit_code == 2 and "--output" in result.stderr
+
+
+def test_the_suggested_command_renders_a_dated_tag_in_a_folder_with_a_space(overlay):
+    folder = overlay.rename(overlay.with_name("my overlay"))
+    edit(folder / "kustomization.yaml", lambda it: it["images"][0].update(newTag=date(2026, 1, 2)))
+    with pytest.raises(ConfigError, match=f"render '{folder}'"):
+        refuse_stale(folder)
+    assert k8s("render", folder).exit_code == 0
+
+
+def test_resources_must_be_a_list(overlay):
+    edit(overlay / "kustomization.yaml", lambda it: it.update(resources=3))
+    result = k8s("render", overlay)
+    assert result.exit_code == 2 and "resources is 3" in result.stderr
+
+
 def test_each_host_of_an_address_has_a_port():
     assert ports_of("postgresql://ada@one:5433,two/aiprod") == {5433, 5432}
+    assert ports_of("http://one[:81/path") == {81}
     assert ports_of("eu-central-1") == set()
 
 
