@@ -41,7 +41,7 @@ def serving_grpc(api: Api, *, local_only: bool = False, port: int = 0) -> Iterat
         try:
             yield f"127.0.0.1:{port}"
         finally:
-            asyncio.run_coroutine_threadsafe(server.stop(None), loop).result(30)
+            asyncio.run_coroutine_threadsafe(_stop(server), loop).result(30)
     finally:
         loop.call_soon_threadsafe(loop.stop)
         thread.join()
@@ -55,6 +55,15 @@ async def _start(ingress: Ingress, port: int) -> tuple[grpc.aio.Server, int]:
     port = server.add_insecure_port(f"127.0.0.1:{port}")
     await server.start()
     return server, port
+
+
+async def _stop(server):
+    """End the loop's tasks too, or a service that is served again would count on its old poll."""
+    await server.stop(None)
+    tasks = asyncio.all_tasks() - {asyncio.current_task()}
+    for task in tasks:
+        task.cancel()
+    await asyncio.gather(*tasks, return_exceptions=True)
 
 
 class _StandInProxy:
