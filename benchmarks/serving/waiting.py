@@ -16,7 +16,7 @@ from torch import Tensor
 
 from aiprod_components.architectures import ARCHITECTURES
 from aiprod_components.families.architecture import StageCode
-from aiprod_components.plan import Call, Input, Plan, PlanBuilder, Ref, Step
+from aiprod_components.plan import Call, Input, Plan, PlanBuilder, Ref, Step, Work
 from aiprod_components.stages.base import Progress
 from aiprod_components.tensors import Latents
 from aiprod_components.values import LatentGrid
@@ -45,6 +45,9 @@ class Wait(Call[Latents]):
     seconds: float
     megabytes: float
     inputs: tuple[Input[Latents], ...]
+
+    def work(self, grid: LatentGrid) -> Work:
+        return Work(network_calls=0, tokens=0, output_bytes=round(self.megabytes * 1e6))
 
 
 class Waiting:

@@ -8,7 +8,7 @@ from ray import serve
 from ray.serve.handle import DeploymentHandle
 from torch import Tensor
 
-from aiprod_components.plan import Call, Input, Plan, PlanBuilder
+from aiprod_components.plan import Call, Input, Plan, PlanBuilder, Work
 from aiprod_components.values import LatentGrid
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import Order
@@ -31,11 +31,17 @@ class Make(Call[Big]):
     stage: ClassVar[str] = "maker"
     megabytes: int
 
+    def work(self, grid: LatentGrid) -> Work:
+        return Work(network_calls=0, tokens=0, output_bytes=self.megabytes * 1_000_000)
+
 
 @dataclass(frozen=True)
 class Add(Call[Sum]):
     stage: ClassVar[str] = "adder"
     big: Input[Big]
+
+    def work(self, grid: LatentGrid) -> Work:
+        return Work(network_calls=0, tokens=0, output_bytes=0)
 
 
 class Maker:
