@@ -18,7 +18,7 @@ from aiprod_components.written_values import Strict
 
 LABEL = "aiprod-pool"
 EDGE = 1e-9  # rounding errors in sums of shares
-GPUS = re.compile(r"(?P<card>[^:@]+)(:(?P<count>[1-9]\d{0,3}))?(@(?P<price>\d{1,9}(\.\d+)?))?")
+GPUS = re.compile(r"(?P<card>[^:@;+]+)(:(?P<count>[1-9]\d{0,3}))?(@(?P<price>\d{1,9}(\.\d+)?))?")
 # A count without its colon would pass for a part of the card's name, or for its memory.
 STRAY_COUNT = re.compile(r"^\d+\s*[x×* ]\s*(?!g)[a-z]|(^|[\s=x×*])\d{1,3}$", re.IGNORECASE)
 Price = Annotated[float, Field(ge=0, allow_inf_nan=False)]

@@ -7,7 +7,7 @@ from pathlib import Path, PurePosixPath
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from aiprod_capacity.pools import EDGE
+from aiprod_capacity.pools import EDGE, LABEL
 from aiprod_cli.k8s.pods import API_LABEL, Object
 from aiprod_cli.k8s.weights import catalogue_name, hub_names, paths
 from aiprod_components.catalogue import download_of
@@ -31,7 +31,7 @@ from deployments.config.serve_config import (
     served_args,
 )
 from deployments.config.settings import ApiArgs, FamilyArgs
-from deployments.head.unplaced import matches
+from deployments.head.unplaced import matches, values_in
 
 OWN_DISK_GB = 20  # the limit of /tmp in worker.yaml
 # A block of the config -> the name of its port in a pod, and Serve's default.
@@ -110,7 +110,8 @@ def check_on_pools(path: Path, worker_groups: Sequence[Object], *, warn: Warn) -
         faults += _forgotten_stages(config, families, groups)
     if faults:
         raise ConfigError(f"{path}: {'; '.join(faults)}")
-    for warning in (*_without_keys(config), *_unmounted(config, groups)):
+    unknown = _unknown_pools(demands, groups)
+    for warning in (*unknown, *_without_keys(config), *_unmounted(config, groups)):
         warn(warning)
 
 
@@ -176,6 +177,15 @@ def _placement_faults(demands: Sequence[Demand], groups: Sequence[Group]) -> Ite
         elif room < demand.replicas:
             problem = f"{demand.at} starts with {demand.replicas} replicas"
             yield f"{problem}, and {room:g} fit in {_names(demand.groups)}; raise max in pools.yaml"
+
+
+def _unknown_pools(demands: Sequence[Demand], groups: Sequence[Group]) -> Iterator[str]:
+    """Find names that match nothing in selectors that do find a pool."""
+    pools = {group.labels.get(LABEL) for group in groups}
+    for demand in (each for each in demands if LABEL in each.selector):
+        for name in values_in(demand.selector[LABEL]):
+            if name not in pools:
+                yield f"{demand.at} names the unknown pool {name}; the pools are {_names(groups)}"
 
 
 def _crowding_faults(demands: Sequence[Demand]) -> Iterator[str]:

@@ -42,6 +42,11 @@ def _reason(options: Mapping[str, Any], nodes: Sequence[Mapping[str, Any]], *, s
 
 def matches(value: str | None, selector: str) -> bool:
     """Whether a node's label matches a selector: `a`, `!a`, `in(a,b)` or `!in(a,b)`."""
+    return (value in values_in(selector)) != selector.startswith("!")
+
+
+def values_in(selector: str) -> list[str]:
+    """Return the values that a selector asks for or excludes."""
     bare = selector.removeprefix("!")
-    wanted = bare[3:-1].split(",") if bare.startswith("in(") else [bare]
-    return (value in [each.strip() for each in wanted]) is (bare == selector)
+    values = bare[3:-1].split(",") if bare.startswith("in(") else [bare]
+    return [each.strip() for each in values]

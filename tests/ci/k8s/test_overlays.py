@@ -173,6 +173,15 @@ def test_a_config_that_would_fail_in_pods_is_neither_rendered_nor_applied(overla
         check_service(service, warn=pytest.fail)
 
 
+def test_a_misspelt_pool_among_several_gets_a_warning(overlay):
+    def misspell(config):
+        actor(config, "denoiser").update(label_selector={"aiprod-pool": "in(h100,l5)"})
+
+    edit(overlay / "serve_config.yaml", misspell)
+    result = k8s("render", overlay)
+    assert result.exit_code == 0 and "unknown pool l5" in result.stderr
+
+
 @pytest.mark.parametrize(
     ("named", "change"),
     [

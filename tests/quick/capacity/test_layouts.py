@@ -163,6 +163,12 @@ def test_a_stray_number_is_not_taken_for_one_card(text):
         parse_gpus(text)
 
 
+@pytest.mark.parametrize("text", ["H100;L4", "H100+L4:2"])
+def test_two_cards_without_a_comma_are_not_taken_for_one(text):
+    with pytest.raises(InvalidRequestError, match="CARD:COUNT"):
+        parse_gpus(text)
+
+
 def test_a_cards_name_may_have_numbers():
     assert [each.cards for each in parse_gpus("RTX 4090,80 GB,A100 40GB,80:2")] == [1, 1, 1, 2]
 
