@@ -97,13 +97,14 @@ def _seat_deployment(deployment: Options, seat: Seat | None) -> None:
 def _api(case: Case, folder: Path) -> Options:
     free = {"ray_actor_options": {"num_cpus": 0}}
     families = [dict(each) for each in case.layout.families]
+    ingresses = 2 if case.is_divided and case.workload.shifts else 1  # each lets a tenant watch 200 jobs
     return {
         "name": API,
         "route_prefix": "/",
         "import_path": API_BUILDER,
         "args": {"families": families, "data": str(folder / "data"), "rate": "100000/minute"},
         "deployments": [
-            {"name": INGRESS, **free},
+            {"name": INGRESS, "num_replicas": ingresses, **free},
             {"name": DISPATCHER, "user_config": {"slots": case.layout.slots}, **free},
         ],
     }

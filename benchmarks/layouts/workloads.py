@@ -121,6 +121,6 @@ WORKLOADS = {
         count=12,
         request={"size": "832x480", "num_frames": 81, "num_inference_steps": 4, "guidance_scale": 1},
         minutes=30,
-        faster=6,
+        faster=2,  # with a faster clock, two cores cannot start replicas in the assumed time
     ),
 }
