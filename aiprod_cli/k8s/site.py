@@ -24,11 +24,13 @@ FORMS = {
     ),
     "redis": (r"rediss?://[\w.-]+:\d{1,5}", "rediss://redis.invalid:6379"),
     "bucket": (r"(s3|gs|az)://[\w.-]+(/\S*)?", "s3://bucket.invalid/artifacts"),
+    "storage_class": (r"[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?", "standard-rwx"),
 }
 STORES = ("database", "redis", "bucket")
 PASSWORD = re.compile(r"://[^/@:]*:.*@|password=")
 SECRETS = (*API_KEYS, *OPTIONAL_KEYS, "REDIS_PASSWORD")
 DEFAULT_PORTS = {"postgres": 5432, "https": 443, "http": 80}  # by how a scheme begins
+LAST_PORT = 65535
 # Only pods reach this bucket, so files go through the API.
 TRIAL_ARGS = {
     "database": "postgresql+psycopg://",
@@ -57,13 +59,15 @@ class Site:
         for option, (form, example) in FORMS.items():
             if (value := getattr(self, option)) is None:
                 continue
+            flag = f"--{option.replace('_', '-')}"
             if PASSWORD.search(value):
-                raise InvalidRequestError(f"--{option} has a password; {in_secret}", field=option)
+                raise InvalidRequestError(f"{flag} has a password; {in_secret}", field=option)
             if not re.fullmatch(form, value, re.ASCII):
                 raise InvalidRequestError(
-                    f"--{option} is {value!r}; write it like {example}",
+                    f"{flag} is {value!r}; write it like {example}",
                     field=option,
                 )
+            _check_ports(value, option=option)
             if self.trial_stores and option in STORES:
                 problem = f"--trial-stores brings its own {option}"
                 raise InvalidRequestError(
@@ -76,6 +80,7 @@ class Site:
             if PASSWORD.search(value):
                 way_out = "an overlay holds no secrets: add a patch that reads it from a Secret"
                 raise InvalidRequestError(f"--env {name} has a password; {way_out}", field="env")
+            _check_ports(value, option="env")
 
     @property
     def image_entry(self) -> dict[str, str]:
@@ -104,6 +109,12 @@ class Site:
         missing = [f"--{store}" for store in STORES if getattr(self, store) is None]
         if missing and not self.trial_stores:
             yield f"the overlay has placeholders for {', '.join(missing)}; give them, or --trial-stores"
+
+
+def _check_ports(value: str, *, option: str) -> None:
+    if (port := max(ports_of(value), default=0)) > LAST_PORT:
+        message = f"--{option} has the port {port}; give one from 1 to {LAST_PORT}"
+        raise InvalidRequestError(message, field=option)
 
 
 def ports_of(text: str) -> set[int]:

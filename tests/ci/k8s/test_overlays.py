@@ -292,6 +292,9 @@ def test_the_config_of_a_released_overlay_is_rendered(overlay, config):
         {"bucket": "/data"},
         {"image": "https://registry/aiprod"},
         {"namespace": "My Videos"},
+        {"storage_class": "Fast NFS"},
+        {"redis": "redis://state:99999"},
+        {"env": {"AWS_ENDPOINT_URL": "http://bucket:90000"}},
         {"redis": "redis://state:6379", "trial_stores": True},
     ],
 )
