@@ -32,7 +32,7 @@ VARIABLES = {
     },
     "Server": {
         "AIPROD_DATA": "The data folder, with database, artifacts, pepper and trained LoRAs; by default `~/.local/share/aiprod`.",
-        "AIPROD_PEPPER": "The secret from which API keys, links and webhook secrets derive: a long random text, the same on all machines. "
+        "AIPROD_PEPPER": "The secret that hashes API keys, and signs links and webhooks: a long random text, the same on all machines. "
         "By default the file `pepper` of the data folder.",
         "AIPROD_ADMIN_DATABASE": "The database of `aiprod keys`, `tenants` and `webhooks` if their config names none. "
         "API pods and Compose set it.",

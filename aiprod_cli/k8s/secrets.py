@@ -29,7 +29,7 @@ def write_secret(
     found = server.find(path)
     kept: dict[str, str] = (found or {}).get("data") or {}
     if PEPPER in kept and PEPPER in given and kept[PEPPER] != _encode(given[PEPPER]):
-        problem = f"the Secret has another {PEPPER}, from which all API keys derive"
+        problem = f"the Secret has another {PEPPER}, without which no API key is valid"
         raise InvalidRequestError(f"{problem}; to replace it anyway, use kubectl", field=PEPPER)
 
     missing = _needed_keys(manifests) - kept.keys() - given.keys()

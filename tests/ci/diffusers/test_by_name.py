@@ -152,6 +152,14 @@ def test_a_helper_model_is_fetched_by_its_stage_alone(args, hub, tmp_path):
     assert made().fingerprint != fingerprint
 
 
+def test_a_cache_from_another_machine_is_served_offline(hub, folder_of, tmp_path, monkeypatch):
+    assert aiprod("pull", SHORT).exit_code == 0
+    moved = (tmp_path / "cache").rename(tmp_path / "on the server")
+    monkeypatch.setattr(constants, "HF_HUB_CACHE", str(moved))
+    monkeypatch.setattr(constants, "HF_HUB_OFFLINE", True)
+    assert Served(SHORT).make(**ASKED) == Served(folder_of("wan-2.1")).make(**ASKED)
+
+
 def test_loras_that_were_pulled_are_served_offline(hub, folder_of, tmp_path, monkeypatch):
     write_lora(tmp_path / "files/noir.safetensors", Served(folder_of("wan-2.1")).family)
     hub.publish("some/loras", tmp_path / "files")

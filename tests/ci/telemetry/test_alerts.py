@@ -43,6 +43,7 @@ def test_the_runbook_says_of_each_alert_what_it_means_and_what_to_do():
         assert alert["annotations"]["runbook"] == f"docs/runbook.md#{name.lower()}" and alert["labels"]["severity"] in ("page", "ticket")
     for name, text in sections.items():
         assert all(f"**{word}**" in text for word in ("Means", "Do")), name
+        assert f"**Severity** `{ALERTS[name]['labels']['severity']}`" in text, name
 
 
 def promtool(*arguments):
