@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
-from pathlib import PurePosixPath
+from pathlib import Path, PurePosixPath
 from typing import Any
 
 import yaml
@@ -29,6 +29,7 @@ from aiprod_cli.serving import server_setup
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.start_cache import FREE_SHARE
 from aiprod_components.text_files import read_yaml
+from aiprod_components.written_values import read_model
 from deployments.config.defaults import API, API_BUILDER, DISPATCHER, FAMILY_BUILDER, INGRESS, with_defaults
 
 API_POOL = Pool(name="cpu", min=2, max=4, cpus=4, memory="16Gi", api=True)
@@ -65,9 +66,21 @@ def memory_warnings(layout: Layout, given: Pools) -> Iterator[str]:
             yield f"{problem}; its pods ask for {pool.memory}, so check that the nodes have that"
 
 
-def overlay_files(choice: Choice, site: Site, given: Pools) -> dict[str, str]:
-    """Return the texts by name, for a choice on the `given` pools. Rendering adds the rest."""
-    pools = _pools(choice.layout, site, given)
+def claimed_gigabytes(overlay: Path) -> int:
+    """Return the size of an existing overlay's cache, or 0 if it has none or cannot be read."""
+    try:
+        cache = read_model(overlay / POOLS, Pools).cache
+    except InvalidRequestError:
+        return 0
+    return cache.gigabytes if cache else 0
+
+
+def overlay_files(choice: Choice, site: Site, given: Pools, *, claimed: int = 0) -> dict[str, str]:
+    """Return the texts by name, for a choice on the `given` pools. Rendering adds the rest.
+
+    A planned cache has at least the `claimed` gigabytes, since Kubernetes cannot shrink a claim.
+    """
+    pools = _pools(choice.layout, site, given, claimed=claimed)
     api_pool = next(pool for pool in pools.pools if pool.api)
     written = pools.model_dump(mode="json", exclude_defaults=True)
     for entry, pool in zip(written["pools"], pools.pools, strict=True):
@@ -98,7 +111,7 @@ def overlay_files(choice: Choice, site: Site, given: Pools) -> dict[str, str]:
     return files | {KUSTOMIZATION: dump([kustomization])}
 
 
-def _pools(layout: Layout, site: Site, given: Pools) -> Pools:
+def _pools(layout: Layout, site: Site, given: Pools, *, claimed: int) -> Pools:
     """Return the planned pools, with the operator's other pools and volumes or else defaults."""
     models = given.models or (MODELS_CLAIM if any(map(paths, layout.families)) else None)
     cache = given.cache
@@ -106,7 +119,8 @@ def _pools(layout: Layout, site: Site, given: Pools) -> Pools:
     if sources := {source for args in layout.families for source in hub_names(args).values()}:
         fetched = sum(map(download_gigabytes, sources))
         # Converted weights are no larger than their files, and are kept only while a share is free.
-        cache = cache or Cache(gigabytes=math.ceil((2 * fetched + SPARE_GB) / (1 - FREE_SHARE)))
+        needed = math.ceil((2 * fetched + SPARE_GB) / (1 - FREE_SHARE))
+        cache = cache or Cache(gigabytes=max(needed, claimed))
         converted = converted or StartCache(claim=CACHE_CLAIM, gigabytes=fetched)
     if cache is not None:
         cache = Cache(

@@ -86,7 +86,7 @@ def init(
     from aiprod_capacity.layouts.planner import plan_layout
     from aiprod_capacity.layouts.report import lines_of
     from aiprod_cli.k8s import rendering
-    from aiprod_cli.k8s.overlay import check_paths, memory_warnings, overlay_files
+    from aiprod_cli.k8s.overlay import check_paths, claimed_gigabytes, memory_warnings, overlay_files
     from aiprod_cli.k8s.site import Site
 
     site = Site(
@@ -110,7 +110,7 @@ def init(
         typical = typical_request(request)
         costs = find_costs(families, given.pools, request=typical, traffic=traffic, server=server)
         choice = plan_layout(costs, given.pools, form="pools")
-    files = overlay_files(choice, site, given)
+    files = overlay_files(choice, site, given, claimed=claimed_gigabytes(output))
     rendering.check_files(files)
     rendering.write_files(output, files)
     rendering.render(output, warn=warn)

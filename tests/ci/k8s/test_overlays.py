@@ -320,6 +320,19 @@ def test_a_refused_init_replaces_no_file(overlay, tmp_path, name):
     assert {file: file.read_text() for file in overlay.rglob("*.yaml")} == before
 
 
+def test_planning_anew_for_a_smaller_model_does_not_shrink_the_claim(overlay):
+    def claim():
+        return of_kind(read(overlay / "weights.yaml"), "PersistentVolumeClaim")
+
+    before = claim()
+    init(overlay, "wan2.1-1.3b", "--gpus", "H100:2", "--trial-stores", "--force")
+    assert before and claim() == before
+
+    (overlay / "pools.yaml").write_text("pools: [")
+    init(overlay, "wan2.1-1.3b", "--gpus", "H100:2", "--trial-stores", "--force")
+    assert claim() != before, "a damaged overlay is replaced whole"
+
+
 def test_init_asks_for_a_folder(overlay):
     result = k8s("init", "miniature", "--gpus", "L4", "-o", overlay / "pools.yaml")
     assert result.exit_code == 2 and "--output" in result.stderr
