@@ -117,9 +117,13 @@ def set_tenant(
     store = _open(config).tenants
     from deployments.jobs.tenants import Tenant
 
-    known = Tenant(tenant) if reset else next((one for one in store.list() if one.tenant == tenant), Tenant(tenant))
+    listed = {one.tenant: one for one in store.list()}
+    known = Tenant(tenant) if reset else listed.get(tenant, Tenant(tenant))
     given = {"weight": weight, "max_queued": max_queued, "max_running": max_running, "max_cost_per_day": max_cost_per_day}
     store.put(replace(known, **{name: value for name, value in given.items() if value is not None}))
+    if tenant not in listed:
+        err.say(f"warning: {tenant} is a new tenant, without keys or videos")
+        err.say("if you meant another one, `aiprod tenants list` shows their names")
 
 
 @tenants.command("list")

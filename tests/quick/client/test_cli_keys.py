@@ -101,6 +101,12 @@ def test_a_tenant_that_only_has_a_key_is_listed(storage: Storage) -> None:
     assert [line.split()[:2] for line in run("tenants", "list").stdout.splitlines()[1:]] == [["lab", "2.0"], ["studio", "default"]]
 
 
+def test_a_limit_for_a_misspelt_tenant_gets_a_warning(storage):
+    storage.keys.create("studio", "laptop", ["read"], None)
+    assert "stduio is a new tenant" in run("tenants", "set", "stduio", "--max-running", "0").stderr
+    assert run("tenants", "set", "studio", "--max-running", "0").stderr == ""
+
+
 def test_an_unset_variable_of_the_shell_is_no_tenant(storage: Storage) -> None:
     for command in (("keys", "create", ""), ("keys", "webhook-secret", " "), ("tenants", "set", "")):
         assert mentions(refused(run(*command), code=2), "TENANT ... a name ... got '")
