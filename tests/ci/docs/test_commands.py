@@ -58,7 +58,7 @@ ONLY_PARSED = {
 }
 FOREIGN = (
     *("aws", "cd", "cp", "createdb", "curl", "docker", "export", "git", "grpcurl", "helm", "hf", "install", "kind", "kubectl"),
-    *("base64", "cat", "openssl", "pg_dump", "pg_restore", "python3", "ray", "serve", "sh", "systemctl", "useradd"),
+    *("base64", "cat", "openssl", "pg_dump", "pg_restore", "python3", "ray", "rsync", "serve", "sh", "systemctl", "useradd"),
 )
 TINY = {"wan2.2-5b": "wan-2.2-5b", "wan2.2-t2v": "wan-2.2-a14b", "flux.1-schnell": "flux-schnell"}  # in the place of published models
 OWN_FILE = re.compile(r"(?:/app/)?((?:examples|k8s|compose|docs|aiprod_components)/[\w./-]+)")
