@@ -6,6 +6,7 @@ They wait for events. How long recovery takes is measured by `make faults-cluste
 import io
 import re
 import time
+from functools import partial
 
 import av
 import pytest
@@ -49,6 +50,12 @@ def trickle(cluster, key):
     assert running.faults() == []
 
 
+def await_surveys(cluster):
+    """Wait until every dispatcher has looked at the cluster once more, as each of these commands does."""
+    cluster["api1"].run("aiprod", "drain")
+    cluster["api1"].run("aiprod", "drain", "--undo")
+
+
 def answers_between(trickle, begin, end):
     return {(each.route, each.status, each.retry_after) for each in trickle.answers if begin < each.at < each.at + each.seconds < end}
 
@@ -58,8 +65,7 @@ def test_a_video_from_a_picture_is_made_across_hosts_though_the_head_is_lost_bef
     picture = io.BytesIO()
     Image.new("RGB", (64, 64), "red").save(picture, "PNG")
     with cluster.client(key) as client, cluster.client(key, "api2") as other:
-        for order in ([], ["--undo"]):  # each returns when all dispatchers have looked at the running cluster once more
-            cluster["api1"].run("aiprod", "drain", *order)
+        await_surveys(cluster)
         until(lambda: client.get("/readyz").is_success, "the API is ready")
         cluster["head"].kill()
         upload = {"input_reference": ("red.png", picture.getvalue(), "image/png")}
@@ -124,19 +130,20 @@ def test_a_second_cluster_whose_stages_never_come_claims_nothing(cluster, trickl
     assert owners <= {"api1", "api2"}
 
 
-def test_a_job_is_given_back_when_its_stage_has_no_node_left(cluster, key, trickle):
+def test_a_job_is_given_back_when_its_stage_has_no_node_left(cluster, key, trickle, request):
     job = trickle.start_draft()
     for name in ("denoise1", "denoise2"):
         cluster[name].kill()
+        request.addfinalizer(partial(cluster.start_worker, name))
     until(lambda: trickle.changes()[job][-1].status == "queued", "the job is given back", pause=1)
+    await_surveys(cluster)  # the other dispatcher may learn of the loss seconds later
     later = trickle.create()
+    until(lambda: len(trickle.ids) > trickle.ids.index(later) + 2, "more jobs have come")
     until(lambda: not trickle.sql("SELECT id FROM jobs WHERE status = 'in_progress'"), "no job is held", pause=1)
     assert trickle.sql("SELECT attempt FROM jobs WHERE id = %s", later) == [(0,)]
     with cluster.client(key) as client:  # what the alert for a stage without a replica reads
         (denoiser,) = [each for each in client.get("/v1/graph").json()["families"]["miniature"]["stages"] if each["name"] == "denoiser"]
     assert denoiser["replicas"] == 0 and denoiser["queued"] >= 2
-    for name in ("denoise1", "denoise2"):
-        cluster.start_worker(name)
 
 
 def test_a_drained_cluster_finishes_its_jobs_and_claims_no_more(cluster, key, trickle):
