@@ -10,7 +10,7 @@ from ray.serve.handle import DeploymentHandle
 
 from aiprod_components.calls.stream import StreamPart
 from aiprod_components.errors import MissingArtifactError, ModerationError
-from aiprod_components.plan import Step
+from aiprod_components.plan import Step, call_cost
 from deployments.config.defaults import MODERATOR
 from deployments.config.settings import ApiArgs
 from deployments.dispatcher.checked_previews import CheckedPreviews
@@ -50,6 +50,8 @@ class JobRun:
         self._traceparent = None if context is None else str(context)
         works = {step.name: plan.work_of(step) for step in plan.steps}
         self._work = {name: work.network_calls * work.tokens for name, work in works.items()}
+        self._costs = {step.name: call_cost(step.call, works[step.name]) for step in plan.steps}
+        self._began_at = time.monotonic()
         self._previews: dict[str, int] = {}
         self._begun, self._ended, self._kept = set[str](), set[str](), set[str]()
         self._sent: set[str] = set()
@@ -67,6 +69,7 @@ class JobRun:
         """The message that asks a stage for a step."""
         name, job = step.name, self.job
         to = Publish(self.prefix, job.id, job.family, job.pipeline, self._args.provenance) if name == self.plan.output else None
+        seconds, other_cost = self._age_and_other_cost(step)
         whose = ForJob(
             Claim.of(job),
             self._storage.artifacts.url,
@@ -83,8 +86,18 @@ class JobRun:
             carries=tuple(source for source in dict.fromkeys(step.inputs) if self._carriers.get(source) == name),
             draft=self._results.for_draft(step),
             retried_at=job.retried_at,
+            seconds=seconds,
+            other_cost=other_cost,
         )
         return Order(name, step.call, whose)
+
+    def _age_and_other_cost(self, step: Step) -> tuple[float, float]:
+        """Return what a shared process ranks the whole job by."""
+        if self.job.is_streamed:
+            return 0.0, 0.0  # a viewer waits for the next part, so each call counts alone
+        unfinished = steps_to_run(self.plan, kept=self._ended | self._kept)
+        other_cost = sum(self._costs[other.name] for other in unfinished if other.name != step.name)
+        return time.monotonic() - self._began_at, other_cost
 
     def note(self, report: Report) -> None:
         """Update the progress. Percent never falls, and reaches 100 only when the job is finished."""

@@ -57,6 +57,8 @@ class ForJob:
     carries: tuple[str, ...] = ()
     draft: ForDraft = ForDraft()
     retried_at: float | None = None  # by an operator
+    seconds: float = 0.0  # since this attempt began
+    other_cost: float = 0.0  # of the job's other unfinished steps
 
     @property
     def location(self) -> str:

@@ -6,6 +6,7 @@ Each rule chooses among what the rule before has left:
 2. Loaded weights. While a call needs weights moved, one family has the device for a round of jobs.
 3. Tenant. The one goes first that has had the fewest seconds for its weight.
 4. Urgency, within that tenant: the time waited, with the priority's head start, over the work left.
+   On a shared device these are the job's, and elsewhere the call's.
 
 All functions are pure. A caller asks `choose`, does one piece of work, and books it with `charge`.
 """
@@ -15,7 +16,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import TypeVar
 
-from deployments.scheduling.state import Account, Device, History, Round, Served, Waiting
+from aiprod_components.stage_table import SAMPLING
+from deployments.scheduling.state import Account, Device, History, Round, Served, Waiting, WholeJob
 
 SLICE_SECONDS = 0.5  # of lead before a job is interrupted: that moves states and changes LoRAs
 LINGER_SECONDS = 1.0  # that a shared device waits for the next call, which is on its way
@@ -43,7 +45,7 @@ def choose(
         calls, after = _choose_in_round(calls, after, device, now=now)
         changes_family = after.round.family != history.round.family
     else:
-        calls = rank(calls, after, now=now)
+        calls = _rank_on(device, calls, after, now=now)
         after = replace(after, round=Round(family_of(calls[0].place)))
         changes_family = False
     first, *others = calls
@@ -55,7 +57,7 @@ def choose(
 
 def rank(calls: Sequence[W], history: History, *, now: float) -> list[W]:
     """Sort calls whose weights are loaded by class, tenant and urgency."""
-    by_urgency = sorted(calls, key=lambda call: -_urgency(call, now))
+    by_urgency = sorted(calls, key=lambda call: -_urgency(call, call.standing.head_start, now))
     return _sort_by_account(by_urgency, history)
 
 
@@ -70,12 +72,29 @@ def charge(history: History, call: Waiting, *, seconds: float, now: float) -> Hi
     )
 
 
-def _urgency(call: Waiting, now: float) -> float:
-    """Return a number that grows without limit while a call waits, and faster for a short one."""
-    waited = now - call.since + call.standing.head_start
+def _rank_on(device: Device, calls: Sequence[W], history: History, *, now: float) -> list[W]:
+    """Sort as `rank` does, but first by the urgency of the whole jobs that the device knows.
+
+    Call by call, a job would queue anew at each stage, and all jobs would end late together.
+    """
+
+    def urgencies(call: W) -> tuple[float, float]:
+        head_start = call.standing.head_start
+        own = _urgency(call, head_start, now)
+        of_job = _urgency(device.jobs.get(call.job, call), head_start, now)
+        if call.place.rpartition(".")[2] in SAMPLING:
+            return of_job, own
+        return max(of_job, own), own  # so jobs gather at a sampler, where they can share steps
+
+    return _sort_by_account(sorted(calls, key=urgencies, reverse=True), history)
+
+
+def _urgency(work: Waiting | WholeJob, head_start: float, now: float) -> float:
+    """Return a number that grows without limit while work waits, and faster if little is left."""
+    waited = now - work.since + head_start
     if waited < 0:  # by a negative priority; dividing would put long calls first
-        return waited * call.expected
-    return waited / call.expected if call.expected else math.inf
+        return waited * work.expected
+    return waited / work.expected if work.expected else math.inf
 
 
 def _sort_by_account(calls: list[W], history: History) -> list[W]:
@@ -132,7 +151,7 @@ def _choose_in_round(
         history = replace(history, round=Round(family_of(opener.place), frozenset({opener.job})))
     calls = [call for call in calls if _is_in_round(call, history, device)]
     calls = _prefer_loaded(calls, history, device, now=now)
-    ranked = rank(calls, history, now=now)
+    ranked = _rank_on(device, calls, history, now=now)
     return list(_fill_round(ranked, history.round, device)), history
 
 

@@ -37,6 +37,14 @@ class Waiting(Protocol):
 
 
 @dataclass(frozen=True)
+class WholeJob:
+    """When a job was begun, and the estimated seconds of work that all of its calls have left."""
+
+    since: float
+    expected: float
+
+
+@dataclass(frozen=True)
 class Device:
     """The device that the calls wait for.
 
@@ -45,6 +53,7 @@ class Device:
     moved_at      when weights were last moved
     move_seconds  how long that exchange took
     preparing     the jobs that have a call which the host is preparing
+    jobs          the jobs that are ranked as a whole, instead of call by call
     """
 
     is_shared: bool = False
@@ -53,6 +62,7 @@ class Device:
     move_seconds: float = 0.0
     jobs_per_round: int = JOBS_PER_ROUND
     preparing: tuple[Hashable, ...] = ()
+    jobs: Mapping[Hashable, WholeJob] = field(default_factory=dict[Hashable, WholeJob])
 
 
 @dataclass(frozen=True)

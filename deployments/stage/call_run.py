@@ -157,6 +157,8 @@ class CallRun:
             job=None if job is None else job.claim.id,
             standing=None if job is None else job.standing,
             cost=call_cost(order.call, order.call.work(self._stage.family.grid)) or 1.0,
+            job_seconds=0.0 if job is None else job.seconds,
+            other_cost=0.0 if job is None else job.other_cost,
             kept=self._state,
             host=self._host if isinstance(self._stage.stage, FinishingStage) else None,
         )

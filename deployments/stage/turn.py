@@ -70,6 +70,7 @@ class Turn:
 
     `begin` returns the stage once the thread is ready for the call. `place` is its FAMILY.STAGE,
     and calls of one `job` have the same id. `cost` is its estimated work.
+    The job has run for `job_seconds`, and its other unfinished steps have `other_cost`.
     `kept` holds the state of a long call, and `notes` are for a stage whose work goes on without this process.
     `host` is for a `FinishingStage`. Where it takes the call over, the answer is a future of the result.
     """
@@ -84,6 +85,8 @@ class Turn:
         job: str | None = None,
         standing: Standing | None = None,
         cost: float = 1.0,
+        job_seconds: float = 0.0,
+        other_cost: float = 0.0,
         kept: KeptState | None = None,
         host: Host | None = None,
     ) -> None:
@@ -93,6 +96,8 @@ class Turn:
         self.standing = standing or Standing()
         self.cost = cost
         self.since = time.monotonic()
+        self.job_since = self.since - job_seconds
+        self._other_cost = other_cost
         self.expected = 0.0  # seconds left, as `TurnOrder` has last estimated them
         self.job: Hashable = job or object()
         self.answer = Future[Any]()
@@ -188,6 +193,12 @@ class Turn:
     def steps(self) -> int:
         """The number of steps after which a call that has begun is answered."""
         return last_step(self.call, self.state)
+
+    @property
+    def job_cost(self) -> float:
+        """The estimated work that the call's job has left."""
+        share = 1.0 if self.state is None else 1 - self.state.done / self.steps
+        return share * self.cost + self._other_cost
 
     def park(self) -> None:
         """Leave the device's memory to other calls."""

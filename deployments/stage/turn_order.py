@@ -1,11 +1,12 @@
 """turns and the card -> what the scheduling policy needs to know -> the turns that go next"""
 
 import time
+from collections import defaultdict
 from collections.abc import Hashable, Iterator, Sequence
 from contextlib import contextmanager
 
-from deployments.scheduling.policy import charge, choose
-from deployments.scheduling.state import JOBS_PER_ROUND, Device, History
+from deployments.scheduling.policy import charge, choose, family_of
+from deployments.scheduling.state import JOBS_PER_ROUND, Device, History, WholeJob
 from deployments.stage.batch_sizes import StepTimes
 from deployments.stage.card import Card
 from deployments.stage.turn import Turn
@@ -24,6 +25,8 @@ class TurnOrder:
         self._preparing = list[Hashable]()
         self._steps = StepTimes()  # by workload, as a client sees them
         self._rates = StepTimes()  # seconds per unit of cost, by place and type of call
+        self._family_seconds = defaultdict[str, float](float)  # of all answered calls
+        self._family_costs = defaultdict[str, float](float)
 
     def choose(self, turns: Sequence[Turn]) -> list[Turn]:
         """Return the turn that goes next, then those that may share its step. Empty: wait."""
@@ -38,6 +41,7 @@ class TurnOrder:
             move_seconds=self._move_seconds,
             jobs_per_round=self.jobs_per_round,
             preparing=tuple(self._preparing),
+            jobs=self._estimate_jobs(turns) if self._card.is_shared else {},
         )
         chosen, self._history = choose(turns, self._history, device, now=time.monotonic())
         return chosen
@@ -63,10 +67,22 @@ class TurnOrder:
             self._history = charge(self._history, turn, seconds=turn.seconds - seconds, now=now)
             if turn.answer.done() and turn.answer.exception() is None:
                 self._rates.note((turn.place, type(turn.call)), turn.seconds / turn.cost)
+                self._family_seconds[family_of(turn.place)] += turn.seconds
+                self._family_costs[family_of(turn.place)] += turn.cost
 
     def note_step(self, turn: Turn, seconds: float) -> None:
         """Note the time of a step that a turn has taken alone."""
         self._steps.note(turn.workload, seconds)
+
+    def _estimate_jobs(self, turns: Sequence[Turn]) -> dict[Hashable, WholeJob]:
+        """Estimate each job by its family's mean rate, and by the turn that knows of the most progress."""
+        jobs = dict[Hashable, WholeJob]()
+        for turn in sorted(turns, key=lambda turn: turn.job_cost):
+            family = family_of(turn.place)
+            timed_cost = self._family_costs[family]
+            rate = self._family_seconds[family] / timed_cost if timed_cost else UNTIMED_RATE
+            jobs.setdefault(turn.job, WholeJob(turn.job_since, turn.job_cost * rate))
+        return jobs
 
     def _estimate(self, turn: Turn) -> float:
         """Return the seconds that a turn has left: by its steps once they are timed, else by its cost."""

@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from aiprod_components.plan import call_cost, cost_of
 from deployments.config.settings import ApiArgs
 from deployments.dispatcher.job_run import JobRun, merge_receipts
 from deployments.messages.orders import Report
@@ -14,11 +15,12 @@ from tests.support.receipts import receipt
 
 
 @pytest.fixture
-def run(tmp_path):
+def run(tmp_path, request):
     add_empty_database(tmp_path)
     args = ApiArgs.model_validate({"families": [{"name": "miniature"}], "data": str(tmp_path)})
     jobs = Jobs(args)
-    return JobRun(jobs.begin(), Standing(), args=args, storage=jobs.storage, handles={})
+    fields = getattr(request, "param", {})
+    return JobRun(jobs.begin(**fields), Standing(), args=args, storage=jobs.storage, handles={})
 
 
 def say(run, step, **what):
@@ -30,6 +32,23 @@ def say(run, step, **what):
 def end(run, step):
     (stage,) = [s.call.stage for s in run.plan.steps if s.name == step]
     say(run, step, receipt=receipt(step, stage))
+
+
+def test_an_order_tells_the_age_of_its_job_and_the_work_that_other_steps_have_left(run):
+    first, *_, last = run.plan.steps
+    at_first = run.order(first).job
+    assert at_first.other_cost + call_cost(first.call, run.plan.work_of(first)) == pytest.approx(cost_of(run.plan))
+    for name in last.inputs:  # the steps before these are not needed any more
+        end(run, name)
+    at_last = run.order(last).job
+    assert at_last.other_cost == 0
+    assert at_last.seconds > at_first.seconds
+
+
+@pytest.mark.parametrize("run", [{"num_frames": 65, "shown": {"stream": True}}], indirect=True)
+def test_each_call_of_a_stream_counts_alone(run):
+    job = run.order(run.plan.steps[0]).job
+    assert (job.seconds, job.other_cost) == (0, 0)
 
 
 def test_percent_follows_the_work_and_never_falls(run):

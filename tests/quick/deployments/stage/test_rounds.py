@@ -52,6 +52,15 @@ def test_the_loaded_model_goes_first_for_a_round_and_then_the_call_that_has_wait
     assert order_of("aAbBcCdDe", card, jobs=3) == "abcABCdeD"
 
 
+def test_a_call_ranks_by_the_age_of_its_job_and_by_all_of_its_work(card):
+    stage = Whole()
+    long = turn_of(stage, Counting("l", 1), place="a.denoiser", cost=500, job_seconds=100, other_cost=5000)
+    new = turn_of(stage, Counting("n", 1), place="a.denoiser", cost=500)
+    ending = turn_of(stage, Counting("e", 1), place="a.denoiser", cost=1000, job_seconds=100)
+    answered(StageThread("stages", card), long, new, ending)
+    assert stage.order == "eln"
+
+
 def test_a_priority_goes_before_the_loaded_model(card):
     assert order_of("abAc", card, urgent="A") == "Aabc"
 
