@@ -78,7 +78,7 @@ faults-cluster: $(DEVELOPMENT)  ## lose hosts, links and the head under a trickl
 loadtest: $(DEVELOPMENT)  ## two minutes of traffic scaled to this machine: build/loadtest, or OUT=FOLDER; HOST=URL (GRPC=HOST:PORT) tests a running server
 	$(BIN)/python -m loadtests $(if $(HOST),--host $(HOST)) $(if $(GRPC),--grpc $(GRPC)) $(if $(OUT),--out $(OUT))
 
-bench: $(DEVELOPMENT)  ## measure the speed on this machine, in about two hours: docs/speed.md; SGLANG=PROGRAM measures that too
+bench: $(DEVELOPMENT)  ## measure the speed on this machine, in several hours: docs/speed.md; SGLANG=PROGRAM measures that too
 	$(BIN)/python -m benchmarks.control_plane costs
 	$(BIN)/python -m benchmarks.control_plane queue
 	$(BIN)/python -m benchmarks.control_plane tenants
