@@ -77,6 +77,8 @@ def _rank_on(device: Device, calls: Sequence[W], history: History, *, now: float
 
     Call by call, a job would queue anew at each stage, and all jobs would end late together.
     """
+    if not device.jobs:
+        return rank(calls, history, now=now)
 
     def urgencies(call: W) -> tuple[float, float]:
         head_start = call.standing.head_start
