@@ -47,7 +47,9 @@ def group_of(item: pytest.Item) -> str:
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    item.add_marker(pytest.mark.xdist_group(group_of(item)))
+    group = group_of(item)
+    # Other clusters follow the shared one in its process. Beside it, their agents get too little CPU to start within Ray's fixed 15 s.
+    item.add_marker(pytest.mark.xdist_group(GRAPH if group == OWN_CLUSTER else group))
     if item.path.is_relative_to(SLOW):
         item.add_marker(pytest.mark.slow)
 
