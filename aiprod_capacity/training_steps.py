@@ -23,7 +23,7 @@ from aiprod_components.models.configs import BackboneConfig
 from aiprod_components.training.objectives.backbones import GRID
 from aiprod_components.training.objectives.flow import MOST_STILLS
 from aiprod_components.training.objectives.sound_stream import SOUNDS_PER_CLIP
-from aiprod_components.training.whole.part_objectives import FULL_SHARE, FULL_TOKENS, SOUND_LATENTS
+from aiprod_components.training.whole.part_objectives import FULL_TOKENS, SOUND_LATENTS
 from aiprod_components.training.whole.part_recipes import GIVEN
 from aiprod_components.training.whole.parts import PHASES
 from aiprod_components.training.whole.recipe import ModelRecipe
@@ -235,7 +235,7 @@ def _phase(recipe: ModelRecipe, part: str) -> Work:
     lora = _lora(recipe, with_convolutions=True) if part == "refinement" else None
     half = _with_stills(recipe, is_half=True, rows=rows, lora=lora)
     full = _with_stills(recipe, is_half=False, rows=max(rows // FULL_TOKENS, 1), lora=lora)
-    batch = half.mixed(full, share=FULL_SHARE)
+    batch = half.mixed(full, share=recipe.sized.full_share)
     return Work(batch, weights) if lora is None else Work(batch, lora, weights)
 
 

@@ -1,6 +1,7 @@
 """the name of a part -> its objective, with a source for which everything is encoded"""
 
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Protocol
 
@@ -31,7 +32,8 @@ from aiprod_components.training.whole.sources import PairSource, Pool, SpanSourc
 from aiprod_components.training.whole.text import StateStore, StoredPrompts
 
 CAPTION_DROPOUT = 0.1
-FULL_SHARE = 0.15  # of a phase's batches, at the full size, at which pipeline ti2vid_one_stage asks the denoiser
+CONTROL_DROPOUT = 0.5  # of captions: where they tell the whole scene, a control would learn to ignore its reference
+FILLING_SHARE = 0.5  # of the upsampler's windows, which may be whole frames, as the drafts are that it gets in service
 FULL_TOKENS = 4  # times those at half the sides
 SOUND_LATENTS = 32  # of a piece for the audio VAE and the vocoder
 TRAJECTORIES = "trajectories"  # the folder beside a part's weights
@@ -79,14 +81,15 @@ class PartObjectives:
 
     def _phase(self, part: str, place: Place) -> Trainable:
         trained, rows = self._seen, self.recipe.parts[part].rows
+        full_share = self._size.full_share
         stores = self._encoded(place, HALF, [*trained, *self._unseen])
         full = self._subset(part=part, most=self._size.full_spans)
         self._encoded(place, FULL, full)
         own = spans_of_phase(part, trained, folders=self.footage.folders, measures=stores.latents.measures)
         pools = [
-            (Pool(HALF, own, rows=rows), (1 - FULL_SHARE) * self.recipe.phase_share),
-            (Pool(HALF, trained, rows=rows), (1 - FULL_SHARE) * (1 - self.recipe.phase_share)),
-            (Pool(FULL, full, rows=max(rows // FULL_TOKENS, 1)), FULL_SHARE),
+            (Pool(HALF, own, rows=rows), (1 - full_share) * self.recipe.phase_share),
+            (Pool(HALF, trained, rows=rows), (1 - full_share) * (1 - self.recipe.phase_share)),
+            (Pool(FULL, full, rows=max(rows // FULL_TOKENS, 1)), full_share),
         ]
         source = SpanSource(stores, pools, self._unseen, CAPTION_DROPOUT)
         return FlowObjective(
@@ -95,7 +98,8 @@ class PartObjectives:
 
     def _upsampler(self, part: str, place: Place) -> Trainable:
         vae = load_model(VideoVAE, VideoVAEConfig, place.weights / "vae").to(self._device)
-        source = PairSource(self._crops(part, self._size.upsampler_crop), vae, self._device)
+        crops = replace(self._crops(part, self._size.upsampler_crop), filling_share=FILLING_SHARE)
+        source = PairSource(crops, vae, self._device)
         return UpsamplerObjective(RECIPES[part](self.recipe, part), place, source)
 
     def _refiner(self, part: str, place: Place) -> Trainable:
@@ -119,7 +123,7 @@ class PartObjectives:
         spans = self._subset(part=part, most=self._size.control_spans, moving=True)
         unseen = spread(_moving(self._unseen), max(len(spans) // 8, 1))
         self._encoded(place, part, [*spans, *unseen])
-        source = self._source(part, place, HALF, spans, unseen)
+        source = self._source(part, place, HALF, spans, unseen, dropout=CONTROL_DROPOUT)
         return FlowObjective(RECIPES[part](self.recipe, part), place, source, self._prompts(place, spans))
 
     def _preview(self, part: str, place: Place) -> Trainable:

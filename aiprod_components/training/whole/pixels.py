@@ -21,6 +21,7 @@ from aiprod_components.training.whole.sizes import Crop
 KEPT_BYTES = 4 * 2**30  # of decoded frames
 WINDOWS_A_SPAN = 4  # where not all spans fit: decoding a clip for each window would take longer than the step
 HELD_OUT_SPANS = 16
+MARGIN = 32  # pixels that a latent covers at half the sides
 
 Frames = UInt8[Tensor, "T H W 3"]
 
@@ -57,7 +58,11 @@ def halved(frames: Frames) -> Frames:
 
 @dataclass(frozen=True)
 class CropSource:
-    """Draws `rows` windows, mirrored at random. `half_share` of the batches are cut from clips at half their sides."""
+    """Draws `rows` windows, mirrored at random. `half_share` of the batches are cut from clips at half their sides.
+
+    A window that fills the frame has only one position, and a network would learn the blocks of a still scene by heart. So windows leave a
+    margin to move in, except in `filling_share` of the batches.
+    """
 
     reader: FrameReader
     trained: Sequence[Span]
@@ -65,15 +70,17 @@ class CropSource:
     crop: Crop
     rows: int
     half_share: float = 0.0
+    filling_share: float = 0.0
 
     def draw(self, number: int, rng: random.Random) -> Pixels:
         pool = self._pool(number)
         is_half = rng.random() < self.half_share
-        return torch.stack([self._window(span, rng, is_half=is_half) for span in rng.choices(pool, k=self.rows)])
+        margin = 0 if rng.random() < self.filling_share else MARGIN
+        return torch.stack([self._window(span, rng, is_half=is_half, margin=margin) for span in rng.choices(pool, k=self.rows)])
 
     def held_out(self) -> list[Pixels]:
         spans = spread([span for span in self.unseen if span.video.num_frames >= self._length], HELD_OUT_SPANS)
-        return [self._window(span, random.Random(number), is_half=False)[None] for number, span in enumerate(spans)]
+        return [self._window(span, random.Random(number), is_half=False, margin=0)[None] for number, span in enumerate(spans)]
 
     @cached_property
     def _length(self) -> int:
@@ -94,9 +101,9 @@ class CropSource:
     def _pool_size(self) -> int:
         return max(KEPT_BYTES // 2 // (3 * max(span.video.pixels for span in self._shuffled)), 1)
 
-    def _window(self, span: Span, rng: random.Random, *, is_half: bool) -> Frames:
+    def _window(self, span: Span, rng: random.Random, *, is_half: bool, margin: int) -> Frames:
         scale = 2 if is_half else 1
-        height, width = (min(scale * self.crop.side, side) for side in (span.video.height, span.video.width))
+        height, width = (min(scale * self.crop.side, side - margin) for side in (span.video.height, span.video.width))
         first = rng.randint(0, span.video.num_frames - self._length)
         top = rng.randint(0, span.video.height - height)
         left = rng.randint(0, span.video.width - width)

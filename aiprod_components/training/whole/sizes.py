@@ -35,6 +35,7 @@ class Size:
 
     `rate_factor` multiplies the learning rates of the parts, which are those of the specified size. The refiner learns from at most
     `full_spans` spans of the clips and each control from `control_spans`, since their latents are costly to keep or to make.
+    `full_share` of a phase's batches have the full size, at which pipeline `ti2vid_one_stage` asks the denoiser.
     """
 
     model: ModelFile
@@ -53,6 +54,7 @@ class Size:
     drafts: Drafts
     rank: int
     trajectories: int
+    full_share: float
     full_spans: int
     control_spans: int
 
@@ -82,16 +84,16 @@ TINY = Size(
     rate_factor=20.0,
     steps={
         "vae": 400,
-        "simple": 500,
-        "compound": 300,
-        "complex": 800,
+        "simple": 600,
+        "compound": 500,
+        "complex": 1400,
         "edge_cases": 300,
         "refinement": 50,
         "upsampler": 1500,
-        "refiner": 400,
+        "refiner": 300,
         "distilled": 150,
-        "canny": 100,
-        "flow": 100,
+        "canny": 300,
+        "flow": 150,
         "preview": 40,
         "audio_vae": 250,
         "vocoder": 200,
@@ -104,6 +106,7 @@ TINY = Size(
     drafts=Drafts(blur=0.05, lowest=0.08, highest=0.15),
     rank=32,
     trajectories=96,
+    full_share=0.4,
     full_spans=2000,
     control_spans=32,
 )
@@ -150,6 +153,7 @@ SPECIFIED = Size(
     drafts=Drafts(blur=0.1, lowest=0.7, highest=0.95),
     rank=64,
     trajectories=2000,
+    full_share=0.15,
     full_spans=8000,
     control_spans=4000,
 )
