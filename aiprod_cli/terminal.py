@@ -24,6 +24,7 @@ PLAIN = (
 )
 TIMES = ("created_at", "completed_at", "expires_at")
 STAGE_STATE = re.compile(r"stage ([\w.-]+/\w+) is (loading|ready)")  # as deployments/stage/replica.py logs it
+WAITING = re.compile(r"the start waits, and tries again in \S+ s: ([^\n\x1b]+)")  # as deployments/start_patience.py logs it
 JOB_END = re.compile(r"job (video_\w+ (?:completed|failed) in [^\n\x1b]+)")  # as deployments/dispatcher/dispatcher.py logs it
 PAUSED = re.compile(r"the queue is paused[^\n\x1b]+`")  # as deployments/dispatcher/claim_loop.py logs it
 POLL_SECONDS, LONGEST_LOG = 0.25, 2**24
@@ -181,6 +182,8 @@ def startup_progress(log: IO[bytes] | None, *, console: Terminal) -> Iterator[No
     def see(lines: str) -> None:
         for name, state in dict(STAGE_STATE.findall(lines)).items():
             show(name, state, *((1, 1) if state == "ready" else ()))
+        for reason in WAITING.findall(lines)[-1:]:
+            show("server", f"waiting: {reason}")
 
     with progress_lines(console=console) as show:
         show("server", "starting")

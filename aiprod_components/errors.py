@@ -48,6 +48,10 @@ class CheckpointError(AiprodError):
     code = "checkpoint_invalid"
 
 
+class HubAwayError(CheckpointError):
+    """The Hugging Face Hub cannot be reached, or is busy. A server that starts waits for it."""
+
+
 class NumericalError(InvalidRequestError):
     """The result holds infinite numbers: the request's settings are too strong in combination."""
 
@@ -101,6 +105,10 @@ class UnavailableError(AiprodError):
 
 class NotReadyError(UnavailableError):
     """A stage is not deployed, has no replica, or its queue is full. No job is at fault."""
+
+
+class ReplicaLostError(UnavailableError):
+    """A replica's process has ended with this call in it, perhaps because of another call."""
 
 
 class DatabaseUnavailableError(UnavailableError):
@@ -157,6 +165,10 @@ class ConfigError(AiprodError):
     """A configuration is invalid; the message names the place and the valid values."""
 
     code = "config_invalid"
+
+
+class DatabaseAwayError(ConfigError):
+    """The job database cannot be opened, since it does not answer. A server that starts waits for it."""
 
 
 class UnsupportedOptionError(ConfigError):

@@ -19,7 +19,7 @@ from pathlib import Path, PurePosixPath
 from uuid import uuid4
 
 from aiprod_components.catalogue import CATALOGUE
-from aiprod_components.errors import CheckpointError
+from aiprod_components.errors import CheckpointError, HubAwayError
 
 NAME = re.compile(r"(?P<repository>\w[\w.-]*/\w[\w.-]*)(/(?P<path>[^@]*))?(@(?P<revision>[\w./-]+))?", re.ASCII)
 COMMIT = re.compile(r"[0-9a-f]{40}")
@@ -241,7 +241,19 @@ def _errors(repository: str) -> Iterator[None]:
         if constants.HF_HUB_OFFLINE:
             raise CheckpointError(f"{repository} is not wholly here, and HF_HUB_OFFLINE is set; run this once without it") from error
         reason = " ".join(str(error).split())[:200]
-        raise CheckpointError(
+        raise (HubAwayError if _is_away(error) else CheckpointError)(
             f"{repository} is not a folder here, and could not be fetched ({reason}); try again, which keeps what has come, or set "
             "HF_ENDPOINT to a mirror"
         ) from error
+
+
+def _is_away(error: BaseException | None) -> bool:
+    """Return whether an error comes from a hub that does not answer, is overloaded, or limits the rate."""
+    from httpx2 import NetworkError, ProxyError, RemoteProtocolError, TimeoutException
+
+    while error is not None:
+        status = getattr(getattr(error, "response", None), "status_code", 0)
+        if isinstance(error, NetworkError | ProxyError | RemoteProtocolError | TimeoutException) or status == 429 or status >= 500:
+            return True
+        error = error.__cause__
+    return False

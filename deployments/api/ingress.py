@@ -25,6 +25,7 @@ from deployments.head.own_replica import deployment_options
 from deployments.service.dispatchers import Dispatchers
 from deployments.service.reading.request_reader import RequestReader
 from deployments.service.videos import VideoService
+from deployments.start_patience import patiently
 from deployments.storage.stores import check_shared_storage, open_storage
 from deployments.telemetry.logs import logger
 from deployments.telemetry.starting import start
@@ -54,7 +55,7 @@ class Ingress:
         ).prepare()
         self._dispatcher = cluster.connected(dispatcher)
         self._waking = Notices(lambda ids: self._dispatcher.wake.remote(), about="new jobs")
-        storage = open_storage(args)
+        storage = patiently(open_storage, args)
         self._args = args
         self._report = ClusterReport(args, self._loaded, storage, cluster=cluster, dispatchers=self._dispatcher)
         self._head = self._report.head

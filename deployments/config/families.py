@@ -9,6 +9,7 @@ from aiprod_components.errors import AiprodError, CheckpointError
 from aiprod_components.families.base import Family
 from aiprod_components.hub import is_named
 from deployments.config.settings import ApiArgs, FamilyArgs
+from deployments.start_patience import patiently
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)
@@ -33,7 +34,7 @@ def load_families(args: ApiArgs) -> LoadedFamilies:
     errors: dict[str, AiprodError] = {}
     for family in args.families:
         try:
-            made = families[family.name] = family.make()
+            made = families[family.name] = patiently(family.make)
             if made.warning is not None:
                 log.warning("model %s: %s", family.name, made.warning)
         except AiprodError as error:

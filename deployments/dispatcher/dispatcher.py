@@ -40,6 +40,7 @@ from deployments.messages.orders import Report, Wanted
 from deployments.results.reports import take_reports
 from deployments.scheduling.standing import JobClass, Standing
 from deployments.stage.signing import check_provenance
+from deployments.start_patience import patiently
 from deployments.storage.stores import Storage, check_shared_storage, open_storage
 from deployments.storage.threads import in_store_thread
 from deployments.telemetry.logs import logger
@@ -62,7 +63,7 @@ class Dispatcher:
         check_shared_storage(args, machines=cluster.count_machines())
         if args.provenance is not None:
             check_provenance(args.provenance)
-        self.storage: Storage = open_storage(args)
+        self.storage: Storage = patiently(open_storage, args)
         loaded = load_families(args)
         self._stages = KnownStages(loaded.families, cluster)
         self._config = DispatcherConfig()

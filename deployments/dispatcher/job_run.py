@@ -59,6 +59,8 @@ class JobRun:
         self.unrecorded: list[Report] = []  # ends of steps that came with the last result
         self.is_watched, self.dispatcher = job.watched, ""
         self.gates: BatchGates | None = None  # for the job of a batch
+        self.is_suspect = job.workers_lost > 0
+        self._only_waited = False
         self._tries = 0
         self._output: dict[str, Any] | None = None  # once the video is published; a later try only checks it
         self._checked_previews: CheckedPreviews | None = None
@@ -88,6 +90,7 @@ class JobRun:
             retried_at=job.retried_at,
             seconds=seconds,
             other_cost=other_cost,
+            is_suspect=self.is_suspect,
         )
         return Order(name, step.call, whose)
 
@@ -142,6 +145,11 @@ class JobRun:
         running = [step.place for step in self.plan.steps if step.name in self._begun - self._ended]
         waiting = [step for step in steps_to_run(self.plan, kept=self._kept) if step.name not in self._begun]
         return running, [step.place for step in waiting if there.issuperset((*step.inputs, *step.after))]
+
+    @property
+    def was_bystander(self) -> bool:
+        """Whether the last try of a suspect ended while its calls only waited for their replicas."""
+        return self.is_suspect and self._only_waited
 
     def awaited_stages(self) -> list[str]:
         """The stages that were called and have not said that they began, by `place`."""
@@ -215,11 +223,16 @@ class JobRun:
             admit = admit_at_once if self.gates is None else partial(self.gates.enter, self._standing)
             await run_plan(self.plan, handles=self._handles, order=send, kept=kept, ended=self._end, take=self._take, admit=admit)
         finally:
+            # The moderator does not say that it begins.
+            self._only_waited = self._begun <= self._ended and MODERATOR not in self._unended_places()
             self._sent.clear()
             self.times.end_all()
             if self._checked_previews is not None:
                 self._checked_previews.stop()
                 self._checked_previews = None
+
+    def _unended_places(self) -> list[str]:
+        return [step.place for step in self.plan.steps if step.name in self._sent - self._ended]
 
     async def _take(self, step: Step, sealed: Sealed) -> None:
         """Note the result of the output, or of a step aside. Raises ModerationError for a check that has refused something."""

@@ -153,7 +153,10 @@ class JobWorker:
     async def _try_again(self, attempt: Attempt, error: Exception) -> bool:
         """Wait and return False when this attempt goes on; else return the job to the queue, or fail it after its last try."""
         job, jobs = attempt.job, self._storage.jobs
-        retry = retry_after(error, job.job_class, attempt=job.attempt, tries=attempt.failed_tries, config=self.config)
+        was_bystander = attempt.run is not None and attempt.run.was_bystander
+        retry = retry_after(
+            error, job.job_class, attempt=job.attempt, tries=attempt.failed_tries, config=self.config, was_bystander=was_bystander
+        )
         code = error.code if isinstance(error, AiprodError) and failure_of(error) is not Failure.LOSS else "worker_lost"
         for family in self._families_of(job):
             self._weights[family].forget()
@@ -171,6 +174,8 @@ class JobWorker:
             attempt.failed_tries += 1
             if retry.counts:
                 attempt.workers_lost += 1
+                if attempt.run is not None:
+                    attempt.run.is_suspect |= failure_of(error) is Failure.LOSS
                 with suppress(UnavailableError):  # a count that the database misses is no reason to end the attempt
                     await in_database_thread(jobs.count_lost_worker, attempt.claim)
             await asyncio.sleep(retry.seconds)

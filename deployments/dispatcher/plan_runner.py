@@ -10,7 +10,7 @@ from ray.exceptions import NodeDiedError, ObjectLostError, RayActorError, RayTas
 from ray.serve.exceptions import BackPressureError, RayServeException, ReplicaUnavailableError
 from ray.serve.handle import DeploymentHandle
 
-from aiprod_components.errors import CancelledError, NotReadyError, UnavailableError
+from aiprod_components.errors import CancelledError, NotReadyError, ReplicaLostError
 from aiprod_components.plan import Plan, Step, call_cost, parts_of, split_place
 from aiprod_components.values import Upload
 from deployments import ray_internals
@@ -19,6 +19,7 @@ from deployments.messages.envelope import Sealed
 from deployments.messages.orders import KeptStep, Order
 
 REPLICA_LOST = (RayActorError, ObjectLostError, NodeDiedError, WorkerCrashedError, ReplicaUnavailableError)
+NODE_ENDED = "node was terminated expectedly"  # Ray has no other sign of a node that got SIGTERM
 MOST_SENT_BYTES = 1_000_000_000  # of uploads, in the unanswered calls of one plan
 STOP_SECONDS = 30.0  # that cancelled stages have to end their current step
 
@@ -50,7 +51,8 @@ async def run_plan(
     waits for `admit` first. `take` gets the results of the output and of the steps aside, before any step begins that waits
     for them; what it raises ends the plan.
 
-    Raises what a stage raised, UnavailableError when any call has lost its replica, NotReadyError when a stage is full or not deployed.
+    Raises what a stage raised, and ReplicaLostError when any call has lost its replica.
+    Raises NotReadyError when a stage is full or not deployed, or its node was drained.
     When it ends early, its caller's cancellation included, it first waits until all stages have stopped.
     """
     results: dict[str, Any] = dict(kept or {})
@@ -156,8 +158,10 @@ def _unwrap(error: BaseException) -> BaseException:
         cause = cause.cause
     if isinstance(cause, TaskCancelledError):
         return CancelledError("the work was cancelled while a stage did it")
+    if isinstance(cause, RayActorError) and (cause.preempted or NODE_ENDED in str(cause)):
+        return NotReadyError("the node of a stage was drained or reclaimed; try again in a few seconds")
     if isinstance(cause, REPLICA_LOST):
-        return UnavailableError(f"a stage stopped while it worked for this request ({type(cause).__name__}); try again in a few seconds")
+        return ReplicaLostError(f"a stage stopped while it worked for this request ({type(cause).__name__}); try again in a few seconds")
     if isinstance(cause, RayServeException):
         return NotReadyError(f"a stage is full or not deployed ({type(cause).__name__}); try again in a few seconds")
     return cause

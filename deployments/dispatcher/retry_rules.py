@@ -1,11 +1,12 @@
 """a transient error that ended a try at a job -> who tries again, when, and whether the try counts
 
 A job fails when `max_attempts` tries have counted, or when it has waited for `max_wait_hours`.
+After its first loss a job is a suspect, and gets each replica to itself (`stage/suspects.py`). A loss while it waits for that is another's.
 """
 
 from dataclasses import dataclass
 
-from aiprod_components.errors import MissingArtifactError, ModeratorError, WeightsChangedError
+from aiprod_components.errors import MissingArtifactError, ModeratorError, ReplicaLostError, WeightsChangedError
 from deployments.config.settings import DispatcherConfig
 from deployments.failures import Failure, asked_pause, failure_of
 from deployments.scheduling.standing import JobClass
@@ -14,6 +15,7 @@ WAIT_SECONDS = 3.0
 REPLAN_SECONDS = 0.1  # doubled for every attempt
 REPLICA_SECONDS = 1.0  # tripled for every try: a lost replica is back after two seconds and the time to load its weights
 MOST_SECONDS = 30.0
+MOST_EXCUSES = 20  # in one attempt: a call may end its replica before that can say that it begins
 MOST_PAUSES = 20  # of `refused_seconds`, between two tries
 
 
@@ -26,8 +28,12 @@ class Retry:
     is_here: bool = False
 
 
-def retry_after(error: Exception, job_class: JobClass, *, attempt: int, tries: int, config: DispatcherConfig) -> Retry:
+def retry_after(
+    error: Exception, job_class: JobClass, *, attempt: int, tries: int, config: DispatcherConfig, was_bystander: bool = False
+) -> Retry:
     """Return the next try of a job that has had so many failed `tries` before this one."""
+    if isinstance(error, ReplicaLostError) and was_bystander and tries < MOST_EXCUSES:
+        return Retry(REPLICA_SECONDS, counts=False, is_here=True)  # before the job that was to blame
     if isinstance(error, MissingArtifactError) and error.location is not None:
         # That result was dropped, so the next try gets further. A power cut may damage more than a job has attempts.
         return Retry(REPLAN_SECONDS, counts=False, is_here=True)

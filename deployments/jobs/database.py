@@ -5,7 +5,7 @@ import math
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, nullcontext
 from contextvars import ContextVar
 from functools import partial
 from pathlib import Path
@@ -15,15 +15,16 @@ from sqlalchemy import URL, Column, Connection, CursorResult, Engine, Executable
 from sqlalchemy.dialects import postgresql, sqlite
 from sqlalchemy.exc import DBAPIError
 
-from aiprod_components.errors import ConfigError, DatabaseUnavailableError, StorageFullError
+from aiprod_components.errors import ConfigError, DatabaseAwayError, DatabaseUnavailableError, StorageFullError
 from deployments.disks import WAY_OUT
-from deployments.jobs.database_errors import first_line, is_full, is_outage
+from deployments.jobs.database_errors import first_line, is_away, is_full, is_outage
 from deployments.jobs.database_url import parse_url, show_url
 from deployments.jobs.migrations import migrate
 from deployments.jobs.pool import CONNECTIONS
 from deployments.jobs.postgresql_engine import make_postgresql_engine
-from deployments.jobs.sqlite_engine import make_sqlite_engine
+from deployments.jobs.sqlite_engine import BUSY_SECONDS, make_sqlite_engine
 from deployments.jobs.sqlite_space import SqliteSpace
+from deployments.jobs.sqlite_writers import WriterQueue
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)
@@ -50,6 +51,7 @@ class Database:
         self._connections = threading.Semaphore(engine.get_execution_options().get("connections", CONNECTIONS))
         self._logged_at = -math.inf
         self.space = SqliteSpace(Path(str(engine.url.database))) if engine.name == "sqlite" else None
+        self.writer_queue = WriterQueue() if engine.name == "sqlite" else None
 
     @contextmanager
     def read(self) -> Iterator[Connection]:
@@ -76,7 +78,7 @@ class Database:
             yield outer
             return
         after_commit: list[Callable[[], None]] = []
-        with self._transaction(self._writers[lasts]) as connection:
+        with self._turn_to_write(), self._transaction(self._writers[lasts]) as connection:
             self._open.connection = connection
             self._open.after_commit = after_commit
             try:
@@ -106,6 +108,15 @@ class Database:
 
     def close(self) -> None:
         self.engine.dispose()
+
+    @contextmanager
+    def _turn_to_write(self) -> Iterator[None]:
+        """Wait for this process's earlier writers, without a connection, which a reader may need."""
+        seconds = min(COMMIT_BY.get() - time.monotonic(), BUSY_SECONDS)
+        with nullcontext(True) if self.writer_queue is None else self.writer_queue.turn(seconds) as has_come:
+            if not has_come:
+                raise DatabaseUnavailableError(UNREACHABLE)
+            yield
 
     @contextmanager
     def _transaction(self, engine: Engine) -> Iterator[Connection]:
@@ -153,7 +164,8 @@ def open_database(url: str) -> Database:
         except StorageFullError as error:
             raise ConfigError(f"the disk of the job database {shown} is full; free some space on it") from error
         except DBAPIError as error:
-            raise ConfigError(f"the job database {shown} cannot be used: {first_line(error)}") from error
+            kind = DatabaseAwayError if is_away(error) else ConfigError
+            raise kind(f"the job database {shown} cannot be used: {first_line(error)}") from error
         undo.pop_all()
     if database.space is not None:
         database.space.keep_spare()

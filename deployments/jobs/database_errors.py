@@ -4,6 +4,7 @@ The drivers' classes do not tell: a missing table of SQLite is an OperationalErr
 and a read-only PostgreSQL gives an InternalError.
 """
 
+import re
 import sqlite3
 
 from sqlalchemy.exc import DBAPIError, InterfaceError, OperationalError
@@ -25,6 +26,8 @@ POSTGRESQL_OUTAGES = (
     "57",  # a time limit, or a restart
     "58",  # a fault of the server's disk
 )
+# A connection that fails has no code.
+POSTGRESQL_REFUSALS = re.compile(r"authentication failed|no password|pg_hba\.conf|does not exist|permission denied|invalid |certificate")
 SQLITE_LOCKS = (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED, sqlite3.SQLITE_PROTOCOL)
 SQLITE_DISK_FAULTS = (sqlite3.SQLITE_IOERR, sqlite3.SQLITE_CANTOPEN)
 SQLITE_OUTAGES = (*SQLITE_LOCKS, *SQLITE_DISK_FAULTS, sqlite3.SQLITE_READONLY)
@@ -47,6 +50,13 @@ def is_outage(error: DBAPIError) -> bool:
         return state.startswith(POSTGRESQL_OUTAGES)
     # Without a statement, connecting has failed. With one, the driver has refused to send it.
     return error.statement is None and isinstance(error, OperationalError | InterfaceError)
+
+
+def is_away(error: DBAPIError) -> bool:
+    """Return whether a database that cannot be opened may come without a change of its URL or its rights."""
+    if isinstance(error.orig, sqlite3.Error):
+        return sqlite_code(error.orig) in SQLITE_LOCKS
+    return is_outage(error) and not POSTGRESQL_REFUSALS.search(str(error.orig))
 
 
 def sqlite_code(error: BaseException | None) -> int:

@@ -15,6 +15,7 @@ from aiprod_components.errors import ConfigError
 from deployments.disks import measure_space
 from deployments.jobs.database_errors import SQLITE_LOCKS, sqlite_code
 from deployments.jobs.pool import POOL
+from deployments.jobs.sqlite_writers import Turnstile
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)
@@ -51,7 +52,7 @@ def make_sqlite_engine(url: URL, to_json: Callable[[Any], str]) -> Engine:
     # Without an isolation level the driver starts no transactions by itself; `_begin` does.
     engine = create_engine(url, connect_args={"isolation_level": None, "timeout": BUSY_SECONDS}, json_serializer=to_json, **POOL)
     event.listen(engine, "connect", partial(_set_up, _log_pages(file)))
-    event.listen(engine, "begin", _begin)
+    event.listen(engine, "begin", partial(_begin, Turnstile(file)))
     return engine
 
 
@@ -95,7 +96,7 @@ def _use_write_ahead_log(connection: sqlite3.Connection) -> None:
         return
 
 
-def _begin(connection: Connection) -> None:
+def _begin(turnstile: Turnstile, connection: Connection) -> None:
     options = connection.get_execution_options()
     if not options.get("writes"):
         connection.exec_driver_sql("BEGIN")
@@ -103,4 +104,5 @@ def _begin(connection: Connection) -> None:
     # An accepted job survives a power cut. NORMAL writes to the disk later, which takes milliseconds.
     connection.exec_driver_sql(f"PRAGMA synchronous = {'FULL' if options.get('lasts', True) else 'NORMAL'}")
     # A transaction that reads first and writes later fails if another one writes in between, so writers lock at the beginning.
-    connection.exec_driver_sql("BEGIN IMMEDIATE")
+    with turnstile.passing():
+        connection.exec_driver_sql("BEGIN IMMEDIATE")

@@ -59,6 +59,7 @@ class ForJob:
     retried_at: float | None = None  # by an operator
     seconds: float = 0.0  # since this attempt began
     other_cost: float = 0.0  # of the job's other unfinished steps
+    is_suspect: bool = False  # the job has lost a worker, so it gets each replica to itself
 
     @property
     def location(self) -> str:

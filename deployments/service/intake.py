@@ -11,7 +11,7 @@ from functools import partial
 from aiprod_components.errors import DatabaseUnavailableError, StorageFullError
 from deployments.config.settings import ApiArgs
 from deployments.jobs.records import Job, NewJob
-from deployments.jobs.threads import in_database_thread
+from deployments.jobs.threads import in_writing_thread
 from deployments.outgoing import Outgoing
 from deployments.results.index import ResultIndex
 from deployments.service.new_job import new_job
@@ -79,7 +79,7 @@ class Intake:
         prepared = await self.prepare(planned, origin)
         is_used = False
         try:
-            job, replayed = await in_database_thread(self._create_if_space, prepared)
+            job, replayed = await in_writing_thread(self._storage.database, self._create_if_space, prepared)
             is_used = not replayed
             return job, replayed
         except DatabaseUnavailableError:

@@ -25,7 +25,7 @@ from deployments.config.settings import ApiArgs
 from deployments.jobs.analytics import Analytics
 from deployments.jobs.records import COMPLETED, FINAL, LIVE, Job
 from deployments.jobs.spans import record_job
-from deployments.jobs.threads import in_database_thread
+from deployments.jobs.threads import in_database_thread, in_writing_thread
 from deployments.results.erasing import Eraser
 from deployments.service.answers import DeletedVideo, Video, video_object
 from deployments.service.auth import ADMIN, WRITE, Authenticator, Caller
@@ -226,7 +226,7 @@ class VideoService:
         if owner != caller:  # this logs it; the lines below find the job cancelled, or refuse
             await self.operator.cancel(BulkFields(ids=[video_id]), caller=caller)
         run_deletion = self._storage.database.run_deletion
-        job = await in_database_thread(run_deletion, self._storage.jobs.cancel, owner.tenant, _check_id(video_id))
+        job = await in_writing_thread(self._storage.database, run_deletion, self._storage.jobs.cancel, owner.tenant, _check_id(video_id))
         if job is None:
             raise _not_found(video_id)
         if job.owner is not None:
@@ -338,7 +338,7 @@ class VideoService:
     async def _want_previews(self, job: Job) -> None:
         if job.status in LIVE and not job.watched:
             with suppress(DatabaseUnavailableError, StorageFullError):  # a database that only reads can still show the job
-                await in_database_thread(self._storage.jobs.watch, job.id)
+                await in_writing_thread(self._storage.database, self._storage.jobs.watch, job.id)
 
     async def models(self) -> dict[str, Any]:
         """The answer of `GET /v1/models`, made anew each time: LoRAs are trained while the server runs."""

@@ -84,8 +84,11 @@ class CallRun:
 
     async def answer(self, inputs: Inputs) -> Sealed:
         """Return the sealed result. When cancelled, return only once the phase under way has stopped."""
+        job = self._order.job
         try:
             async with nullcontext() if self._reporter is None else self._reporter.reporting():
+                if self._reporter is not None and job is not None and job.is_suspect:
+                    await self._reporter.announce()  # from now on, a loss of this process counts against the job
                 return await self._answer(inputs)
         finally:
             # Turn and progress refer to each other, and would hold inputs and result until Python collects cycles.

@@ -30,14 +30,21 @@ Threads = int | Literal["auto"]
 class CoreShare:
     """Sets PyTorch's threads. Use it in the thread that computes, since PyTorch keeps a count for each.
 
-    `threads` is the count of the moment; 0 before one is chosen.
+    `threads` is the count of the moment; 0 before one is chosen. Any thread may set `wanted`, which the next `follow` applies.
     """
 
     def __init__(self) -> None:
         self.threads = 0
+        self.wanted: Threads | None = None
+        self._followed: Threads | None = None
         self._cores = 0  # that are shared; 0 with a fixed count
         self._file: int | None = None
         self._has_byte = False
+
+    def follow(self) -> None:
+        if (wanted := self.wanted) is not None and wanted != self._followed:
+            self._followed = wanted
+            self.choose(wanted)
 
     def choose(self, threads: Threads) -> None:
         """Compute with so many threads from now on, or with `auto` with a share of the cores."""

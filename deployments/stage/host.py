@@ -58,6 +58,12 @@ class Host:
         reason = self.threads.find_hang(config) or self.finishers.threads.find_hang(config)
         return reason and f"on the host, {reason}"
 
+    @property
+    def hangs_for_another(self) -> bool:
+        """Whether a host thread hangs, and not for the call that is on the device."""
+        has_hang = self.threads.hung is not None or self.finishers.threads.hung is not None
+        return has_hang and not self.finishers.is_newest_hung
+
     def give_up(self, message: str) -> None:
         """Answer all work with errors from now on."""
         self.threads.give_up(message)

@@ -11,6 +11,7 @@ from deployments.stage.core_share import usable_cores
 from deployments.stage.out_of_memory import is_out_of_memory, load_error
 from deployments.stage.stage_thread import StageThread
 from deployments.stage.weight_swap import SwappableStage
+from deployments.start_patience import patiently
 from deployments.start_progress import reporting_progress
 from deployments.telemetry.logs import logger
 
@@ -24,7 +25,7 @@ def load_stages(stages: Sequence[SwappableStage], config: StageConfig | None, *,
     thread.submit(_use_threads, max(granted, _configured_threads(config, card)))
     for stage in stages:
         with reporting_progress():
-            _load(stage, config.weights, thread=thread, card=card)
+            patiently(partial(_load, stage, config.weights, thread=thread, card=card))
     thread.submit(_use_threads, granted).result()
 
 

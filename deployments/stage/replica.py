@@ -3,20 +3,20 @@
 import asyncio
 import time
 from collections.abc import Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 import ray
-import torch
 from ray.exceptions import RayError
 
 from aiprod_components.calls import EncodePrompt
 from aiprod_components.errors import CancelledError, InvalidRequestError, NotReadyError, UnavailableError
 from aiprod_components.families.base import Family
 from aiprod_components.kernels.freed_memory import keep_freed_memory
-from aiprod_components.stages.base import SharedStage
+from aiprod_components.stages.base import NotedStage
 from deployments.config.defaults import DISPATCHER, MOST_TOGETHER, SHARED
 from deployments.config.settings import FamilyArgs, SharedArgs, SharedConfig, StageConfig
 from deployments.head.cluster import RAY, Cluster
@@ -25,16 +25,20 @@ from deployments.jobs.spans import claim_fields
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import KeptStep, Order
 from deployments.messages.weights import StageWeights
-from deployments.stage.call_run import CallRun, Resources
+from deployments.stage.call_run import CallRun, Inputs, Resources
 from deployments.stage.card import Card
 from deployments.stage.core_share import yield_to_later_stages
 from deployments.stage.device import granted_device, granted_host_share, granted_room
+from deployments.stage.health import LOOK_SECONDS, State
 from deployments.stage.loading import load_stages
+from deployments.stage.lost_device import describe_loss, is_device_lost
 from deployments.stage.out_of_memory import call_error, is_out_of_memory
 from deployments.stage.preset_prompts import PresetPrompts
 from deployments.stage.rank_actors import ranks_here
 from deployments.stage.stage_thread import StageThread
+from deployments.stage.suspects import Isolation
 from deployments.stage.weight_swap import SwappableStage
+from deployments.start_patience import patiently
 from deployments.telemetry.logs import log_context, logger
 from deployments.telemetry.span_export import flush
 from deployments.telemetry.starting import start
@@ -77,10 +81,11 @@ class Replica:
             self._thread.submit(yield_to_later_stages, [stage.name for stage in self._stages])
         self._steps = _Count()
         self._resources = Resources(self._replica, self._gpus, self._thread, cluster.peer(DISPATCHER), self._presets, self._steps.add)
-        self._exchange: asyncio.Future[None] | None = None  # of weights, for which new calls wait
-        self._answers = set[asyncio.Future[None]]()  # one for each call that is not answered yet
+        self._health = self._thread.health
+        self._health.faults += [partial(getattr, stage, "failure") for stage in self._stages]
+        self._isolation = Isolation()
+        self._waiting_stages = {stage for stage in self._stages if isinstance(stage.stage, NotedStage)}
         self._is_configured = configured is None  # then Serve does not call `reconfigure` before the replica serves
-        self._failure: str | None = None
         self._publish_weights(None if configured is None else configured.weights)
 
     def _find(self, family: str | None, name: str | None = None) -> SwappableStage:
@@ -96,22 +101,25 @@ class Replica:
         """Answer a call; its inputs are keyed by their steps. When cancelled, return only once the stage has stopped working for it."""
         job = order.job
         stage = self._find(order.family if job is None else job.family, order.call.stage)
-        if self._exchange is not None:
-            await asyncio.wait([self._exchange])
+        # A stage that only waits for another server has many long calls, and none of them can harm it.
+        isolated = nullcontext() if stage in self._waiting_stages else self._isolation.admitted(job)
+        async with self._health.serving(), isolated:
+            self._health.refuse_if_broken()  # it may have waited
+            return await self._answer(order, stage, inputs)
+
+    async def _answer(self, order: Order, stage: SwappableStage, inputs: Inputs) -> Sealed:
+        job = order.job
         whose = (None, "") if job is None else (job.traceparent, job.claim.id)
         with (
             log_context(step=order.step, **({} if job is None else claim_fields(job.claim, job.traceparent))),
             StepSpans(*whose, step=order.step, stage=stage.name, replica=self._replica) as spans,
         ):
-            answered = asyncio.get_running_loop().create_future()
-            self._answers.add(answered)
             try:
                 return await CallRun(order, stage, self._resources, spans).answer(inputs)
-            except torch.AcceleratorError as error:
-                # This process has lost its device context: only a new replica can go on.
-                self._failure = f"{type(error).__name__} in step {order.step}"
-                raise UnavailableError(f"stage {stage.name} lost its device; it is being restarted, try again") from error
             except Exception as error:
+                if is_device_lost(error):  # only a new process can go on
+                    self._health.break_down(describe_loss(error))
+                    raise UnavailableError(f"stage {stage.name} lost its device; it is being restarted, try again") from error
                 if is_out_of_memory(error):  # in any phase
                     # What was blamed for it may quote the request.
                     log.warning("step %s ran out of memory: %s", order.step, error if isinstance(error, RuntimeError) else "on the host")
@@ -119,9 +127,6 @@ class Replica:
                 if not isinstance(error, CancelledError):  # only its type: its message may quote the request
                     log.warning("step %s failed with %s", order.step, type(error).__name__)
                 raise
-            finally:
-                self._answers.discard(answered)
-                answered.set_result(None)
 
     async def fingerprint(self, family: str | None = None) -> str:
         """Return the fingerprint of a family's weights and code, also when the stage here has weights of its own."""
@@ -138,7 +143,10 @@ class Replica:
         """
         weights = user_config.get("weights")
         try:
-            await self.apply_config(self._config.model_validate(user_config))
+            config = self._config.model_validate(user_config)
+            self._set_values(config)  # first, so that a lower limit ends a hang for which the rest would wait
+            with self._health.watching():
+                await self.apply_config(config)
         except Exception as error:
             if not self._is_configured:
                 raise
@@ -148,14 +156,20 @@ class Replica:
             self._is_configured = True
             await asyncio.to_thread(self._publish_weights, weights)
 
-    async def apply_config(self, config: StageConfig) -> None:
+    def _set_values(self, config: StageConfig) -> None:
         self._thread.sizes.most = config.batch or self._usual_batch
         self._thread.watchdog.config = config
         self._thread.host.limit(config.host_bytes)
-        await asyncio.wrap_future(self._thread.set_threads(config.threads))
+        self._thread.set_threads(config.threads)
+        self._health.period = min(LOOK_SECONDS, config.hung_seconds / 2)
+
+    async def apply_config(self, config: StageConfig) -> None:
+        """Do the work that a config asks for: encode its new prompts, one between two steps."""
         for stage in (each for each in self._stages if each.name == EncodePrompt.stage):
-            encode = partial(self._presets[stage].encode, config.prompts)
-            await asyncio.wrap_future(self._thread.submit(partial(self._card.run, stage.place, encode) if config.prompts else encode))
+            presets = self._presets[stage]
+            for call in presets.choose(config.prompts):
+                encode = partial(self._card.run, stage.place, partial(presets.encode, call))
+                await asyncio.wrap_future(self._thread.submit_between_steps(encode))
 
     def _publish_weights(self, asked: Any, fault: str | None = None) -> None:
         """Publish which weights the stages have, for dispatchers and `GET /v1/graph`."""
@@ -171,16 +185,14 @@ class Replica:
                 log.warning("stage %s could not publish which weights it has: %s", stage.name, error)
 
     async def check_health(self) -> None:
-        self._thread.check()
-        for each in self._stages:
-            if failure := self._failure or each.failure or (each.stage.failure if isinstance(each.stage, SharedStage) else None):
-                raise RuntimeError(f"stage {each.name} is broken: {failure}")
+        if (reason := self._health.find_fault()) is not None:
+            raise RuntimeError(reason)
 
     def __del__(self) -> None:
         """End the other processes that share a stage. Serve calls this when it stops the replica."""
         for stage in getattr(self, "_stages", ()):
-            # Leaving the ranks would wait for a hung device. Ray ends them with this process.
-            if not self._thread.is_hung:
+            # Leaving the ranks could wait for a hung device. Ray ends them with this process.
+            if self._thread.health.state is not State.BROKEN:
                 stage.close()
         flush()
 
@@ -189,7 +201,7 @@ class StageReplica(Replica):
     """One replica of one stage of one family. Exchanges its weights between two calls."""
 
     def __init__(self, family: FamilyArgs, stage: str, cluster: Cluster = RAY) -> None:
-        super().__init__(stage, [(family.make(), stage)], cluster)
+        super().__init__(stage, [(patiently(family.make), stage)], cluster)
         (self._stage,) = self._stages
 
     def _find(self, family: str | None, name: str | None = None) -> SwappableStage:
@@ -199,19 +211,10 @@ class StageReplica(Replica):
         began, weights = time.perf_counter(), config.weights
         if weights != self._stage.weights:
             family = await asyncio.to_thread(self._prepare, weights)
-            self._exchange = asyncio.create_task(self._load_between_calls(family, weights))
-            try:
-                await self._exchange
-            finally:
-                self._exchange = None  # its error would hold the weights that were half loaded
+            async with self._health.updating():
+                await asyncio.wrap_future(self._thread.submit(self._stage.load, family, weights))
             log.info("stage %s serves %s after %.1f s", self._name, weights or "the family's weights", time.perf_counter() - began)
         await super().apply_config(config)
-
-    async def _load_between_calls(self, family: Family, weights: str | None) -> None:
-        """Load once the calls that are here have been answered: in each phase, they keep the old weights in memory."""
-        if self._answers:
-            await asyncio.wait(self._answers)
-        await asyncio.wrap_future(self._thread.submit(self._stage.load, family, weights))
 
     def _prepare(self, weights: str | None) -> Family:
         family = self._stage.prepare(weights)
@@ -225,17 +228,17 @@ class SharedReplica(Replica):
     _config = SharedConfig
 
     def __init__(self, args: SharedArgs, cluster: Cluster = RAY) -> None:
-        families = [each.make() for each in args.families]
+        families = [patiently(each.make) for each in args.families]
         super().__init__(SHARED, [(family, stage) for family in families for stage in args.stages_of(family)], cluster)
 
     async def swaps(self) -> int:
         """Return how often the device has changed its model since the start."""
         return self._card.swaps
 
-    async def apply_config(self, config: StageConfig) -> None:
+    def _set_values(self, config: StageConfig) -> None:
         assert isinstance(config, SharedConfig)
         self._thread.order.jobs_per_round = config.jobs_per_round
-        await super().apply_config(config)
+        super()._set_values(config)
 
 
 def _has_neighbours() -> bool:

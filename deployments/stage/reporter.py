@@ -65,6 +65,10 @@ class JobReporter:
         self.began_at = time.monotonic()
         self._loop.call_soon_threadsafe(self._set_timer)
 
+    async def announce(self) -> None:
+        """Say now that the step has begun, and wait until the dispatcher knows."""
+        await self._deliver([self._report()])
+
     def _set_timer(self) -> None:
         if self._is_quiet and self._timer is None:
             self._timer = self._loop.call_later(0 if self.progress.is_watched else QUIET_SECONDS, self._send, self._report())

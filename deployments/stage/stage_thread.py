@@ -22,7 +22,9 @@ from deployments.messages.threads import refuse
 from deployments.stage.batch_sizes import BatchSizes
 from deployments.stage.card import Card
 from deployments.stage.core_share import CoreShare, Threads
+from deployments.stage.health import Health
 from deployments.stage.host import Host
+from deployments.stage.lost_device import describe_loss, is_device_lost
 from deployments.stage.out_of_memory import is_out_of_memory
 from deployments.stage.step_memory import StepMemory
 from deployments.stage.turn import Turn
@@ -38,7 +40,7 @@ LOOK_SECONDS = 0.01  # between two looks for a call that the policy waits for
 
 @dataclass(frozen=True, eq=False)
 class _Task:
-    """Work between calls, such as loading weights."""
+    """Work for no call, such as loading weights."""
 
     function: Callable[[], Any]
     answer: Future[Any]
@@ -48,10 +50,10 @@ class StageThread:
     """Runs a replica's networks in one thread: each thread would start its own OpenMP pool, and these would compete for the cores."""
 
     def __init__(self, name: str, card: Card | None = None) -> None:
-        self._name = name
         self._pool = ThreadPoolExecutor(max_workers=1, thread_name_prefix=name)
         self._lock = threading.Lock()
         self._arrived = deque[Turn | _Task]()
+        self._between_steps = deque[_Task]()
         self._stepped: list[Turn] = []
         self._is_working = False
         self._card = card or Card(torch.device("cpu"))
@@ -59,62 +61,62 @@ class StageThread:
         self._cores = CoreShare()
         self._computing: list[Turn] = []
         self._task: _Task | None = None  # that is running
-        self._hang: str | None = None
+        self._refusal: str | None = None
         self.sizes = BatchSizes()
         self.order = TurnOrder(self._card)
         self.watchdog = Watchdog(self._card)
         self.host = Host(is_cpu=self._card.is_cpu)
+        self.health = Health(name)
+        self.health.watchers.append(self.look_for_hang)
+        self.health.on_broken.append(self._refuse_all)
 
     def submit(self, function: Callable[..., T], *arguments: Any) -> Future[T]:
         """Run a function when all calls before it have been answered. Those after it wait for it."""
         future = Future[T]()
-        self._arrive(_Task(partial(function, *arguments), future))
+        self._arrive(_Task(partial(function, *arguments), future), queue=self._arrived)
         return future
 
-    def set_threads(self, threads: Threads) -> Future[None]:
-        """Compute with so many threads from the next call on; with `auto`, with a share of the cores that is taken anew for each step."""
-        return self.submit(self._cores.choose, threads)
+    def submit_between_steps(self, function: Callable[[], T]) -> Future[T]:
+        """Run a short function after the step or the whole call that is under way."""
+        future = Future[T]()
+        self._arrive(_Task(function, future), queue=self._between_steps)
+        return future
+
+    def set_threads(self, threads: Threads) -> None:
+        """Compute with so many threads from the next step on; with `auto`, with a share of the cores that is taken anew for each step."""
+        self._cores.wanted = threads
 
     def answer(self, turn: Turn) -> Future[Any]:
-        self._arrive(turn)
+        self._arrive(turn, queue=self._arrived)
         return turn.answer
 
-    @property
-    def is_hung(self) -> bool:
-        return self._hang is not None
+    def look_for_hang(self) -> None:
+        """Make the replica broken if this thread or one of the host's hangs. Call it regularly."""
+        if reason := self.watchdog.find_hang() or self.host.find_hang(self.watchdog.config):
+            self.health.break_down(f"is hung: {reason}")
 
-    def check(self) -> None:
-        """Raise RuntimeError if this thread or one of the host's hangs, and from then on. Call it regularly."""
-        if self._hang is None and (reason := self.watchdog.find_hang()):
-            self._give_up(reason, suspects=self._computing)
-        if self._hang is None and (reason := self.host.find_hang(self.watchdog.config)):
-            self._give_up(reason, suspects=self._computing if self.host.finishers.is_newest_hung else [])
-        if self._hang is not None:
-            raise RuntimeError(self._hang)
-
-    def _give_up(self, reason: str, *, suspects: list[Turn]) -> None:
+    def _refuse_all(self, message: str) -> None:
         """Answer all work with errors: its jobs go on elsewhere, and Serve has no call to wait for.
 
-        Only the calls of the hung thread may be at fault, so only these lose an attempt.
+        Only the calls that are being computed may be at fault, so only these lose an attempt.
         """
-        message = f"stage {self._name} is hung: {reason}; its replica is being replaced"
-        log.error("%s", message)
         with self._lock:
-            self._hang = message
-            waiting = [*self._arrived, *self._stepped]
+            self._refusal = message
+            waiting = [*self._arrived, *self._between_steps, *self._stepped]
             self._arrived.clear()
-        for turn in suspects:
+            self._between_steps.clear()
+        for turn in [] if self.host.hangs_for_another else self._computing:
             refuse(turn.answer, UnavailableError(message))
         for work in filter(None, (self._task, *waiting)):
             refuse(work.answer, NotReadyError(message))
         self.host.give_up(message)
 
-    def _arrive(self, work: Turn | _Task) -> None:
+    def _arrive(self, work: Turn | _Task, *, queue: deque[Any]) -> None:
         with self._lock:
-            if self._hang is not None:  # Serve sends calls until three health checks have failed
-                refuse(work.answer, NotReadyError(self._hang))
+            if self._refusal is not None:
+                refuse(work.answer, NotReadyError(self._refusal))
                 return
-            self._arrived.append(work)
+            queue.append(work)
             if not self._is_working:
                 self._is_working = True
                 self._pool.submit(self._work)
@@ -124,9 +126,10 @@ class StageThread:
         while True:
             self.watchdog.beat()
             try:
+                self._cores.follow()
                 self._go_on()
                 self._drop_answered()
-                if not self._stepped and not self._arrived:
+                if not self._stepped and not self._arrived and self._refusal is None:
                     self._card.rest()
             except Exception as error:  # else these calls would wait for ever, and all that follow
                 failed = [turn for turn in self._stepped if not turn.answer.done()] or list(filter(self._take, self._waiting_calls()))
@@ -135,7 +138,7 @@ class StageThread:
                     turn.fail(error)
                 self._stepped = []
             with self._lock:
-                if not self._arrived and not self._stepped:
+                if not self._arrived and not self._stepped and not self._between_steps:
                     self._cores.release()
                     self.watchdog.rest()
                     self._is_working = False
@@ -149,6 +152,7 @@ class StageThread:
             except CancelledError as error:
                 turn.fail(error)
         self._drop_answered()
+        self._run_between_steps()
         calls = self._waiting_calls()
         if not calls and not self._stepped:
             if self._arrived and isinstance(task := self._arrived[0], _Task) and self._take(task):
@@ -170,6 +174,15 @@ class StageThread:
         first_class = min(turn.standing.job_class for turn in turns)
         others = [turn for turn in turns if turn.host is None and turn.standing.job_class == first_class]
         return [turn for turn in others if self._card.is_ready(turn.place)] or turns
+
+    def _run_between_steps(self) -> None:
+        with self._lock:
+            task = self._between_steps.popleft() if self._between_steps else None
+        if task is not None and task.answer.set_running_or_notify_cancel():
+            for turn in self._stepped:  # the function may move weights
+                turn.park()
+            self._run_task(task)
+            self.watchdog.beat()
 
     def _run_task(self, task: _Task) -> None:
         self._task = task
@@ -195,8 +208,10 @@ class StageThread:
         return calls
 
     def _take(self, work: Turn | _Task) -> bool:
-        """Take work from those that have arrived. False: it was cancelled."""
+        """Take work from those that have arrived. False: it was cancelled or refused."""
         with self._lock:
+            if self._refusal is not None:
+                return False
             self._arrived.remove(work)
         return work.answer.set_running_or_notify_cancel()
 
@@ -290,5 +305,8 @@ class StageThread:
     def _drop_answered(self) -> None:
         answered = [turn for turn in self._stepped if turn.answer.done()]
         self._stepped = [turn for turn in self._stepped if turn not in answered]
-        if any(is_out_of_memory(turn.answer.exception()) for turn in answered):
+        errors = [turn.answer.exception() for turn in answered]
+        for error in filter(is_device_lost, errors):  # before another call meets it, and is blamed
+            self.health.break_down(describe_loss(error))
+        if self.health.find_fault() is None and any(map(is_out_of_memory, errors)):
             self._card.recover()

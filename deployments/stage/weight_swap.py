@@ -20,7 +20,7 @@ from aiprod_components.warm_up import warm_up
 class SwappableStage:
     """A stage whose weights can be replaced.
 
-    `weights` is the folder with weights of its own, None: it has the family's. `failure` says why the stage is lost.
+    `weights` is the folder with weights of its own, None: it has the family's.
     """
 
     def __init__(self, family: Family, name: str, *, device: torch.device, ranks: Ranks | None, room: Room | None = None) -> None:
@@ -30,7 +30,14 @@ class SwappableStage:
         self._served = family
         self.weights: str | None = None
         self.stage: Any = None
-        self.failure: str | None = None
+        self._failure: str | None = None
+        self._shared: SharedStage | None = None
+
+    @property
+    def failure(self) -> str | None:
+        """Why the stage is lost, or None."""
+        shared = self._shared
+        return self._failure or (None if shared is None else shared.failure)
 
     @property
     def fingerprint(self) -> str:
@@ -45,10 +52,14 @@ class SwappableStage:
     def load(self, family: Family, weights: str | None) -> None:
         """Load prepared weights. Call it in the stage's thread. When it raises, the old stage is back, or `failure` is set."""
         if self.stage is None or self._has_room():
-            self.stage = self._make(family)
+            self._take(self._make(family))
         else:
             self._exchange(family)
         self._served, self.weights = family, weights
+
+    def _take(self, stage: Any) -> None:
+        self.stage = stage
+        self._shared = stage if isinstance(stage, SharedStage) else None  # asked once: `failure` is read at every step
 
     def _has_room(self) -> bool:
         """Whether the new stage fits beside the old one. Processes that share a network can share only one."""
@@ -61,16 +72,22 @@ class SwappableStage:
         """Drop the old stage before the new one is made."""
         self._drop()
         try:
-            self.stage = self._make(family)
+            self._take(self._make(family))
         except Exception as error:
             traceback.clear_frames(error.__traceback__)  # which hold the half that was loaded
-            self.failure = "its new weights could not be loaded, nor the old ones again"
+            self._load_old_again()
+            raise
+
+    def _load_old_again(self) -> None:
+        try:
             self._drop()
-            self.stage = self._make(self._served)
-            self.failure = None
+            self._take(self._make(self._served))
+        except Exception:
+            self._failure = "its new weights could not be loaded, nor the old ones again"
             raise
 
     def _drop(self) -> None:
+        self._shared = None
         self.close()
         self.stage = None
         gc.collect()

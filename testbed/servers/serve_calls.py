@@ -8,7 +8,7 @@ import asyncio
 import threading
 import traceback
 from collections import Counter, deque
-from collections.abc import Awaitable, Callable, Coroutine, Generator
+from collections.abc import Awaitable, Callable, Coroutine, Generator, Mapping
 from concurrent.futures import Future, InvalidStateError
 from contextlib import closing, suppress
 from contextvars import Context
@@ -18,10 +18,11 @@ from types import SimpleNamespace
 from typing import Any
 
 from ray import cloudpickle
-from ray.exceptions import ActorDiedError, RayError, RayTaskError, TaskCancelledError
+from ray.exceptions import ActorDiedError, RayActorError, RayError, RayTaskError, TaskCancelledError
 from ray.serve.exceptions import BackPressureError, DeploymentUnavailableError, RayServeException, RequestCancelledError
 
 STOP_SECONDS = 120.0
+MOST_FAILED_CHECKS = 3  # in a row
 
 
 @dataclass(frozen=True)
@@ -136,6 +137,8 @@ class Process:
         self.loop = loop or asyncio.new_event_loop()
         self.calls: set[Call] = set()
         self.is_serving = True
+        self.failed_checks = 0
+        self.update: Future[Any] | None = None  # its latest `reconfigure`
         self._lock = lock
         self._thawed = threading.Event()
         self._thread = threading.Thread(target=self._run_loop, name="stand-in", daemon=True)
@@ -154,12 +157,29 @@ class Process:
         """Run a coroutine in the process, and wait for its result. Call it from another thread."""
         return asyncio.run_coroutine_threadsafe(work, self.loop).result(STOP_SECONDS)
 
-    def kill(self) -> None:
+    @property
+    def is_updating(self) -> bool:
+        return self.update is not None and not self.update.done()
+
+    def check_health(self) -> bool:
+        """Return whether Serve would keep the process. Like Serve, check none that is being updated. Call it from another thread."""
+        if not self.is_updating:
+            try:
+                if self.update is not None:
+                    self.update.result()
+                self.run(self.instance.check_health())
+            except Exception:  # noqa: BLE001 - Serve takes any error for a failed check
+                self.failed_checks += 1
+            else:
+                self.failed_checks = 0
+        return self.failed_checks < MOST_FAILED_CHECKS
+
+    def kill(self, *, is_preempted: bool = False) -> None:
         """Fail its calls and freeze its event loop, so that no handler cleans up. Work in its other threads still ends."""
         assert self._thread.is_alive(), "only a process with a thread of its own can be killed"
         self.loop.call_soon_threadsafe(self._thawed.wait)
         for call in self._close():
-            call.end(ActorDiedError())
+            call.end(RayActorError(preempted=True) if is_preempted else ActorDiedError())
 
     def stop(self) -> None:
         """End a process that has its own thread. One that was killed runs its handlers now, so check what it has left before."""
@@ -211,6 +231,21 @@ class Deployment:
         self.processes.append(process)
         self._assign()
         return process
+
+    def update_config(self, user_config: Mapping[str, Any]) -> list[Future[Any]]:
+        """Begin to reconfigure all processes, which go on taking calls. Return when each ends."""
+        updates = list[Future[Any]]()
+        for process in self.serving:
+            process.update = asyncio.run_coroutine_threadsafe(process.instance.reconfigure(user_config), process.loop)
+            updates.append(process.update)
+        return updates
+
+    def stop_unhealthy(self) -> int:
+        """Check each process once, stop those that have failed too often, and return their number. The caller starts new ones."""
+        unhealthy = [process for process in self.serving if not process.check_health()]
+        for process in unhealthy:
+            process.stop()
+        return len(unhealthy)
 
     def __getattr__(self, method: str) -> Any:
         if method.startswith("_"):

@@ -4,7 +4,8 @@
     cluster.deployment("miniature", "denoiser").start(StageReplica(family, "denoiser", cluster))
     cluster.start_dispatcher(args)
 
-It has no autoscaling and no health checks, and it passes arguments and results without copying them.
+Health checks and updates happen when a test asks a deployment for them.
+It has no autoscaling, and it passes arguments and results without copying them.
 """
 
 import asyncio

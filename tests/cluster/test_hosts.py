@@ -91,6 +91,11 @@ def test_another_host_takes_over_from_a_lost_worker(cluster, trickle, cut_second
     assert [host.name for host in cluster.replicas("denoiser").values()] == list({"denoise1", "denoise2"} - {before.name})
 
 
+def test_a_host_that_is_reclaimed_costs_no_attempt(cluster, trickle):
+    blow = faults.reclaim_worker(cluster, trickle)
+    assert trickle.sql("SELECT status, lost FROM jobs WHERE id = %s", blow.job) == [("completed", 0)]
+
+
 def test_a_host_that_stands_still_for_some_seconds_stays_in_the_cluster(cluster, trickle):
     before = cluster.replicas("denoiser")
     (raylet,) = next(iter(before.values())).find("raylet")

@@ -3,6 +3,7 @@
 Every stage, the dispatcher and the ingress are killed and stopped beyond the lease, and Serve's controller is killed, while jobs run. A few
 are long drafts, which go on from kept states, and a few are urgent and come later. Some are made again alone, to compare their frames. On
 SQLite each request takes its sampler steps alone, on PostgreSQL up to eight share them. Before that, one sampler step hangs.
+Afterwards one request loses the device, and another kills its replica each time.
 
 python -m tests.faults.long [sqlite] [postgresql]
 """
@@ -37,6 +38,8 @@ from tests.support.faults.chaos import CONTROLLER, Blow, Outcome, await_all, bea
 from tests.support.faults.counting import SLOW, steps_of, wait_for
 from tests.support.faults.drafts import LONG, Losses, compare_with_lone, kill_in_draft, shows_mix_up, watch_drafts
 from tests.support.faults.hanging import hang_a_step
+from tests.support.faults.harmful import MODULE, NEIGHBOURS, harm_among_neighbours
+from tests.support.faults.harmful_steps import KILLING_STEPS, LOSING_STEPS
 from tests.support.graph import ROOT, Graph, deployment_of, graph_config, running_graph
 
 JOBS = 200
@@ -52,6 +55,7 @@ WEBHOOK_SECONDS = 90.0  # for the last ones: one whose dispatcher died is due ag
 COMPARED = 4  # jobs that needed another attempt and whose frames would show a mix-up, besides the long drafts
 TOLERANCE = 1  # of 255 levels: the last bits of a sum depend on how many requests share a step, and may round to another level
 BATCHES = {"sqlite": 1, "postgresql": 8}  # requests that may share a sampler step
+HARMFUL_ATTEMPTS = 5  # the default; the blows need more
 RESULTS = ROOT / "docs/reliability.json"
 
 
@@ -142,12 +146,20 @@ def cancel_times(graph: Graph, *, count: int = 10) -> tuple[list[float], list[in
     return seconds, steps
 
 
+def allow_attempts(graph: Graph, count: int) -> None:
+    deployment_of(dict(graph.config), "dispatcher")["user_config"]["max_attempts"] = count
+    graph.deploy(graph.config, wait=True)
+
+
 def run(database: str | None, *, batch: int) -> dict[str, Any]:
-    with running_graph(config_for(database, batch=batch)) as graph:
+    with running_graph(config_for(database, batch=batch), modules=[MODULE]) as graph:
         killed = kill_in_draft(graph, number=JOBS + 1)
         hung = hang_a_step(graph, number=JOBS + 2)
         seconds, steps = cancel_times(graph)
         measured = beat(graph)
+        losing = harm_among_neighbours(graph, LOSING_STEPS, first_number=JOBS + 100)
+        allow_attempts(graph, HARMFUL_ATTEMPTS)
+        killing = harm_among_neighbours(graph, KILLING_STEPS, first_number=JOBS + 200)
     outcome, losses = measured.outcome, measured.losses
     again = Counter(line["step"] for video in outcome.videos.values() for line in _first_of_each(video))
     urgent = [video for video in outcome.videos.values() if video["priority"]]
@@ -170,6 +182,8 @@ def run(database: str | None, *, batch: int) -> dict[str, Any]:
         },
         "killed_draft": killed,
         "hung_step": hung,
+        "lost_device": losing,
+        "killing_request": killing,
         "urgent": {
             "jobs": len(urgent),
             "before_the_first_long_draft": sum(video["completed_at"] < first_draft for video in urgent if video["completed_at"]),
@@ -198,7 +212,11 @@ def find_faults(result: dict[str, Any]) -> list[str]:
     drafts, levels = result["long_drafts"], result["levels_from_the_request_alone"]
     killed = result["killed_draft"]
     hung = result["hung_step"]
+    losing = result["lost_device"]
+    killing = result["killing_request"]
     held = {
+        f"a lost device cost too much: {losing}": losing["harmful"] == "completed" and _spares_neighbours(losing),
+        f"a killing request did not fail alone: {killing}": killing["harmful"] == "worker_lost" and _spares_neighbours(killing),
         f"a hung step kept its job or its replica: {hung}": hung["status"] == "completed" and hung["is_replaced"],
         f"a draft did not go on from its state: {killed}": killed["taken_again"] <= killed["killed_after"] - killed["kept_after"],
         f"a draft that went on has other frames: {killed}": killed["levels_from_the_request_alone"] == 0,
@@ -210,6 +228,10 @@ def find_faults(result: dict[str, Any]) -> list[str]:
         f"frames are not those of the request alone: {levels}": max(levels) <= (0 if result["requests_in_a_step"] == 1 else TOLERANCE),
     }
     return [fault for fault, holds in held.items() if not holds]
+
+
+def _spares_neighbours(ended: dict[str, Any]) -> bool:
+    return ended["neighbours"] == {"completed": NEIGHBOURS} and ended["most_attempts_lost"] <= 1
 
 
 @contextmanager

@@ -21,11 +21,13 @@ class Hub(ThreadingHTTPServer):
     """`commits`: by repository its folders, of which the last is `main`. `sent` are the files that were fetched whole.
 
     Files of `gated` repositories need the token. The connection breaks at the begin of each file whose name is in `broken`.
+    During an `outage` every request gets that status, or no answer if it is not a number.
     """
 
     def __init__(self, address="127.0.0.1"):
         super().__init__((address, 0), Handler)
         self.url, self.commits, self.gated, self.broken, self.sent = f"http://{address}:{self.server_port}", {}, set(), set(), []
+        self.outage = None
 
     def publish(self, repository, folder):
         commits = self.commits.setdefault(repository, {})
@@ -36,6 +38,8 @@ class Hub(ThreadingHTTPServer):
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self):
         hub, route = self.server, ROUTE.fullmatch(unquote(urlparse(self.path).path))
+        if hub.outage is not None:
+            return self._answer(hub.outage, b"", {}) if isinstance(hub.outage, int) else None
         if route is None or (commits := hub.commits.get(route["repository"])) is None:
             return self._answer(401, b"", {"X-Error-Code": "RepoNotFound"})
         commit = list(commits)[-1] if route["revision"] in (None, "main") else route["revision"]

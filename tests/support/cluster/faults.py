@@ -83,6 +83,21 @@ def lose_worker(cluster: Cluster, trickle: Trickle, *, cut_seconds=None):
     return Blow(job, began, began, noticed)
 
 
+def reclaim_worker(cluster: Cluster, trickle: Trickle):
+    """End the denoiser's node with SIGTERM, as a cloud does that takes a host back. Its step has no time to end."""
+    old = cluster.replicas("denoiser")
+    (host,) = old.values()
+    job = hold_in_draft(trickle, process_of("denoiser", old))
+    began = time.time()
+    (raylet,) = host.find("raylet")
+    raylet.terminate()
+    noticed = await_notice(cluster, host)
+    host.kill()
+    trickle.await_flow()
+    cluster.start_worker(host.name)
+    return Blow(job, began, began, noticed)
+
+
 def await_notice(cluster: Cluster, host):
     until(lambda: (nodes := cluster.nodes()) and host.address not in nodes, f"the head declares {host.name} dead", pause=0.5)
     return time.time()

@@ -15,6 +15,7 @@ from random import Random
 from sqlalchemy import exists, select, update
 
 from aiprod_components.errors import AiprodError
+from deployments.config.defaults import MODERATOR
 from deployments.jobs import tables
 from deployments.jobs.clock import Clock
 from deployments.jobs.records import COMPLETED, LIVE
@@ -50,10 +51,12 @@ USES = {
     "expire": 2,
     "ask_as_another": 2,
     "replace_lora": 2,
+    "update_config": 2,
     "pause": 6,
 }
 FAULTS = {
     "kill_replica": 3,
+    "lose_device": 2,
     "kill_dispatcher": 2,
     "restart_dispatcher": 1,
     "lose_leases": 1,
@@ -153,12 +156,13 @@ class Machine:
         return answer["id"]
 
     async def _until(self, condition, what):
-        """Wait, while the leases of killed dispatchers run out."""
+        """Wait, while the leases of killed dispatchers run out and broken replicas are replaced."""
         server = self.server
         deadline = time.monotonic() + PATIENCE_SECONDS
         while not condition():
             assert time.monotonic() < deadline, f"the wait for {what} does not end; live jobs: {self._live_jobs()}"
             server.expire_leases(each for each in server.cluster.dispatchers.processes if not each.is_serving)
+            await asyncio.to_thread(server.check_replicas)
             await asyncio.sleep(0.03)
 
     def _live_jobs(self):
@@ -322,8 +326,16 @@ class Machine:
         replicas = [(pool, process) for pool in self.server.pools for process in pool.serving]
         pool, process = random.choice([(pool, process) for pool, process in replicas if process.calls] or replicas)
         self._note(pool.name)
-        process.kill()
+        process.kill(is_preempted=random.random() < 0.3)
         self.server.start_replica(pool)
+
+    async def lose_device(self, random):
+        random.choice(list(self.server.samplers())).has_lost_device = True
+
+    async def update_config(self, random):
+        pool = random.choice([pool for pool in self.server.pools if pool.name != MODERATOR])
+        self._note(pool.name)
+        pool.update_config({"threads": 1, "batch": random.choice((1, 4)), "prompts": random.sample(list(PROMPTS), 2)})
 
     async def kill_dispatcher(self, random):
         random.choice(self.server.cluster.dispatchers.serving).kill()

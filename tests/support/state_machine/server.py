@@ -25,7 +25,7 @@ from testbed.servers.one_process import args_of
 from testbed.servers.serve_stand_in import ServeStandIn
 from tests.support.api.databases import add_empty_database
 from tests.support.media.fixtures import read_here
-from tests.support.state_machine.traced import traced_family
+from tests.support.state_machine.traced import SamplerStandIn, traced_family
 
 TENANTS = ("alice", "bob", "carol")
 LORA = "mine"
@@ -89,14 +89,16 @@ class TracedServer:
         self.keys = {tenant: self.api.key(tenant) for tenant in TENANTS}
         self.http = {tenant: self._client(tenant) for tenant in TENANTS}
         self.pools = []
+        self._copies = 0
 
     def _client(self, tenant):
         headers = {"authorization": f"Bearer {self.keys[tenant]}"}
         return httpx2.AsyncClient(transport=httpx2.ASGITransport(self.api.app), base_url="http://127.0.0.1", headers=headers)
 
-    def deploy(self, *, shared, copies):
-        """Start so many `copies` of the dispatcher and of each replica."""
+    def deploy(self, *, shared, copies, **config):
+        """Start so many `copies` of the dispatcher and of each replica. `config` changes the dispatchers'."""
         cluster = self.cluster
+        self._copies = copies
         name = self.family.name
         stages = stages_of(self.family)
         self.pools = [cluster.share(name, stages)] if shared else [cluster.deployment(name, stage) for stage in stages]
@@ -106,7 +108,7 @@ class TracedServer:
         for _ in range(copies):
             for pool in self.pools:
                 self.start_replica(pool)
-            self.start_dispatcher()
+            self.start_dispatcher(**config)
 
     def start_replica(self, pool):
         args = self.api.args
@@ -117,11 +119,23 @@ class TracedServer:
         else:
             pool.start(StageReplica(args.families[0], pool.name, self.cluster))
 
-    def start_dispatcher(self):
+    def check_replicas(self):
+        """Do what Serve's controller does in each period: check the replicas' health, and replace those that are gone."""
+        for pool in self.pools:
+            pool.stop_unhealthy()
+            for _ in range(self._copies - len(pool.serving)):
+                self.start_replica(pool)
+
+    def samplers(self):
+        """Return the process of each denoiser and refiner that serves."""
+        processes = [process for pool in self.pools if pool.name != MODERATOR for process in pool.serving]
+        return {each.stage: process for process in processes for each in process.instance._stages if isinstance(each.stage, SamplerStandIn)}
+
+    def start_dispatcher(self, **config):
         for process in self.cluster.dispatchers.processes:
             if not process.is_serving:  # a real process takes its connections with it
                 process.instance.storage.database.close()
-        self.cluster.start_dispatcher(self.api.args, **DISPATCHER)
+        self.cluster.start_dispatcher(self.api.args, **DISPATCHER | config)
 
     def install_next_lora(self):
         version = next(self._versions)
@@ -160,7 +174,7 @@ class TracedServer:
 
 
 @asynccontextmanager
-async def traced_server(folder, *, shared=False, copies=1, pauses=SHORT_PAUSES, **settings):
+async def traced_server(folder, *, shared=False, copies=1, pauses=SHORT_PAUSES, dispatcher=None, **settings):
     """Run a server in pools, or with a `shared` process. `settings` are fields of ApiArgs."""
     with pytest.MonkeyPatch.context() as patch:
         for module, constants in pauses.items():
@@ -170,7 +184,7 @@ async def traced_server(folder, *, shared=False, copies=1, pauses=SHORT_PAUSES, 
             patch.setattr(module, "read_in_sandbox", read_here)
         server = TracedServer(folder, patch, settings)
         try:
-            server.deploy(shared=shared, copies=copies)
+            server.deploy(shared=shared, copies=copies, **(dispatcher or {}))
             yield server
         finally:
             await asyncio.to_thread(server.close)

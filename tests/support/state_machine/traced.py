@@ -61,10 +61,11 @@ class State:
 
 
 class SamplerStandIn:
-    """Stands in for the denoiser and the refiner."""
+    """Stands in for the denoiser and the refiner. Once it `has_lost_device`, every step fails, as on a GPU."""
 
     def __init__(self, family, *, device):
         self._family = family
+        self.has_lost_device = False
 
     def start(self, call):
         if any(use.digest != self._family.lora(use.name).digest for use in call.loras):
@@ -78,6 +79,8 @@ class SamplerStandIn:
         return "any"
 
     def step(self, states):
+        if self.has_lost_device:
+            raise torch.AcceleratorError("CUDA error: an illegal memory access was encountered")
         time.sleep(STEP_SECONDS)
         return [replace(state, done=state.done + 1) for state in states]
 

@@ -4,12 +4,19 @@ import asyncio
 from types import SimpleNamespace
 
 import pytest
-from ray.exceptions import ActorDiedError, ActorUnavailableError, OwnerDiedError, RayTaskError
+from ray.exceptions import ActorDiedError, ActorUnavailableError, OwnerDiedError, RayActorError, RayTaskError
 from ray.serve.exceptions import BackPressureError, RequestCancelledError
 
 from aiprod_components.architectures import make_family
 from aiprod_components.calls import Denoise
-from aiprod_components.errors import CancelledError, InvalidMediaError, NotReadyError, StoreUnavailableError, UnavailableError
+from aiprod_components.errors import (
+    CancelledError,
+    InvalidMediaError,
+    NotReadyError,
+    ReplicaLostError,
+    StoreUnavailableError,
+    UnavailableError,
+)
 from aiprod_components.pipelines import parse_request
 from aiprod_components.stage_table import STAGES
 from aiprod_components.values import Picture
@@ -141,9 +148,10 @@ FAILURES = [
     (remote_error(InvalidMediaError("input_reference is damaged", field="image")).as_instanceof_cause(), InvalidMediaError),
     (remote_error(remote_error(ValueError("a bug"))), ValueError),
     (remote_error(StoreUnavailableError("the bucket is away")).as_instanceof_cause(), StoreUnavailableError),
-    (ACTOR_DIED, UnavailableError),
-    (remote_error(ACTOR_DIED), UnavailableError),
-    (OWNER_DIED, UnavailableError),
+    (ACTOR_DIED, ReplicaLostError),
+    (remote_error(ACTOR_DIED), ReplicaLostError),
+    (OWNER_DIED, ReplicaLostError),
+    (RayActorError(preempted=True), NotReadyError),
     (BackPressureError(9, 8), NotReadyError),
     (RequestCancelledError("id"), CancelledError),
 ]

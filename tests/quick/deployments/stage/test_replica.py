@@ -160,5 +160,5 @@ def test_a_replica_that_lost_its_device_is_unhealthy(replica, monkeypatch):
     monkeypatch.setattr(Counter, "fails", torch.AcceleratorError)
     with pytest.raises(UnavailableError, match="try again"):
         asyncio.run(replica.run(Order("count", Count(1))))
-    with pytest.raises(RuntimeError, match="AcceleratorError in step count"):
+    with pytest.raises(RuntimeError, match="has lost its device"):
         asyncio.run(replica.check_health())

@@ -10,6 +10,7 @@ import torch
 from deployments.failures import Failure, failure_of
 from deployments.stage import watchdog
 from deployments.stage.card import Card
+from deployments.stage.health import State
 from deployments.stage.stage_thread import StageThread
 from tests.support.deployments.stage.counting import Counter, Counting, answered, turn_of
 
@@ -62,7 +63,7 @@ def test_each_part_of_a_whole_call_is_an_advance(clock):
     def run(call, progress):
         for part in range(30):
             clock.now += 500
-            thread.check()
+            thread.look_for_hang()
             progress.advance(part + 1, 30)
 
     assert answered(thread, turn_of(SimpleNamespace(run=run), Counting("a", 1))) == [None]
@@ -84,13 +85,14 @@ def test_a_hung_thread_answers_all_calls_and_only_the_computing_one_loses_an_att
     entered.wait(20)
     others = [thread.answer(turn_of(stage, Counting("b", 5))), thread.submit(int)]
     clock.monotonic = lambda: time.monotonic() + 100
-    thread.check()
+    thread.look_for_hang()
+    assert thread.health.state is State.SERVING
     clock.monotonic = lambda: time.monotonic() + 800
-    with pytest.raises(RuntimeError, match=r"hung_seconds \(600\)"):
-        thread.check()
+    thread.look_for_hang()
+    assert "hung_seconds (600)" in thread.health.find_fault()
     others.append(thread.answer(turn_of(stage, Counting("c", 5))))
     assert failure_of(hung.exception(0)) is Failure.LOSS
     assert {failure_of(each.exception(0)) for each in others} == {Failure.OUTAGE}
     released.set()
-    with pytest.raises(RuntimeError):
-        thread.check()
+    thread.look_for_hang()
+    assert thread.health.state is State.BROKEN

@@ -1,0 +1,53 @@
+"""Let SQLite's writers take turns. Its own waiters sleep and poll, so newcomers overtake them, and under load some starve.
+
+The writers of one process queue in the order of their arrival. Between processes, the first of each queue passes a turnstile.
+"""
+
+import threading
+from collections import deque
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+
+from filelock import FileLock
+
+POLL_SECONDS = 0.002
+# After so long a writer goes on without the turnstile, in which a frozen process may stand.
+TURNSTILE_SECONDS = 0.5
+
+
+class WriterQueue:
+    """A lock that threads get in the order in which they ask for it."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._writers = deque[threading.Event]()  # the first one writes
+
+    @contextmanager
+    def turn(self, seconds: float) -> Iterator[bool]:
+        """Wait for the writers before this one. Give whether they have ended within `seconds`."""
+        own = threading.Event()
+        with self._lock:
+            self._writers.append(own)
+            self._writers[0].set()
+        try:
+            yield own.wait(seconds)
+        finally:
+            with self._lock:
+                self._writers.remove(own)
+                if self._writers:
+                    self._writers[0].set()
+
+
+class Turnstile:
+    """Is held while a writer waits for SQLite's lock. So the process that has this lock cannot hand it on to its own next writer."""
+
+    def __init__(self, database: Path) -> None:
+        self._lock = FileLock(f"{database.resolve()}-turn", timeout=TURNSTILE_SECONDS, mode=0o600)
+
+    @contextmanager
+    def passing(self) -> Iterator[None]:
+        with ExitStack() as held:
+            with suppress(OSError):  # a timeout, or a disk too full for the file
+                held.enter_context(self._lock.acquire(poll_interval=POLL_SECONDS))
+            yield

@@ -1,0 +1,122 @@
+"""Keep the one state of a replica, which says what becomes of a call that arrives."""
+
+import asyncio
+import threading
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
+from contextvars import Context
+from enum import Enum, auto
+
+from aiprod_components.errors import NotReadyError
+from deployments.telemetry.logs import logger
+
+log = logger(__name__)
+
+LOOK_SECONDS = 1.0  # between two looks for a hang, at most
+
+
+class State(Enum):
+    """What a replica does with a new call."""
+
+    SERVING = auto()  # it answers it
+    UPDATING = auto()  # its weights are being exchanged, and the call waits
+    BROKEN = auto()  # it refuses it at no cost for the job, until Serve has replaced the replica
+
+
+class Health:
+    """The state of the replica `name`. A replica that is broken stays so.
+
+    `faults` say what is broken, or None. They are asked for each call and each step, so they only read a value.
+    `watchers` look for hangs. They are called every `period` seconds while there is work, since Serve checks no replica that it updates.
+    `on_broken` are called once with the reason, in any thread, and refuse the work that waits.
+    """
+
+    def __init__(self, name: str) -> None:
+        self.faults = list[Callable[[], str | None]]()
+        self.watchers = list[Callable[[], None]]()
+        self.on_broken = list[Callable[[str], None]]()
+        self.period = LOOK_SECONDS
+        self._name = name
+        self._lock = threading.Lock()
+        self._reason: str | None = None
+        self._update: asyncio.Event | None = None  # is set at its end
+        self._answers = set[asyncio.Future[None]]()  # one for each call that is not answered yet
+        self._watched = 0
+        self._timer: asyncio.TimerHandle | None = None
+
+    @property
+    def state(self) -> State:
+        if self.find_fault() is not None:
+            return State.BROKEN
+        return State.SERVING if self._update is None else State.UPDATING
+
+    def find_fault(self) -> str | None:
+        """Return why the replica is broken, or None. Call it from any thread."""
+        if self._reason is None and (fault := next(filter(None, (find() for find in self.faults)), None)):
+            self.break_down(f"is broken: {fault}")
+        return self._reason
+
+    def break_down(self, what: str) -> None:
+        """Make the replica broken. `what` continues the sentence "stage NAME". Call it from any thread."""
+        with self._lock:
+            if self._reason is not None:
+                return
+            self._reason = reason = f"stage {self._name} {what}; its replica is being replaced"
+        log.error("%s", reason)
+        for refuse_work in self.on_broken:
+            refuse_work(reason)
+
+    def refuse_if_broken(self) -> None:
+        if (reason := self.find_fault()) is not None:
+            raise NotReadyError(reason)
+
+    @asynccontextmanager
+    async def serving(self) -> AsyncIterator[None]:
+        """Surround a call, which waits for the end of an update. Raises NotReadyError."""
+        while self.state is State.UPDATING and self._update is not None:
+            await self._update.wait()
+        self.refuse_if_broken()
+        answered = asyncio.get_running_loop().create_future()
+        self._answers.add(answered)
+        try:
+            with self.watching():
+                yield
+        finally:
+            self._answers.discard(answered)
+            answered.set_result(None)
+
+    @asynccontextmanager
+    async def updating(self) -> AsyncIterator[None]:
+        """Surround an exchange of weights. It begins once the calls that are here have been answered, since they hold the old ones."""
+        self._update = ended = asyncio.Event()
+        try:
+            if self._answers:
+                await asyncio.wait(self._answers)
+            yield
+        finally:
+            self._update = None
+            ended.set()
+
+    @contextmanager
+    def watching(self) -> Iterator[None]:
+        """Surround work that may hang. Call it in the event loop."""
+        self._watched += 1
+        if self._timer is None:
+            self._set_timer()
+        try:
+            yield
+        finally:
+            self._watched -= 1
+            if not self._watched and self._timer is not None:
+                self._timer.cancel()
+                self._timer = None
+
+    def _set_timer(self) -> None:
+        # In a context of its own, or the log would name the job of the first call.
+        self._timer = asyncio.get_running_loop().call_later(self.period, self._look, context=Context())
+
+    def _look(self) -> None:
+        self._set_timer()
+        if self.find_fault() is None:
+            for watch in self.watchers:
+                watch()

@@ -1,0 +1,27 @@
+"""Wait out a database or a hub that is away while something starts. Serve tries a first start three times, and then never again."""
+
+import time
+from collections.abc import Callable
+from typing import TypeVar
+
+from aiprod_components.errors import DatabaseAwayError, HubAwayError
+from deployments.telemetry.logs import logger
+
+log = logger(__name__)
+
+FIRST_SECONDS = 1.0  # doubled for every try
+MOST_SECONDS = 15.0
+
+T = TypeVar("T")
+
+
+def patiently(make: Callable[..., T], /, *arguments: object) -> T:
+    """Call a function until what it needs is there. Any other error ends the start."""
+    seconds = FIRST_SECONDS
+    while True:
+        try:
+            return make(*arguments)
+        except (DatabaseAwayError, HubAwayError) as error:
+            log.warning("the start waits, and tries again in %g s: %s", seconds, error.message)
+        time.sleep(seconds)
+        seconds = min(2 * seconds, MOST_SECONDS)

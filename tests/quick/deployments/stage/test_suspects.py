@@ -1,0 +1,82 @@
+"""Which calls a replica admits together once a job has lost a worker."""
+
+import asyncio
+
+import pytest
+
+from aiprod_components.errors import NotReadyError
+from deployments.jobs.records import Claim
+from deployments.messages.orders import ForJob
+from deployments.scheduling.standing import JobClass, Standing
+from deployments.stage.suspects import Isolation
+
+
+class Calls:
+    """A call is named by its job's letter and further signs. `?` marks a suspect, and `-` the job of a batch."""
+
+    def __init__(self):
+        self.isolation = Isolation()
+        self.inside = []
+        self.tasks = {}
+
+    async def arrive(self, *names):
+        for name in names:
+            self.tasks[name] = asyncio.create_task(self._call(name))
+        return await self._settled()
+
+    async def end(self, name):
+        self.tasks[name].cancel()
+        return await self._settled()
+
+    async def _call(self, name):
+        standing = Standing(job_class=JobClass("-" in name))
+        job = ForJob(Claim(name[0], "owner", 1), "", "", "", "", standing=standing, is_suspect="?" in name)
+        async with self.isolation.admitted(job):
+            self.inside.append(name)
+            try:
+                await asyncio.Event().wait()
+            finally:
+                self.inside.remove(name)
+
+    async def _settled(self):
+        for _ in range(10):
+            await asyncio.sleep(0)
+        return self.inside
+
+
+def in_a_loop(test):
+    return lambda: asyncio.run(test(Calls()))
+
+
+@in_a_loop
+async def test_a_suspect_waits_for_earlier_calls_and_later_ones_wait_for_it(calls):
+    assert await calls.arrive("a", "b-", "c") == ["a", "b-", "c"]
+    await calls.end("b-")
+    assert await calls.arrive("s?", "s?2", "t?", "d") == ["a", "c"]
+    assert await calls.end("a") == ["c"]
+    assert await calls.end("c") == ["s?", "s?2"]
+    await calls.end("s?")
+    assert await calls.end("s?2") == ["t?"]
+    assert await calls.end("t?") == ["d"]
+
+
+@in_a_loop
+async def test_a_suspect_that_is_cancelled_while_it_waits_holds_up_nobody(calls):
+    await calls.arrive("a", "s?", "b")
+    assert await calls.end("s?") == ["a", "b"]
+
+
+@in_a_loop
+async def test_the_suspect_of_a_batch_holds_up_no_interactive_call(calls):
+    assert await calls.arrive("a", "s-?", "b", "c-") == ["a", "b"]
+
+
+@pytest.mark.parametrize(("of_batch", "interactive"), [("s-?", "a"), ("a-", "s?")])
+def test_the_call_of_a_batch_gives_way_at_no_cost(of_batch, interactive):
+    async def meet():
+        calls = Calls()
+        await calls.arrive(of_batch)
+        assert await calls.arrive(interactive) == [interactive]
+        assert isinstance(calls.tasks[of_batch].exception(), NotReadyError)
+
+    asyncio.run(meet())
