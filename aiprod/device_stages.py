@@ -14,6 +14,7 @@ import torch
 
 from aiprod_components.errors import ConfigError, DeviceMemoryError
 from aiprod_components.families.base import Family
+from aiprod_components.full_memory import is_out_of_memory
 from aiprod_components.local import best_device
 from aiprod_components.models.depth_model import load_depth_model
 from aiprod_components.models.pose_model import load_pose_model
@@ -23,7 +24,7 @@ from aiprod_components.stages.base import FinishingStage, Progress, Stage, Unfin
 from aiprod_components.stages.vae_room import room_of_replica, total_memory
 from deployments.stage.card import Card
 from deployments.stage.finishing import Finishers
-from deployments.stage.out_of_memory import call_error, is_out_of_memory, load_error
+from deployments.stage.out_of_memory import call_error, load_error
 
 
 def find_device(named: str | torch.device | None) -> torch.device:

@@ -1,6 +1,7 @@
 """Find the GPU that torch computes on, and say what is needed where it cannot."""
 
 import os
+import platform
 import re
 import sys
 from contextlib import suppress
@@ -72,6 +73,7 @@ def _way_out(device: torch.device) -> str:
 
 
 def expand_segments() -> None:
-    """Configure the allocator before the first use of a GPU, unless the user has."""
-    if not any(name in os.environ for name in ALLOCATOR):
+    """Configure the allocator before the first use of a GPU, unless the user has. Under WSL some cards refuse such segments."""
+    is_wsl = "microsoft" in platform.release().lower()
+    if not is_wsl and not any(name in os.environ for name in ALLOCATOR):
         os.environ[ALLOCATOR[0]] = "expandable_segments:True"  # videos of changing sizes would leave unusable gaps

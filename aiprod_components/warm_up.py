@@ -20,6 +20,7 @@ from aiprod_components.calls import DecodeVideo, Denoise, EncodeSound, EstimateF
 from aiprod_components.devices import CPU
 from aiprod_components.errors import CancelledError, ConfigError
 from aiprod_components.families.base import FLOW, REFINING, Family
+from aiprod_components.full_memory import is_out_of_memory
 from aiprod_components.local import NoProgress
 from aiprod_components.media.encode import encode_chunks
 from aiprod_components.pipelines import default_pipeline, fields_of, parse_request, pipelines_of
@@ -66,7 +67,7 @@ def warm_up(family: Family, name: str, stage: Any, *, device: torch.device) -> N
         said = f"{type(error).__name__}: {' '.join(str(error).split())[:400]}"
         way_out = (
             "see `aiprod fit` for the memory that it needs"
-            if isinstance(error, torch.OutOfMemoryError)
+            if is_out_of_memory(error)
             else f"{'leave compile out, or see' if compiles else 'see'} with `aiprod doctor --gpu` which options work here"
         )
         raise ConfigError(f"stage {name} of {family.name} failed on {device.type} in its warm-up ({said}); {way_out}") from error
@@ -77,7 +78,9 @@ def warm_up(family: Family, name: str, stage: Any, *, device: torch.device) -> N
 def _fits(family: Family, name: str, stage: Any) -> bool:
     try:
         _try(family, name, stage, is_small=False)
-    except torch.OutOfMemoryError:
+    except RuntimeError as error:
+        if not is_out_of_memory(error):
+            raise
         return False
     return True
 

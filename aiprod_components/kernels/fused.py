@@ -17,6 +17,8 @@ from typing import Any, Generic, ParamSpec, TypeVar
 import torch
 from torch import Tensor
 
+from aiprod_components.full_memory import is_out_of_memory
+
 logger = logging.getLogger(__name__)
 
 P = ParamSpec("P")
@@ -90,9 +92,9 @@ class Kernel(Generic[P, R]):
             if _is_too_old(device):
                 return f"Triton needs a card of compute capability {OLDEST_CARD}.0 or later"
             made = self._results(self.triton, device, dtype)
-        except torch.OutOfMemoryError:
-            raise
-        except Exception as error:  # noqa: BLE001  # a compiler that fails raises whatever it likes
+        except Exception as error:  # a compiler that fails raises whatever it likes
+            if is_out_of_memory(error):
+                raise
             return " ".join(f"{type(error).__name__}: {error}".split())[:300]
         for own, expected in zip(made, self._results(self.plain, device, dtype), strict=True):
             error = float((own.float() - expected.float()).norm() / expected.float().norm())

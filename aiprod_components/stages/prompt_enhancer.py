@@ -9,6 +9,7 @@ from torch import Tensor
 
 from aiprod_components.calls import ENHANCED_TOKENS, EnhancePrompt
 from aiprod_components.families.base import Family
+from aiprod_components.full_memory import is_out_of_memory
 from aiprod_components.models.language_model import load_language_model
 from aiprod_components.models.prompt_style import as_plain_text, fault_in, make_instruction, read_answer, repair_answer, shorter_forms
 from aiprod_components.stages.base import Progress
@@ -31,7 +32,9 @@ class PromptEnhancer:
         prompt, before = cast(str, call.prompt), cast(tuple[str, ...], call.before)
         try:
             enhanced, fault = self._enhance(prompt, before, progress)
-        except torch.OutOfMemoryError:
+        except RuntimeError as error:
+            if not is_out_of_memory(error):
+                raise
             enhanced, fault = prompt, "the device is out of memory"
         progress.advance(ENHANCED_TOKENS, ENHANCED_TOKENS)
         if fault is None:

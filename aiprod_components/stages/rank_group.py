@@ -24,6 +24,7 @@ import torch.distributed as dist
 from torch import Tensor
 
 from aiprod_components.errors import AiprodError, RankRefusalError, UnavailableError
+from aiprod_components.full_memory import has_allocator_refused
 from aiprod_components.models.lora_placement import drop_loras
 
 log = logging.getLogger(__name__)
@@ -331,9 +332,11 @@ def _together(work: Callable[[], T]) -> T:
         answer = work()
     except (RankMemoryError, RankRefusalError):
         raise
-    except (torch.OutOfMemoryError, AiprodError) as error:
+    except (RuntimeError, AiprodError) as error:
         # Only the allocator's error is sure to come from outside an exchange. Loading a LoRA reports it as the cause of its own.
-        is_full = any(isinstance(each, torch.OutOfMemoryError) for each in (error, error.__cause__))
+        is_full = has_allocator_refused(error)
+        if not is_full and not isinstance(error, AiprodError):
+            raise
         if _vote(None, FULL if is_full else REFUSES) == FULL:
             raise RankMemoryError(str(error.__cause__ or error)) from error
         raise

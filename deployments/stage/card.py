@@ -14,12 +14,12 @@ from typing import Any, TypeVar
 
 import torch
 
+from aiprod_components.full_memory import is_out_of_memory
 from aiprod_components.models.lora_placement import drop_loras, spare_lora_bytes
 from aiprod_components.room import total_bytes
 from aiprod_components.stages.shared_networks import SharedNetworks, Source
 from deployments.scheduling.policy import family_of
 from deployments.stage.eviction import EvictionOrder
-from deployments.stage.out_of_memory import is_out_of_memory
 from deployments.stage.weight_groups import HostCopies, Storages, Users, count_bytes, find_weights, group_by_users
 from deployments.telemetry.logs import logger
 

@@ -5,10 +5,11 @@ from functools import partial
 
 import torch
 
+from aiprod_components.full_memory import is_out_of_memory
 from deployments.config.settings import StageConfig
 from deployments.stage.card import Card
 from deployments.stage.core_share import usable_cores
-from deployments.stage.out_of_memory import is_out_of_memory, load_error
+from deployments.stage.out_of_memory import load_error
 from deployments.stage.stage_thread import StageThread
 from deployments.stage.weight_swap import SwappableStage
 from deployments.start_patience import patiently

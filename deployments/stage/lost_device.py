@@ -4,7 +4,7 @@ import re
 
 import torch
 
-from deployments.stage.out_of_memory import is_out_of_memory
+from aiprod_components.full_memory import is_out_of_memory
 
 # Only PyTorch's own calls raise AcceleratorError. A library that is the first to meet a kernel's fault raises a RuntimeError.
 SAID = re.compile(

@@ -15,6 +15,7 @@ from ray.exceptions import RayError
 from aiprod_components.calls import EncodePrompt
 from aiprod_components.errors import CancelledError, InvalidRequestError, NotReadyError, UnavailableError
 from aiprod_components.families.base import Family
+from aiprod_components.full_memory import is_out_of_memory
 from aiprod_components.kernels.freed_memory import keep_freed_memory
 from aiprod_components.stages.base import NotedStage
 from deployments.config.defaults import DISPATCHER, MOST_TOGETHER, SHARED
@@ -32,7 +33,7 @@ from deployments.stage.device import granted_device, granted_host_share, granted
 from deployments.stage.health import LOOK_SECONDS, State
 from deployments.stage.loading import load_stages
 from deployments.stage.lost_device import describe_loss, is_device_lost
-from deployments.stage.out_of_memory import call_error, is_out_of_memory
+from deployments.stage.out_of_memory import call_error
 from deployments.stage.preset_prompts import PresetPrompts
 from deployments.stage.rank_actors import ranks_here
 from deployments.stage.stage_thread import StageThread

@@ -18,6 +18,7 @@ from typing import Any, TypeVar
 import torch
 
 from aiprod_components.errors import CancelledError, NotReadyError, UnavailableError
+from aiprod_components.full_memory import is_out_of_memory
 from deployments.messages.threads import refuse
 from deployments.stage.batch_sizes import BatchSizes
 from deployments.stage.card import Card
@@ -25,7 +26,6 @@ from deployments.stage.core_share import CoreShare, Threads
 from deployments.stage.health import Health
 from deployments.stage.host import Host
 from deployments.stage.lost_device import describe_loss, is_device_lost
-from deployments.stage.out_of_memory import is_out_of_memory
 from deployments.stage.step_memory import StepMemory
 from deployments.stage.turn import Turn
 from deployments.stage.turn_order import TurnOrder

@@ -12,6 +12,7 @@ from typing import Any, cast
 import torch
 
 from aiprod_components.calls import ChooseDraft, DenoiseAgain, Pause
+from aiprod_components.full_memory import is_out_of_memory
 from aiprod_components.plan import Call
 from aiprod_components.stages.base import (
     FinishingStage,
@@ -32,7 +33,6 @@ from deployments.stage.card import Card
 from deployments.stage.host import Host
 from deployments.stage.host_threads import is_host_thread, note_advance
 from deployments.stage.kept_state import KeptState
-from deployments.stage.out_of_memory import is_out_of_memory
 from deployments.stage.parked_state import ParkedState
 from deployments.stage.progress import CallProgress
 

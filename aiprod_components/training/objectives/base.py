@@ -14,6 +14,7 @@ from pydantic import Field, PositiveInt
 from torch import Tensor, nn
 
 from aiprod_components.errors import DeviceMemoryError
+from aiprod_components.full_memory import is_out_of_memory
 from aiprod_components.models.checkpoint import load_model, save_model
 from aiprod_components.models.lora import Lora, save_lora
 from aiprod_components.training.matrix_optimizer import MatrixOptimizer
@@ -199,7 +200,9 @@ class Objective(Generic[R, M]):
     def _memory_errors(self) -> Iterator[None]:
         try:
             yield
-        except torch.OutOfMemoryError as error:
+        except RuntimeError as error:
+            if not is_out_of_memory(error):
+                raise
             recipe = self.recipe
             unused = [f"add {name}=true" for name in ("checkpointing", "offloaded") if not getattr(recipe, name)]
             ways = ", ".join(["compute fewer clips at once (PART.at_once=1 for a new model)", *unused])

@@ -19,6 +19,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.families.trained_loras import publish
 from aiprod_components.families.training import Expert, Placement, TrainedNetwork
+from aiprod_components.full_memory import is_out_of_memory
 from aiprod_components.training.data.cache import Cache, Control, Example, default_cache, read_embeds
 from aiprod_components.training.devices import check_device
 from aiprod_components.training.hooks import hooks_of, pattern_of
@@ -94,7 +95,9 @@ def carry_out(run: Run, *, watcher: Watcher) -> Path:
 def _memory_errors(recipe: TuningRecipe, what: str, *, way_out: str) -> Iterator[None]:
     try:
         yield
-    except torch.OutOfMemoryError as error:
+    except RuntimeError as error:
+        if not is_out_of_memory(error):
+            raise
         message = f"{recipe.device} has too little memory for {what}; {way_out}, in a run with another --folder"
         raise InvalidRequestError(message, field="size") from error
 

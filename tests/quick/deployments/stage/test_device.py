@@ -146,6 +146,14 @@ def test_a_gpu_that_cannot_be_used_names_what_is_needed(
         devices.usable_gpu()
 
 
+@pytest.mark.parametrize(("kernel", "is_set"), [("6.8.0-45-generic", True), ("5.15.153.1-microsoft-standard-WSL2", False)])
+def test_the_allocator_expands_its_segments_except_under_wsl(kernel, is_set, monkeypatch):
+    monkeypatch.setattr(os, "environ", {})
+    monkeypatch.setattr("platform.release", lambda: kernel)
+    devices.expand_segments()
+    assert ("PYTORCH_ALLOC_CONF" in os.environ) is is_set
+
+
 def test_an_unknown_choice_of_device_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("AIPROD_DEVICE", "gpu")
     with pytest.raises(ConfigError, match=r"AIPROD_DEVICE is 'gpu'.*has cpu"):

@@ -7,9 +7,9 @@ import pytest
 import torch
 
 from aiprod_components.errors import CancelledError, CheckpointError
+from aiprod_components.full_memory import is_out_of_memory
 from deployments.scheduling import policy
 from deployments.stage.card import Card
-from deployments.stage.out_of_memory import is_out_of_memory
 from deployments.stage.progress import CallProgress
 from deployments.stage.stage_thread import StageThread
 from deployments.stage.weight_groups import find_weights
@@ -127,5 +127,8 @@ def test_every_way_to_run_out_of_memory_is_known_also_behind_another_error():
     solver = "cusolver error: CUSOLVER_STATUS_INTERNAL_ERROR, when calling `{}(handle)`"
     assert is_out_of_memory(RuntimeError(solver.format("cusolverDnCreate")))
     assert is_out_of_memory(RuntimeError("CUDA driver error: out of memory"))
+    assert is_out_of_memory(RuntimeError('NVML_SUCCESS == r INTERNAL ASSERT FAILED at "CUDACachingAllocator.cpp":830, please report a bug'))
+    assert is_out_of_memory(RuntimeError("GET was unable to find an engine to execute this computation"))
+    assert is_out_of_memory(RuntimeError("CUDA driver error: device not ready"))
     assert not is_out_of_memory(RuntimeError(solver.format("cusolverDnSgetrf")))
     assert not is_out_of_memory(RuntimeError("CUDA error: an illegal memory access was encountered"))
