@@ -145,7 +145,7 @@ class Replica:
         weights = user_config.get("weights")
         try:
             config = self._config.model_validate(user_config)
-            self._set_values(config)  # first, so that a lower limit ends a hang for which the rest would wait
+            self.set_values(config)  # first, so that a lower limit ends a hang for which the rest would wait
             with self._health.watching():
                 await self.apply_config(config)
         except Exception as error:
@@ -157,7 +157,7 @@ class Replica:
             self._is_configured = True
             await asyncio.to_thread(self._publish_weights, weights)
 
-    def _set_values(self, config: StageConfig) -> None:
+    def set_values(self, config: StageConfig) -> None:
         self._thread.sizes.most = config.batch or self._usual_batch
         self._thread.watchdog.config = config
         self._thread.host.limit(config.host_bytes)
@@ -236,10 +236,10 @@ class SharedReplica(Replica):
         """Return how often the device has changed its model since the start."""
         return self._card.swaps
 
-    def _set_values(self, config: StageConfig) -> None:
+    def set_values(self, config: StageConfig) -> None:
         assert isinstance(config, SharedConfig)
         self._thread.order.jobs_per_round = config.jobs_per_round
-        super()._set_values(config)
+        super().set_values(config)
 
 
 def _has_neighbours() -> bool:

@@ -77,8 +77,7 @@ def test_a_video_from_a_picture_is_made_across_hosts_though_the_head_is_lost_bef
     assert (ready.status_code, ready.json()["status"]) == (200, "ready")
 
 
-@pytest.mark.central
-@pytest.mark.parametrize("late_seconds", [0, 3])
+@pytest.mark.parametrize("late_seconds", [0, pytest.param(3, marks=pytest.mark.central)])
 def test_a_crash_of_the_denoiser_strands_no_job(cluster, trickle, late_seconds):
     blow = faults.crash(cluster, trickle, late_seconds=late_seconds)
     assert trickle.sql("SELECT status, lost > 0 FROM jobs WHERE id = %s", blow.job) == [("completed", True)]

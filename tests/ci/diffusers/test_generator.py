@@ -23,6 +23,7 @@ def test_a_folder_makes_the_frames_of_diffusers_pipeline(folder_of):
     assert video.frames_sha256 == served.drawn(served.whole(), **sampling)
 
 
+@pytest.mark.slow
 def test_stages_take_turns_on_a_small_card_and_leave_it_empty(folder_of):
     with ProcessPoolExecutor(1, mp_context=forked_after("tests.support.stages.on_a_device")) as pool:
         pool.submit(_use_a_small_card, folder_of("wan-2.2-5b")).result()

@@ -89,6 +89,7 @@ def test_a_job_is_cancelled_between_steps_and_another_survives_the_process(graph
     assert await_all(graph, [killed], patience=PATIENCE)[killed]["status"] == "completed"
 
 
+@pytest.mark.slow
 def test_the_stages_are_divided_anew_while_the_api_runs(graph: Graph, config: dict[str, Any]) -> None:
     card, *others = copy.deepcopy(config["applications"])
     large = {**card, "name": "large", "args": {**card["args"], "stages": ["denoiser"]}}

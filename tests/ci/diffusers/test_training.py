@@ -77,7 +77,7 @@ def as_settings(wishes):
     return [f"{name}={json.dumps(value)}" for name, value in wishes.items()]
 
 
-@pytest.mark.parametrize("kind", slow_but(KINDS, "wan-2.2-a14b-i2v"))
+@pytest.mark.parametrize("kind", slow_but(KINDS, "wan-2.2-5b"))
 def test_each_wan_is_trained_and_served_at_once_and_diffusers_computes_the_same(kind, clips, folder_of, tmp_path):
     served = Served(folder_of(kind))  # before the run
     run = planned(clips, folder_of(kind), tmp_path, trigger="zorb", batch=2, preservation={"prompts": ["a cat"]}, samples=SAMPLED)

@@ -46,7 +46,7 @@ def answer(network: LTX2Network, *, reference: torch.Tensor | None = None, with_
         )
 
 
-@pytest.mark.parametrize("control", [None, "canny"])
+@pytest.mark.parametrize("control", [pytest.param(None, marks=pytest.mark.slow), "canny"])
 def test_diffusers_loads_the_whole_lora_and_computes_the_same(
     control: str | None, folder_of: FolderOf, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

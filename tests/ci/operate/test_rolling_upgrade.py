@@ -139,6 +139,7 @@ def test_other_weights_come_and_go_under_load_and_every_request_is_answered(grap
     assert pids_of("denoiser") == pids
 
 
+@pytest.mark.slow
 def test_a_broken_file_changes_nothing_but_what_the_graph_says(graph: Graph, http, upgrade, here, tmp_path):
     broken = perturbed(tmp_path / "broken", "denoiser") / "denoiser.safetensors"
     broken.write_bytes(broken.read_bytes()[:-1000])

@@ -86,6 +86,7 @@ def assert_in_pools(cluster: PooledCluster, samples):
 
 
 @pytest.mark.parametrize("cluster", ["refine"], indirect=True)
+@pytest.mark.slow
 def test_a_job_waits_for_a_missing_pool_and_is_made_when_it_starts(cluster: PooledCluster):
     assert set(cluster.sample().targets.values()) == {0} and readiness(cluster)["unplaced"] == {}
     with cluster.client() as client, cluster.watched() as samples:

@@ -49,7 +49,7 @@ MODELS["miniature-cached"] = [{"skip_guidance": {"scale": 1.0, "blocks": [1]}, *
 MODELS["miniature-enhanced"] = [{"enhance_prompt": True, "pipeline": "ti2vid_one_stage", **STEPS}]
 MODELS["ltx2-rewarded"] = [{"pipeline": "ti2vid_one_stage", "best_of": 2, **STEPS}]
 MODELS["wan-2.2-a14b-split"] = [{"boundary_ratio": 0.95}]  # a step for each pool
-SLOW = {"ltx2-2.0": LTX2, "ltx2-2.5": LTX2, "qwen-image": ONE, "ltx-video-0.9.1": ONE} | dict.fromkeys(
+OTHERS = {"ltx2-2.0": LTX2, "ltx2-2.5": LTX2, "qwen-image": ONE, "ltx-video-0.9.1": ONE} | dict.fromkeys(
     ("wan-2.2-a14b", "wan-2.2-5b", "hunyuan-video-1.5-i2v", "z-image", "flux-dev", "skyreels-v2", "cogvideox-1.5", "mochi"), ONE
 )
 
@@ -64,14 +64,15 @@ def process() -> Iterator[ProcessPoolExecutor]:
 @pytest.fixture(scope="module")
 def compare(process: ProcessPoolExecutor, tmp_path_factory: pytest.TempPathFactory) -> Compare:
     """Run a model's requests on both devices, once for all tests."""
-    return cache(lambda model: process.submit(_compared, model, (MODELS | SLOW)[model], str(tmp_path_factory.mktemp("model"))).result())
+    return cache(lambda model: process.submit(_compared, model, (MODELS | OTHERS)[model], str(tmp_path_factory.mktemp("model"))).result())
 
 
-@pytest.mark.parametrize("model", [*MODELS, *(pytest.param(model, marks=pytest.mark.slow) for model in SLOW)])
+@pytest.mark.parametrize("model", slow_but(MODELS | OTHERS, "miniature", "ltx2-rewarded", "wan-2.1-i2v"))
 def test_every_stage_gives_the_cpu_s_results_on_another_device(model: str, compare: Compare) -> None:
     assert compare(model)["differ"] == []
 
 
+@pytest.mark.slow
 def test_no_stage_of_any_family_is_left_out(compare: Compare) -> None:
     classes = {stage.code for each in ARCHITECTURES.values() for stage in each.stages.values()}
     compared = {each for model in MODELS for each in compare(model)["classes"]}

@@ -35,6 +35,6 @@ def harm_among_neighbours(graph, steps, *, first_number):
 def _attempts_lost(graph):
     database = open_database(ApiArgs.model_validate(graph.config["applications"][-1]["args"]).database_url)
     with database.read() as connection:
-        lost = dict(connection.execute(select(jobs.c.id, jobs.c.lost)).tuples().all())
+        lost = dict(connection.execute(select(jobs.c.id, jobs.c.lost)).all())
     database.close()
     return lost

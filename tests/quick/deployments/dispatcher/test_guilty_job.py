@@ -25,6 +25,9 @@ def preempt(server, sampler):
     server.samplers()[sampler].kill(is_preempted=True)
 
 
+HARMS = [(kill, {"shared": True}), (kill, {"copies": 2}), (lose_device, {"shared": True})]
+
+
 def run_jobs(folder, monkeypatch, prompts, harm, *, times=100, **settings):
     """Return the ended job of each tenant and prompt. A step of a DEADLY prompt does `harm` to its process, so many `times` in all."""
     step = SamplerStandIn.step
@@ -54,7 +57,7 @@ def run_jobs(folder, monkeypatch, prompts, harm, *, times=100, **settings):
     return asyncio.run(run())
 
 
-@pytest.mark.parametrize(("harm", "settings"), [(kill, {"shared": True}), (kill, {"copies": 2}), (lose_device, {"shared": True})])
+@pytest.mark.parametrize(("harm", "settings"), [HARMS[0], *(pytest.param(*each, marks=pytest.mark.slow) for each in HARMS[1:])])
 def test_requests_that_always_harm_their_replica_fail_alone(harm, settings, tmp_path, monkeypatch):
     jobs = run_jobs(tmp_path, monkeypatch, [("alice", "a red ball")] * 10 + [("bob", DEADLY)] * 3, harm, **settings)
     assert [job.status for job in jobs[:10]] == [COMPLETED] * 10
