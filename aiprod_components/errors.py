@@ -108,7 +108,9 @@ class NotReadyError(UnavailableError):
 
 
 class ReplicaLostError(UnavailableError):
-    """A replica's process has ended with this call in it, perhaps because of another call."""
+    """A replica's process has ended with this call in it, perhaps because of another call. `steps` are all of its plan that were lost."""
+
+    steps: tuple[str, ...] = ()
 
 
 class DatabaseUnavailableError(UnavailableError):

@@ -254,6 +254,6 @@ def _is_away(error: BaseException | None) -> bool:
     while error is not None:
         status = getattr(getattr(error, "response", None), "status_code", 0)
         if isinstance(error, NetworkError | ProxyError | RemoteProtocolError | TimeoutException) or status == 429 or status >= 500:
-            return True
+            return "CERTIFICATE_VERIFY_FAILED" not in str(error)
         error = error.__cause__
     return False

@@ -31,8 +31,8 @@ def family(args: FamilyArgs) -> serve.Application:
     from deployments.family_root import FamilyRoot
     from deployments.stage.replica import StageReplica
 
-    args = patiently(args.pinned)
     made = patiently(args.make)
+    args = args.pinned()
     own = args.own_stages(made)
     others = [stage for stage in stages_of(made) if stage not in own]
     stages = {stage: serve.deployment(name=stage, **DEFAULTS[stage])(StageReplica).bind(args, stage) for stage in own}
@@ -43,7 +43,7 @@ def shared(args: SharedArgs) -> serve.Application:
     """Build an application whose one deployment serves several stages, of one or more families, in each of its processes."""
     from deployments.stage.replica import SharedReplica
 
-    args = args.model_copy(update={"families": [patiently(each.pinned) for each in args.families]})
+    args = args.model_copy(update={"families": [each.pinned() for each in args.families]})
     return serve.deployment(name=SHARED, **DEFAULTS[SHARED])(SharedReplica).bind(args)
 
 
@@ -52,7 +52,7 @@ def api(args: ApiArgs) -> serve.Application:
     from deployments.api.ingress import Ingress
     from deployments.dispatcher.dispatcher import Dispatcher
 
-    args = args.model_copy(update={"families": [patiently(each.pinned) for each in args.families]})
+    args = args.model_copy(update={"families": [each.pinned() for each in args.families]})
     moderator = None
     if args.moderation is not None:
         from deployments.moderation.moderator import Moderator

@@ -1,5 +1,6 @@
 """Wait out a database or a hub that is away while something starts. Serve tries a first start three times, and then never again."""
 
+import math
 import time
 from collections.abc import Callable
 from typing import TypeVar
@@ -15,13 +16,16 @@ MOST_SECONDS = 15.0
 T = TypeVar("T")
 
 
-def patiently(make: Callable[..., T], /, *arguments: object) -> T:
-    """Call a function until what it needs is there. Any other error ends the start."""
+def patiently(make: Callable[..., T], /, *arguments: object, patience: float = math.inf) -> T:
+    """Call a function until what it needs is there, or its pauses sum to `patience` seconds. Any other error ends the start."""
     seconds = FIRST_SECONDS
     while True:
         try:
             return make(*arguments)
         except (DatabaseAwayError, HubAwayError) as error:
+            if patience <= 0:
+                raise
             log.warning("the start waits, and tries again in %g s: %s", seconds, error.message)
         time.sleep(seconds)
+        patience -= seconds
         seconds = min(2 * seconds, MOST_SECONDS)

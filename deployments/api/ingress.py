@@ -46,7 +46,7 @@ class Ingress:
         check_shared_storage(args, machines=cluster.count_machines())
         if (client := ray_internals.serve_client.load()(raise_if_no_controller_running=False)) is not None:  # None in Serve's local mode
             check_exposure(args, host=client.http_config.host or "0.0.0.0")
-        self._loaded = load_families(args)
+        self._loaded = patiently(load_families, args)
         self._reader = RequestReader(
             self._loaded.families,
             faults=self._loaded.faults,

@@ -14,6 +14,8 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
+HUB_SECONDS = 60.0  # for which the other families wait for one whose hub is away
+
 
 @dataclass(frozen=True)
 class LoadedFamilies:
@@ -34,7 +36,7 @@ def load_families(args: ApiArgs) -> LoadedFamilies:
     errors: dict[str, AiprodError] = {}
     for family in args.families:
         try:
-            made = families[family.name] = patiently(family.make)
+            made = families[family.name] = patiently(family.make, patience=HUB_SECONDS)
             if made.warning is not None:
                 log.warning("model %s: %s", family.name, made.warning)
         except AiprodError as error:

@@ -64,7 +64,7 @@ class Dispatcher:
         if args.provenance is not None:
             check_provenance(args.provenance)
         self.storage: Storage = patiently(open_storage, args)
-        loaded = load_families(args)
+        loaded = patiently(load_families, args)
         self._stages = KnownStages(loaded.families, cluster)
         self._config = DispatcherConfig()
         self.owner = f"{os.uname().nodename}-{os.getpid()}-{os.urandom(4).hex()}"

@@ -9,7 +9,7 @@ from typing import Any
 from ray.serve.handle import DeploymentHandle
 
 from aiprod_components.calls.stream import StreamPart
-from aiprod_components.errors import MissingArtifactError, ModerationError
+from aiprod_components.errors import MissingArtifactError, ModerationError, NotReadyError, ReplicaLostError, UnavailableError
 from aiprod_components.plan import Step, call_cost
 from deployments.config.defaults import MODERATOR
 from deployments.config.settings import ApiArgs
@@ -60,7 +60,7 @@ class JobRun:
         self.is_watched, self.dispatcher = job.watched, ""
         self.gates: BatchGates | None = None  # for the job of a batch
         self.is_suspect = job.workers_lost > 0
-        self._only_waited = False
+        self._is_to_blame = False  # in this try, for a broken replica
         self._tries = 0
         self._output: dict[str, Any] | None = None  # once the video is published; a later try only checks it
         self._checked_previews: CheckedPreviews | None = None
@@ -104,6 +104,9 @@ class JobRun:
 
     def note(self, report: Report) -> None:
         """Update the progress. Percent never falls, and reaches 100 only when the job is finished."""
+        if report.is_to_blame:
+            self._is_to_blame = True
+            return
         if self._checked_previews is not None and report.previews > self._previews.get(report.step, 0):
             self._checked_previews.look()
         self._previews[report.step] = max(report.previews, self._previews.get(report.step, 0))
@@ -146,10 +149,12 @@ class JobRun:
         waiting = [step for step in steps_to_run(self.plan, kept=self._kept) if step.name not in self._begun]
         return running, [step.place for step in waiting if there.issuperset((*step.inputs, *step.after))]
 
-    @property
-    def was_bystander(self) -> bool:
-        """Whether the last try of a suspect ended while its calls only waited for their replicas."""
-        return self.is_suspect and self._only_waited
+    def was_bystander(self, error: Exception) -> bool:
+        """Return whether the last try of a suspect has lost only calls that waited in their replica."""
+        if not (self.is_suspect and isinstance(error, ReplicaLostError)):
+            return False
+        checks = {step.name for step in self.plan.steps if step.place == MODERATOR}  # which does not say that it begins
+        return (checks | self._begun).isdisjoint(error.steps)
 
     def awaited_stages(self) -> list[str]:
         """The stages that were called and have not said that they began, by `place`."""
@@ -182,6 +187,7 @@ class JobRun:
     async def walk(self, kept: dict[str, Kept]) -> dict[str, Any]:
         """Run all steps but those that are kept, and return the job's output. Raises ModerationError, and what `run_plan` raises."""
         self._tries += 1
+        self._is_to_blame = False
         finished = kept.pop(self.plan.output, None)
         if finished is not None and self._output is None and self._args.provenance is None:  # a signed video names its own job
             try:
@@ -201,6 +207,10 @@ class JobRun:
             self._output = None
             if error.location is not None:
                 await in_store_thread(self._results.forget, error.location)
+            raise
+        except NotReadyError as error:
+            if self._is_to_blame:  # the replica that it has broken has refused another of its calls
+                raise UnavailableError(error.message) from error
             raise
         self._add_cache_hits(kept if output is None else {})
         assert self._output is not None, "the plan's output was taken"
@@ -223,16 +233,11 @@ class JobRun:
             admit = admit_at_once if self.gates is None else partial(self.gates.enter, self._standing)
             await run_plan(self.plan, handles=self._handles, order=send, kept=kept, ended=self._end, take=self._take, admit=admit)
         finally:
-            # The moderator does not say that it begins.
-            self._only_waited = self._begun <= self._ended and MODERATOR not in self._unended_places()
             self._sent.clear()
             self.times.end_all()
             if self._checked_previews is not None:
                 self._checked_previews.stop()
                 self._checked_previews = None
-
-    def _unended_places(self) -> list[str]:
-        return [step.place for step in self.plan.steps if step.name in self._sent - self._ended]
 
     async def _take(self, step: Step, sealed: Sealed) -> None:
         """Note the result of the output, or of a step aside. Raises ModerationError for a check that has refused something."""

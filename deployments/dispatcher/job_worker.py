@@ -153,7 +153,7 @@ class JobWorker:
     async def _try_again(self, attempt: Attempt, error: Exception) -> bool:
         """Wait and return False when this attempt goes on; else return the job to the queue, or fail it after its last try."""
         job, jobs = attempt.job, self._storage.jobs
-        was_bystander = attempt.run is not None and attempt.run.was_bystander
+        was_bystander = attempt.run is not None and attempt.run.was_bystander(error)
         retry = retry_after(
             error, job.job_class, attempt=job.attempt, tries=attempt.failed_tries, config=self.config, was_bystander=was_bystander
         )

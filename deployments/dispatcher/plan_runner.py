@@ -58,6 +58,7 @@ async def run_plan(
     results: dict[str, Any] = dict(kept or {})
     unsent, refused = steps_to_run(plan, kept=results.keys()), list[Step]()
     calls: dict[asyncio.Task[BaseException | None], tuple[Step, Any]] = {}
+    lost = list[str]()
     try:
         while unsent or refused or calls:
             # No input whose replica was lost: Serve's router would take that for an outage of the next one, and resend for ever.
@@ -87,12 +88,15 @@ async def run_plan(
             elif isinstance(failure, BackPressureError) and any(other.place == step.place for other, _ in calls.values()):
                 refused.append(step)  # until a call of this plan makes room: a plan may be wider than a stage's queue
             else:
+                lost.append(step.name)
                 raise failure
         return results[plan.output]
     except BaseException as error:
         await _stop({end: response for end, (_, response) in calls.items()})
         if (cause := _unwrap(error)) is error:
             raise
+        if isinstance(cause, ReplicaLostError):
+            cause.steps = (*lost, *(step.name for end, (step, _) in calls.items() if _is_lost(end)))
         raise cause from error
 
 
@@ -139,6 +143,10 @@ async def _end_of(response: Any) -> BaseException | None:
     call.add_done_callback(end.set_result)
     outcome = await asyncio.wrap_future(end)
     return outcome if isinstance(outcome, BaseException) else None
+
+
+def _is_lost(end: asyncio.Task[BaseException | None]) -> bool:
+    return end.done() and not end.cancelled() and isinstance(end.result(), REPLICA_LOST)
 
 
 async def _stop(calls: Mapping[asyncio.Task[BaseException | None], Any]) -> None:

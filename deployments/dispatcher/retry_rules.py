@@ -6,7 +6,7 @@ After its first loss a job is a suspect, and gets each replica to itself (`stage
 
 from dataclasses import dataclass
 
-from aiprod_components.errors import MissingArtifactError, ModeratorError, ReplicaLostError, WeightsChangedError
+from aiprod_components.errors import MissingArtifactError, ModeratorError, WeightsChangedError
 from deployments.config.settings import DispatcherConfig
 from deployments.failures import Failure, asked_pause, failure_of
 from deployments.scheduling.standing import JobClass
@@ -32,7 +32,7 @@ def retry_after(
     error: Exception, job_class: JobClass, *, attempt: int, tries: int, config: DispatcherConfig, was_bystander: bool = False
 ) -> Retry:
     """Return the next try of a job that has had so many failed `tries` before this one."""
-    if isinstance(error, ReplicaLostError) and was_bystander and tries < MOST_EXCUSES:
+    if was_bystander and tries < MOST_EXCUSES:
         return Retry(REPLICA_SECONDS, counts=False, is_here=True)  # before the job that was to blame
     if isinstance(error, MissingArtifactError) and error.location is not None:
         # That result was dropped, so the next try gets further. A power cut may damage more than a job has attempts.

@@ -27,7 +27,8 @@ POSTGRESQL_OUTAGES = (
     "58",  # a fault of the server's disk
 )
 # A connection that fails has no code.
-POSTGRESQL_REFUSALS = re.compile(r"authentication failed|no password|pg_hba\.conf|does not exist|permission denied|invalid |certificate")
+POSTGRESQL_REFUSALS = re.compile(r"FATAL|no password|pg_hba\.conf|invalid |certificate|does not support SSL")
+POSTGRESQL_NOT_YET = re.compile(r"the database system is|too many|connection slots|no more connections|terminating connection")
 SQLITE_LOCKS = (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED, sqlite3.SQLITE_PROTOCOL)
 SQLITE_DISK_FAULTS = (sqlite3.SQLITE_IOERR, sqlite3.SQLITE_CANTOPEN)
 SQLITE_OUTAGES = (*SQLITE_LOCKS, *SQLITE_DISK_FAULTS, sqlite3.SQLITE_READONLY)
@@ -56,7 +57,9 @@ def is_away(error: DBAPIError) -> bool:
     """Return whether a database that cannot be opened may come without a change of its URL or its rights."""
     if isinstance(error.orig, sqlite3.Error):
         return sqlite_code(error.orig) in SQLITE_LOCKS
-    return is_outage(error) and not POSTGRESQL_REFUSALS.search(str(error.orig))
+    said = str(error.orig)
+    is_refused = POSTGRESQL_REFUSALS.search(said) and not POSTGRESQL_NOT_YET.search(said)
+    return is_outage(error) and not is_refused
 
 
 def sqlite_code(error: BaseException | None) -> int:

@@ -118,6 +118,7 @@ class Report:
     kept_bytes: int = 0
     published: Published | None = None
     worked: float = 0.0
+    is_to_blame: bool = False  # the replica has hung or failed in this step
 
 
 class Wanted(IntEnum):

@@ -5,6 +5,7 @@ Nothing counts as done before the last one, so a job loses only this call with i
 """
 
 import asyncio
+import threading
 import time
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -58,9 +59,12 @@ class Resources:
 
 
 class CallRun:
-    """Takes one call through its phases. Make it in the event loop."""
+    """Takes one call through its phases. Make it in the event loop. `in_the_way` asks it to leave for another call."""
 
-    def __init__(self, order: Order, stage: SwappableStage, resources: Resources, spans: StepSpans) -> None:
+    def __init__(
+        self, order: Order, stage: SwappableStage, resources: Resources, spans: StepSpans, in_the_way: threading.Event | None = None
+    ) -> None:
+        self._in_the_way = in_the_way
         self._order = order
         self._stage = stage
         self._resources = resources
@@ -93,6 +97,11 @@ class CallRun:
         finally:
             # Turn and progress refer to each other, and would hold inputs and result until Python collects cycles.
             self._progress.worked = lambda: 0.0
+
+    async def take_blame(self) -> None:
+        """Tell the dispatcher that the replica has broken in this call. The refusal of another of the job's calls may reach it first."""
+        if self._reporter is not None:
+            await self._reporter.announce(is_to_blame=True)
 
     async def _answer(self, inputs: Inputs) -> Sealed:
         job = self._order.job
@@ -165,6 +174,7 @@ class CallRun:
             kept=self._state,
             host=self._host if isinstance(self._stage.stage, FinishingStage) else None,
         )
+        turn.in_the_way = self._in_the_way
         if job is not None and (reporter := self._reporter) is not None:
             store = partial(self._cache.store, job.artifacts)
             turn.notes = StepNotes(store, note_key(job.claim.id, order.step, job.retried_at), is_over=reporter.is_over)

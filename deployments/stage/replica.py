@@ -1,6 +1,7 @@
 """The adapter to Ray Serve: a process that loads stages, follows its config, and answers calls (`call_run.py`)."""
 
 import asyncio
+import threading
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import nullcontext
@@ -20,6 +21,7 @@ from aiprod_components.kernels.freed_memory import keep_freed_memory
 from aiprod_components.stages.base import NotedStage
 from deployments.config.defaults import DISPATCHER, MOST_TOGETHER, SHARED
 from deployments.config.settings import FamilyArgs, SharedArgs, SharedConfig, StageConfig
+from deployments.failures import Failure, failure_of
 from deployments.head.cluster import RAY, Cluster
 from deployments.head.own_replica import deployment_options, replica_id
 from deployments.jobs.spans import claim_fields
@@ -104,23 +106,27 @@ class Replica:
         stage = self._find(order.family if job is None else job.family, order.call.stage)
         # A stage that only waits for another server has many long calls, and none of them can harm it.
         isolated = nullcontext() if stage in self._waiting_stages else self._isolation.admitted(job)
-        async with self._health.serving(), isolated:
+        async with self._health.serving(), isolated as in_the_way:
             self._health.refuse_if_broken()  # it may have waited
-            return await self._answer(order, stage, inputs)
+            return await self._answer(order, stage, inputs, in_the_way)
 
-    async def _answer(self, order: Order, stage: SwappableStage, inputs: Inputs) -> Sealed:
+    async def _answer(self, order: Order, stage: SwappableStage, inputs: Inputs, in_the_way: threading.Event | None) -> Sealed:
         job = order.job
         whose = (None, "") if job is None else (job.traceparent, job.claim.id)
         with (
             log_context(step=order.step, **({} if job is None else claim_fields(job.claim, job.traceparent))),
             StepSpans(*whose, step=order.step, stage=stage.name, replica=self._replica) as spans,
         ):
+            call_run = CallRun(order, stage, self._resources, spans, in_the_way)
             try:
-                return await CallRun(order, stage, self._resources, spans).answer(inputs)
+                return await call_run.answer(inputs)
             except Exception as error:
                 if is_device_lost(error):  # only a new process can go on
                     self._health.break_down(describe_loss(error))
+                    await call_run.take_blame()
                     raise UnavailableError(f"stage {stage.name} lost its device; it is being restarted, try again") from error
+                if failure_of(error) is Failure.LOSS and self._health.state is State.BROKEN:
+                    await call_run.take_blame()
                 if is_out_of_memory(error):  # in any phase
                     # What was blamed for it may quote the request.
                     log.warning("step %s ran out of memory: %s", order.step, error if isinstance(error, RuntimeError) else "on the host")

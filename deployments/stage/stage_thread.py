@@ -79,7 +79,13 @@ class StageThread:
     def submit_between_steps(self, function: Callable[[], T]) -> Future[T]:
         """Run a short function after the step or the whole call that is under way."""
         future = Future[T]()
-        self._arrive(_Task(function, future), queue=self._between_steps)
+
+        def run() -> T:
+            for turn in self._stepped:  # the function may move weights
+                turn.park()
+            return function()
+
+        self._arrive(_Task(run, future), queue=self._between_steps)
         return future
 
     def set_threads(self, threads: Threads) -> None:
@@ -179,8 +185,6 @@ class StageThread:
         with self._lock:
             task = self._between_steps.popleft() if self._between_steps else None
         if task is not None and task.answer.set_running_or_notify_cancel():
-            for turn in self._stepped:  # the function may move weights
-                turn.park()
             self._run_task(task)
             self.watchdog.beat()
 
@@ -283,8 +287,9 @@ class StageThread:
             # A batch takes the memory that is free, and moves no weights.
             made = self._card.run(first.place, step, is_step=True) if len(turns) == 1 else step()
         except Exception as error:  # noqa: BLE001 - the others' requests go on
-            if len(turns) == 1:
-                first.fail(error)
+            if len(turns) == 1 or is_device_lost(error):
+                for turn in turns:
+                    turn.fail(error)
                 return
             log.info("%d requests take a step one by one after a %s", len(turns), type(error).__name__)
             is_full = is_out_of_memory(error)

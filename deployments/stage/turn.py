@@ -1,6 +1,7 @@
 """Hold one call while it is in a replica's thread: its state between two steps, and its answer."""
 
 import contextvars
+import threading
 import time
 from collections.abc import Callable, Hashable
 from concurrent.futures import Future, InvalidStateError
@@ -12,6 +13,7 @@ from typing import Any, cast
 import torch
 
 from aiprod_components.calls import ChooseDraft, DenoiseAgain, Pause
+from aiprod_components.errors import NotReadyError
 from aiprod_components.full_memory import is_out_of_memory
 from aiprod_components.plan import Call
 from aiprod_components.stages.base import (
@@ -36,6 +38,7 @@ from deployments.stage.kept_state import KeptState
 from deployments.stage.parked_state import ParkedState
 from deployments.stage.progress import CallProgress
 
+GAVE_WAY = "a replica tries one job at a time after a loss, and an interactive one goes first"
 NO_ANSWER = object()
 
 
@@ -107,6 +110,7 @@ class Turn:
         self.paused: TensorTree | None = None  # the state in which a `Pause` has ended
         self.notes: Notes | None = None
         self.host = host
+        self.in_the_way: threading.Event | None = None  # once it is set, the call leaves before its begin or after its next step
         self.on_begun: Callable[[], object] = lambda: None  # once the stage has taken the prepared call
         self._prepared: Any = None
         self._parked: ParkedState | None = None
@@ -145,6 +149,8 @@ class Turn:
 
     def _start(self, card: Card | None, progress: _Pausing) -> Any:
         self.progress.check()
+        if self._must_leave:
+            raise NotReadyError(GAVE_WAY)
         self.stage = self._begin()
         if (known := self._known_answer()) is not None:
             return known
@@ -222,9 +228,17 @@ class Turn:
         self.state = state
         self.progress.watch(partial(self.stage.preview, before, state), together=together)
         self.progress.advance(state.done, self.steps)
-        if self._kept is not None and state.done < self.steps and self._kept.is_due(self.seconds):
-            self._kept.write(self.stage.keep(state), seconds=self.seconds)
+        if state.done < self.steps:
+            must_leave = self._must_leave
+            if self._kept is not None and (must_leave or self._kept.is_due(self.seconds)):
+                self._kept.write(self.stage.keep(state), seconds=self.seconds)
+            if must_leave:
+                raise NotReadyError(GAVE_WAY)
         return self._finish_if_done(before)
+
+    @property
+    def _must_leave(self) -> bool:
+        return self.in_the_way is not None and self.in_the_way.is_set()
 
     def _finish_if_done(self, before: Any) -> Any:
         if self.state.done < self.steps:

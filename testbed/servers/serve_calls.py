@@ -9,7 +9,7 @@ import threading
 import traceback
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Mapping
-from concurrent.futures import Future, InvalidStateError
+from concurrent.futures import FIRST_COMPLETED, Future, InvalidStateError, wait
 from contextlib import closing, suppress
 from contextvars import Context
 from dataclasses import dataclass
@@ -141,6 +141,7 @@ class Process:
         self.update: Future[Any] | None = None  # its latest `reconfigure`
         self._lock = lock
         self._thawed = threading.Event()
+        self._killed = Future[None]()
         self._thread = threading.Thread(target=self._run_loop, name="stand-in", daemon=True)
         if loop is None:
             self._thread.start()
@@ -163,21 +164,21 @@ class Process:
 
     def check_health(self) -> bool:
         """Return whether Serve would keep the process. Like Serve, check none that is being updated. Call it from another thread."""
-        if not self.is_updating:
-            try:
-                if self.update is not None:
-                    self.update.result()
-                self.run(self.instance.check_health())
-            except Exception:  # noqa: BLE001 - Serve takes any error for a failed check
-                self.failed_checks += 1
-            else:
-                self.failed_checks = 0
+        if self.is_updating:
+            return True
+        check = asyncio.run_coroutine_threadsafe(self.instance.check_health(), self.loop)
+        wait([check, self._killed], STOP_SECONDS, return_when=FIRST_COMPLETED)
+        if check.done():
+            has_failed = check.exception() or (self.update is not None and self.update.exception())
+            self.failed_checks = self.failed_checks + 1 if has_failed else 0
         return self.failed_checks < MOST_FAILED_CHECKS
 
     def kill(self, *, is_preempted: bool = False) -> None:
         """Fail its calls and freeze its event loop, so that no handler cleans up. Work in its other threads still ends."""
         assert self._thread.is_alive(), "only a process with a thread of its own can be killed"
         self.loop.call_soon_threadsafe(self._thawed.wait)
+        with suppress(InvalidStateError):  # it was killed before
+            self._killed.set_result(None)
         for call in self._close():
             call.end(RayActorError(preempted=True) if is_preempted else ActorDiedError())
 

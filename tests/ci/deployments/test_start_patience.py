@@ -63,6 +63,13 @@ def test_a_model_is_fetched_once_the_hub_is_back(outage, hub, pauses):
     assert len(pauses.seconds) == 3
 
 
+def test_a_wait_with_a_limit_ends_with_the_reason(hub, pauses):
+    hub.outage = 503
+    with pytest.raises(CheckpointError, match="could not be fetched"):
+        patiently(fetch_folder, "ada/model", patience=2)
+    assert pauses.seconds == [1, 2]
+
+
 def test_a_mistyped_model_ends_the_start_at_once(hub, pauses):
     with pytest.raises(CheckpointError, match="neither a folder here nor a model"):
         patiently(fetch_folder, "ada/modle")

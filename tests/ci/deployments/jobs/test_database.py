@@ -375,10 +375,15 @@ def test_errors_of_postgresql_are_told_apart_by_their_code(condition, raised, se
 
 def test_a_statement_that_the_driver_cannot_send_is_no_outage(server_database):
     values = (1,) * 2**16
-    with pytest.raises(DBAPIError), server_database.read() as connection:
-        # On a busy machine the driver reads so long a statement for longer than a transaction may be idle.
-        connection.exec_driver_sql("SET LOCAL idle_in_transaction_session_timeout = 0")
-        connection.exec_driver_sql(f"SELECT 1 IN ({','.join('%s' for _ in values)})", values)
+
+    def send():
+        with server_database.read() as connection:
+            # On a busy machine the driver reads so long a statement for longer than a transaction may be idle.
+            connection.exec_driver_sql("SET LOCAL idle_in_transaction_session_timeout = 0")
+            connection.exec_driver_sql(f"SELECT 1 IN ({','.join('%s' for _ in values)})", values)
+
+    with pytest.raises(DBAPIError):
+        send()
 
 
 def test_of_several_hosts_the_one_that_answers_is_used(postgres):

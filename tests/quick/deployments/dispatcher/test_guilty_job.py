@@ -4,10 +4,12 @@ import asyncio
 import time
 
 import pytest
+import torch
 
 from deployments.jobs.records import COMPLETED
+from tests.support.bodies import image_url, picture
 from tests.support.state_machine.server import traced_server
-from tests.support.state_machine.traced import SamplerStandIn
+from tests.support.state_machine.traced import SamplerStandIn, StageStandIn
 
 DEADLY = "a request that harms its replica"
 VIDEO = {"pipeline": "ti2vid_one_stage", "size": "64x64", "num_frames": 13, "num_inference_steps": 20}
@@ -63,6 +65,23 @@ def test_requests_that_always_harm_their_replica_fail_alone(harm, settings, tmp_
     assert [job.status for job in jobs[:10]] == [COMPLETED] * 10
     assert max(job.workers_lost for job in jobs[:10]) <= 1
     assert [job.error["code"] for job in jobs[10:]] == ["worker_lost"] * 3
+
+
+def test_a_job_is_charged_also_when_the_replica_that_it_broke_refuses_its_other_step(tmp_path, monkeypatch):
+    """The refused step comes first among the inputs of the next."""
+    run = StageStandIn.run
+    pictures = []
+
+    def lose_at_a_picture(stage, call, progress):
+        if call.stage == "vae_encoder":
+            pictures.append(call)
+            raise torch.AcceleratorError("CUDA error: an illegal memory access was encountered")
+        return run(stage, call, progress)
+
+    monkeypatch.setattr(StageStandIn, "run", lose_at_a_picture)
+    monkeypatch.setitem(VIDEO, "input_reference", image_url(picture()))
+    (job,) = run_jobs(tmp_path, monkeypatch, [("bob", "a red ball")], None, shared=True)
+    assert (job.error["code"], len(pictures)) == ("worker_lost", 3)
 
 
 def test_one_lost_device_costs_each_job_one_attempt_at_most(tmp_path, monkeypatch):

@@ -112,7 +112,7 @@ def test_a_lost_replica_ends_the_plan_at_once_and_its_result_goes_to_no_stage():
         await asyncio.sleep(60 if order.step == slow else 0)
 
     graph = Graph(act)
-    with pytest.raises(UnavailableError, match="ActorUnavailableError"):
+    with pytest.raises(UnavailableError, match="ActorUnavailableError", check=lambda error: error.steps == (lost,)):
         graph.run(plan)
     assert graph.cancelled == [slow] and not any(lost in inputs for inputs in graph.inputs.values())
 

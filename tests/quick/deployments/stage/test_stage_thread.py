@@ -10,7 +10,7 @@ from dataclasses import replace
 import pytest
 import torch
 
-from aiprod_components.errors import CancelledError
+from aiprod_components.errors import CancelledError, NotReadyError
 from aiprod_components.tensors import TensorTree
 from deployments.jobs.records import Claim
 from deployments.messages.orders import ForJob
@@ -192,6 +192,19 @@ def test_a_function_waits_for_the_calls_before_it_and_those_behind_it_for_the_fu
     second = thread.answer(turn_of(stage, Counting("b", 5)))
     wait([first, function, second], 20)
     assert seen == [5] and stage.steps == ["a"] * 5 + ["b"] * 5
+
+
+def test_a_call_that_gives_way_keeps_all_of_its_steps(tmp_path):
+    job = ForJob(Claim("video_1", 1, "a"), f"file://{tmp_path}", "f", "identity", "scope")
+    in_the_way = threading.Event()
+    cache = StepCache()
+    turn = turn_of(Counter(lambda states: states[0].done == 2 and in_the_way.set()), Counting("a", 20), kept=KeptState(job, cache))
+    turn.in_the_way = in_the_way
+    (error,) = answered(StageThread("first"), turn)
+    cache._writer.submit(int).result()  # so everything before is written
+    state = KeptState(replace(job, is_repeated=True), StepCache())
+    state.find()
+    assert isinstance(error, NotReadyError) and state.found.open(torch.device("cpu")) == 3
 
 
 def test_a_long_call_goes_on_in_another_replica_from_its_kept_state(tmp_path, monkeypatch):

@@ -4,7 +4,6 @@ import asyncio
 
 import pytest
 
-from aiprod_components.errors import NotReadyError
 from deployments.jobs.records import Claim
 from deployments.messages.orders import ForJob
 from deployments.scheduling.standing import JobClass, Standing
@@ -18,6 +17,7 @@ class Calls:
         self.isolation = Isolation()
         self.inside = []
         self.tasks = {}
+        self.in_the_way = {}
 
     async def arrive(self, *names):
         for name in names:
@@ -31,7 +31,7 @@ class Calls:
     async def _call(self, name):
         standing = Standing(job_class=JobClass("-" in name))
         job = ForJob(Claim(name[0], "owner", 1), "", "", "", "", standing=standing, is_suspect="?" in name)
-        async with self.isolation.admitted(job):
+        async with self.isolation.admitted(job) as self.in_the_way[name]:
             self.inside.append(name)
             try:
                 await asyncio.Event().wait()
@@ -72,11 +72,12 @@ async def test_the_suspect_of_a_batch_holds_up_no_interactive_call(calls):
 
 
 @pytest.mark.parametrize(("of_batch", "interactive"), [("s-?", "a"), ("a-", "s?")])
-def test_the_call_of_a_batch_gives_way_at_no_cost(of_batch, interactive):
+def test_the_call_of_a_batch_is_asked_to_give_way(of_batch, interactive):
     async def meet():
         calls = Calls()
         await calls.arrive(of_batch)
-        assert await calls.arrive(interactive) == [interactive]
-        assert isinstance(calls.tasks[of_batch].exception(), NotReadyError)
+        assert not calls.in_the_way[of_batch].is_set()
+        assert await calls.arrive(interactive) == [of_batch] and calls.in_the_way[of_batch].is_set()
+        assert await calls.end(of_batch) == [interactive]
 
     asyncio.run(meet())
