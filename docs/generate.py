@@ -48,7 +48,9 @@ VARIABLES = {
         "XDG_CACHE_HOME": "Its folder `aiprod` caches compiled code, encoded training clips and LTX-2's default negative prompt; "
         "by default `~/.cache`.",
         "TORCHINDUCTOR_CACHE_DIR, TRITON_CACHE_DIR": "Other folders for [compiled code](installing.md#gpus).",
-        "PYTORCH_ALLOC_CONF": "`expandable_segments:True` in replicas and in training, unless you set it or `PYTORCH_CUDA_ALLOC_CONF`.",
+        "PYTORCH_ALLOC_CONF": (
+            "`expandable_segments:True` in replicas and in training, except under WSL, and unless you set it or `PYTORCH_CUDA_ALLOC_CONF`."
+        ),
         "AWS_*, GOOGLE_*, AZURE_*": "Credentials and options of the bucket.",
         "OTEL_*": "Where and how [traces](telemetry.md#traces) are sent.",
         "GOMP_SPINCOUNT": "How long a waiting thread spins; `aiprod serve` sets it [for `threads: auto`](performance.md#on-cpus).",
