@@ -27,16 +27,16 @@ class Health:
     """The state of the replica `name`. A replica that is broken stays so.
 
     `faults` say what is broken, or None. They are asked for each call and each step, so they only read a value.
-    `watchers` look for hangs. They are called every `period` seconds while there is work, since Serve checks no replica that it updates.
-    `on_broken` are called once with the reason, in any thread, and refuse the work that waits.
+    `look_for_hang` is called every `period` seconds while there is work, since Serve checks no replica that it updates.
+    `refuse_work` is called once, in any thread, with the reason why the replica is broken.
     """
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, *, look_for_hang: Callable[[], None], refuse_work: Callable[[str], None]) -> None:
         self.faults = list[Callable[[], str | None]]()
-        self.watchers = list[Callable[[], None]]()
-        self.on_broken = list[Callable[[str], None]]()
         self.period = LOOK_SECONDS
         self._name = name
+        self._look_for_hang = look_for_hang
+        self._refuse_work = refuse_work
         self._lock = threading.Lock()
         self._reason: str | None = None
         self._update: asyncio.Event | None = None  # is set at its end
@@ -63,8 +63,7 @@ class Health:
                 return
             self._reason = reason = f"stage {self._name} {what}; its replica is being replaced"
         log.error("%s", reason)
-        for refuse_work in self.on_broken:
-            refuse_work(reason)
+        self._refuse_work(reason)
 
     def refuse_if_broken(self) -> None:
         if (reason := self.find_fault()) is not None:
@@ -118,5 +117,4 @@ class Health:
     def _look(self) -> None:
         self._set_timer()
         if self.find_fault() is None:
-            for watch in self.watchers:
-                watch()
+            self._look_for_hang()

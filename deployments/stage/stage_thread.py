@@ -66,9 +66,7 @@ class StageThread:
         self.order = TurnOrder(self._card)
         self.watchdog = Watchdog(self._card)
         self.host = Host(is_cpu=self._card.is_cpu)
-        self.health = Health(name)
-        self.health.watchers.append(self.look_for_hang)
-        self.health.on_broken.append(self._refuse_all)
+        self.health = Health(name, look_for_hang=self.look_for_hang, refuse_work=self._refuse_all)
 
     def submit(self, function: Callable[..., T], *arguments: Any) -> Future[T]:
         """Run a function when all calls before it have been answered. Those after it wait for it."""
