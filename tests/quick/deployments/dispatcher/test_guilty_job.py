@@ -1,4 +1,4 @@
-"""Who pays for a lost replica: the real API, dispatchers and replicas, on the stand-in for Serve."""
+"""Check which job is charged for a lost replica, with the real API, dispatchers and replicas, on the stand-in for Serve."""
 
 import asyncio
 import time
