@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 
 from aiprod_capacity.measured_card import MeasuredCard, Numbers, is_report, read_report
-from aiprod_capacity.speeds import COPY_SPEED, Generation, Speeds, speeds_of_sheet
+from aiprod_capacity.speeds import COPY_SPEED, DEFAULT, Generation, Speeds, speeds_of_sheet
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.room import MARGIN, PROCESS_GB
 
@@ -57,6 +57,12 @@ class CardKind:
         sheet: dict[Numbers, float | None] = {"16 bits": self.tflops, "tf32": self.tf32, "float32": self.float32, "float8": self.float8}
         peaks: dict[Numbers, float] = {numbers: peak for numbers, peak in sheet.items() if peak}
         return speeds_of_sheet(peaks, bandwidth=self.bandwidth, sustained=self.sustained, generation=self.generation)
+
+    def seconds(self, *, flops: float, moved: float, numbers: Numbers = "16 bits") -> float:
+        """Return how long a product takes, or a kernel without any; nan where the card's speed is not known."""
+        if self.speeds is None:
+            return float("nan")
+        return self.speeds.on_card("product" if flops else "memory", flops=flops, moved=moved, numbers=numbers, backend=DEFAULT)
 
     def copy_seconds(self, size: float) -> float:
         """Return how long so many bytes take from main memory to the card."""

@@ -91,6 +91,7 @@ class JobRun:
             seconds=seconds,
             other_cost=other_cost,
             is_suspect=self.is_suspect,
+            created_at=job.created_at,
         )
         return Order(name, step.call, whose)
 

@@ -60,6 +60,7 @@ class ForJob:
     seconds: float = 0.0  # since this attempt began
     other_cost: float = 0.0  # of the job's other unfinished steps
     is_suspect: bool = False  # the job has lost a worker, so it gets each replica to itself
+    created_at: float = 0.0  # of the job, by the database's clock
 
     @property
     def location(self) -> str:

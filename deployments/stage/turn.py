@@ -38,7 +38,7 @@ from deployments.stage.kept_state import KeptState
 from deployments.stage.parked_state import ParkedState
 from deployments.stage.progress import CallProgress
 
-GAVE_WAY = "a replica tries one job at a time after a loss, and an interactive one goes first"
+GAVE_WAY = "a replica tries one job at a time after a loss, and a more urgent one goes first"
 NO_ANSWER = object()
 
 

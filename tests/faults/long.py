@@ -214,7 +214,9 @@ def find_faults(result: dict[str, Any]) -> list[str]:
     hung = result["hung_step"]
     losing = result["lost_device"]
     killing = result["killing_request"]
+    urgent = result["urgent"]
     held = {
+        f"urgent jobs waited for a long draft: {urgent}": urgent["before_the_first_long_draft"] == urgent["jobs"],
         f"a lost device cost too much: {losing}": losing["harmful"] == "completed" and _spares_neighbours(losing),
         f"a killing request did not fail alone: {killing}": killing["harmful"] == "worker_lost" and _spares_neighbours(killing),
         f"a hung step kept its job or its replica: {hung}": hung["status"] == "completed" and hung["is_replaced"],

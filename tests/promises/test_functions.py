@@ -10,6 +10,7 @@ from fastapi.testclient import TestClient
 from pydantic import BaseModel, ValidationError
 from sqlalchemy import create_engine, text
 
+from aiprod_capacity.cards import find_card
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families import make_family
 from aiprod_components.pipelines import build_request, choose_pipeline, explain
@@ -86,6 +87,12 @@ def test_a_panel_takes_its_queries_by_either_name() -> None:
     assert panel == Panel("Up", "short", queries) == Panel("Up", "short", queries=queries)
     (drawn,) = model(Dashboard("own", "Own", (panel,)))["panels"]
     assert drawn["targets"][0]["expr"] == "up"
+
+
+def test_a_card_tells_the_seconds_of_a_kernel() -> None:
+    card = find_card("H100")  # whose data sheet has 989 TFLOP/s and 3,350 GB/s
+    assert 1 < card.seconds(flops=989e12, moved=0) < 2
+    assert 1 < card.seconds(flops=0, moved=3350e9) < 2
 
 
 def test_the_alerts_are_offered_as_values() -> None:

@@ -1,6 +1,7 @@
 """Which calls a replica admits together once a job has lost a worker."""
 
 import asyncio
+from itertools import pairwise
 
 import pytest
 
@@ -11,7 +12,10 @@ from deployments.stage.suspects import Isolation
 
 
 class Calls:
-    """A call is named by its job's letter and further signs. `?` marks a suspect, and `-` the job of a batch."""
+    """A call is named by its job's letter and further signs.
+
+    `?` marks a suspect, `-` the job of a batch, `!` a priority, `~` a job that has waited for hours, and `@` another tenant.
+    """
 
     def __init__(self):
         self.isolation = Isolation()
@@ -29,8 +33,9 @@ class Calls:
         return await self._settled()
 
     async def _call(self, name):
-        standing = Standing(job_class=JobClass("-" in name))
-        job = ForJob(Claim(name[0], "owner", 1), "", "", "", "", standing=standing, is_suspect="?" in name)
+        standing = Standing("@" * ("@" in name), job_class=JobClass("-" in name), head_start=3600 * ("!" in name))
+        created_at = 0 if "~" in name else 7200
+        job = ForJob(Claim(name[0], "owner", 1), "", "", "", "", standing=standing, is_suspect="?" in name, created_at=created_at)
         async with self.isolation.admitted(job) as self.in_the_way[name]:
             self.inside.append(name)
             try:
@@ -71,13 +76,33 @@ async def test_the_suspect_of_a_batch_holds_up_no_interactive_call(calls):
     assert await calls.arrive("a", "s-?", "b", "c-") == ["a", "b"]
 
 
-@pytest.mark.parametrize(("of_batch", "interactive"), [("s-?", "a"), ("a-", "s?")])
-def test_the_call_of_a_batch_is_asked_to_give_way(of_batch, interactive):
+@in_a_loop
+async def test_a_priority_passes_the_tenants_own_calls_and_costs_another_tenant_no_place(calls):
+    await calls.arrive("a?", "b?", "o@?", "c?", "u!?")
+    for ended, following in pairwise(["a?", "u!?", "o@?", "b?", "c?"]):
+        assert await calls.end(ended) == [following]
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "gives_way"),
+    [
+        ("s-?", "a", True),
+        ("a-", "s?", True),
+        ("s?", "u!", True),
+        ("a", "u!?", True),
+        ("s?", "a~", False),
+        ("s?", "u!@", False),
+        ("s?", "u!-", False),
+        ("s?~", "u!", False),
+    ],
+)
+def test_a_call_is_asked_to_give_way_only_to_one_that_outranks_it(first, second, gives_way):
     async def meet():
         calls = Calls()
-        await calls.arrive(of_batch)
-        assert not calls.in_the_way[of_batch].is_set()
-        assert await calls.arrive(interactive) == [of_batch] and calls.in_the_way[of_batch].is_set()
-        assert await calls.end(of_batch) == [interactive]
+        await calls.arrive(first)
+        assert not calls.in_the_way[first].is_set()
+        assert await calls.arrive(second) == [first]
+        assert calls.in_the_way[first].is_set() == gives_way
+        assert await calls.end(first) == [second]
 
     asyncio.run(meet())
