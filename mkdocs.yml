@@ -30,11 +30,10 @@ markdown_extensions:
   - toc: {permalink: true}
 
 nav:
-  - Get started:
+  - Start:
       - Quick start: index.md
       - installing.md
       - moving.md
-      - versions.md
       - Status: status.md
   - Guides:
       - Make videos:
@@ -50,14 +49,17 @@ nav:
           - client.md
           - python-api.md
           - ComfyUI: comfyui.md
-      - Serve and train models:
+      - Serve models:
           - LTX-2: ltx2.md
           - Other models of diffusers: models.md
           - other-engines.md
-          - The folder of a trained model: model-folder.md
+          - fitting.md
+      - Train models:
           - training.md
           - own-model.md
           - training-cards.md
+          - The folder of a trained model: model-folder.md
+  - Operating:
       - Run a server:
           - operations.md
           - operator.md
@@ -66,17 +68,18 @@ nav:
           - usage.md
           - security.md
           - proxies.md
-          - starting.md
           - moderation.md
           - watermarks.md
-          - fitting.md
-          - performance.md
-          - measuring-a-gpu.md
-          - encoding.md
-          - upgrades.md
+      - Monitor:
           - graph.md
           - telemetry.md
           - analytics.md
+          - runbook.md
+      - Tune:
+          - performance.md
+          - measuring-a-gpu.md
+          - starting.md
+          - encoding.md
       - Run a cluster:
           - capacity.md
           - scaling.md
@@ -84,26 +87,31 @@ nav:
           - kubernetes.md
           - restoring.md
           - load-tests.md
-  - Reference:
-      - HTTP API: api.md
-      - grpc.md
-      - python.md
-      - commands.md
-      - config.md
-      - environment.md
-      - metrics.md
-      - runbook.md
-      - measurements.md
-      - speed.md
-      - rivals.md
-      - quality.md
-  - Internals:
-      - architecture.md
-      - contributing.md
-      - developing.md
-      - scheduling.md
-      - reliability.md
-      - memory.md
-      - vae.md
-      - ltx2-internals.md
-      - training-miniature.md
+      - Upgrade:
+          - versions.md
+          - upgrade-notes.md
+          - upgrades.md
+  - Reference and internals:
+      - Reference:
+          - HTTP API: api.md
+          - grpc.md
+          - python.md
+          - commands.md
+          - config.md
+          - environment.md
+          - metrics.md
+      - Benchmarks:
+          - measurements.md
+          - speed.md
+          - rivals.md
+          - quality.md
+      - Internals:
+          - architecture.md
+          - contributing.md
+          - developing.md
+          - scheduling.md
+          - reliability.md
+          - memory.md
+          - vae.md
+          - ltx2-internals.md
+          - training-miniature.md
