@@ -218,9 +218,11 @@ class JobRun:
         return self._output
 
     async def _call(self, kept: Mapping[str, KeptStep | Sealed]) -> None:
+        places = {step.name: step.place for step in self.plan.steps}
+
         def send(step: Step) -> Order:
             self._sent.add(step.name)
-            self.times.note_sent(step.name, step.place)
+            self.times.note_sent(step.name, step.place, [places[name] for name in step.inputs])
             return self.order(step)
 
         self._carriers = {source: step.name for step in reversed(steps_to_run(self.plan, kept=kept)) for source in step.inputs}

@@ -1,4 +1,4 @@
-"""the steps that a dispatcher sends, and their reports -> how busy each stage is, and its waits
+"""the steps that a dispatcher sends, and their reports -> how busy each stage is, its waits, and what it feeds
 
 Receipts alone would not do: a large model's step takes minutes, and a cancelled one leaves none.
 Nor are replicas asked, since any call wakes a stage that is scaled to zero.
@@ -18,6 +18,8 @@ from deployments.messages.activity import WINDOW_SECONDS, Activity, SentStep, St
 
 # A step says late that it has begun, so only its receipt can tell of a shorter wait.
 SURE_WAIT_SECONDS = 1.0
+
+Location = tuple[str, str]  # a family and its stage
 
 
 class Mark(NamedTuple):
@@ -77,19 +79,23 @@ class TimedStep:
 
 
 class StepTimer:
-    """Times the steps of one attempt at a job of `family`."""
+    """Times the steps of one attempt at a job of `family`, and notes the `paths` of their inputs."""
 
     def __init__(self, family: str, clock: Callable[[], float] = time.monotonic) -> None:
         self.steps: list[TimedStep] = []
+        self.paths: set[tuple[Location, Location]] = set()
         self._family = family
         self._clock = clock
         self._latest: dict[str, TimedStep] = {}  # a further try sends a step again
 
-    def note_sent(self, name: str, place: str) -> None:
+    def note_sent(self, name: str, place: str, sources: Iterable[str] = ()) -> None:
+        """Note that a step goes to a place, with inputs from the places `sources`."""
         self.note_end(name)
         family, stage = split_place(place, family=self._family)
         self._latest[name] = TimedStep(name, family, stage, self._clock())
         self.steps.append(self._latest[name])
+        for source in set(sources) - {place}:
+            self.paths.add((split_place(source, family=self._family), (family, stage)))
 
     def note_progress(self, name: str, worked: float) -> None:
         step = self._latest.get(name)
@@ -136,20 +142,24 @@ class StageLoad:
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
         self._ended: deque[tuple[float, StepTimer]] = deque()
+        self._paths: set[tuple[Location, Location]] = set()  # of all ended attempts
 
     def keep(self, times: StepTimer) -> None:
         """Remember an attempt that has ended."""
         now = self._clock()
         self._ended.append((now, times))
+        self._paths |= times.paths
         while self._ended[0][0] < now - WINDOW_SECONDS:
             self._ended.popleft()
 
     def measure(self, live: Iterable[StepTimer]) -> Activity:
-        """Return the busy seconds and the waits of each stage."""
+        """Return the busy seconds and the waits of each stage, and the stages that it has fed."""
         now = self._clock()
         since = now - WINDOW_SECONDS
-        by_stage: dict[tuple[str, str], list[TimedStep]] = defaultdict(list)
+        by_stage: dict[Location, list[TimedStep]] = defaultdict(list)
+        paths = set(self._paths)
         for times in (*live, *(times for _, times in self._ended)):
+            paths |= times.paths
             for step in times.steps:
                 if step.ended_at is None or step.ended_at > since:
                     by_stage[step.family, step.stage].append(step)
@@ -161,4 +171,7 @@ class StageLoad:
                 "waits": len(waits),
                 "waited_seconds": sum(waits),
             }
+        for (family, stage), target in sorted(paths):
+            source = activity.setdefault(family, {}).setdefault(stage, {})
+            source.setdefault("feeds", []).append(target)
         return activity

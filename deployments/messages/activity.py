@@ -14,6 +14,7 @@ class StageActivity(TypedDict, total=False):
     busy_seconds      the time on the device, within the window
     waits             the steps whose wait is known: under way, or ended within the window
     waited_seconds    the sum of these waits
+    feeds             the families and stages that have taken its results since the dispatcher began
     """
 
     running: int
@@ -21,6 +22,7 @@ class StageActivity(TypedDict, total=False):
     busy_seconds: float
     waits: int
     waited_seconds: float
+    feeds: list[tuple[str, str]]
 
 
 Activity = dict[str, dict[str, StageActivity]]  # by family and stage

@@ -46,6 +46,10 @@ class GraphStage(Load):
 
     name: str
     pool: str
+    feeds: Annotated[
+        list[str],
+        Field(description="Stages that have taken its results; those of other models as MODEL.STAGE."),
+    ]
     weights: NotRequired[Annotated[str, Field(description="The start of their fingerprint.")]]
     fault: NotRequired[Annotated[str, Field(description="Why new weights were not loaded.")]]
 
@@ -104,6 +108,11 @@ class Stage:
     @property
     def steps(self) -> float:
         return self.total("running") + self.total("queued") + self.unclaimed
+
+    @property
+    def feeds(self) -> list[str]:
+        targets = {target for activity in self.activities for target in activity.get("feeds", ())}
+        return sorted(name if family == self.family else f"{family}.{name}" for family, name in targets)
 
 
 @dataclass(frozen=True)
@@ -227,7 +236,7 @@ def _describe_model(
 
 
 def _describe_stage(stage: Stage, pool: Pool, weights: StageWeights | None) -> GraphStage:
-    described: GraphStage = {"name": stage.name, "pool": stage.pool, **pool.load_of([stage])}
+    described: GraphStage = {"name": stage.name, "pool": stage.pool, "feeds": stage.feeds, **pool.load_of([stage])}
     if weights is not None:
         described["weights"] = weights.fingerprint[:DIGITS]
         if weights.fault is not None:

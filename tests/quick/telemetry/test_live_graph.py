@@ -54,6 +54,13 @@ def test_in_a_shared_process_the_stage_that_takes_the_time_is_named():
     assert bottlenecks(three_models({"flux": stages})) == {"flux": "denoiser"}
 
 
+def test_a_stage_feeds_the_stages_that_any_dispatcher_has_seen():
+    one = {"flux": {"vae_decoder": {"feeds": [("wan-5b", "vae_encoder"), ("flux", "moderator")]}}}
+    other = {"flux": {"vae_decoder": {"feeds": [("flux", "moderator")]}}}
+    feeds = stage_of(three_models(one, other), "flux", "vae_decoder")["feeds"]
+    assert feeds == ["moderator", "wan-5b.vae_encoder"]
+
+
 def test_a_pool_that_has_just_shrunk_is_no_more_than_busy():
     graph = three_models({"wan-5b": {"denoiser": load(200)}})
     assert stage_of(graph, "wan-5b", "denoiser")["busy"] == 1
@@ -97,6 +104,9 @@ def test_a_real_server_shows_a_held_step_in_its_graph_and_timeline(tmp_path, mon
         steps = {step["step"]: step for step in read(f"/v1/timelines/{video}", Timeline)["steps"]}
     assert bottlenecks(graph) == {}
     assert graph["families"]["miniature"]["jobs"] == no_jobs() | {"completed": 2}
+    assert "denoiser" in stage_of(graph, "miniature", "text_encoder")["feeds"]
+    assert stage_of(graph, "miniature", "vae_encoder")["feeds"] == [], "no job had a picture"
+    assert stage_of(graph, "miniature", "vae_decoder")["feeds"] == []
     denoiser = stage_of(graph, "miniature", "denoiser")
     assert denoiser["wait_seconds"] >= steps["draft"]["waited_seconds"] / 2 - 0.001, "a rounded mean of two"
     assert steps["video"]["at_seconds"] > steps["draft"]["at_seconds"] + held["waited_seconds"]

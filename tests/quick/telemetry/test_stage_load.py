@@ -65,6 +65,19 @@ def test_cancelled_work_counts_for_a_minute(scene):
     assert scene.load.measure([]) == {}
 
 
+def test_the_paths_between_stages_outlast_the_minute(scene):
+    scene.times.note_sent("frame", "vae_encoder", ["flux.vae_decoder"])
+    scene.times.note_sent("draft_2", "denoiser", ["denoiser", "vae_encoder"])
+    scene.times.end_all()
+    scene.load.keep(scene.times)
+    scene.at(3600)
+    scene.load.keep(StepTimer("wan"))
+    assert scene.load.measure([]) == {
+        "flux": {"vae_decoder": {"feeds": [("wan", "vae_encoder")]}},
+        "wan": {"vae_encoder": {"feeds": [("wan", "denoiser")]}},
+    }
+
+
 def test_a_first_frame_loads_the_model_that_makes_it(scene):
     scene.times.note_sent("picture", "flux.denoiser")
     scene.at(3).note_receipt(receipt("picture", run_seconds=3))
