@@ -32,6 +32,7 @@ class JobFilter:
       since: When they ended at the earliest, such as "2026-11", "2026-11-30T08:00Z" or "2h".
         For live jobs it is the time of creation.
       until: The same at the latest. A month or a day is included.
+      id: The beginning of their id.
     """
 
     tenant: str | None = None
@@ -42,6 +43,7 @@ class JobFilter:
     error: str | None = None
     since: str | None = None
     until: str | None = None
+    id: str | None = None
 
 
 class OperatorCalls:

@@ -86,6 +86,7 @@ class VideoJob:
     was chosen, from 0 to 1 (None: drafts were not judged).
     A `draft` can be finished; the new job names it in `finished_from_video_id`. An extension has `extended_from_video_id`.
     With `stream_broken`, the video's beginning was made anew, so `play` fails: download the finished video instead.
+    `queue_hold` says why a queued job waits for an operator: `paused`, or `tenant_held`.
     `record` is the server's whole answer, including fields that this version of the client does not know.
     """
 
@@ -121,6 +122,7 @@ class VideoJob:
     finished_from_video_id: str | None = None
     extended_from_video_id: str | None = None
     stream_broken: bool = False
+    queue_hold: str | None = None
 
     @property
     def is_final(self) -> bool:

@@ -14,6 +14,7 @@ from deployments.jobs.retrying import can_be_retried
 from deployments.jobs.selection import Selection, error_code, is_live
 from deployments.jobs.store import shown_status
 from deployments.jobs.tables import is_claimed, is_failed, jobs, pause
+from deployments.jobs.tenants import HELD_TENANTS
 from deployments.jobs.transitions import JOB
 
 PAUSE = Upsert(pause, lambda new: {"since": pause.c.since}, since=Clock())
@@ -56,6 +57,7 @@ class Overview:
     claimed: int
     tenants: list[TenantJobs]
     failures: list[FailedJobs]
+    held_tenants: list[str]
 
 
 class Oversight:
@@ -83,7 +85,8 @@ class Oversight:
             paused_at, claimed = connection.execute(TOTALS).one()
             tenants = [TenantJobs(**row) for row in connection.execute(BY_TENANT).mappings()]
             failures = [FailedJobs(**row) for row in connection.execute(BY_ERROR).mappings()]
-        return Overview(paused_at, claimed, tenants, failures)
+            held = sorted(connection.scalars(HELD_TENANTS))
+        return Overview(paused_at, claimed, tenants, failures, held)
 
     def set_paused(self, is_paused: bool, act: NewAct) -> None:
         """Keep all dispatchers from claiming jobs, or let them again, and log the act."""

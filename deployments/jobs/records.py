@@ -1,7 +1,7 @@
 """Frozen records of jobs and claims, which the rest of the server passes around."""
 
 from dataclasses import dataclass
-from typing import Any, NotRequired, TypedDict
+from typing import Any, Literal, NotRequired, TypedDict
 
 from deployments.scheduling.queue import Turn
 from deployments.scheduling.standing import JobClass
@@ -204,6 +204,25 @@ class Changes:
 
     jobs: list[Job]
     gone: set[str]
+
+
+Hold = Literal["paused", "tenant_held"]
+
+
+@dataclass(frozen=True)
+class Holds:
+    """What operators have stopped: the whole queue, and the tenants whose `max_running` is 0."""
+
+    is_paused: bool = False
+    tenants: frozenset[str] = frozenset()
+
+    def of(self, job: Job) -> Hold | None:
+        """Return what keeps a queued job from starting until an operator acts."""
+        if job.status != QUEUED:
+            return None
+        if self.is_paused:
+            return "paused"
+        return "tenant_held" if job.tenant in self.tenants else None
 
 
 def _stored_class(deadline: float | None) -> JobClass:

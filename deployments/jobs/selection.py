@@ -28,10 +28,11 @@ class Selection:
     """Filters for the jobs of all tenants. None matches any value.
 
     `status` is the one that clients see. `since` and `until`, which is excluded, limit the time at
-    which a job ended, or at which a live job was created.
+    which a job ended, or at which a live job was created. `id` is the beginning of an id.
     """
 
     ids: Sequence[str] | None = None
+    id: str | None = None
     tenant: str | None = None
     key: str | None = None
     user: str | None = None
@@ -57,6 +58,8 @@ class Selection:
         conditions = [column == value for column, value in equal if value is not None]
         if self.ids is not None:
             conditions.append(jobs.c.id.in_(self.ids))
+        if self.id is not None:
+            conditions.append(jobs.c.id.startswith(self.id, autoescape=True))
         if self.status in LIVE:
             conditions += [is_live, shown_status == self.status]
         elif self.status is not None:

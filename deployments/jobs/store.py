@@ -25,12 +25,14 @@ from deployments.jobs.records import (
     QUEUED,
     Changes,
     Claim,
+    Holds,
     Job,
     Look,
     NewJob,
     StepReceipt,
 )
-from deployments.jobs.tables import is_claimed, is_queued, jobs
+from deployments.jobs.tables import is_claimed, is_paused, is_queued, jobs
+from deployments.jobs.tenants import HELD_TENANTS
 from deployments.jobs.transitions import HELD, JOB, WAITING, apply, change, end, ending, named
 from deployments.scheduling.queue import Slots, Turn, choose_turns
 from deployments.scheduling.standing import JobClass
@@ -46,6 +48,7 @@ _all_held = and_(_among, tuple_(*_claim).in_(bindparam("claims", expanding=True)
 GET, GET_ALL = select(*JOB).where(jobs.c.id == bindparam("job")), select(*JOB).where(_among)
 VERSIONS = select(jobs.c.id, jobs.c.version).where(_among)
 STATUSES = select(jobs.c.id, jobs.c.status).where(_among)
+IS_PAUSED = select(is_paused)
 IS_HELD = select(jobs.c.id).where(HELD)
 RENEW = update(jobs).where(_all_held).values(lease_until=_in_seconds).returning(*_claim)
 LOCK_HELD = select(*_claim, jobs.c.watched).where(_all_held).with_for_update(skip_locked=True)
@@ -151,6 +154,10 @@ class JobStore:
         """Return queued jobs, of a long queue samples. It is an estimate: new jobs, busy stages and limits on running jobs change it."""
         with self._database.read() as connection:
             return claiming.queue_order(connection)
+
+    def read_holds(self) -> Holds:
+        with self._database.read() as connection:
+            return Holds(bool(connection.scalar(IS_PAUSED)), frozenset(connection.scalars(HELD_TENANTS)))
 
     def look(self, slots: Slots, missing: frozenset[str], without: Collection[str] = (), most: int = claiming.AT_ONCE) -> Look:
         """Choose whose jobs get the free slots: none that needs a `missing` FAMILY.STAGE, and no tenant in `without`."""

@@ -29,6 +29,7 @@ TENANT = [tenants.c[name] for name in Tenant.__dataclass_fields__]
 PUT = Upsert(tenants, lambda new: {column.name: new[column.name] for column in TENANT}, finish_tag=0.0)
 NEXT_TIME = {"last_created_at": later(tenants.c.last_created_at + TICK, Clock())}
 LOCK = Upsert(tenants, lambda new: NEXT_TIME, returning=(tenants.c.last_created_at,), finish_tag=0.0, last_created_at=Clock())
+HELD_TENANTS = select(tenants.c.tenant).where(tenants.c.max_running == 0)
 
 
 def lock_tenant(connection: Connection, tenant: str) -> float:

@@ -17,7 +17,7 @@ from aiprod_components.pipelines.mixins import Chunked, WithDraft
 from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.plan import Plan
 from aiprod_components.values import VideoShape
-from deployments.jobs.records import COMPLETED, IN_PROGRESS, QUEUED, Job
+from deployments.jobs.records import COMPLETED, IN_PROGRESS, QUEUED, Hold, Job
 
 RATE_SLACK = 0.0005  # a file has 23.976 as 24000/1001
 
@@ -119,6 +119,10 @@ class Video(Requested):
     stream_broken: Annotated[bool, Field(description="Whether its stream was broken off, since its beginning was made anew.")]
     priority: int
     queue_position: Annotated[int | None, Field(description="1 is next; null when the job does not wait. An estimate.")]
+    queue_hold: Annotated[
+        Hold | None,
+        Field(description="Why it waits for an operator: the server is paused, or its tenant may run no jobs."),
+    ]
     current: CurrentStep | None
     stages: Annotated[list[StageLine], Field(description="The finished steps.")]
     cost: Annotated[float, Field(description="Predicted work: thousands of tokens, each counted once per pass through the denoiser.")]
@@ -191,8 +195,8 @@ def _as_made(job: Job) -> Requested:
     return {**made, "warnings": [*asked["warnings"], *changes]}
 
 
-def video_object(job: Job, *, position: int | None) -> Video:
-    """Describe a job to its owner, with its `position` in the queue."""
+def video_object(job: Job, *, position: int | None, hold: Hold | None = None) -> Video:
+    """Describe a job to its owner, with its `position` in the queue and the `hold` on it."""
     status = cast(Status, job.shown_status)
     progress = job.progress
     output = job.output or {}
@@ -218,6 +222,7 @@ def video_object(job: Job, *, position: int | None) -> Video:
         "stream_broken": job.is_stream_broken,
         "priority": job.priority,
         "queue_position": position if status == QUEUED else None,
+        "queue_hold": hold,
         "current": _current_step(progress) if progress and status == IN_PROGRESS else None,
         "stages": cast("list[StageLine]", job.receipts),
         "cost": round(job.cost, 3),

@@ -162,6 +162,7 @@ class OperatorService:
             "claimed_jobs": overview.claimed,
             "tenants": overview.tenants,
             "failures": overview.failures,
+            "held_tenants": overview.held_tenants,
         }
 
     async def list_acts(
@@ -178,11 +179,14 @@ class OperatorService:
         since, until = read_period(asked.since, asked.until)
         model = stored_name(asked.model, self._names)
         fields: dict[str, Any] = {**asked.given(), "model": model, "since": since, "until": until}
+        if asked.id is not None:
+            fields["id"] = _read_beginning(asked.id)
         return Selection(**fields)
 
     async def _describe(self, jobs: Sequence[Job]) -> list[OperatorJob]:
         positions = await self._positions.find(jobs)
-        return [job_object(job, position=positions.get(job.id)) for job in jobs]
+        holds = self._positions.holds
+        return [job_object(job, position=positions.get(job.id), hold=holds.of(job)) for job in jobs]
 
     async def _log(self, caller: Caller, action: Action, filters: dict[str, Any]) -> str:
         """Log an act, and return its id."""
@@ -206,6 +210,15 @@ def _write_line(act: NewAct) -> None:
         act.action,
         json.dumps(act.selection),
     )
+
+
+def _read_beginning(typed: str) -> str:
+    """Return how the ids begin that a person means. Raises InvalidRequestError."""
+    digits = typed.strip().lower().removeprefix("video_").rstrip("….")
+    if not digits:  # "video_$UNSET" must not select all jobs
+        message = f"id must be the beginning of a job's id, such as video_20c9, got {shown(typed)}"
+        raise InvalidRequestError(message, field="id")
+    return f"video_{digits}"
 
 
 def _check_bulk(asked: BulkFields, *, statuses: Sequence[str]) -> None:

@@ -8,7 +8,7 @@ from typing_extensions import TypedDict
 from deployments.jobs.acts import Act, Action
 from deployments.jobs.bulk import AT_ONCE
 from deployments.jobs.oversight import FailedJobs, TenantJobs
-from deployments.jobs.records import Job
+from deployments.jobs.records import Hold, Job
 from deployments.scheduling.standing import JobClass
 from deployments.service.answers import Status, Video, video_object, whole_seconds
 from deployments.service.filters import FORMS, KeyId, Name
@@ -20,6 +20,10 @@ Id = Annotated[str, Field(pattern=r"^[A-Za-z0-9_-]{1,80}$")]
 class Filters(BaseModel, extra="forbid"):
     """Selects the jobs that match all given fields."""
 
+    id: Name | None = Field(
+        default=None,
+        description="Jobs whose id begins with this; `video_` may be left out.",
+    )
     tenant: Name | None = Field(default=None, description="Jobs of this tenant.")
     key: KeyId | None = Field(default=None, description="Jobs of the API key with this id.")
     user: Name | None = Field(default=None, description="Jobs with this `user` in their request.")
@@ -101,6 +105,7 @@ class OperatorStatus(TypedDict):
     claimed_jobs: Annotated[int, Field(description="Jobs that any cluster works on.")]
     tenants: list[TenantJobs]
     failures: list[FailedJobs]
+    held_tenants: Annotated[list[str], Field(description="Tenants whose `max_running` is 0.")]
 
 
 class OperatorAct(TypedDict):
@@ -117,9 +122,9 @@ class OperatorAct(TypedDict):
     changed: Annotated[list[str], Field(description="The ids of the changed jobs and batches.")]
 
 
-def job_object(job: Job, *, position: int | None) -> OperatorJob:
+def job_object(job: Job, *, position: int | None, hold: Hold | None) -> OperatorJob:
     return {
-        **video_object(job, position=position),
+        **video_object(job, position=position, hold=hold),
         "tenant": job.tenant,
         "key": job.key_id,
         "user": job.end_user,

@@ -1,4 +1,4 @@
-"""The positions of waiting jobs in the queue.
+"""The positions of waiting jobs in the queue, and the holds that keep them there.
 
 A position depends on the jobs of all tenants, so one costs as much to find as all. In a long queue requests share a count, which is renewed
 behind their backs: a request costs the same however long the queue is, and counting takes a small part of the time.
@@ -13,7 +13,7 @@ from collections.abc import Iterable, Sequence
 from contextvars import Context
 
 from deployments.jobs.claiming import Waiting
-from deployments.jobs.records import QUEUED, Job
+from deployments.jobs.records import QUEUED, Holds, Job
 from deployments.jobs.store import JobStore
 from deployments.jobs.threads import database_limit, in_database_thread
 from deployments.scheduling.standing import JobClass
@@ -23,18 +23,20 @@ REUSE = 30  # a count of more is renewed after so many times as long as it took,
 
 
 class QueuePositions:
-    """Counts the queue when somebody asks for a position in it."""
+    """Counts the queue when somebody asks for a position in it. `holds` are those at the last count."""
 
     def __init__(self, jobs: JobStore) -> None:
         self._jobs = jobs
+        self.holds = Holds()
         self._shared, self._counted_at, self._reuse_seconds = _Count(()), 0.0, 0.0
         self._counting: asyncio.Task[_Count] | None = None
 
     async def find(self, jobs: Iterable[Job]) -> dict[str, int]:
         """Return the positions of those jobs that wait, by id; 1 is next. The jobs of batches have none."""
-        waiting = [job for job in jobs if job.status == QUEUED and job.job_class is JobClass.INTERACTIVE]
-        if not waiting:
+        queued = [job for job in jobs if job.status == QUEUED]
+        if not queued:
             return {}
+        waiting = [job for job in queued if job.job_class is JobClass.INTERACTIVE]
         count = self._shared if self._shared.length > SHORT else await self._count_anew()
         if count.length <= SHORT:
             return {job.id: count.positions[job.id] for job in waiting if job.id in count.positions}
@@ -64,10 +66,14 @@ class QueuePositions:
 
     async def _count(self) -> "_Count":
         began = time.monotonic()
-        self._shared = count = _Count(await in_database_thread(self._jobs.queue_order))
+        order, self.holds = await in_database_thread(self._read_queue)
+        self._shared = count = _Count(order)
         self._counted_at = time.monotonic()
         self._reuse_seconds = REUSE * (self._counted_at - began)
         return count
+
+    def _read_queue(self) -> tuple[list[Waiting], Holds]:
+        return self._jobs.queue_order(), self._jobs.read_holds()
 
 
 class _Count:

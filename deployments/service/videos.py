@@ -218,7 +218,9 @@ class VideoService:
         check_page(after, limit, order)
         jobs, has_more = await in_database_thread(self._storage.jobs.list, caller.tenant, after, limit, order, status)
         positions = await self._positions.find(jobs)
-        return page_of([video_object(job, position=positions.get(job.id)) for job in jobs], has_more=has_more)
+        holds = self._positions.holds
+        videos = [video_object(job, position=positions.get(job.id), hold=holds.of(job)) for job in jobs]
+        return page_of(videos, has_more=has_more)
 
     async def cancel(self, video_id: str, *, caller: Caller) -> Video:
         """Cancel a job. Returns once its computation has stopped."""
@@ -414,7 +416,7 @@ class VideoService:
         except UnavailableError:
             # The job is stored: an error here would let the client create a second one.
             positions = {}
-        return video_object(job, position=positions.get(job.id))
+        return video_object(job, position=positions.get(job.id), hold=self._positions.holds.of(job))
 
     async def _preview(self, job: Job) -> bytes | None:
         key = preview_key(job.id, job.attempt, is_checked=self._args.checks_frames)

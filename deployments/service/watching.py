@@ -15,7 +15,7 @@ from itertools import islice
 from aiprod_components.errors import DatabaseUnavailableError
 from deployments.failures import is_transient
 from deployments.jobs.notifications import CHANGED, SURE_SECONDS, Listener
-from deployments.jobs.records import QUEUED, Job
+from deployments.jobs.records import QUEUED, Hold, Job
 from deployments.jobs.threads import in_database_thread
 from deployments.service.queue_positions import QueuePositions
 from deployments.storage.stores import Storage
@@ -39,6 +39,7 @@ class _Watched:
 
     job: Job | None
     position: int | None = None
+    hold: Hold | None = None
     watchers: set[asyncio.Event] = field(default_factory=set[asyncio.Event])
 
     def show(self, job: Job | None) -> None:
@@ -87,7 +88,7 @@ class Watcher:
                 self._unpolled.discard(job_id)
 
     async def changes(self, job: Job) -> AsyncGenerator[Job | None, None]:
-        """Yield each new version of the job that is seen, and the job again when its queue position changes. None: it was deleted.
+        """Yield each new version of the job that is seen, and the job again when its queue position or hold changes. None: it was deleted.
 
         Raises DatabaseUnavailableError when jobs could not be read for PATIENCE_SECONDS.
         """
@@ -191,10 +192,16 @@ class Watcher:
                 on_end(job_id)
 
     async def _poll_positions(self) -> None:
-        """Queue positions are computed: no row changes when a job moves up."""
+        """Queue positions and holds are computed: no job's row changes with them."""
         positions = await self._positions.find([each.job for each in self._watched.values() if each.job is not None])
-        for job_id, position in positions.items():
+        for job_id, each in self._watched.items():
+            if each.job is None or each.job.status != QUEUED:
+                continue
+            position = positions.get(job_id, 0)  # a batch's job has none
+            hold = self._positions.holds.of(each.job)
             # On the first poll too, since the clients' last positions are unknown here.
-            if (each := self._watched.get(job_id)) and (each.position is None or abs(each.position - position) > POSITION_SHARE * position):
+            has_moved = each.position is None or abs(each.position - position) > POSITION_SHARE * position
+            if has_moved or hold != each.hold:
                 each.position = position
+                each.hold = hold
                 each.show(each.job)
