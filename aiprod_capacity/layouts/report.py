@@ -99,7 +99,7 @@ def _yield_of(layout: Layout) -> str:
     line = f"{videos} videos an hour, using {layout.use:.0%} of the cards"
     if layout.cost_per_hour is None:
         return line
-    return f"{line}; {layout.cost_per_hour:,.2f} an hour, {layout.cost_per_1000:,.2f} for 1,000 videos"
+    return f"{line}; ${layout.cost_per_hour:,.2f} an hour, ${layout.cost_per_1000:,.2f} for 1,000 videos"
 
 
 def _other_form(choice: Choice) -> str:

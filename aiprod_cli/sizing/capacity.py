@@ -233,7 +233,7 @@ def _print(report: dict[str, Any]) -> None:
         for each in report["stages"]
     )
     console.print(make_table(("family", "stage", "pool", *numbers), stages, numbers=numbers))
-    pools = ((each["name"], each["kind"], str(each["count"]), f"{each['cost_per_hour']:.2f}") for each in report["pools"])
+    pools = ((each["name"], each["kind"], str(each["count"]), f"${each['cost_per_hour']:.2f}") for each in report["pools"])
     console.print(make_table(("pool", "of", "count", "an hour"), pools, numbers=("count", "an hour")))
     for line in _lines(report):
         console.say(line)
@@ -244,7 +244,7 @@ def _lines(report: dict[str, Any]) -> list[str]:
     lines = [
         f"{report['arrivals']:,} arrivals in {report['seconds']:g} s: {latency}; {report['throughput_per_minute']:.4g} videos a minute",
         f"{report['slo']} {'holds' if report['holds'] else 'does not hold'}",
-        f"{report['cost_per_hour']:.2f} an hour, {report['cost_per_1000_videos']:.2f} for 1,000 videos",
+        f"${report['cost_per_hour']:.2f} an hour, ${report['cost_per_1000_videos']:.2f} for 1,000 videos",
         _breaks(report["breaks_first"]),
         *([] if report["monolith"] is None else [_monolith(report["monolith"])]),
         f"stage times: {report['sources']['times']}",
@@ -265,6 +265,7 @@ def _monolith(monolith: dict[str, Any]) -> str:
     ratio = monolith["pools_cost_of_it"]
     beside = "" if ratio is None else f"; pools cost {ratio:.2f} of that"
     return (
-        f"monolith replicas on {monolith['accelerator']}: {monolith['replicas']}, {monolith['cost_per_1000_videos']:.2f} for 1,000 videos, "
+        f"monolith replicas on {monolith['accelerator']}: {monolith['replicas']}, "
+        f"${monolith['cost_per_1000_videos']:.2f} for 1,000 videos, "
         f"p95 {monolith['latency_seconds']['p95']:.3g} s{beside}"
     )

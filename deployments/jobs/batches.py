@@ -108,7 +108,7 @@ class Batch(NewBatch):
         return self.hosts or {}
 
     def without_hosts(self, names: Collection[str]) -> Self:
-        """Return the batch as it is once these hosts have answered."""
+        """Return a copy of the batch with these hosts removed from the unreachable ones."""
         hosts = {name: host for name, host in self.failing_hosts.items() if name not in names}
         return replace(self, hosts=hosts or None)
 

@@ -178,7 +178,7 @@ class VideoService:
         return await self._create_once(plan, caller, idempotency_key, sent=(f"finish {video_id}", body))
 
     async def edit(self, body: Body, *, caller: Caller, idempotency_key: str | None = None) -> Created:
-        """Create a video that follows a finished or uploaded one."""
+        """Edit a finished or uploaded video: create a new one with its motion and outlines."""
 
         async def plan(count: CountBytes) -> Planned:
             source, rest = await self._find_source(body, caller)

@@ -31,7 +31,9 @@ def test_a_choice_has_videos_price_bottleneck_and_the_loser():
     report = describe_choice(choice)
     assert (report["form"], report["alternative"]["form"], report["bottleneck"]) == ("shared", "pools", "it.vae_decoder")
     assert (report["videos_per_hour"], report["cost_per_1000_videos"]) == pytest.approx((8 * 3600 / 6, 5))
-    assert mentions(" ".join(lines_of(choice)), "4,800 videos an hour ... 24.00 ... it.vae_decoder ... not chosen")
+    assert mentions(
+        " ".join(lines_of(choice)), "4,800 videos an hour ... $24.00 an hour, $5.00 for 1,000 videos ... it.vae_decoder ... not chosen"
+    )
 
 
 def test_heavy_stages_share_all_cards_and_a_light_one_is_beside_them():
