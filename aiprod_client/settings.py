@@ -64,8 +64,8 @@ class VideoSettings:
       negative_prompt: What the video should not show. `""` turns the model's own off.
       seed: The same seed and settings give the same frames, but for rounding.
       draft: Stop early with a rough video, at about a third of the cost. A server can finish it later.
-      best_of: How many drafts to make; the best is finished.
-      quality_threshold: Make one more draft if none has this score, from 0 to 1.
+      best_of: How many candidates to make; the best is finished.
+      quality_threshold: Make one more candidate if none has this score, from 0 to 1.
       image: A picture that the video begins with: a PNG, JPEG, HEIC, WebP, AVIF or GIF file.
       image_strength: How closely the first frame follows `image`: above 0, at most 1.
       first_frame_model: Another model, which makes the first frame instead of a given `image`.

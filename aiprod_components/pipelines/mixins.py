@@ -212,14 +212,14 @@ class Chunked(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=T
         default=1,
         ge=1,
         le=MOST_DRAFTS,
-        description="Number of drafts, each from other noise. The model judges them, and finishes only the best.",
+        description="Number of candidates, each from other noise. The model judges them, and finishes only the best.",
     )
     quality_threshold: float | None = Field(
         default=None,
         gt=0,
         le=1,
         allow_inf_nan=False,
-        description="Make one more draft if none has this score. The best is finished anyway, and a finding says if its score is lower.",
+        description="Make one more candidate if none has this score. The best is finished anyway; a finding says if it scores lower.",
     )
 
     @property

@@ -54,7 +54,8 @@ class CommonArgs(_Strict):
         default=None, description="torchvision's RAFT by its name, such as `raft_large`; by default the weights' own, or the shipped one."
     )
     reward: str | None = Field(
-        default=None, description="A folder of VideoReward, which chooses between drafts; by default the weights' own, or the denoiser."
+        default=None,
+        description="A folder of VideoReward, which scores best_of's candidates; by default the weights' own, or the denoiser.",
     )
     watermark: str | None = Field(default=None, description="In every frame: visible, invisible, or your own as package.module:factory.")
     lora_gpu_bytes: int | None = Field(

@@ -40,19 +40,19 @@ ones, and "all right" is the share of clean clips without any mistake.
 | setting | clips | attributes legible | attributes right | all right |
 | --- | --- | --- | --- | --- |
 | {name} | {clips} | {attributes_legible:.1%} | {attributes_right:.1%} | {all_right:.1%} |""",
-    "best_of": """## The best of 4 drafts against one (goal: ≥ 75 % of attributes right)
+    "best_of": """## The best of 4 candidates against one (goal: ≥ 75 % of attributes right)
 
-Guided, 8 + 3 steps, from the same prompts and seeds. The reward model chooses. Times are CPU time, relative to stage 1 for one draft.
+Guided, 8 + 3 steps, from the same prompts and seeds. The reward model chooses. Times are CPU time, relative to stage 1 for one candidate.
 
-| drafts | clips | attributes legible | attributes right | all right | time of stage 1 | time of `reward` |
+| candidates | clips | attributes legible | attributes right | all right | time of stage 1 | time of `reward` |
 | --- | --- | --- | --- | --- | --- | --- |
 | {name} | {clips} | {attributes_legible:.1%} | {attributes_right:.1%} | {all_right:.1%} | x {time:.1f} | x {reward_time:.1f} |""",
-    "choices": """## The choice between 4 drafts
+    "choices": """## The choice between 4 candidates
 
-Attributes right in the drafts of those videos, which are decoded without stage 2: on average, in the draft that is chosen, and in the
+Attributes right in the candidates of those videos, which are decoded without stage 2: on average, in the chosen one, and in the
 best of the four, which no choice can exceed.
 
-| prompts | all drafts | chosen by the denoiser's error | chosen by the reward model | the best one |
+| prompts | all candidates | chosen by the denoiser's error | chosen by the reward model | the best one |
 | --- | --- | --- | --- | --- |
 | {clips} | {any:.1%} | {by_error:.1%} | {chosen:.1%} | {best:.1%} |""",
     "distances": """## Distances on the reward model's features
@@ -138,21 +138,21 @@ Things that bounce: the moments at which the judge sees them touch the floor, ag
 | a bounce is | clips | bounces | within a frame | median error in frames |
 | --- | --- | --- | --- | --- |
 | {name} | {clips} | {bounces} | {within_a_frame:.1%} | {median_error:.2f} |""",
-    "samplers": """## Samplers ({clips} drafts)
+    "samplers": """## Samplers ({clips} clips of stage 1)
 
 The error is the root mean square distance from Heun in 100 steps.
 
 | sampler | steps | network calls | error | attributes legible | attributes right |
 | --- | --- | --- | --- | --- | --- |
 | {name[0]} | {name[1]} | {network_calls} | {error:.4f} | {attributes_legible:.1%} | {attributes_right:.1%} |""",
-    "schedulers": """## Schedulers (Euler, {clips} drafts)
+    "schedulers": """## Schedulers (Euler, {clips} clips of stage 1)
 
 The error is the root mean square distance from Heun in 100 steps.
 
 | scheduler | steps | error | attributes legible | attributes right |
 | --- | --- | --- | --- | --- |
 | {name[0]} | {name[1]} | {error:.4f} | {attributes_legible:.1%} | {attributes_right:.1%} |""",
-    "guiders": """## Guidance ({clips} drafts, {steps} steps)
+    "guiders": """## Guidance ({clips} clips of stage 1, {steps} steps)
 
 | guidance | network calls | attributes legible | attributes right | saturation / the truth's |
 | --- | --- | --- | --- | --- |
@@ -175,7 +175,7 @@ clips; and that of a flow of zero.
 | {name} | {clips} | {error:.2f} | {error_of_zero:.2f} |""",
     "languages": """## Languages (goal: 100 or more, on average ≥ 90 % of English)
 
-{count} languages, on average at {of_english:.1%} of English: attributes legible in {clips} drafts of the distilled model, with the
+{count} languages, on average at {of_english:.1%} of English: attributes legible in {clips} stage-1 clips of the distilled model, with the
 same scenes and the same noise in every language. A language model wrote the lexicons, and another read 40 captions of each without
 seeing them. No native speakers have checked them.
 
