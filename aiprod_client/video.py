@@ -229,7 +229,8 @@ def as_html(data: bytes, media_type: str) -> str:
 class VideoLinks:
     """URLs for a browser, each of which opens one file of a video, its stream or its events.
 
-    They work until `expires_at`, in seconds since 1970, and end earlier with the video or the key.
+    They work until `expires_at`, in seconds since 1970, unless the video is deleted or the key is revoked.
+    With `ends_with_key`, that time is when the API key expires.
     """
 
     id: str
@@ -240,3 +241,4 @@ class VideoLinks:
     preview: str
     stream: str
     events: str
+    ends_with_key: bool = False

@@ -160,6 +160,8 @@ def link(
         print_json(links)
         return
     err.say(f"the link expires at {moment(links['expires_at'])}, or when the video is deleted")
+    if links["ends_with_key"]:
+        err.say(f"your API key expires then; a link for {expires_in} needs a key that lasts as long")
     typer.echo(links[to])
 
 

@@ -41,7 +41,7 @@ The URL is `data:…;base64,…`, or `https://…` where the operator lets the s
 
 A field that is null, blank or an empty file counts as not given, and a `seed` of -1 as any seed. But an empty or blank `negative_prompt`
 means none, and `{}` as `projected_guidance` or `audio_guidance` means that object's own defaults. `width` and `height` may replace `size`.
-The fields of SGLang, vLLM-Omni and LiteLLM are [translated](moving.md#fields). Unknown fields and query parameters are refused.
+The fields of SGLang, vLLM-Omni, LiteLLM and OpenRouter are [translated](moving.md#fields). Unknown fields are refused.
 Within the model's limits, a length or size that it cannot make becomes the nearest one, and `warnings` of the answer say so; `strict`
 refuses it instead. `num_frames` is exact, while `seconds` may differ by a frame without a warning: 5 at 16 fps become 81 frames, and the
 answer says `"seconds": "5.0625"`. OpenAI's sizes become the nearest even beyond the limits. Without `size`, or with `auto`, a picture

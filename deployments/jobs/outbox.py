@@ -98,12 +98,13 @@ def wait_after(tries: int) -> float:
 def _event(job: Job, *, url: str) -> dict[str, Any]:
     context = job_context(job.traceparent, job.id)
     event_id = f"evt_{secrets.token_hex(16)}"
+    own = {"metadata": job.metadata} if job.metadata else {}
     payload = {
         "type": f"video.{job.status}",
         "id": event_id,
         "object": "event",
         "created_at": int(job.ended_at),
-        "data": {"id": job.id, "status": job.status, "error": job.error},
+        "data": {"id": job.id, "status": job.status, "error": job.error, **own},
     }
     return {
         "id": event_id,

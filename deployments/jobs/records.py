@@ -26,6 +26,7 @@ class Verdict(TypedDict):
 FINISHED_FROM = "finished_from_video_id"
 EXTENDED_FROM = "extended_from_video_id"
 STREAM_BROKEN = "stream_broken"
+METADATA = "metadata"
 
 
 class StepReceipt(TypedDict):
@@ -149,6 +150,11 @@ class Job:
         if self.record.get("extends") and self.record.get("next_prompts"):  # a remix has none; older releases stored no other sign
             return self.shown.get(EXTENDED_FROM, self.remixed_from)
         return self.shown.get(EXTENDED_FROM)
+
+    @property
+    def metadata(self) -> dict[str, str]:
+        """Return the client's own texts."""
+        return self.shown.get(METADATA, {})
 
     @property
     def is_streamed(self) -> bool:

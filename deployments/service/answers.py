@@ -118,6 +118,7 @@ class Video(Requested):
     extended_from_video_id: Annotated[str | None, Field(description="The video that this one extends.")]
     stream_broken: Annotated[bool, Field(description="Whether its stream was broken off, since its beginning was made anew.")]
     priority: int
+    metadata: Annotated[dict[str, str], Field(description="Your own texts, from the request or the source video.")]
     queue_position: Annotated[int | None, Field(description="1 is next; null when the job does not wait. An estimate.")]
     queue_hold: Annotated[
         Hold | None,
@@ -221,6 +222,7 @@ def video_object(job: Job, *, position: int | None, hold: Hold | None = None) ->
         "extended_from_video_id": job.extended_from,
         "stream_broken": job.is_stream_broken,
         "priority": job.priority,
+        "metadata": job.metadata,
         "queue_position": position if status == QUEUED else None,
         "queue_hold": hold,
         "current": _current_step(progress) if progress and status == IN_PROGRESS else None,

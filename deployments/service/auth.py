@@ -40,6 +40,7 @@ class Caller:
     scopes: frozenset[str]
     key_id: str | None = None
     link: Link | None = None  # of a viewer, who holds that instead of a key
+    key_expires_at: int | None = None
 
 
 class Authenticator:
@@ -115,7 +116,8 @@ class Authenticator:
         if found is None:
             raise UnauthenticatedError("the API key is unknown, expired or revoked; make one with: aiprod keys create")
         scopes = found.scopes | {READ, ADMIN} if OPERATOR in found.scopes else found.scopes
-        return Caller(found.tenant, scopes, found.id)
+        expires_at = None if found.expires_at is None else math.floor(found.expires_at)
+        return Caller(found.tenant, scopes, found.id, key_expires_at=expires_at)
 
 
 def _read_rate(args: ApiArgs) -> RateLimitItem:

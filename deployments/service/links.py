@@ -37,7 +37,8 @@ class VideoLinks(TypedDict):
 
     id: Annotated[str, Field(description="The video's id.")]
     object: Literal["video.links"]
-    expires_at: Annotated[int, Field(description="They end earlier with the video or the key.")]
+    expires_at: Annotated[int, Field(description="Deleting the video or revoking the key ends them earlier.")]
+    ends_with_key: Annotated[bool, Field(description="Whether `expires_at` is when the API key expires.")]
     video: Annotated[str, Field(description="The finished file, also of a picture or a sound.")]
     thumbnail: str
     spritesheet: str
@@ -74,9 +75,10 @@ def linked_video(video: Video) -> LinkedVideo:
     )
 
 
-def new_link(video_id: str, seconds: int = USUAL_SECONDS) -> Link:
-    """Return a link that lasts at least so long from now."""
-    return Link(video_id, expires_at=math.ceil(time.time()) + seconds)
+def new_link(video_id: str, seconds: int = USUAL_SECONDS, *, caller: Caller) -> Link:
+    """Return a link that lasts at least so long from now, unless the caller's key expires earlier."""
+    expires_at = math.ceil(time.time()) + seconds
+    return Link(video_id, expires_at=min(expires_at, caller.key_expires_at or expires_at))
 
 
 class Links:

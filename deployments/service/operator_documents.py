@@ -44,7 +44,7 @@ class Filters(BaseModel, extra="forbid"):
         return self.model_dump(include={*Filters.model_fields, "ids"}, exclude_none=True)
 
 
-class ListFields(Filters):
+class ListFields(Filters, extra="ignore"):
     """The query of a list of jobs."""
 
     after: Id | None = Field(default=None, description="The previous page's `last_id`.")

@@ -60,12 +60,12 @@ class ContentRoutes:
         """Sign links that open a video's files, stream and events without an API key.
 
         The video need not be finished. A link ends when it expires, when the video is deleted,
-        or when the key that made it is revoked.
+        or when the key that made it is revoked or expires.
         """
         body = drop_blanks(await read_body(request, may_be_empty=True))
         asked = validated(LinkFields, {**body.fields, **body.files})
         await self._service.check_owner(video_id, caller=caller)
-        link = new_link(video_id, asked.expires_in)
+        link = new_link(video_id, asked.expires_in, caller=caller)
         return JSONResponse(links_object(request, self._service.links, link, caller=caller))
 
     async def download_video(

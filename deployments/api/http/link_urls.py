@@ -39,7 +39,9 @@ def read_link(request: HTTPConnection) -> SentLink | None:
         return None
     video_id, route = path.groups()
     target = request.query_params.get("variant", "video") if route == "content" else route
-    return SentLink(video_id, target, request.query_params["token"])
+    # Some mailers append their parameters with a second question mark, or have a `token` too.
+    token = request.query_params.getlist("token")[0].partition("?")[0]
+    return SentLink(video_id, target, token)
 
 
 def links_object(
@@ -59,6 +61,7 @@ def links_object(
         id=link.video_id,
         object="video.links",
         expires_at=link.expires_at,
+        ends_with_key=link.expires_at == caller.key_expires_at,
         video=signed_url("video"),
         thumbnail=signed_url("thumbnail"),
         spritesheet=signed_url("spritesheet"),
@@ -72,7 +75,7 @@ def file_url(request: HTTPConnection, links: Links, video_id: str, *, caller: Ca
     """Return a URL of a job's file that needs no key. Where keys are required, it is signed."""
     if caller.key_id is None:
         return _url(request, video_id, "video")
-    token = links.sign(new_link(video_id), "video", key_id=caller.key_id)
+    token = links.sign(new_link(video_id, caller=caller), "video", key_id=caller.key_id)
     return _url(request, video_id, "video", token=token)
 
 

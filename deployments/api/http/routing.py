@@ -1,9 +1,9 @@
 """Declare a route with its scope, answers and body, and add it to the application.
 
-Before a route's function runs, its caller is authorized and unknown query parameters are refused.
+Before a route's function runs, its caller is authorized and its query is checked.
 """
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Container, Mapping
 from dataclasses import dataclass, field
 from functools import cache
 from typing import Annotated, Any
@@ -12,11 +12,12 @@ from fastapi import Depends, FastAPI, Header, Path, Request
 from fastapi.openapi.utils import get_openapi
 from fastapi.responses import Response
 
-from aiprod_components.errors import InvalidRequestError, shown
 from deployments.api.http.access import Access
 from deployments.api.http.documents import tag_of
-from deployments.service.auth import READ, Caller
+from deployments.api.http.queries import check_query
+from deployments.service.auth import OPERATOR, READ, Caller
 from deployments.service.idempotency import LONGEST_KEY
+from deployments.service.operator_documents import BulkFields
 
 POLLED_PATHS = ("/v1/videos", "/v1/images", "/v1/batches", "/v1/files")
 
@@ -41,6 +42,12 @@ class Route:
     def is_poll(self) -> bool:
         """Return whether it reads the caller's own work, and so counts towards `read_rate`."""
         return self.scope == READ and self.path.startswith(POLLED_PATHS)
+
+    @property
+    def body_filters(self) -> Container[str]:
+        """Return the names that limit an operator's act. To ignore one in the query would widen it."""
+        is_act = self.scope == OPERATOR and self.method != "GET"
+        return BulkFields.model_fields if is_act else ()
 
 
 async def _authorized(request: Request) -> Caller:
@@ -67,9 +74,10 @@ def add_route(app: FastAPI, route: Route, access: Access) -> None:
     async def admit(request: Request) -> None:
         if route.scope is None:
             return
-        request.state.caller = await access.authorize(request, route.scope, is_poll=route.is_poll)
-        if request.query_params:
-            _check_query(request, known=query_schemas())
+        caller = await access.authorize(request, route.scope, is_poll=route.is_poll)
+        request.state.caller = caller
+        if request.query_params and caller.link is None:  # a viewer cannot mend what a mailer adds
+            check_query(request.query_params, known=query_schemas(), of_body=route.body_filters)
 
     extra = dict(route.extra)
     if route.scope is not None:
@@ -92,18 +100,3 @@ def add_route(app: FastAPI, route: Route, access: Access) -> None:
     if route.method == "GET":
         # The server sends no body to HEAD, so the two differ only where a body costs something.
         app.add_api_route(route.path, route.act, methods=["HEAD"], include_in_schema=False, **shared)
-
-
-def _check_query(request: Request, *, known: Mapping[str, Any]) -> None:
-    """Refuse what FastAPI would ignore: unknown parameters, and all values of one but the last."""
-    for name in request.query_params:
-        values = set(request.query_params.getlist(name))
-        if values == {request.path_params.get(name)}:  # some versions of LiteLLM repeat the id
-            continue
-        if name not in known:
-            way_out = f"it takes {', '.join(known)}" if known else "it takes none"
-            message = f"{shown(name)} is not a query parameter of this route; {way_out}"
-            raise InvalidRequestError(message, field=name[:60])
-        kinds = known[name].get("anyOf", [known[name]])
-        if len(values) > 1 and all(kind.get("type") != "array" for kind in kinds):
-            raise InvalidRequestError(f"{name} is given twice; give it once", field=name)

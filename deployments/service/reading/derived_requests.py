@@ -1,5 +1,6 @@
 """Requests that build on a finished video: remixes, extensions, edits, and the video of a draft."""
 
+import json
 import math
 from collections.abc import Callable, Mapping
 from dataclasses import replace
@@ -17,9 +18,9 @@ from deployments.jobs.records import Job
 from deployments.service.answers import requested_of
 from deployments.service.job_plans import load_job_request, read_counted
 from deployments.service.reading.body import Body, drop_unknown_empty
+from deployments.service.reading.job_options import JobFields, inherited_options
 from deployments.service.reading.other_clients import translate
 from deployments.service.reading.request_reader import (
-    JobFields,
     PlannedRequest,
     RequestReader,
     Seconds,
@@ -125,14 +126,15 @@ class DerivedRequests:
         # Length and rate as they were asked for: at a doubled rate the model might not make as many.
         own = {"size": requested["size"], "num_frames": source.record["num_frames"], "fps": source.record["frame_rate"]}
         inherited = {name: own[name] for name, others in INHERITED.items() if body.fields.keys().isdisjoint(others)}
-        defaults = {"model": source.family, **inherited}
-        fields = {**(defaults if body.is_json else {name: str(value) for name, value in defaults.items()}), **body.fields}
-        return replace(body, fields=fields, files={**body.files, REFERENCE: self._video(source)})
+        defaults = {"model": source.family, **inherited, **inherited_options(source)}
+        if not body.is_json:
+            defaults = {name: value if isinstance(value, str) else json.dumps(value) for name, value in defaults.items()}
+        return replace(body, fields=defaults | body.fields, files={**body.files, REFERENCE: self._video(source)})
 
     def _plan(self, source: Job, fields: JobFields, change: Callable[[VideoRequest, Family], Changed]) -> PlannedRequest:
         self._reader.check_fault(source.family)
-        if "stream" not in fields.model_fields_set:
-            fields = fields.model_copy(update={"stream": source.is_streamed})
+        given = fields.model_dump(exclude_unset=True)
+        fields = fields.model_copy(update=inherited_options(source) | given)
         if source.family not in self._reader.families:
             raise NotFoundError(f"model {source.family} of video {source.id} is not served any more", field="video")
         family = self._reader.families[source.family]

@@ -11,8 +11,8 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.pipelines.field_errors import validated
 from aiprod_components.pipelines.video_request import MAX_SEED
 from deployments.service.reading.body import BOOLEANS, Body, drop_blanks
+from deployments.service.reading.job_options import LONGEST_USER
 from deployments.service.reading.other_clients import Quality, errors_as_sent, translate
-from deployments.service.reading.request_reader import LONGEST_USER
 
 OF_VIDEOS = ("num_frames", "seconds")
 

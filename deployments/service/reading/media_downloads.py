@@ -43,7 +43,8 @@ async def download_media(body: Body, outgoing: Outgoing, count: CountBytes) -> B
             task.cancel()
     body = body.with_files({name: contents[url] for name, url in large.items()})
     data_urls = {url: f"data:application/octet-stream;base64,{base64.b64encode(contents[url]).decode()}" for url in small}
-    return replace(body, fields=_replace_urls(body.fields, data_urls))
+    media = {name: body.fields[name] for name in (*URL_KEYS, *PICTURE_LISTS) if name in body.fields}
+    return replace(body, fields=body.fields | _replace_urls(media, data_urls))
 
 
 def web_urls(fields: Mapping[str, Any]) -> Iterator[tuple[str, str]]:

@@ -17,9 +17,7 @@ from pydantic import (
     AfterValidator,
     BaseModel,
     BeforeValidator,
-    ConfigDict,
     Field,
-    StringConstraints,
     ValidationError,
     WithJsonSchema,
     create_model,
@@ -46,6 +44,7 @@ from deployments.service.reading.body import (
     parse_text,
     whole_numbers,
 )
+from deployments.service.reading.job_options import JobFields
 from deployments.service.reading.media_fit import at_clip_length, large_crops
 from deployments.service.reading.model_names import ModelNames
 from deployments.service.reading.other_clients import errors_as_sent, translate, translate_for
@@ -55,7 +54,6 @@ from deployments.service.reading.uploads import MEDIA, MEDIA_NAMES, Uploads, unw
 RENAMED = {"frame_rate": "fps", "image": "input_reference", "extends": "video"}
 PART_OF = {"height": "size", "width": "size"}
 INTERNAL = ("extends",)  # set by extensions, not by clients
-LONGEST_USER = 256
 AUTO = "auto"  # as a size: the same as none
 SIZE_HELP = "WIDTHxHEIGHT in pixels. Left out or `auto`: the shape of a given picture or video, at the default's area."
 SIZE = re.compile(r"\s*(\d{1,5})(?:\.0+)?\s*[xX×*]\s*(\d{1,5})(?:\.0+)?\s*")
@@ -80,19 +78,6 @@ Seconds = Annotated[float, Field(gt=0, allow_inf_nan=False), BeforeValidator(_re
 
 Strict = Annotated[bool, Field(description="Refuse a length or size that the model cannot make exactly, instead of taking the nearest.")]
 Size = Annotated[str, AfterValidator(_read_size)]
-
-
-class JobFields(BaseModel):
-    """The fields of a body that are about its job, whatever that makes."""
-
-    model_config = ConfigDict(extra="forbid", frozen=True)
-
-    priority: int = Field(default=0, ge=-100, le=100, description="Higher runs earlier, among your own waiting videos.")
-    webhook_url: Annotated[str, StringConstraints(strip_whitespace=True)] = Field(
-        default="", max_length=2000, description="URL to notify when the video is completed, failed or cancelled."
-    )
-    stream: bool = Field(default=False, description="Let a long video be played while it is made, at GET /v1/videos/{id}/stream.")
-    user: str = Field(default="", max_length=LONGEST_USER, description="Your end user, for usage reports.")
 
 
 class VideoFields(JobFields):
@@ -122,6 +107,7 @@ class PlannedRequest:
     finishes: tuple[str, Plan] | None = None
     extends: str | None = None  # the id of the video that it begins with
     user: str | None = None
+    metadata: Mapping[str, str] | None = None
 
 
 @listing_loras_once()
@@ -147,6 +133,7 @@ def plan_request(
         warnings=tuple(said),
         stream=options.stream,
         user=options.user or None,
+        metadata=options.metadata or None,
     )
 
 
@@ -407,6 +394,8 @@ def _json_texts(value: Any) -> Iterator[str]:
 
 def _parse_value(value: Any, schema: Mapping[str, Any], *, field: str) -> Any:
     if isinstance(value, dict):
+        if isinstance(values := schema.get("additionalProperties"), Mapping) and _is_text(values):
+            return value
         return {name: _parse_value(inner, {}, field=field) for name, inner in value.items()}
     if isinstance(value, list):
         items = schema.get("items", {})

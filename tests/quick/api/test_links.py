@@ -99,6 +99,21 @@ def test_a_link_expires_but_not_for_its_owners_key(api, owner, monkeypatch):
     assert owner.get(links["video"]).status_code == 200
 
 
+def test_a_link_works_with_whatever_a_mailer_adds(api, owner):
+    links = finished_links(api, owner)
+    with api.client() as viewer:
+        for added in ("&utm_source=news&fbclid=1", "?utm_source=news&t=1", "&variants=b&offsets=1", "&token=theirs"):
+            assert [viewer.get(links[to] + added).content for to in ("video", "stream")] == [VIDEO] * 2
+            assert viewer.get(links["thumbnail"] + added).content == b"thumbnail"
+
+
+def test_a_link_expires_with_its_key_at_the_latest(api):
+    secret, key = api.storage.keys.create("a", "for an hour", ["read", "write"], 3600)
+    week, minute = (queued_links(api.client(secret), expires_in=seconds) for seconds in (604_800, 60))
+    assert (week["expires_at"], week["ends_with_key"]) == (int(key.expires_at), True)
+    assert (minute["expires_at"] < week["expires_at"], minute["ends_with_key"]) == (True, False)
+
+
 def test_a_link_ends_with_its_job(api, owner):
     links = finished_links(api, owner)
     owner.delete(f"/v1/videos/{links['id']}")

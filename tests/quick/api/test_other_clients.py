@@ -222,18 +222,3 @@ def test_a_poll_can_show_a_cancelled_video_as_failed(make_api):
 def test_a_route_that_only_others_have_is_refused_as_unsupported(api):
     answer = api.client().post("/v1/images/edits")
     assert (answer.status_code, answer.json()["error"]["code"]) == (404, "not_supported")
-
-
-def test_every_route_refuses_an_unknown_query_parameter(api):
-    client = api.client()
-    for path, operations in api.app.openapi()["paths"].items():
-        for method in operations if path.startswith("/v1/") else ():
-            answer = client.request(method, path, params={"limt": 1})
-            assert (answer.status_code, answer.json()["error"]["param"]) == (400, "limt"), path
-
-
-def test_a_query_may_repeat_itself_but_not_contradict_itself(api):
-    video_id = made(api)["id"]
-    assert api.client().get(f"/v1/videos/{video_id}?video_id={video_id}&wait=0&wait=0").is_success
-    answer = api.client().get("/v1/videos?status=queued&status=failed")
-    assert answer.json()["error"]["param"] == "status"
