@@ -1,0 +1,51 @@
+"""Measure the planner's layouts beside whole replicas, on a real Serve cluster with simulated cards.
+
+python -m benchmarks.layouts               all cases, one after the other
+python -m benchmarks.layouts wans-pools    one of them
+
+Each case writes its figures to results/layouts.json and docs/capacity-benchmarks.md when it ends.
+It needs two idle cores: where the table shows the machine over 80 % busy, lower --faster.
+Delete build/layouts to have the stages' times computed anew.
+"""
+
+import argparse
+import json
+import os
+import subprocess
+import sys
+from dataclasses import replace
+
+from aiprod_cli.serving.local_server import own_cluster
+from benchmarks.measuring import RESULTS, ROOT, circumstances
+
+RESULT = RESULTS / "layouts.json"
+
+
+def main() -> None:
+    os.environ.update(own_cluster(), PYTHONPATH=str(ROOT))  # before Ray is imported
+    from benchmarks.layouts.cases import CASES, FORMS
+    from benchmarks.layouts.page import describe, write_page
+    from benchmarks.layouts.run import measure
+    from benchmarks.layouts.workloads import WORKLOADS
+
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("case", nargs="?", choices=CASES)
+    parser.add_argument("--minutes", type=float, help="of traffic, on the cards' clock")
+    parser.add_argument("--faster", type=float, help="how many times as fast that clock runs")
+    options = vars(parser.parse_args())
+    if (case := options.pop("case")) is None:
+        for each in CASES:  # Serve's threads outlive their cluster
+            subprocess.run([sys.executable, "-m", "benchmarks.layouts", each, *sys.argv[1:]], check=True)
+        return
+    name, form = case.split("-")
+    workload = replace(WORKLOADS[name], **{key: value for key, value in options.items() if value})
+    result = circumstances("ray", "locust") | measure(FORMS[form](workload))
+    results = json.loads(RESULT.read_text()) if RESULT.exists() else {}
+    results[case] = result
+    RESULT.write_text(json.dumps(results, indent=2) + "\n")
+    write_page(results)
+    sys.stdout.write(describe(results))
+
+
+if __name__ == "__main__":
+    main()

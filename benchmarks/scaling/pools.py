@@ -1,0 +1,290 @@
+"""Pools beside whole replicas, and the capacity planner beside the measurement, on a real Serve cluster whose cards are simulated.
+
+python -m benchmarks.pools            both parts, in about 9 minutes; writes results/pools.json and docs/capacity-benchmarks.md
+python -m benchmarks.pools planner    the pools at three loads, beside the planner's prediction; only prints
+python -m benchmarks.pools price      the pools and whole replicas under more than they can do; only prints
+python -m benchmarks.pools times      computes the stages' times on each card anew (2 minutes); writes results/card_times.json
+
+Ingress, dispatcher and replicas are the real ones, and locust sends the traffic. The stages wait (`simulated_cards.py`).
+"""
+
+import argparse
+import json
+import os
+import re
+import statistics
+import sys
+import tempfile
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from aiprod_capacity.calibrate import write_times
+from aiprod_capacity.cards import find_card
+from aiprod_capacity.graph import plans_of
+from aiprod_capacity.pools import Pools
+from aiprod_capacity.report import throughput_of
+from aiprod_capacity.scenario import ReplicaLimits, Setting, work_of
+from aiprod_capacity.simulate import simulate
+from aiprod_capacity.times import Hop, StageTime, Times
+from aiprod_capacity.traffic import Bursts, Traffic
+from aiprod_cli.serving.local_server import free_port, running_server
+from aiprod_components.architectures import ADDED, make_family
+from aiprod_components.written_values import read_model
+from benchmarks.measuring import RESULTS, ROOT, circumstances, measured, table
+from benchmarks.scaling.capacity import EXAMPLES, load_test
+from benchmarks.scaling.simulated_cards import NAME, RECORD, TIMES, Wait, real_family, take_waits
+from deployments.config.defaults import API, API_BUILDER, DISPATCHER, FAMILY, FAMILY_BUILDER, INGRESS, SHARED, SHARED_BUILDER
+from deployments.jobs.work import graph_of
+from loadtests.result import latency_at
+
+TRAFFIC, CARD_TIMES, PAGE = ROOT / "benchmarks/traces/studio.yaml", RESULTS / "card_times.json", ROOT / "docs/capacity-benchmarks.md"
+SECTION = re.compile(r"(?<=<!-- benchmarks.pools -->\n).*?(?=<!-- end -->)", re.DOTALL)
+# Dollars an hour: Modal's list prices of 2026-05-07, by techbytes.app/posts/serverless-gpu-pricing-matrix-modal-replicate-lambda-2026
+PRICES = {"H100": 3.95, "L4": 0.80}
+
+
+@dataclass(frozen=True)
+class Placed:
+    """A stage in the pools: its kind of card, its replicas, the share of a card that each has, and the calls that each accepts."""
+
+    card: str
+    replicas: int
+    gpus: float = 1.0
+    accepts: int = 2
+
+
+# The fewest cards with which both transformers are evenly loaded, and the other stages keep up.
+POOLS = {
+    "text_encoder": Placed("L4", 1),
+    "denoiser": Placed("H100", 2, accepts=4),
+    "upsampler": Placed("L4", 1, gpus=0.5),
+    "refiner": Placed("H100", 3, accepts=4),
+    "audio_decoder": Placed("L4", 1, gpus=0.5),
+    "vae_decoder": Placed("L4", 5),
+}
+DENOISERS = ("denoiser", "refiner")
+WHOLE, SLOTS = 6, 32  # H100s with a shared process each; jobs at once on either side
+LOADS, OVERLOAD = {"half": 1 / 2, "two thirds": 2 / 3, "full": 1.0}, 1.5  # of what the busiest pool can do
+SEEDS = 9  # of Serve's random choice of replicas, in the planner
+WARM_UP = 8.0  # seconds, in which handles connect and replicas time their steps
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("part", nargs="?", choices=["planner", "price", "times"])
+    parser.add_argument("--seconds", type=float, default=70.0, help="of each traffic")
+    parser.add_argument("--faster", type=float, default=3.0, help="how many times as fast as on the cards everything happens")
+    options = parser.parse_args()
+    if options.part == "times":
+        CARD_TIMES.write_text(json.dumps(compute_times()) + "\n")
+        return
+    os.environ[ADDED] = RECORD
+    with tempfile.TemporaryDirectory() as folder:
+        bench = Bench(Path(folder), faster=options.faster, seconds=options.seconds)
+        result = {**circumstances("ray", "locust"), "faster": options.faster, "seconds": options.seconds, **bench.measure(options.part)}
+    sys.stdout.write(text := describe(result))
+    if options.part is None:
+        (RESULTS / "pools.json").write_text(json.dumps(result, indent=2) + "\n")
+        PAGE.write_text(SECTION.sub(lambda _: text, PAGE.read_text()))
+
+
+def compute_times() -> dict[str, dict[str, list[tuple[float, float]]]]:
+    """Return units of work and seconds of the traffic's calls by card and stage, as `aiprod capacity` computes missing times."""
+    from aiprod_capacity.rehearsal import Rehearsal
+
+    family = real_family()
+    found = {card: {stage: dict[float, float]() for stage in POOLS} for card in PRICES}
+    plans = plans_of(read_model(TRAFFIC, Traffic), {family.name: family})
+    for plan in {graph_of(plan): plan for plan in plans}.values():
+        steps = Rehearsal(family, plan).steps
+        for task in graph_of(plan).tasks:
+            for card, stages in found.items():
+                stages[task.stage][task.units] = round(steps[task.step].seconds(find_card(card)), 4)
+    return {card: {stage: sorted(points.items()) for stage, points in stages.items()} for card, stages in found.items()}
+
+
+def times_on(cards: Mapping[str, str], *, faster: float) -> Times:
+    """Return the times of stages on these cards. What lies between stages is that of the example, so nothing is fitted to the run."""
+    computed, example = json.loads(CARD_TIMES.read_text()), read_model(EXAMPLES / "ltx2/times.yaml", Times)
+    points = {stage: tuple((units, seconds / faster) for units, seconds in computed[card][stage]) for stage, card in cards.items()}
+    stages = {stage: StageTime(points=own) for stage, own in points.items()}
+    stages["text_encoder"] = StageTime(seconds_per_call=points["text_encoder"][0][1])  # every prompt is padded to one length
+    return Times(source="computed", stages={NAME: stages}, hop=Hop(seconds=example.hop.seconds), overhead=example.overhead)
+
+
+class Bench:
+    """Serves the simulated family from a folder, and sends it traffic."""
+
+    def __init__(self, folder: Path, *, faster: float, seconds: float) -> None:
+        self._folder, self._faster, self._seconds = folder, faster, seconds
+        self._args = {"name": NAME, "weights": str(folder)}
+        pools = [
+            {"name": stage, "accelerator": each.card, "price_per_hour": PRICES[each.card], "stages": {stage: {"gpus": each.gpus}}}
+            for stage, each in POOLS.items()
+        ]
+        self._setting = Setting(
+            _shortened(read_model(TRAFFIC, Traffic), faster=faster, seconds=seconds),
+            {NAME: make_family(**self._args)},
+            times_on({stage: each.card for stage, each in POOLS.items()}, faster=faster),
+            Pools.model_validate({"pools": pools}),
+            SLOTS,
+            {(NAME, stage): ReplicaLimits(each.accepts, batch=1) for stage, each in POOLS.items()},
+        )
+        self._replicas = [POOLS[stage].replicas for _, stage in self._setting.deployments]
+
+    def measure(self, part: str | None) -> dict[str, Any]:
+        result: dict[str, Any] = {}
+        with self._serving(self._pools(), self._setting.times) as url:
+            if part != "price":
+                result["planner"] = {name: self._validate(url, load) for name, load in LOADS.items()}
+            if part == "planner":
+                return result
+            cards = {card: round(sum(each.replicas * each.gpus for each in POOLS.values() if each.card == card)) for card in PRICES}
+            pools = self._saturate(url, cards)
+        whole_times = times_on(dict.fromkeys(POOLS, "H100"), faster=self._faster)
+        with self._serving(self._whole(), whole_times) as url:
+            whole = self._saturate(url, {"H100": WHOLE})
+        whole_setting = replace(self._setting, times=whole_times)
+        work = work_of(whole_setting.model(), self._at_load(OVERLOAD).columns())
+        denoising = sum(seconds for seconds, (_, stage) in zip(work, whole_setting.deployments, strict=True) if stage in DENOISERS)
+        return result | {"price": {"pools": pools, "whole replicas": whole}, "denoising_share": denoising / sum(work)}
+
+    def _pools(self) -> dict[str, Any]:
+        stages = [_deployment(stage, each.replicas, max_ongoing_requests=each.accepts) for stage, each in POOLS.items()]
+        unused = {"name": FAMILY, "autoscaling_config": {"min_replicas": 0, "initial_replicas": 0, "max_replicas": 1}}
+        return {"name": NAME, "import_path": FAMILY_BUILDER, "args": self._args, "deployments": [*stages, unused]}
+
+    def _whole(self) -> dict[str, Any]:
+        args = {"families": [self._args]}
+        return {"name": "whole", "import_path": SHARED_BUILDER, "args": args, "deployments": [_deployment(SHARED, WHOLE)]}
+
+    @contextmanager
+    def _serving(self, application: Mapping[str, Any], times: Times) -> Iterator[str]:
+        """Start and warm up a server, and give its URL."""
+        idle = {"ray_actor_options": {"num_cpus": 0}}
+        deployments = [{"name": INGRESS, **idle}, {"name": DISPATCHER, "user_config": {"slots": SLOTS}, **idle}]
+        args = {"families": [self._args], "rate": "100000/minute"}
+        api = {"name": API, "route_prefix": "/", "import_path": API_BUILDER, "args": args, "deployments": deployments}
+        config = self._folder / "serve_config.yaml"
+        config.write_text(yaml.safe_dump({"proxy_location": "HeadOnly", "applications": [{**application, "route_prefix": None}, api]}))
+        write_times(times, self._folder / TIMES)
+        with running_server(config, port=free_port(), data=self._folder / application["name"]) as server:
+            self._send(server.url, self._at_load(1.0), seconds=WARM_UP)
+            yield server.url
+
+    def _at_load(self, load: float) -> Traffic:
+        """Return the traffic whose arrivals bring the busiest pool this share of the work that it can do."""
+        traffic, model = self._setting.traffic, self._setting.model()
+
+        def miss(percent: int) -> float:
+            work = work_of(model, traffic.scaled(load * percent / 100).columns())
+            return abs(max(seconds / count for seconds, count in zip(work, self._replicas, strict=True)) / traffic.seconds - load)
+
+        return traffic.scaled(load * min(range(50, 200), key=miss) / 100)
+
+    def _send(self, url: str, traffic: Traffic, *, seconds: float) -> tuple[dict[str, Any], list[Wait]]:
+        (file := self._folder / "traffic.yaml").write_text(yaml.safe_dump(traffic.model_dump(mode="json")))
+        result = load_test(url, file, seconds=seconds)
+        if failed := [row["error"] for row in result["rows"] if row["status"] == "failed"]:
+            sys.exit(f"{len(failed)} videos failed, the first with: {failed[0]}")
+        return result, take_waits(self._folder)
+
+    def _validate(self, url: str, load: float) -> dict[str, Any]:
+        traffic = self._at_load(load)
+        result, _ = self._send(url, traffic, seconds=self._seconds)
+        rows, model = result["rows"], replace(self._setting.model(self._replicas), slots=SLOTS)
+        real = {"p50": latency_at(rows, 0.5), "p95": latency_at(rows, 0.95), "a minute": result["throughput_per_minute"]}
+        outcomes = [simulate(replace(model, seed=seed), traffic.columns()) for seed in range(SEEDS)]
+        runs = [
+            {"p50": each.quantile(0.5), "p95": each.quantile(0.95), "a minute": throughput_of(each, traffic.seconds)} for each in outcomes
+        ]
+        planned = {figure: statistics.median(run[figure] for run in runs) for figure in real}
+        return {"requests": len(rows), "measured": real, "planned": planned, "planned_by_seed": runs}
+
+    def _saturate(self, url: str, cards: Mapping[str, int]) -> dict[str, Any]:
+        _, waits = self._send(url, self._at_load(OVERLOAD), seconds=self._seconds * 0.8)
+        videos, busy = steady_state(waits)
+        price, an_hour = sum(PRICES[card] * count for card, count in cards.items()), 3600 * videos / self._faster
+        return {
+            "cards": cards,
+            "price": price,
+            "videos_an_hour": an_hour,
+            "denoising": sum(busy[stage] for stage in DENOISERS) / cards["H100"],
+            "busy_cards": busy,
+        }
+
+
+def steady_state(waits: Sequence[Wait]) -> tuple[float, dict[str, float]]:
+    """Return videos a second, and the busy cards of each stage, from when the stages have filled until the queue runs empty.
+
+    Videos count by their size, since short ones overtake.
+    """
+    videos = sorted((wait for wait in waits if wait.stage == "vae_decoder"), key=lambda wait: wait.ended)
+    if len(videos) < 2 * SLOTS:
+        sys.exit(f"{len(videos)} videos are too few for a steady state with {SLOTS} slots; raise --seconds")
+    first, *counted = videos[SLOTS // 2 : -SLOTS]
+    begin, end = first.ended, counted[-1].ended
+    busy = dict.fromkeys(POOLS, 0.0)
+    for wait in waits:
+        busy[wait.stage] += max(min(wait.ended, end) - max(wait.began, begin), 0.0) / (end - begin)
+    return sum(video.units for video in counted) / statistics.mean(video.units for video in videos) / (end - begin), busy
+
+
+def _deployment(name: str, replicas: int, **more: Any) -> dict[str, Any]:
+    return {"name": name, "num_replicas": replicas, "user_config": {"batch": 1}, "ray_actor_options": {"num_cpus": 0}, **more}
+
+
+def _shortened(traffic: Traffic, *, faster: float, seconds: float) -> Traffic:
+    """Return so many seconds of a traffic in which everything happens `faster`."""
+    classes = [each.model_copy(update={"cancel_after": each.cancel_after / faster}) for each in traffic.scaled(faster).classes]
+    for place, each in enumerate(classes):
+        if isinstance(each.arrival, Bursts):
+            classes[place] = each.model_copy(update={"arrival": each.arrival.model_copy(update={"within": each.arrival.within / faster})})
+    return traffic.model_copy(update={"classes": tuple(classes), "seconds": seconds})
+
+
+def describe(result: Mapping[str, Any]) -> str:
+    """Return the figures as Markdown."""
+    text = f"{measured(result)} One run, {result['faster']:g} times as fast as the cards would be.\n"
+    if "price" in result:
+        sides = result["price"]
+        for_a_dollar = {name: side["videos_an_hour"] / side["price"] for name, side in sides.items()}
+        rows = [
+            (
+                name,
+                ", ".join(f"{count} {card}" for card, count in side["cards"].items()),
+                f"{side['price']:.2f}",
+                f"{side['videos_an_hour']:.0f}",
+                f"{for_a_dollar[name] / for_a_dollar['whole replicas']:.2f}",
+                f"{side['denoising']:.1%}",
+            )
+            for name, side in sides.items()
+        ]
+        text += "\n" + table(("", "simulated cards", "$ an hour", "videos an hour", "for the same price", "H100s denoise"), rows)
+        share = result["denoising_share"]
+        text += (
+            f"\nDenoising is {share:.0%} of an H100's work (computed), so even with free L4s pools could gain only {1 / share - 1:.0%}.\n"
+        )
+    if "planner" in result:
+        rows = [
+            (
+                name,
+                load["requests"],
+                *(
+                    f"{(ours := load['planned'][figure]):.1f} / {real:.1f} ({ours / real - 1:+.0%})"
+                    for figure, real in load["measured"].items()
+                ),
+            )
+            for name, load in result["planner"].items()
+        ]
+        text += "\nThe pools, as planned / as measured:\n\n" + table(("load", "requests", "p50 in s", "p95 in s", "videos a minute"), rows)
+    return text
+
+
+if __name__ == "__main__":
+    main()
