@@ -1,5 +1,6 @@
 """a job's receipts, and the steps that its dispatcher has sent -> when each step waited and ran"""
 
+import re
 import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from typing import Annotated, Literal, cast
@@ -7,13 +8,17 @@ from typing import Annotated, Literal, cast
 from pydantic import Field
 from typing_extensions import TypedDict
 
-from aiprod_components.errors import NotFoundError, shown
+from aiprod_components.errors import InvalidRequestError, NotFoundError, shown
+from deployments.jobs.oversight import Oversight
 from deployments.jobs.records import IN_PROGRESS, Job
+from deployments.jobs.selection import Selection
 from deployments.jobs.threads import in_database_thread
 from deployments.messages.activity import SentStep
 from deployments.service.answers import Status
 from deployments.service.auth import OPERATOR, Caller
 from deployments.storage.stores import Storage
+
+SHORT_ID = re.compile(r"video_[0-9a-f]{1,31}")
 
 # Asks the dispatchers for the steps of jobs, by the jobs' ids.
 FindSteps = Callable[[Sequence[str]], Awaitable[Mapping[str, Sequence[SentStep]]]]
@@ -67,12 +72,24 @@ class Timelines:
         return TimelineList(object="list", tenant=tenant, data=await _describe(jobs, find_steps))
 
     async def get(self, video_id: str, find_steps: FindSteps, *, caller: Caller) -> Timeline:
-        job = await in_database_thread(self._storage.jobs.get, video_id)
-        if job is None or _visible_tenant(caller) not in (None, job.tenant):
+        job = await in_database_thread(self._find, video_id, _visible_tenant(caller))
+        if job is None:
             message = f"there is no video {shown(video_id)}; it may be deleted or have expired"
             raise NotFoundError(message, field="video_id")
         (timeline,) = await _describe([job], find_steps)
         return timeline
+
+    def _find(self, video_id: str, tenant: str | None) -> Job | None:
+        """Return a tenant's job by its id or the beginning of it. Raises InvalidRequestError."""
+        if not SHORT_ID.fullmatch(video_id):
+            job = self._storage.jobs.get(video_id)
+            return job if job is not None and tenant in (None, job.tenant) else None
+        selection = Selection(id=video_id, tenant=tenant)
+        jobs, has_more = Oversight(self._storage.database).page(selection, None, 1)
+        if has_more:
+            message = f"{video_id} begins several ids; type more of it"
+            raise InvalidRequestError(message, field="video_id")
+        return jobs[0] if jobs else None
 
 
 def _visible_tenant(caller: Caller) -> str | None:

@@ -57,6 +57,13 @@ def test_the_strip_is_said_to_be_empty_only_once_it_is_loaded(open_page: Open) -
         expect(said).to_have_text("Nothing yet. What you make appears here.")
 
 
+@pytest.mark.slow
+def test_an_old_video_is_found_by_the_beginning_of_its_id(page: Any, server: Server) -> None:
+    (oldest,), _ = server.api.storage.jobs.list("local", None, 1, "asc")
+    page.get_by_label("Search earlier videos").fill(oldest.id[6:14])
+    expect(page.locator(".card .prompt")).to_have_text(["still 0"])
+
+
 def test_a_copied_link_opens_an_old_video_and_those_between_are_fetched_when_asked_for(page: Any) -> None:
     page.context.grant_permissions(["clipboard-read", "clipboard-write"])
     page.get_by_label("Search earlier videos").fill("0")

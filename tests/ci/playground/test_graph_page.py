@@ -17,7 +17,11 @@ PHONE = {"color_scheme": "dark", "viewport": {"width": 360, "height": 740}}
 WALL = {"viewport": {"width": 1920, "height": 1080}}
 ACTIVITY = {
     "wan-5b": {"text_encoder": load(6), "vae_decoder": load(60, running=1, queued=9, waits=[40])},
-    "wan-14b": {"text_encoder": load(3), "denoiser": load(30, running=1)},
+    "wan-14b": {
+        "text_encoder": load(3) | {"feeds": [("wan-14b", "denoiser")]},
+        "denoiser": load(30, running=1) | {"feeds": [("wan-14b", "vae_decoder")]},
+    },
+    "flux": {"vae_decoder": {"feeds": [("wan-5b", "vae_encoder")]}},
 }
 
 
@@ -35,6 +39,8 @@ def test_the_bottleneck_is_marked_among_three_models_and_the_page_follows(open_p
     expect(page.locator(".verdict strong")).to_have_text("Bottleneck: VAE decoder of wan-5b")
     expect(page.locator(".tile")).to_have_count(12)
     expect(page.locator(".tile.bottleneck dd")).to_have_text(["1", "9", "40 s"])
+    expect(page.locator(".feeds")).to_have_text(["Feeds Denoiser", "Feeds VAE decoder", "Feeds VAE encoder of wan-5b"])
+    expect(page.locator(".feeds-next h4")).to_have_text("Denoiser")
     expect(page.locator(".pools > li", has_text="umt5")).to_contain_text("15 % busy")
     server.answers[ROUTE] = json_answer(three_models({}, unplaced={"wan-14b.denoiser": "no node"}))
     expect(page.locator(".tile.down h4")).to_have_text("Denoiser")

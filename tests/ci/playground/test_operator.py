@@ -1,6 +1,7 @@
 """The operator's page and that of usage, on the real API."""
 
 import csv
+import threading
 
 import pytest
 
@@ -9,9 +10,14 @@ from testbed.servers.api import make_api
 from tests.support.api.databases import add_empty_database
 from tests.support.operating.fixtures import Site
 from tests.support.playground.actions import expect, violations
+from tests.support.playground.fixtures import PATIENCE
+from tests.support.scripted import json_answer, problem
 from tests.support.served import Server
 
 MARKUP = "<b>a red ball</b>"
+# The elements that end beyond the window, or beyond a part of it that scrolls sideways.
+BEYOND = """() => [...document.querySelectorAll("html, .wide")]
+  .filter(box => box.scrollWidth > box.clientWidth + 1).map(box => box.ariaLabel ?? "the page")"""
 
 
 @pytest.fixture
@@ -24,6 +30,7 @@ def site(tmp_path):
     server = Server(site.api)
     server.start()
     site.url = server.url
+    site.answers = server.answers
     yield site
     server.stop()
 
@@ -60,6 +67,7 @@ def test_an_operator_retries_an_outages_jobs_cancels_a_tenants_and_pauses(open_p
 
     press(page, "Pause the queue")
     expect(page.get_by_role("region", name="Acts", exact=True)).to_contain_text("Pause")
+    expect(page.locator(".health")).to_contain_text("Paused")
     status = site.get("operator/status")
     assert (status["paused"], [row["tenant"] for row in status["tenants"]]) == (True, ["bob"])
     assert violations(page, within=".operator") == []
@@ -76,3 +84,70 @@ def test_an_admin_downloads_the_usage_and_sees_no_jobs(open_page, site):
     assert {row["user"]: row["failed"] for row in rows} == {"": "1", "Zoë": "2"}
     page.get_by_role("link", name="Operator").click()
     expect(page.locator(".operator .alert")).to_contain_text("scope operator")
+
+
+def change_key(page, key):
+    press(page, "API key set")
+    page.locator("#api-key").fill(key)
+    press(page, "Use this key")
+
+
+def test_another_key_sees_nothing_of_the_previous_one_not_even_a_late_answer(open_page, site):
+    page = visit(open_page, site, "Operator", site.secret)
+    page.get_by_label("End user").fill("Zoë")
+    page.keyboard.press("Enter")
+    late = json_answer(site.get("usage", since="2025-01-01"))
+    asked = threading.Event()
+    released = threading.Event()
+
+    def answer_late(received):
+        del site.answers["GET /v1/usage"]
+        asked.set()
+        released.wait(PATIENCE)
+        return late
+
+    site.answers["GET /v1/usage"] = answer_late
+    page.get_by_role("link", name="Usage").click()
+    assert asked.wait(PATIENCE)
+    with page.expect_event("requestfailed", lambda request: "/v1/usage" in request.url):
+        change_key(page, site.api.key("carl"))
+    released.set()
+    expect(page.locator(".operator .hint")).to_have_text("No job ended on these days.")
+    assert "Zoë" not in page.evaluate("JSON.stringify(sessionStorage)") + page.content()
+
+
+def test_a_revoked_key_takes_its_data_along_and_leaves_the_form(open_page, site):
+    page = visit(open_page, site, "Videos", site.secret)
+    page.get_by_label("What should happen?").fill("half a thought")
+    page.get_by_role("link", name="Operator").click()
+    expect(page.locator(".cut")).to_have_count(3)
+    site.answers["POST /v1/operator/pause"] = problem(401, "it was revoked", code="invalid_api_key")
+    press(page, "Pause the queue")
+    expect(page.get_by_role("dialog")).to_contain_text("revoked")
+    assert page.locator(".cut").count() == 0
+    page.locator("#api-key").fill(site.api.key("ops"))
+    press(page, "Use this key")
+    expect(page.get_by_label("What should happen?")).to_have_value("half a thought")
+
+
+def test_an_id_leads_to_its_timeline_and_back_and_long_texts_fit_a_phone(open_page, site):
+    job = site.failed("t" * 60, shown={"prompt": "p" * 900}, end_user="u" * 250)
+    page = visit(open_page, site, "Operator", site.secret)
+    page.set_viewport_size({"width": 360, "height": 740})
+    ids = page.get_by_role("region", name="Jobs", exact=True).get_by_role("link")
+    page.get_by_label("Job id").fill(job[6:12])
+    page.keyboard.press("Enter")
+    expect(ids).to_have_text([job[:14]])
+    assert page.evaluate(BEYOND) == []
+    ids.click()
+    expect(page.locator(".one-job .heading")).to_contain_text(job[:14])
+    page.go_back()
+    expect(page.get_by_label("Job id")).to_have_value(job[6:12])
+    ids.click()
+    page.get_by_role("link", name="Find among all jobs").click()
+    expect(page.get_by_label("Job id")).to_have_value(job)
+    page.get_by_role("link", name="Usage").click()
+    expect(page.locator(".total")).to_be_visible()
+    for width in (360, 800, 1360):
+        page.set_viewport_size({"width": width, "height": 740})
+        assert page.evaluate(BEYOND) == [], width

@@ -39,14 +39,30 @@ def test_a_key_is_asked_for_kept_and_sent_with_every_call(open_page: Open) -> No
         expect(page.get_by_role("alert")).to_contain_text("does not know this key")
         page.get_by_label("Key", exact=True).fill(key)
         page.keyboard.press("Enter")
-        ask_for(page, PROMPT, **QUICK)
+        page.locator("summary", has_text="More").click()
+        ask_for(page, PROMPT, user="Zoë", **QUICK)
         play(page)
+        (job,) = jobs(server)
+        assert job.end_user == "Zoë"
+        expect(page.locator(".panel .id")).to_have_text(job.id)
         expect(page.locator(".card img")).to_be_visible()
         page.get_by_role("button", name="Copy link").click()
         expect(page.locator(".panel .help")).to_contain_text("needs an API key of the same tenant")
+        page.get_by_role("button", name="Signed link").click()
+        assert page.request.get(page.get_by_role("textbox", name="URL", exact=True).input_value()).body()[4:8] == b"ftyp"
+        page.goto(f"{server.url}/#{job.id[:10]}")
+        page.wait_for_url(f"{server.url}/#{job.id}", wait_until="commit")
         page.reload()
         play(page)
         assert page.evaluate("Object.keys(localStorage).length") == 0 and key not in page.content()
+        fill(page, "another secret")
+        page.get_by_role("button", name="API key set").click()
+        page.get_by_role("button", name="Forget the key").click()
+        expect(page.locator(".card, #field-prompt")).to_have_count(0)
+        assert page.evaluate("sessionStorage.length") == 0 and job.id not in page.url
+        page.get_by_label("Key", exact=True).fill(key)
+        page.keyboard.press("Enter")
+        expect(page.get_by_label("What should happen?")).to_have_value("")
     sent = {received.headers.get("authorization") for received in server.received if " /v1/" in received.call}
     assert sent == {None, "Bearer ap_wrong", f"Bearer {key}"}
 
@@ -60,7 +76,6 @@ def test_who_declines_to_give_a_key_is_not_asked_again_by_itself(open_page: Open
         page.get_by_role("button", name="Enter a key").click()
         page.get_by_label("Key", exact=True).fill(server.api.key("local"))
         page.keyboard.press("Enter")
-        page.get_by_role("button", name="Try again").click()
         expect(page.get_by_label("What should happen?")).to_be_visible()
 
 

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 from deployments.service.timelines import timeline_of
 from tests.support.api.asking import made
+from tests.support.deployments.jobs.samples import create
 from tests.support.receipts import receipt
 
 
@@ -30,6 +31,17 @@ def test_receipts_of_an_older_release_follow_each_other(api):
 def test_a_replicas_wrong_clock_puts_no_step_outside_its_job(api):
     steps = receipt("prompt", ended_at=50), receipt("draft", ended_at=500)
     assert placed(api, *steps) == {"prompt": 10, "draft": 49}
+
+
+def test_the_beginning_of_an_id_is_enough_among_the_jobs_that_the_key_sees(make_api):
+    api = make_api(keys=True)
+    adas = create(api.storage.jobs, "ada", id="video_20c9" + "a" * 28).id
+    create(api.storage.jobs, "bob", id="video_20c9" + "b" * 28)
+    ada = api.client(api.key("ada"))
+    assert ada.get("/v1/timelines/video_20c9").json()["id"] == adas
+    assert ada.get("/v1/timelines/video_20c9b").status_code == 404
+    several = api.client(api.key("ops", "operator")).get("/v1/timelines/video_20c9")
+    assert several.status_code == 400 and "begins several ids" in several.text
 
 
 def test_only_an_operator_sees_other_tenants_timelines_and_none_has_a_prompt(make_api):

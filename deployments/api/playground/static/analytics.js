@@ -1,5 +1,7 @@
 // The analytics page: jobs per day, times of stages, usage and failures, as tables with bars
 import { read } from "./api.js";
+import { useKept } from "./hooks.js";
+import { Name, Table, heads, names } from "./table.js";
 import { Button, Select, count, duration, html, useEffect, useRef, useResult, useState, words } from "./view.js";
 
 const SPANS = [7, 30, 90, 400];
@@ -10,7 +12,7 @@ const dayOf = text => new Date(`${text}T00:00Z`).toLocaleDateString(undefined, {
 const sum = (rows, name) => rows.reduce((all, row) => all + row[name], 0);
 
 export function Analytics({ graph }) {
-  const [days, setDays] = useState(30), [asked, ask] = useState(0), title = useRef(null);
+  const [days, setDays] = useKept("analytics days", 30), [asked, ask] = useState(0), title = useRef(null);
   const { value: found, error } = useResult(() => read(`v1/analytics?days=${days}`), [days, asked]);
   useEffect(() => title.current.focus(), []);
   return html`
@@ -53,18 +55,6 @@ function Figures({ found: { days, families, usage, failures, findings, gpu_hour_
 export const Card = ({ id, title, children }) => html`
   <section class="card-box" aria-labelledby="${id}-title"><h2 id="${id}-title">${title}</h2>${children}</section>`;
 
-/** A table that scrolls with the arrow keys if it is wider than the page. `alone`: its heading shows the name already. */
-export const Table = ({ label, alone, heads, children }) => html`
-  <div class="wide" role="region" aria-label=${label} tabindex="0">
-    <table class="timings">
-      <caption class=${alone ? "away" : undefined}>${label}</caption>
-      <thead><tr>${heads}</tr></thead>
-      <tbody>${children}</tbody>
-    </table>
-  </div>`;
-
-const modelHead = () => html`<th scope="col" class="name">Model</th>`;
-export const heads = (...names) => names.map(name => html`<th scope="col">${name}</th>`);
 const barHead = () => html`<th scope="col" class="bar-head"><span class="away">As bars</span></th>`;
 
 /** A bar with two parts, relative to `most`. */
@@ -139,10 +129,10 @@ function Usage({ usage, price }) {
   const money = inMoney ? `A GPU hour is counted at ${price}.` : "The server has no price of a GPU hour.";
   const named = ["Jobs", "Replica time", "GPU time", "Est. cost", ...(inMoney ? ["Money"] : [])];
   return html`
-    <${Table} label="By tenant and model" alone heads=${[heads("Tenant"), modelHead(), barHead(), heads(...named)]}>
+    <${Table} label="By tenant and model" alone heads=${[heads("Tenant"), names("Model"), barHead(), heads(...named)]}>
       ${usage.map(row => html`
         <tr key=${`${row.tenant} ${row.family}`}>
-          <th scope="row">${row.tenant}</th><td class="name">${row.family}</td><${Bar} most=${most} value=${row.replica_seconds} />
+          <th scope="row">${row.tenant}</th><${Name}>${row.family}<//><${Bar} most=${most} value=${row.replica_seconds} />
           <td>${row.jobs}</td><td>${duration(row.replica_seconds)}</td><td>${duration(row.gpu_seconds)}</td>
           <td>${row.cost.toFixed(2)}</td>${inMoney && html`<td>${row.money.toFixed(2)}</td>`}
         </tr>`)}
@@ -156,10 +146,10 @@ function Counts({ label, head, rows, none }) {
   if (!rows.length) return html`<p class="hint">${none}</p>`;
   const most = Math.max(...rows.map(row => row.count));
   return html`
-    <${Table} label=${label} alone heads=${[heads(head), modelHead(), barHead(), heads("Jobs")]}>
+    <${Table} label=${label} alone heads=${[heads(head), names("Model"), barHead(), heads("Jobs")]}>
       ${rows.map(({ family, name, count: jobs }) => html`
         <tr key=${`${family} ${name}`}>
-          <th scope="row"><code>${name}</code></th><td class="name">${family}</td><${Bar} most=${most} value=${jobs} /><td>${jobs}</td>
+          <th scope="row"><code>${name}</code></th><${Name}>${family}<//><${Bar} most=${most} value=${jobs} /><td>${jobs}</td>
         </tr>`)}
     <//>`;
 }

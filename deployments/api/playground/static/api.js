@@ -1,4 +1,5 @@
 // All calls to the server. Keeps the API key, and tracks whether the server answers
+import { PREFIX, forgetKept } from "./kept.js";
 
 /** An error of the server: a message, the invalid field (`param`), a stable `code`, and the HTTP `status` (0: no answer). */
 export class Problem extends Error {
@@ -8,12 +9,21 @@ export class Problem extends Error {
   }
 }
 
-// Servers under different prefixes of one origin share the storage, and must not get each other's key.
-const KEY = `aiprod.key${new URL(".", document.baseURI).pathname.slice(0, -1)}`;
+const KEY = `aiprod.key${PREFIX}`;
 const listeners = new Set();
-/** `online`: the server answers. `starting`: applications that are not ready. `asking`: the key dialog is open. `locked`: it was declined. */
-export const session = { online: true, starting: "", asking: null, refused: false, locked: false };
+let calls = new AbortController(); // ends the calls that were made with the present key
 
+export const session = {
+  online: true, // the server answers
+  starting: "", // the applications that are not ready
+  asking: null, // the open key dialog
+  locked: false, // the dialog was declined, although the server wants a key
+  refused: false, // the server has refused the last key
+  keyChanges: 0, // the page is built anew at each
+  signOuts: 0, // the changes by which the user gave up a key
+};
+
+const lockedOut = () => new Problem("The server wants an API key. Enter one to go on.", { status: 401, code: "locked" });
 export const hasKey = () => sessionStorage.getItem(KEY) !== null;
 
 export function subscribe(listener) {
@@ -27,13 +37,15 @@ function change(fields) {
 }
 
 /** Call the server. `quiet` calls, which the user did not start, do not reopen the key dialog after it was declined. */
-export async function call(path, { quiet = false, ...options } = {}) {
+export async function call(path, { quiet = false, signal, ...options } = {}) {
+  if (quiet && session.locked) throw lockedOut();
   const key = sessionStorage.getItem(KEY);
-  if (quiet && session.locked) throw new Problem("An API key is needed.", { status: 401, code: "locked" });
-  const response = await reach(path, options, key);
+  const signals = [calls.signal, signal].filter(Boolean);
+  const response = await reach(path, { ...options, signal: AbortSignal.any(signals) }, key);
   if (response.status === 401) {
-    if (key === sessionStorage.getItem(KEY)) await askForKey({ refused: key !== null });
-    return call(path, { quiet, ...options });
+    if (key === null) await askForKey({ needed: true });
+    else changeKey(null, { refused: true });
+    throw lockedOut();
   }
   if (!response.ok) throw await problemOf(response);
   return response;
@@ -54,7 +66,7 @@ async function reach(path, options, key) {
   try {
     return await fetch(new URL(path, document.baseURI), { ...options, headers });
   } catch (error) {
-    if (options.signal?.aborted) throw error;
+    if (options.signal.aborted) throw error;
     waitForServer();
     throw new Problem("The server does not answer. Nothing is lost: try again when it is back.");
   }
@@ -72,34 +84,38 @@ async function problemOf(response) {
 }
 
 // --- the key
-async function askForKey({ refused, needed = true }) {
-  if (!session.asking) change({ asking: Promise.withResolvers(), refused });
+/** Open the key dialog, and wait until it is closed. */
+function askForKey({ needed }) {
+  if (!session.asking) change({ asking: Promise.withResolvers() });
   session.asking.needed ||= needed;
-  await session.asking.promise;
+  return session.asking.promise;
+}
+
+export const wantKey = () => askForKey({ needed: session.locked });
+
+export function declineKey() {
+  session.asking.resolve();
+  change({ asking: null, refused: false, locked: session.asking.needed });
 }
 
 export function giveKey(key) {
-  sessionStorage.setItem(KEY, key);
-  endAsking({ locked: false }).resolve();
+  if (key === sessionStorage.getItem(KEY)) declineKey();
+  else changeKey(key);
 }
 
-export function declineKey() {
-  const denied = new Problem("The server wants an API key. Enter one to go on.", { status: 401, code: "locked" });
-  endAsking({ locked: session.asking.needed }).reject(denied);
-}
+export const forgetKey = () => changeKey(null);
 
-function endAsking(fields) {
-  const { asking } = session;
-  change({ asking: null, refused: false, ...fields });
-  return asking;
+/** Take another key or none, and drop all that came by the previous one: calls under way, kept values, and the page's state. */
+function changeKey(key, { refused = false } = {}) {
+  const signOuts = session.signOuts + (hasKey() && !refused ? 1 : 0);
+  calls.abort(lockedOut());
+  calls = new AbortController();
+  forgetKept();
+  if (key === null) sessionStorage.removeItem(KEY);
+  else sessionStorage.setItem(KEY, key);
+  session.asking?.resolve();
+  change({ asking: null, locked: false, refused, keyChanges: session.keyChanges + 1, signOuts });
 }
-
-export function forgetKey() {
-  sessionStorage.removeItem(KEY);
-  change({ locked: false });
-}
-
-export const wantKey = () => askForKey({ refused: false, needed: session.locked }).catch(() => {});
 
 // --- whether the server is there
 let waiting = false;
@@ -127,12 +143,12 @@ async function lookForServer() {
   }
 }
 
-/** Wait for a time, or until the server is back or a key was entered. */
+/** Wait for a time, or until the server is back or the key has changed. */
 export function pause(milliseconds, signal) {
   return new Promise(resolve => {
     const end = () => { clearTimeout(timer); leave(); signal?.removeEventListener("abort", end); resolve(); };
     const timer = setTimeout(end, milliseconds);
-    const leave = subscribe(fields => (fields.online || fields.locked === false) && end());
+    const leave = subscribe(fields => (fields.online || fields.keyChanges) && end());
     signal?.addEventListener("abort", end);
   });
 }

@@ -12,24 +12,28 @@ import { SideBySide } from "./sidebyside.js";
 import { isLive } from "./stream.js";
 import { withFiles } from "./tasks.js";
 import { MOST_LISTED, draftOf, remember, remixed, useVideos } from "./videos.js";
-import { Button, NARROW, reducesMotion, html, render, useEffect, useRef, useState } from "./view.js";
+import { Button, NARROW, reducesMotion, html, render, useEffect, useMemo, useRef, useState } from "./view.js";
 
 const BUSY_MS = 3000, IDLE_MS = 12_000; // between two polls of the graph and the list
 const GRAPH_MS = 15_000; // for its answer: a request that hangs must not end the polling
+const SHORT_ID = /^video_[0-9a-f]{1,31}$/;
 const SILENT = new Set(["locked", "unreachable", "rate_limited"]); // shown elsewhere, or soon over
 
 const focusPrompt = () => document.getElementById("field-prompt").focus();
 const focusCard = id => (document.querySelector(`[data-id="${id}"] .open`) ?? document.getElementById("gallery-title")).focus();
 
-function Page({ families }) {
+/** `form.draft` is where the draft waits while the page is built anew. */
+function Page({ families, form }) {
   const state = useSession(), videos = useVideos(), { hash, page, detail } = usePlace();
-  const [draft, setDraft] = useState(() => emptyDraft(families[0]));
+  const [draft, setDraft] = useState(() => form.draft ?? emptyDraft(families[0]));
+  form.draft = draft;
   const made = useDraft(families, draft, videos.list.find(({ status }) => status === "completed")?.id);
   const [graph, setGraph] = useState(null), [notice, setNotice] = useState(null), [announcement, announce] = useState("");
   const viewer = useRef(null);
   const ids = hash ? hash.split(",") : videos.list.slice(0, 1).map(({ id }) => id); // several are shown side by side
   const shown = ids.map(id => videos.list.find(video => video.id === id)).filter(Boolean), [chosen] = shown;
   const watched = shown.find(isLive) ?? chosen;
+  const isHeld = videos.list.some(({ queue_hold: hold }) => hold === "tenant_held");
   const plan = useJobPlan(chosen, families);
   const warn = problem => SILENT.has(problem.code) || setNotice(problem.message);
   const note = video => { videos.upsert(video); announce(milestoneOf(video)); };
@@ -37,10 +41,11 @@ function Page({ families }) {
   const preview = useWatching(watched?.id, isLive(watched), { onVideo: note, onProblem: lost });
   const acts = useActs({ videos, families, family: made.family, hash, viewer, setDraft, setNotice, announce, warn, note });
 
+  const readGraph = () => read("v1/graph", { quiet: true, signal: AbortSignal.timeout(GRAPH_MS) }).then(setGraph);
+  const renewGraph = () => readGraph().catch(() => {});
   usePolling(async () => {
-    const graphRead = read("v1/graph", { quiet: true, signal: AbortSignal.timeout(GRAPH_MS) }).then(setGraph);
-    if (page?.pollMs) return graphRead.catch(() => {});
-    const looks = [videos.refresh(isLive(watched) ? watched.id : undefined), graphRead];
+    if (page?.pollMs) return renewGraph();
+    const looks = [videos.refresh(isLive(watched) ? watched.id : undefined), readGraph()];
     const failed = (await Promise.allSettled(looks)).find(({ reason }) => reason instanceof Problem);
     if (failed) warn(failed.reason);
   }, page?.pollMs ?? (videos.list.some(isLive) ? BUSY_MS : IDLE_MS));
@@ -48,7 +53,12 @@ function Page({ families }) {
   useEffect(() => { // the address names videos that are not in the list's first page
     if (!hash || !videos.loaded) return;
     for (const id of ids.filter(id => !shown.some(video => video.id === id))) {
-      read(`v1/videos/${encodeURIComponent(id)}`).then(videos.upsert, problem => {
+      const complete = whole => location.replace(location.hash.replace(id, whole.id));
+      const found = SHORT_ID.test(id)
+        ? read(`v1/timelines/${id}`).then(complete) // the route that takes the beginning of an id
+        : read(`v1/videos/${encodeURIComponent(id)}`).then(videos.upsert);
+      found.catch(problem => {
+        if (problem.code === "locked") return;
         if (problem.status === 404) setNotice("The linked video is deleted, or belongs to another tenant.");
         else warn(problem);
         location.hash = "";
@@ -60,9 +70,9 @@ function Page({ families }) {
   return html`
     ${!page && html`
       <a class="skip" href="#viewer-title" onClick=${e => { e.preventDefault(); viewer.current.focus(); }}>Skip to the video</a>`}
-    <${Header} state=${state} jobs=${graph?.jobs} video=${hash} page=${page} />
+    <${Header} state=${state} graph=${graph} isHeld=${isHeld} video=${hash} page=${page} />
     <${Banners} state=${state} notice=${notice} dismiss=${() => setNotice(null)} />
-    ${page && html`<${page.View} graph=${graph} detail=${detail} />`}
+    ${page && html`<${page.View} graph=${graph} renewGraph=${renewGraph} detail=${detail} />`}
     <main hidden=${Boolean(page)}>
       <${Composer} families=${families} draft=${draft} setDraft=${setDraft} made=${made} graph=${graph} onMade=${acts.arrived} />
       <div class="results">
@@ -93,7 +103,14 @@ function usePlace() {
   const page = PAGES.get(name);
   if (!page) video.current = named;
   useEffect(() => { if (page) for (const media of document.querySelectorAll("video, audio")) media.pause(); }, [page]);
+  useEffect(() => forgetIdInAddress, []);
   return { hash: video.current, page, detail };
+}
+
+/** Leave only the name of the page in the address: another key has other videos. */
+function forgetIdInAddress() {
+  const [name] = location.hash.slice(1).split("/");
+  history.replaceState(null, "", `#${PAGES.has(name) ? name : ""}`);
 }
 
 /** Actions on videos, and the question before one is deleted. */
@@ -156,20 +173,19 @@ function useActs({ videos, families, family, hash, viewer, setDraft, setNotice, 
 }
 
 /** Shown until the models are loaded. */
-function App() {
+function App({ form }) {
   const state = useSession(), [families, setFamilies] = useState(null), [problem, setProblem] = useState(null);
-  const load = async () => {
+  const [tries, setTries] = useState(0);
+  const load = () => setTries(tries + 1);
+  useEffect(() => {
     setProblem(null);
-    try {
-      setFamilies((await read("v1/models")).data);
-    } catch (met) {
+    read("v1/models").then(({ data }) => setFamilies(data), async met => {
       setProblem(met);
       await pause(IDLE_MS);
       if (met.code !== "locked") load();
-    }
-  };
-  useEffect(() => { load(); waitForServer(); }, []);
-  if (families?.length) return html`<${Page} families=${families} />`;
+    });
+  }, [tries]);
+  if (families?.length) return html`<${Page} families=${families} form=${form} />`;
   const refused = () => html`<p role="alert">${problem.message}</p><${Button} onClick=${load}>Try again<//>`;
   return html`
     <${Header} state=${state} />
@@ -177,5 +193,13 @@ function App() {
     <main class="boot">${problem ? refused() : html`<p>Loading the playground…</p>`}</main>`;
 }
 
+/** Build everything anew for each API key. Only the form outlasts a key that the server refuses, as when it expires. */
+function Root() {
+  const { keyChanges, signOuts } = useSession();
+  const form = useMemo(() => ({}), [signOuts]);
+  return html`<${App} key=${keyChanges} form=${form} />`;
+}
+
+waitForServer();
 document.getElementById("app").replaceChildren();
-render(html`<${App} />`, document.getElementById("app"));
+render(html`<${Root} />`, document.getElementById("app"));

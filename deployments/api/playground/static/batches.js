@@ -1,6 +1,6 @@
 // The newest batches, each with its progress and a button that cancels it. Nothing is shown while there is none
 import { pause, read, send } from "./api.js";
-import { Button, html, useEffect, useState } from "./view.js";
+import { Button, html, shortId, useEffect, useState } from "./view.js";
 
 const SHOWN = 5, LIVE_MS = 3000;
 const STATES = { in_progress: "Running", finalizing: "Ending", cancelling: "Cancelling", completed: "Done", expired: "Expired", failed: "Failed", cancelled: "Cancelled" };
@@ -31,7 +31,7 @@ function Row({ batch, cancel }) {
   const { total, completed, failed } = batch.request_counts, name = new Date(1000 * batch.created_at).toLocaleString();
   return html`
     <li>
-      <span title=${batch.id}>${name}</span>
+      <span>${name} <small title=${batch.id}>${shortId(batch.id)}</small></span>
       <progress max=${total} value=${isLive(batch) ? completed + failed : completed} aria-label="Progress of the batch of ${name}"></progress>
       <span>${STATES[batch.status]}: ${completed} of ${total} made${failed ? `, ${failed} not` : ""}${batch.obstacle && ` (${batch.obstacle.message})`}</span>
       ${batch.status === "in_progress" && html`

@@ -3,8 +3,6 @@ import { html, useLayoutEffect, useState, words } from "./view.js";
 
 /** Leave out the fields without a value. */
 export const given = fields => Object.fromEntries(Object.entries(fields).filter(([, value]) => value));
-/** The heads of columns with text, which is aligned to the left. */
-export const names = (...texts) => texts.map(text => html`<th scope="col" class="name">${text}</th>`);
 
 /** Calls `apply` with the values when one has changed. A field with `options` is a menu. */
 export function Filters({ fields, values, apply, children }) {

@@ -9,8 +9,8 @@ const THING = 0.7; // pixels that differ from the ground by this share of the la
 /** The request for a first frame, if paths need one, and there is none or the page's own is of another prompt. */
 export function stillFor({ family, task, fields, body: { record } }, values) {
   if (task !== "draw" || record.first_frame_model || family.loras.some(({ control, fault }) => control === "tracks" && !fault)) return undefined;
-  const size = fields.find(({ name }) => name === "size"), { prompt, seed, loras } = record, frame = values.input_reference;
-  const still = { model: family.id, prompt, seed, loras, size: snappedSize(size, values.size ?? size.initial), num_frames: 1 };
+  const size = fields.find(({ name }) => name === "size"), { prompt, seed, loras, user } = record, frame = values.input_reference;
+  const still = { model: family.id, prompt, seed, loras, user, size: snappedSize(size, values.size ?? size.initial), num_frames: 1 };
   const isStale = made.has(frame) && isDemo(family) && made.get(frame).asked !== JSON.stringify(still);
   return !frame || isStale ? { record: still, files: {} } : undefined;
 }

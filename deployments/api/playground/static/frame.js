@@ -6,9 +6,19 @@ import { ServeReal } from "./samples.js";
 import { isLive } from "./stream.js";
 import { Button, Dialog, Ideas, IconButton, faultAttributes, html, useState } from "./view.js";
 
-/** `video`: the video that was selected before another `page`. */
-export function Header({ state, jobs = {}, video = "", page }) {
-  const word = !state.online ? "Offline" : state.starting ? "Starting" : "Ready";
+/** The server's state in a word. Without its graph, the page knows only that it answers. */
+function healthOf({ online, starting }, graph, isHeld) {
+  if (!online) return "Offline";
+  if (starting) return "Starting";
+  if (!graph) return "Online";
+  if (graph.paused) return "Paused";
+  return isHeld ? "Held" : "Ready";
+}
+
+/** `video`: the video that was selected before another `page`. `isHeld`: an operator lets none of the tenant's jobs start. */
+export function Header({ state, graph, isHeld, video = "", page }) {
+  const word = healthOf(state, graph, isHeld);
+  const { jobs = {} } = graph ?? {};
   const load = [jobs.in_progress && `${jobs.in_progress} running`, jobs.queued && `${jobs.queued} queued`].filter(Boolean).join(", ");
   return html`
     <header>
@@ -54,17 +64,17 @@ export function Welcome({ family, use }) {
 
 function KeyDialog({ refused }) {
   const [key, setKey] = useState("");
-  const [fault, setFault] = useState(refused ? "The server does not know this key. Check it, or enter another." : "");
+  const [fault, setFault] = useState(refused ? "The server does not know this key, or it has expired or was revoked. Enter another." : "");
   const submit = event => {
     event.preventDefault();
     if (/^[\x21-\x7e]+$/.test(key.trim())) giveKey(key.trim());
     else setFault("A key has letters, digits and signs, and no spaces.");
   };
-  const forget = () => { forgetKey(); declineKey(); };
   return html`
     <${Dialog} label="API key" onClose=${declineKey}>
       <form onSubmit=${submit} noValidate>
         <p>The server asks who you are. The key stays in this tab and is forgotten when you close it.</p>
+        ${hasKey() && html`<p>Changing or forgetting the key clears the page, with its form and filters.</p>`}
         <label for="api-key">Key</label>
         <input id="api-key" type="password" autocomplete="off" spellcheck=${false} placeholder="ap_…" value=${key}
           ...${faultAttributes(fault, "api-key-fault")} onInput=${e => setKey(e.target.value)} />
@@ -72,7 +82,7 @@ function KeyDialog({ refused }) {
         <div class="actions">
           <button class="primary">Use this key</button>
           <${Button} onClick=${declineKey}>Not now<//>
-          ${hasKey() && html`<${Button} class="quiet" onClick=${forget}>Forget the key<//>`}
+          ${hasKey() && html`<${Button} class="quiet" onClick=${forgetKey}>Forget the key<//>`}
         </div>
       </form>
     <//>`;

@@ -1,4 +1,4 @@
-// The strip of earlier videos: cards that open and play them, their buttons, and a search by words or favourites
+// The strip of earlier videos: cards that open and play them, their buttons, and a search by words, id or favourites
 import { Button, Icon, IconButton, reducesMotion, count, html, useEffect, useState } from "./view.js";
 import { isLive, isSound } from "./stream.js";
 import { stateOf, useMedia } from "./job.js";
@@ -8,12 +8,15 @@ const FAVOURITES = "aiprod.favourites";
 const ENOUGH = 24; // videos found by words, after which older ones are searched only when asked for
 
 const readFavourites = () => JSON.parse(localStorage.getItem(FAVOURITES) ?? "[]");
+const ID_BEGINNING = /^(?:video_|(?=[0-9a-f]{6}))([0-9a-f]*)$/; // fewer digits alone are more likely a word
+const hasId = (id, words) => id.startsWith(`video_${ID_BEGINNING.exec(words.trim())?.[1]}`);
 const hasWords = (prompt, words) => words.toLowerCase().split(/\s+/).every(word => prompt.toLowerCase().includes(word));
 
 /** `chosen`: the ids of the videos that are shown. `act(name, video)` runs the action of a card's button. `seek()` loads older videos. */
 export function Gallery({ videos, isLoaded, chosen, hasMore, onOpen, onMore, seek, act }) {
   const [words, search] = useState(""), [favourites, setFavourites] = useState(readFavourites), [isPicky, pick] = useState(false);
-  const found = videos.filter(({ id, prompt }) => hasWords(prompt, words) && (!isPicky || favourites.includes(id)));
+  const matches = ({ id, prompt }) => hasWords(prompt, words) || hasId(id, words);
+  const found = videos.filter(video => matches(video) && (!isPicky || favourites.includes(video.id)));
   const isSeeking = hasMore && found.length < Math.min(videos.length, isPicky ? favourites.length : ENOUGH);
   useEffect(() => { if (isSeeking) seek(); }, [isSeeking, videos.length]);
   const favour = ({ id }) => {
@@ -31,7 +34,7 @@ export function Gallery({ videos, isLoaded, chosen, hasMore, onOpen, onMore, see
     <div class="label">
       <h2 id="gallery-title" tabindex="-1">Earlier videos</h2>
       ${videos.length > 0 && html`
-        <input type="search" aria-label="Search earlier videos" placeholder="Search prompts" value=${words}
+        <input type="search" aria-label="Search earlier videos" placeholder="Prompt or id" value=${words}
           onInput=${e => search(e.target.value)} />
         <${Button} icon="star" class="quiet" aria-pressed=${String(isPicky)} onClick=${() => pick(!isPicky)}>Favourites<//>`}
     </div>

@@ -10,6 +10,8 @@ const WITHOUT_REPLICA = { asleep: "Asleep", loading: "Starting", down: "Down" };
 
 const placeOf = ({ model, name }) => `${model}.${name}`;
 const poolName = name => name.replace(/\.stages$/, ""); // as in the config
+/** Name a stage that another feeds: STAGE, or MODEL.STAGE. */
+const targetName = place => place.replace(/^(?:(.*)\.)?(\w+)$/, (_, model, name) => words(name) + (model ? ` of ${model}` : ""));
 const waitOf = ({ wait_seconds: wait }) => (wait === null ? "–" : duration(wait));
 
 /** `detail`: the id of a job whose timeline is shown first. */
@@ -78,8 +80,8 @@ function Models({ graph, history }) {
   return html`
     ${Object.entries(graph.families).map(([name, model]) => html`
       <${Model} key=${name} name=${name} ...${model}>
-        ${stages.filter(stage => stage.model === name).map(stage => html`
-          <${Stage} key=${stage.name} stage=${stage} pool=${graph.pools[stage.pool]}
+        ${stages.filter(stage => stage.model === name).map((stage, place) => html`
+          <${Stage} key=${stage.name} stage=${stage} next=${model.stages[place + 1]?.name} pool=${graph.pools[stage.pool]}
             isShared=${shared.includes(stage.pool)} history=${history} />`)}
       <//>`)}
     ${shared.length > 0 && html`
@@ -90,7 +92,8 @@ function Models({ graph, history }) {
             <${SharedPool} key=${name} name=${name} pool=${graph.pools[name]} stages=${membersOf(name)} />`)}
         </ul>
       </section>`}
-    <p class="help">Busy shares and mean waits are of the last minute. Charts show up to five minutes.</p>`;
+    <p class="help">Busy shares and mean waits are of the last minute. Charts show up to five minutes.
+      Arrows show where jobs have taken a stage's results.</p>`;
 }
 
 function Model({ name, status, jobs, fault, stages, children }) {
@@ -107,12 +110,14 @@ function Model({ name, status, jobs, fault, stages, children }) {
     </section>`;
 }
 
-function Stage({ stage, pool, isShared, history }) {
-  const { name, replicas, running, queued, busy, isBottleneck } = stage;
+/** `next`: the name of the stage beside it. */
+function Stage({ stage, next, pool, isShared, history }) {
+  const { name, replicas, running, queued, busy, isBottleneck, feeds = [] } = stage;
   const isIdle = !busy && !running && !queued;
+  const load = isBottleneck ? "bottleneck" : isIdle ? "idle" : "";
   const share = busy === null ? "Up" : html`${percent(busy)} <small>busy</small>`;
   return html`
-    <li class="tile ${pool.state} ${isBottleneck ? "bottleneck" : isIdle ? "idle" : ""}" data-stage=${name}>
+    <li class="tile ${pool.state} ${load} ${feeds.includes(next) ? "feeds-next" : ""}" data-stage=${name}>
       <h4>${words(name)}</h4>
       ${isBottleneck && html`<p class="flag">Bottleneck</p>`}
       <p class="where" title=${pool.reason ?? stage.pool}>
@@ -126,6 +131,7 @@ function Stage({ stage, pool, isShared, history }) {
         <${Figure} name="Queued">${queued}<//>
         <${Figure} name="Wait">${waitOf(stage)}<//>
       </dl>
+      ${feeds.length > 0 && html`<p class="feeds"><span class="away">Feeds </span>${feeds.map(targetName).join(", ")}</p>`}
     </li>`;
 }
 

@@ -1,5 +1,6 @@
 // Hooks for state that changes by itself: the session, the address, polling, and a running video
 import { pause, read, session, subscribe } from "./api.js";
+import { keep, recall } from "./kept.js";
 import { bodyOf, fieldsOf, requestOf } from "./schema.js";
 import { watch } from "./stream.js";
 import { TASKS, taskOf } from "./tasks.js";
@@ -10,6 +11,12 @@ export function useSession() {
   const [, again] = useState(0);
   useLayoutEffect(() => subscribe(() => again(n => n + 1)), []);
   return session;
+}
+
+/** State that is still there after a visit to another page, and after a reload. */
+export function useKept(name, initial) {
+  const [value, setValue] = useState(recall(name) ?? initial);
+  return [value, next => { keep(name, next); setValue(next); }];
 }
 
 /** The fragment of the page's address. */
@@ -57,8 +64,8 @@ export function useJobPlan(video, families) {
     const draft = draftOf(video, families), { model, pipeline, prompt, values } = draft;
     const family = families.find(({ id }) => id === model), fields = fieldsOf(family, pipeline, TASKS[taskOf(draft, family)], values);
     const body = bodyOf(fields, values, { model: `${model}/${pipeline}`, prompt, ...(video.draft && { draft: true }) });
-    const keep = plan => setPlans(old => ({ ...old, [video.id]: plan }));
-    read("v1/plans", { method: "POST", quiet: true, ...requestOf(body) }).then(keep, () => keep(undefined));
+    const note = plan => setPlans(old => ({ ...old, [video.id]: plan }));
+    read("v1/plans", { method: "POST", quiet: true, ...requestOf(body) }).then(note, () => note(undefined));
   }, [video?.id]);
   return plans[video?.id];
 }

@@ -1,11 +1,16 @@
 // The panel of one video: its picture, progress, actions and facts
 import { hasKey, media } from "./api.js";
-import { Button, Icon, Warnings, reducesMotion, copied, count, duration, faultAttributes, html, useEffect, useRef, useResult, useState, words } from "./view.js";
+import { Button, Icon, Warnings, reducesMotion, copied, count, day, duration, faultAttributes, html, shortId, useEffect, useRef, useResult, useState, words } from "./view.js";
+import { SignedLink } from "./links.js";
 import { usePlaying } from "./playing.js";
 import { isLive, isSound } from "./stream.js";
 
+/** Why a queued job waits for an operator. */
+export const HOLDS = { paused: "the server is paused", tenant_held: "the tenant is on hold" };
+
 /** A video's status in a few words. */
-export function stateOf({ status, queue_position: position, current, progress, seconds, num_frames: frames, draft }) {
+export function stateOf({ status, queue_position: position, queue_hold: hold, current, progress, seconds, num_frames: frames, draft }) {
+  if (hold) return `Queued: ${HOLDS[hold]}`;
   if (status === "queued") return position > 1 ? `Queued, ${position - 1} ahead` : position === 1 ? "Queued, next in line" : "Queued";
   if (status === "completed") return draft ? "Draft" : frames === 1 ? "Still" : duration(Number(seconds));
   if (status !== "in_progress") return words(status);
@@ -39,7 +44,7 @@ export const isOffered = (name, video) =>
   video.status === "completed" && !(name === "extend" && (isSound(video) || video.draft || WHOLE.has(video.pipeline)));
 
 export function Job({ video, preview, act, make }) {
-  const [panel, setPanel] = useState(null); // the form that is open below the video: remix, extend or none
+  const [panel, setPanel] = useState(null); // the form that is open below the video: remix, extend, link or none
   const content = useMedia(video, "video"), playing = usePlaying(video);
   const [width, height] = isSound(video) ? [2, 1] : video.size.split("x").map(Number), [notice, setNotice] = useState("");
   const share = async () => {
@@ -57,7 +62,8 @@ export function Job({ video, preview, act, make }) {
         <${Actions} video=${video} content=${content.value} panel=${panel} setPanel=${setPanel} act=${act} share=${share} />
         <p class="help" role="status">${notice}</p>
         <${Enhanced} texts=${(video.stages ?? []).flatMap(({ text }) => text ?? [])} />
-        ${panel && isOffered(panel, video) && html`<${Next} key=${panel} kind=${panel} video=${video} make=${make} />`}
+        ${panel && isOffered(panel, video) && html`
+          <${panel === "link" ? SignedLink : Next} key=${panel} kind=${panel} video=${video} make=${make} />`}
         <${Facts} video=${video} />
       </div>
     </article>`;
@@ -106,20 +112,21 @@ function Progress({ video }) {
 function Actions({ video, content, panel, setPanel, act, share }) {
   const download = () => html`
     <a class="button ${video.draft ? "" : "primary"}" href=${content.url} download=${fileName(video, content.type)}><${Icon} name="down" />Download</a>`;
-  const next = name => html`
+  const next = (name, text = words(name)) => html`
     <${Button} key=${name} icon=${name} aria-expanded=${String(panel === name)} onClick=${() => setPanel(panel === name ? null : name)}>
-      ${words(name)}
+      ${text}
     <//>`;
   return html`
     <div class="actions">
       ${isLive(video) && html`<${Button} icon="close" onClick=${() => act("cancel", video)}>Cancel<//>`}
       <${Finish} video=${video} act=${act} />
       ${content && download()}
-      ${["remix", "extend"].filter(name => isOffered(name, video)).map(next)}
+      ${["remix", "extend"].filter(name => isOffered(name, video)).map(name => next(name))}
       ${content && !isSound(video) && html`
         <${Button} icon="picture" title="Use the frame that is shown as first frame" onClick=${() => act("frame", video)}>Use frame<//>`}
       <${Button} icon="again" aria-label="Reuse settings" onClick=${() => act("rerun", video)}>Reuse<//>
-      ${content && html`<${Button} icon="link" class="quiet" onClick=${share}>Copy link<//>`}
+      ${isOffered("link", video) && next("link", "Signed link")}
+      ${content && html`<${Button} icon="copy" class="quiet" onClick=${share}>Copy link<//>`}
       ${!isLive(video) && html`<${Button} icon="trash" class="quiet" onClick=${() => act("remove", video)}>Delete<//>`}
     </div>`;
 }
@@ -170,9 +177,6 @@ function Next({ kind, video, make }) {
     </form>`;
 }
 
-const DAYS = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "short" }); // slow to make, and needed at every event
-export const day = seconds => seconds && DAYS.format(new Date(seconds * 1000));
-
 function checksOf({ stages = [] }) {
   const verdicts = stages.flatMap(({ verdict }) => verdict ?? []), refused = verdicts.find(({ flagged }) => flagged);
   if (refused) return `Refused ${refused.subject}`;
@@ -184,6 +188,7 @@ function checksOf({ stages = [] }) {
 
 function Facts({ video }) {
   const facts = {
+    Id: html`<code class="id">${video.id}</code>`,
     Length: video.num_frames === 1 ? "Still picture" : video.seconds && duration(Number(video.seconds)),
     Size: video.size?.replace("x", " × "),
     Seed: video.seed,
@@ -205,5 +210,5 @@ export function List({ facts }) {
 
 function fileName({ prompt, id }, type) {
   const slug = prompt.toLowerCase().replace(/[^\p{L}\p{N}]+/gu, "-").slice(0, 40).replace(/^-|-$/g, "");
-  return `${slug || "video"}-${id.slice(-6)}.${type === "audio/mp4" ? "m4a" : type.split("/")[1]?.split(";")[0] || "mp4"}`;
+  return `${slug || "video"}-${shortId(id).split("_")[1]}.${type === "audio/mp4" ? "m4a" : type.split("/")[1]?.split(";")[0] || "mp4"}`;
 }

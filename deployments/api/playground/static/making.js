@@ -1,8 +1,8 @@
 // "How it was made": a video's steps with their times and estimated costs, and the graph of the stages that took them
-import { List, day } from "./job.js";
+import { List } from "./job.js";
 import { PlanGraph } from "./plan.js";
 import { isLive, isSound } from "./stream.js";
-import { count, duration, html, plain, words } from "./view.js";
+import { count, day, duration, html, plain, words } from "./view.js";
 
 /** `plan`: the video's, if it is known. `drafted`: that of the form, shown while there is no video. `family`: its stages and queues. */
 export function Making({ video, plan, drafted, family }) {

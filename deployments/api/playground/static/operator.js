@@ -1,15 +1,18 @@
 // The operator's page: pause and drain, failures to retry, all tenants' jobs, and the log of acts
-import { Card, Table, heads } from "./analytics.js";
+import { Card } from "./analytics.js";
 import { read, send, wantKey } from "./api.js";
-import { Filters, given, names } from "./filters.js";
-import { usePolling } from "./hooks.js";
-import { Button, Dialog, count, html, useEffect, useRef, useState, words } from "./view.js";
+import { Filters, given } from "./filters.js";
+import { useKept, usePolling } from "./hooks.js";
+import { HOLDS } from "./job.js";
+import { Name, Table, heads, names } from "./table.js";
+import { Button, Dialog, count, html, shortId, useEffect, useRef, useState, words } from "./view.js";
 
 const POLL_MILLISECONDS = 5000;
 const LIVE = ["queued", "in_progress"];
 const RETRYABLE = ["failed", "cancelled"];
 const DONE = { cancel: "cancelled", retry: "retried" };
 const FIELDS = [
+  { name: "id", label: "Job id", placeholder: "or its beginning" },
   { name: "tenant", label: "Tenant" },
   { name: "model", label: "Model" },
   { name: "status", label: "Status", options: [...LIVE, "completed", ...RETRYABLE] },
@@ -26,17 +29,24 @@ const describe = filters => Object.entries(filters).map(pair => pair.join(": "))
 const amountOf = ({ jobs, batches }) =>
   count(jobs, "job") + (batches ? ` and ${count(batches, "batch", "batches")}` : "");
 
-export function Operator() {
-  const [filters, setFilters] = useState({});
+/** `detail`: the id of a job to list, or its beginning. */
+export function Operator({ detail, renewGraph }) {
+  const [filters, setFilters] = useKept("operator filters", {});
   const [question, setQuestion] = useState(null);
   const [outcome, setOutcome] = useState({}); // of the last act: a new one reloads all lists
   const { value: status, error } = useLive("status", {}, outcome);
   const title = useRef(null);
   useEffect(() => title.current.focus(), []);
+  useEffect(() => {
+    if (!detail) return;
+    setFilters({ id: detail });
+    location.replace("#operator"); // or Back would undo the filters that are chosen next
+  }, [detail]);
 
   const perform = act => act().then(text => setOutcome({ text }), fault => setOutcome({ fault }));
   const set = (name, isOn) => perform(async () => {
     await read(`v1/operator/${name}`, { method: isOn ? "POST" : "DELETE" });
+    renewGraph();
   });
   const propose = (action, selection) => perform(async () => {
     const counted = await send(`v1/operator/${action}`, { ...selection, all: true, dry_run: true });
@@ -106,10 +116,11 @@ async function changeAll({ action, selection }) {
   return total;
 }
 
-function stateOf({ paused, paused_at: since, draining, held_jobs: held, claimed_jobs: claimed }) {
+function stateOf({ paused, paused_at: since, draining, held_jobs: held, claimed_jobs: claimed, held_tenants: tenants }) {
   const states = [
     paused && `Paused since ${timeOf(since)}: new jobs wait.`,
     draining && (held === 0 ? "Drained: this cluster can be stopped." : "This cluster is draining."),
+    tenants.length > 0 && `On hold, with max_running 0: ${tenants.join(", ")}.`,
     `Working on ${count(claimed, "job")}.`,
   ];
   return states.filter(Boolean).join(" ");
@@ -135,7 +146,7 @@ function Failures({ rows, propose, filter }) {
       ${rows.map(({ error, model, jobs }) => html`
         <tr key="${error} ${model}">
           <th scope="row">${error}<small>${model}</small></th><td>${jobs}</td>
-          <td>
+          <td class="buttons">
             <${RowButton} text="List" of="${error} of ${model}" onClick=${() => filter({ error, model })} />
             <${RowButton} text="Retry" of="${error} of ${model}"
               onClick=${() => propose("retry", { error, model })} />
@@ -152,7 +163,7 @@ function Tenants({ rows, propose, filter }) {
       ${rows.map(({ tenant, queued, in_progress: running }) => html`
         <tr key=${tenant}>
           <th scope="row">${tenant}</th><td>${queued}</td><td>${running}</td>
-          <td>
+          <td class="buttons">
             <${RowButton} text="List" of="jobs of ${tenant}" onClick=${() => filter({ tenant })} />
             <${RowButton} text="Cancel" of="jobs of ${tenant}"
               onClick=${() => propose("cancel", { tenant })} />
@@ -163,13 +174,18 @@ function Tenants({ rows, propose, filter }) {
 
 /** A list of the server as a table, with buttons for its other pages. */
 function Paged({ route, query = {}, version, label, head, row, children }) {
-  const [cursors, setCursors] = useState([]);
+  const [kept, keep] = useKept(`operator pages of ${route}`, {});
+  const cursors = kept.query === describe(query) ? kept.cursors : [];
+  const setCursors = next => keep({ query: describe(query), cursors: next });
   const { value: page, error } = useLive(route, { ...query, after: cursors.at(-1) }, version);
-  if (error) return html`<p class="alert" role="alert">${error.message}</p>`;
+  const toNewest = cursors.length > 0 && html`
+    <p class="hint">Page ${cursors.length + 1} <${Button} class="quiet" onClick=${() => setCursors([])}>Show the newest<//></p>`;
+  if (error) return html`${toNewest}<p class="alert" role="alert">${error.message}</p>`;
   if (!page) return html`<p class="hint">Loading…</p>`;
   const newer = () => setCursors(cursors.slice(0, -1));
   const older = () => setCursors([...cursors, page.last_id]);
   return html`
+    ${toNewest}
     ${page.data.length
       ? html`<${Table} alone label=${label} heads=${head}>${page.data.map(row)}<//>`
       : html`<p class="hint">There are none.</p>`}
@@ -183,7 +199,7 @@ function Paged({ route, query = {}, version, label, head, row, children }) {
 function Jobs({ filters, version, propose }) {
   const [shown, show] = useState(null);
   const allows = statuses => !filters.status || statuses.includes(filters.status);
-  const head = [names("Created", "Tenant", "Model", "Status", "Prompt"), actionsHead()];
+  const head = [names("Id", "Status", "Created", "Tenant", "Model", "Prompt"), actionsHead()];
   const row = job => html`<${JobRow} key=${job.id} job=${job} show=${show} propose=${propose} />`;
   return html`
     <${Paged} route="jobs" query=${filters} version=${version} label="Jobs" head=${head} row=${row}>
@@ -201,12 +217,13 @@ function JobRow({ job, show, propose }) {
   const act = () => propose(action, { ids: [job.id] });
   return html`
     <tr>
-      <th scope="row" class="time">${timeOf(job.created_at)}</th>
-      <td class="name">${job.tenant}</td>
-      <td class="name">${job.model}</td>
-      <td class="name ${job.error ? "bad" : ""}">${words(job.status)}<small>${job.error?.code}</small></td>
-      <td class="name cut">${job.prompt}</td>
-      <td>
+      <th scope="row"><a class="id" href="#graph/${job.id}" title="Timeline of ${job.id}">${shortId(job.id)}</a></th>
+      <td class="name status ${job.error ? "bad" : ""}">${words(job.status)}<small>${job.error?.code ?? HOLDS[job.queue_hold]}</small></td>
+      <td class="name time">${timeOf(job.created_at)}</td>
+      <${Name}>${job.tenant}<//>
+      <${Name}>${job.model}<//>
+      <td class="name cut"><div>${job.prompt}</div></td>
+      <td class="buttons">
         ${action && html`<${RowButton} text=${words(action)} of=${job.id} onClick=${act} />`}
         <${RowButton} text="Show" of=${job.id} onClick=${() => show(job)} />
       </td>
@@ -215,7 +232,7 @@ function JobRow({ job, show, propose }) {
 
 function Details({ job, onClose }) {
   const facts = given({
-    Id: job.id,
+    Id: html`<code class="id">${job.id}</code>`,
     Tenant: job.tenant,
     Key: job.key,
     "End user": job.user,
@@ -244,9 +261,9 @@ function Log({ version }) {
   const row = act => html`
     <tr key=${act.id}>
       <th scope="row" class="time">${timeOf(act.created_at)}</th>
-      <td class="name">${act.key ?? "none"}<small>${act.key_name}</small></td>
-      <td class="name">${words(act.action)}</td>
-      <td class="name cut">${describe(act.selection)}</td>
+      <${Name}>${act.key ?? "none"}<small>${act.key_name}</small><//>
+      <${Name}>${words(act.action)}<//>
+      <td class="name cut">${describe(act.selection) && html`<div>${describe(act.selection)}</div>`}</td>
       <td>${act.action in DONE && act.changed.length}</td>
     </tr>`;
   return html`<${Paged} route="log" version=${version} label="Acts" head=${head} row=${row} />`;

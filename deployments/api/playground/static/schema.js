@@ -2,12 +2,12 @@
 import { timed } from "./tracks.js";
 import { words } from "./view.js";
 
-const ELSEWHERE = new Set(["model", "pipeline", "prompt", "seconds", "strict", "flow", "draft", "user"]); // num_frames replaces seconds; nobody types a flow; a button makes drafts
+const ELSEWHERE = new Set(["model", "pipeline", "prompt", "seconds", "strict", "flow", "draft"]); // num_frames replaces seconds; nobody types a flow; a button makes drafts
 const LABELS = {
   num_frames: "Length", num_inference_steps: "Steps", guidance_scale: "Guidance", fps: "Frames per second", loras: "LoRAs",
   input_reference: "First frame", first_frame_model: "First frame made by", image_strength: "Hold on to the first frame", scale: "Scale", image_url: "Picture",
   tracks: "Paths of things", reference_shows: "The video shows", control: "What to follow",
-  stream: "Play while it is made", double_frame_rate: "Double the frame rate", next_prompts: "Prompts of later chunks", guidance_rescale: "Rescale",
+  user: "End user", stream: "Play while it is made", double_frame_rate: "Double the frame rate", next_prompts: "Prompts of later chunks", guidance_rescale: "Rescale",
   best_of: "Drafts to choose from", quality_threshold: "One more below a score of",
   guidance_interval: "Between noise levels", skip_guidance: "Skip guidance (STG)", projected_guidance: "Projected guidance (APG)",
 };

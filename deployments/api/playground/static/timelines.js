@@ -1,7 +1,7 @@
 // The timelines of jobs: when each waited in the queue, and when each of its steps waited and ran
-import { read } from "./api.js";
+import { hasKey, read } from "./api.js";
 import { usePolling } from "./hooks.js";
-import { duration, html, plain, useEffect, useRef, useState, words } from "./view.js";
+import { duration, html, plain, shortId, useEffect, useRef, useState, words } from "./view.js";
 
 const LISTED = 7; // running jobs, and ended ones
 const ANSWER_MS = 15_000;
@@ -16,7 +16,7 @@ export function Timelines({ chosen, pollMs }) {
   return html`
     <section class="card-box timelines" aria-labelledby="timelines-title">
       <h3 id="timelines-title">Jobs <small>${whose}</small></h3>
-      ${chosen && html`<${Chosen} key=${chosen} id=${chosen} pollMs=${pollMs} />`}
+      ${chosen && html`<${Chosen} key=${chosen} id=${chosen} pollMs=${pollMs} tenant=${latest?.tenant} />`}
       ${problem && html`<p class="fault">${problem.message}</p>`}
       ${latest && !jobs.length && html`<p class="hint">Each job gets a timeline here once it starts.</p>`}
       <ul>
@@ -54,7 +54,7 @@ function Heading({ job: { id, model, tenant, status, error, steps, seconds } }) 
   const doing = step && `${words(step.stage)}, ${step.state}`;
   return html`
     <span class="heading">
-      <span><strong>${model}</strong> <small>${tenant} · ${id.slice(-6)}</small></span>
+      <span><strong>${model}</strong> <small>${shortId(id)} · ${tenant}</small></span>
       <span class="doing ${status}">${error ? `Failed: ${error}` : doing ?? words(status)}</span>
       <span>${duration(seconds)}</span>
     </span>`;
@@ -76,13 +76,19 @@ function Track({ queue = 0, steps = [], whole, seconds = whole }) {
     </span>`;
 }
 
-function Chosen({ id, pollMs }) {
+/** `tenant`: whose jobs the key may see; null for an operator, who cannot open the videos of others. */
+function Chosen({ id, pollMs, tenant }) {
   const { value: job, problem } = usePolled(`v1/timelines/${encodeURIComponent(id)}`, pollMs);
   const box = useRef(null);
   useEffect(() => { if (job || problem) box.current.focus(); }, [Boolean(job || problem)]);
   return html`
     <section class="one-job" aria-label="Timeline of the chosen job" tabindex="-1" ref=${box}>
-      <div class="over"><code>${job?.id}</code><a href="#graph">Close</a></div>
+      <div class="over">
+        <code class="id">${job?.id}</code>
+        ${job && (tenant || !hasKey()) && html`<a href="#${job.id}">Open the video</a>`}
+        ${job && tenant === null && html`<a href="#operator/${job.id}">Find among all jobs</a>`}
+        <a href="#graph">Close</a>
+      </div>
       ${problem && html`<p class="fault">${problem.message}</p>`}
       ${job && html`<${Heading} job=${job} /><${Steps} job=${job} />`}
     </section>`;

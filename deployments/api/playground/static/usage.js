@@ -1,7 +1,8 @@
 // The page of usage: any period by tenant, key, end user, model and day, also as a CSV file
-import { Table, heads } from "./analytics.js";
 import { call, read } from "./api.js";
-import { Filters, names } from "./filters.js";
+import { Filters } from "./filters.js";
+import { useKept } from "./hooks.js";
+import { Name, Table, heads, names } from "./table.js";
 import { Button, Warnings, html, useEffect, useRef, useResult, useState } from "./view.js";
 
 const MOST_ROWS = 500; // in the table; the file has all
@@ -28,8 +29,8 @@ function thisMonth() {
 }
 
 export function Usage() {
-  const [period, setPeriod] = useState(thisMonth);
-  const [groups, setGroups] = useState(["tenant", "key", "user"]);
+  const [period, setPeriod] = useKept("usage period", thisMonth);
+  const [groups, setGroups] = useKept("usage groups", ["tenant", "key", "user"]);
   const [fault, setFault] = useState(null);
   const path = `v1/usage?${new URLSearchParams({ ...period, group_by: groups })}`;
   const { value: report, error = fault } = useResult(signal => read(path, { signal }), [path]);
@@ -78,7 +79,7 @@ function Report({ columns, data }) {
       ${data.slice(0, MOST_ROWS).map(row => html`
         <tr>
           ${groups.map(name => html`
-            <td class="name">${row[name] ?? "–"}<small>${name === "key" && row.key_name}</small></td>`)}
+            <${Name}>${row[name] ?? "–"}<small>${name === "key" && row.key_name}</small><//>`)}
           ${amounts.map(name => html`<td>${number(row[name])}</td>`)}
         </tr>`)}
       <tr class="total">

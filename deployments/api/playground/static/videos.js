@@ -1,19 +1,21 @@
 // The list of videos, and the drafts of those that this tab created, to create them again
 import { read } from "./api.js";
+import { keep, recall } from "./kept.js";
 import { fieldsOf, valuesFrom } from "./schema.js";
 import { isLive } from "./stream.js";
 import { useRef, useState } from "./view.js";
 
 const PAGE = 24;
 export const MOST_LISTED = 100; // videos that the server sends at once
-const RECIPES = "aiprod.recipes", MOST_RECIPES = 100;
-const recipes = new Map(Object.entries(JSON.parse(sessionStorage.getItem(RECIPES) ?? "{}")));
+const MOST_RECIPES = 100; // that outlast a reload
 
 // --- drafts of videos
+const recipeOf = id => recall("recipes")?.[id];
+
 export function remember(id, draft) {
-  recipes.set(id, draft);
-  const plain = [...recipes].slice(-MOST_RECIPES).map(([name, kept]) => [name, { ...kept, values: withoutFiles(kept.values) }]);
-  sessionStorage.setItem(RECIPES, JSON.stringify(Object.fromEntries(plain)));
+  const recipes = { ...recall("recipes"), [id]: draft };
+  const plain = Object.entries(recipes).slice(-MOST_RECIPES).map(([name, kept]) => [name, { ...kept, values: withoutFiles(kept.values) }]);
+  keep("recipes", recipes, Object.fromEntries(plain));
 }
 
 const holdsFile = value => value instanceof Blob || (Array.isArray(value) && value.some(row => row && Object.values(row).some(holdsFile)));
@@ -21,20 +23,20 @@ const withoutFiles = values => Object.fromEntries(Object.entries(values).filter(
 
 /** The draft of a remix: its source's with another prompt, if that is known. */
 export function remixed({ id, seed }, prompt) {
-  const recipe = recipes.get(id);
+  const recipe = recipeOf(id);
   return recipe && { ...recipe, prompt, values: { ...recipe.values, seed } };
 }
 
 /** A video's draft: the stored one, else what the Video object contains. */
 export function draftOf(video, families) {
-  if (recipes.has(video.id)) return recipes.get(video.id);
+  if (recipeOf(video.id)) return recipeOf(video.id);
   const family = families.find(({ id }) => video.model?.split("/")[0] === id) ?? families[0];
   const pipeline = video.pipeline in family.pipelines ? video.pipeline : family.default_pipeline;
   return { model: family.id, task: "text", pipeline, prompt: video.prompt, values: valuesFrom(video, fieldsOf(family, pipeline)) };
 }
 
 /** Whether the Video object lacks settings that the video was made with. */
-export const isDerived = video => Boolean(video.remixed_from_video_id || video.draft) && !recipes.has(video.id);
+export const isDerived = video => Boolean(video.remixed_from_video_id || video.draft) && !recipeOf(video.id);
 
 // --- the list, in the server's order: newest first
 const later = (old, seen) => (old && !isLive(old) ? old : seen); // a late answer cannot restart a video that has ended

@@ -124,6 +124,12 @@ export function plain(step) {
   return name ? `${STEPS[name]} ${number}`.trim() : words(step);
 }
 
+/** The beginning of an id, which commands and filters take for the whole. */
+export const shortId = id => id.slice(0, id.indexOf("_") + 9);
+
+const DAYS = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "short" }); // slow to make, and needed at every event
+export const day = seconds => seconds && DAYS.format(new Date(seconds * 1000));
+
 export const count = (n, one, many = `${one}s`) => `${n} ${n === 1 ? one : many}`;
 
 export function duration(seconds) {
