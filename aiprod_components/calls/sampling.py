@@ -142,11 +142,15 @@ class Guide:
 
 @dataclass(frozen=True)
 class LoraUse:
-    """One of the family's LoRAs, at a scale. `digest` is that of its file, so that no result is taken for that of another version."""
+    """One of the family's LoRAs, at a scale. `digest` is that of its file, so that no result is taken for that of another version.
+
+    `transformer` says which of two it changes: high, low or both. None: the model has one.
+    """
 
     name: str
     scale: float
     digest: str = ""
+    transformer: str | None = field(default=None, metadata=OMIT_IF_NONE)
 
 
 @dataclass(frozen=True)

@@ -20,13 +20,13 @@ from aiprod_components.families.architecture import Architecture
 from aiprod_components.families.components import Description
 from aiprod_components.families.content import Content
 from aiprod_components.families.fingerprint import files_below, sample_of_file
-from aiprod_components.families.lora_names import noise_in_name
-from aiprod_components.families.loras import COMPONENTS, LoraFile, Shapes, by_control, describe_lora, stamp_of
+from aiprod_components.families.loras import COMPONENTS, LoraFile, Shapes, by_control, describe_lora, stamp_of, with_noise
 from aiprod_components.families.options import IN_FLOAT8, Options
 from aiprod_components.families.trained_loras import published, version_named
 from aiprod_components.hub import HubName, fetch_model, repository_of
 from aiprod_components.media.encoding import Encoding
 from aiprod_components.models.lora_headers import Layout, read_layout
+from aiprod_components.models.lora_layers import LayerNames
 from aiprod_components.models.raft_published import PublishedRAFT
 from aiprod_components.models.token_counts import count_tokens
 from aiprod_components.room import Room
@@ -396,10 +396,12 @@ class Family:
         return "" if other is None else f"; the one that was trained here is {other!r}"
 
     def _describe_loras(self, files: Mapping[str, Path]) -> dict[str, LoraFile]:
-        return {name: lora for stem, file in files.items() for name, lora in by_control(stem, self._describe_lora(file)).items()}
+        stems = frozenset(file.stem for file in files.values())
+        described = {name: with_noise(self._describe_lora(file), among=stems) for name, file in files.items()}
+        return {name: each for stem, lora in described.items() for name, each in by_control(stem, lora).items()}
 
     def _describe_lora(self, file: Path) -> LoraFile:
-        stamp = stamp_of(file), noise_in_name(file)  # which changes when its partner comes or goes
+        stamp = stamp_of(file)
         if (known := self._described.get(file)) is None or known[0] != stamp:
             lora = describe_lora(file, family=self.lora_family, weights=self._lora_targets, read_layout=self.read_lora)
             known = self._described[file] = stamp, replace(lora, origin=self.named.get(file))
@@ -411,7 +413,12 @@ class Family:
 
     @cached_property
     def _lora_targets(self) -> dict[str, Shapes]:
-        return {name: self.changeable_shapes(name) for name in COMPONENTS}
+        return {name: self.changeable_shapes(name) for name in COMPONENTS if name in self.architecture.stages}
+
+    @cached_property
+    def _layer_names(self) -> LayerNames:
+        known = {layer: shape for shapes in self._lora_targets.values() for layer, shape in shapes.items()}
+        return LayerNames(known, takes_only_pairs=True)  # they are added to the weights
 
     def changeable_shapes(self, name: str) -> Shapes:
         """Return the shapes of the weights that a LoRA can change in the network `name`, by module."""
@@ -419,13 +426,13 @@ class Family:
 
     def read_lora(self, file: Path) -> Layout:
         """Return what a LoRA's file changes, by the family's names of modules. Raises CheckpointError."""
-        return read_layout(file)
+        return read_layout(file, self._layer_names)
 
     def load_lora(self, file: Path) -> "Lora":
         """Read a LoRA's tensors, by the same names. Raises CheckpointError."""
         from aiprod_components.models.lora import read_lora
 
-        return read_lora(file)
+        return read_lora(file, self._layer_names)
 
     @property
     def has_two_transformers(self) -> bool:

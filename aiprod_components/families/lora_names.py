@@ -1,33 +1,110 @@
 """Read what the name of a LoRA's file says, by whole words: downloaded files seldom say it anywhere else."""
 
 import re
-from collections.abc import Container
+from collections.abc import Container, Iterator, Mapping
+from dataclasses import dataclass
+from functools import lru_cache
 from pathlib import Path
 
-WORD = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])|\d+")
+Words = tuple[str, ...]
+
+WORD = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])|\d+|[^\W\d_A-Za-z]")
+OWN_WORD = re.compile(r"(?i)noise|lo(ra|kr|ha|con)")  # whatever stands beside it, and whatever its case: LoRA has no `Lo`
+IN_CHINESE = str.maketrans({"高": "_hi_", "低": "_lo_", "噪": "_noise_"})
 OTHER = {"high": "low", "low": "high"}
+MARKS = {**dict.fromkeys(("high", "hi", "hn", "h"), "high"), **dict.fromkeys(("low", "lo", "ln", "l"), "low")}
+GLUED = re.compile(r"(.*?)(high|low|hi|lo)")  # a mark that ends a word
 # What may follow `high` or `low` at the end of a name. Any other word makes it part of what the LoRA shows, as in low_angle.
 TECHNICAL = {"lora", "model", "rank", "r", "v", "e", "epoch", "step", "steps", "fp", "bf", "wan", "t", "i", "a", "b"}
+SHORT = 2  # letters of a word that may only tell two files apart, as in style_a and style_b
 MOST_STEPS = 16  # that are few
 FEW = "|".join(str(steps) for steps in range(1, MOST_STEPS + 1))
 STEPS = re.compile(rf"(?<![a-z\d.])(?P<steps>{FEW})[ _-]?steps?(?![a-z\d])|cfg[_-]step[_-]distill")
 CHECKPOINT = re.compile(r"(epoch|rank|dim)[ _-]?\d+|[ _-]steps?[ _-]\d+")  # these count the steps of training
 DISTILLED_STEPS = 4  # of lightx2v's `cfg_step_distill`
+# What a name can say of a LoRA that belongs in stage 1 alone: a refiner is distilled already, and sees no reference video.
+FOR_STAGE_1 = {"distilled": re.compile(r"(?<!un)(?<!de)(?<!non.)distil"), "in-context": re.compile(r"(?<![a-z])ic[ _-]?lora")}
 
 
-def noise_in_name(file: Path) -> str:
-    """Return `high` or `low` for a LoRA of one of Wan 2.2's two transformers, else `both`."""
-    words = WORD.findall(re.sub("(?i)(high|low)(noise)", r"\1_\2", file.stem))
+@dataclass(frozen=True)
+class Half:
+    """The transformer that a name stands for: `high`, `low` or `both`. `partner` is the other name, where only the two together say so."""
+
+    noise: str = "both"
+    partner: str | None = None
+
+
+@dataclass(frozen=True)
+class _Mark:
+    """A word that may name a transformer. `rest` is what the other half's name has too. `is_clear`: it needs no other half."""
+
+    noise: str
+    rest: Words
+    is_clear: bool
+
+
+@lru_cache(maxsize=16)  # every request asks
+def find_halves(names: frozenset[str]) -> Mapping[str, Half]:
+    """Find the LoRAs of one of Wan 2.2's two transformers among these names."""
+    marks = {name: [*_marks(name)] for name in sorted(names)}
+    owners = dict[tuple[str, Words], list[str]]()
+    for name, own in marks.items():
+        for mark in own:
+            owners.setdefault((mark.noise, mark.rest), []).append(name)
+
+    def half_of(name: str) -> Half:
+        for mark in marks[name]:
+            if mark.is_clear:
+                return Half(mark.noise)
+            if partner := next((other for other in owners.get((OTHER[mark.noise], mark.rest), ()) if other != name), None):
+                return Half(mark.noise, partner)
+        return Half()
+
+    return {name: half_of(name) for name in names}
+
+
+def _marks(name: str) -> Iterator[_Mark]:
+    """Yield the marks of a name, the last one first."""
+    written = _words(name)
+    words = tuple(word.lower() for word in written)
     for place, word in reversed(list(enumerate(words))):
-        noise, rest = word.lower(), [later.lower() for later in words[place + 1 :] if not later.isdigit()]
-        if noise in OTHER and (word.isupper() or rest[:1] == ["noise"] or TECHNICAL.issuperset(rest) or _has_partner(file, word)):
-            return noise
-    return "both"
+        glued = GLUED.fullmatch(word)
+        start, mark = glued.groups() if glued else ("", word)
+        if mark not in MARKS:
+            continue
+        later = [each for each in words[place + 1 :] if each.isascii() and not each.isdigit()]
+        stands_out = mark in OTHER and (written[place].isupper() or TECHNICAL.issuperset(later))
+        is_clear = not start and (stands_out or later[:1] == ["noise"])
+        rest = (each for each in (*words[:place], start, *words[place + 1 :]) if MARKS.get(each) != MARKS[mark])
+        yield _Mark(MARKS[mark], tuple(filter(_is_telling, rest)), is_clear)
 
 
-def _has_partner(file: Path, word: str) -> bool:
-    other = OTHER[word.lower()]
-    return file.with_name(file.name.replace(word, other.title() if word.istitle() else other)).is_file()
+def look_like_a_pair(one: str, other: str) -> bool:
+    """Return whether two names differ only in numbers and letters, or have opposite marks and a word in common."""
+    words = [{word.lower() for word in _words(name)} for name in (one, other)]
+    first, second = ({word for word in each if _is_subject(word)} for each in words)
+    noises = [{MARKS[word] for word in each if word in MARKS} for each in words]
+    are_opposite = any(OTHER[noise] in noises[1] for noise in noises[0])
+    return bool(first & second) and (first == second or are_opposite)
+
+
+def _words(name: str) -> list[str]:
+    return WORD.findall(OWN_WORD.sub(lambda found: f"_{found[0].lower()}_", name.translate(IN_CHINESE)))
+
+
+def _is_telling(word: str) -> bool:
+    """Return whether the halves of a pair have a word in common. They are often of different epochs or versions."""
+    return word not in ("", "noise", *TECHNICAL) and not word.isdigit()
+
+
+def _is_subject(word: str) -> bool:
+    return _is_telling(word) and word not in MARKS and (len(word) > SHORT or not word.isascii())
+
+
+def stage_1_kind(file: Path) -> str | None:
+    """Return `distilled` or `in-context` if a LoRA's name says that it is such a one."""
+    named = next((kind for kind, pattern in FOR_STAGE_1.items() if pattern.search(file.stem.lower())), None)
+    return named or (None if steps_in_name(file) is None else "distilled")
 
 
 def names_meant(name: str, *, known: Container[str]) -> list[str]:

@@ -15,18 +15,21 @@ from aiprod_components.diffusion.schedulers import check_sigmas
 from aiprod_components.errors import CheckpointError, InvalidRequestError
 from aiprod_components.families.cameras import MOVES, move_in_name, searchable, usual_phrases
 from aiprod_components.families.fingerprint import sample_of_file
-from aiprod_components.families.lora_names import noise_in_name, steps_in_name
+from aiprod_components.families.lora_names import find_halves, stage_1_kind, steps_in_name
 from aiprod_components.families.ranges import FlowShift, NoiseLevel, Scale
 from aiprod_components.hub import HubName
 from aiprod_components.media.controls import KNOWN
 from aiprod_components.models.lora_headers import Layout, Shapes, misfit, names_beside, read_beside, read_metadata
+from aiprod_components.models.lora_layers import SECOND
 
 DISTILLED = "distilled"  # the LoRA for sampling in few steps
 REFERENCE_FACTOR = "reference_downscale_factor"  # LTX-2's name for `downscale`
-COMPONENTS = ("denoiser", "refiner")  # the networks that take LoRAs; a file that names none is for the first
+COMPONENTS = ("denoiser", "refiner")  # the stages whose networks take LoRAs
 
-BESIDE = ("component", "control", "downscale", "camera", "transformer")  # the fields of a header that NAME.json can have instead
-NOISES = ("high", "low", "both")
+BESIDE = ("component", "refines", "control", "downscale", "camera", "transformer")  # the fields of a header that NAME.json overrides
+BOTH = "both"
+NOISES = ("high", "low", BOTH)
+ANSWERS = {"yes": True, "true": True, "no": False, "false": False}  # of `refines`
 DIGITS = 12  # of a digest
 
 MOTION_TRACK = "motion-track"
@@ -55,27 +58,34 @@ class LoraFile:
 
     name: str
     path: Path
-    component: str
+    stages: tuple[str, ...]  # in which it acts
     control: str | None
     downscale: int
     fault: str | None
-    refines: bool = False  # whether it changes stage 2 as well, whose network has the same layers
+    taken_for: str | None = None  # what its name says that it is, where only that keeps it out of stage 2
     camera: str | None = None  # the move that it makes
     phrases: tuple[str, ...] = ()  # by which a prompt asks for that move
     needs: tuple[str, ...] = ()  # names of the LoRAs that it was trained beside
-    noise: str = "both"  # which of two transformers it changes: that for high noise, that for low noise, or both
-    skipped: tuple[str, ...] = ()  # its layers that the network lacks
+    noise: str = BOTH  # which of two transformers it changes: that for high noise, that for low noise, or both
+    states_noise: bool = False  # whether its file or NAME.json says so
+    partner: str | None = None  # the name of its other half, where only the two names together say so
+    skipped: tuple[str, ...] = ()  # its layers that are not applied
     few_steps: int | None = None  # that its name says it samples in, without guidance
     settings: Mapping[str, Any] = field(default_factory=dict[str, Any], compare=False)  # defaults of requests that name it
     origin: HubName | None = None  # its name on the hub; then `path` may hold only its header
+
+    @property
+    def component(self) -> str:
+        """The first network that it changes."""
+        return self.stages[0]
 
     def fetch(self) -> Path:
         """Return the file with the tensors. Raises CheckpointError."""
         return self.path if self.origin is None else self.origin.fetch([""])
 
-    def use(self, scale: float = 1.0) -> LoraUse:
-        """Return the LoRA as a call names it."""
-        return LoraUse(self.name, scale, self.digest)
+    def use(self, scale: float = 1.0, *, of_two: bool = False) -> LoraUse:
+        """Return the LoRA as a call names it. `of_two`: the model has two transformers."""
+        return LoraUse(self.name, scale, self.digest, self.noise if of_two else None)
 
     @property
     def digest(self) -> str:
@@ -90,32 +100,66 @@ class LoraFile:
 def describe_lora(file: Path, *, family: str, weights: Mapping[str, Shapes], read_layout: Callable[[Path], Layout]) -> LoraFile:
     """Describe a file. `weights` are the shapes that each component has, `read_layout` reads what the file changes.
 
-    Fields that the header leaves out are read from NAME.json beside NAME.safetensors.
+    NAME.json beside NAME.safetensors overrides the header. What the name says of two transformers is left to `with_noise`.
     """
     try:
         beside = read_beside(file)
         settings = _read_settings(beside)
-        if (noise := beside.get("transformer", "both")) not in NOISES:
-            raise CheckpointError(f"its transformer is {str(noise)[:40]}; write one of {', '.join(NOISES)}")
-        metadata = _with_control({key: str(beside[key]) for key in BESIDE if key in beside} | read_metadata(file), file)
+        metadata = _with_control(_read_fields(file, beside), file)
         fault = _fault(metadata, family=family, components=weights)
         layout = Layout({}) if fault else read_layout(file)
-        fault = fault or misfit(layout.shapes, weights[_component(metadata)])
     except CheckpointError as error:
         settings, metadata, layout, fault = {}, {}, Layout({}), _redact_path(error, file)
+    is_placed = not metadata.keys().isdisjoint(("component", "refines", "control"))
+    taken_for = None if is_placed else stage_1_kind(file)
+    wished = _wished_stages(metadata) if taken_for is None else COMPONENTS[:1]
+    misfits = {stage: misfit(layout.shapes, weights[stage]) for stage in wished if stage in weights}
+    stages = tuple(stage for stage, reason in misfits.items() if reason is None)
+    fault = fault or (None if stages else next(iter(misfits.values())))
     downscale = int(_downscale(metadata)) if fault is None else 1
-    lora = LoraFile(file.stem, file, _component(metadata), metadata.get("control"), downscale, fault, metadata.get("refines") == "yes")
+    lora = LoraFile(file.stem, file, stages or wished, metadata.get("control"), downscale, fault, taken_for)
+    noise = _stated_noise(metadata, layout)
     camera = metadata.get("camera", move_in_name(file.stem))
     if camera in MOVES and lora.control is None:
         lora = replace(lora, camera=camera, phrases=searchable(metadata.get("phrases", "").splitlines() or usual_phrases(camera)))
     return replace(
         lora,
         needs=tuple(filter(None, metadata.get("needs", "").split(SEVERAL))),
-        noise=metadata["transformer"] if metadata.get("transformer") in NOISES else noise_in_name(file),
+        noise=noise or BOTH,
+        states_noise=noise is not None,
         skipped=layout.skipped,
         few_steps=steps_in_name(file),
         settings=settings,
     )
+
+
+def with_noise(lora: LoraFile, *, among: frozenset[str]) -> LoraFile:
+    """Give a LoRA the transformer that its name stands for, unless it states one. `among` are the stems of all files, its own too."""
+    half = find_halves(among)[lora.path.stem]
+    return lora if lora.states_noise or half.noise == BOTH else replace(lora, noise=half.noise, partner=half.partner)
+
+
+def _read_fields(file: Path, beside: Mapping[str, Any]) -> dict[str, str]:
+    """Return the fields of the header, and over them those of NAME.json."""
+    if (noise := beside.get("transformer", BOTH)) not in NOISES:
+        raise CheckpointError(f"its transformer is {str(noise)[:40]}; write one of {', '.join(NOISES)}")
+    header = {key: value for key, value in read_metadata(file).items() if key != "refines" or "component" not in beside}
+    return header | {key: str(beside[key]) for key in BESIDE if key in beside}
+
+
+def _wished_stages(metadata: Mapping[str, str]) -> tuple[str, ...]:
+    """Return the stages that a LoRA is for, if it fits them. One that says nothing is for all: stage 2 draws the final picture."""
+    component = metadata.get("component", BOTH)
+    if component not in (BOTH, COMPONENTS[0]):
+        return (component,)
+    refines = ANSWERS.get(metadata.get("refines", "").lower(), component == BOTH)
+    return COMPONENTS if refines and "control" not in metadata else COMPONENTS[:1]
+
+
+def _stated_noise(metadata: Mapping[str, str], layout: Layout) -> str | None:
+    if metadata.get("transformer") in NOISES:
+        return metadata["transformer"]
+    return "low" if any(SECOND.search(layer.name) for layer in layout.layers.values()) else None
 
 
 def _read_settings(beside: Mapping[str, Any]) -> dict[str, Any]:
@@ -170,15 +214,13 @@ def by_control(name: str, lora: LoraFile) -> dict[str, LoraFile]:
     }
 
 
-def _component(metadata: Mapping[str, str]) -> str:
-    return metadata.get("component", COMPONENTS[0])
-
-
 def _fault(metadata: Mapping[str, str], *, family: str, components: Mapping[str, Shapes]) -> str | None:
     """Return why the metadata makes the file unusable, or None."""
-    component, control = _component(metadata), metadata.get("control")
+    component, control = _wished_stages(metadata)[0], metadata.get("control")
     if component not in components:
-        return f"it changes {component}, which takes no LoRAs"
+        return f"it changes {component}, which takes no LoRAs; write {' or '.join(components)} as its component, or none"
+    if metadata.get("refines", "no").lower() not in ANSWERS:
+        return f"its refines is {metadata['refines'][:40]}; write true or false"
     if (made_for := metadata.get("family", family)) != family:
         return f"it was made for family {made_for}"
     if control is not None and (unknown := [name for name in control.split(SEVERAL) if name not in KNOWN]):

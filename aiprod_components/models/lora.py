@@ -11,7 +11,8 @@ from safetensors.torch import save
 from torch import Tensor, nn
 
 from aiprod_components.errors import CheckpointError
-from aiprod_components.models.lora_headers import Alphas, Layout, Naming, layout_of, open_lora, read_alphas, shapes_in
+from aiprod_components.models.lora_headers import Alphas, Layout, layout_of, open_lora, read_alphas, shapes_in
+from aiprod_components.models.lora_layers import LayerNames
 from aiprod_components.models.weight_changes import Bias, Change, Decomposed, Difference, Kronecker, KroneckerRows, LowRank
 
 BY_OUTPUT = ("up", "diff", "bias", "magnitude")  # the roles whose tensors have a row for each output of their layer
@@ -40,7 +41,7 @@ def count_bytes(change: Change) -> int:
     return sum(part.nbytes if isinstance(part, Tensor) else count_bytes(part) for part in parts)
 
 
-def read_lora(path: Path, naming: Naming | None = None) -> Lora:
+def read_lora(path: Path, naming: LayerNames | None = None) -> Lora:
     """Read a LoRA. Raises CheckpointError naming the file and the fault."""
     with open_lora(path, framework="pt") as file:
         return lora_of(layout_of(shapes_in(file), path, naming), file.get_tensor, read_alphas(file, path), path)

@@ -7,7 +7,7 @@ file beside it. Planning reads these, so nothing here imports torch.
 import json
 import math
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -15,26 +15,25 @@ from typing import Any
 from safetensors import SafetensorError, safe_open
 
 from aiprod_components.errors import CheckpointError
+from aiprod_components.models.lora_layers import LayerNames, Shape, Shapes, is_of_other_part
 from aiprod_components.text_files import read_json
 
-Shape = tuple[int, ...]
-Shapes = Mapping[str, Shape]
-# A file's layers -> the network's name of each, or None for one that is skipped. Without one, names stay and only pairs are read.
-Naming = Callable[[Shapes], Mapping[str, str | None]]
-
+# The usual prefixes, which messages and PEFT's patterns leave out. `LayerNames` finds a layer behind any other, too.
 PREFIXES = re.compile(r"^(base_model\.model\.|transformer\.|pipe\.dit\.|(model\.)?diffusion_model\.)+")
 ROLES = {
-    **dict.fromkeys(("lora_A", "lora.down", "lora_down"), "down"),
-    **dict.fromkeys(("lora_B", "lora.up", "lora_up"), "up"),
-    **dict.fromkeys(("dora_scale", "lora_magnitude_vector"), "magnitude"),
-    **dict.fromkeys(("diff", "diff_m"), "diff"),
-    **dict.fromkeys(("diff_b", "lora_B.bias"), "bias"),
+    **dict.fromkeys(("lora_A", "lora.down", "lora_down", "lora_linear_layer.down"), "down"),
+    **dict.fromkeys(("lora_B", "lora.up", "lora_up", "lora_linear_layer.up"), "up"),
+    **dict.fromkeys(("dora_scale", "lora_magnitude_vector", "magnitude"), "magnitude"),
+    **dict.fromkeys(("diff", "diff_m", "w_norm"), "diff"),
+    **dict.fromkeys(("diff_b", "lora_B.bias", "b_norm"), "bias"),
     **{f"lokr_{factor}": factor for factor in ("w1", "w1_a", "w1_b", "w2", "w2_a", "w2_b")},
-    "alpha": "alpha",
+    **dict.fromkeys(("alpha", "lora_alpha"), "alpha"),
+    "lora_rank": "rank",  # which the factors' shapes say too
 }
-PLAIN = ("down", "up", "alpha")
-KEY = re.compile(rf"(?P<layer>.+?)\.(?P<role>{'|'.join(map(re.escape, ROLES))})(\.default)?(\.weight)?")
-ALPHA = ".alpha"
+NUMBERS = ("alpha", "rank")  # the roles that change no weight
+PLAIN = ("down", "up", *NUMBERS)
+ADAPTER = r"(\.(?P<adapter>(?!weight$|bias$)[^.]+))?"  # PEFT's name of one, such as `default`
+KEY = re.compile(rf"(?P<layer>.+)\.(?P<role>{'|'.join(map(re.escape, ROLES))}){ADAPTER}(\.weight)?")
 # Not kohya's `ss_network_alpha`: its files have a tensor for each alpha, and converters that fold those in may keep the header.
 ALPHA_FIELDS = ("lora_alpha", "alpha", "network_alpha")
 CONFIG_KEY = "lora_adapter_metadata"  # diffusers' name for it
@@ -62,7 +61,7 @@ class Layout:
         return {name: layer.shape for name, layer in self.layers.items()}
 
 
-def read_layout(path: Path, naming: Naming | None = None) -> Layout:
+def read_layout(path: Path, naming: LayerNames | None = None) -> Layout:
     """Read what a file changes. Raises CheckpointError unless it is a LoRA."""
     with open_lora(path) as file:
         read_alphas(file, path)
@@ -87,28 +86,58 @@ def shapes_in(file: Any) -> Shapes:
     return {key: tuple(file.get_slice(key).get_shape()) for key in file.keys()}  # noqa: SIM118
 
 
-def layout_of(tensors: Shapes, path: Path, naming: Naming | None = None) -> Layout:
-    """Sort the tensors of a file by their layers. Raises CheckpointError for one of no known role, and for those that do not match."""
-    found: dict[str, dict[str, str]] = {}
-    for key in tensors:
-        match = KEY.fullmatch(PREFIXES.sub("", key))
-        if match is None or (naming is None and ROLES[match["role"]] not in PLAIN):
-            kinds = "pairs of low rank" if naming is None else "LoRA, LoKr, DoRA and differences of weights"
-            raise CheckpointError(f"{path} contains {key!r}, which is not a LoRA factor; this model takes files with {kinds} alone")
-        if (role := ROLES[match["role"]]) != "alpha":
-            found.setdefault(match["layer"] + (".modulation" if match["role"] == "diff_m" else ""), {})[role] = key
-    if not found:
-        raise CheckpointError(f"{path} contains no LoRA factors")
+def layout_of(tensors: Shapes, path: Path, naming: LayerNames | None = None) -> Layout:
+    """Sort the tensors of a file by the network's layers. Without `naming`, names stay and only pairs are read.
+
+    Raises CheckpointError for a tensor of no known role, and for those that do not match each other.
+    """
+    found, skipped = _sort_keys(tensors, path, naming)
     layers: list[Layer] = []
     for name, keys in found.items():
-        if (shape := _changed_shape({role: tensors[key] for role, key in keys.items()})) is None:
+        if (shape := _changed_shape({role: tensors[key] for role, key in keys.items()})) is not None:
+            layers.append(Layer(name, shape, keys))
+        elif naming is not None and is_of_other_part(name):
+            skipped.append(name)
+        else:
             raise CheckpointError(f"{path}: the factors of {name} do not match each other")
-        layers.append(Layer(name, shape, keys))
-    names = {name: name for name in found} if naming is None else naming({layer.name: layer.shape for layer in layers})
+    names = {name: name for name in found} if naming is None else naming.find({layer.name: layer.shape for layer in layers})
     used = {own: layer for layer in layers if (own := names[layer.name]) is not None}
+    kept = {layer.name for layer in used.values()}  # of two names for one layer, the last
+    skipped += [layer.name for layer in layers if layer.name not in kept]
+    if not used and skipped:
+        raise CheckpointError(f"{path} changes only layers that take no LoRAs here, such as {skipped[0]}; name one of the transformer")
     if not used:
-        raise CheckpointError(f"{path} changes only layers that take no LoRAs here, such as {layers[0].name}; name one of the transformer")
-    return Layout(used, tuple(name for name in found if names[name] is None))
+        raise CheckpointError(f"{path} contains no LoRA factors")
+    if naming is not None and naming.takes_only_pairs:
+        _check_pairs(used.values(), path)
+    return Layout(used, tuple(skipped))
+
+
+def _sort_keys(tensors: Shapes, path: Path, naming: LayerNames | None) -> tuple[dict[str, dict[str, str]], list[str]]:
+    """Return the keys of each layer by their roles, and the keys of no known role that are skipped."""
+    found, skipped, adapters = dict[str, dict[str, str]](), list[str](), set[str]()
+    for key in tensors:
+        match = KEY.fullmatch(PREFIXES.sub("", key))
+        if match is None and naming is not None and is_of_other_part(key):
+            skipped.append(key)
+        elif match is None or (naming is None and ROLES[match["role"]] not in PLAIN):
+            raise _no_factor(key, path, takes_only_pairs=naming is None or naming.takes_only_pairs)
+        elif (role := ROLES[match["role"]]) not in NUMBERS:
+            found.setdefault(match["layer"] + (".modulation" if match["role"] == "diff_m" else ""), {})[role] = key
+            adapters.update(filter(None, [match["adapter"]]))
+    if len(adapters) > 1:
+        raise CheckpointError(f"{path} contains several adapters, {min(adapters)!r} and {max(adapters)!r}; save each as a file of its own")
+    return found, skipped
+
+
+def _check_pairs(layers: Iterable[Layer], path: Path) -> None:
+    if other := next((key for layer in layers for role, key in layer.keys.items() if role not in PLAIN), None):
+        raise _no_factor(other, path, takes_only_pairs=True)
+
+
+def _no_factor(key: str, path: Path, *, takes_only_pairs: bool) -> CheckpointError:
+    kinds = "pairs of low rank" if takes_only_pairs else "LoRA, LoKr, DoRA and differences of weights"
+    return CheckpointError(f"{path} contains {key!r}, which is not a LoRA factor; this model takes files with {kinds} alone")
 
 
 def _changed_shape(parts: Shapes) -> Shape | None:
@@ -155,12 +184,14 @@ class Alphas:
 
 def read_alphas(file: Any, path: Path) -> Alphas:
     """Read alphas from wherever they stand. Raises CheckpointError unless all are finite numbers."""
-    every = set(file.keys())
+    matches = {key: match for key in file.keys() if (match := KEY.fullmatch(PREFIXES.sub("", key)))}  # noqa: SIM118
+    roles = {(match["layer"], ROLES[match["role"]]) for match in matches.values()}
+    alphas = {key: match["layer"] for key, match in matches.items() if ROLES[match["role"]] == "alpha"}
     # LoKr with two whole matrices uses no alpha, and ai-toolkit writes one that is infinite in float16.
-    keys = [key for key in every if key.endswith(ALPHA) and not {key.replace(ALPHA, f".lokr_w{n}") for n in (1, 2)} <= every]
+    keys = {key: layer for key, layer in alphas.items() if not {(layer, "w1"), (layer, "w2")} <= roles}
     tensors = open_lora(path, framework="pt") if keys else file
     try:
-        own = {PREFIXES.sub("", key).removesuffix(ALPHA): float(tensors.get_tensor(key)) for key in keys}
+        own = {layer: float(tensors.get_tensor(key)) for key, layer in keys.items()}
         config = {key.split(".")[-1]: value for key, value in _config(file, path).items() if not key.startswith("text_encoder")}
         patterns = {_ending(text): float(alpha) for text, alpha in (config.get("alpha_pattern") or {}).items()}
         common = next((float(config[field]) for field in ALPHA_FIELDS if config.get(field) not in (None, "None")), None)

@@ -18,6 +18,7 @@ from aiprod_components.families.loras import LoraFile
 from aiprod_components.pipelines.camera import CAMERAS, choose_camera
 from aiprod_components.pipelines.drafts import as_draft
 from aiprod_components.pipelines.field_types import UPSCALES, FirstFrame, LoraChoice, OneOf, Prompt, Upscale
+from aiprod_components.pipelines.lora_warnings import warn_of_loras
 from aiprod_components.pipelines.video_request import MediaByField, VideoRequest, check_text
 from aiprod_components.plan import Input, Plan, PlanBuilder, Ref
 from aiprod_components.values import VideoShape
@@ -132,15 +133,11 @@ class WithLoras(VideoRequest, frozen=True):
                     f"{family.other_lora(name)}",
                     field="loras",
                 )
-            if file.component not in (("denoiser", "refiner") if self.refines else ("denoiser",)):
+            if "denoiser" not in file.stages and not self.refines:
                 raise InvalidRequestError(f"lora {name!r} changes the {file.component}, which {self.pipeline} does not use", field="loras")
 
     def warnings_for(self, family: Family) -> list[str]:
-        others = [(lora.name, other) for lora in self.loras if (other := family.other_lora(lora.name))]
-        said = [f"lora {name!r} is the one that {family.name} was started with{other}" for name, other in others]
-        skipping = {lora.name: skipped for lora in self.loras if (skipped := family.lora(lora.name).skipped)}
-        said += [f"lora {name!r} is applied without {len(layers)} of its layers, such as {layers[0]}" for name, layers in skipping.items()]
-        return super().warnings_for(family) + said
+        return [*super().warnings_for(family), *warn_of_loras([lora.name for lora in self.loras], family, refines=self.refines)]
 
     def camera_lora(self, named: Sequence[LoraFile], family: Family) -> LoraFile | None:
         """The LoRA that moves the camera, if the request needs one beside those that it has `named`."""
@@ -152,7 +149,7 @@ class WithLoras(VideoRequest, frozen=True):
         if camera := self.camera_lora(list(files), family):
             files[camera] = 1.0
         files = {family.lora(name): 1.0 for file, scale in files.items() if scale for name in file.needs} | files
-        return tuple(file.use(scale) for file, scale in files.items() if component in (file.component, "refiner" if file.refines else None))
+        return tuple(file.use(scale, of_two=family.has_two_transformers) for file, scale in files.items() if component in file.stages)
 
 
 class WithCamera(WithLoras, frozen=True):

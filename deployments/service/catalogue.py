@@ -70,7 +70,8 @@ def describe_family(family: Family, reader: RequestReader) -> Model:
 
 def _describe_lora(name: str, lora: LoraFile, family: Family) -> ModelLora:
     """Say what a LoRA changes. What few have is left out of the others."""
-    described = ModelLora(name=name, component=lora.component, control=lora.control, fault=lora.fault)
+    stages = [] if lora.fault else list(lora.stages)
+    described = ModelLora(name=name, component=lora.component, stages=stages, control=lora.control, fault=lora.fault)
     if family.has_two_transformers:
         described["transformer"] = lora.noise
     if settings := family.lora_settings(lora):

@@ -30,12 +30,13 @@ class ModelLora(TypedDict):
     """A LoRA that requests can name."""
 
     name: str
-    component: Annotated[str, Field(description="The network that it changes.")]
+    component: Annotated[str, Field(description="The first network that it changes.")]
+    stages: Annotated[list[str], Field(description="Those in which it acts: denoiser, refiner or both; none if it has a fault.")]
     control: str | None
     fault: Annotated[str | None, Field(description="Why it cannot be used.")]
     transformer: NotRequired[Annotated[str, Field(description="Which of two: high, low or both.")]]
     settings: NotRequired[Annotated[dict[str, Any], Field(description="Defaults that it brings.")]]
-    skipped: NotRequired[Annotated[list[str], Field(description="Layers that the network lacks.")]]
+    skipped: NotRequired[Annotated[list[str], Field(description="Its layers that are not applied.")]]
 
 
 class ModelLimits(TypedDict):

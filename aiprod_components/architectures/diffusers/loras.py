@@ -1,4 +1,4 @@
-"""Read LoRAs of diffusers' models layer by layer: in diffusers' names, in Wan's and FLUX.1's own, and in each with underscores for dots.
+"""Read LoRAs of diffusers' models layer by layer: in diffusers' names, and in Wan's and FLUX.1's own.
 
 Files in other names are translated by diffusers' loader for the model. Importing that takes seconds.
 """
@@ -16,17 +16,18 @@ from typing import TYPE_CHECKING, Any
 from aiprod_components.errors import CheckpointError
 from aiprod_components.models.lora_headers import (
     KEY,
+    NUMBERS,
     ROLES,
     Layer,
     Layout,
     Shapes,
     layout_of,
-    misfit,
     open_lora,
     read_alphas,
     read_layout,
     shapes_in,
 )
+from aiprod_components.models.lora_layers import LayerNames, rename
 
 if TYPE_CHECKING:
     from torch import Tensor
@@ -34,11 +35,9 @@ if TYPE_CHECKING:
     from aiprod_components.models.lora import Lora
 
 FACTOR = re.compile(r"\.((?P<down>lora_A|lora_down|down)|lora_B|lora_up|up)(\.default)?\.weight$")
-FLAT = re.compile(r"^(lora_unet|lora_transformer|lycoris)_+")  # before names with underscores for dots
-TEXT = r"^(text_encoder|lora_te)"  # some LoRAs also change it, and it computes without
 WAN_LOADERS = ("WanLoraLoaderMixin", "SkyReelsV2LoraLoaderMixin")
 # The layers in which the versions of Wan differ. People use the LoRAs of one with another.
-OF_SOME_WANS = r"[kv]_img|img_emb|add_[kv]_proj|norm_added|image_embedder|^vace|^patch_embedding"
+OF_SOME_WANS = re.compile(r"[kv]_img|img_emb|add_[kv]_proj|norm_added|image_embedder|vace|patch_embedding")
 # Parts of diffusers' names -> those of Wan's own, in the order in which they are replaced.
 WAN_NAMES = {
     r"^condition_embedder\.(time|text)_embedder\.linear_1": r"\1_embedding.0",
@@ -93,13 +92,7 @@ JOINED = (r"_q(_proj)?$", r"_k(_proj)?$", r"_v(_proj)?$", "")
 
 def wan_name(name: str) -> str:
     """Return Wan's own name of one of diffusers' layers."""
-    return _own_name(name, WAN_NAMES)
-
-
-def _own_name(name: str, names: Mapping[str, str]) -> str:
-    for ours, theirs in names.items():
-        name = re.sub(ours, theirs, name)
-    return name
+    return rename(name, WAN_NAMES)
 
 
 @dataclass(frozen=True)
@@ -114,7 +107,7 @@ class LoraReader:
             return direct
         outline = _outline(file)
         layout = self._converted(file, outline)[0]
-        kept = {"alpha", *(role for layer in layout.layers.values() for role in layer.keys)}
+        kept = {*NUMBERS, *(role for layer in layout.layers.values() for role in layer.keys)}
         dropped = [key for key in outline if (found := KEY.fullmatch(key)) and ROLES[found["role"]] not in kept]  # such as DoRA's lengths
         return replace(layout, skipped=(*layout.skipped, *dropped))
 
@@ -141,9 +134,9 @@ class LoraReader:
     def _direct(self, file: Path) -> Layout | None:
         """Return the layout of a file that needs no translation by diffusers."""
         if self.loader in (None, *WAN_LOADERS):
-            return read_layout(file, self._name)
+            return read_layout(file, self._names)
         with suppress(CheckpointError):
-            layout = self._split(read_layout(file, self._name), file)
+            layout = self._split(read_layout(file, self._names), file)
             return layout if layout.layers.keys() <= self.known.keys() else None
         return None
 
@@ -153,7 +146,7 @@ class LoraReader:
             shapes = shapes_in(stored)
         layers, skipped = dict[str, Layer](), [*layout.skipped]
         for name, layer in layout.layers.items():
-            parts = self._flux_layers.get(_flat(name), [name])
+            parts = self._flux_layers.get(name, [name])
             ends = [*accumulate(self.known.get(part, (0,))[0] for part in parts)]
             if len(parts) == 1 or ends[-1] != layer.shape[0]:  # the latter is refused by its shape
                 layers[parts[0]] = layer
@@ -169,21 +162,16 @@ class LoraReader:
     def _flux_layers(self) -> Mapping[str, list[str]]:
         found = dict[str, list[str]]()
         for name in dict.fromkeys(name for end in JOINED for name in self.known if self.loader == FLUX_LOADER and re.search(end, name)):
-            if (own := _own_name(name, FLUX_NAMES)) != name:
-                found.setdefault(_flat(own), []).append(name)
+            if (own := rename(name, FLUX_NAMES)) != name:
+                found.setdefault(own, []).append(name)
         return found
 
-    def _name(self, layers: Shapes) -> Mapping[str, str | None]:
-        skippable = re.compile(f"{TEXT}|{OF_SOME_WANS}" if self.loader in WAN_LOADERS else TEXT)
-        names = {layer: self._spellings.get(_flat(layer), layer) for layer in layers}
-        unfit = {layer for layer, name in names.items() if misfit({name: layers[layer]}, self.known)}
-        return {layer: None if layer in unfit and skippable.search(_flat(layer)) else name for layer, name in names.items()}
-
     @cached_property
-    def _spellings(self) -> Mapping[str, str]:
-        own = {_flat(wan_name(name)): name for name in self.known if self.loader in WAN_LOADERS}
-        own |= {_flat(name.replace("attention.to_out.0", "attention.out")): name for name in self.known}  # Z-Image's
-        return own | {_flat(name): name for name in self.known}
+    def _names(self) -> LayerNames:
+        if self.loader in WAN_LOADERS:
+            return LayerNames(self.known, {wan_name(name): name for name in self.known}, optional=OF_SOME_WANS)
+        of_z_image = {name.replace("attention.to_out.0", "attention.out"): name for name in self.known}
+        return LayerNames(self.known, of_z_image | {own: own for own in self._flux_layers})  # `_split` translates FLUX.1's
 
     def _converted(self, file: Path, tensors: "Mapping[str, Tensor]") -> "tuple[Layout, Mapping[str, Tensor]]":
         convert: Any = getattr(import_module("diffusers.loaders.lora_pipeline"), str(self.loader)).lora_state_dict
@@ -194,11 +182,7 @@ class LoraReader:
                 f"{file} is no LoRA that diffusers reads for this model ({type(error).__name__}: {str(error)[:200]}); "
                 "name one that was trained on it"
             ) from error
-        return layout_of({key: tuple(tensor.shape) for key, tensor in converted.items()}, file, self._name), converted
-
-
-def _flat(name: str) -> str:
-    return FLAT.sub("", name).replace(".", "_")
+        return layout_of({key: tuple(tensor.shape) for key, tensor in converted.items()}, file, self._names), converted
 
 
 def _outline(file: Path) -> "dict[str, Tensor]":

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from functools import cached_property, partial
+from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar
 
@@ -29,7 +29,7 @@ from aiprod_components.architectures.ltx2.folder import (
     skippable_blocks,
     variant_warning,
 )
-from aiprod_components.architectures.ltx2.loras import name_layers
+from aiprod_components.architectures.ltx2.loras import layer_names
 from aiprod_components.architectures.ltx2.negative_prompt import negative_prompt
 from aiprod_components.architectures.ltx2.options import VARIANTS, LTX2Options
 from aiprod_components.calls import Guidance
@@ -37,9 +37,9 @@ from aiprod_components.diffusion.schedulers import TokenShift
 from aiprod_components.errors import CheckpointError, checkpoint_errors
 from aiprod_components.families.base import Chaining, Family, Limits, SamplingDefaults
 from aiprod_components.families.fingerprint import sample_of_file
-from aiprod_components.families.loras import LoraFile, Shapes, layers_in
+from aiprod_components.families.loras import LoraFile, Shapes
 from aiprod_components.hub import fetch_headers, find_name
-from aiprod_components.models.lora_headers import Layout, read_layout
+from aiprod_components.models.lora_layers import LayerNames
 from aiprod_components.values import LatentGrid, VideoShape
 
 if TYPE_CHECKING:
@@ -47,7 +47,6 @@ if TYPE_CHECKING:
     from torch import Tensor, nn
 
     from aiprod_components.architectures.hf.conversion import Conversion
-    from aiprod_components.models.lora import Lora
 
 DISTILLED_SIGMAS = (1.0, 0.99375, 0.9875, 0.98125, 0.975, 0.909375, 0.725, 0.421875, 0.0)
 REFINEMENT_SIGMAS = (0.909375, 0.725, 0.421875, 0.0)
@@ -136,26 +135,18 @@ class LTX2Family(FolderFamily):
 
     def _describe_lora(self, file: Path) -> LoraFile:
         lora = super()._describe_lora(file)
-        return replace(lora, name=DISTILLED) if file == self.distilled_lora else lora
+        return replace(lora, name=DISTILLED, stages=("denoiser",)) if file == self.distilled_lora else lora
 
     @property
     def loras(self) -> dict[str, LoraFile]:
         return super().loras if self.folder.is_dir() else {}  # without weights nobody can say what fits them
 
     def changeable_shapes(self, name: str) -> Shapes:
-        return self._transformer_shapes  # both stages have the same transformer
+        return self._layer_names.known  # both stages have the same transformer
 
     @cached_property
-    def _transformer_shapes(self) -> Shapes:
-        return layers_in(self.shapes(self.transformer))
-
-    def read_lora(self, file: Path) -> Layout:
-        return read_layout(file, partial(name_layers, file=file, known=self._transformer_shapes))
-
-    def load_lora(self, file: Path) -> "Lora":
-        from aiprod_components.models.lora import read_lora
-
-        return read_lora(file, partial(name_layers, file=file, known=self._transformer_shapes))
+    def _layer_names(self) -> LayerNames:
+        return layer_names(self.shapes(self.transformer))
 
     @cached_property
     def fingerprint(self) -> str:

@@ -7,7 +7,7 @@ from pathlib import Path
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.families.lora_names import names_meant
-from aiprod_components.families.loras import LoraFile, describe_lora
+from aiprod_components.families.loras import LoraFile, describe_lora, with_noise
 from aiprod_components.families.training import Expert
 from aiprod_components.models.lora import Lora
 from aiprod_components.training.hooks import hooks_of
@@ -70,4 +70,4 @@ def _describe(given: str, family: Family) -> LoraFile:
     file = describe_lora(Path(given), family=family.lora_family, weights=weights, read_layout=family.read_lora)
     if file.fault is not None:
         raise InvalidRequestError(f"from_lora {given} does not belong to {family.name}: {file.fault}", field=FIELD)
-    return file
+    return with_noise(file, among=frozenset(each.stem for each in (file.path, *file.path.parent.glob("*.safetensors"))))

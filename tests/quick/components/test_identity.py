@@ -54,7 +54,7 @@ SAMPLING = Sampling((1.0, 0.5, 0.0), GUIDANCE, 7, "heun", GUIDANCE)
 GIVEN: dict[str, Any] = {
     "pins": (Pin(Ref("tail"), 4, 0.5, (1, 3)),),
     "guides": (Guide(Ref("picture"), VIDEO, 8, 0.75),),
-    "loras": (LoraUse("canny", 1.5, "0123"), LoraUse("distilled", 1.0, "0123")),
+    "loras": (LoraUse("canny", 1.5, "0123", "high"), LoraUse("distilled", 1.0, "0123", "low")),
     "sound_pins": (SoundPin(Ref("tail"), 4, (1, 3), 0.5),),
 }
 # One of every kind, with something in every field; between them they refer to every step of `SOURCES`.
