@@ -26,6 +26,7 @@ from aiprod_client.operating import JobFilter
 from aiprod_client.retries import Retries
 from aiprod_client.settings import Keyframe, VideoSettings
 from aiprod_client.video import (
+    AppliedLora,
     Content,
     Event,
     Finding,
@@ -45,6 +46,7 @@ from aiprod_client.webhooks import verify_webhook
 
 __all__ = [
     "AiprodClientError",
+    "AppliedLora",
     "AsyncClient",
     "Batch",
     "BatchResult",

@@ -45,10 +45,19 @@ class Verdict:
 
 
 @dataclass(frozen=True)
+class AppliedLora:
+    """A LoRA that acted in a step. `transformer` says which of two it changed: `high`, `low` or `both` (None: the model has one)."""
+
+    name: str
+    scale: float = 0.0
+    transformer: str | None = None
+
+
+@dataclass(frozen=True)
 class StageReceipt:
     """A finished step of a job: where it ran, and for how many seconds it waited and ran.
 
-    With `cache_hit`, nothing ran: an earlier result was used. A check by the moderator has a `verdict`.
+    With `cache_hit`, nothing ran: an earlier result was used. A check by the moderator has a `verdict`. `loras` acted in the step.
     `run_seconds` are those on the device, and `host_seconds` those of work before and after, such as encoding.
     """
 
@@ -61,6 +70,7 @@ class StageReceipt:
     attempt: int = 1
     verdict: Verdict | None = None
     host_seconds: float = 0.0
+    loras: tuple[AppliedLora, ...] = ()
 
 
 @dataclass(frozen=True)

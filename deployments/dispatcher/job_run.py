@@ -20,6 +20,7 @@ from deployments.jobs.records import Claim, Job, StepReceipt
 from deployments.jobs.spans import attempt_of
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import ForJob, KeptStep, Order, Publish, Published, Report
+from deployments.messages.receipts import applied_loras
 from deployments.results.index import Kept
 from deployments.results.of_job import JobResults
 from deployments.results.reports import record_reports, shape_in
@@ -266,11 +267,11 @@ class JobRun:
 
     def _add_cache_hits(self, kept: Mapping[str, Kept]) -> None:
         """Add receipts of steps that nobody ran for this job, each in its place of the plan."""
-        stages = {step.name: step.call.stage for step in self.plan.steps}
-        for name in (step for step in stages if step in kept):
+        calls = {step.name: step.call for step in self.plan.steps}
+        for name in (step for step in calls if step in kept):
             hit: StepReceipt = {
                 "step": name,
-                "stage": stages[name],
+                "stage": calls[name].stage,
                 "replica": "",
                 "queued_seconds": 0.0,
                 "run_seconds": 0.0,
@@ -278,12 +279,14 @@ class JobRun:
                 "cache_hit": True,
                 "attempt": self.job.attempt,
             }
+            if loras := applied_loras(calls[name]):
+                hit["loras"] = loras
             if text := kept[name].meta.get("text"):
                 hit["text"] = text
             if warning := kept[name].meta.get("warning"):
                 hit["warning"] = warning
             self.hits.append(hit)
-        places = {name: place for place, name in enumerate(stages)}
+        places = {name: place for place, name in enumerate(calls)}
         self.receipts = sorted(merge_receipts(self.receipts, self.hits), key=lambda receipt: places.get(receipt["step"], -1))
 
 

@@ -29,6 +29,14 @@ STREAM_BROKEN = "stream_broken"
 METADATA = "metadata"
 
 
+class AppliedLora(TypedDict):
+    """A LoRA that acted in a step. `transformer` says which of two it changed."""
+
+    name: str
+    scale: float
+    transformer: NotRequired[str]
+
+
 class StepReceipt(TypedDict):
     """What a step took, as it is stored in a job's row: on which replica, how long it waited and ran, and on how many GPUs (0: a CPU).
 
@@ -52,6 +60,7 @@ class StepReceipt(TypedDict):
     warning: NotRequired[str]
     verdict: NotRequired[Verdict]
     shape: NotRequired[dict[str, Any]]
+    loras: NotRequired[list[AppliedLora]]
 
 
 @dataclass(frozen=True)

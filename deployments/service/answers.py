@@ -51,6 +51,14 @@ class VerdictLine(TypedDict):
     checked: Annotated[int, Field(description="Number of texts and frames that were scored.")]
 
 
+class LoraLine(TypedDict):
+    """A LoRA that acted in a step."""
+
+    name: str
+    scale: float
+    transformer: NotRequired[Annotated[str, Field(description="Which of two it changed: high, low or both.")]]
+
+
 class StageLine(TypedDict):
     """The receipt of a finished step: where it ran, how long it waited and ran, or that its result came from the step cache."""
 
@@ -74,6 +82,7 @@ class StageLine(TypedDict):
     shape: NotRequired[
         Annotated[dict[str, Any] | None, Field(default=None, description="Size, length and frame rate of a file that another server made.")]
     ]
+    loras: NotRequired[Annotated[list[LoraLine], Field(description="The LoRAs that acted in it; absent if none did.")]]
 
 
 class FindingLine(TypedDict):

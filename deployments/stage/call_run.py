@@ -23,6 +23,7 @@ from deployments.head.peer import Peer
 from deployments.jobs.records import StepReceipt
 from deployments.messages.envelope import LARGE_BYTES, Sealed, is_small, merge_receipts
 from deployments.messages.orders import KeptStep, Order, Publish, Published
+from deployments.messages.receipts import applied_loras
 from deployments.messages.threads import await_thread
 from deployments.stage.kept_state import KeptState
 from deployments.stage.notes import StepNotes
@@ -262,6 +263,8 @@ class CallRun:
             "cache_hit": False,
             "attempt": 0 if job is None else job.claim.attempt,
         }
+        if loras := applied_loras(self._order.call):
+            receipt["loras"] = loras
         if isinstance(value, str):
             receipt["text"] = str(value)
         if isinstance(value, KeptPrompt):

@@ -1,0 +1,21 @@
+"""a call -> what its receipt says of it, whether a replica has answered it or the step cache"""
+
+from typing import Any
+
+from aiprod_components.calls import LoraUse, SampleRest
+from aiprod_components.families.loras import COMPONENTS
+from aiprod_components.plan import Call, parts_of
+from deployments.jobs.records import AppliedLora
+
+
+def applied_loras(call: Call[Any]) -> list[AppliedLora]:
+    """Return the LoRAs that act in a call of a denoiser or refiner."""
+    uses = [part for part in parts_of(call) if isinstance(part, LoraUse)] if call.stage.startswith(COMPONENTS) else []
+    return [_describe(use) for use in uses if not (isinstance(call, SampleRest) and use.transformer == "high")]
+
+
+def _describe(use: LoraUse) -> AppliedLora:
+    described = AppliedLora(name=use.name, scale=use.scale)
+    if use.transformer is not None:
+        described["transformer"] = use.transformer
+    return described
