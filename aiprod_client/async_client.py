@@ -2,7 +2,7 @@
 
 import logging
 import time
-from collections.abc import AsyncGenerator, Awaitable, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from contextlib import aclosing
 from dataclasses import replace
 from types import TracebackType
@@ -48,6 +48,8 @@ class Calls(OperatorCalls, BatchCalls):
         webhook_url: str | None = None,
         priority: int | None = None,
         idempotency_key: str | None = None,
+        user: str | None = None,
+        metadata: Mapping[str, str] | None = None,
     ) -> VideoJob:
         """Create a video job from a prompt. Returns at once; `wait`, `stream` or `retrieve` follow the job.
 
@@ -57,8 +59,10 @@ class Calls(OperatorCalls, BatchCalls):
           webhook_url: Where the server sends an event when the job has ended; `verify_webhook` checks it.
           priority: Jobs of a higher priority run first among your own.
           idempotency_key: Repeating the call with the same key returns the same job. By default each call has a new key.
+          user: Your end user, for usage reports and erasure.
+          metadata: Up to 16 texts of your own, such as an order's id. The job and its webhook show them.
         """
-        body = settings.body(prompt) | _given(webhook_url=webhook_url, priority=priority)
+        body = settings.body(prompt) | _given(webhook_url=webhook_url, priority=priority, user=user, metadata=metadata)
         return await self._video(routes.new_video(body, key=idempotency_key))
 
     def create_many(
@@ -90,6 +94,8 @@ class Calls(OperatorCalls, BatchCalls):
         webhook_url: str | None = None,
         priority: int | None = None,
         idempotency_key: str | None = None,
+        user: str | None = None,
+        metadata: Mapping[str, str] | None = None,
     ) -> VideoJob:
         """Create a video job with the settings and the seed of another video and a new prompt.
 
@@ -97,20 +103,29 @@ class Calls(OperatorCalls, BatchCalls):
           video: The other video, or its id.
           prompt: What the new video shows.
           webhook_url, priority, idempotency_key: As in `create`.
+          user, metadata: As in `create`. By default they are those of `video`.
         """
-        body = {"prompt": prompt, **_given(webhook_url=webhook_url, priority=priority)}
+        body = {"prompt": prompt, **_given(webhook_url=webhook_url, priority=priority, user=user, metadata=metadata)}
         return await self._video(routes.new_video(body, path=f"/{routes.id_of(video)}/remix", key=idempotency_key))
 
     async def finish(
-        self, video: str | VideoJob, *, webhook_url: str | None = None, priority: int | None = None, idempotency_key: str | None = None
+        self,
+        video: str | VideoJob,
+        *,
+        webhook_url: str | None = None,
+        priority: int | None = None,
+        idempotency_key: str | None = None,
+        user: str | None = None,
+        metadata: Mapping[str, str] | None = None,
     ) -> VideoJob:
         """Create the video job of a completed draft. It goes on where the draft stopped.
 
         Args:
           video: A video that was created with `draft=True`, or its id.
           webhook_url, priority, idempotency_key: As in `create`.
+          user, metadata: As in `create`. By default they are those of `video`.
         """
-        body = _given(webhook_url=webhook_url, priority=priority)
+        body = _given(webhook_url=webhook_url, priority=priority, user=user, metadata=metadata)
         return await self._video(routes.new_video(body, path=f"/{routes.id_of(video)}/finish", key=idempotency_key))
 
     async def edit(
@@ -122,6 +137,8 @@ class Calls(OperatorCalls, BatchCalls):
         webhook_url: str | None = None,
         priority: int | None = None,
         idempotency_key: str | None = None,
+        user: str | None = None,
+        metadata: Mapping[str, str] | None = None,
     ) -> VideoJob:
         """Create a video job that follows the motion of another video.
 
@@ -130,8 +147,9 @@ class Calls(OperatorCalls, BatchCalls):
           video: A video of the server, its id, or the bytes of any video file.
           settings: Settings of the new video.
           webhook_url, priority, idempotency_key: As in `create`.
+          user, metadata: As in `create`. By default they are those of `video`.
         """
-        body = settings.body(prompt) | _given(webhook_url=webhook_url, priority=priority)
+        body = settings.body(prompt) | _given(webhook_url=webhook_url, priority=priority, user=user, metadata=metadata)
         if isinstance(video, bytes):
             return await self._video(routes.edit(body, video, key=idempotency_key))
         return await self._video(routes.new_video({**body, "video": {"id": routes.id_of(video)}}, path="/edits", key=idempotency_key))
@@ -145,6 +163,8 @@ class Calls(OperatorCalls, BatchCalls):
         webhook_url: str | None = None,
         priority: int | None = None,
         idempotency_key: str | None = None,
+        user: str | None = None,
+        metadata: Mapping[str, str] | None = None,
     ) -> VideoJob:
         """Create a video job that continues another video. The result contains both.
 
@@ -153,8 +173,9 @@ class Calls(OperatorCalls, BatchCalls):
           prompt: What happens next.
           seconds: How much is added.
           webhook_url, priority, idempotency_key: As in `create`.
+          user, metadata: As in `create`. By default they are those of `video`.
         """
-        options = _given(webhook_url=webhook_url, priority=priority)
+        options = _given(webhook_url=webhook_url, priority=priority, user=user, metadata=metadata)
         body = {"prompt": prompt, "seconds": str(seconds), "video": {"id": routes.id_of(video)}, **options}
         return await self._video(routes.new_video(body, path="/extensions", key=idempotency_key))
 
@@ -373,4 +394,5 @@ class AsyncClient(Calls):
 
 
 def _given(**options: Any) -> dict[str, Any]:
-    return {name: value for name, value in options.items() if value is not None}
+    given = {name: value for name, value in options.items() if value is not None}
+    return {name: dict(value) if isinstance(value, Mapping) else value for name, value in given.items()}

@@ -11,7 +11,7 @@ Its messages are those of `deployments/api/proto/aiprod/v1/video.proto`.
 
 import json
 import time
-from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import aclosing, closing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -128,20 +128,32 @@ class GrpcClient:
         """
         return self._stream("GenerateVideo", request, idempotency_key)
 
-    def remix(self, video_id: str, prompt: str, *, idempotency_key: str | None = None) -> pb.Video:
+    def remix(
+        self,
+        video_id: str,
+        prompt: str,
+        *,
+        idempotency_key: str | None = None,
+        user: str | None = None,
+        metadata: Mapping[str, str] | None = None,
+    ) -> pb.Video:
         """Create a video job with the settings and the seed of another video and a new prompt."""
-        return self._call("RemixVideo", pb.RemixVideoRequest(id=video_id, prompt=prompt), idempotency_key).video
+        request = pb.RemixVideoRequest(id=video_id, prompt=prompt, settings=_job_options(user, metadata))
+        return self._call("RemixVideo", request, idempotency_key).video
 
-    def finish(self, video_id: str, *, idempotency_key: str | None = None) -> pb.Video:
+    def finish(
+        self, video_id: str, *, idempotency_key: str | None = None, user: str | None = None, metadata: Mapping[str, str] | None = None
+    ) -> pb.Video:
         """Create the video job of a completed draft. It goes on where the draft stopped."""
-        return self._call("FinishVideo", pb.FinishVideoRequest(id=video_id), idempotency_key).video
+        request = pb.FinishVideoRequest(id=video_id, settings=_job_options(user, metadata))
+        return self._call("FinishVideo", request, idempotency_key).video
 
     def edit(self, request: pb.EditVideoRequest, *, idempotency_key: str | None = None) -> pb.Video:
-        """Create a video job that follows the motion of another video."""
+        """Create a video job that follows the motion of another video. `settings` take `user` and `metadata`."""
         return self._call("EditVideo", request, idempotency_key).video
 
     def extend(self, request: pb.ExtendVideoRequest, *, idempotency_key: str | None = None) -> pb.Video:
-        """Create a video job that continues another video."""
+        """Create a video job that continues another video. `settings` take `user` and `metadata`."""
         return self._call("ExtendVideo", request, idempotency_key).video
 
     def plan(self, request: pb.CreateVideoRequest) -> pb.PlanVideoResponse:
@@ -400,3 +412,9 @@ def _explained(error: Any, *, target: str) -> AiprodClientError:
         if code == grpc.StatusCode.DEADLINE_EXCEEDED:
             return NoAnswerError(f"{target} did not answer in time", code="timeout")
         return AiprodClientError(f"{target} answered {code.name}: {details}", code=code.name.lower())
+
+
+def _job_options(user: str | None, metadata: Mapping[str, str] | None) -> dict[str, Any]:
+    """Return the `settings` of a job that is made from another, which has those that are left out."""
+    options = {"user": user, "metadata": metadata and dict(metadata)}
+    return {name: value for name, value in options.items() if value}

@@ -97,6 +97,7 @@ class VideoJob:
     A `draft` can be finished; the new job names it in `finished_from_video_id`. An extension has `extended_from_video_id`.
     With `stream_broken`, the video's beginning was made anew, so `play` fails: download the finished video instead.
     `queue_hold` says why a queued job waits for an operator: `paused`, or `tenant_held`.
+    `metadata` are your own texts, from the request or the source video.
     `record` is the server's whole answer, including fields that this version of the client does not know.
     """
 
@@ -132,6 +133,7 @@ class VideoJob:
     finished_from_video_id: str | None = None
     extended_from_video_id: str | None = None
     stream_broken: bool = False
+    metadata: Mapping[str, str] = field(default_factory=dict[str, str], hash=False)
     queue_hold: str | None = None
 
     @property

@@ -8,7 +8,7 @@ from dataclasses import asdict
 from enum import StrEnum
 from itertools import chain
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
@@ -16,7 +16,7 @@ from aiprod_cli.durations import read_expires_in
 from aiprod_cli.exits import RETURN_SECONDS, AsJson, ServerUrl, err, group, print_json
 from aiprod_cli.terminal import job_facts, job_progress, moment, print_facts, print_jobs, times_table
 from aiprod_cli.videos.ids import HINT, whole_video_id
-from aiprod_cli.videos.options import with_settings
+from aiprod_cli.videos.options import once, with_settings
 from aiprod_cli.videos.outputs import ENDINGS, GIF, as_named, check_output, for_a_picture, new_file, write_output
 from aiprod_client.client import Client
 from aiprod_client.retries import Retries
@@ -60,6 +60,11 @@ NewPrompt = Annotated[str, typer.Argument(metavar="PROMPT", help="What the new v
 NewFile = Annotated[
     Path | None,
     typer.Option("--output", "-o", help="Wait for the new video, and download it to this file. Ctrl-C stops the waiting alone."),
+]
+EndUser = Annotated[str | None, typer.Option(help="Your end user. A video that is made from another has that one's by default.")]
+Metadata = Annotated[
+    list[str] | None,
+    typer.Option(metavar="KEY=VALUE", help="A text of your own, such as order=1234. Can be repeated; inherited as --user is."),
 ]
 
 
@@ -191,24 +196,50 @@ def play(
 @app.command()
 @with_settings
 def create(
-    prompt: NewPrompt, output: NewFile = None, server: ServerUrl = None, as_json: AsJson = False, *, settings: VideoSettings
+    prompt: NewPrompt,
+    output: NewFile = None,
+    server: ServerUrl = None,
+    as_json: AsJson = False,
+    user: EndUser = None,
+    metadata: Metadata = None,
+    *,
+    settings: VideoSettings,
 ) -> None:
     """Ask for a video, as `aiprod generate` does, and do not wait for it. Prints its id."""
     if output is not None:
         settings = as_named(settings, output)
-    _create(server, lambda client: client.create(prompt, for_a_picture(settings)), output, as_json=as_json)
+    options = _job_options(user, metadata)
+    once([*settings.more.items(), *options.items()], option="the command")
+    _create(server, lambda client: client.create(prompt, for_a_picture(settings), **options), output, as_json=as_json)
 
 
 @app.command()
-def remix(video: VideoId, prompt: NewPrompt, output: NewFile = None, server: ServerUrl = None, as_json: AsJson = False) -> None:
+def remix(
+    video: VideoId,
+    prompt: NewPrompt,
+    output: NewFile = None,
+    server: ServerUrl = None,
+    as_json: AsJson = False,
+    user: EndUser = None,
+    metadata: Metadata = None,
+) -> None:
     """Make a video like another one with a new prompt. Seed and settings stay. Prints the new id."""
-    _create(server, lambda client: client.remix(whole_video_id(client, video), prompt), output, as_json=as_json)
+    options = _job_options(user, metadata)
+    _create(server, lambda client: client.remix(whole_video_id(client, video), prompt, **options), output, as_json=as_json)
 
 
 @app.command()
-def finish(video: VideoId, output: NewFile = None, server: ServerUrl = None, as_json: AsJson = False) -> None:
+def finish(
+    video: VideoId,
+    output: NewFile = None,
+    server: ServerUrl = None,
+    as_json: AsJson = False,
+    user: EndUser = None,
+    metadata: Metadata = None,
+) -> None:
     """Make the video of a draft, which was asked for with --draft. Prints the new id."""
-    _create(server, lambda client: client.finish(whole_video_id(client, video)), output, as_json=as_json)
+    options = _job_options(user, metadata)
+    _create(server, lambda client: client.finish(whole_video_id(client, video), **options), output, as_json=as_json)
 
 
 @app.command()
@@ -219,9 +250,25 @@ def extend(
     output: NewFile = None,
     server: ServerUrl = None,
     as_json: AsJson = False,
+    user: EndUser = None,
+    metadata: Metadata = None,
 ) -> None:
     """Make a video that continues another one. Prints the new id."""
-    _create(server, lambda client: client.extend(whole_video_id(client, video), prompt, seconds), output, as_json=as_json)
+    options = _job_options(user, metadata)
+    _create(server, lambda client: client.extend(whole_video_id(client, video), prompt, seconds, **options), output, as_json=as_json)
+
+
+def _job_options(user: str | None, metadata: list[str] | None) -> dict[str, Any]:
+    """Return those of `--user` and `--metadata` that are given, as arguments of the client."""
+    options = {"user": user, "metadata": once(map(_read_label, metadata or []), option="--metadata")}
+    return {name: value for name, value in options.items() if value}
+
+
+def _read_label(text: str) -> tuple[str, str]:
+    key, _, value = text.partition("=")
+    if not key or not value:
+        raise InvalidRequestError(f"--metadata must be KEY=VALUE, such as order=1234, got {text!r}", field="metadata")
+    return key, value
 
 
 def _client(server: str | None) -> Client:
