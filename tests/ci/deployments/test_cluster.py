@@ -103,7 +103,7 @@ def test_a_lora_that_is_trained_while_the_server_runs_is_served_at_once(http, tm
     assert changed.status_code == 200, changed.text
     assert plain.headers["x-aiprod-frames-sha256"] != changed.headers["x-aiprod-frames-sha256"]
     (model,) = http.get("/v1/models").json()["data"]
-    assert {"name": "fresh", "component": "denoiser", "control": None, "fault": None} in model["loras"]
+    assert {"name": "fresh", "component": "denoiser", "stages": ["denoiser"], "control": None, "fault": None} in model["loras"]
 
 
 def resident_bytes():

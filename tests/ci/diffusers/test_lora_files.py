@@ -18,11 +18,12 @@ from aiprod_components.architectures import make_family
 from aiprod_components.architectures.diffusers.loras import FLUX_LOADER, LoraReader, wan_name
 from aiprod_components.calls import LoraUse
 from aiprod_components.errors import InvalidRequestError, WeightsChangedError
-from aiprod_components.families.lora_names import noise_in_name, steps_in_name
+from aiprod_components.families.lora_names import find_halves, steps_in_name
 from aiprod_components.local import run_plan
 from aiprod_components.models.lora_fuser import LoraFuser
 from aiprod_components.plan import identify
 from aiprod_components.stages.stage_loras import StageLoras
+from deployments.messages.receipts import applied_loras
 from deployments.service.catalogue import list_models
 from testbed.models.tiny_diffusers import lively
 from tests.support.diffusers.asking import Served
@@ -73,6 +74,7 @@ KEYS = [
     "lora_unet_blocks_1_self_attn_q.lora_{word}.weight",
     "lora_unet__blocks_1_self_attn_q.lora_{word}.weight",
     "lycoris_blocks_1_attn1_to_q.lora_{word}.weight",
+    "net.blocks.1._orig_mod.self_attn.q.lora_{letter}.style.weight",
 ]
 # Where a file states one alpha for all layers, whatever their names.
 ALPHAS = ["lora_adapter_metadata", "lora_alpha", "alpha", "network_alpha", "adapter_config.json"]
@@ -106,6 +108,15 @@ def test_dora_and_lokr_compute_what_peft_does(config, wan):
     own = {key: weight for key, weight in adapted.named_parameters() if "lora_" in key or "lokr_" in key}
     lively(torch.nn.ParameterList(own.values()))
     torch.testing.assert_close(answer_with(wan, own), answer(adapted.eval()), rtol=1e-4, atol=1e-4)
+
+
+def test_the_lengths_of_ai_toolkit_and_the_alpha_of_fastvideo_count(wan):
+    changed, lengths = wan.load("transformer"), torch.linspace(0.5, 2, 24)
+    weight = changed.get_submodule(LAYER).weight
+    weight.copy_(torch.nn.functional.normalize(weight + 2 * UP @ DOWN, dim=1) * lengths[:, None])
+    parts = {"lora_A": DOWN, "lora_B": UP, "magnitude": lengths, "lora_alpha": torch.tensor([8.0]), "lora_rank": torch.tensor([RANK])}
+    made = answer_with(wan, {f"{LAYER}.{role}": tensor for role, tensor in parts.items()})
+    torch.testing.assert_close(made, answer(changed), rtol=1e-4, atol=1e-4)
 
 
 def test_lokr_of_whole_matrices_needs_no_alpha(wan):
@@ -174,11 +185,13 @@ def test_lengths_of_columns_that_span_several_layers_are_skipped_and_said(folder
 
 
 def test_differences_are_added_to_norms_biases_and_tables(wan):
-    """The keys are those of lightx2v's LoRAs."""
+    """The keys are those of lightx2v's LoRAs, and LyCORIS's for norms."""
     keys = {
         "blocks.0.self_attn.norm_q.diff": "blocks.0.attn1.norm_q.weight",
         "blocks.0.norm3.diff": "blocks.0.norm2.weight",
         "blocks.0.norm3.diff_b": "blocks.0.norm2.bias",
+        "blocks.1.norm3.w_norm": "blocks.1.norm2.weight",
+        "blocks.1.norm3.b_norm": "blocks.1.norm2.bias",
         "blocks.0.ffn.0.diff_b": "blocks.0.ffn.net.0.proj.bias",
         "blocks.1.diff_m": "blocks.1.scale_shift_table",
         "head.diff_m": "scale_shift_table",
@@ -228,7 +241,7 @@ def test_layers_of_another_version_are_skipped_and_said_and_those_of_another_mod
 )
 def test_a_name_is_read_by_whole_words(name, noise, steps):
     file = Path(f"/absent/{name}.safetensors")
-    assert (noise_in_name(file), steps_in_name(file)) == (noise, steps)
+    assert (find_halves(frozenset([file.stem]))[file.stem].noise, steps_in_name(file)) == (noise, steps)
 
 
 def test_naming_the_four_step_pair_gives_four_passes_each_through_its_own_transformer(folder_of, tmp_path):
@@ -260,6 +273,25 @@ def test_the_file_beside_a_lora_names_its_transformer_and_settings_which_a_reque
         assert "its JSON file" in served.family.loras["x_HIGH"].fault and json.dumps(list_models(served.reader), allow_nan=False)
     beside.write_text(json.dumps({"transformer": "first"}))
     assert served.family.loras["x_HIGH"].fault == "its transformer is first; write one of high, low, both"
+
+
+def test_receipts_say_where_the_halves_of_a_pair_act_and_warnings_what_is_guessed(folder_of, tmp_path):
+    served = Served(folder_of("wan-2.2-a14b"), loras=str(tmp_path), split=True)
+    for name in ("film_hn", "film_ln", "dance_t1", "dance_t2"):
+        write_lora(tmp_path / f"{name}.safetensors", served.family)
+    save_file({f"transformer_2.{LAYER}.lora_A": DOWN, f"transformer_2.{LAYER}.lora_B": UP}, tmp_path / "late.safetensors")
+
+    def ask(*names):
+        return served.read(loras=[{"name": name} for name in names])
+
+    asked = ask("film_hn", "film_ln", "late")
+    acting = [(step.call.stage, lora["name"], lora.get("transformer")) for step in asked.plan.steps for lora in applied_loras(step.call)]
+    assert acting == [("denoiser", "film_hn", "high"), ("denoiser_2", "film_ln", "low"), ("denoiser_2", "late", "low")]
+    assert asked.warnings == () and "other half of 'film_ln'" in ask("film_hn").warnings[0]
+    assert "'dance_t1' and 'dance_t2' look like a pair" in ask("dance_t1", "dance_t2").warnings[0]
+    for name, noise in (("dance_t1", "high"), ("dance_t2", "both")):
+        (tmp_path / f"{name}.json").write_text(json.dumps({"transformer": noise}))
+    assert ask("dance_t1", "dance_t2").warnings == ()
 
 
 def test_a_file_that_comes_or_is_replaced_is_served_by_its_content(folder_of, tmp_path):

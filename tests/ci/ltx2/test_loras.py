@@ -15,6 +15,7 @@ from torch import Tensor
 
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.ltx2.family import LTX2Family
+from aiprod_components.architectures.ltx2.loras import layer_names
 from aiprod_components.architectures.ltx2.network import JointNetwork
 from aiprod_components.calls import LoraUse, Pin
 from aiprod_components.errors import InvalidRequestError
@@ -64,10 +65,10 @@ def beside_the_text(factors: Factors) -> Tensors:
     return text | named(factors, prefix="diffusion_model.", own=True)
 
 
-def flat(factors: Factors) -> Tensors:
+def flat(factors: Factors, prefix: str = "lora_unet_") -> Tensors:
     """As musubi-tuner writes them."""
     return {
-        f"lora_unet_{layer.replace('.', '_')}.{kind}.weight": factor
+        f"{prefix}{LAYERS[layer].replace('.', '_')}.{kind}.weight": factor
         for layer, pair in factors.items()
         for kind, factor in zip(("lora_down", "lora_up"), pair, strict=True)
     }
@@ -86,6 +87,8 @@ NAMINGS: dict[str, Callable[[Factors], Tensors]] = {
     "no-prefix": lambda factors: named(factors, prefix=""),
     "as-in-whole-checkpoints": lambda factors: named(factors, prefix="model.diffusion_model.", own=True),
     "underscores-for-dots": flat,
+    "fork-of-musubi-tuner": lambda factors: flat(factors, "lora_unet_model_"),
+    "compiled": lambda factors: named(factors, prefix="velocity_model._orig_mod.", own=True),
 }
 
 
@@ -144,11 +147,8 @@ def test_an_alpha_that_peft_says_counts(folder_of: FolderOf, tmp_path: Path):
 @pytest.mark.parametrize(
     ("name", "reason"),
     [
-        ("lora_unet_patchify_proj", "lora_unet_patchify_proj is none of the transformer's; convert it with musubi-tuner: convert_lora.py"),
-        (
-            "diffusion_model.video_embeddings_connector.learned",
-            "changes video_embeddings_connector.learned, which this network lacks",
-        ),
+        ("lora_unet_blocks_0_self_attn_q", "changes lora_unet_blocks_0_self_attn_q, which this network lacks"),
+        ("diffusion_model.video_embeddings_connector.learned", "changes only layers that take no LoRAs here"),
         (OF_THE_TEXT, "changes only layers that take no LoRAs here"),
         ("transformer.proj_in.of", "changes proj_in.of, which this network lacks"),
     ],
@@ -169,6 +169,22 @@ def test_no_layer_is_called_otherwise_in_diffusers_than_it_is(version: str, fold
     names = [f"{layer}.{kind}.weight" for layer in layers for kind in ("lora_A", "lora_B")]
     save_file({name: torch.ones(1, 1) for name in names}, tmp_path / "all.safetensors")
     assert family.load_lora(tmp_path / "all.safetensors").factors.keys() == set(layers)
+
+
+@pytest.mark.parametrize("version", VERSIONS)
+def test_ltx_2_s_own_names_are_those_that_diffusers_converts(version: str, folder_of: FolderOf, tmp_path: Path):
+    aliases = layer_names(family_of(folder_of(version), tmp_path).shapes("transformer")).aliases
+    named: Any = {f"diffusion_model.{own}.lora_A.weight": layer for own, layer in aliases.items()}
+    assert LTX2Pipeline.lora_state_dict(named) == {f"transformer.{layer}.lora_A.weight": layer for layer in aliases.values()}
+
+
+def test_a_downloaded_lora_acts_in_both_stages_without_its_connectors_and_norms(folder_of: FolderOf, tmp_path: Path):
+    connector, norm = "connectors.video_connector.transformer_blocks.0.attn1.to_q", "transformer_blocks.0.attn1.q_norm"
+    factors = factors_for(folder_of("2.3"))
+    others = named({connector: factors["proj_in"]}, prefix="") | {f"{norm}.w_norm": torch.ones(64)}
+    save_file(flat(factors) | {key: each.clone() for key, each in others.items()}, tmp_path / "style.safetensors")
+    lora = family_of(folder_of("2.3"), tmp_path).lora("style")
+    assert (lora.stages, {*lora.skipped}) == (("denoiser", "refiner"), {connector, norm})
 
 
 def test_a_lora_in_float8_is_the_same_in_bfloat16(folder_of: FolderOf, tmp_path: Path):

@@ -1,5 +1,8 @@
 """Families describe their LoRAs by the files' headers, and say why others do not fit."""
 
+import json
+import os
+import shutil
 from pathlib import Path
 
 import pytest
@@ -12,6 +15,8 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.trained_loras import publish
 from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.video_request import VideoRequest
+from deployments.service.catalogue import list_models
+from deployments.service.reading.request_reader import RequestReader
 from tests.support.families.other_weights import QKV
 
 
@@ -63,6 +68,7 @@ def test_a_lora_for_several_controls_has_the_name_of_each(is_trained: bool, tmp_
         ("painter", {"metadata": {"component": "vae"}}, "it changes vae, which takes no LoRAs"),
         ("seer", {"metadata": {"control": "aura"}}, r"control is aura.*canny, flow, detail"),
         ("late", {"metadata": {"control": "canny", "component": "refiner"}}, "only stage 1 looks at one"),
+        ("vague", {"metadata": {"refines": "maybe"}}, "its refines is maybe; write true or false"),
         ("tiny", {"metadata": {"downscale": "x"}}, r"downscale is x.*1, 2 or 4"),
     ],
 )
@@ -83,14 +89,55 @@ def test_a_damaged_file_harms_nobody_who_does_not_ask_for_it(tmp_path: Path):
         family.lora("cut")
 
 
-def test_a_lora_changes_the_stage_of_its_component_alone(tmp_path: Path):
-    write(tmp_path, "noir")
-    write(tmp_path, "sharp", metadata={"component": "refiner"})
+BOTH, FIRST, SECOND = ["denoiser", "refiner"], ["denoiser"], ["refiner"]
+TRAINED = {"component": "denoiser", "refines": "yes"}
+
+
+@pytest.mark.parametrize(
+    ("name", "header", "beside", "stages", "guess"),
+    [
+        ("noir", {}, {}, BOTH, None),
+        ("epic_lora_undistilled", {}, {}, BOTH, None),
+        ("noir", TRAINED, {}, BOTH, None),
+        ("noir", {"component": "denoiser"}, {}, FIRST, None),
+        ("noir", {"component": "refiner"}, {}, SECOND, None),
+        ("noir", {}, {"refines": False}, FIRST, None),
+        ("noir", TRAINED, {"component": "denoiser"}, FIRST, None),
+        ("noir", {"component": "refiner"}, {"component": "both"}, BOTH, None),
+        ("ltx-2-19b-distilled-lora-384", {}, {}, FIRST, "distilled"),
+        ("turbo_4steps", {}, {}, FIRST, "distilled"),
+        ("ltx-2-19b-ic-lora-detailer", {}, {}, FIRST, "in-context"),
+        ("noir_for_distilled", {}, {"refines": True}, BOTH, None),
+    ],
+)
+def test_a_lora_acts_in_both_stages_unless_something_says_otherwise(name, header, beside, stages, guess, tmp_path: Path):
+    write(tmp_path, name, metadata=header)
+    (tmp_path / f"{name}.json").write_text(json.dumps(beside))
     family = make_family("miniature", loras=str(tmp_path))
-    record = {"prompt": "a ball", "loras": [{"name": "noir", "scale": 0.5}, {"name": "sharp"}]}
-    calls = {step.name: step.call for step in parse_request(record, family=family).plan(family).steps}
-    used = {name: [(use.name, use.scale) for use in getattr(calls[name], "loras")] for name in ("draft", "refined")}  # noqa: B009
-    assert used == {"draft": [("noir", 0.5)], "refined": [("sharp", 1.0)]}
+    request = parse_request({"prompt": "a ball", "loras": [{"name": name, "scale": 0.5}]}, family=family)
+    used = {step.call.stage: use.scale for step in request.plan(family).steps for use in getattr(step.call, "loras", ())}
+    assert used == dict.fromkeys(stages, 0.5) and [*family.lora(name).stages] == stages
+    assert [f"says that it is {guess}" in warning for warning in request.warnings_for(family)] == [True] * bool(guess)
+
+
+def test_the_list_of_models_has_the_stages_that_a_lora_fits(tmp_path: Path):
+    shipped = make_family("miniature").weights
+    assert shipped is not None
+    weights = shutil.copytree(shipped, tmp_path / "weights", copy_function=os.symlink, ignore=shutil.ignore_patterns("refiner.*"))
+    write(tmp_path, "noir")
+    write(tmp_path, "wide", width=768)
+    for folder, stages in ((shipped, BOTH), (weights, FIRST)):
+        (model,) = list_models(RequestReader({"miniature": make_family("miniature", weights=str(folder), loras=str(tmp_path))}))["data"]
+        listed = {lora["name"]: lora["stages"] for lora in model["loras"]}
+        assert [listed[name] for name in ("noir", "wide", "canny", "distilled")] == [stages, [], FIRST, FIRST]
+
+
+def test_other_trainers_names_are_read_but_only_pairs_of_low_rank(tmp_path: Path):
+    write(tmp_path, "flat", module=f"lora_unet__orig_mod_{QKV.replace('.', '_')}")
+    save_file({f"{QKV}.diff": torch.zeros(576, 192)}, tmp_path / "whole.safetensors")
+    family = make_family("miniature", loras=str(tmp_path))
+    assert [*family.load_lora(family.lora("flat").path).factors] == [QKV]
+    assert "takes files with pairs of low rank alone" in (family.loras["whole"].fault or "")
 
 
 def test_a_family_with_random_weights_takes_loras_of_its_own_shape(tmp_path: Path):

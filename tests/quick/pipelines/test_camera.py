@@ -86,7 +86,7 @@ def test_a_published_lora_is_known_by_the_name_of_its_file(tmp_path):
     name = "ltx-2-19b-lora-camera-control-dolly-out"
     save_lora(read_lora(MINIATURE.lora("camera_static").path), tmp_path / f"{name}.safetensors", metadata={})
     family = make_family("miniature", loras=str(tmp_path))
-    assert loras_of(family, prompt="the camera dollies out") == {"denoiser": {name: 1}}
+    assert loras_of(family, prompt="the camera dollies out") == {"denoiser": {name: 1}, "refiner": {name: 1}}
     assert loras_of(family, prompt="she pulls back the curtain") == {}
 
 
