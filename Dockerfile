@@ -33,10 +33,11 @@ COPY .commit ./
 RUN python -m compileall -q /app
 
 FROM python:${PYTHON} AS cpu
+# The wheels of av and pillow-heif bring GPL libraries. NOTICE lists all that an image contains.
 LABEL org.opencontainers.image.title="AIPROD" \
       org.opencontainers.image.description="Two-stage video diffusion served as a Ray Serve model graph" \
       org.opencontainers.image.vendor="Averroes" \
-      org.opencontainers.image.licenses="LicenseRef-Averroes"
+      org.opencontainers.image.licenses="LicenseRef-Averroes AND GPL-2.0-only AND GPL-2.0-or-later AND GPL-3.0-or-later AND LGPL-3.0-only AND LGPL-3.0-or-later AND LicenseRef-see-NOTICE"
 RUN groupadd --gid 10001 aiprod \
     && useradd --uid 10001 --gid 10001 --no-create-home --home-dir /tmp --shell /usr/sbin/nologin aiprod \
     && install --directory --owner=aiprod --group=aiprod /var/lib/aiprod
