@@ -31,8 +31,13 @@ QUIET: Any = {
 }
 HEAD = """# Speed
 
-Written by `make bench`; do not edit it. Each table compares what was measured in one run, since machines differ and drift: compare
-seconds only within a table. Videos are the miniature's unless a section says otherwise. `serve_config.yaml` has a deployment for each
+Written by `make bench`; do not edit it.
+
+What does the server add to a video's time, and how far does it scale? For example, [One request](#one-request) compares a video
+on the server with the same video in one process.
+
+Each table is a separate run on a machine whose speed drifts, so compare seconds only within a table.
+Videos are the miniature's unless a section says otherwise. `serve_config.yaml` has a deployment for each
 stage; a [shared process](scaling.md#a-shared-process) has all stages in one.
 """
 TINY = """
@@ -59,11 +64,12 @@ RIVALS_MODEL = """
 ONE_REQUEST = """
 ## One request
 
-33 frames of 128x128, warm: by `POST /v1/videos/sync`, and the same plan in one process on as many threads, in turns. {measured}
+A warm server makes 33 frames of 128x128 by `POST /v1/videos/sync`. In turns with it, one process runs the same plan on as many threads.
+That process is measured anew for each row, so its seconds differ between rows for the same video: compare the ratios. {measured}
 
 """
 AGAIN = """
-## What is asked again
+## Repeated requests
 
 The first request above, and others after it that find its results in the step cache. A preset prompt saves the step `prompt` too.
 
@@ -82,7 +88,7 @@ together (33 frames of 128x128). {measured}
 
 ![growth]({plot})
 
-A batch pays where a request has few tokens. Sampler steps a second of so many requests together, relative to one alone:
+Batching gains most where a request has few tokens. The table has the throughput of 1 to 8 requests in a step, relative to one alone:
 
 """
 
@@ -138,11 +144,11 @@ def asked_again(result: dict[str, Any]) -> str:
 
 def by_pipeline(result: dict[str, Any]) -> str:
     rows = [
-        (f"`{row['pipeline']}`", f"{row['stage_1_calls']} + {row['stage_2_calls']}", f"{row['seconds']:.2f}", f"{row['of_baseline']:.2f}")
+        (f"`{row['pipeline']}`", f"{row['stage_1_calls']} + {row['stage_2_calls']}", f"{row['of_baseline']:.2f}")
         for row in result["pipelines"]
     ]
-    heads = ("pipeline", "network calls of stages 1 and 2", "seconds", f"relative to `{result['baseline']}`")
-    return f"\n## Pipelines\n\nIn one process. {measured(result)}\n\n" + table(heads, rows)
+    heads = ("pipeline", "network calls of stages 1 and 2", f"time, relative to `{result['baseline']}`")
+    return f"\n## Pipelines\n\nIn one process; [One request](#one-request) has seconds. {measured(result)}\n\n" + table(heads, rows)
 
 
 def many(result: dict[str, Any]) -> str:

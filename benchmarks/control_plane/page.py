@@ -16,8 +16,8 @@ Jobs of six steps whose stages return at once, by `POST /v1/videos/sync`, in tur
 QUEUE = """
 ## A long queue
 
-Milliseconds in the job store, with ten tenants; one look serves {watched} watchers. The count of positions runs in the background, for at
-most a thirtieth of the time. {measured}
+The table has the milliseconds of each operation of the job store, with ten tenants. A "look" is one query that serves {watched} watchers.
+Queue positions are counted in the background, for at most a thirtieth of the time. {measured}
 
 """
 TENANTS = """
@@ -25,8 +25,7 @@ TENANTS = """
 
 Creating or claiming a job locks only rows of its tenant. Here {tenants} tenants each create one job after the other for {seconds:g} s,
 while {dispatchers} dispatchers claim them. Each commit that has written holds its locks for {delay} ms more, because PostgreSQL waits for a
-delayed standby. In the first row, every such transaction also takes one lock that all share. However claims are grouped, such a
-lock admits at most {ceiling:.0f} jobs a second. The command is `python -m benchmarks.control_plane tenants`. {measured}
+delayed standby. The command is `python -m benchmarks.control_plane tenants`. {measured}
 
 """
 LOAD = """
@@ -48,8 +47,8 @@ replica of each to survive a loss.
 
 """
 FIRST = """
-A dispatcher gives way first, since it is one Python thread, and more replicas mend that. No lock is shared by all jobs. The creations
-of one tenant do wait for each other: with the times of the long queue above, a tenant can create about {rate:.0f} jobs a second, and a
+The dispatcher is the first bottleneck, since it is one Python thread; add replicas of it. No lock is shared by all jobs. But one
+tenant's jobs are created one at a time. With the times of the long queue above, a tenant can create about {rate:.0f} jobs a second, and a
 slower disk or network lowers that. No run had more than eight dispatchers, so the limits of Ray's head are not known.
 """
 GPU_SECONDS, BUSY = 30, 0.5
@@ -87,13 +86,10 @@ def _queue(result: Mapping[str, Any]) -> str:
 
 
 def _tenants(result: Mapping[str, Any]) -> str:
-    one_lock, *_ = rates = [min(case["created"], case["claimed"]) for case in result["cases"].values()]
-    rows = [
-        (name, f"{case['created']:.0f}", f"{case['claimed']:.0f}", f"{case['fewest']:.0f} to {case['most']:.0f}", f"{rate / one_lock:.1f}")
-        for (name, case), rate in zip(result["cases"].items(), rates, strict=True)
-    ]
-    text = TENANTS.format(**result, ceiling=1000 / result["delay"], measured=measured(result))
-    return text + table(("", "created a second", "claimed a second", "claimed of one tenant", "relative"), rows)
+    case = result["cases"]["a lock for each tenant"]
+    row = (f"{case['created']:.0f}", f"{case['claimed']:.0f}", f"{case['fewest']:.0f} to {case['most']:.0f}")
+    text = TENANTS.format(**result, measured=measured(result))
+    return text + table(("created a second", "claimed a second", "claimed a second of each tenant"), [row])
 
 
 def _load(result: Mapping[str, Any]) -> str:

@@ -1,7 +1,7 @@
 """results/idle_cards.json -> its section of docs/speed.md"""
 
 import json
-from itertools import islice, product
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -9,12 +9,11 @@ from benchmarks.idle_cards.workloads import FORMS, WORKLOADS
 from benchmarks.measuring import RESULTS, measured, table
 
 RESULT = RESULTS / "idle_cards.json"
-MOST_CAUSES = 3
 HEAD = """
 ## How long a card waits for its host
 
-`python -m benchmarks.idle_cards` runs the real server at true size on **simulated H100s**. No GPU was measured: the networks only wait for
-the time that their [rehearsal](capacity.md) computes. That time is stretched so that this machine's cores stand for eight, which makes it
+`python -m benchmarks.idle_cards` runs the real server at true size on **simulated H100s**. The networks only wait for their
+[computed time](capacity-benchmarks.md#how-seconds-are-computed). To imitate a host with eight cores, that time is stretched: it is
 four times as long on two cores. `--only retake --forms shared` measures a single case.
 """
 FIGURES = """
@@ -25,13 +24,11 @@ the table shows the busiest card. In a window of few videos, the CPU time includ
 {measured} That is the newest case; `benchmarks/results/idle_cards.json` has the commit of each.
 
 """
-CAUSES = """
-Stretching assumes that the host's work spreads over all cores, which work in the card's own thread does not. *Unstretched* is therefore the
-idle share if the same waits fell on a card at full speed. CPU time and memory are those of all the server's processes. Memory is sampled
-twice a second, and leaves out weights, mapped files and Ray's object store.
-
-These are the largest causes of idle time, in seconds a video. Each names the stage, and the function that the card's thread was in.
-
+NOTES = """
+Stretching assumes that the host's work spreads over all cores. Work in the thread that feeds the card does not. *Unstretched* is
+therefore the idle share if a card at full speed had the same waits. CPU time and memory are those of all the server's processes.
+Memory is sampled twice a second, and leaves out weights, mapped files and Ray's object store.
+The results file also names the functions in which the card waited longest.
 """
 METHOD = """
 ### What is simulated
@@ -69,17 +66,14 @@ def idle_section(cases: dict[str, Any]) -> str:
     if not cases:
         return HEAD + METHOD
     figures: list[tuple[str, ...]] = []
-    causes: list[tuple[str, ...]] = []
     for (name, workload), form in product(WORKLOADS.items(), FORMS):
         if case := cases.get(f"{name} {form}"):
             title = f"{workload.title}, {workload.width}x{workload.height}x{workload.frames}"
             figures.append((title, form if form == "shared" else f"{form}: {case['card']}", *_cells(case)))
-            largest = islice(case["idle_causes"].items(), MOST_CAUSES)
-            causes.append((workload.title, form, ", ".join(f"{seconds:.2f} `{cause}`" for cause, seconds in largest)))
     newest = max(cases.values(), key=lambda case: case["date"])
     text = FIGURES.format(measured=measured(newest))
     heads = ("workload", "form", "jobs", "videos", "card idle", "unstretched", "host CPU a video", "peak memory")
-    return HEAD + text + table(heads, figures) + CAUSES + table(("workload", "form", "causes"), causes) + METHOD
+    return HEAD + text + table(heads, figures) + NOTES + METHOD
 
 
 def _cells(case: dict[str, Any]) -> tuple[str, ...]:
