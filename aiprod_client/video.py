@@ -93,7 +93,7 @@ class VideoJob:
     video, and times are seconds since 1970. `stages` has the finished steps, `current` the running one, `error` the reason of a failure.
     `warnings` are sentences: what differs from the request, or was not understood.
     `findings` is what the technical check noticed in the finished video (None: it was not made). `quality` is the score of the draft that
-    was chosen, from 0 to 1 (None: drafts were not judged).
+    was chosen, from 0 to 1 (None: no candidates were scored).
     A `draft` can be finished; the new job names it in `finished_from_video_id`. An extension has `extended_from_video_id`.
     With `stream_broken`, the video's beginning was made anew, so `play` fails: download the finished video instead.
     `queue_hold` says why a queued job waits for an operator: `paused`, or `tenant_held`.

@@ -8,7 +8,7 @@ const LABELS = {
   input_reference: "First frame", first_frame_model: "First frame made by", image_strength: "Hold on to the first frame", scale: "Scale", image_url: "Picture",
   tracks: "Paths of things", reference_shows: "The video shows", control: "What to follow",
   user: "End user", stream: "Play while it is made", double_frame_rate: "Double the frame rate", next_prompts: "Prompts of later chunks", guidance_rescale: "Rescale",
-  best_of: "Drafts to choose from", quality_threshold: "One more below a score of",
+  best_of: "Candidates to choose from", quality_threshold: "One more below a score of",
   guidance_interval: "Between noise levels", skip_guidance: "Skip guidance (STG)", projected_guidance: "Projected guidance (APG)",
 };
 export const GIVEN = "Given"; // what the video is made from
