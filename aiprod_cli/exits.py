@@ -1,6 +1,9 @@
 """How commands end: data on stdout, an error as one line on stderr, an exit code"""
 
 import json
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Annotated, Any, NoReturn
 
 import typer
@@ -10,7 +13,7 @@ from aiprod_cli.serving.local_server import ServerError
 from aiprod_cli.terminal import Terminal, printable
 from aiprod_client.connection import DEFAULT_SERVER
 from aiprod_client.errors import AiprodClientError, NoAnswerError
-from aiprod_components.errors import AiprodError, ConfigError, InvalidRequestError
+from aiprod_components.errors import AiprodError, ConfigError, ConflictError, InvalidRequestError
 from aiprod_components.extras import explain_import
 
 BAD_INPUT, FAILED = 2, 1
@@ -25,6 +28,8 @@ WAYS_OUT = {
     "; GET /v1/batches lists": "`aiprod batches list` shows those there are",
     "; the fields are listed by GET /v1/models": "`aiprod models --json` lists the fields",
 }
+# What `json` leaves as it is, although it ends a line, steers a terminal, or is no UTF-8.
+UNESCAPED = re.compile(r"[\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
 
 err = Terminal(stderr=True)
 
@@ -70,12 +75,44 @@ def _for_the_shell(error: AiprodClientError | AiprodError) -> str:
 
 
 def _fail(message: str, *, code: int) -> NoReturn:
-    typer.echo(f"aiprod: {printable(' '.join(message.split()))}", err=True)
+    _say_error(message)
     raise typer.Exit(code)
 
 
+def _say_error(message: str) -> None:
+    typer.echo(f"aiprod: {printable(' '.join(message.split()))}", err=True)
+
+
+class Refusals:
+    """The ids that a command has not changed. One of them does not keep it from the others."""
+
+    def __init__(self) -> None:
+        self._exit_code = 0
+
+    @contextmanager
+    def noting(self) -> Iterator[None]:
+        """Print why the block's id is refused, and go on. What would stop every id is raised."""
+        try:
+            yield
+        except InvalidRequestError as error:
+            self.add(_for_the_shell(error), code=BAD_INPUT)
+        except AiprodClientError as error:
+            if not (error.is_bad_input or error.code == ConflictError.code):
+                raise
+            self.add(_for_the_shell(error), code=BAD_INPUT if error.is_bad_input else FAILED)
+
+    def add(self, reason: str, *, code: int = FAILED) -> None:
+        _say_error(reason)
+        self._exit_code = max(self._exit_code, code)
+
+    def exit_if_any(self) -> None:
+        if self._exit_code:
+            raise typer.Exit(self._exit_code)
+
+
 def print_json(record: Any) -> None:
-    typer.echo(json.dumps(record, indent=2, ensure_ascii=False))
+    text = json.dumps(record, indent=2, ensure_ascii=False)
+    typer.echo(UNESCAPED.sub(lambda found: f"\\u{ord(found[0]):04x}", text))
 
 
 def group(name: str, *, help: str, add_completion: bool = False) -> typer.Typer:

@@ -295,7 +295,7 @@ def _plan_config(
     with err.status("looking at the GPUs and the weights"):
         from aiprod_cli.serving.planned_start import planned_config
 
-        stack.enter_context(planned_config(args, path, request=request, pools=pools, api_args=api_args, say=err.say))
+        stack.enter_context(planned_config(args, path, request=request, pools=pools, api_args=api_args, say=err.say_lines))
 
 
 app.command()(doctor)

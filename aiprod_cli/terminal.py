@@ -19,17 +19,24 @@ from aiprod_client.video import GeneratedVideo, StageTime, VideoJob
 
 # A job's fields that are shown as they are, and those that are times.
 PLAIN = (
-    *("id", "status", "progress", "queue_position", "model", "pipeline", "prompt", "size", "num_frames", "fps", "seconds", "seed"),
-    *("priority", "cost", "remixed_from_video_id", "finished_from_video_id", "media_type", "frames_sha256", "quality"),
+    *("id", "status", "progress", "queue_position", "queue_hold", "model", "pipeline", "prompt", "size", "num_frames", "fps"),
+    *("seconds", "seed", "priority", "cost", "remixed_from_video_id", "finished_from_video_id", "media_type", "frames_sha256", "quality"),
 )
 TIMES = ("created_at", "completed_at", "expires_at")
 STAGE_STATE = re.compile(r"stage ([\w.-]+/\w+) is (loading|ready)")  # as deployments/stage/replica.py logs it
 WAITING = re.compile(r"the start waits, and tries again in \S+ s: ([^\n\x1b]+)")  # as deployments/start_patience.py logs it
-JOB_END = re.compile(r"job (video_\w+ (?:completed|failed) in [^\n\x1b]+)")  # as deployments/dispatcher/dispatcher.py logs it
-PAUSED = re.compile(r"the queue is paused[^\n\x1b]+`")  # as deployments/dispatcher/claim_loop.py logs it
+# Only a message's beginning says what it is: the rest may quote a user. Serve's log is text or JSON.
+LOG_MESSAGE = re.compile(r'^.*?(?: -- |"message": ")(.*)', re.MULTILINE)
+JOB_END = re.compile(r"job (video_\w+ (?:completed|failed) in [^\x1b]+)")  # as deployments/dispatcher/job_worker.py logs it
+PAUSED = re.compile(r"(the queue is paused[^\x1b]+`)")  # as deployments/dispatcher/claim_loop.py logs it
 POLL_SECONDS, LONGEST_LOG = 0.25, 2**24
-CONTROL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")  # all but tab and newline: a terminal would obey them
-LINE_BREAK = re.compile(r"\r\n|[\t-\r\x85\u2028\u2029]")
+# What a terminal would obey: control characters but tab and newline, and those that reorder a line.
+CONTROL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
+CONTINUED = "| "
+HOLDS = {
+    "paused": "the server is paused, until an operator resumes it",
+    "tenant_held": "your tenant is held, until an operator lets it run jobs",
+}
 SHORTEST_CUT = 16  # characters of a value that is cut
 WIDEST = 10_000  # columns of a table in a pipe or a file
 
@@ -39,6 +46,7 @@ Warn = Callable[[Sequence[str]], None]
 class Terminal(Console):
     """Prints texts as they are: markup, emoji codes and numbers get no meaning, and control characters are left out.
 
+    The further lines of a text are marked, so that a user's text in it cannot pass for a line of output.
     In a pipe or a file nothing is cut or wrapped.
     """
 
@@ -48,16 +56,30 @@ class Terminal(Console):
             self.width = WIDEST
 
     def render_str(self, text: str, **options: Any) -> Text:
-        return super().render_str(printable(text), **options)
+        return super().render_str(f"\n  {CONTINUED}".join(_lines_of(text)), **options)
 
     def say(self, text: str) -> None:
         """Print a line, which only the terminal itself may wrap: then it can be copied whole."""
         self.print(text, soft_wrap=True)
 
+    def say_lines(self, text: str) -> None:
+        """Print each line of a text of our own, without marks."""
+        for line in text.split("\n"):
+            self.say(line)
+
 
 def printable(text: str) -> str:
     """Leave out control characters, and escape the bytes of a file's name that are not UTF-8."""
     return CONTROL.sub("", text).encode(errors="backslashreplace").decode()
+
+
+def one_line(text: str) -> str:
+    """Return a printable text with spaces in place of its line breaks and tabs."""
+    return " ".join(_lines_of(text)).replace("\t", " ")
+
+
+def _lines_of(text: str) -> list[str]:
+    return [printable(line) for line in text.splitlines()]
 
 
 def print_rows(header: Sequence[str], rows: Iterable[Sequence[str]], *, spare: Sequence[str] = ()) -> None:
@@ -67,7 +89,7 @@ def print_rows(header: Sequence[str], rows: Iterable[Sequence[str]], *, spare: S
     value ever is, since people paste ids.
     """
     console = Terminal()
-    lines = [[printable(LINE_BREAK.sub(" ", value)) for value in row] for row in (header, *rows)]
+    lines = [[one_line(value) for value in row] for row in (header, *rows)]
     columns = {name: [line[place] for line in lines] for place, name in enumerate(header)}
     last = columns.pop(header[-1])
     widths = {name: max(map(cell_len, column)) + 1 for name, column in columns.items()}
@@ -83,11 +105,23 @@ def print_rows(header: Sequence[str], rows: Iterable[Sequence[str]], *, spare: S
 
 
 def print_facts(facts: Iterable[tuple[str, str]]) -> None:
-    """Print a name and its value on each line."""
+    """Print a name and its value on each line. A value's further lines are indented and marked."""
     shown, console = list(facts), Terminal()
     width = max(len(name) for name, _ in shown)
+    room = max(console.width - width - 1 - len(CONTINUED), SHORTEST_CUT)
     for name, value in shown:
-        console.say(f"{name:{width}} {value}")
+        first, *others = [part for line in _lines_of(value) or [""] for part in _wrap(line, room, console)]
+        console.say(f"{name:{width}} {first}")
+        for line in others:
+            console.say(f"{'':{width}} {CONTINUED}{line}")
+
+
+def _wrap(line: str, room: int, console: Terminal) -> list[str]:
+    """Break a line that a terminal would continue at its left edge. A single word stays whole, since people paste ids."""
+    is_word = re.fullmatch(r"[!-~]*", line) is not None
+    if is_word or not console.is_terminal:
+        return [line]
+    return [part.plain.rstrip() for part in Text(line).wrap(console, room, overflow="fold")]
 
 
 class Show(Protocol):
@@ -111,7 +145,7 @@ def progress_lines(*, console: Terminal) -> Iterator[Show]:
         def update(name: str, state: str, done: float = 0, total: float | None = None) -> None:
             if name not in tasks:
                 tasks[name] = bars.add_task("")
-            bars.update(tasks[name], description=printable(f"{name}: {state}"), completed=done, total=total)
+            bars.update(tasks[name], description=one_line(f"{name}: {state}"), completed=done, total=total)
 
         yield update
 
@@ -140,6 +174,8 @@ def job_progress(*, console: Terminal, warn: Warn = lambda warnings: None) -> It
 
 
 def _state(job: VideoJob) -> str:
+    if job.queue_hold is not None:
+        return f"{job.status}; {HOLDS.get(job.queue_hold, job.queue_hold)}"
     if job.queue_position is not None:
         return f"{job.status}, position {job.queue_position}"
     return job.status if job.current is None else f"{job.status} ({job.current.stage})"
@@ -197,8 +233,9 @@ def job_lines(log: IO[bytes] | None, *, console: Terminal) -> Iterator[None]:
     """Print a line for each job that ends inside the block, and of a pause, from the server's log. Without a log nothing is printed."""
 
     def see(lines: str) -> None:
-        for line in (*JOB_END.findall(lines), *PAUSED.findall(lines)):
-            console.say(line)
+        for message in LOG_MESSAGE.findall(lines):
+            if found := JOB_END.match(message) or PAUSED.match(message):
+                console.say(found[1])
 
     with nullcontext() if log is None else _following(log, see):
         yield

@@ -88,6 +88,7 @@ class Client:
     retrieve_batch = _blocking(Calls.retrieve_batch)
     list_batches = _blocking(Calls.list_batches)
     cancel_batch = _blocking(Calls.cancel_batch)
+    resolve_names = _blocking(Calls.resolve_names)
     usage = _blocking(Calls.usage)
     usage_csv = _blocking(Calls.usage_csv)
     operator_status = _blocking(Calls.operator_status)

@@ -5,15 +5,17 @@ They return the server's answers as dictionaries, which the reference of the HTT
 
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from typing import Any
 
 from aiprod_client.connection import Connection, Request
+from aiprod_client.errors import AiprodClientError
 from aiprod_client.responses import read_record
 from aiprod_client.routes import JSON, id_of
 
 ROOT = "/v1/operator"
 SLOW_SECONDS = 90.0  # for a large report, or until cancelled jobs have stopped
+NAMES = ("tenant", "key", "user", "model", "error")  # of a filter
 
 Record = dict[str, Any]
 
@@ -50,6 +52,23 @@ class OperatorCalls:
     """The calls that need the scope `operator`, and those of usage."""
 
     _connection: Connection
+
+    async def resolve_names(self, where: JobFilter) -> JobFilter:
+        """Check a filter's names, and return it with the whole id of its key, which may be a beginning or `last`.
+
+        The other calls take an unknown name for an empty selection. This one raises AiprodClientError
+        for it. A server of an earlier release checks nothing.
+        """
+        asked = _given({name: getattr(where, name) for name in NAMES})
+        if not asked:
+            return where
+        try:
+            answer = await self._connection.send(Request("GET", "/v1/names", asked, timeout=SLOW_SECONDS))
+        except AiprodClientError as error:
+            if error.status == 404 and error.param is None:  # of the route, not of a name
+                return where
+            raise
+        return replace(where, key=read_record(answer, required="key")["key"])
 
     async def operator_status(self) -> Record:
         """Get whether the server is paused or drained, and count live and failed jobs."""

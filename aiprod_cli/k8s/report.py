@@ -40,7 +40,7 @@ def print_tables(service: Service, warnings: Sequence[Event]) -> None:
     if service.observed_generation < service.generation:
         out.say("KubeRay has not taken up the last change of the RayService")
     for role, cluster in service.clusters.items():
-        out.say(f"\n{role} cluster {cluster.name}")
+        out.say_lines(f"\n{role} cluster {cluster.name}")
         states = list(cluster.states())
         if states:
             _print("application status message", [(f"{each.application} {each.deployment}", each.status, each.message) for each in states])
@@ -49,7 +49,7 @@ def print_tables(service: Service, warnings: Sequence[Event]) -> None:
             if state.status in FAILING and state.message:
                 out.say(str(state))  # a terminal cuts the table's message, and a traceback has its cause at the end
     for name in service.retiring:
-        out.say(f"\nretiring cluster {name}")
+        out.say_lines(f"\nretiring cluster {name}")
     out.say("")
     _print("pod pool cluster phase ready restarts node waits-for", [_pod(pod).values() for pod in service.pods])
     for warning in warnings:

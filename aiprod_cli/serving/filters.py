@@ -4,8 +4,10 @@ from typing import Annotated
 
 import typer
 
+from aiprod_cli.videos.ids import HINT
+
 Tenant = Annotated[str | None, typer.Option(help="Only this tenant's jobs.")]
-Key = Annotated[str | None, typer.Option(metavar="ID", help="Only the jobs of this API key.")]
+Key = Annotated[str | None, typer.Option(metavar="ID", help=f"Only the jobs of the API key with this id, {HINT}.")]
 User = Annotated[str | None, typer.Option(help="Only the jobs of this end user.")]
 Model = Annotated[str | None, typer.Option(help="Only this model's jobs.")]
 Status = Annotated[

@@ -16,7 +16,8 @@ from aiprod_cli.exits import AsJson, err, group, print_json
 from aiprod_cli.serving.local_server import CONFIG
 from aiprod_cli.terminal import moment, print_rows
 from aiprod_cli.videos.ids import HINT, whole_id
-from aiprod_components.errors import InvalidRequestError
+from aiprod_components.errors import InvalidRequestError, shown
+from aiprod_components.names import find_flaw, find_look_alikes, show_name, suggest_name
 
 if TYPE_CHECKING:  # Ray and SQLAlchemy take seconds to import
     from deployments.jobs.keys import KeyRecord
@@ -38,17 +39,10 @@ keys = group("keys", help="API keys and webhook secrets.")
 tenants = group("tenants", help="Shares and limits of tenants.")
 webhooks = group("webhooks", help="Webhooks that could not be delivered.")
 
-
-def _named(tenant: str) -> str:
-    if not tenant.strip():  # such as an unset variable of the shell
-        raise InvalidRequestError(f"TENANT must be a name, such as acme, got {tenant!r}", field="tenant")
-    return tenant
-
+LISTS_TENANTS = "`aiprod tenants list` shows their names"
 
 Config = Annotated[Path, typer.Option(help="The serve config of the server.")]
-TenantName = Annotated[
-    str, typer.Argument(metavar="TENANT", help="The tenant, who owns videos and keys.", show_default=False, callback=_named)
-]
+TenantName = Annotated[str, typer.Argument(metavar="TENANT", help="The tenant, who owns videos and keys.", show_default=False)]
 
 
 @keys.command("create")
@@ -64,11 +58,15 @@ def create_key(
 ) -> None:
     """Create an API key. It is printed once and not stored."""
     seconds = None if expires_in is None else read_expires_in(expires_in)
-    secret, record = _open(config).keys.create(tenant, name, [one.value for one in scope or (Scope.READ, Scope.WRITE)], seconds)
+    storage = _open(config)
+    news = _admit_tenant(storage, tenant)
+    secret, record = storage.keys.create(tenant, name, [one.value for one in scope or (Scope.READ, Scope.WRITE)], seconds)
+    if news is not None:
+        err.say(news)
     if as_json:
         print_json({"key": secret, **_key_facts(record)})
         return
-    err.say(f"{record.id} of {record.tenant}; save the key now, it is not shown again")
+    err.say(f"{record.id} of {show_name(record.tenant)}; save the key now, it is not shown again")
     typer.echo(secret)
 
 
@@ -79,7 +77,10 @@ def list_keys(
     as_json: AsJson = False,
 ) -> None:
     """List API keys, without their secrets."""
-    found = [_key_facts(record) for record in _open(config).keys.list(tenant)]
+    storage = _open(config)
+    if tenant is not None:
+        _require_tenant(storage, tenant)
+    found = [_key_facts(record) for record in storage.keys.list(tenant)]
     _print(found, as_json=as_json, missing="never", nothing="no keys", spare=("created_at", "scopes", "name", "expires_at"))
 
 
@@ -90,9 +91,11 @@ def revoke_key(
 ) -> None:
     """Revoke an API key."""
     store = _open(config).keys
-    key = whole_id(key, (record.id for record in reversed(store.list())), kind="key")
+    ids = [record.id for record in reversed(store.list())]
+    key = whole_id(key, ids, kind="key")
     if not store.revoke(key):
-        raise InvalidRequestError(f"{key} is not a valid key's id; `aiprod keys list` shows them", field="key")
+        fault = f"{key} is revoked already" if key in ids else f"there is no key {shown(key)}"
+        raise InvalidRequestError(f"{fault}; `aiprod keys list` shows the keys", field="key")
     err.say(f"{key} is revoked")
     err.say(f"its jobs and batches go on; this ends them: aiprod operator cancel --key {key}")
 
@@ -100,7 +103,9 @@ def revoke_key(
 @keys.command("webhook-secret")
 def webhook_secret(tenant: TenantName, config: Config = CONFIG) -> None:
     """Print the secret that a tenant's webhooks are signed with."""
-    typer.echo(_open(config).webhook_secret(tenant))
+    storage = _open(config)
+    _require_tenant(storage, tenant)
+    typer.echo(storage.webhook_secret(tenant))
 
 
 @tenants.command("set")
@@ -114,16 +119,19 @@ def set_tenant(
     config: Config = CONFIG,
 ) -> None:
     """Set a tenant's share and limits. Options that are left out keep their values."""
-    store = _open(config).tenants
+    storage = _open(config)
     from deployments.jobs.tenants import Tenant
 
-    listed = {one.tenant: one for one in store.list()}
+    options = {"weight": weight, "max_queued": max_queued, "max_running": max_running, "max_cost_per_day": max_cost_per_day}
+    given = {name: value for name, value in options.items() if value is not None}
+    if not given:  # it would create a tenant, and set nothing
+        _require_tenant(storage, tenant)
+    news = _admit_tenant(storage, tenant)
+    listed = {one.tenant: one for one in storage.tenants.list()}
     known = Tenant(tenant) if reset else listed.get(tenant, Tenant(tenant))
-    given = {"weight": weight, "max_queued": max_queued, "max_running": max_running, "max_cost_per_day": max_cost_per_day}
-    store.put(replace(known, **{name: value for name, value in given.items() if value is not None}))
-    if tenant not in listed:
-        err.say(f"warning: {tenant} is a new tenant, without keys or videos")
-        err.say("if you meant another one, `aiprod tenants list` shows their names")
+    storage.tenants.put(replace(known, **given))
+    if news is not None:
+        err.say(f"warning: {news}")
 
 
 @tenants.command("list")
@@ -149,6 +157,49 @@ def _open(config: Path) -> "Storage":
     return open_admin(config)
 
 
+def _tenant_names(storage: "Storage") -> set[str]:
+    """Return the tenants' names, with those of erased ones that still have usage records."""
+    from deployments.jobs.known_names import KnownNames
+    from deployments.service.auth import LOCAL_TENANT
+
+    return {LOCAL_TENANT, *KnownNames(storage.database).read("tenant")}
+
+
+def _require_tenant(storage: "Storage", tenant: str) -> None:
+    """Raise InvalidRequestError unless there is such a tenant."""
+    if tenant not in (known := _tenant_names(storage)):
+        _refuse_blank(tenant)
+        way_out = suggest_name(tenant, known) or LISTS_TENANTS
+        raise InvalidRequestError(f"there is no tenant {shown(tenant)}; {way_out}", field="tenant")
+
+
+def _admit_tenant(storage: "Storage", tenant: str) -> str | None:
+    """Check the name of a tenant that may be new, and return what to say if it is. Raises InvalidRequestError.
+
+    A stored tenant passes with any name: an earlier release may have created it.
+    """
+    from deployments.service.auth import LOCAL_TENANT
+
+    if tenant == LOCAL_TENANT or any(one.tenant == tenant for one in storage.tenants.list()):
+        return None
+    known = _tenant_names(storage)
+    if tenant in known:
+        return f"{show_name(tenant)} is a new tenant, with the usage records and the webhook secret of an erased one"
+    _refuse_blank(tenant)
+    if alike := find_look_alikes(tenant, known):
+        fault = f"TENANT {show_name(tenant)} looks like the tenant {show_name(alike[0])}"
+        raise InvalidRequestError(f"{fault}; name that one exactly, or choose another name", field="tenant")
+    if flaw := find_flaw(tenant):
+        way_out = "use letters of one alphabet, digits, ASCII punctuation and single spaces"
+        raise InvalidRequestError(f"TENANT {show_name(tenant)} {flaw}; {way_out}", field="tenant")
+    return f"{tenant} is a new tenant; if you meant another one, {LISTS_TENANTS}"
+
+
+def _refuse_blank(tenant: str) -> None:
+    if not tenant.strip():  # such as an unset variable of the shell
+        raise InvalidRequestError(f"TENANT must be a name, such as acme, got {tenant!r}", field="tenant")
+
+
 def _key_facts(record: "KeyRecord") -> dict[str, Any]:
     return {**asdict(record), "scopes": sorted(record.scopes)}
 
@@ -172,6 +223,8 @@ def _print(records: Sequence[dict[str, Any]], *, as_json: bool, missing: str, no
 def _cell(name: str, value: Any, *, missing: str) -> str:
     if value is None:
         return missing
+    if name == "tenant":
+        return show_name(value)
     if isinstance(value, list):
         return ", ".join(value)
     return moment(value) if name.endswith("_at") else str(value)

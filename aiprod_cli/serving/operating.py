@@ -3,31 +3,44 @@
 import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from functools import partial
 from typing import Annotated
 
 import typer
 
-from aiprod_cli.exits import FAILED, AsJson, ServerUrl, err, group, print_json
+from aiprod_cli.exits import FAILED, AsJson, Refusals, ServerUrl, err, group, print_json
 from aiprod_cli.serving import filters
 from aiprod_cli.serving.drain import POLL_SECONDS
 from aiprod_cli.terminal import job_facts, moment, print_facts, print_rows
+from aiprod_cli.videos.ids import HINT, whole_act_id, whole_job_id
 from aiprod_client import Client, JobFilter, Retries
 from aiprod_client.operating import Record
 from aiprod_client.responses import video_of
+from aiprod_client.video import COMPLETED, FINAL
 from aiprod_components.errors import ConflictError
+from aiprod_components.names import show_name
 
 operator = group("operator", help="See, cancel and retry all tenants' jobs, and pause the server.")
 
 Ids = Annotated[
     list[str] | None,
-    typer.Argument(metavar="[ID]...", help="Only these jobs.", show_default=False),
+    typer.Argument(metavar="[ID]...", help=f"Only these jobs: the id of each, {HINT}.", show_default=False),
 ]
 All = Annotated[bool, typer.Option("--all", help="Needed if no ID and no filter is given.")]
 DryRun = Annotated[bool, typer.Option("--dry-run", help="Count the jobs, and change nothing.")]
 Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask in a terminal.")]
 Limit = Annotated[int, typer.Option(min=1, max=100, help="How many lines.")]
 After = Annotated[str | None, typer.Option(metavar="ID", help="Begin after this line.")]
+
+
+@dataclass(frozen=True)
+class Change:
+    """Cancelling or retrying. `why_not` says what about a job rules it out, if anything does."""
+
+    send: Callable[..., Record]
+    verb: str
+    why_not: Callable[[Record], str | None]
 
 
 @operator.command("status")
@@ -41,7 +54,7 @@ def show_status(server: ServerUrl = None, as_json: AsJson = False) -> None:
     typer.echo(_describe_state(status))
     for rows in filter(None, (status["tenants"], status["failures"])):
         typer.echo()
-        print_rows(list(rows[0]), [list(map(str, row.values())) for row in rows])
+        print_rows(list(rows[0]), [[_cell(name, value) for name, value in row.items()] for row in rows])
 
 
 @operator.command("jobs")
@@ -60,26 +73,26 @@ def list_jobs(
     as_json: AsJson = False,
 ) -> None:
     """List the jobs of all tenants, the newest first."""
-    where = JobFilter(tenant, key, user, model, status, error, since, until)
     with _client(server) as client:
-        page = client.list_jobs(where, limit=limit, after=after)
+        where = client.resolve_names(JobFilter(tenant, key, user, model, status, error, since, until))
+        page = client.list_jobs(where, limit=limit, after=after and whole_job_id(client, after, where))
     _print_page(page, _job_line, spare=("user", "made", "model"), as_json=as_json)
 
 
 @operator.command()
 def show(
-    video: Annotated[str, typer.Argument(metavar="ID", help="The job's id.", show_default=False)],
+    video: Annotated[str, typer.Argument(metavar="ID", help=f"The job's id, {HINT}.", show_default=False)],
     server: ServerUrl = None,
     as_json: AsJson = False,
 ) -> None:
     """Show a job of any tenant."""
     with _client(server) as client:
-        job = client.retrieve_job(video)
+        job = client.retrieve_job(whole_job_id(client, video))
     if as_json:
         print_json(job)
         return
     facts = job_facts(video_of(job))
-    facts += [(name, str(job[name])) for name in ("tenant", "key", "user", "attempts") if job[name]]
+    facts += [(name, _cell(name, job[name])) for name in ("tenant", "key", "user", "attempts") if job[name]]
     facts += [(name, moment(job[name])) for name in ("ended_at", "retried_at") if job[name]]
     print_facts(facts)
 
@@ -103,8 +116,8 @@ def cancel(
     """Cancel live jobs. With no other filter than --tenant or --key, their batches end too."""
     where = JobFilter(tenant, key, user, model, status, None, since, until)
     with _client(server) as client:
-        act = partial(client.cancel_jobs, where, ids=ids or None, all=every)
-        _change(act, "cancelled", dry_run=dry_run, is_sure=yes or bool(ids), as_json=as_json)
+        change = Change(partial(client.cancel_jobs, all=every), "cancelled", _why_not_cancelled)
+        _run(client, change, where, ids, dry_run=dry_run, yes=yes, as_json=as_json)
 
 
 @operator.command()
@@ -130,8 +143,8 @@ def retry(
     """
     where = JobFilter(tenant, key, user, model, status, error, since, until)
     with _client(server) as client:
-        act = partial(client.retry_jobs, where, ids=ids or None, all=every)
-        _change(act, "retried", dry_run=dry_run, is_sure=yes or bool(ids), as_json=as_json)
+        change = Change(partial(client.retry_jobs, all=every), "retried", _why_not_retried)
+        _run(client, change, where, ids, dry_run=dry_run, yes=yes, as_json=as_json)
 
 
 @operator.command()
@@ -164,7 +177,7 @@ def show_log(
 ) -> None:
     """List what operators have done, and with which key. --json has the ids of the changed jobs."""
     with _client(server) as client:
-        page = client.operator_log(action=action, limit=limit, after=after)
+        page = client.operator_log(action=action, limit=limit, after=after and whole_act_id(client, after))
     _print_page(page, _act_line, spare=("key_name",), as_json=as_json)
 
 
@@ -182,25 +195,81 @@ def _wait_until_idle(client: Client) -> None:
             return
 
 
-def _change(
-    act: Callable[..., Record],
-    verb: str,
+def _run(
+    client: Client,
+    change: Change,
+    where: JobFilter,
+    typed_ids: Sequence[str] | None,
     *,
     dry_run: bool,
-    is_sure: bool,
+    yes: bool,
     as_json: bool,
 ) -> None:
-    """Cancel or retry jobs. A person at a terminal sees their number first."""
-    if not (dry_run or is_sure) and sys.stdin.isatty():
-        counted = act(dry_run=True)
-        question = f"{_count(counted)} will be {verb}. Go on?"
-        if (counted["jobs"] or counted["batches"]) and not typer.confirm(question, err=True):
-            raise typer.Exit(FAILED)
-    result = act(dry_run=dry_run)
+    """Cancel or retry jobs, and fail if one that was named by its id is not changed."""
+    where = client.resolve_names(where)
+    refusals = Refusals()
+    if typed_ids:
+        result = _change_named(client, change, where, typed_ids, refusals, dry_run=dry_run)
+    else:
+        if not (dry_run or yes) and sys.stdin.isatty():
+            _confirm(change, where)
+        result = change.send(where, dry_run=dry_run)
     if as_json:
         print_json(result)
     else:
-        typer.echo(f"{_count(result)} would be {verb}" if dry_run else f"{_count(result)} {verb}")
+        typer.echo(f"{_count(result)} {'would be ' if dry_run else ''}{change.verb}")
+    refusals.exit_if_any()
+
+
+def _confirm(change: Change, where: JobFilter) -> None:
+    """Show a person at a terminal how many jobs the filters match, and ask."""
+    counted = change.send(where, dry_run=True)
+    question = f"{_count(counted)} will be {change.verb}. Go on?"
+    if (counted["jobs"] or counted["batches"]) and not typer.confirm(question, err=True):
+        raise typer.Exit(FAILED)
+
+
+def _change_named(
+    client: Client,
+    change: Change,
+    where: JobFilter,
+    typed_ids: Sequence[str],
+    refusals: Refusals,
+    *,
+    dry_run: bool,
+) -> Record:
+    """Change the jobs with these ids, and give the reason for each that stays as it is."""
+    ids: list[str] = []
+    for typed in typed_ids:
+        with refusals.noting():
+            ids.append(whole_job_id(client, typed, where))
+    if not ids:  # without ids, a request would select by the filters alone
+        return {"jobs": 0, "batches": 0, "ids": []}
+    ids = list(dict.fromkeys(ids))
+    result = change.send(where, ids=ids, dry_run=dry_run)
+    if result["jobs"] == len(ids):
+        return result
+    for job_id in ids:
+        # A dry run only counts, so each id needs one of its own.
+        is_changed = change.send(where, ids=[job_id], dry_run=True)["jobs"] if dry_run else job_id in result["ids"]
+        if not is_changed:
+            with refusals.noting():
+                reason = change.why_not(client.retrieve_job(job_id)) or "it does not match the filters"
+                refusals.add(f"{job_id} cannot be {change.verb}: {reason}")
+    return result
+
+
+def _why_not_cancelled(job: Record) -> str | None:
+    return f"it has ended as {job['status']}" if job["status"] in FINAL else None
+
+
+def _why_not_retried(job: Record) -> str | None:
+    if job["status"] == COMPLETED or job["status"] not in FINAL:
+        return f"it is {job['status']}, and only failed or cancelled jobs can be"
+    if job["in_batch"]:
+        return "it belongs to a batch, whose tenant must send its line again"
+    has_expired = job["expires_at"] is not None and job["expires_at"] <= time.time()
+    return "it has expired" if has_expired else None
 
 
 def _count(result: Record) -> str:
@@ -215,8 +284,12 @@ def _describe_state(status: Record) -> str:
         lines.append(f"paused since {moment(status['paused_at'])}, until `aiprod operator resume`")
     if status["draining"]:
         lines.append("this cluster is drained, until `aiprod drain --undo`")
-    state = "\n".join(lines) or "the server starts jobs"
-    return f"{state}\njobs being worked on: {status['claimed_jobs']}"
+    held = ", ".join(map(show_name, status.get("held_tenants", ())))  # an earlier release does not say
+    if not lines:
+        lines.append("the server starts jobs" + (", except those of held tenants" if held else ""))
+    if held:
+        lines.append(f"held, until `aiprod tenants set TENANT --max-running N`: {held}")
+    return "\n".join([*lines, f"jobs being worked on: {status['claimed_jobs']}"])
 
 
 def _print_page(
@@ -236,11 +309,15 @@ def _print_page(
         err.say("there are none")
 
 
+def _cell(name: str, value: object) -> str:
+    return show_name(str(value)) if name in ("tenant", "user") else str(value)
+
+
 def _job_line(job: Record) -> dict[str, str]:
     return {
         "id": job["id"],
-        "tenant": job["tenant"],
-        "user": job["user"] or "-",
+        "tenant": show_name(job["tenant"]),
+        "user": show_name(job["user"] or "-"),
         "status": f"failed: {job['error']['code']}" if job["error"] else job["status"],
         "made": moment(job["created_at"]),
         "model": job["model"],
@@ -255,5 +332,5 @@ def _act_line(act: Record) -> dict[str, str]:
         "key_name": act["key_name"] or "-",
         "action": act["action"],
         "changed": str(len(act["changed"])),
-        "selection": " ".join(f"{name}={value}" for name, value in act["selection"].items()),
+        "selection": " ".join(f"{name}={_cell(name, value)}" for name, value in act["selection"].items()),
     }

@@ -1,5 +1,7 @@
 """`aiprod usage`: what tenants, keys and end users have used in a period"""
 
+import csv
+import io
 import sys
 from typing import Annotated
 
@@ -7,9 +9,12 @@ import typer
 
 from aiprod_cli.exits import AsJson, ServerUrl, err, print_json
 from aiprod_cli.serving import filters
-from aiprod_cli.terminal import print_rows, printable
+from aiprod_cli.terminal import one_line, print_rows
 from aiprod_client import Client, JobFilter, Retries
 from aiprod_components.errors import InvalidRequestError
+from aiprod_components.names import show_name
+
+NOTHING = "no such job has ended in this period"
 
 GroupBy = Annotated[
     list[str] | None,
@@ -35,25 +40,37 @@ def usage(
     """
     if as_csv and as_json:
         raise InvalidRequestError("--csv excludes --json; leave one out", field="csv")
-    where = JobFilter(tenant, key, user, model, since=since, until=until)
     with Client(server, retries=Retries(most=1)) as client:
+        where = client.resolve_names(JobFilter(tenant, key, user, model, since=since, until=until))
         if as_csv:
             text = client.usage_csv(where, group_by=group_by or ())
-            typer.echo(printable(text) if sys.stdout.isatty() else text.encode(), nl=False)
+            typer.echo(_for_a_terminal(text) if sys.stdout.isatty() else text.encode(), nl=False)
+            if len(text.splitlines()) == 1:
+                err.say(NOTHING)
             return
         report = client.usage(where, group_by=group_by or ())
     if as_json:
         print_json(report)
     elif report["data"]:
-        rows = [[_cell(row[name]) for name in report["columns"]] for row in report["data"]]
+        rows = [[_cell(name, row[name]) for name in report["columns"]] for row in report["data"]]
         print_rows(report["columns"], rows, spare=("replica_seconds", "cancelled"))
     else:
-        err.say("no such job has ended in this period")
+        err.say(NOTHING)
     for warning in report["warnings"]:
         err.say(warning)
 
 
-def _cell(value: object) -> str:
+def _for_a_terminal(text: str) -> str:
+    """Return CSV with each row on one line."""
+    rows = csv.reader(io.StringIO(text, newline=""))
+    written = io.StringIO()
+    csv.writer(written, lineterminator="\n").writerows(map(one_line, row) for row in rows)
+    return written.getvalue()
+
+
+def _cell(column: str, value: object) -> str:
+    if column in ("tenant", "user") and value:
+        return show_name(str(value))
     if isinstance(value, float):
         return f"{value:.2f}"
     return "-" if value in (None, "") else str(value)

@@ -129,7 +129,7 @@ def _show_layout(choice: "Choice", *, output: Path | None, as_json: bool) -> Non
     if as_json:
         print_json(report)
     else:
-        Terminal().say("\n".join(lines))
+        Terminal().say_lines("\n".join(lines))
 
 
 def _simulate(

@@ -13,7 +13,7 @@ from typing import Annotated, Any
 import typer
 
 from aiprod_cli.durations import read_expires_in
-from aiprod_cli.exits import RETURN_SECONDS, AsJson, ServerUrl, err, group, print_json
+from aiprod_cli.exits import RETURN_SECONDS, AsJson, Refusals, ServerUrl, err, group, print_json
 from aiprod_cli.terminal import job_facts, job_progress, moment, print_facts, print_jobs, times_table
 from aiprod_cli.videos.ids import HINT, whole_video_id
 from aiprod_cli.videos.options import once, with_settings
@@ -94,7 +94,7 @@ def list_jobs(
 def show(video: VideoId, server: ServerUrl = None, as_json: AsJson = False) -> None:
     """Show everything about a video."""
     with _client(server) as client:
-        job = client.retrieve(whole_video_id(client, video))
+        job = client.retrieve(whole_video_id(client, video, of_any_tenant=True))
     if as_json:
         print_json(dict(job.record))
     else:
@@ -122,17 +122,19 @@ def watch(
 def cancel(videos: VideoIds, server: ServerUrl = None) -> None:
     """Cancel videos that are waiting or being made."""
     with _client(server) as client:
-        for video in [whole_video_id(client, each) for each in videos]:
-            err.say(f"{video} is {client.cancel(video).status}")
+        _change_each(client, videos, lambda video: client.cancel(video).status, of_any_tenant=True)
 
 
 @app.command()
 def delete(videos: VideoIds, server: ServerUrl = None) -> None:
     """Delete videos and their files. Unfinished ones are cancelled first."""
+
+    def delete_one(video: str) -> str:
+        client.delete(video)
+        return "deleted"
+
     with _client(server) as client:
-        for video in [whole_video_id(client, each) for each in videos]:
-            client.delete(video)
-            err.say(f"{video} is deleted")
+        _change_each(client, videos, delete_one)
 
 
 @app.command()
@@ -274,6 +276,19 @@ def _read_label(text: str) -> tuple[str, str]:
 def _client(server: str | None) -> Client:
     """Return a client that gives up early: the person at the terminal can repeat the command."""
     return Client(server, retries=Retries(most=1))
+
+
+def _change_each(client: Client, typed: list[str], change: Callable[[str], str], *, of_any_tenant: bool = False) -> None:
+    """Change videos, and print the state that `change` returns for each, or why it is refused."""
+    refusals = Refusals()
+    videos: list[str] = []
+    for each in typed:  # all first: a deletion changes what `last` means
+        with refusals.noting():
+            videos.append(whole_video_id(client, each, of_any_tenant=of_any_tenant))
+    for video in dict.fromkeys(videos):
+        with refusals.noting():
+            err.say(f"{video} is {change(video)}")
+    refusals.exit_if_any()
 
 
 def _create(server: str | None, create: Callable[[Client], VideoJob], output: Path | None, *, as_json: bool) -> None:

@@ -9,6 +9,7 @@
     outbox.py       webhooks to deliver
     batches.py      batches and their lines; files.py: the files of their requests and results
     keys.py         API keys and webhook secrets; tenants.py: limits of tenants
+    known_names.py  whether there is any record of a tenant, key, end user or model
     live.py         live jobs, for autoscaling; gauges.py: their number, for metrics; analytics.py: ended jobs
     usage.py        what ended jobs have used, by tenant, key and end user
     oversight.py    list all tenants' jobs, and pause the queue; selection.py: an operator's filters

@@ -1,4 +1,4 @@
-"""Read the filters that lists of jobs and reports of usage share: a period, and a model."""
+"""Read the filters that lists of jobs and reports of usage share: a period, a model and a tenant."""
 
 import calendar
 import re
@@ -9,8 +9,9 @@ from typing import Annotated
 
 from pydantic import Field
 
-from aiprod_components.errors import InvalidRequestError, shown
+from aiprod_components.errors import ForbiddenError, InvalidRequestError, shown
 from deployments.jobs.analytics import DAY
+from deployments.service.auth import ADMIN, Caller
 from deployments.service.reading.model_names import ModelNames
 
 UNITS = {"s": 1, "m": 60, "h": 3600, "d": DAY}
@@ -30,6 +31,16 @@ def stored_name(model: str | None, names: ModelNames) -> str | None:
         message = f"model must be a name that jobs show, without a pipeline, got {shown(model)}"
         raise InvalidRequestError(message, field="model")
     return family
+
+
+def visible_tenant(tenant: str | None, caller: Caller) -> str | None:
+    """Return the tenant whose figures a caller gets, or None for all. Raises ForbiddenError."""
+    if ADMIN in caller.scopes:
+        return tenant
+    if tenant not in (None, caller.tenant):
+        message = f"tenant {shown(tenant)} is not yours; use a key with the scope {ADMIN}"
+        raise ForbiddenError(message, field="tenant")
+    return caller.tenant
 
 
 def read_period(since: str | None, until: str | None) -> tuple[float | None, float | None]:

@@ -11,6 +11,7 @@ from limits.storage import MemoryStorage
 from limits.strategies import FixedWindowRateLimiter
 
 from aiprod_components.errors import InvalidRequestError, NotFoundError, shown
+from aiprod_components.names import beginning_of
 from deployments.jobs.acts import Action, NewAct
 from deployments.jobs.bulk import BulkChanges, Outcome
 from deployments.jobs.oversight import Oversight
@@ -213,12 +214,10 @@ def _write_line(act: NewAct) -> None:
 
 
 def _read_beginning(typed: str) -> str:
-    """Return how the ids begin that a person means. Raises InvalidRequestError."""
-    digits = typed.strip().lower().removeprefix("video_").rstrip("….")
-    if not digits:  # "video_$UNSET" must not select all jobs
+    if (beginning := beginning_of(typed, kind="video")) is None:
         message = f"id must be the beginning of a job's id, such as video_20c9, got {shown(typed)}"
         raise InvalidRequestError(message, field="id")
-    return f"video_{digits}"
+    return beginning
 
 
 def _check_bulk(asked: BulkFields, *, statuses: Sequence[str]) -> None:

@@ -8,13 +8,13 @@ from typing import Annotated, Literal
 from pydantic import BaseModel, Field
 from typing_extensions import TypedDict
 
-from aiprod_components.errors import ForbiddenError, InvalidRequestError, shown
+from aiprod_components.errors import InvalidRequestError, shown
 from deployments.config.settings import AnalyticsArgs
 from deployments.jobs.analytics import DAY
 from deployments.jobs.database import Database
 from deployments.jobs.usage import GROUPS, UsageQuery, UsageRow, columns_of, read_usage
-from deployments.service.auth import ADMIN, Caller
-from deployments.service.filters import FORMS, KeyId, Name, read_period, stored_name
+from deployments.service.auth import Caller
+from deployments.service.filters import FORMS, KeyId, Name, read_period, stored_name, visible_tenant
 from deployments.service.reading.model_names import ModelNames
 from deployments.service.reports import ReportQueue
 
@@ -118,9 +118,5 @@ def _read_groups(texts: list[str]) -> list[str]:
 
 def _read_filters(asked: UsageFields, caller: Caller) -> dict[str, str]:
     filters = asked.model_dump(include=set(GROUPS), exclude_none=True)
-    if ADMIN in caller.scopes:
-        return filters
-    if asked.tenant not in (None, caller.tenant):
-        message = f"tenant {shown(asked.tenant)} is not yours; use a key with the scope {ADMIN}"
-        raise ForbiddenError(message, field="tenant")
-    return {**filters, "tenant": caller.tenant}
+    tenant = visible_tenant(asked.tenant, caller)
+    return filters if tenant is None else {**filters, "tenant": tenant}

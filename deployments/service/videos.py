@@ -39,6 +39,7 @@ from deployments.service.idempotency import check_key, hash_request
 from deployments.service.intake import Intake, Origin
 from deployments.service.job_plans import moderated
 from deployments.service.links import Links
+from deployments.service.names import NameService
 from deployments.service.operator import OperatorService
 from deployments.service.operator_documents import BulkFields
 from deployments.service.pages import USUAL_LIMIT, Page, check_page, page_of
@@ -118,6 +119,7 @@ class VideoService:
         self.batches = BatchService(storage, dispatchers.wake, self.upload_room)
         self.operator = OperatorService(storage, dispatchers, self._positions, reader.names)
         self.usage = UsageService(args.analytics, storage.database, reader.names)
+        self.names = NameService(storage, reader.names, served=[*reader.families, *reader.faults])
 
     @property
     def content_origins(self) -> list[str]:

@@ -42,7 +42,7 @@ def make_app(service: VideoService, reader: RequestReader, cluster: ClusterStatu
         ImageRoutes(service),
         BatchRoutes(service.batches),
         ModelRoutes(reader),
-        UsageRoutes(service.usage),
+        UsageRoutes(service.usage, service.names),
         OperatorRoutes(service.operator),
         server,
     )

@@ -17,6 +17,7 @@ from deployments.service.following import LONGEST_ID, MOST_IN_FLIGHT, EndedVideo
 from deployments.service.image_answers import Images
 from deployments.service.links import LinkedVideo, LinkFields, VideoLinks
 from deployments.service.live_graph import Graph
+from deployments.service.names import Names
 from deployments.service.operator_documents import BulkFields, BulkResult, OperatorAct, OperatorJob, OperatorStatus
 from deployments.service.pages import Page
 from deployments.service.problems import ProblemDocument
@@ -85,6 +86,7 @@ SCHEMAS: Mapping[str, Any] = {
     "Graph": Graph,
     "TimelineList": TimelineList,
     "UsageReport": UsageReport,
+    "Names": Names,
     "OperatorStatus": OperatorStatus,
     "OperatorJobPage": Page[OperatorJob],
     "BulkFields": BulkFields,

@@ -1,4 +1,4 @@
-"""The route that reports usage."""
+"""The routes that report usage, and look up the names by which it is filtered."""
 
 import asyncio
 from typing import Annotated
@@ -9,6 +9,7 @@ from fastapi.responses import JSONResponse, Response
 from deployments.api.http.documents import JSON, answers, ref
 from deployments.api.http.routing import Authorized, Route
 from deployments.service.auth import READ
+from deployments.service.names import NameFields, NameService
 from deployments.service.usage import UsageFields, UsageService, to_csv
 
 CSV = "text/csv"
@@ -17,12 +18,27 @@ CSV = "text/csv"
 class UsageRoutes:
     """One method for each route."""
 
-    def __init__(self, service: UsageService) -> None:
+    def __init__(self, service: UsageService, names: NameService) -> None:
         self._service = service
+        self._names = names
 
     def routes(self) -> list[Route]:
         report = answers({JSON: ref("UsageReport"), CSV: {"type": "string"}})
-        return [Route("GET", "/v1/usage", self.get_usage, READ, report)]
+        return [
+            Route("GET", "/v1/usage", self.get_usage, READ, report),
+            Route("GET", "/v1/names", self.resolve_names, READ, answers({JSON: ref("Names")}, 404)),
+        ]
+
+    async def resolve_names(
+        self,
+        caller: Authorized,
+        asked: Annotated[NameFields, Query()],
+    ) -> Response:
+        """Check the names for a filter, which would take an unknown one for an empty selection.
+
+        Answers 404 if one is unknown: in your own records, or with scope `admin` in all tenants'.
+        """
+        return JSONResponse(await self._names.resolve(asked, caller=caller))
 
     async def get_usage(
         self,

@@ -43,6 +43,7 @@ ROUTES = {
         "GET /v1/timelines/{video_id}",
         "GET /v1/analytics",
         "GET /v1/usage",
+        "GET /v1/names",
     },
     "write": {
         "POST /v1/videos",

@@ -1,0 +1,99 @@
+"""Ids that people shorten, and names that must not look alike: those of tenants and end users."""
+
+import re
+import unicodedata
+from collections.abc import Iterable
+from itertools import islice
+
+from aiprod_components.errors import InvalidRequestError, shown
+
+LAST = "last"
+# Letters and marks that draw nothing: Unicode's Default_Ignorable_Code_Point in these categories.
+INVISIBLE = re.compile("[\u034f\u115f\u1160\u17b4\u17b5\u180b-\u180f\u3164\ufe00-\ufe0f\uffa0\U000e0100-\U000e01ef]")
+ACCENTS = re.compile("[\u0300-\u036f]")
+# Cyrillic, Greek and rare Latin letters whose small or capital form is drawn like a usual Latin one.
+TWINS = str.maketrans(
+    "авекмнорстухіјѕԁһԛԝӏ" + "αβεζηικμνορτυχ" + "ıɑɡ",
+    "abekmhopctyxijsdhqwl" + "abezhikmnoptyx" + "iag",
+)
+ESCAPES = {"\t": r"\t", "\n": r"\n", "\r": r"\r", "'": r"\'", "\\": r"\\"}
+
+
+def beginning_of(typed: str, *, kind: str) -> str | None:
+    """Return how the ids begin that a person means, who may leave out `KIND_`.
+
+    None if the text has no digits: "video_$UNSET" must not find the only video.
+    """
+    digits = typed.strip().lower().removeprefix(f"{kind}_").rstrip("….")
+    return f"{kind}_{digits}" if digits else None
+
+
+def find_id(typed: str, ids: Iterable[str], *, kind: str) -> str | None:
+    """Return the id that begins with a text, or for `last` the first of `ids`.
+
+    Raises InvalidRequestError if several begin so.
+    """
+    if typed == LAST:
+        return next(iter(ids), None)
+    if (beginning := beginning_of(typed, kind=kind)) is None:
+        return None
+    found = list(islice((each for each in ids if each.startswith(beginning)), 2))
+    if len(found) == 2:
+        message = f"{shown(typed)[1:-1]} begins several ids, such as {' and '.join(found)}; type more of it"
+        raise InvalidRequestError(message, field=kind)
+    return found[0] if found else None
+
+
+def find_flaw(name: str) -> str | None:
+    """Say why a reader could not tell a name's characters from seeing it, or return None."""
+    if (odd := next((each for each in name if not _is_plain(each)), None)) is not None:
+        return f"has the character U+{ord(odd):04X}"
+    if name != " ".join(name.split()):
+        return "has a space at an end, or two in a row"
+    if name.startswith("$"):  # as what `show_name` quotes
+        return "begins with $"
+    if not unicodedata.is_normalized("NFC", name):
+        return "is not in Unicode's usual form (NFC)"
+    cased = (each for each in unicodedata.normalize("NFKC", name) if each.lower() != each.upper())
+    if len(alphabets := {unicodedata.name(each).split()[0].title() for each in cased}) > 1:
+        return f"mixes {' and '.join(sorted(alphabets))} letters"
+    return None
+
+
+def show_name(name: str) -> str:
+    """Return a name as it is, or a flawed one with escapes, in the quotes from which bash reads it back."""
+    if find_flaw(name) is None:
+        return name
+    return "$'" + "".join(map(_escape, name)).replace("  ", r" \x20") + "'"
+
+
+def find_look_alikes(name: str, known: Iterable[str]) -> list[str]:
+    """Return the other names that differ only in case, accents, spaces, invisible characters or twin letters."""
+    outline = _outline(name)
+    return sorted({other for other in known if other != name and _outline(other) == outline})
+
+
+def suggest_name(name: str, known: Iterable[str]) -> str | None:
+    """Ask whether a name that looks alike was meant, if there is one."""
+    alike = find_look_alikes(name, known)
+    return f"did you mean {' or '.join(map(show_name, alike[:3]))}?" if alike else None
+
+
+def _is_plain(character: str) -> bool:
+    if character.isascii():
+        return character.isprintable()
+    return unicodedata.category(character)[0] in "LMN" and not INVISIBLE.match(character)
+
+
+def _escape(character: str) -> str:
+    if character in ESCAPES:
+        return ESCAPES[character]
+    code = ord(character)
+    if character.isascii():
+        return character if character.isprintable() else rf"\x{code:02x}"
+    return rf"\u{code:04x}" if code <= 0xFFFF else rf"\U{code:08x}"
+
+
+def _outline(name: str) -> str:
+    folded = ACCENTS.sub("", unicodedata.normalize("NFKD", unicodedata.normalize("NFKD", name).casefold()))
+    return "".join(each for each in folded if _is_plain(each) and each != " ").translate(TWINS)

@@ -1,0 +1,40 @@
+"""The tenants, keys, end users, models and error codes that the database has any record of."""
+
+from typing import Literal
+
+from sqlalchemy import Column, ColumnElement, select, true
+
+from deployments.jobs.database import Database
+from deployments.jobs.tables import api_keys, ended_jobs, jobs, tenants
+
+Kind = Literal["tenant", "key", "user", "model", "error"]
+
+# Small tables first. Usage records outlive jobs, and also an erased tenant.
+COLUMNS: dict[Kind, tuple[Column[str], ...]] = {
+    "tenant": (tenants.c.tenant, api_keys.c.tenant, jobs.c.tenant, ended_jobs.c.tenant),
+    "key": (api_keys.c.id, jobs.c.key_id, ended_jobs.c.key_id),
+    "user": (jobs.c.end_user, ended_jobs.c.end_user),
+    "model": (jobs.c.family, ended_jobs.c.family),
+    "error": (ended_jobs.c.error,),
+}
+
+
+class KnownNames:
+    """The names in one tenant's records, or in all. A query may read all usage records."""
+
+    def __init__(self, database: Database, tenant: str | None = None) -> None:
+        self._database = database
+        self._tenant = tenant
+
+    def has(self, kind: Kind, name: str) -> bool:
+        queries = (select(column).where(column == name, self._is_own(column)) for column in COLUMNS[kind])
+        with self._database.read() as connection:
+            return any(connection.scalar(query.limit(1)) is not None for query in queries)
+
+    def read(self, kind: Kind) -> set[str]:
+        queries = (select(column).where(column.is_not(None), self._is_own(column)) for column in COLUMNS[kind])
+        with self._database.read() as connection:
+            return {name for query in queries for name in connection.scalars(query.distinct())}
+
+    def _is_own(self, column: Column[str]) -> ColumnElement[bool]:
+        return true() if self._tenant is None else column.table.c.tenant == self._tenant

@@ -1,0 +1,98 @@
+"""the names in a filter -> their whole forms, or an error for each that the server does not know
+
+Lists, cancellations and reports take an unknown name for an empty selection. A client that reads
+names from a person asks here first.
+"""
+
+from collections.abc import Collection, Iterator
+from typing import Annotated
+
+from pydantic import BaseModel, Field
+from typing_extensions import TypedDict
+
+from aiprod_components.errors import AiprodError, InvalidRequestError, NotFoundError, shown
+from aiprod_components.names import find_id, suggest_name
+from deployments.jobs.keys import SECRET
+from deployments.jobs.known_names import KnownNames
+from deployments.service.auth import Caller
+from deployments.service.filters import Name, stored_name, visible_tenant
+from deployments.service.reading.model_names import ModelNames
+from deployments.service.reports import ReportQueue
+from deployments.storage.stores import Storage
+
+
+class NameFields(BaseModel):
+    """The names to look up."""
+
+    tenant: Name | None = Field(default=None, description="A tenant. The others must be its own.")
+    key: Name | None = Field(default=None, description="A key's id, its beginning, or `last`.")
+    user: Name | None = Field(default=None, description="The `user` of a request.")
+    model: Name | None = Field(default=None, description="A model that is served, or has had jobs.")
+    error: Name | None = Field(default=None, description="The code of an error.")
+
+
+class Names(TypedDict):
+    """The names that were asked for, as filters take them."""
+
+    tenant: str | None
+    key: Annotated[str | None, Field(description="The whole id.")]
+    user: str | None
+    model: str | None
+    error: str | None
+
+
+class NameService:
+    """Looks up names: for an admin among all tenants' records, and else among the caller's own."""
+
+    def __init__(self, storage: Storage, models: ModelNames, served: Collection[str]) -> None:
+        self._storage = storage
+        self._models = models
+        self._served = served
+        self._queue = ReportQueue()
+
+    async def resolve(self, asked: NameFields, *, caller: Caller) -> Names:
+        """Raises NotFoundError, which names all that are unknown."""
+        if asked.key is not None and SECRET.search(asked.key):
+            message = "key must be a key's id, not its secret; `aiprod keys list` shows the ids"
+            raise InvalidRequestError(message, field="key")
+        tenant = visible_tenant(asked.tenant, caller)
+        return await self._queue.run(self._resolve, asked, tenant, caller, tenant=caller.tenant)
+
+    def _resolve(self, asked: NameFields, tenant: str | None, caller: Caller) -> Names:
+        everyones = KnownNames(self._storage.database)
+        if tenant is not None and tenant != caller.tenant and not everyones.has("tenant", tenant):
+            way_out = suggest_name(tenant, everyones.read("tenant")) or "`aiprod tenants list` shows their names"
+            raise NotFoundError(f"there is no tenant {shown(tenant)}; {way_out}", field="tenant")
+        key = asked.key and self._find_key(asked.key, tenant)
+        model = stored_name(asked.model, self._models)
+        names = Names(tenant=asked.tenant, key=key, user=asked.user, model=model, error=asked.error)
+        if faults := dict(self._find_faults(names, tenant)):
+            raise NotFoundError("; and ".join(faults.values()), field=next(iter(faults)))
+        return names
+
+    def _find_key(self, typed: str, tenant: str | None) -> str:
+        newest_first = (key.id for key in reversed(self._storage.keys.list(tenant)))
+        return find_id(typed, newest_first, kind="key") or typed
+
+    def _find_faults(self, names: Names, tenant: str | None) -> Iterator[tuple[str, str]]:
+        """Yield the field and a message for each name that is unknown."""
+        known = KnownNames(self._storage.database, tenant)
+        there_is = "there is" if tenant is None else f"tenant {shown(tenant)} has"
+        if (key := names["key"]) and not known.has("key", key):
+            yield "key", f"{there_is} no key {shown(key)}; `aiprod keys list` shows their ids"
+        if (user := names["user"]) and not known.has("user", user):
+            way_out = suggest_name(user, known.read("user")) or "`aiprod usage --group-by user` shows their names"
+            yield "user", f"{there_is} no end user {shown(user)}; {way_out}"
+        if (model := names["model"]) and model not in self._served and not known.has("model", model):
+            models = ", ".join(sorted({*self._served, *known.read("model")}))
+            yield "model", f"there is no model {shown(model)}; the models are {models}"
+        codes = {"worker_lost", *_codes_below(AiprodError)}
+        if (code := names["error"]) and code not in codes and not known.has("error", code):
+            way_out = suggest_name(code, codes) or "`aiprod operator status` shows those of failed jobs"
+            yield "error", f"there is no error code {shown(code)}; {way_out}"
+
+
+def _codes_below(kind: type[AiprodError]) -> Iterator[str]:
+    yield kind.code
+    for subclass in kind.__subclasses__():
+        yield from _codes_below(subclass)
