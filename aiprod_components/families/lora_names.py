@@ -64,18 +64,18 @@ def find_halves(names: frozenset[str]) -> Mapping[str, Half]:
 
 
 def _marks(name: str) -> Iterator[_Mark]:
-    """Yield the marks of a name, the last one first."""
+    """Yield the marks of a name, those before `noise` first, and of the others the last one first."""
     written = _words(name)
     words = tuple(word.lower() for word in written)
-    for place, word in reversed(list(enumerate(words))):
-        glued = GLUED.fullmatch(word)
-        start, mark = glued.groups() if glued else ("", word)
+    for place in sorted(range(len(words)), key=lambda place: (words[place + 1 : place + 2] == ("noise",), place), reverse=True):
+        glued = GLUED.fullmatch(words[place])
+        start, mark = glued.groups() if glued else ("", words[place])
         if mark not in MARKS:
             continue
         later = [each for each in words[place + 1 :] if each.isascii() and not each.isdigit()]
         stands_out = mark in OTHER and (written[place].isupper() or TECHNICAL.issuperset(later))
         is_clear = not start and (stands_out or later[:1] == ["noise"])
-        rest = (each for each in (*words[:place], start, *words[place + 1 :]) if MARKS.get(each) != MARKS[mark])
+        rest = (each for each in (*words[:place], start, *words[place + 1 :]) if each not in MARKS)
         yield _Mark(MARKS[mark], tuple(filter(_is_telling, rest)), is_clear)
 
 

@@ -23,6 +23,7 @@ def noises(*names):
         ("Wan22HighDance-000030", "Wan22LowDance-000045"),
         ("dance_high_e40_final", "dance_low_epoch55_final"),
         ("high_dance_high_rank", "low_dance_low_rank"),
+        ("dance_high_noise_low_rank", "dance_low_noise_low_rank"),
         ("low_angle_hi", "low_angle_lo"),
         ("WAN22_I2VHIGH", "WAN22_I2VLOW"),
         ("舞蹈高噪", "舞蹈低噪"),
