@@ -30,6 +30,7 @@ from aiprod_cli.terminal import (
     catalogue_table,
     job_lines,
     job_progress,
+    loras_table,
     models_table,
     plan_table,
     startup_progress,
@@ -166,7 +167,7 @@ def plan(prompt: Prompt, as_json: AsJson = False, *, settings: VideoSettings) ->
 
 @app.command()
 def models(server: OnlyServer = None, as_json: AsJson = False) -> None:
-    """List model families: the server's if one answers, or this process's. Then the published models that have a short name."""
+    """List model families: the server's if one answers, or this process's. Then the published models, and where each LoRA acts."""
     chosen = _choose(server)
     err.say(f"asking {chosen}" if chosen else "in this process")
     if chosen:
@@ -183,6 +184,9 @@ def models(server: OnlyServer = None, as_json: AsJson = False) -> None:
         Terminal().print(models_table(found))
         err.say("published models, for `aiprod serve NAME` (~ is an estimate):")
         err.print(catalogue_table(catalogue))
+        if (loras := loras_table(found)).row_count:
+            err.say("LoRAs:")
+            err.print(loras)
 
 
 @app.command()

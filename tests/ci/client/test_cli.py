@@ -349,6 +349,7 @@ def test_models_are_those_of_this_process_otherwise() -> None:
     (_, row) = result.stdout.splitlines()
     assert row.split()[0] == "miniature"
     assert "ti2vid_two_stages" in row and "128x128" in row
+    assert ["miniature", "patterns_refiner", "refiner"] in [line.split() for line in result.stderr.splitlines()]
 
 
 @pytest.mark.parametrize("code", [0, 2])

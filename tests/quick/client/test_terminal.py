@@ -5,7 +5,7 @@ import io
 import pytest
 
 from aiprod_cli.terminal import Terminal, job_facts, job_progress, print_facts, print_jobs, progress_lines
-from aiprod_client import JobProgress, VideoJob
+from aiprod_client import AppliedLora, JobProgress, StageReceipt, VideoJob
 
 JOB = VideoJob("video_" + "0123456789abcdef" * 2, "completed", created_at=0.0, model="miniature", size="128x128", prompt="a ball " * 40)
 
@@ -41,6 +41,12 @@ def test_a_narrow_terminal_gets_fewer_columns_and_whole_ids(
 def test_texts_are_shown_as_they_are_but_cannot_steer_the_terminal(show, capsys: pytest.CaptureFixture[str]) -> None:
     show(VideoJob("video_1", "completed", prompt=":smile: a [red] ball\x1b[31m\x07, \x9b2J\u200fكرة"))
     assert ":smile: a [red] ball[31m, 2J\u200fكرة\n" in capsys.readouterr().out
+
+
+def test_a_job_says_where_its_loras_acted() -> None:
+    loras = (AppliedLora("film", 0.5, "high"),)
+    stages = (StageReceipt("prompt", "text_encoder"), *(StageReceipt(step, "denoiser", loras=loras) for step in ("draft_1", "draft_2")))
+    assert dict(job_facts(VideoJob("video_1", "completed", stages=stages)))["loras"] == "film=0.5 in denoiser (high noise)"
 
 
 def test_a_log_has_plain_lines_and_each_state_once() -> None:
