@@ -288,6 +288,13 @@ def job_facts(job: VideoJob) -> list[tuple[str, str]]:
         facts["draft"] = f"finish it with: aiprod jobs finish {job.id}"
     if job.current is not None:
         facts["current"] = f"{job.current.step} at {job.current.stage}, {job.current.done} of {job.current.total}"
+    applied = (
+        f"{lora.name}={lora.scale:g} in {_place_of_lora([receipt.stage], lora.transformer)}"
+        for receipt in job.stages
+        for lora in receipt.loras
+    )
+    if loras := "; ".join(dict.fromkeys(applied)):
+        facts["loras"] = loras
     if job.warnings:
         facts["warnings"] = "\n".join(job.warnings)
     if job.findings is not None:
@@ -323,6 +330,22 @@ def models_table(models: Iterable[dict[str, Any]]) -> Table:
         return model["id"], ", ".join(model.get("pipelines") or []), size, *frames
 
     return make_table(("model", "pipelines", "size", "frames", "most frames"), map(row, models))
+
+
+def loras_table(models: Iterable[dict[str, Any]]) -> Table:
+    """Show where each LoRA acts, or why it cannot be used. An older server names only its first stage."""
+
+    def place(lora: dict[str, Any]) -> str:
+        stages = lora.get("stages", [lora["component"]])
+        return f"nowhere: {lora['fault']}" if lora["fault"] else _place_of_lora(stages, lora.get("transformer"))
+
+    rows = ((model["id"], lora["name"], place(lora)) for model in models for lora in model.get("loras", ()))
+    return make_table(("model", "LoRA", "acts in"), rows)
+
+
+def _place_of_lora(stages: Sequence[str], transformer: str | None) -> str:
+    noise = "high and low" if transformer == "both" else transformer
+    return ", ".join(stages) + ("" if noise is None else f" ({noise} noise)")
 
 
 def catalogue_table(models: Iterable[dict[str, Any]]) -> Table:
