@@ -52,6 +52,16 @@ class HubAwayError(CheckpointError):
     """The Hugging Face Hub cannot be reached, or is busy. A server that starts waits for it."""
 
 
+class FileChangingError(CheckpointError):
+    """A file of weights is still being copied, or has changed while it was read. A server that starts waits for it."""
+
+
+class LoraChangingError(InvalidRequestError):
+    """The file of a request's LoRA is still being copied. Jobs and batches wait for it."""
+
+    code = "lora_changing"
+
+
 class NumericalError(InvalidRequestError):
     """The result holds infinite numbers: the request's settings are too strong in combination."""
 

@@ -20,6 +20,7 @@ from uuid import uuid4
 
 from aiprod_components.catalogue import CATALOGUE
 from aiprod_components.errors import CheckpointError, HubAwayError
+from aiprod_components.hub_parts import clear_parts
 
 NAME = re.compile(r"(?P<repository>\w[\w.-]*/\w[\w.-]*)(/(?P<path>[^@]*))?(@(?P<revision>[\w./-]+))?", re.ASCII)
 COMMIT = re.compile(r"[0-9a-f]{40}")
@@ -94,7 +95,8 @@ class HubName:
             from huggingface_hub import snapshot_download
 
             with _errors(self.repository):
-                _check_room(self, sum(self.sizes.get(file, 0) for file in missing))
+                under_way = clear_parts(cache_of(self.repository))  # which another process fetches for all
+                _check_room(self, sum(self.sizes.get(file, 0) for file in missing) - under_way)
                 patterns = [glob.escape(str(PurePosixPath(self.path, file))) for file in missing]
                 snapshot_download(self.repository, revision=self.commit, allow_patterns=patterns)
         return self.place
@@ -238,12 +240,15 @@ def _errors(repository: str) -> Iterator[None]:
     except (HTTPError, OSError, errors.RevisionResolutionError) as error:
         if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
             raise CheckpointError(f"the disk became full while {repository} was fetched; {ROOM}") from error
+        if isinstance(error, OSError) and error.errno in (errno.EACCES, errno.EROFS) and error.filename:
+            way_out = f"let user {os.getuid()} write there, or set HF_HOME to a folder of that user"
+            raise CheckpointError(f"{repository} cannot be kept in the cache ({error.strerror}: {error.filename}); {way_out}") from error
         if constants.HF_HUB_OFFLINE:
             raise CheckpointError(f"{repository} is not wholly here, and HF_HUB_OFFLINE is set; run this once without it") from error
         reason = " ".join(str(error).split())[:200]
         raise (HubAwayError if _is_away(error) else CheckpointError)(
-            f"{repository} is not a folder here, and could not be fetched ({reason}); try again, which keeps what has come, or set "
-            "HF_ENDPOINT to a mirror"
+            f"{repository} is not a folder here, and could not be fetched ({reason}); try again, which keeps the files that are "
+            "whole, or set HF_ENDPOINT to a mirror"
         ) from error
 
 

@@ -21,6 +21,7 @@ FAILURES: Mapping[type[BaseException], Failure] = {
     errors.QuotaTooSmallError: Failure.PERMANENT,
     errors.BusyError: Failure.OUTAGE,
     errors.DatabaseUnavailableError: Failure.OUTAGE,
+    errors.LoraChangingError: Failure.OUTAGE,
     errors.ModeratorBusyError: Failure.OUTAGE,
     errors.NotReadyError: Failure.OUTAGE,
     errors.StoreUnavailableError: Failure.OUTAGE,

@@ -7,6 +7,7 @@ Each architecture is a folder here, with a record `ARCHITECTURE` (`families/arch
 import os
 import re
 from collections.abc import Mapping
+from contextlib import nullcontext
 from dataclasses import replace
 from difflib import get_close_matches
 from importlib import import_module
@@ -24,6 +25,7 @@ from aiprod_components.hub import fetch_headers, fetch_model, find_name, is_name
 from aiprod_components.media.encoding import ENCODING_ARGS, Encoding
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.models.raft_published import find_raft
+from aiprod_components.models.tensor_file import copy_errors
 from aiprod_components.stages import stages_of
 
 FOLDERS = ("remote", "aiprod", "ltx2", "diffusers")  # the first that claims a family serves it
@@ -49,7 +51,9 @@ def make_family(name: str, **args: Any) -> Family:
     architecture = _architecture_for(name, given)
     options = architecture.options(**{key: value for key, value in given.items() if key not in EXTRAS})
     encoding = Encoding(**{key: given[key] for key in ENCODING_ARGS if key in given})
-    family = architecture.make.load()(name, given.get("weights"), options)
+    weights = given.get("weights")
+    with nullcontext() if weights is None else copy_errors(Path(weights)):
+        family = architecture.make.load()(name, weights, options)
     if "loras" in given and (way_out := family.absent_fields.get("loras")):
         raise ConfigError(f"model {way_out}")
     if "reward" in given and "reward" not in architecture.stages:

@@ -23,6 +23,7 @@ from aiprod_components.families.fingerprint import files_below, sample_of_file
 from aiprod_components.families.loras import COMPONENTS, LoraFile, Shapes, by_control, describe_lora, stamp_of, with_noise
 from aiprod_components.families.options import IN_FLOAT8, Options
 from aiprod_components.families.trained_loras import published, version_named
+from aiprod_components.file_changes import SeenFiles
 from aiprod_components.hub import HubName, fetch_model, repository_of
 from aiprod_components.media.encoding import Encoding
 from aiprod_components.models.lora_headers import Layout, read_layout
@@ -348,11 +349,22 @@ class Family:
 
     def hash_helpers(self) -> dict[str, str]:
         """Hash the files of the helper models by samples. One on the hub counts by its commit, whatever this node has of it."""
-        folders: dict[str, Path] = {arg: folder for arg in HELPERS if (folder := getattr(self, arg)) is not None}
-        files = [file for arg, folder in folders.items() if folder not in self.named for file in files_below(arg, folder, "")]
-        named = {arg: str(self.named[folder]) for arg, folder in folders.items() if folder in self.named}
+        named = {arg: str(self.named[folder]) for arg in HELPERS if (folder := getattr(self, arg)) in self.named}
         named |= {} if self.flow_estimator is None else {"flow_estimator": self.flow_estimator.name}
-        return named | {name: sample_of_file(file) for name, file in files}
+        return named | {name: sample_of_file(file) for name, file in self._helper_files()}
+
+    def _helper_files(self) -> list[tuple[str, Path]]:
+        folders: dict[str, Path | None] = {arg: getattr(self, arg) for arg in HELPERS}
+        return [file for arg, folder in folders.items() if folder not in self.named for file in files_below(arg, folder, "")]
+
+    def hashed_files(self) -> list[Path]:
+        """Return the user's files that the fingerprint stands for."""
+        return [file for _, file in self._helper_files()]
+
+    @cached_property
+    def seen_files(self) -> SeenFiles:
+        """The `hashed_files` as they were when this was first asked for."""
+        return SeenFiles(self.hashed_files())
 
     def depth_model(self) -> Path:
         """Return the folder of the depth estimation model. Raises InvalidRequestError when the family has none."""
@@ -402,8 +414,10 @@ class Family:
 
     def _describe_lora(self, file: Path) -> LoraFile:
         stamp = stamp_of(file)
-        if (known := self._described.get(file)) is None or known[0] != stamp:
+        if (known := self._described.get(file)) is None or known[0] != stamp or known[1].changing:
             lora = describe_lora(file, family=self.lora_family, weights=self._lora_targets, read_layout=self.read_lora)
+            if lora.changing and known is not None and known[1].fault is None:
+                lora = replace(known[1], changing=lora.changing)  # so that requests for its control or camera still find it, and wait
             known = self._described[file] = stamp, replace(lora, origin=self.named.get(file))
         return known[1]
 
@@ -457,6 +471,7 @@ class Family:
             message = f"lora {name!r} is unknown to {self.name}; there is {', '.join(loras) or 'none'}"
             of_file = "; for a file, give the model its folder by --arg loras=FOLDER, and name it without folder and ending"
             raise InvalidRequestError(message + of_file if name.endswith(".safetensors") else message, field="loras")
+        loras[name].check_settled()
         if fault := loras[name].fault:
             raise InvalidRequestError(f"lora {name!r} does not belong to {self.name}: {fault}", field="loras")
         return loras[name]

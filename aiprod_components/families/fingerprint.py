@@ -14,13 +14,14 @@ from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from typing import Any
 
+from aiprod_components.models.tensor_file import LONGEST_HEADER
+
 CODE = Path(__file__).parents[1]
 # Training makes weights, and pipelines make calls; both are hashed by themselves.
 NOT_EXECUTED_BY_STAGES = ("training", "lab", "miniature", "pipelines")
 # The packages whose arithmetic, pictures and videos end up in results.
 PACKAGES = ("torch", "numpy", "transformers", "tokenizers", "av", "pillow", "diffusers", "ftfy")
 WHOLE, BLOCK, STRIDE = 16 << 20, 4 << 10, 2 << 20  # see `sample_of_file`
-LONGEST_HEADER = 100_000_000  # that safetensors reads
 READERS = 16
 
 Files = Iterable[tuple[str, Path]]

@@ -12,7 +12,7 @@ from pydantic import BaseModel, Field, ValidationError
 
 from aiprod_components.calls.sampling import EVALUATIONS, OWN_SAMPLERS, LoraUse
 from aiprod_components.diffusion.schedulers import check_sigmas
-from aiprod_components.errors import CheckpointError, InvalidRequestError
+from aiprod_components.errors import CheckpointError, FileChangingError, InvalidRequestError, LoraChangingError
 from aiprod_components.families.cameras import MOVES, move_in_name, searchable, usual_phrases
 from aiprod_components.families.fingerprint import sample_of_file
 from aiprod_components.families.lora_names import find_halves, stage_1_kind, steps_in_name
@@ -73,11 +73,17 @@ class LoraFile:
     few_steps: int | None = None  # that its name says it samples in, without guidance
     settings: Mapping[str, Any] = field(default_factory=dict[str, Any], compare=False)  # defaults of requests that name it
     origin: HubName | None = None  # its name on the hub; then `path` may hold only its header
+    changing: str | None = None  # why its file seems to be still being copied
 
     @property
     def component(self) -> str:
         """The first network that it changes."""
         return self.stages[0]
+
+    def check_settled(self) -> None:
+        """Raise LoraChangingError while its file is being copied."""
+        if self.changing is not None:
+            raise LoraChangingError(f"lora {self.name!r} cannot be used yet: {self.changing}", field="loras")
 
     def fetch(self) -> Path:
         """Return the file with the tensors. Raises CheckpointError."""
@@ -85,6 +91,7 @@ class LoraFile:
 
     def use(self, scale: float = 1.0, *, of_two: bool = False) -> LoraUse:
         """Return the LoRA as a call names it. `of_two`: the model has two transformers."""
+        self.check_settled()
         return LoraUse(self.name, scale, self.digest, self.noise if of_two else None)
 
     @property
@@ -102,6 +109,7 @@ def describe_lora(file: Path, *, family: str, weights: Mapping[str, Shapes], rea
 
     NAME.json beside NAME.safetensors overrides the header. What the name says of two transformers is left to `with_noise`.
     """
+    changing = None
     try:
         beside = read_beside(file)
         settings = _read_settings(beside)
@@ -110,6 +118,7 @@ def describe_lora(file: Path, *, family: str, weights: Mapping[str, Shapes], rea
         layout = Layout({}) if fault else read_layout(file)
     except CheckpointError as error:
         settings, metadata, layout, fault = {}, {}, Layout({}), _redact_path(error, file)
+        changing = fault if isinstance(error, FileChangingError) else None
     is_placed = not metadata.keys().isdisjoint(("component", "refines", "control"))
     taken_for = None if is_placed else stage_1_kind(file)
     wished = _wished_stages(metadata) if taken_for is None else COMPONENTS[:1]
@@ -130,6 +139,7 @@ def describe_lora(file: Path, *, family: str, weights: Mapping[str, Shapes], rea
         skipped=layout.skipped,
         few_steps=steps_in_name(file),
         settings=settings,
+        changing=changing,
     )
 
 
@@ -192,7 +202,8 @@ def lora_errors(lora: LoraFile) -> Iterator[None]:
         yield
     except CheckpointError as error:
         fault = _redact_path(error, lora.path if lora.origin is None else lora.origin.place)
-        raise InvalidRequestError(f"lora {lora.name!r} cannot be used: {fault}, or send the request without it", field="loras") from error
+        kind = LoraChangingError if isinstance(error, FileChangingError) else InvalidRequestError
+        raise kind(f"lora {lora.name!r} cannot be used: {fault}, or send the request without it", field="loras") from error
 
 
 def _redact_path(error: CheckpointError, file: Path) -> str:

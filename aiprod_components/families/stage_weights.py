@@ -14,6 +14,7 @@ from aiprod_components.errors import CheckpointError, checkpoint_errors
 from aiprod_components.families.base import Family
 from aiprod_components.families.components import Description
 from aiprod_components.hub import find_name
+from aiprod_components.models.tensor_file import copy_errors
 
 F = TypeVar("F", bound=Family)
 
@@ -28,7 +29,7 @@ def with_weights(family: F, stage: str, folder: Path) -> F:
     networks = family.networks_of(stage)
     if not networks:
         raise CheckpointError(f"stage {stage} of {family.name} has no weights of its own in the family's folder; leave weights out")
-    with checkpoint_errors(folder):
+    with copy_errors(folder), checkpoint_errors(folder):
         if not folder.is_dir():
             raise CheckpointError(f"{folder} is no folder; name one with the {networks[0]} of stage {stage}, laid out as the family's own")
         found = [name for name in networks if family.file_of(name, folder).exists()]

@@ -23,6 +23,8 @@ class StageNetwork:
         """Return whether one loaded network serves for both. `is_exact` is as for `Content.equals`."""
         if not isinstance(other, StageNetwork) or self.name != other.name or self._form() != other._form():
             return False
+        if is_exact and other.family.seen_files.find_changed():  # the loaded one has what its files were
+            return False
         if self._origin() == other._origin():
             return True
         return self.family.content_of(self.name).equals(other.family.content_of(self.name), is_exact=is_exact)

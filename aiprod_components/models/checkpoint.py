@@ -8,14 +8,13 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 import torch
-from safetensors import SafetensorError
 from safetensors.torch import save_file
 from torch import Tensor, nn
 from torch.overrides import TorchFunctionMode
 
 from aiprod_components.errors import CheckpointError
 from aiprod_components.models.configs import read_config
-from aiprod_components.models.lazy_tensors import open_lazily
+from aiprod_components.models.tensor_file import TensorFile
 
 M = TypeVar("M", bound=nn.Module)
 Layers = Callable[[Any], Iterable[nn.Module]]  # picks some layers of a network
@@ -57,16 +56,14 @@ def load_model(model_class: type[M], config_class: type, path: Path, *, narrowed
     config = read_config(config_class, description)
     with _WithoutDraws():
         model = model_class(config)
-    try:
-        tensors = open_lazily(weights)
-    except (SafetensorError, OSError) as error:
-        raise CheckpointError(f"{weights} is not a whole safetensors file ({error}); copy it again") from error
+    tensors = TensorFile(weights)
     for weight in nn.ModuleList(narrowed(model) if narrowed else ()).parameters():
         weight.data = torch.empty_like(weight, dtype=torch.bfloat16)
     own = model.state_dict()
-    for name in sorted(own.keys() | tensors.keys()):
-        stored, expected = (tuple(each[name].shape) if name in each else "missing" for each in (tensors, own))
+    shapes = tensors.shapes, {name: tuple(weight.shape) for name, weight in own.items()}
+    for name in sorted(own.keys() | tensors.entries.keys()):
+        stored, expected = (each.get(name, "missing") for each in shapes)
         if stored != expected:
             raise CheckpointError(f"{weights} does not fit {description}: {name} is {stored}, and {expected} there; copy both again")
-        own[name].copy_(tensors[name].read())
+        own[name].copy_(tensors.read(name))
     return model.eval().requires_grad_(False)

@@ -10,9 +10,9 @@ from pathlib import Path
 from typing import Any, ClassVar
 
 from pydantic import TypeAdapter, ValidationError
-from safetensors import SafetensorError, safe_open
 
 from aiprod_components.errors import CheckpointError, InvalidRequestError
+from aiprod_components.models.tensor_file import TensorFile
 
 Stride = tuple[int, int, int]
 
@@ -229,11 +229,7 @@ def shapes_in(weights: Path) -> dict[str, tuple[int, ...]]:
     """Read the shape of every tensor from the file's header. Raises CheckpointError when it is missing or truncated."""
     if not weights.is_file():
         raise CheckpointError(f"{weights} does not exist; put it there, or name another folder")
-    try:
-        with safe_open(weights, "np") as tensors:
-            return {name: tuple(tensors.get_slice(name).get_shape()) for name in tensors.keys()}  # noqa: SIM118
-    except (SafetensorError, OSError) as error:
-        raise CheckpointError(f"{weights} is not a whole safetensors file ({error}); copy it again") from error
+    return TensorFile(weights).shapes
 
 
 def read_config(config_class: Any, description: Path) -> Any:

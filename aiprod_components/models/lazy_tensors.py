@@ -1,35 +1,25 @@
-"""Open the tensors of a safetensors file so that only the one in use takes main memory.
+"""Open the tensors of a file so that only the one in use takes main memory."""
 
-safetensors maps a file whole, and every page that was read stays with the process until the last
-tensor is dropped. Here each tensor is mapped by itself, for as long as it is read.
-"""
-
-import json
-import mmap
-import os
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from operator import attrgetter
-from pathlib import Path
-from typing import IO, Any
+from typing import Any
 
 import torch
-from safetensors.torch import load_file
 from torch import Tensor
 
-from aiprod_components.errors import CheckpointError
+from aiprod_components.models.tensor_file import TensorFile
 
 
 class LazyTensor(Tensor):
     """A tensor whose numbers `read` computes. Operations on it are recorded, and give lazy tensors.
 
-    `outline` is the same on the meta device. `stored` is the tensor in its file's lasting map, or
-    None for the result of an operation.
+    `outline` is the same on the meta device. `is_stored`: it is no result of an operation.
     """
 
     outline: Tensor
     read: Callable[[], Tensor]
-    stored: Tensor | None
+    is_stored: bool
 
     @classmethod
     def __torch_function__(cls, func: Any, types: Any, args: Sequence[Any] = (), kwargs: Mapping[str, Any] | None = None) -> Any:
@@ -53,56 +43,27 @@ class LazyTensor(Tensor):
         return made
 
     def load(self, dtype: torch.dtype) -> Tensor:
-        """Return the numbers to keep. Those that are stored in this dtype are not copied."""
-        if self.stored is not None and self.stored.dtype == dtype:
-            return self.stored
-        return self.read().to(dtype, copy=True)
+        """Return the numbers to keep. The result of an operation is copied, since it may be a part of a larger tensor."""
+        return self.read().to(dtype, copy=not self.is_stored)
 
 
-def open_lazily(file: Path) -> dict[str, LazyTensor]:
-    """Return a file's tensors without reading them. Raises SafetensorError and OSError.
-
-    This and every later read raise CheckpointError once another file has taken its place.
-    """
-    opened = file.stat()
-    stored = load_file(file)  # which checks the header
-    with file.open("rb") as content:
-        _refuse_replaced(content, opened)
-        header = json.loads(content.read(int.from_bytes(content.read(8), "little")))
-        first = content.tell()
-    return {
-        key: as_lazy(tensor, partial(_map_tensor, file, opened, first + header[key]["data_offsets"][0], tensor))
-        for key, tensor in stored.items()
-    }
+def open_lazily(file: TensorFile) -> dict[str, LazyTensor]:
+    """Return a file's tensors without reading them. Reads raise what those of the file do."""
+    outlines = {key: torch.empty(shape, dtype=file.dtype_of(key), device="meta") for key, shape in file.shapes.items()}
+    return {key: _lazy(outline, partial(file.read, key), is_stored=True) for key, outline in outlines.items()}
 
 
-def as_lazy(stored: Tensor, read: Callable[[], Tensor] | None = None) -> LazyTensor:
-    """Wrap a tensor that exists. `read` gives the same numbers in another way."""
-    outline = torch.empty(stored.shape, dtype=stored.dtype, device="meta")
-    return _lazy(outline, read or stored.detach, stored)
+def as_lazy(stored: Tensor) -> LazyTensor:
+    """Wrap a tensor that exists."""
+    return _lazy(torch.empty(stored.shape, dtype=stored.dtype, device="meta"), stored.detach, is_stored=True)
 
 
-def _lazy(outline: Tensor, read: Callable[[], Tensor], stored: Tensor | None = None) -> LazyTensor:
+def _lazy(outline: Tensor, read: Callable[[], Tensor], *, is_stored: bool = False) -> LazyTensor:
     made = outline.as_subclass(LazyTensor)
     made.outline = outline
     made.read = read
-    made.stored = stored
+    made.is_stored = is_stored
     return made
-
-
-def _refuse_replaced(content: IO[bytes], opened: os.stat_result) -> None:
-    if not os.path.samestat(os.fstat(content.fileno()), opened):
-        raise CheckpointError(f"{content.name} was replaced while it was read; load the model again")
-
-
-def _map_tensor(file: Path, opened: os.stat_result, start: int, like: Tensor) -> Tensor:
-    if not like.numel():
-        return like
-    skipped = start % mmap.ALLOCATIONGRANULARITY
-    with file.open("rb", buffering=0) as content:
-        _refuse_replaced(content, opened)
-        mapped = mmap.mmap(content.fileno(), skipped + like.nbytes, offset=start - skipped, access=mmap.ACCESS_COPY)
-    return torch.frombuffer(mapped, dtype=like.dtype, offset=skipped).view(like.shape)
 
 
 def _replaced(value: Any, take: Callable[[LazyTensor], Tensor]) -> Any:

@@ -11,8 +11,9 @@ from safetensors.torch import save
 from torch import Tensor, nn
 
 from aiprod_components.errors import CheckpointError
-from aiprod_components.models.lora_headers import Alphas, Layout, layout_of, open_lora, read_alphas, shapes_in
+from aiprod_components.models.lora_headers import Alphas, Layout, layout_of, read_alphas
 from aiprod_components.models.lora_layers import LayerNames
+from aiprod_components.models.tensor_file import TensorFile
 from aiprod_components.models.weight_changes import Bias, Change, Decomposed, Difference, Kronecker, KroneckerRows, LowRank
 
 BY_OUTPUT = ("up", "diff", "bias", "magnitude")  # the roles whose tensors have a row for each output of their layer
@@ -43,8 +44,8 @@ def count_bytes(change: Change) -> int:
 
 def read_lora(path: Path, naming: LayerNames | None = None) -> Lora:
     """Read a LoRA. Raises CheckpointError naming the file and the fault."""
-    with open_lora(path, framework="pt") as file:
-        return lora_of(layout_of(shapes_in(file), path, naming), file.get_tensor, read_alphas(file, path), path)
+    file = TensorFile(path)
+    return lora_of(layout_of(file.shapes, path, naming), file.read, read_alphas(file), path)
 
 
 def lora_of(layout: Layout, tensor: Callable[[str], Tensor], alphas: Alphas, path: Path) -> Lora:
@@ -54,8 +55,7 @@ def lora_of(layout: Layout, tensor: Callable[[str], Tensor], alphas: Alphas, pat
 
 def outline_tensors(path: Path) -> dict[str, Tensor]:
     """Return tensors with the shapes in a file's header, which take no memory."""
-    with open_lora(path) as file:
-        return {key: torch.ones((), dtype=torch.bfloat16).expand(shape) for key, shape in shapes_in(file).items()}
+    return {key: torch.ones((), dtype=torch.bfloat16).expand(shape) for key, shape in TensorFile(path).shapes.items()}
 
 
 def outline_lora(layout: Layout, tensors: Mapping[str, Tensor], path: Path) -> Lora:
@@ -73,8 +73,8 @@ def _assemble(layout: Layout, tensor: Callable[[str], Tensor], alphas: Alphas, p
 
 
 def _checked(tensor: Tensor, key: str, path: Path) -> Tensor:
-    """Return a copy, since the file may be overwritten while it is mapped; float8 as bfloat16, which holds the same numbers."""
-    own = tensor.bfloat16() if tensor.is_floating_point() and tensor.itemsize == 1 else tensor.clone()
+    """Return a tensor whose numbers are finite; float8 as bfloat16, which holds the same numbers."""
+    own = tensor.bfloat16() if tensor.is_floating_point() and tensor.itemsize == 1 else tensor
     if not own.isfinite().all():
         raise CheckpointError(f"{path} has infinite or undefined numbers in {key}; train it again")
     return own

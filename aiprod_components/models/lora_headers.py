@@ -12,10 +12,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from safetensors import SafetensorError, safe_open
-
 from aiprod_components.errors import CheckpointError
+from aiprod_components.file_changes import cut_off_error
 from aiprod_components.models.lora_layers import LayerNames, Shape, Shapes, is_of_other_part
+from aiprod_components.models.tensor_file import TensorFile
 from aiprod_components.text_files import read_json
 
 # The usual prefixes, which messages and PEFT's patterns leave out. `LayerNames` finds a layer behind any other, too.
@@ -63,27 +63,14 @@ class Layout:
 
 def read_layout(path: Path, naming: LayerNames | None = None) -> Layout:
     """Read what a file changes. Raises CheckpointError unless it is a LoRA."""
-    with open_lora(path) as file:
-        read_alphas(file, path)
-        return layout_of(shapes_in(file), path, naming)
+    file = TensorFile(path)
+    read_alphas(file)
+    return layout_of(file.shapes, path, naming)
 
 
 def read_metadata(path: Path) -> dict[str, str]:
     """Read the metadata in the header. Raises CheckpointError when the file is not a whole safetensors file."""
-    with open_lora(path) as file:
-        return file.metadata() or {}
-
-
-def open_lora(path: Path, *, framework: str = "np") -> Any:
-    """Open a safetensors file; "pt" loads torch, and is needed for tensors in bfloat16."""
-    try:
-        return safe_open(path, framework=framework)
-    except (SafetensorError, OSError) as error:
-        raise CheckpointError(f"{path} is not a whole safetensors file ({error}); copy it again") from error
-
-
-def shapes_in(file: Any) -> Shapes:
-    return {key: tuple(file.get_slice(key).get_shape()) for key in file.keys()}  # noqa: SIM118
+    return TensorFile(path).metadata
 
 
 def layout_of(tensors: Shapes, path: Path, naming: LayerNames | None = None) -> Layout:
@@ -182,23 +169,22 @@ class Alphas:
         return 1.0 if alpha is None else alpha / (rank**0.5 if self.rank_stabilized else rank)
 
 
-def read_alphas(file: Any, path: Path) -> Alphas:
+def read_alphas(file: TensorFile) -> Alphas:
     """Read alphas from wherever they stand. Raises CheckpointError unless all are finite numbers."""
-    matches = {key: match for key in file.keys() if (match := KEY.fullmatch(PREFIXES.sub("", key)))}  # noqa: SIM118
+    matches = {key: match for key in file.entries if (match := KEY.fullmatch(PREFIXES.sub("", key)))}
     roles = {(match["layer"], ROLES[match["role"]]) for match in matches.values()}
     alphas = {key: match["layer"] for key, match in matches.items() if ROLES[match["role"]] == "alpha"}
     # LoKr with two whole matrices uses no alpha, and ai-toolkit writes one that is infinite in float16.
     keys = {key: layer for key, layer in alphas.items() if not {(layer, "w1"), (layer, "w2")} <= roles}
-    tensors = open_lora(path, framework="pt") if keys else file
     try:
-        own = {layer: float(tensors.get_tensor(key)) for key, layer in keys.items()}
-        config = {key.split(".")[-1]: value for key, value in _config(file, path).items() if not key.startswith("text_encoder")}
+        own = {layer: float(file.read(key)) for key, layer in keys.items()}
+        config = {key.split(".")[-1]: value for key, value in _config(file).items() if not key.startswith("text_encoder")}
         patterns = {_ending(text): float(alpha) for text, alpha in (config.get("alpha_pattern") or {}).items()}
         common = next((float(config[field]) for field in ALPHA_FIELDS if config.get(field) not in (None, "None")), None)
         if not all(map(math.isfinite, (*own.values(), *patterns.values(), common or 0.0))):
             raise ValueError("not a finite number")
     except (ValueError, TypeError, RuntimeError, AttributeError, OverflowError, re.error) as error:
-        raise CheckpointError(f"{path} has no readable alpha ({error}); save it again") from error
+        raise CheckpointError(f"{file.path} has no readable alpha ({error}); save it again") from error
     return Alphas(own, patterns, common, bool(config.get("use_rslora")))
 
 
@@ -214,14 +200,17 @@ def names_beside(stem: str) -> tuple[str, ...]:
 
 def read_beside(path: Path) -> dict[str, Any]:
     """Read the fields of the JSON files beside a LoRA."""
-    read = [read_json(file, refuse=CheckpointError) for file in map(path.with_name, names_beside(path.stem)) if file.is_file()]
+    files = [file for file in map(path.with_name, names_beside(path.stem)) if file.is_file()]
+    if empty := next((file for file in files if not file.stat().st_size), None):
+        raise cut_off_error(empty, f"{empty.name} is empty", way_out="write its fields, or delete it")
+    read = [read_json(file, refuse=CheckpointError) for file in files]
     return {key: value for fields in read if isinstance(fields, dict) for key, value in fields.items()}
 
 
-def _config(file: Any, path: Path) -> dict[str, Any]:
-    header = file.metadata() or {}
+def _config(file: TensorFile) -> dict[str, Any]:
+    header = file.metadata
     plain = {field: header[field] for field in ALPHA_FIELDS if field in header}
-    return read_beside(path) | plain | dict(json.loads(header.get(CONFIG_KEY) or "{}"))
+    return read_beside(file.path) | plain | dict(json.loads(header.get(CONFIG_KEY) or "{}"))
 
 
 def misfit(lora_shapes: Shapes, weights: Shapes) -> str | None:

@@ -1,5 +1,6 @@
 """Load a `transformers` model, and what prepares its input, from a local folder, whose own code is never run."""
 
+import json
 from collections.abc import Callable
 from pathlib import Path
 from pickle import UnpicklingError
@@ -8,10 +9,14 @@ from typing import Any
 from safetensors import SafetensorError
 
 from aiprod_components.errors import CheckpointError
+from aiprod_components.file_changes import SeenFiles
+from aiprod_components.models.tensor_file import TensorFile
 
 Load = Callable[..., Any]  # a class's `from_pretrained`
 # What `transformers` raises for a damaged folder. Pickles are read for their tensors alone; one with more is refused.
 FAULTS = (OSError, ValueError, TypeError, KeyError, AttributeError, ImportError, RuntimeError, SafetensorError, UnpicklingError, EOFError)
+LOCAL: dict[str, Any] = {"local_files_only": True, "trust_remote_code": False}
+WEIGHTS = ("model.safetensors", "pytorch_model.bin")  # in the order in which the library looks for them, or for their index
 
 
 def load_pretrained(folder: Path, *, reader: Load, network: Load, what: str, option: str, unused: str = "") -> tuple[Any, Any]:
@@ -20,22 +25,55 @@ def load_pretrained(folder: Path, *, reader: Load, network: Load, what: str, opt
     Raises CheckpointError: the family's `option` must name a folder of `what`.
     """
 
-    def refuse(why: str) -> CheckpointError:
+    def refuse(why: str, kind: type[CheckpointError] = CheckpointError) -> CheckpointError:
         way_out = f"name a folder that `hf download` fetched, or leave {option} out"
-        return CheckpointError(f"{option} {folder} is not {what} ({why}); {way_out}")
+        return kind(f"{option} {folder} is not {what} ({why}); {way_out}")
 
     if not folder.is_dir():
         raise refuse("there is no such folder")
-    local: dict[str, Any] = {"local_files_only": True, "trust_remote_code": False}
     try:
-        read = reader(folder, **local)
-        loaded, report = network(folder, **local, output_loading_info=True)
+        read = reader(folder, **LOCAL)
+        loaded, report = load_unmapped(network, folder)
+    except CheckpointError as error:
+        raise refuse(error.message.removeprefix(f"{folder}/").partition("; ")[0], type(error)) from error
     except FAULTS as error:
         raise refuse(first_sentence(error)) from error
     # `transformers` fills these with random numbers.
     if missing := sorted(name for name in report["missing_keys"] if not unused or unused not in name):
         raise refuse(f"its weights lack {', '.join(missing[:3])}")
     return read, loaded.eval().requires_grad_(False)
+
+
+def load_unmapped(network: Load, folder: Path, **options: Any) -> tuple[Any, Any]:
+    """Return a network whose weights are no views of their files, and the library's report. Raises CheckpointError and `FAULTS`."""
+    from transformers import AutoConfig, GenerationConfig
+
+    options |= {**LOCAL, "output_loading_info": True}
+    files = _list_weights(folder)
+    with SeenFiles(files).reading():
+        if not files or (folder / "adapter_config.json").is_file():
+            return network(folder, disable_mmap=True, **options)  # which holds each file twice for a moment
+        config = AutoConfig.from_pretrained(folder, **LOCAL)
+        weights = {key: tensor for file in files for key, tensor in _read_weights(file).items()}
+    loaded, report = network(None, config=config, state_dict=weights, **options)
+    if loaded.can_generate() and (folder / "generation_config.json").is_file():
+        loaded.generation_config = GenerationConfig.from_pretrained(folder, local_files_only=True)
+    return loaded, report
+
+
+def _list_weights(folder: Path) -> list[Path]:
+    for name in WEIGHTS:
+        if (folder / name).is_file():
+            return [folder / name]
+        if (index := folder / f"{name}.index.json").is_file():
+            return [folder / shard for shard in sorted(set(json.loads(index.read_bytes())["weight_map"].values()))]
+    return []
+
+
+def _read_weights(file: Path) -> dict[str, Any]:
+    import torch
+
+    return TensorFile(file).read_all() if file.suffix == ".safetensors" else torch.load(file, map_location="cpu", weights_only=True)
 
 
 def first_sentence(error: Exception) -> str:

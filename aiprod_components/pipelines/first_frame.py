@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from aiprod_components.errors import InvalidRequestError
+from aiprod_components.errors import InvalidRequestError, LoraChangingError
 from aiprod_components.families.base import Family, listing_loras_once
 from aiprod_components.pipelines import PIPELINES, default_pipeline, parse_request
 from aiprod_components.pipelines.camera import cameras_of
@@ -32,7 +32,8 @@ def plan_video(request: VideoRequest, *, family: Family, families: Mapping[str, 
     try:
         still = _still(request, families[name]).plan(families[name])
     except InvalidRequestError as error:
-        raise InvalidRequestError(f"{FIELD} {name} cannot make the first frame: {error.message}", field=FIELD) from error
+        kind = LoraChangingError if isinstance(error, LoraChangingError) else InvalidRequestError
+        raise kind(f"{FIELD} {name} cannot make the first frame: {error.message}", field=FIELD) from error
     return begin_with(rest, still, name=STILL, instead_of=LATER)
 
 

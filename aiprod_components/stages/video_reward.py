@@ -17,6 +17,7 @@ from torch import Tensor
 
 from aiprod_components.errors import CheckpointError
 from aiprod_components.families.base import VIDEO_REWARD_FILES
+from aiprod_components.file_changes import SeenFiles
 from aiprod_components.models.pretrained import FAULTS, first_sentence
 from aiprod_components.values import VideoShape
 
@@ -142,7 +143,9 @@ def _load_network(folder: Path, *, alpha: float, vocabulary: int, device: torch.
     from transformers import Qwen2VLConfig, Qwen2VLModel
 
     file = max(folder.glob("checkpoint-*/model.pth"), key=lambda file: (len(file.parent.name), file.parent.name))
-    weights = _merge_lora(torch.load(file, map_location="cpu", weights_only=True, mmap=True), alpha=alpha)
+    with SeenFiles([file]).reading():
+        saved = torch.load(file, map_location="cpu", weights_only=True)
+    weights = _merge_lora(saved, alpha=alpha)
     weights.pop("lm_head.weight", None)
     if (head := weights.pop("rm_head.weight", None)) is None:
         raise ValueError("its weights lack rm_head.weight")
@@ -157,11 +160,10 @@ def _load_network(folder: Path, *, alpha: float, vocabulary: int, device: torch.
 
 
 def _merge_lora(saved: dict[str, Tensor], *, alpha: float) -> dict[str, Tensor]:
-    """Add the LoRA of a whole PEFT model to its weights, and name these as `Qwen2VLModel` does."""
+    """Add the LoRA of a whole PEFT model to its weights, and name these as `Qwen2VLModel` does. They are taken out of `saved`."""
     merged: dict[str, Tensor] = {}
-    for name, weight in saved.items():
-        if ".lora_" in name:
-            continue
+    for name in [name for name in saved if ".lora_" not in name]:
+        weight = saved.pop(name)
         module, is_adapted, _ = name.partition(".base_layer.weight")
         own = name.removeprefix("base_model.model.").removeprefix("model.").replace(".base_layer", "")
         own = f"language_model.{own}" if own.startswith(("embed_tokens.", "layers.", "norm.")) else own

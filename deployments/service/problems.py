@@ -29,6 +29,7 @@ STATUS: Mapping[type[Exception], int] = {
     errors.IdempotencyError: 422,
     errors.BusyError: 429,
     errors.CancelledError: 499,
+    errors.LoraChangingError: 503,
     errors.UnavailableError: 503,
     errors.StorageFullError: 507,
 }
@@ -42,6 +43,7 @@ JOB_STATUS: Mapping[str, int] = {
     errors.UnknownModelError.code: 404,
     "worker_lost": 503,
     errors.UnavailableError.code: 503,
+    errors.LoraChangingError.code: 503,
     errors.ModeratorError.code: 503,
     errors.StoreUnavailableError.code: 503,
     errors.StoreRefusedError.code: 503,

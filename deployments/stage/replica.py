@@ -41,7 +41,7 @@ from deployments.stage.rank_actors import ranks_here
 from deployments.stage.stage_thread import StageThread
 from deployments.stage.suspects import Isolation
 from deployments.stage.weight_swap import SwappableStage
-from deployments.start_patience import patiently
+from deployments.start_patience import COPYING, patiently
 from deployments.telemetry.logs import log_context, logger
 from deployments.telemetry.span_export import flush
 from deployments.telemetry.starting import start
@@ -217,7 +217,7 @@ class StageReplica(Replica):
     async def apply_config(self, config: StageConfig) -> None:
         began, weights = time.perf_counter(), config.weights
         if weights != self._stage.weights:
-            family = await asyncio.to_thread(self._prepare, weights)
+            family = await asyncio.to_thread(patiently, self._prepare, weights, passing=COPYING)
             async with self._health.updating():
                 await asyncio.wrap_future(self._thread.submit(self._stage.load, family, weights))
             log.info("stage %s serves %s after %.1f s", self._name, weights or "the family's weights", time.perf_counter() - began)

@@ -7,7 +7,7 @@ from typing import Any
 
 import torch
 
-from aiprod_components.errors import ConfigError
+from aiprod_components.errors import CheckpointError, ConfigError, FileChangingError
 from aiprod_components.families.base import Family
 from aiprod_components.families.stage_weights import fetch_stage_weights, with_weights
 from aiprod_components.room import Room
@@ -46,9 +46,15 @@ class SwappableStage:
 
     def prepare(self, weights: str | None) -> Family:
         """Check a folder of weights, and return the family with them in this stage. Call it in any thread. Raises CheckpointError."""
-        return (
-            self.family if weights is None else with_weights(self.family, self.name, fetch_stage_weights(self.family, self.name, weights))
-        )
+        family = self.family
+        if family.seen_files.find_changed():
+            family = replace(family)  # which forgets the fingerprint of what the files were
+            if self.stage is None:
+                self.family = family
+        if weights is not None:
+            family = with_weights(family, self.name, fetch_stage_weights(family, self.name, weights))
+        _ = family.seen_files  # before they are hashed or loaded
+        return family
 
     def load(self, family: Family, weights: str | None) -> None:
         """Load prepared weights. Call it in the stage's thread. When it raises, the old stage is back, or `failure` is set."""
@@ -98,10 +104,16 @@ class SwappableStage:
     def _make(self, family: Family) -> Any:
         check_card(family, self.name, self._device)
         placed = family if self._room is None else replace(family, room=self._room)
-        stage = make_stage(self.name, placed, device=self._device, ranks=self._ranks)
         try:
+            stage = make_stage(self.name, placed, device=self._device, ranks=self._ranks)
+        except (CheckpointError, ConfigError):
+            family.seen_files.check()  # a change explains the error, and passes
+            raise
+        try:
+            _ = family.fingerprint
+            family.seen_files.check()  # or results would be stored under the fingerprint of other weights
             warm_up(family, self.name, stage, device=self._device)
-        except ConfigError:
+        except (ConfigError, FileChangingError):
             if isinstance(stage, SharedStage):
                 stage.close()
             raise

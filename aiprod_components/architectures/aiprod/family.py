@@ -78,9 +78,6 @@ class AiprodFamily(Family):
         """Hash everything that results depend on: weights, the prompt enhancer, these tables, the code and its packages."""
         tables = {name: getattr(self, name) for name in ("limits", "sampling", "chaining", "grid", "video", "options")}
         networks = {name: (part.config_class.__name__, part.config and asdict(part.config)) for name, part in self.components.items()}
-        weights = dict(files_in("weights", self.weights, "*.safetensors", "*.json"))
-        for name, folder in self.replaced.items():  # by content: the same files in another folder are the same weights
-            weights |= files_in("weights", folder, f"{name}.safetensors", f"{name}.json")
         # Weights trained here are hashed whole: they can differ in one small layer, which samples may miss.
         return fingerprint_of(
             {
@@ -93,10 +90,19 @@ class AiprodFamily(Family):
             | {"fetched": self.hash_helpers()}
             | {name: asdict(table) for name, table in tables.items()},
             [
-                *weights.items(),
+                *self._weight_files().items(),
                 *files_below("tokenizer", self._tokenizer_folder(), *TOKENIZER_ENDINGS),
             ],
         )
+
+    def hashed_files(self) -> list[Path]:
+        return [*super().hashed_files(), *self._weight_files().values()]
+
+    def _weight_files(self) -> dict[str, Path]:
+        weights = dict(files_in("weights", self.weights, "*.safetensors", "*.json"))
+        for name, folder in self.replaced.items():  # by content: the same files in another folder are the same weights
+            weights |= files_in("weights", folder, f"{name}.safetensors", f"{name}.json")
+        return weights
 
     def _tokenizer_folder(self) -> Path | None:
         """Return the folder that the text encoder's config names as tokenizer. None: it reads bytes, or names a commit on the hub."""

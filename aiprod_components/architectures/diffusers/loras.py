@@ -22,12 +22,11 @@ from aiprod_components.models.lora_headers import (
     Layout,
     Shapes,
     layout_of,
-    open_lora,
     read_alphas,
     read_layout,
-    shapes_in,
 )
 from aiprod_components.models.lora_layers import LayerNames, rename
+from aiprod_components.models.tensor_file import TensorFile
 
 if TYPE_CHECKING:
     from torch import Tensor
@@ -114,11 +113,11 @@ class LoraReader:
     def load(self, file: Path) -> "Lora":
         from aiprod_components.models.lora import lora_of
 
-        with open_lora(file, framework="pt") as stored:
-            if (direct := self._direct(file)) is not None:
-                return lora_of(direct, stored.get_tensor, read_alphas(stored, file), file)
-            layout, tensors = self._converted(file, {key: stored.get_tensor(key) for key in shapes_in(stored)})
-            alphas = read_alphas(stored, file)
+        stored = TensorFile(file)
+        alphas = read_alphas(stored)
+        if (direct := self._direct(file)) is not None:
+            return lora_of(direct, stored.read, alphas, file)
+        layout, tensors = self._converted(file, stored.read_all())
         # The loaders fold in the alphas that are tensors, and know of no others.
         return lora_of(layout, tensors.__getitem__, replace(alphas, own={}, patterns={}, common=None) if alphas.own else alphas, file)
 
@@ -142,8 +141,7 @@ class LoraReader:
 
     def _split(self, layout: Layout, file: Path) -> Layout:
         """Give each of FLUX.1's layers its rows of the one that it is a part of in the model's own names."""
-        with open_lora(file) as stored:
-            shapes = shapes_in(stored)
+        shapes = TensorFile(file).shapes
         layers, skipped = dict[str, Layer](), [*layout.skipped]
         for name, layer in layout.layers.items():
             parts = self._flux_layers.get(name, [name])
@@ -190,10 +188,9 @@ def _outline(file: Path) -> "dict[str, Tensor]":
     import torch
 
     found = dict[str, Any]()
-    with open_lora(file) as tensors:
-        for key in tensors.keys():  # noqa: SIM118
-            shape = list(tensors.get_slice(key).get_shape())
-            if len(shape) > 1 and (factor := FACTOR.search(key)):
-                shape[0 if factor["down"] else 1] = 1
-            found[key] = torch.ones(shape)
+    for key, stored in TensorFile(file).shapes.items():
+        shape = list(stored)
+        if len(shape) > 1 and (factor := FACTOR.search(key)):
+            shape[0 if factor["down"] else 1] = 1
+        found[key] = torch.ones(shape)
     return found

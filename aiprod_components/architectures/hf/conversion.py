@@ -17,10 +17,13 @@ from aiprod_components.families.fingerprint import fingerprint_of
 from aiprod_components.kernels.float8 import NARROW, narrow_weight
 from aiprod_components.kernels.freed_memory import return_freed_memory
 from aiprod_components.models.lazy_tensors import LazyTensor
+from aiprod_components.room import total_bytes
 from aiprod_components.start_cache import start_cache
 
 ALIGNMENT = 64  # that of PyTorch's own tensors; some CPUs round products by it
 LEAST_CACHED = 1 << 26  # bytes; fewer are converted as fast as they are looked up
+# Of main memory. A larger network goes through the start cache whole, whose pages replicas share and the system can drop.
+MOST_READ = 0.25
 
 
 @dataclass(frozen=True)
@@ -44,8 +47,7 @@ class _Recipe:
     @property
     def is_plain(self) -> bool:
         """Whether the stored tensor is as good as a cached one: no larger, and at most a cast away."""
-        stored = self.source.stored
-        return not (self.fusion or self.is_narrowed) and stored is not None and stored.itemsize <= self.dtype.itemsize
+        return not (self.fusion or self.is_narrowed) and self.source.is_stored and self.source.itemsize <= self.dtype.itemsize
 
     def outlines(self) -> dict[str, Tensor]:
         """Return the results of `make` by name, on the meta device."""
@@ -67,14 +69,17 @@ def read_weights(unread: Unread, conversion: Conversion | None, *, origin: Calla
     """Give a network its weights, in main memory. `origin` hashes what they are read from."""
     conversion = conversion or Conversion()
     recipes = _plan(unread, conversion)
-    weights = {each.name: each.source.load(each.dtype) for each in recipes if each.is_plain}
+    size = sum(each.source.numel() * each.dtype.itemsize for each in recipes if each.is_plain)
+    is_read = size <= MOST_READ * total_bytes() or size > start_cache().limit
+    weights = {each.name: each.source.load(each.dtype) for each in recipes if each.is_plain and is_read}
+    others = [each for each in recipes if each.name not in weights]
 
     def key() -> str:
         fused = conversion.fusion and conversion.fusion.origin
-        narrowed = {each.name: each.is_narrowed for each in recipes}
+        narrowed = {each.name: each.is_narrowed for each in others}
         return fingerprint_of({"weights": origin(), "narrowed": narrowed, "fused": fused}, ())
 
-    weights |= _convert([each for each in recipes if not each.is_plain], key)
+    weights |= _convert(others, key)
     _assign(unread.network, weights)
     return unread.network
 

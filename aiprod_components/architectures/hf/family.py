@@ -3,7 +3,6 @@
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field
-from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -25,8 +24,9 @@ from aiprod_components.extras import install_command
 from aiprod_components.families.base import Family
 from aiprod_components.families.components import Component, Description
 from aiprod_components.families.content import Content
-from aiprod_components.families.fingerprint import fingerprint_of, sample_of_file, stamp_of_file
-from aiprod_components.hub import HubName, find_name
+from aiprod_components.families.fingerprint import Files, fingerprint_of, sample_of_file, stamp_of_file
+from aiprod_components.file_changes import SeenFiles
+from aiprod_components.hub import HubName, find_name, is_named
 from aiprod_components.models.configs import RAFTConfig
 
 if TYPE_CHECKING:
@@ -154,13 +154,21 @@ class FolderFamily(Family):
 
         kind = self.class_of(name)
         dtype = self.dtype_of(name)
-        if (file := self.single_file(name)) is None:
-            unread = open_network(self._with_weights(name), kind, dtype=dtype, used=used)
-        elif (path := _fetch_file(file)).suffix == GGUF:
-            return load_gguf(path, self.part(name), kind, dtype=dtype)
-        else:
-            unread = open_single_file(path, self.part(name), kind, dtype=dtype, used=used)
-        return seed_noise(read_weights(unread, conversion, origin=partial(self.origin_of, name)))
+        single = _fetch_file(file) if (file := self.single_file(name)) else None
+        if single is not None and single.suffix == GGUF:
+            return load_gguf(single, self.part(name), kind, dtype=dtype)
+        seen = SeenFiles([single] if single else weight_files(self._with_weights(name)))
+
+        def origin() -> str:
+            with seen.reading():  # or old tensors would be cached under the name of new files
+                return self.origin_of(name)
+
+        with seen.reading():
+            if single is None:
+                unread = open_network(self.part(name), kind, dtype=dtype, used=used)
+            else:
+                unread = open_single_file(single, self.part(name), kind, dtype=dtype, used=used)
+            return seed_noise(read_weights(unread, conversion, origin=origin))
 
     def origin_of(self, name: str) -> str:
         """Hash what `load` makes a part from, without fetching it. Raises CheckpointError when its files are missing."""
@@ -210,9 +218,15 @@ class FolderFamily(Family):
         options = asdict(self.options) | dict.fromkeys(self.options.on_the_hub) | singles
         own = {"options": options, "watermark": self.watermark, "encoding": asdict(self.encoding), "hub": str(self.hub)}
         named = {part: str(hub) for part in self.replaced if (hub := self.hub_of(part))}
-        here = {part: folder for part, folder in self.replaced.items() if part not in named}
-        files = files_to_hash(None if self.hub else self.folder, replaced=here)
-        return fingerprint_of({**tables, **own, "named": named, "helpers": self.hash_helpers()}, files, digest=sample_of_file)
+        return fingerprint_of({**tables, **own, "named": named, "helpers": self.hash_helpers()}, self._own_files(), digest=sample_of_file)
+
+    def _own_files(self) -> Files:
+        here = {part: folder for part, folder in self.replaced.items() if not self.hub_of(part)}
+        return files_to_hash(None if self.hub else self.folder, replaced=here)
+
+    def hashed_files(self) -> list[Path]:
+        singles = [Path(file) for file in self.options.files.values() if not is_named(file)]
+        return [*super().hashed_files(), *singles, *(file for _, file in self._own_files())]
 
 
 def _fetch_file(file: str) -> Path:
@@ -234,8 +248,7 @@ def check_single_files(family: FolderFamily) -> None:
         if family.is_quantized(part):
             check_packages(f"{part} {file}", ("gguf",))
         elif named is None:
-            with open_weights(Path(file), framework="np"):
-                pass
+            open_weights(Path(file))
 
 
 def is_installed(package: str) -> bool:

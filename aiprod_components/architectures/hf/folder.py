@@ -6,15 +6,13 @@ ignored: a folder may hold weights in other formats.
 
 import json
 import re
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, TypeVar
 
-from safetensors import SafetensorError, safe_open
-
 from aiprod_components.errors import CheckpointError
 from aiprod_components.families.fingerprint import Files, files_below, files_in
+from aiprod_components.models.tensor_file import TensorFile
 
 Config = dict[str, Any]
 T = TypeVar("T")
@@ -70,36 +68,23 @@ def read_json(file: Path) -> Config:
     return read
 
 
-@contextmanager
-def open_weights(file: Path, *, framework: str) -> Iterator[Any]:
-    """Open a safetensors file. "np" is enough for its header, "pt" loads torch. Raises CheckpointError when the file is cut off."""
-    with file_errors(file), safe_open(file, framework) as tensors:
-        yield tensors
-
-
-@contextmanager
-def file_errors(file: Path) -> Iterator[None]:
-    """Raise CheckpointError when the block cannot read a safetensors file."""
-    try:
-        yield
-    except (SafetensorError, OSError) as error:
-        raise CheckpointError(f"{file} is damaged or cut off ({error}); fetch it again") from error
+def open_weights(file: Path) -> TensorFile:
+    """Open a safetensors file. Raises CheckpointError when it is cut off."""
+    return TensorFile(file, fault="is damaged or cut off", way_out="fetch it again")
 
 
 def read_shapes(file: Path) -> dict[str, tuple[int, ...]]:
     """Read the shape of every tensor from a file's header. Raises CheckpointError for a format that diffusers does not load."""
-    with open_weights(file, framework="np") as tensors:
-        slices = {name: tensors.get_slice(name) for name in tensors.keys()}  # noqa: SIM118
-        precisions = {name: piece.get_dtype() for name, piece in slices.items()}
-        shapes = {name: tuple(piece.get_shape()) for name, piece in slices.items()}
+    tensors = open_weights(file)
+    shapes = tensors.shapes
     for kind, endings in SCALED.items():
         if scale := next((name for name in shapes if name.endswith(endings)), None):
             way_out = "" if kind == "NVFP4" else f", or {AS_FILE}"
             raise CheckpointError(
                 f"{file} holds {kind} weights ({scale}), which diffusers does not load; fetch the bfloat16 weights{way_out}"
             )
-    for name, precision in precisions.items():
-        if precision not in PRECISIONS and name.rpartition(".")[2] not in INTEGERS:
+    for name, entry in tensors.entries.items():
+        if (precision := entry.dtype) not in PRECISIONS and name.rpartition(".")[2] not in INTEGERS:
             raise CheckpointError(f"{file} holds {precision} weights ({name}), which mean nothing as they are; fetch the bfloat16 weights")
     return shapes
 

@@ -51,7 +51,7 @@ def load_network(
     with load_errors(path):
         made = network_class(library, name)
         if given is None:
-            options |= {"variant": weight_variant(path), "use_safetensors": True}
+            options |= {"variant": weight_variant(path), "use_safetensors": True, "disable_mmap": True}
         else:
             options |= {"config": made.config_class.from_pretrained(given[0]), "state_dict": given[1]}
         network, report = made.from_pretrained(
@@ -90,8 +90,8 @@ def read_tensors(path: Path, names: Collection[str]) -> dict[str, Tensor]:
     """Read some tensors of a part's weights. Raises CheckpointError when one is missing."""
     found: dict[str, Tensor] = {}
     for file in weight_files(path):
-        with open_weights(file, framework="pt") as tensors:
-            found |= {name: tensors.get_tensor(name) for name in names if name in tensors.keys()}  # noqa: SIM118
+        tensors = open_weights(file)
+        found |= {name: tensors.read(name) for name in names if name in tensors.entries}
     if missing := next((name for name in names if name not in found), None):
         raise CheckpointError(f"{path} has no {missing}; fetch the folder {path.name} of this checkpoint again")
     return found

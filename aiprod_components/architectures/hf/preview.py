@@ -18,7 +18,7 @@ from jaxtyping import Float, UInt8
 from torch import Tensor
 
 from aiprod_components.architectures.hf.family import FolderFamily
-from aiprod_components.errors import CheckpointError
+from aiprod_components.errors import CheckpointError, FileChangingError
 from aiprod_components.families.fingerprint import fingerprint_of
 from aiprod_components.families.outlined import OutlinedLoras
 from aiprod_components.kernels.freed_memory import return_freed_memory
@@ -61,11 +61,14 @@ def load_colours(family: FolderFamily, fit: Callable[[Any], ColourMap | None]) -
     @cache
     def describe() -> bytes:
         colours = fit(family.load("vae"))
+        if family.origin_of("vae") != origin:
+            raise FileChangingError(f"the VAE of {family.name} changed while it was read")
         return_freed_memory()
         return json.dumps(colours and colours.weights.tolist()).encode()
 
     try:
-        key = fingerprint_of({"colours": family.origin_of("vae")}, ())
+        origin = family.origin_of("vae")
+        key = fingerprint_of({"colours": origin}, ())
         text = start_cache().fetch(key, lambda: [describe()], size=MOST_BYTES) or describe()
     except CheckpointError:
         return None

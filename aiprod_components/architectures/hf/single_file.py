@@ -13,9 +13,10 @@ from typing import Any, TypeVar
 import torch
 from torch import Tensor, nn
 
-from aiprod_components.architectures.hf.folder import GGUF, file_errors, open_weights, read_json
-from aiprod_components.architectures.hf.networks import UNUSED, load_network, network_class
-from aiprod_components.architectures.hf.unread import Unread, as_unread, build_empty, match_encoder
+from aiprod_components.architectures.hf.folder import GGUF, open_weights, read_json
+from aiprod_components.architectures.hf.gguf_file import read_gguf
+from aiprod_components.architectures.hf.networks import UNUSED, network_class
+from aiprod_components.architectures.hf.unread import Unread, build_empty, open_encoder
 from aiprod_components.errors import CheckpointError
 from aiprod_components.models.lazy_tensors import LazyTensor, open_lazily
 
@@ -44,17 +45,15 @@ def open_single_file(file: Path, part: Path, kind: tuple[str, str], *, dtype: to
     if kind[0] != "transformers":
         network = build_empty(part, kind, dtype=dtype)
         return Unread(network, _fitted(tensors, network, file, part))
-    if unread := match_encoder(tensors, part, kind, path=file, dtype=dtype, used=used):
-        return unread
-    whole = {key: tensor.load(tensor.dtype) for key, tensor in tensors.items()}
-    return as_unread(load_network(file, kind, dtype=dtype, used=used, given=(part, whole)))
+    return open_encoder(tensors, part, kind, path=file, dtype=dtype, used=used)
 
 
 def load_gguf(file: Path, part: Path, kind: tuple[str, str], *, dtype: torch.dtype) -> nn.Module:
     """Load a transformer for inference, which stays quantized. Raises CheckpointError unless the file fits the config in `part`."""
     from diffusers.quantizers.quantization_config import GGUFQuantizationConfig
 
-    tensors = _fitted(_read_gguf(file), build_empty(part, kind, dtype=dtype), file, part)
+    stored = {key.removeprefix(WHOLE): tensor for key, tensor in read_gguf(file).items()}
+    tensors = _fitted(stored, build_empty(part, kind, dtype=dtype), file, part)
     options = {"quantization_config": GGUFQuantizationConfig(compute_dtype=dtype), "dtype": dtype, "local_files_only": True}
     return network_class(*kind).from_single_file(tensors, config=str(part), **options).eval().requires_grad_(False)
 
@@ -75,26 +74,13 @@ def read_directly(file: Path, keys: Collection[str]) -> dict[str, Tensor] | None
     """Read some tensors without loading the network. None: the file does not have them all under these names."""
     if file.suffix == GGUF:
         return None
-    with open_weights(file, framework="pt") as stored:
-        return {key: stored.get_tensor(key) for key in keys} if set(stored.keys()).issuperset(keys) else None
-
-
-def _read_gguf(file: Path) -> dict[str, Tensor]:
-    from diffusers.models.model_loading_utils import load_gguf_checkpoint
-
-    try:
-        tensors: Any = load_gguf_checkpoint(str(file))
-    except (ValueError, LookupError, OSError) as error:
-        raise CheckpointError(
-            f"{file} cannot be read as GGUF ({' '.join(str(error).split())[:200]}); fetch it again, or another"
-        ) from error
-    return {key.removeprefix(WHOLE): tensor for key, tensor in tensors.items()}
+    stored = open_weights(file)
+    return {key: stored.read(key) for key in keys} if stored.entries.keys() >= set(keys) else None
 
 
 def _open_scaled(file: Path, prefix: str, *, dtype: torch.dtype) -> dict[str, LazyTensor]:
     """Open the weights, each multiplied by its scale if it has one. A scale that is not used so stays, and is refused as unknown."""
-    with file_errors(file):
-        stored = open_lazily(file)
+    stored = open_lazily(open_weights(file))
     keys = [key for key in sorted(stored) if not NO_WEIGHTS.search(key)]
     tensors: dict[str, Any] = {key.removeprefix(prefix): stored[key] for key in [key for key in keys if key.startswith(prefix)] or keys}
     for key in [key for key in tensors if key.endswith(".weight")]:

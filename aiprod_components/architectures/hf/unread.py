@@ -7,19 +7,16 @@ than new names, and say what is wrong with those that do not fit.
 import re
 from collections import Counter
 from collections.abc import Mapping
-from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import torch
-from safetensors import SafetensorError
 from torch import Tensor, nn
 
-from aiprod_components.architectures.hf.folder import weight_files
-from aiprod_components.architectures.hf.networks import UNUSED, load_errors, load_network
+from aiprod_components.architectures.hf.folder import open_weights, weight_files
+from aiprod_components.architectures.hf.networks import UNUSED, load_errors, load_network, network_class
 from aiprod_components.architectures.hf.outline import build_network
-from aiprod_components.errors import CheckpointError
 from aiprod_components.models.lazy_tensors import LazyTensor, as_lazy, open_lazily
 
 IN_A_BLOCK = re.compile(r"\.\d+\.")
@@ -35,13 +32,10 @@ class Unread:
 
 def open_network(part: Path, kind: tuple[str, str], *, dtype: torch.dtype, used: str | None = None) -> Unread:
     """Open the network in a part's folder; the arguments are those of `load_network`. Raises CheckpointError."""
-    unread = None
-    if tensors := _open_files(part):
-        if kind[0] == "transformers":
-            unread = match_encoder(tensors, part, kind, path=part, dtype=dtype, used=used)
-        else:
-            unread = _match_by_names(tensors, part, kind, dtype=dtype)
-    return unread or as_unread(load_network(part, kind, dtype=dtype, used=used))
+    tensors = {key: tensor for file in weight_files(part) for key, tensor in open_lazily(open_weights(file)).items()}
+    if kind[0] == "transformers":
+        return open_encoder(tensors, part, kind, path=part, dtype=dtype, used=used)
+    return _match_by_names(tensors, part, kind, dtype=dtype) or as_unread(load_network(part, kind, dtype=dtype, used=used))
 
 
 def as_unread(network: nn.Module) -> Unread:
@@ -58,12 +52,27 @@ def build_empty(part: Path, kind: tuple[str, str], *, dtype: torch.dtype) -> Any
         return build_network(*kind, folder=part, dtype=dtype)
 
 
-def match_encoder(
+def open_encoder(
+    tensors: Mapping[str, LazyTensor], part: Path, kind: tuple[str, str], *, path: Path, dtype: torch.dtype, used: str | None
+) -> Unread:
+    """Open a network of transformers with the config in `part`. `path` is named in errors. Raises CheckpointError."""
+    if unread := _match_encoder(tensors, part, kind, path=path, dtype=dtype, used=used):
+        return unread
+    made = network_class(*kind)
+    wide = [*(made._keep_in_fp32_modules or ()), *(made._keep_in_fp32_modules_strict or ())]  # the declarations have no public names
+    whole: dict[str, Tensor] = {}
+    for key, tensor in tensors.items():
+        is_cast = tensor.ndim > 1 and tensor.is_floating_point() and not any(name in key for name in wide)
+        whole[key] = tensor.load(dtype if is_cast else tensor.dtype)
+    return as_unread(load_network(path, kind, dtype=dtype, used=used, given=(part, whole)))
+
+
+def _match_encoder(
     tensors: Mapping[str, LazyTensor], part: Path, kind: tuple[str, str], *, path: Path, dtype: torch.dtype, used: str | None
 ) -> Unread | None:
     """Have transformers load placeholders, and see under which names they arrive. None: not all did.
 
-    Placeholders are never written, so they take no memory. `path` is named in errors.
+    Placeholders are never written, so they take no memory.
     """
     # The library compares the numbers of embeddings and heads, to decide whether it ties them.
     shapes = Counter(tensor.shape for key, tensor in tensors.items() if not IN_A_BLOCK.search(key))
@@ -86,12 +95,6 @@ def match_encoder(
 
 def _identity(tensor: Tensor) -> object:
     return tensor.data_ptr(), tensor.shape, tensor.stride()
-
-
-def _open_files(part: Path) -> dict[str, LazyTensor]:
-    with suppress(CheckpointError, SafetensorError, OSError):
-        return {key: tensor for file in weight_files(part) for key, tensor in open_lazily(file).items()}
-    return {}
 
 
 def _match_by_names(tensors: Mapping[str, LazyTensor], part: Path, kind: tuple[str, str], *, dtype: torch.dtype) -> Unread | None:

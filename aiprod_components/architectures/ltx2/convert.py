@@ -25,6 +25,7 @@ from aiprod_components.architectures.ltx2.folder import CLASSES, OPTIONAL_PARTS,
 from aiprod_components.architectures.ltx2.options import VARIANTS
 from aiprod_components.errors import CheckpointError, InvalidRequestError
 from aiprod_components.extras import install_command
+from aiprod_components.file_changes import SeenFiles
 
 # Part -> diffusers' class of it, and how its names begin in a single file.
 TRANSLATED = {
@@ -93,6 +94,7 @@ def convert(source: Path, folder: Path, *, base: Path | None, variant: str, watc
     for part, pattern in COMPARED.items():
         _check_same(source, [name for name in names if pattern.search(name)], folder=base / part)
 
+    seen = SeenFiles([source, *(file for part in PARTS for file in (base / part).glob("*.safetensors"))])
     with TemporaryDirectory(dir=folder.absolute().parent, prefix=f".{folder.name}.") as room:
         made, done = Path(room) / folder.name, 0
         made.mkdir()
@@ -109,6 +111,7 @@ def convert(source: Path, folder: Path, *, base: Path | None, variant: str, watc
                 shutil.copyfile(base / name, made / name)
         scheduler = made / "scheduler" / "scheduler_config.json"
         scheduler.write_text(json.dumps(read_json(scheduler) | SCHEDULERS[variant], indent=2) + "\n", encoding="utf-8")
+        seen.check()
         check_folder(made)
         made.rename(folder)
 
@@ -178,7 +181,7 @@ def _digest(tensor: Tensor) -> bytes:
 
 
 def _read(file: Path, names: list[str] | None = None) -> Iterator[tuple[str, Tensor]]:
-    """Yield the tensors of these names (None: all)."""
+    """Yield the tensors of these names (None: all). They are mapped, so that a part need not fit into main memory."""
     with safe_open(file, "pt") as tensors:
         for name in tensors.keys() if names is None else names:
             yield name, tensors.get_tensor(name)

@@ -148,9 +148,17 @@ class LTX2Family(FolderFamily):
     def _layer_names(self) -> LayerNames:
         return layer_names(self.shapes(self.transformer))
 
+    @property
+    def _fused_file(self) -> Path | None:
+        return self.lora_files.get(DISTILLED) if self.refines_by_lora else None
+
+    def hashed_files(self) -> list[Path]:
+        file = self._fused_file
+        return super().hashed_files() + ([] if file is None or file in self.named else [file])
+
     @cached_property
     def fingerprint(self) -> str:
-        file = self.lora_files.get(DISTILLED) if self.refines_by_lora else None
+        file = self._fused_file
         fused = file and str(self.named.get(file) or sample_of_file(file))
         return self.fingerprint_with({"name": self.name, "version": self.version.name, "is_distilled": self.is_distilled, "fused": fused})
 

@@ -11,9 +11,9 @@ from aiprod_components.architectures.hf.placement import check_device
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.families.fingerprint import stamp_of_file
 from aiprod_components.families.loras import lora_errors
-from aiprod_components.models.lazy_tensors import open_lazily
 from aiprod_components.models.lora import lora_of
-from aiprod_components.models.lora_headers import open_lora, read_alphas
+from aiprod_components.models.lora_headers import read_alphas
+from aiprod_components.models.tensor_file import TensorFile
 from aiprod_components.models.weight_changes import LowRank
 
 
@@ -31,17 +31,17 @@ def _open_fusion(family: LTX2Family, name: str, device: torch.device) -> Fusion 
     """Open a LoRA to be read layer by layer: the distilled one has 8 GB."""
     file = family.lora(name)
     path = file.fetch()
-    with lora_errors(file), open_lora(path) as opened:
+    with lora_errors(file):
+        tensors = TensorFile(path)
         layout = family.read_lora(path)
-        alphas = read_alphas(opened, path)
+        alphas = read_alphas(tensors)
     if any(set(layer.keys) != {"down", "up"} for layer in layout.layers.values()):
         return None
-    tensors = open_lazily(path)
 
     def read(layer: str) -> LowRank:
         alone = replace(layout, layers={layer: layout.layers[layer]})
         with lora_errors(file):
-            return lora_of(alone, lambda key: tensors[key].read(), alphas, path).factors[layer]
+            return lora_of(alone, tensors.read, alphas, path).factors[layer]
 
     content = family.named.get(file.path) or stamp_of_file(path)
     configured = replace(alphas, own={})  # which may stand in a file beside the LoRA

@@ -14,7 +14,7 @@ from PIL import Image
 
 from aiprod_components.errors import AiprodError, CheckpointError, ConfigError
 from aiprod_components.media.films import watch_film
-from aiprod_components.models.pretrained import first_sentence
+from aiprod_components.models.pretrained import first_sentence, load_unmapped
 from aiprod_components.training.data.files import readable
 from aiprod_components.training.data.hints import unheeded, with_names
 from aiprod_components.training.data.rows import Row
@@ -169,7 +169,7 @@ class LocalCaptioner:
         dtype = torch.float32 if device.type == "cpu" else "auto"  # many processors only emulate half precision
         try:
             self._processor: Any = _load_processor(folder, **local)
-            model: Any = AutoModelForImageTextToText.from_pretrained(folder, **local, dtype=dtype)
+            model, _ = load_unmapped(AutoModelForImageTextToText.from_pretrained, folder, dtype=dtype)
         except ImportError as error:
             raise ConfigError(f"{folder} needs a package that is not installed: {first_sentence(error)}") from error
         except Exception as error:  # transformers raises anything for a folder that it does not understand

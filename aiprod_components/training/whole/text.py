@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any
 
 import torch
-from safetensors import safe_open
 from safetensors.torch import load_file, save_file
 from torch import nn
 from torch.nn.utils.rnn import pad_sequence
@@ -18,6 +17,7 @@ from aiprod_components.hub import fetch_folder
 from aiprod_components.models.backbone import Context
 from aiprod_components.models.checkpoint import load_model, save_model
 from aiprod_components.models.configs import TextEncoderConfig, read_config
+from aiprod_components.models.tensor_file import TensorFile
 from aiprod_components.models.text_encoder import TextEncoder, make_tokenizer, project_states, published_config
 from aiprod_components.models.video_vocabulary import NUM_TERMS, match_terms
 from aiprod_components.training.data.cache import save_whole
@@ -99,8 +99,8 @@ class StoredPrompts:
         self._weights = weights
         self._device = device
         self._layers = Projection(read_config(TextEncoderConfig, weights / f"{NAME}.json"))
-        with safe_open(weights / f"{NAME}.safetensors", "pt") as file:
-            self._layers.load_state_dict({name: file.get_tensor(name) for name in self._layers.state_dict()})
+        file = TensorFile(weights / f"{NAME}.safetensors")
+        self._layers.load_state_dict({name: file.read(name) for name in self._layers.state_dict()})
         self._layers.requires_grad_(learns).to(device)
         self.learnt: nn.Module | None = self._layers if learns else None
 
@@ -114,5 +114,5 @@ class StoredPrompts:
     def write(self, folder: Path) -> None:
         learnt = {name: weight.detach().cpu().contiguous() for name, weight in self._layers.state_dict().items()}
         folder.mkdir(parents=True, exist_ok=True)
-        save_file(load_file(self._weights / f"{NAME}.safetensors") | learnt, folder / f"{NAME}.safetensors")
+        save_file(TensorFile(self._weights / f"{NAME}.safetensors").read_all() | learnt, folder / f"{NAME}.safetensors")
         shutil.copyfile(self._weights / f"{NAME}.json", folder / f"{NAME}.json")

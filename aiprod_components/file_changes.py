@@ -1,0 +1,54 @@
+"""Notice that a user's file changes while it is read, or is still being copied."""
+
+import time
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from aiprod_components.errors import CheckpointError, FileChangingError
+
+COPY_SECONDS = 60.0  # without a write, after which a copy counts as ended
+
+
+class SeenFiles:
+    """Files as they were when this was made."""
+
+    def __init__(self, files: Iterable[Path]) -> None:
+        self._states = {file: _state_of(file) for file in files}
+
+    def find_changed(self) -> Path | None:
+        """Return a file that has been written, replaced or deleted since, or None."""
+        return next((file for file, state in self._states.items() if _state_of(file) != state), None)
+
+    def check(self) -> None:
+        """Raise FileChangingError if a file has changed."""
+        if (file := self.find_changed()) is not None:
+            raise FileChangingError(f"{file} changed while it was read; try again once it has been written")
+
+    @contextmanager
+    def reading(self) -> Iterator[None]:
+        """Check the files after a block, also if that fails: a change explains any other error."""
+        try:
+            yield
+        except Exception:
+            self.check()
+            raise
+        self.check()
+
+
+def cut_off_error(file: Path, problem: str, *, way_out: str) -> CheckpointError:
+    """Return the error for a file whose end is missing. It is transient while the file may still be written."""
+    state = _state_of(file)
+    # A file server's clock may be ahead.
+    if state is not None and abs(time.time() - state[-1] / 1e9) < COPY_SECONDS:
+        return FileChangingError(f"{problem}; wait if it is still being copied, or else {way_out}")
+    return CheckpointError(f"{problem}; {way_out}")
+
+
+def _state_of(file: Path) -> tuple[int, int, int] | None:
+    """Leave out the time of the last change of status: Kubernetes sets the owner of a volume's files for every new pod."""
+    try:
+        status = file.stat()
+    except OSError:
+        return None
+    return status.st_ino, status.st_size, status.st_mtime_ns

@@ -1,0 +1,197 @@
+"""Read a safetensors file into memory of our own. Planning reads headers, so only the reading of tensors imports torch.
+
+The library maps a file, also for its header. A mapped tensor changes when the file is overwritten,
+and the process dies of SIGBUS when it touches a page that has been cut off.
+"""
+
+import errno
+import math
+import mmap
+import os
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+from pydantic import BaseModel, Field, NonNegativeInt, ValidationError
+
+from aiprod_components.errors import CheckpointError, FileChangingError
+from aiprod_components.file_changes import SeenFiles, cut_off_error
+
+if TYPE_CHECKING:
+    import torch
+
+LONGEST_HEADER = 100_000_000  # that safetensors reads
+OWN_PAGES = 1 << 20  # bytes from which a tensor is kept off the heap, so that the system gets them back when it is dropped
+
+
+class Dtype(NamedTuple):
+    bits: int
+    in_torch: str | None
+
+
+DTYPES = {
+    "F4": Dtype(4, None),
+    "F6_E2M3": Dtype(6, None),
+    "F6_E3M2": Dtype(6, None),
+    "F8_E4M3": Dtype(8, "float8_e4m3fn"),
+    "F8_E4M3FNUZ": Dtype(8, "float8_e4m3fnuz"),
+    "F8_E5M2": Dtype(8, "float8_e5m2"),
+    "F8_E5M2FNUZ": Dtype(8, "float8_e5m2fnuz"),
+    "F8_E8M0": Dtype(8, "float8_e8m0fnu"),
+    "BOOL": Dtype(8, "bool"),
+    "BF16": Dtype(16, "bfloat16"),
+    "C64": Dtype(64, "complex64"),
+    **{f"F{bits}": Dtype(bits, f"float{bits}") for bits in (16, 32, 64)},
+    **{f"I{bits}": Dtype(bits, f"int{bits}") for bits in (8, 16, 32, 64)},
+    **{f"U{bits}": Dtype(bits, f"uint{bits}") for bits in (8, 16, 32, 64)},
+}
+
+
+class Entry(BaseModel, frozen=True, strict=True):
+    """What a header says of a tensor. The offsets count from the header's end."""
+
+    dtype: str
+    shape: tuple[NonNegativeInt, ...]
+    data_offsets: tuple[NonNegativeInt, NonNegativeInt]
+
+
+class _Header(BaseModel, extra="allow"):
+    __pydantic_extra__: dict[str, Entry]  # pyright: ignore[reportIncompatibleVariableOverride]  # pydantic's way to type other keys
+
+    about: dict[str, str] | None = Field(default=None, alias="__metadata__")
+
+
+class TensorFile:
+    """A file whose header has been checked. Errors say that it is or has the `fault`, and name the `way_out`.
+
+    Opening and reading raise CheckpointError. That is a FileChangingError if the file may still be
+    being copied, or has changed since it was opened.
+    """
+
+    def __init__(self, path: Path, *, fault: str = "is not a whole safetensors file", way_out: str = "copy it again") -> None:
+        self.path = path
+        self._fault = fault
+        self._way_out = way_out
+        self._seen = SeenFiles([path])
+        with self._reading():
+            self.metadata, self.entries, self._first = self._read_header()
+
+    @property
+    def shapes(self) -> dict[str, tuple[int, ...]]:
+        return {key: entry.shape for key, entry in self.entries.items()}
+
+    def dtype_of(self, key: str) -> "torch.dtype":
+        import torch
+
+        stored = self.entries[key].dtype
+        if (name := DTYPES[stored].in_torch) is None:
+            raise CheckpointError(f"{self.path} holds {key} as {stored}, which is not read; name a file with 8 bits or more a number")
+        return getattr(torch, name)
+
+    def read(self, key: str) -> "torch.Tensor":
+        """Return a tensor that shares nothing with the file."""
+        entry = self.entries[key]
+        with self._reading():
+            return read_tensor(self.path, self._first + entry.data_offsets[0], entry.shape, self.dtype_of(key))
+
+    def read_all(self) -> "dict[str, torch.Tensor]":
+        return {key: self.read(key) for key in self.entries}
+
+    @contextmanager
+    def _reading(self) -> Iterator[None]:
+        with self._seen.reading():
+            try:
+                yield
+            except OSError as error:
+                raise self._damaged(error.strerror or str(error)) from error
+
+    def _read_header(self) -> tuple[dict[str, str], dict[str, Entry], int]:
+        """Return the metadata, the entries sorted by name, and where the tensors begin."""
+        with self.path.open("rb") as content:
+            size = os.fstat(content.fileno()).st_size
+            length = int.from_bytes(content.read(8), "little")
+            if size < 8 or length == 0:  # some programs fill a file with zeros before they write it
+                raise self._cut_off("it has no header")
+            if length > LONGEST_HEADER:
+                raise self._damaged("it does not begin with a header")
+            if 8 + length > size:
+                raise self._cut_off("it ends inside its header")
+            try:
+                header = _Header.model_validate_json(content.read(length))
+            except ValidationError as error:
+                first = error.errors()[0]
+                raise self._damaged(f"its header is invalid: {'.'.join(map(str, first['loc']))[:200]} {first['msg']}") from error
+        entries: dict[str, Entry] = dict(sorted((header.model_extra or {}).items()))
+        whole = 8 + length + self._count_bytes(entries)
+        if size != whole:
+            refuse = self._cut_off if size < whole else self._damaged
+            raise refuse(f"it has {size} bytes, and its header says {whole}")
+        return header.about or {}, entries, 8 + length
+
+    def _count_bytes(self, entries: dict[str, Entry]) -> int:
+        """Add up the tensors' bytes. Raises CheckpointError unless each has the bytes of its shape, and follows the one before."""
+        reached = 0
+        for key, entry in sorted(entries.items(), key=lambda item: item[1].data_offsets):
+            begin, end = entry.data_offsets
+            if entry.dtype not in DTYPES:
+                raise self._damaged(f"{key[:200]} has the unknown dtype {entry.dtype[:20]}")
+            if begin != reached or 8 * (end - begin) != math.prod(entry.shape) * DTYPES[entry.dtype].bits:
+                raise self._damaged(f"the offsets of {key[:200]} do not fit")
+            reached = end
+        return reached
+
+    def _damaged(self, reason: str) -> CheckpointError:
+        return CheckpointError(f"{self.path} {self._fault} ({reason}); {self._way_out}")
+
+    def _cut_off(self, reason: str) -> CheckpointError:
+        return cut_off_error(self.path, f"{self.path} {self._fault} ({reason})", way_out=self._way_out)
+
+
+def read_tensor(file: Path, start: int, shape: Sequence[int], dtype: "torch.dtype") -> "torch.Tensor":
+    """Read a tensor at an offset. A large one that is a hole in the file takes no memory. Raises OSError."""
+    import torch
+
+    size = math.prod(shape) * dtype.itemsize
+    if size < OWN_PAGES:
+        memory = torch.empty(size, dtype=torch.uint8, device="cpu")
+    else:
+        memory = torch.frombuffer(mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE), dtype=torch.uint8)
+    with file.open("rb", buffering=0) as content:
+        left = memory.numpy().data
+        is_hole = size >= OWN_PAGES and _find_data(content.fileno(), start) >= start + size
+        content.seek(start)
+        while left and not is_hole:
+            if not (count := content.readinto(left)):
+                raise OSError("it ends inside a tensor")
+            left = left[count:]
+    return memory.view(dtype).view(tuple(shape))
+
+
+def _find_data(descriptor: int, start: int) -> int:
+    """Return where a hole at `start` ends, or `start` if there is none."""
+    try:
+        return os.lseek(descriptor, start, os.SEEK_DATA)
+    except OSError as error:
+        return os.fstat(descriptor).st_size if error.errno == errno.ENXIO else start
+
+
+@contextmanager
+def copy_errors(folder: Path) -> Iterator[None]:
+    """Make any fault of a folder transient while weights are being copied into it: what it lacks may come next."""
+    try:
+        yield
+    except CheckpointError as error:
+        files = (file for pattern in ("*.safetensors", "*/*.safetensors") for file in folder.glob(pattern))
+        if isinstance(error, FileChangingError) or (file := next(filter(_is_being_copied, files), None)) is None:
+            raise
+        hint = "" if str(file) in error.message else f"; or wait, since {file} seems to be still being copied"
+        raise FileChangingError(error.message + hint, field=error.field) from error
+
+
+def _is_being_copied(file: Path) -> bool:
+    try:
+        TensorFile(file)
+    except CheckpointError as error:
+        return isinstance(error, FileChangingError)
+    return False
