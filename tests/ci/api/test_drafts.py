@@ -11,6 +11,7 @@ from aiprod_components.local import LocalStages
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.drafts import sampled_step
+from deployments.api.proto.messages import video_message
 from deployments.service.reading.request_reader import RequestReader
 from testbed.servers.api import FAMILY
 from testbed.servers.one_process import OneProcess, Replicas
@@ -69,6 +70,15 @@ def test_a_draft_shows_what_the_network_expects():
     short = parse_request(fields | {"sigmas": (*pause.call.sampling.sigmas[: pause.steps], 0.0)}, family=FAMILY).plan(FAMILY)
     shown, expected = (run_steps(replace(plan, steps=plan.steps[:2]), stages)["draft"].video for plan in (draft, short))
     assert pause.steps > 1 and torch.allclose(shown, expected, atol=1e-4)  # float32, in another order
+
+
+def test_receipts_name_the_loras_of_steps_that_ran_or_were_kept(server):
+    body = BODY | {"loras": [{"name": "patterns", "scale": 0.5}, {"name": "patterns_refiner"}]}
+    expected = {"denoiser": [{"name": "patterns", "scale": 0.5}], "refiner": [{"name": "patterns_refiner", "scale": 1.0}]}
+    first, again = server.make(body), server.make(body | {"double_frame_rate": True})
+    assert {line["stage"]: line["loras"] for line in first["stages"] if "loras" in line} == expected
+    assert {line["stage"]: line.get("loras") for line in again["stages"] if line["cache_hit"]}["refiner"] == expected["refiner"]
+    assert [lora.name for line in video_message(first).stages for lora in line.loras] == ["patterns", "patterns_refiner"]
 
 
 def test_the_draft_may_be_deleted_once_its_video_is_asked_for(server):
