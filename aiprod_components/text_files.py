@@ -11,7 +11,7 @@ import json
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from itertools import islice, zip_longest
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
@@ -21,7 +21,8 @@ from aiprod_components.code_pages import NOT_UTF8, UNDECODED, from_code_page, gu
 from aiprod_components.errors import AiprodError, InvalidRequestError, shown
 
 Refusal = type[AiprodError]
-Columns = Sequence[Sequence[str]]
+Names = Sequence[str | re.Pattern[str]]  # that a column may have; the first is the usual one
+Columns = Sequence[Names]
 MARKS = {codecs.BOM_UTF8: "utf-8-sig", codecs.BOM_UTF16_LE: "utf-16", codecs.BOM_UTF16_BE: "utf-16"}
 # Word processors and web pages have these where a YAML file needs plain spaces: in front of a key, and after its colon.
 WIDE_SPACES = re.compile(r"(?m)^[ -]*[\u00a0\u202f][\u00a0\u202f -]*|(?<=:)[\u00a0\u202f]+")
@@ -32,6 +33,9 @@ NO_TABLES = {b"PK\3\4": "a spreadsheet or an archive", b"\xd0\xcf\x11\xe0": "a s
 REMARK = re.compile(r"""\s*((#+|//)(\s|$)|```|"?sep=."?\W*$|\|[-:| ]+$)""", re.IGNORECASE)
 BETWEEN_VALUES = re.compile(r"([\s,]+|(#|//|```).*)*+")
 NEXT_OBJECT = re.compile(r"\n[ \t]*(?={)")
+JSON_DECODER = json.JSONDecoder(strict=False)
+JSON_PART = 1024  # characters of a value that are parsed at first
+JSON_TOKEN = 16  # at least as long as any word or escape of JSON
 JSON_START = re.compile(r"""{|\[\s*([][{"\d]|//|#)""")
 ROW_NAME = re.compile(r'"\d+"')  # R numbers its rows, and has no cell for that among the names
 QUOTED_CELL = re.compile(r'\s*"([^"]|"")*+"\s*(,|$)')
@@ -49,6 +53,10 @@ YAML_ADVICE = {
     "could not determine a constructor": "remove the tag that begins with !",
     "cannot start any token": "put the value in quotes",
 }
+
+
+class MissingColumnError(InvalidRequestError):
+    """No line of a table names the column that it needs."""
 
 
 def read_text(path: str | Path, *, refuse: Refusal = InvalidRequestError) -> str:
@@ -95,12 +103,16 @@ def read_json(path: str | Path, *, refuse: Refusal = InvalidRequestError) -> Any
 
 @dataclass(frozen=True)
 class Record:
-    """A row of a table, and the line where it begins. `fault` says why it cannot be read, and `note` what was assumed of the table."""
+    """A row of a table, and the line where it begins.
+
+    `fault` says why it cannot be read, and `note` what was assumed of the table. `key` is the row's name in a JSON object of rows.
+    """
 
     line: int
     fields: dict[str, Any]
     fault: str = ""
     note: str = ""
+    key: str = ""
 
 
 def read_table(path: str | Path, *, columns: Columns = ()) -> list[Record]:
@@ -148,26 +160,62 @@ def _judged(record: Record, *, note: str) -> Record:
 
 def _json_records(text: str, begin: int, columns: Columns) -> Iterator[Record]:
     """Read one value after the other, so that a list, JSON lines and a comma too many are all the same, and a fault costs one record."""
-    is_list, decoder = text[begin] == "[", json.JSONDecoder(strict=False)
+    is_list = text[begin] == "["
     at, line, counted = begin + is_list, 1, 0
+    swallowed = 0  # a faulty value has reached this far
     while (at := _next_value(text, at)) < len(text):
         if is_list and text[at] == "]":
             at += 1
             continue
         line, counted = line + text.count("\n", counted, at), at
-        try:
-            value, at = decoder.raw_decode(text, at)
-        except (ValueError, RecursionError) as error:
-            at = following.end() if (following := NEXT_OBJECT.search(text, at)) else len(text)
-            if isinstance(error, json.JSONDecodeError):
-                yield Record(error.lineno if error.pos < at else line, {}, f"is not JSON: {error.msg}; correct it there")
-            else:
-                yield Record(line, {}, "has a value that is too long or too deep; remove it")
+        # Otherwise each of many lines that are cut off would swallow all those below it.
+        parsed = _parse_json(text, at, _next_object(text, at) if at < swallowed else len(text))
+        if parsed.fault:
+            swallowed = max(swallowed, parsed.end)
+            at = _next_object(text, at)
+            yield Record(line + (text.count("\n", counted, parsed.end) if parsed.end < at else 0), {}, parsed.fault)
             continue
+        at = parsed.end
         is_all = counted == begin and _next_value(text, at) == len(text)
-        for fields in _rows_of(value, columns) if is_all else [value]:
-            named = {columns[0][0]: fields} if columns and isinstance(fields, str) else fields
-            yield Record(line, named) if isinstance(named, dict) else Record(line, {}, f"must have a JSON object, got {shown(named)}")
+        for key, fields in _rows_of(parsed.value, columns) if is_all else [("", parsed.value)]:
+            named = {str(columns[0][0]): fields} if columns and isinstance(fields, str) else fields
+            yield (
+                Record(line, named, key=key)
+                if isinstance(named, dict)
+                else Record(line, {}, f"must have a JSON object, got {shown(named)}")
+            )
+
+
+@dataclass(frozen=True)
+class _Parsed:
+    """A JSON value and where it ends, or a fault and how far the parser has come."""
+
+    value: Any
+    end: int
+    fault: str = ""
+
+
+def _parse_json(text: str, begin: int, limit: int) -> _Parsed:
+    """Parse a value from ever longer parts of the text, since an error of `json` counts all the lines above it."""
+    size = JSON_PART
+    while True:
+        part = text[begin : min(begin + size, limit)]
+        try:
+            value, length = JSON_DECODER.raw_decode(part)
+            parsed = _Parsed(value, begin + length)
+        except json.JSONDecodeError as error:
+            length = len(part) if error.msg.startswith("Unterminated") else error.pos
+            parsed = _Parsed(None, begin + error.pos, f"is not JSON: {error.msg}; correct it there")
+        except (ValueError, RecursionError):
+            return _Parsed(None, begin + len(part), "has a value that is too long or too deep; remove it")
+        if begin + size >= limit or length < size - JSON_TOKEN:
+            return parsed
+        size *= 8
+
+
+def _next_object(text: str, at: int) -> int:
+    following = NEXT_OBJECT.search(text, at)
+    return len(text) if following is None else following.end()
 
 
 def _next_value(text: str, at: int) -> int:
@@ -175,37 +223,88 @@ def _next_value(text: str, at: int) -> int:
     return at if between is None else between.end()
 
 
-def _rows_of(whole: dict[str, Any], columns: Columns) -> list[Any]:
-    """Return the rows of a file that is one object: itself, its columns side by side, its only list, or one for each key."""
+def _rows_of(whole: dict[str, Any], columns: Columns) -> list[tuple[str, Any]]:
+    """Return the keys and rows of a file that is one object: its values, its lists, its columns side by side, or itself."""
     if not columns:
-        return [whole]
-    if (needed := find_column(whole, columns[0])) is not None:
-        if isinstance(keys := whole[needed], dict):  # as pandas writes a table
-            return [{name: cells.get(key) for name, cells in whole.items() if isinstance(cells, dict)} for key in keys]
-        lists = {name: cells for name, cells in whole.items() if isinstance(cells, list)}
-        return [dict(zip(lists, row, strict=True)) for row in zip_longest(*lists.values())] if needed in lists else [whole]
-    for rows in whole.values():
-        if isinstance(rows, list) and rows and isinstance(rows[0], dict) and find_column(rows[0], columns[0]):
-            return rows
+        return [("", whole)]
+    if all(isinstance(row, dict) for row in whole.values()) and len(columns) < 2 and any(_is_row(row, columns) for row in whole.values()):
+        return list(whole.items())
+    needed = find_column(whole, columns[0])
+    lists = {name: cells for name, cells in whole.items() if isinstance(cells, list)}
+    tables = {name: rows for name, rows in lists.items() if rows and _is_row(rows[0], columns)}
+    if tables and (needed is None or (len(tables) == len(lists) and needed in tables)):
+        # Prompts are grouped by their subjects, but a dataset by its splits, of which the first is for training.
+        return [("", row) for rows in islice(tables.values(), None if len(columns) < 2 else 1) for row in rows]
+    if needed is not None:
+        return [("", row) for row in _side_by_side(whole, needed)]
     if len(columns) < 2 or any(find_column(whole, names) for names in columns):
+        return [("", whole)]
+    rows = {key: value if isinstance(value, dict) else {str(columns[1][0]): value} for key, value in whole.items()}
+    return [(key, row if find_column(row, columns[0]) else {columns[0][0]: key, **row}) for key, row in rows.items()]
+
+
+def _is_row(value: Any, columns: Columns) -> bool:
+    return isinstance(value, dict) and find_column(value, columns[0]) is not None
+
+
+def _side_by_side(whole: dict[str, Any], needed: str) -> list[dict[str, Any]]:
+    """Return the rows of columns that are lists, or objects as pandas writes them. Other values are one row."""
+    kind = type(whole[needed])
+    if kind not in (list, dict):
         return [whole]
-    rows = {key: value if isinstance(value, dict) else {columns[1][0]: value} for key, value in whole.items()}
-    return [row if find_column(row, columns[0]) else {columns[0][0]: key, **row} for key, row in rows.items()]
+    rows: dict[object, dict[str, Any]] = {key: {} for key in whole[needed]} if kind is dict else {}
+    for name, cells in whole.items():
+        if isinstance(cells, kind):
+            for key, cell in cells.items() if kind is dict else enumerate(cells):
+                if kind is list or key in rows:
+                    rows.setdefault(key, {})[name] = cell
+    return list(rows.values())
 
 
-def find_column(names: Iterable[str], known: Sequence[str]) -> str | None:
+def find_column(names: Iterable[str], known: Names) -> str | None:
     """Return the first of the known names of a column that is among these, as it is spelled there."""
+    names = list(names)
     spelled = {_bare(name): name for name in names}
-    return next((spelled[bare] for name in known if (bare := _bare(name)) in spelled), None)
+    for each in known:
+        found = spelled.get(_bare(each)) if isinstance(each, str) else next(filter(each.fullmatch, names), None)
+        if found is not None:
+            return found
+    return None
+
+
+def rank_names(cells: Sequence[str], columns: Columns) -> tuple[int, ...] | None:
+    """Return how well a row would do as the names of the columns, for comparing it with titles and with other rows.
+
+    None: it lacks the needed column.
+    """
+    if find_column(cells, columns[0]) is None:
+        return None
+    known = sum(find_column(cells, names) is not None for names in columns)
+    has_usual_name = find_column(cells, columns[0][:1]) is not None
+    return known, has_usual_name, sum(bool(cell) and not cell.isdecimal() for cell in cells)
+
+
+def name_cells(pairs: Iterable[tuple[str, str]]) -> dict[str, Any]:
+    """Return a row's filled cells by the names of their columns. Columns with one name give a list."""
+    named: dict[str, list[str]] = {}
+    for name, cell in pairs:
+        if name and cell:
+            named.setdefault(name, []).append(cell)
+    return {name: cells if len(cells) > 1 else cells[0] for name, cells in named.items()}
 
 
 def _csv_records(lines: Sequence[str], path: str | Path, columns: Columns) -> Iterator[Record]:
     at, separator, names = _find_names(lines, path, columns)
     named = len(names) - next(number for number, name in enumerate(reversed(names)) if name)
+    swallowed = 0  # an open quote has reached this line, as would any other that is open above it
     while (at := at + 1) < len(lines):
         if REMARK.match(lines[at]):
             continue
-        line, (cells, taken) = at + 1, _cells(lines, at, separator)
+        line = at + 1
+        cells, taken = _cells(lines, range(at, line if line < swallowed else len(lines)), separator)
+        if cells is None:
+            swallowed = max(swallowed, at + taken)
+            cells, taken = _loose_cells(lines[at], separator), 1
         if cells and cells[-1] and len(cells) == len(names) + 1 and ROW_NAME.match(lines[at]):
             del cells[0]
         elif cells and len(names) == taken == 1 and not QUOTED_CELL.match(lines[at]):
@@ -214,22 +313,29 @@ def _csv_records(lines: Sequence[str], path: str | Path, columns: Columns) -> It
         if cells is None:
             yield Record(line, {}, "has a quotation mark that is not closed; close it, and write one inside of a text twice")
         elif any(cells) and cells != names:  # files that were joined repeat their names
-            pairs = [(name, cell) for name, cell in zip(names, cells, strict=False) if name and cell]
-            same = {name: [cell for other, cell in pairs if other == name] for name, _ in pairs}
             fault = f"has {len(cells)} fields, and {named} are named; put texts in quotes" if any(cells[named:]) else ""
-            yield Record(line, {name: found if len(found) > 1 else found[0] for name, found in same.items()}, fault)
+            yield Record(line, name_cells(zip(names, cells, strict=False)), fault)
 
 
-def _cells(lines: Sequence[str], at: int, separator: str) -> tuple[list[str] | None, int]:
-    """Return the cells of the row that begins at a line, and how many lines it has. None: a quote would swallow the rows below."""
-    following = (f"{lines[number]}\n" for number in range(at, len(lines)))
-    strict = csv.reader(following, delimiter=separator, skipinitialspace=True, strict=True)
+def _cells(lines: Sequence[str], numbers: range, separator: str) -> tuple[list[str] | None, int]:
+    """Return the cells of the row that begins at the first of these lines, and how many lines were read. None: its quotes are wrong."""
+    strict = csv.reader((f"{lines[number]}\n" for number in numbers), delimiter=separator, skipinitialspace=True, strict=True)
     try:
         return [cell.strip() for cell in next(strict)], strict.line_num
     except csv.Error:
-        if lines[at].count('"') % 2 or len(lines[at]) > csv.field_size_limit():
-            return None, 1
-        return [cell.strip() for cell in next(csv.reader([lines[at]], delimiter=separator, skipinitialspace=True))], 1
+        return None, strict.line_num
+
+
+def _loose_cells(line: str, separator: str) -> list[str] | None:
+    """Return the cells of a line with quotes in odd places. None: a quote would swallow the rows below."""
+    if line.count('"') % 2 or len(line) > csv.field_size_limit():
+        return None
+    return [cell.strip() for cell in next(csv.reader([line], delimiter=separator, skipinitialspace=True))]
+
+
+def split_line(line: str, separator: str) -> list[str]:
+    """Return the cells of one line of CSV, or none where it cannot be read."""
+    return _cells([line], range(1), separator)[0] or _loose_cells(line, separator) or []
 
 
 def _find_names(lines: Sequence[str], path: str | Path, columns: Columns) -> tuple[int, str, list[str]]:
@@ -238,17 +344,17 @@ def _find_names(lines: Sequence[str], path: str | Path, columns: Columns) -> tup
     for at, line in enumerate(islice(lines, HEAD)):
         is_remark = REMARK.match(line) is not None  # NumPy writes the names as a comment
         for separator in SEPARATORS:
-            names = _cells([line], 0, separator)[0] or []
-            known, filled = [find_column(names, each) is not None for each in columns], sum(map(bool, names))
-            if known[0] if columns else filled and not is_remark:
-                found.append(((not is_remark, sum(known), filled, -at) if columns else (-at, filled), at, separator, names))
+            names = split_line(line, separator)
+            if columns and (rank := rank_names(names, columns)):
+                found.append(((not is_remark, *rank, -at), at, separator, names))
+            elif not columns and any(names) and not is_remark:
+                found.append(((-at, sum(map(bool, names))), at, separator, names))
     if not found:
         first = next((line for line in lines if line.strip() and not REMARK.match(line)), "")
-        names = ",".join(each[0] for each in columns[:2]) or "their names"
+        names = ",".join(str(each[0]) for each in columns[:2]) or "their names"
         wanted = f"a column `{columns[0][0]}`" if columns else "its columns"
-        raise InvalidRequestError(
-            f"{path} has no line that names {wanted}, and begins with {shown(first)}; put {names} above its rows", field=str(path)
-        )
+        message = f"{path} has no line that names {wanted}, and begins with {shown(first)}; put {names} above its rows"
+        raise MissingColumnError(message, field=str(path))
     return max(found, key=lambda each: each[0])[1:]
 
 

@@ -1,5 +1,6 @@
 """kustomize folder, file or stdin -> manifests, in an order in which they can be created"""
 
+import math
 import shutil
 import subprocess
 import sys
@@ -55,7 +56,7 @@ def read_manifests(source: str, *, namespace: str) -> list[Manifest]:
     else:
         text = sys.stdin.read() if source == "-" else read_text(source)
     try:
-        documents = [document for document in yaml.load_all(text, Loader=FAST_LOADER) if document]
+        documents = [document for document in yaml.load_all(text, Loader=_Loader) if document]
     except yaml.YAMLError as error:
         raise InvalidRequestError(f"{source} is not YAML: {error}", field="source") from error
     manifests = [manifest for document in documents for manifest in _manifests(document, source=source, namespace=namespace)]
@@ -86,6 +87,31 @@ def _kustomize(folder: str) -> str:
     if done.returncode:
         raise KubernetesError(f"`kubectl kustomize {folder}` failed: {done.stderr or done.returncode}")
     return done.stdout
+
+
+class _Loader(FAST_LOADER):
+    """Keeps as text what only PyYAML reads as something else. kustomize writes such texts without quotes."""
+
+
+def _text(loader: yaml.SafeLoader, node: yaml.ScalarNode) -> str:
+    return node.value
+
+
+def _integer(loader: yaml.SafeLoader, node: yaml.ScalarNode) -> int | str:
+    try:
+        number = loader.construct_yaml_int(node)
+    except ValueError:  # such as 0x_
+        return node.value
+    return number if -(2**63) <= number < 2**64 else node.value
+
+
+def _float(loader: yaml.SafeLoader, node: yaml.ScalarNode) -> float | str:
+    number = loader.construct_yaml_float(node)
+    return number if math.isfinite(number) else node.value
+
+
+for _tag, _read in {"timestamp": _text, "value": _text, "merge": _text, "int": _integer, "float": _float}.items():
+    _Loader.add_constructor(f"tag:yaml.org,2002:{_tag}", _read)
 
 
 def _maps(node: Any, field: str = "") -> Iterator[tuple[str, Object]]:

@@ -37,6 +37,9 @@ BUDGETS = "disruption.yaml"
 WEIGHTS = "weights.yaml"
 WRITTEN = "# Written by `aiprod k8s render`. Change serve_config.yaml or pools.yaml, or add a patch.\n"
 POOL_NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
+# Kubernetes reads more texts as numbers, dates or booleans than PyYAML does: 12e4567, 0X1f, 0o17, 1_0e3, 2027-1-2, y.
+# So this takes whatever has only the signs of those.
+LIKE_NO_TEXT = re.compile(r"[-+.\d][-+.,:_ \da-fotxz]*|[-+]?\.(inf|nan)|[yn]", re.IGNORECASE)
 JOB_KEPT_SECONDS = 3600  # for its log; a later apply runs it again, and it fetches what is missing
 
 
@@ -217,9 +220,7 @@ class _Dumper(yaml.SafeDumper):
 
 
 def _text(dumper: yaml.SafeDumper, text: str) -> yaml.Node:
-    # kustomize reads more texts as numbers or booleans than PyYAML does, such as the tag 12e4567.
-    is_ambiguous = re.fullmatch(r"[-+.\d][-+.\deEo]*|[yYnN]", text)
-    style = "'" if is_ambiguous else None
+    style = "'" if LIKE_NO_TEXT.fullmatch(text) else None
     return dumper.represent_scalar("tag:yaml.org,2002:str", text, "|" if "\n" in text else style)
 
 

@@ -38,6 +38,11 @@ def batch(
     hours: Annotated[int, typer.Option(min=1, max=168, help="Rows that are not finished after so many hours expire.")] = 24,
     server: ServerUrl = None,
     ignore_column: Annotated[list[str] | None, typer.Option(metavar="NAME", help="A column to leave out. Can be repeated.")] = None,
+    prompt_column: Annotated[str | None, typer.Option(metavar="NAME", help="The column that has the prompts.")] = None,
+    image_column: Annotated[str | None, typer.Option(metavar="NAME", help="The column that names each video's first frame.")] = None,
+    plain_prompts: Annotated[
+        bool, typer.Option("--plain-prompts", help="Send prompts as they are written, also where they seem to have settings in them.")
+    ] = False,
     *,
     settings: VideoSettings,
 ) -> None:
@@ -48,7 +53,17 @@ def batch(
     """
     from aiprod_cli.videos.batch_rows import read_rows  # loads the pipelines, which other commands do without
 
-    rows = read_rows(file, settings, ignored=ignore_column or (), say=err.say)
+    rows = read_rows(
+        file,
+        settings,
+        ignored=ignore_column or (),
+        prompt_column=prompt_column,
+        image_column=image_column,
+        plain_prompts=plain_prompts,
+        say=err.say,
+    )
+    if refused := [row for row in rows if row.error]:  # now, and not only after the other rows' hours
+        err.say(f"{len(refused)} of {len(rows)} rows are not sent; the first: {refused[0].error}")
     with Client(server, retries=QUICK) as client:
         client.list_batches(limit=1)  # only a server that has answered is given time to return
     folder = BatchFolder(output)

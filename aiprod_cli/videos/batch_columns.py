@@ -17,12 +17,19 @@ from aiprod_components.pipelines.field_errors import OTHER_NAMES
 from deployments.service.reading import other_clients
 from deployments.service.reading.other_clients import Ignored, Neutral, Synonym
 from deployments.service.reading.request_reader import INTERNAL, RENAMED, VideoFields
-from deployments.service.reading.uploads import MEDIA_NAMES
+from deployments.service.reading.uploads import MEDIA_NAMES, URL
 
+# Of these columns, the first that a file has holds the prompts.
+PROMPT_COLUMNS = ("prompt", "prompts", "positive_prompt", "prompt_en", "caption", "text")
+# Or else the only one with such a name: video_prompt, Scene prompt, promptText. "My prompts" is a title.
+LIKE_PROMPT = re.compile(
+    r"(?!n[ _-]|enhance|.*(neg|uncond))(?:[\w.-]*(prompt|caption)s?|[\w.-]+ (prompt|caption))(?:[ _-]?(text|en))?",
+    re.IGNORECASE,
+)
 # A field -> other names of its column that can mean nothing else.
 COLUMN_NAMES = {
     "custom_id": "id",
-    "negative_prompt": "negative neg_prompt",
+    "negative_prompt": "negative neg_prompt n_prompt negative_prompts",
     "num_frames": "frames frame_num",
     "seconds": "duration",
     "fps": "frame_rate",
@@ -51,6 +58,11 @@ TEXTS = {
 # What pandas, R, databases and spreadsheets write into an empty cell.
 NULLS = {"null", "NULL", "None", "nan", "NaN", "NA", "<NA>", "N/A", "n/a", "#N/A", "\\N"}
 NUMBER = re.compile(r"-?(\d+|\d{1,3}( \d{3})+)(\.\d+|,\d\d?)?")  # not 1,234, which has two readings
+PICTURE_ENDING = r"\.(?:png|jpe?g|jfif|webp|avif|hei[cf]|bmp|tiff?)"
+MEDIUM_ENDING = rf"(?:{PICTURE_ENDING}|\.(?:mp4|mov|webm|mkv|wav|mp3))"
+# At the end of a cell, or of an element of its list.
+PICTURE_FILE = re.compile(rf"""(?<=\S){PICTURE_ENDING}(?:\s*$|['",;|?])|data:image/""", re.IGNORECASE)
+OF_PICTURES = re.compile(r"image|img|photo|picture|frame")
 LIKE_A_TYPO = 0.75  # one wrong letter in four
 
 
@@ -74,6 +86,12 @@ def _similar_fields(name: str) -> list[str]:
     misspelt = get_close_matches(name, alike, n=1, cutoff=LIKE_A_TYPO)
     meant = (SYNONYMS.get(each, each) for each in (*called_so, *misspelt))
     return [field for field in meant if field in FIELDS and field != "custom_id"]
+
+
+def names_picture(column: str, cell: Any) -> bool:
+    """Return whether a cell has the file or the URL of a picture, or a list of them."""
+    text = str(cell)
+    return bool(PICTURE_FILE.search(text) or (URL.match(text) and OF_PICTURES.search(field_of(column))))
 
 
 def is_blank(field: str, cell: Any) -> bool:

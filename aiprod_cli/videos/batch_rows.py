@@ -2,21 +2,32 @@
 
 import base64
 import hashlib
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
-from aiprod_cli.videos.batch_columns import FIELDS, field_of, is_blank, read_cell, resembled_field
+from aiprod_cli.videos.batch_columns import (
+    FIELDS,
+    LIKE_PROMPT,
+    PROMPT_COLUMNS,
+    field_of,
+    is_blank,
+    names_picture,
+    read_cell,
+    resembled_field,
+)
 from aiprod_cli.videos.batch_requests import Medium, Row, digest_of
+from aiprod_cli.videos.inline_options import split_prompt
 from aiprod_cli.videos.outputs import PICTURES, for_a_picture
-from aiprod_cli.videos.prompt_files import PROMPT_COLUMNS, Say, read_prompt_file
+from aiprod_cli.videos.prompt_files import NAME_THE_COLUMN, Say, read_prompt_file
 from aiprod_client.batches import MOST_LINES
 from aiprod_client.settings import VideoSettings
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.media.video_probe import MAX_BYTES
 from aiprod_components.pipelines import PIPELINES, SCHEDULE
-from aiprod_components.text_files import Record
+from aiprod_components.text_files import Record, same_name
 from aiprod_components.words import words_in
 from deployments.service.batch_input import ENDPOINT, IMAGES_ENDPOINT
 from deployments.service.reading.body import Body
@@ -45,50 +56,98 @@ def read_rows(
     settings: VideoSettings,
     *,
     ignored: Collection[str] = (),
+    prompt_column: str | None = None,
+    image_column: str | None = None,
+    plain_prompts: bool = False,
     say: Say = lambda note: None,
 ) -> list[Row]:
     """Read a file's rows without the `ignored` columns; `settings` fill in what they leave out.
 
-    Raises InvalidRequestError for a file that cannot be a batch.
+    With `plain_prompts`, no settings are looked for in prompts. Raises InvalidRequestError for a file that cannot be a batch.
     """
-    records = read_prompt_file(path, say)
+    records = read_prompt_file(path, say, column=prompt_column)
     if not 1 <= len(records) <= MOST_LINES:
         way_out = "split it" if records else "write a prompt on each line"
         message = f"{path} has {len(records)} rows, and a batch 1 to {MOST_LINES}; {way_out}"
         raise InvalidRequestError(message, field="file")
-    reader = _RowReader(records, settings, folder=path.parent, ignored=ignored)
+    left_out = {column.casefold() for column in ignored}
+    columns = dict.fromkeys(column for record in records for column in record.fields if column.casefold() not in left_out)
+    roles = _chosen_columns(path, columns, {"prompt": prompt_column, "input_reference": image_column})
+    if prompt_column is None and not all(record.fault for record in records):
+        roles = _prompt_columns(path, columns, say) | roles
+    reader = _RowReader(settings, folder=path.parent, ignored=left_out, roles=roles, plain_prompts=plain_prompts)
     rows = [row for position, record in enumerate(records, 1) for row in reader.read(record, position)]
     if reader.left_out:
-        columns = ", ".join(map(shown, sorted(reader.left_out)[:SHOWN_COLUMNS]))
-        say(f"these columns are not fields of a request, and are left out: {columns}")
+        say(f"these columns are not fields of a request, and are left out: {_listed(sorted(reader.left_out))}")
+    if taken := reader.taken_from_prompts:
+        say(f"settings in the prompts are taken as {', '.join(sorted(taken))}; if they are text, add --plain-prompts")
     return rows
 
 
-class _RowReader:
-    """Reads the records of one file, in order."""
+def _chosen_columns(path: Path, columns: Collection[str], chosen: Mapping[str, str | None]) -> dict[str, str]:
+    """Return the field of each column that an option names. Raises InvalidRequestError."""
+    roles: dict[str, str] = {}
+    for field, name in chosen.items():
+        if name is not None:
+            if not (found := [column for column in columns if same_name(column, name)]):
+                raise InvalidRequestError(f"{path} has no column {shown(name)}; name one of {_listed(columns)}", field="file")
+            roles |= dict.fromkeys(found, field)
+    return roles
 
-    def __init__(self, records: list[Record], settings: VideoSettings, *, folder: Path, ignored: Collection[str]) -> None:
+
+def _prompt_columns(path: Path, columns: Collection[str], say: Say) -> dict[str, str]:
+    """Return the column of the prompts in each of its spellings. Raises InvalidRequestError where that is not clear."""
+    names = {field_of(column) for column in columns}
+    name = next((each for each in PROMPT_COLUMNS if each in names), None)
+    alike = {field_of(column): column for column in columns if LIKE_PROMPT.fullmatch(column)}
+    if name is None and len(alike) == 1:
+        (name,) = alike
+        say(f"the prompts are taken from the column {shown(alike[name])}")
+    # Lines in OpenAI's shape have their prompts inside, and some pipelines for videos take none.
+    needs_prompts = names.isdisjoint(("body", "reference_video"))
+    if name is None and (alike or (needs_prompts and not names <= FIELDS)):
+        problem = f"has nothing in a column `prompt`, but has {_listed(alike.values() or columns)}"
+        raise InvalidRequestError(f"{path} {problem}; {NAME_THE_COLUMN}", field="file")
+    return {column: "prompt" for column in columns if field_of(column) == name}
+
+
+def _listed(columns: Iterable[str]) -> str:
+    return ", ".join(map(shown, islice(columns, SHOWN_COLUMNS)))
+
+
+class _RowReader:
+    """Reads the records of one file, in order. `roles` has the fields of the columns whose names need not tell them."""
+
+    def __init__(
+        self, settings: VideoSettings, *, folder: Path, ignored: Collection[str], roles: Mapping[str, str], plain_prompts: bool
+    ) -> None:
         self.left_out: set[str] = set()
+        self.taken_from_prompts: set[str] = set()
         self._folder = folder
-        self._ignored = {column.casefold() for column in ignored}
+        self._ignored = ignored
+        self._roles = roles
+        self._filled_by_roles = set(roles.values())
+        self._plain_prompts = plain_prompts
         self._files: dict[str, Medium] = {}
         self._lines_by_id: dict[str, int] = {}
         self._options = _hold_media(for_a_picture(settings).body(""))
         del self._options["prompt"]
-        names = {field_of(column) for record in records for column in self._cells(record.fields)}
-        self._prompt_column = next((name for name in PROMPT_COLUMNS if name in names), "prompt")
 
     def read(self, record: Record, position: int) -> Iterator[Row]:
         """Yield a record's request, or one for each picture that it asks for."""
         cells = self._cells(record.fields)
-        outer = {field_of(column): cell for column, cell in cells.items()}
+        outer = {self._field_of(column): cell for column, cell in cells.items()}
         is_line = isinstance(outer.get("body"), dict)  # in OpenAI's shape
-        prompt = outer["body"].get("prompt") if is_line else outer.get(self._prompt_column)
-        row = _named_row(outer.get("custom_id"), prompt=str(prompt or ""), position=position)
+        prompt = str((outer["body"] if is_line else outer).get("prompt") or "")
+        own_id = outer.get("custom_id", _id_in(record.key, prompt=prompt))
+        row = _named_row(own_id, prompt=prompt, position=position)
         try:
             if record.fault:
                 raise InvalidRequestError(record.fault)
             own, blanks = self._fields(self._cells(outer["body"]) if is_line else cells, is_line=is_line)
+            if isinstance(own.get("prompt"), str) and not (is_line or self._plain_prompts):
+                own = self._with_inline_settings(own)
+                row = _named_row(own_id, prompt=own["prompt"], position=position)
             bodies = self._bodies(own, url=outer.get("url") if is_line else None)
             ids = [row.id, *(f"{row.id}-{number}" for number in range(2, len(bodies) + 1))]
             for each in ids:
@@ -103,16 +162,23 @@ class _RowReader:
     def _cells(self, cells: Fields) -> Fields:
         return {column: cell for column, cell in cells.items() if column.casefold() not in self._ignored}
 
+    def _field_of(self, column: str) -> str | None:
+        """Return the field that a column's role or name stands for. None: another column has that role."""
+        field = field_of(column)
+        return self._roles.get(column) or (None if field in self._filled_by_roles else field)
+
     def _fields(self, cells: Fields, *, is_line: bool) -> tuple[Fields, Fields]:
         """Return a row's filled and blank fields. Only a table's row may have columns of its own."""
         own: Fields = {}
         blanks: Fields = {}
         unknown: list[str] = []
         for column, cell in cells.items():
-            field = "prompt" if field_of(column) == self._prompt_column else field_of(column)
+            field = self._roles.get(column, field_of(column)) if is_line else self._field_of(column)
             if field == "custom_id":
                 continue
-            if is_blank(field, cell):
+            if field is None:
+                self.left_out.add(column)
+            elif is_blank(field, cell):
                 blanks[field] = cell
             elif is_line or field in FIELDS:
                 field, value = (field, cell) if is_line else read_cell(field, cell)
@@ -121,10 +187,19 @@ class _RowReader:
             else:
                 unknown.append(column)
         for column in unknown:
-            if meant := resembled_field(field_of(column), beside=own):
-                raise InvalidRequestError(f"has {shown(column)}: did you mean {meant}? If not, {_how_to_ignore(column)}")
+            _check_own_column(column, cells[column], beside=own)
         self.left_out.update(unknown)
         return own, blanks
+
+    def _with_inline_settings(self, own: Fields) -> Fields:
+        """Return a row's fields with the settings that stand in its prompt."""
+        prompt, settings = split_prompt(own["prompt"])
+        fields = own | {"prompt": prompt}
+        for field, value in settings:
+            if fields.setdefault(field, value) != value:
+                raise InvalidRequestError(f"sets {field} twice, once in its prompt; remove one, or add --plain-prompts")
+        self.taken_from_prompts.update(field for field, _ in settings)
+        return fields
 
     def _bodies(self, own: Fields, *, url: Any) -> list[Fields]:
         """Return the body of each job that a row's route makes."""
@@ -163,6 +238,21 @@ class _RowReader:
         if len(id) > LONGEST_ID:
             raise InvalidRequestError(f"has an id of {len(id)} characters; write at most {LONGEST_ID}")
         self._lines_by_id[id.casefold()] = line
+
+
+def _check_own_column(column: str, cell: Any, *, beside: Fields) -> None:
+    """Raise InvalidRequestError if a column that is no field may be meant as one."""
+    otherwise = _how_to_ignore(column)
+    if names_picture(column, cell):
+        way_out = f"if it is the first frame, add --image-column {shown(column)}. If not, rename the column to its field, or {otherwise}"
+        raise InvalidRequestError(f"names a picture in {shown(column)}: {way_out}")
+    if not LIKE_PROMPT.fullmatch(column) and (meant := resembled_field(field_of(column), beside=beside)):
+        raise InvalidRequestError(f"has {shown(column)}: did you mean {meant}? If not, {otherwise}")
+
+
+def _id_in(key: str, *, prompt: str) -> str | None:
+    """Return a row's key in an object of rows, if it is a name rather than a sentence."""
+    return key if key != prompt and len(key) <= LONGEST_WORDS else None
 
 
 def _named_row(own_id: Any, *, prompt: str, position: int) -> Row:

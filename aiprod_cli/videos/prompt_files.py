@@ -2,39 +2,75 @@
 
 import re
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 from itertools import islice
 from pathlib import Path
 
-from python_calamine import CalamineError, CalamineWorkbook, SheetVisibleEnum
-
+from aiprod_cli.videos.batch_columns import FIELDS, LIKE_PROMPT, PROMPT_COLUMNS, field_of
+from aiprod_cli.videos.workbooks import WORKBOOKS, Sheet, read_workbook
 from aiprod_components.code_pages import NOT_UTF8, UNDECODED
 from aiprod_components.errors import InvalidRequestError, shown
-from aiprod_components.text_files import HEAD, REMARK, Record, find_column, read_lines, read_table
+from aiprod_components.text_files import (
+    HEAD,
+    REMARK,
+    SEPARATORS,
+    MissingColumnError,
+    Names,
+    Record,
+    name_cells,
+    rank_names,
+    read_lines,
+    read_table,
+    split_line,
+)
 
 Say = Callable[[str], object]
 
-# Of these columns, the first that a file has holds the prompts.
-PROMPT_COLUMNS = ("prompt", "prompts", "positive_prompt", "prompt_en", "caption", "text")
-WORKBOOKS = (".xlsx", ".xlsm", ".xlsb", ".xls", ".ods")
+NAME_THE_COLUMN = "name the column of the prompts with --prompt-column NAME"
+KEEP_THE_LINES = "if each line is a prompt, write `prompt` on a line above them"
 TABLES = (".csv", ".tsv", ".json", ".jsonl", ".ndjson")
-TABLE_BEGINS = re.compile(r'(?i)\s*([\[{][\s{]*"|(.*[,;\t|])?[ "]*prompts?[ "]*[,;\t|\n])')
+JSON_BEGINS = re.compile(r'\s*[\[{][\s{]*"')
+JSON_PROMPT = re.compile(r'(^|[{,])\s*"(\w*prompts?|caption)"\s*:', re.IGNORECASE)
+COLUMN_NAME = re.compile(r"(\S{1,40}( \S{1,40}){0,3})?")
+ROW_COLUMNS = {"custom_id", "seed", "index", "idx"}  # which no prompt has among its keywords
 # Each line of these would pass for a prompt.
 DOCUMENTS = (".rtf", ".yaml", ".yml", ".toml", ".xml", ".html", ".htm", ".pdf")
 DOCUMENT_BEGINS = re.compile(r"(?i)\s*({\\rtf|%PDF|<\?xml|<!doctype|<html|---\n|\w+:\n\s*- |- prompt:)")
 COMMENT = re.compile(r"\s*#(?!\d)")  # "#1 fan" is a prompt
 
 
-def read_prompt_file(path: Path, say: Say) -> list[Record]:
-    """Read a file by its name, or by how it begins. Raises InvalidRequestError."""
+def read_prompt_file(path: Path, say: Say, *, column: str | None = None) -> list[Record]:
+    """Read a file by its name, or by how it begins. `column` has the prompts. Raises InvalidRequestError."""
     ending = path.suffix.lower()
     if ending in WORKBOOKS:
-        return _read_workbook(path, say)
-    records = None if ending in TABLES else _read_list(path, say)
+        return _read_sheets(path, say, [(column,)] if column else [PROMPT_COLUMNS, (*PROMPT_COLUMNS, LIKE_PROMPT)])
+    records = None if ending in TABLES or column else _read_list(path, say)
     if records is None:
-        records = read_table(path, columns=[PROMPT_COLUMNS])
+        records = _read_table(path, column)
     if note := next((record.note for record in records if record.note), None):
         say(f"{path} {note}")
     return records
+
+
+def _read_table(path: Path, column: str | None) -> list[Record]:
+    try:
+        records = read_table(path, columns=[(column,) if column else (*PROMPT_COLUMNS, LIKE_PROMPT)])
+    except MissingColumnError as error:
+        for_lists = "" if column or path.suffix.lower() in TABLES else f"; {KEEP_THE_LINES}"
+        raise InvalidRequestError(f"{error.message}, or {NAME_THE_COLUMN}{for_lists}", field=error.field) from error
+    if records and (names := _names_below_title(records[0])):
+        message = f"{path}: line {records[0].line} seems to name columns, {shown(names)}; {NAME_THE_COLUMN}; {KEEP_THE_LINES}"
+        raise InvalidRequestError(message, field="file")
+    # One line in OpenAI's shape looks like an object of rows.
+    return [replace(record, fields={"body": record.fields}, key="") if record.key == "body" else record for record in records]
+
+
+def _names_below_title(first: Record) -> str | None:
+    """Return a table's first row if it names columns. Then a title such as "Prompts" has passed for the name of the only one."""
+    if len(first.fields) != 1:
+        return None
+    ((title, cell),) = first.fields.items()
+    return cell if title.lower() != "prompt" and isinstance(cell, str) and _names_columns(cell) else None
 
 
 def _read_list(path: Path, say: Say) -> list[Record] | None:
@@ -42,15 +78,52 @@ def _read_list(path: Path, say: Say) -> list[Record] | None:
     lines, note = read_lines(path)
     filled = {number: line for number, line in enumerate(lines, 1) if line.strip()}
     kept = {number: line for number, line in filled.items() if not _is_comment(line)}
-    head = "".join(f"{line}\n" for line in islice(kept.values(), HEAD))
+    first_lines = list(islice(kept.values(), HEAD))
+    head = "".join(f"{line}\n" for line in first_lines)
     if path.suffix.lower() in DOCUMENTS or DOCUMENT_BEGINS.match(head) or "\0" in head:
         way_out = "save it as plain text with a prompt on each line, as CSV or as JSON lines"
         raise InvalidRequestError(f"{path} is no list or table of prompts; {way_out}", field="file")
-    if TABLE_BEGINS.match(head):
+    if JSON_BEGINS.match(head) or any(map(_has_prompt_column, first_lines[:1])) or _is_table(first_lines, path, say):
         return None
     if comments := filled.keys() - kept.keys():
         say(f"comments skipped: {len(comments)}, the first on line {min(comments)}")
     return [_listed_record(number, line, note=note) for number, line in kept.items()]
+
+
+def _is_table(lines: Sequence[str], path: Path, say: Say) -> bool:
+    """Return whether a text's first lines are a table, also below a title. Raises InvalidRequestError for JSON below one."""
+    for above, line in enumerate(lines):
+        if JSON_PROMPT.search(line):
+            way_out = f"remove the lines that are not JSON; {KEEP_THE_LINES}"
+            raise InvalidRequestError(f"{path} has JSON below {shown(lines[0])}; {way_out}", field="file")
+        if _names_columns(line) or line.strip().lower() == "prompt":
+            if above:
+                say(f"{path} is read as a table, without the lines above {shown(line)}; {KEEP_THE_LINES}")
+            return True
+    return len(lines) > 1 and all("\t" in line.strip() for line in lines[1:])
+
+
+def _has_prompt_column(line: str) -> bool:
+    cells = (cell for separator in SEPARATORS for cell in split_line(line, separator))
+    return any(cell.lower() in ("prompt", "prompts") for cell in cells)
+
+
+def _names_columns(line: str) -> bool:
+    """Tell the names of several columns from a prompt with commas, such as "a sign, text, photo"."""
+    for separator in SEPARATORS:
+        cells = split_line(line, separator)
+        if len(cells) < 2 or not all(map(COLUMN_NAME.fullmatch, cells)):
+            continue
+        names = {field_of(cell) for cell in cells if cell}
+        known = {name for name in names if name in FIELDS or name in ROW_COLUMNS or name in PROMPT_COLUMNS or LIKE_PROMPT.fullmatch(name)}
+        has_prompts = any("prompt" in name for name in known)
+        if separator in ",;" and f"{separator} " in line:  # as in a sentence
+            is_header = "prompt" in names or (len(known) > 1 and (has_prompts or "custom_id" in known))
+        else:
+            is_header = has_prompts or not known.isdisjoint(ROW_COLUMNS) or 2 * len(known) > len(names)
+        if is_header:
+            return True
+    return False
 
 
 def _is_comment(line: str) -> bool:
@@ -63,44 +136,27 @@ def _listed_record(number: int, line: str, *, note: str) -> Record:
     return Record(number, {"prompt": line.strip()}, note=note)
 
 
-def _read_workbook(path: Path, say: Say) -> list[Record]:
-    """Read the first visible sheet that has prompts."""
-    try:
-        with CalamineWorkbook.from_path(path) as book:
-            visible = [each.name for each in book.sheets_metadata if each.visible == SheetVisibleEnum.Visible]
-            sheets = {name: book.get_sheet_by_name(name).to_python(skip_empty_area=False) for name in visible}
-    except (CalamineError, OSError) as error:
-        message = f"{path} cannot be read as a workbook ({error}); save it again, or as CSV"
-        raise InvalidRequestError(message, field="file") from error
-    tables = {name: records for name, rows in sheets.items() if (records := list(_sheet_records(rows)))}
-    if not tables:
-        message = f"{path} has no sheet with rows in a column `prompt`; write that above the prompts"
-        raise InvalidRequestError(message, field="file")
-    first, *others = tables
-    if others:
-        say(f"only the sheet {shown(first)} is read, not {', '.join(map(shown, others))}")
-    return tables[first]
+def _read_sheets(path: Path, say: Say, choices: Sequence[Names]) -> list[Record]:
+    """Read the first visible sheet that has prompts, under the first of the `choices` of names that any sheet has."""
+    sheets = read_workbook(path)
+    for known in choices:
+        filled = [name for name, rows in sheets.items() if any(_sheet_records(rows, known))]
+        if filled[1:]:
+            say(f"only the sheet {shown(filled[0])} is read, not {', '.join(map(shown, filled[1:]))}")
+        if filled:
+            return list(_sheet_records(sheets[filled[0]], known))
+    way_out = f"write that above the prompts, or {NAME_THE_COLUMN}"
+    raise InvalidRequestError(f"{path} has no sheet with rows in a column `{choices[0][0]}`; {way_out}", field="file")
 
 
-def _sheet_records(rows: Sequence[Sequence[object]]) -> Iterator[Record]:
+def _sheet_records(rows: Sheet, known: Names) -> Iterator[Record]:
     """Yield the rows below the one that names the columns, as the sheet's CSV would give them."""
-    texts = [[_cell_text(cell) for cell in row] for row in rows]
-    headers = [row for row in texts[:HEAD] if find_column(row, PROMPT_COLUMNS)]
-    if not headers:
+    ranks = {at: rank for at, (_, cells) in enumerate(rows[:HEAD]) if (rank := rank_names(list(cells.values()), [known]))}
+    if not ranks:
         return
-    names = max(headers, key=lambda row: sum(map(bool, row)))  # not a title such as "Prompts"
-    above = texts.index(names) + 1
-    for number, cells in enumerate(texts[above:], above + 1):
-        named: dict[str, list[str]] = {}
-        for name, cell in zip(names, cells, strict=True):
-            if name and cell:
-                named.setdefault(name, []).append(cell)
-        if named and cells != names and not REMARK.match(next(filter(None, cells))):
-            yield Record(number, {name: same if same[1:] else same[0] for name, same in named.items()})
-
-
-def _cell_text(cell: object) -> str:
-    """Return a cell as text. Workbooks store whole numbers as floats."""
-    if isinstance(cell, float) and cell.is_integer():
-        return str(int(cell))
-    return str(cell).strip()
+    at = max(ranks, key=ranks.__getitem__)
+    _, names = rows[at]
+    for number, cells in rows[at + 1 :]:
+        fields = name_cells((names.get(column, ""), cell) for column, cell in cells.items())
+        if fields and cells != names and not REMARK.match(next(iter(cells.values()))):
+            yield Record(number, fields)

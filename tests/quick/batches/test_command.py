@@ -95,6 +95,7 @@ def test_bad_rows_fail_alone_and_texts_stay_texts_in_the_table(world, tmp_path):
     world.start_dispatcher()
     result = run("batch", str(tmp_path / "rows.csv"), "-o", str(folder := tmp_path / "videos"), *SMALL, server=world.server.url)
     assert result.exit_code == 1 and "2 of 6 videos are in" in result.stderr, result.output
+    assert "3 of 6 rows are not sent; the first: line 5 names a file" in result.stderr
     formula, outside, *failed = table_of(folder)
     assert (formula["id"], formula["prompt"], formula["file"], outside["prompt"]) == ("'=1+1", "'@SUM(A1) ball", "'=1+1.mp4", "'-2 balls")
     assert {path.name for path in tmp_path.rglob("*.mp4")} == {"=1+1.mp4", outside["file"]} and (folder / outside["file"]).exists()
@@ -128,6 +129,15 @@ def test_the_command_goes_on_where_it_was_and_makes_only_what_is_missing(world, 
     assert (batch().exit_code, len(world.videos()), list(world.openai.files.list())) == (0, 5, [])
     prompts.write_text(f"a square\n{prompts.read_text()}")
     assert (batch().exit_code, len(world.videos()), len(list(folder.glob("*.mp4")))) == (0, 6, 4)
+
+
+def test_options_name_the_columns_and_keep_prompts_as_they_are(world, tmp_path):
+    (tmp_path / "a.png").write_bytes(picture())
+    (tmp_path / "rows.csv").write_text("idea,source\na ball --help,a.png")
+    options = ("--prompt-column", "idea", "--image-column", "source", "--plain-prompts")
+    world.start_dispatcher()
+    result = run("batch", str(tmp_path / "rows.csv"), "-o", str(tmp_path), *options, *SMALL, server=world.server.url)
+    assert [job.shown["prompt"] for job in world.videos()] == ["a ball --help"], result.output
 
 
 def test_batches_are_listed_and_cancelled(world):

@@ -2,7 +2,6 @@
 
 import hashlib
 import json
-from zipfile import ZipFile
 
 import pytest
 
@@ -21,9 +20,10 @@ def notes():
 
 @pytest.fixture
 def read(tmp_path, notes):
-    def rows_of(name, text, ignored=(), **options):
+    def rows_of(name, text, ignored=(), prompt_column=None, image_column=None, **options):
         (tmp_path / name).write_text(text, encoding="utf-8")
-        return read_rows(tmp_path / name, VideoSettings(**options), ignored=ignored, say=notes.append)
+        columns = {"ignored": ignored, "prompt_column": prompt_column, "image_column": image_column}
+        return read_rows(tmp_path / name, VideoSettings(**options), **columns, say=notes.append)
 
     return rows_of
 
@@ -88,23 +88,82 @@ def test_other_formats_are_refused(read, name, text):
     assert caught.value.field == "file"
 
 
-def test_a_workbook_is_read_from_its_sheet_with_prompts(tmp_path):
-    def cell(value):
-        if isinstance(value, str):
-            return f'<table:table-cell office:value-type="string"><text:p>{value}</text:p></table:table-cell>'
-        return f'<table:table-cell office:value-type="float" office:value="{value}"/>'
+@pytest.mark.parametrize("column", ["video_prompt", "Scene Prompt", "promptText", "detailed_caption"])
+def test_the_only_column_named_like_a_prompt_has_the_prompts(read, notes, column):
+    row = {"prompt_id": "1", column: "a ball", "negative_prompt": "blur"}
+    for name, text in {"a.jsonl": json.dumps(row), "a.txt": f"{','.join(row)}\n{','.join(row.values())}"}.items():
+        assert read(name, text)[0].body == {**BALL, "negative_prompt": "blur"}
+    assert column in notes[0]
 
-    def sheet(name, *rows):
-        lines = "".join(f"<table:table-row>{''.join(map(cell, row))}</table:table-row>" for row in rows)
-        return f'<table:table table:name="{name}">{lines}</table:table>'
 
-    shots = sheet("Shots", ["Prompts"], ["ID", "Prompt", "Seconds"], ["# summer"], [12, "a ball", 0.5])
-    with ZipFile(tmp_path / "a.ods", "w") as book:
-        book.writestr("mimetype", "application/vnd.oasis.opendocument.spreadsheet")
-        book.writestr("META-INF/manifest.xml", "<manifest:manifest/>")
-        book.writestr("content.xml", f"<office:spreadsheet>{sheet('About', ['ours'])}{shots}</office:spreadsheet>")
-    (row,) = read_rows(tmp_path / "a.ods", VideoSettings())
-    assert (row.id, row.body) == ("12", {**BALL, "seconds": 0.5})
+@pytest.mark.parametrize(
+    ("name", "text", "column"),
+    [
+        ("a.csv", "scenario,description\nfirst,a ball", "description"),
+        ("a.txt", "id\tidea\n1\ta ball", "idea"),
+        ("a.txt", "scene\tidea\nfirst\ta ball", "Idea"),
+        ("a.csv", "Prompts\nid,idea\n1,a ball", "idea"),
+        ("a.json", '[{"idea": "a ball"}]', "idea"),
+        ("a.json", '{"one": {"idea": "a ball"}}', "idea"),
+        ("a.csv", "image_prompt,video_prompt\na photo,a ball", "video_prompt"),
+    ],
+)
+def test_a_file_is_stopped_until_its_unclear_prompt_column_is_named(read, name, text, column):
+    with pytest.raises(InvalidRequestError, match="--prompt-column"):
+        read(name, text)
+    assert [row.body for row in read(name, text, prompt_column=column)] == [BALL]
+
+
+def test_a_named_prompt_column_goes_before_the_usual_one(read):
+    assert read("a.csv", "prompt,long\nball,a ball", prompt_column="long")[0].body == BALL
+    with pytest.raises(InvalidRequestError, match="no column 'lang'; name one of 'prompt'"):
+        read("a.json", json.dumps(BALL), prompt_column="lang")
+
+
+@pytest.mark.parametrize("cell", ["a b.JPG", "https://example.com/a.png?size=2", ["a.png"], {"path": "a.webp"}])
+def test_a_column_of_pictures_is_not_left_out_unless_it_is_ignored(read, cell):
+    text = json.dumps({**BALL, "source": cell})
+    assert "--image-column 'source'" in read("a.json", text)[0].error
+    assert read("a.json", text, ignored=["source"])[0].body == BALL
+
+
+def test_a_named_column_of_pictures_gives_the_first_frames(read, tmp_path):
+    (tmp_path / "a.jpg").write_bytes(b"a photo")
+    (row,) = read("a.csv", "prompt_en,image_name\na ball,a.jpg", image_column="image_name")
+    assert row.body["input_reference"]["image_url"].source == tmp_path / "a.jpg"
+
+
+@pytest.mark.parametrize(
+    ("whole", "ids"),
+    [
+        ({"a ball": {"caption": "a ball"}, "a star": {"caption": "a star"}}, ["00001-a-ball", "00002-a-star"]),
+        ({"text": BALL, "other": {"id": "own", "prompt": "a star"}}, ["text", "own"]),
+        ({"round": [BALL], "pointed": [{"prompt": "a star"}]}, ["00001-a-ball", "00002-a-star"]),
+        ({"prompts": [BALL, {"prompt": "a star"}]}, ["00001-a-ball", "00002-a-star"]),
+    ],
+)
+def test_an_object_of_rows_gives_all_of_them(read, whole, ids):
+    rows = read("a.json", json.dumps(whole))
+    assert [(row.id, row.body["prompt"]) for row in rows] == list(zip(ids, ["a ball", "a star"], strict=True))
+
+
+@pytest.mark.parametrize(
+    "table", ["prompt,seed\na ball,7", "Seed\tCaption\n7\ta ball", "Prompt, Seed\na ball, 7", "| text | seed |\n|-|-|\n| a ball | 7 |"]
+)
+@pytest.mark.parametrize("title", ["", "Shots for May, second try\nby Ada\n\n", "Prompts\n"])
+def test_a_table_in_a_text_file_is_found_below_its_title(read, title, table):
+    assert [row.body for row in read("a.txt", title + table)] == [{**BALL, "seed": 7}]
+
+
+def test_json_below_a_title_is_stopped(read):
+    with pytest.raises(InvalidRequestError, match="JSON below 'My shots'"):
+        read("a.txt", f"My shots\n{json.dumps([BALL], indent=2)}")
+
+
+@pytest.mark.parametrize("above", ["", "prompt\n"])
+def test_keywords_with_commas_are_no_names_of_columns(read, above):
+    prompts = ["a neon sign, text, photo", "sunflower, seed, macro", "1girl,solo,text,sky", "a notebook, writing prompt"]
+    assert [row.body["prompt"] for row in read("a.txt", above + "\n".join(prompts))] == prompts
 
 
 def test_a_line_for_pictures_makes_pictures_and_another_route_nothing(read):

@@ -73,6 +73,25 @@ def test_a_bad_row_is_named_by_its_line_and_costs_no_other(bad, fault, tmp_path)
         read_records(tmp_path / "table", columns=COLUMNS)
 
 
+@pytest.mark.parametrize("bad", ['{"video": False}', '{"video": ', '{"video": [', '{"video": "a'])
+def test_many_bad_lines_of_json_are_each_named(bad, tmp_path):
+    (tmp_path / "table").write_text(f"{bad}\n" * 300 + LINES, encoding="utf-8")
+    *faulty, first, second = read_table(tmp_path / "table", columns=COLUMNS)
+    assert [record.line for record in faulty if record.fault] == list(range(1, 301))
+    assert [first.fields, second.fields] == ROWS
+
+
+def test_a_row_of_json_is_read_wherever_its_parts_end(tmp_path):
+    rows = [{"video": "a" * length, "more": [True, None, -1.5e-7, "😀", float("-inf")]} for length in (*range(940, 1030), 70_000)]
+    (tmp_path / "table").write_text(json.dumps(rows))
+    assert [fields for _, fields in read_records(tmp_path / "table", columns=COLUMNS)] == rows
+
+
+def test_a_row_that_has_a_columns_name_as_a_cell_does_not_name_the_columns(tmp_path):
+    (tmp_path / "table").write_text(",file,kind\n0,a.mp4,file\n")
+    assert read_records(tmp_path / "table", columns=COLUMNS) == [(2, {"file": "a.mp4", "kind": "file"})]
+
+
 def test_without_known_columns_the_first_line_names_them(tmp_path):
     (tmp_path / "table").write_text("# mine\nsep=;\nprompt;seed\na ball, red;7\n")
     assert read_records(tmp_path / "table") == [(4, {"prompt": "a ball, red", "seed": "7"})]
