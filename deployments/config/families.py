@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from aiprod_components.architectures import ON_THE_HUB
@@ -9,7 +10,7 @@ from aiprod_components.errors import AiprodError, CheckpointError
 from aiprod_components.families.base import Family
 from aiprod_components.hub import is_named
 from deployments.config.settings import ApiArgs, FamilyArgs
-from deployments.start_patience import patiently
+from deployments.start_patience import COPYING, patiently
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)
@@ -36,7 +37,8 @@ def load_families(args: ApiArgs) -> LoadedFamilies:
     errors: dict[str, AiprodError] = {}
     for family in args.families:
         try:
-            made = families[family.name] = patiently(family.make, patience=HUB_SECONDS)
+            once_copied = partial(patiently, family.make, passing=COPYING)  # a copy ends by itself, and an outage may not
+            made = families[family.name] = patiently(once_copied, patience=HUB_SECONDS)
             if made.warning is not None:
                 log.warning("model %s: %s", family.name, made.warning)
         except AiprodError as error:

@@ -210,10 +210,10 @@ def test_a_gated_model_comes_with_a_token(hub, monkeypatch):
     assert aiprod("pull", WAN).exit_code == 0
 
 
-def test_an_interrupted_pull_keeps_what_has_come(hub, monkeypatch):
+def test_an_interrupted_pull_keeps_the_whole_files(hub, monkeypatch):
     monkeypatch.setattr(file_download, "time", SimpleNamespace(sleep=lambda seconds: None))
     hub.broken.add(TRANSFORMER)
-    assert "try again, which keeps what has come" in aiprod("pull", WAN).stderr
+    assert "try again, which keeps the files that are whole" in aiprod("pull", WAN).stderr
     hub.broken.clear()
     hub.sent.clear()
     assert aiprod("pull", WAN).exit_code == 0 and hub.sent == [TRANSFORMER]

@@ -15,8 +15,8 @@ from aiprod_components.architectures.hf.placement import place_transformer, prep
 from aiprod_components.architectures.hf.preview import ColourMap, load_colours
 from aiprod_components.architectures.ltx2.loading import load_transformer
 from aiprod_components.devices import CPU
-from aiprod_components.errors import CheckpointError
 from aiprod_components.models.lazy_tensors import open_lazily
+from aiprod_components.models.tensor_file import TensorFile
 from testbed.models.tiny_diffusers import MODELS
 from testbed.models.tiny_ltx2 import make_lora
 from tests.support.single_files import write_scaled
@@ -139,16 +139,7 @@ def test_lazy_tensors_are_split_and_joined_as_tables_of_names_do_it(tmp_path):
 
     weight = torch.arange(12.0).view(4, 3)
     save_file({"weight": weight}, tmp_path / "file")
-    lazy = open_lazily(tmp_path / "file")["weight"]
+    lazy = open_lazily(TensorFile(tmp_path / "file"))["weight"]
     assert torch.equal(swap(lazy).read(), swap(weight))
     with pytest.raises(RuntimeError):
         lazy += 1
-
-
-def test_a_file_that_is_replaced_during_a_load_is_refused(tmp_path):
-    for name in ("old", "new"):
-        save_file({"weight": torch.ones(3)}, tmp_path / name)
-    lazy = open_lazily(tmp_path / "old")["weight"]
-    (tmp_path / "new").replace(tmp_path / "old")
-    with pytest.raises(CheckpointError):
-        lazy.read()

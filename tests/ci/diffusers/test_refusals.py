@@ -1,6 +1,7 @@
 """A folder that cannot be served is refused at start, with the file at fault and the way out; requests, with their field."""
 
 import json
+import os
 import shutil
 from collections.abc import Callable
 from pathlib import Path
@@ -38,6 +39,7 @@ def without(pattern: str) -> Callable[[Path], None]:
 def cut_off(folder: Path) -> None:
     file = folder / "transformer/diffusion_pytorch_model.safetensors"
     file.write_bytes(file.read_bytes()[:-100])
+    os.utime(file, (1, 1))  # or it may still be being copied
 
 
 def half_there(folder: Path) -> None:

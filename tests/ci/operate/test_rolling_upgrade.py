@@ -1,6 +1,7 @@
 """A stage changes its weights under load: every request is answered, with old or new weights."""
 
 import copy
+import os
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -143,6 +144,7 @@ def test_other_weights_come_and_go_under_load_and_every_request_is_answered(grap
 def test_a_broken_file_changes_nothing_but_what_the_graph_says(graph: Graph, http, upgrade, here, tmp_path):
     broken = perturbed(tmp_path / "broken", "denoiser") / "denoiser.safetensors"
     broken.write_bytes(broken.read_bytes()[:-1000])
+    os.utime(broken, (1, 1))  # or it may still be being copied
     pids, load = pids_of("denoiser"), Load(http, first_seed=720_000)
     upgrade(str(broken.parent))
     wait_until(lambda: "fault" in denoiser_of(graph))

@@ -109,5 +109,6 @@ def test_an_enhanced_prompt_travels_from_replica_to_replica(monkeypatch):
 def test_damaged_weights_of_a_stage_that_starts_with_its_first_call_are_refused_at_the_start(tmp_path):
     weights = shutil.copytree(SHIPPED_WEIGHTS, tmp_path / "weights", ignore=shutil.ignore_patterns("loras"))
     os.truncate(weights / "raft.safetensors", 5000)
+    os.utime(weights / "raft.safetensors", (1, 1))  # or it may still be being copied
     with pytest.raises(ConfigError, match=r"miniature.optical_flow: .*raft.safetensors"):
         checked(tmp_path, args={"weights": str(weights)}, deployments=[])

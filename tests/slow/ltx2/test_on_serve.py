@@ -210,6 +210,7 @@ def cut_off(folder: Path, to: Path, *, file: str) -> Path:
     shutil.copytree(folder, to, copy_function=os.link)
     (to / file).unlink()
     (to / file).write_bytes((folder / file).read_bytes()[:-1000])
+    os.utime(to / file, (1, 1))  # or it may still be being copied
     return to
 
 
