@@ -184,7 +184,7 @@ class EncodeFirstFrame(_Encoding):
     """Encode a picture as the beginning of `video`, by the model's own pipeline: some models encode the frames after it as well.
 
     The prompt embeds are an input because these pipelines need them to get as far as the picture. Some models take the `last` frame
-    too, and VACE `footage` to follow, a `mask` for it and pictures of things to show.
+    too, and VACE `footage` to follow, a `mask` for it and pictures of things to show. What the mask selects is grey, unless `shows_masked`.
     """
 
     prompt_embeds: Input["PromptEmbeds"]
@@ -194,6 +194,7 @@ class EncodeFirstFrame(_Encoding):
     footage: Footage | None = None
     mask: Picture | Footage | None = None
     references: tuple[Picture, ...] = ()
+    shows_masked: bool = False
 
 
 @dataclass(frozen=True)
@@ -469,7 +470,8 @@ class DecodeVideo(Call[Video]):
     """Decode consecutive clips into an encoded file.
 
     Each clip repeats the last `overlap` frames of the clip before, which are shown once. `video` is the size of the whole. `container` is
-    "mp4", or "png", "webp" or "jpeg" for a single frame. `sound` is as long as the video (None: silent).
+    "mp4", or "png", "webp" or "jpeg" for a single frame. `sound` is as long as the video (None: silent), or the footage whose sound
+    it gets, in families without stages for sound.
     `decoded` are the first clips, as far as they have been decoded already; they show `decoded_frames` frames.
 
     The rest is for what is noticed in the video: the given `picture` that it should begin with, the `drafts` that were chosen by their
@@ -482,7 +484,7 @@ class DecodeVideo(Call[Video]):
     video: VideoShape
     overlap: int = 0
     container: str = "mp4"
-    sound: Input["Waveform"] | None = None
+    sound: Input["Waveform"] | Footage | None = None
     picture: Input["Latents"] | None = None
     drafts: tuple[Input["Latents"], ...] = ()
     enough: float = 0.0

@@ -10,8 +10,9 @@ from math import exp
 from aiprod_components.media.colour_profiles import Primaries, make_profile
 
 UNSPECIFIED = 2  # of matrices, primaries and transfer curves
-BT2020, DISPLAY_P3 = 9, 12  # primaries
-PQ, HLG = 16, 18  # transfer curves
+BT709, PAL, NTSC, SMPTE_240, BT2020, DCI_P3, DISPLAY_P3 = 1, 5, 6, 7, 9, 11, 12  # primaries
+WIDE = (BT2020, DCI_P3, DISPLAY_P3)  # the others are close to sRGB
+LINEAR, PQ, HLG = 8, 16, 18  # transfer curves
 
 # The white of a page in HDR, which becomes the white of SDR (ITU-R BT.2408).
 PQ_WHITE_NITS = 203.0
@@ -20,6 +21,10 @@ KNEE = 0.8  # of that white: light above it is compressed, so that skies and lam
 
 # Red, green and blue as ICC profiles have them: XYZ adapted to D50.
 PRIMARIES: dict[int, Primaries] = {
+    BT709: ((0.43607, 0.22249, 0.01392), (0.38515, 0.71687, 0.09708), (0.14307, 0.06061, 0.71410)),
+    PAL: ((0.45525, 0.23228, 0.01453), (0.3676, 0.70782, 0.10487), (0.14136, 0.0599, 0.70549)),
+    **dict.fromkeys((NTSC, SMPTE_240), ((0.41629, 0.22168, 0.01365), (0.3932, 0.70328, 0.09133), (0.15471, 0.07504, 0.71993))),
+    DCI_P3: ((0.48616, 0.22668, -0.0008), (0.32385, 0.71033, 0.04324), (0.15419, 0.06298, 0.78247)),
     BT2020: ((0.67348, 0.27905, -0.00194), (0.16566, 0.67534, 0.02998), (0.12505, 0.04561, 0.79686)),
     DISPLAY_P3: ((0.51512, 0.24120, -0.00105), (0.29198, 0.69225, 0.04189), (0.15710, 0.06657, 0.78407)),
 }
@@ -28,11 +33,11 @@ PRIMARIES: dict[int, Primaries] = {
 @cache
 def profile_of(primaries: int, transfer: int) -> bytes | None:
     """Return the colour profile of a video's or a picture's tags (ITU-T H.273), or None where sRGB is close enough."""
-    if transfer in HDR_LIGHT and primaries == UNSPECIFIED:
-        primaries = BT2020
-    if transfer not in HDR_LIGHT and primaries not in PRIMARIES:
-        return None
-    return make_profile(PRIMARIES.get(primaries, PRIMARIES[BT2020]), HDR_LIGHT.get(transfer, _sdr_light))
+    if transfer in HDR_LIGHT:
+        return make_profile(PRIMARIES.get(primaries, PRIMARIES[BT2020]), HDR_LIGHT[transfer])
+    if transfer == LINEAR:
+        return make_profile(PRIMARIES.get(primaries, PRIMARIES[BT709]), lambda signal: signal)
+    return make_profile(PRIMARIES[primaries], _sdr_light) if primaries in WIDE else None
 
 
 def _compress(light: float) -> float:

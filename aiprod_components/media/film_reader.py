@@ -18,11 +18,12 @@ from av.video.stream import VideoStream
 from PIL import Image
 
 from aiprod_components.errors import InvalidMediaError
+from aiprod_components.media.boxes import find_boxes
 from aiprod_components.media.colour_tags import HDR_LIGHT
 from aiprod_components.media.colours import as_shown
-from aiprod_components.media.frame_picker import as_picture, pick_nearest, turn_upright
+from aiprod_components.media.frame_picker import Fit, as_picture, fit_frame, pick_nearest, turn_upright
 from aiprod_components.media.sandbox_pictures import Answer
-from aiprod_components.media.sound_probe import PCM_CODECS, SOUND_CODECS, find_sound, timed_frames
+from aiprod_components.media.sound_probe import CODEC_NAMES, PCM_CODECS, SOUND_CODECS, find_sound, timed_frames
 from aiprod_components.media.video_probe import (
     DECODERS,
     END_SLACK,
@@ -35,7 +36,6 @@ from aiprod_components.media.video_probe import (
     open_container,
     reader_of,
     shown_size,
-    walk_boxes,
 )
 
 BUFFER = 1 << 20
@@ -76,20 +76,20 @@ def watch_film(descriptor: int, *, field: str, side: int) -> Iterator[Answer]:
 
 
 def pick_film_frames(
-    descriptor: int, *, field: str, num_frames: int, period: Fraction, size: tuple[int, int]
+    descriptor: int, *, field: str, num_frames: int, period: Fraction, size: tuple[int, int], fit: Fit = fit_frame
 ) -> Iterator[tuple[Image.Image, int]]:
     """Do what `pick_frames` does with an upload."""
     with _open_film(descriptor, field=field) as (container, stream):
         decoder = decoder_of(stream)
         frames = (frame for packet in container.demux(stream) for frame in decoder.decode(packet) if frame.pts is not None)
-        yield from pick_nearest(frames, stream, field=field, num_frames=num_frames, period=period, size=size)
+        yield from pick_nearest(frames, stream, field=field, num_frames=num_frames, period=period, size=size, fit=fit)
 
 
 def decode_film_sound(descriptor: int, *, field: str) -> Iterator[tuple[AudioFrame, float]]:
     """Do what `decode_sound` does with an upload."""
     with _open_film(descriptor, field=field, codecs=(*DECODERS, *SOUND_CODECS, *PCM_CODECS)) as (container, _):
         if (stream := find_sound(container)) is None:
-            raise InvalidMediaError(f"{field} has no sound in AAC, MP3, Opus, Vorbis, FLAC, ALAC or PCM; save it with AAC", field=field)
+            raise InvalidMediaError(f"{field} has no sound in {CODEC_NAMES}; save it with AAC", field=field)
         yield from timed_frames(container, stream, field=field)
 
 
@@ -108,8 +108,8 @@ def _stated_seconds(container: InputContainer, descriptor: int) -> float:
         return (container.duration or 0) / av.time_base
     # FFmpeg reports the length of an mp4's index, whatever the header says.
     file = io.FileIO(descriptor, closefd=False)
-    movie = _find_boxes(file, 0, file.seek(0, io.SEEK_END)).get(b"moov")
-    parts = {} if movie is None else _find_boxes(file, *movie)
+    movie = find_boxes(file, 0, file.seek(0, io.SEEK_END)).get(b"moov")
+    parts = {} if movie is None else find_boxes(file, *movie)
     if b"mvhd" not in parts or b"mvex" in parts:  # the header of a fragmented file counts its first fragment at most
         return 0.0
     file.seek(parts[b"mvhd"][0])
@@ -119,11 +119,6 @@ def _stated_seconds(container: InputContainer, descriptor: int) -> float:
     layout, unknown = MOVIE_HEADERS[header[:1]]
     rate, ticks = layout.unpack_from(header)
     return ticks / rate if rate and ticks != unknown else 0.0
-
-
-def _find_boxes(file: io.FileIO, begin: int, end: int) -> dict[bytes, tuple[int, int]]:
-    """Return where the content of the first box of each type begins and ends, in this part of an mp4."""
-    return {kind: (content, after) for kind, content, after in reversed(list(walk_boxes(file, begin, end)))}
 
 
 def _facts_of(container: InputContainer, stream: VideoStream, frame: VideoFrame, *, side: int) -> dict[str, Any]:

@@ -21,6 +21,7 @@ from jaxtyping import Float, UInt8
 
 from aiprod_components.errors import InvalidMediaError
 from aiprod_components.media.footage import receive_frames
+from aiprod_components.media.masks import Mask, mask_arguments, read_mask, receive_mask
 from aiprod_components.media.pictures import read_picture
 from aiprod_components.media.sandbox import Answers, Limits, Task, read_in_sandbox, unreadable
 from aiprod_components.media.sounds import Block, cut_sound, receive_blocks
@@ -138,6 +139,14 @@ def stream_film(path: Path, shape: VideoShape) -> Iterator[tuple[UInt8[np.ndarra
     asked = {"num_frames": shape.num_frames, "height": shape.height, "width": shape.width, "period": str(1 / exact_rate(shape.frame_rate))}
     with _reading(path, "read_film", **asked) as (task, answers):
         yield from receive_frames(task, answers, num_frames=shape.num_frames, height=shape.height, width=shape.width)
+
+
+def read_film_mask(path: Path, shape: VideoShape) -> Mask:
+    """Read a picture or a film as the mask of a video of this shape."""
+    if is_picture(path):
+        return read_mask(_open(path), shape, field=path.name)
+    with _reading(path, "read_mask_video", **mask_arguments(shape)) as (task, answers):
+        return receive_mask(task, answers, shape)
 
 
 def read_film_sound(path: Path, *, seconds: float) -> Float[np.ndarray, "2 N"]:

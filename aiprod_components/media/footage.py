@@ -14,7 +14,7 @@ from jaxtyping import UInt8
 from aiprod_components.errors import InvalidMediaError
 from aiprod_components.media.sandbox import CHECKING, READING, Answers, Limits, Task, read_in_sandbox, unreadable
 from aiprod_components.media.video_probe import MAX_DECODED
-from aiprod_components.values import Footage, FootageShape, exact_rate
+from aiprod_components.values import Footage, FootageShape, VideoShape, exact_rate
 
 FIELD = "reference_video"  # named in errors about footage that was already checked
 REMEDY = "make it smaller or shorter, or save it again as mp4"
@@ -41,9 +41,11 @@ def footage_from_answer(task: Task, answers: Answers) -> Footage:
             "seconds": float(seconds),
             "frame_rate": float(rate),
             "sound_seconds": float(heard),
+            "sound_tracks": int(tracks),
+            "sound_channels": int(channels),
         }:
             if min(width, height) > 0 and isfinite(seconds) and isfinite(rate) and isfinite(heard):
-                return Footage(task.data, FootageShape(width, height, seconds, rate, heard))
+                return Footage(task.data, FootageShape(width, height, seconds, rate, heard, tracks, channels))
         case _:
             pass
     raise unreadable(task, "it reported an impossible shape")
@@ -85,8 +87,7 @@ def read_footage(
     asked = {"num_frames": end, "start": start, "height": height, "width": width}
     period = str(1 / exact_rate(frame_rate))
     task = Task("read_footage", FIELD, footage.data, REMEDY, {**asked, "period": period})
-    decoded = min(end / frame_rate * shape.frame_rate * shape.height * shape.width, MAX_DECODED)
-    limits = _limits_for(pixels=decoded + num_frames * height * width)
+    limits = reading_limits(shape, VideoShape(num_frames, height, width, frame_rate), start=start)
     clip = np.empty((num_frames, height, width, 3), np.uint8)
     with read_in_sandbox([task], limits=limits) as answers:
         for span in _receive_spans(task, answers, num_frames=end):
@@ -98,18 +99,20 @@ def read_footage(
     return clip[None]
 
 
-def _limits_for(*, pixels: float) -> Limits:
-    """Return the limits of a child that decodes and sends so many pixels together."""
-    times = ceil(pixels / READ_PIXELS)
+def reading_limits(shape: FootageShape, video: VideoShape, *, start: int = 0) -> Limits:
+    """Return the limits of a child that decodes footage, and sends the frames of `video` from frame `start` on."""
+    seconds = (start + video.num_frames) / video.frame_rate
+    decoded = min(seconds * shape.frame_rate * shape.height * shape.width, MAX_DECODED)
+    times = ceil((decoded + video.pixels) / READ_PIXELS)
     return replace(READING, cpu_seconds=times * READING.cpu_seconds, wall_seconds=times * READING.wall_seconds)
 
 
 def receive_frames(
-    task: Task, answers: Answers, *, num_frames: int, height: int, width: int
-) -> Iterator[tuple[UInt8[np.ndarray, "H W 3"], int]]:
+    task: Task, answers: Answers, *, num_frames: int, height: int, width: int, channels: int = 3
+) -> Iterator[tuple[UInt8[np.ndarray, "H W C"], int]]:
     """Yield the sandbox's frames, each with the number of consecutive output frames that show it; these add up to `num_frames`."""
     for span in _receive_spans(task, answers, num_frames=num_frames):
-        frame = np.empty((height, width, 3), np.uint8)
+        frame = np.empty((height, width, channels), np.uint8)
         answers.fill(task, frame.reshape(-1).data)
         yield frame, len(span)
 

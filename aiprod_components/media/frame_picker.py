@@ -3,7 +3,7 @@
 Runs in the sandbox, like `video_probe`.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from fractions import Fraction
 from math import floor
 
@@ -13,22 +13,41 @@ from av.video.stream import VideoStream
 from PIL import Image
 
 from aiprod_components.media.colours import as_rgb, as_shown
-from aiprod_components.media.picture_decoder import fit_picture, on_white
+from aiprod_components.media.picture_decoder import fit_mask, fit_picture, on_white
 from aiprod_components.media.video_probe import MAX_DECODED, damaged, decoder_of, display_matrix, is_turned, open_video, too_large
 
 Picked = Iterator[tuple[Image.Image, int]]
+Fit = Callable[[VideoFrame, tuple[int, int], float], Image.Image]  # a frame, width and height, and the stretch of its pixels
 SKIPPED = Image.new("RGB", (0, 0))
 
 
-def pick_frames(data: bytes, *, field: str, num_frames: int, period: Fraction, size: tuple[int, int], start: int = 0) -> Picked:
-    """Yield RGB pictures of `size` (width, height), each with the number of consecutive output frames that show it.
+def fit_frame(frame: VideoFrame, size: tuple[int, int], stretch: float) -> Image.Image:
+    """Convert a frame to sRGB of `size`, rotated and mirrored as its display matrix says. `stretch` is that of its pixels.
+
+    It is resized before all else, since few pixels are quicker to convert and to turn.
+    """
+    width, height = reversed(size) if is_turned(frame) else size
+    picture = fit_picture(as_picture(frame), height=height, width=width, stretch=stretch)
+    return turn_upright(as_shown(picture, frame), frame)
+
+
+def fit_mask_frame(frame: VideoFrame, size: tuple[int, int], stretch: float) -> Image.Image:
+    """Do the same for the frame of a mask, with `fit_mask`."""
+    width, height = reversed(size) if is_turned(frame) else size
+    return turn_upright(fit_mask(_with_alpha(frame), height=height, width=width, stretch=stretch), frame)
+
+
+def pick_frames(
+    data: bytes, *, field: str, num_frames: int, period: Fraction, size: tuple[int, int], start: int = 0, fit: Fit = fit_frame
+) -> Picked:
+    """Yield pictures of `size` (width, height), each with the number of consecutive output frames that show it.
 
     The numbers add up to `num_frames`. A picture that only frames before `start` show is empty.
     Raises InvalidMediaError when the video is damaged, MemoryError at the sandbox's limit.
     """
     with open_video(data, field=field) as (container, stream):
         frames = decode_frames(container, stream, field=field)
-        yield from pick_nearest(frames, stream, field=field, num_frames=num_frames, period=period, size=size, start=start)
+        yield from pick_nearest(frames, stream, field=field, num_frames=num_frames, period=period, size=size, start=start, fit=fit)
 
 
 def pick_nearest(
@@ -40,13 +59,14 @@ def pick_nearest(
     period: Fraction,
     size: tuple[int, int],
     start: int = 0,
+    fit: Fit = fit_frame,
 ) -> Picked:
     """Do what `pick_frames` does with decoded frames."""
     stretch = float(stream.sample_aspect_ratio or 1)
     done = 0
     for frame, times in _nearest_frames(frames, field=field, num_frames=num_frames, period=period):
         done += times
-        yield (_fit(frame, size, stretch=stretch) if done > start else SKIPPED), times
+        yield (fit(frame, size, stretch) if done > start else SKIPPED), times
 
 
 def _nearest_frames(frames: Iterator[VideoFrame], *, field: str, num_frames: int, period: Fraction) -> Iterator[tuple[VideoFrame, int]]:
@@ -83,23 +103,17 @@ def decode_frames(container: InputContainer, stream: VideoStream, *, field: str)
                 yield frame
 
 
-def _fit(frame: VideoFrame, size: tuple[int, int], *, stretch: float) -> Image.Image:
-    """Convert a frame to sRGB of `size`, rotated and mirrored as its display matrix says. `stretch` is that of its pixels.
-
-    It is resized before all else, since few pixels are quicker to convert and to turn.
-    """
-    width, height = reversed(size) if is_turned(frame) else size
-    picture = fit_picture(as_picture(frame), height=height, width=width, stretch=stretch)
-    return turn_upright(as_shown(picture, frame), frame)
-
-
 def as_picture(frame: VideoFrame, *, size: tuple[int | None, int | None] = (None, None)) -> Image.Image:
     """Convert a frame to RGB, with transparency on white. `size` is width and height."""
     if not any(component.is_alpha for component in frame.format.components):
         (plane,) = as_rgb(frame, size=size).planes  # `to_image` would copy it three times
         return Image.frombytes("RGB", (plane.width, plane.height), memoryview(plane), "raw", "RGB", plane.line_size, 1)
+    return on_white(_with_alpha(frame, size=size))
+
+
+def _with_alpha(frame: VideoFrame, *, size: tuple[int | None, int | None] = (None, None)) -> Image.Image:
     (plane,) = as_rgb(frame, size=size, format="rgba").planes
-    return on_white(Image.frombuffer("RGBA", (plane.width, plane.height), bytes(plane), "raw", "RGBA", plane.line_size, 1))
+    return Image.frombuffer("RGBA", (plane.width, plane.height), bytes(plane), "raw", "RGBA", plane.line_size, 1)
 
 
 def turn_upright(picture: Image.Image, frame: VideoFrame) -> Image.Image:

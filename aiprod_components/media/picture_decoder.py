@@ -7,14 +7,15 @@ import copy
 import io
 import re
 import warnings
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 
 from PIL import (
     AvifImagePlugin,
     Image,
+    ImageChops,
     ImageColor,
-    ImageOps,
     ImagePalette,
-    MpoImagePlugin,
     TiffImagePlugin,
     UnidentifiedImageError,
     WebPImagePlugin,
@@ -22,7 +23,8 @@ from PIL import (
 
 from aiprod_components.errors import InvalidMediaError
 from aiprod_components.media.colour_profiles import to_srgb
-from aiprod_components.media.colour_tags import profile_of
+from aiprod_components.media.jpeg_segments import JPEG_START, count_scans, with_endings
+from aiprod_components.media.picture_metadata import Metadata, orientation_of, split_metadata
 
 FORMATS = ("PNG", "JPEG", "WEBP", "AVIF", "HEIF", "GIF")
 # A phone's photo of 64 megapixels, or its panorama. Beyond the next two limits it is read at half size.
@@ -34,20 +36,22 @@ MAX_PIXELS_TOGETHER = 2 * MAX_PIXELS  # of all pictures of a body
 MAX_BYTES = 32_000_000
 MAX_SCANS = 100  # in a JPEG: each scan decodes all pixels again; progressive files have about ten
 
-JPEG_START = b"\xff\xd8"
-# The marker of a JPEG segment with a length. It excludes escaped bytes in the pixel data, and markers without a length.
-SEGMENT = re.compile(rb"\xff([^\x00\x01\xd0-\xd7\xff])")
-SCAN, END = b"\xda", b"\xd9"
-
-# Primaries and transfer curve of a PNG (its chunk cICP) or an AVIF file, which Pillow passes over: HDR pictures have them, and no profile.
-COLOUR_TAGS = re.compile(rb"(?:\0\0\0\x04cICP|colrnclx\0)(.)\0?(.)", re.DOTALL)
-TAGS_WITHIN = 1_000_000  # bytes: they come before the pixels
+# EXIF's orientation -> what makes the picture upright.
+TURNS = {
+    2: Image.Transpose.FLIP_LEFT_RIGHT,
+    3: Image.Transpose.ROTATE_180,
+    4: Image.Transpose.FLIP_TOP_BOTTOM,
+    5: Image.Transpose.TRANSPOSE,
+    6: Image.Transpose.ROTATE_270,
+    7: Image.Transpose.TRANSVERSE,
+    8: Image.Transpose.ROTATE_90,
+}
 
 # Pillow imports its plugins when it first meets their format, and `copy` with an animated GIF. In the sandbox that is too late, since
 # no file can be opened there.
 Image.preinit()  # PNG, JPEG and GIF
 AvifImagePlugin.DEFAULT_MAX_THREADS = 1  # the sandbox allows no other threads
-PARTS = (copy, ImageColor, ImagePalette, MpoImagePlugin, TiffImagePlugin, WebPImagePlugin)
+PARTS = (copy, ImageColor, ImagePalette, TiffImagePlugin, WebPImagePlugin)
 
 
 def load_heic() -> None:
@@ -59,30 +63,62 @@ def load_heic() -> None:
 
 def decode_picture(data: bytes, *, field: str, most: int = MAX_PIXELS) -> Image.Image:
     """Decode a picture of at most `most` pixels; a larger one is refused unread. Raises InvalidMediaError, or MemoryError at the limit."""
+    with _refusing_damage(field):
+        image, metadata = _decode_upright(data, field=field, most=most)
+        if image.mode in ("RGB", "RGBA") and "transparency" not in image.info:
+            image = _reduced(image)  # before its colours are converted, which takes longer
+        return _reduced(_as_rgb(image, profile=metadata.profile or image.info.get("icc_profile")))
+
+
+def decode_mask(data: bytes, *, field: str, height: int, width: int) -> tuple[Image.Image, bool]:
+    """Return a picture as `fit_mask` does, and whether further frames follow it. Raises what `decode_picture` raises."""
+    with _refusing_damage(field):
+        image, metadata = _decode_upright(data, field=field, most=MAX_PIXELS)
+        mask = fit_mask(image, height=height, width=width)
+        with suppress(Exception):  # Pillow reads on to find out
+            return mask, metadata.is_animated or getattr(image, "is_animated", False)
+        return mask, True
+
+
+def _decode_upright(data: bytes, *, field: str, most: int) -> tuple[Image.Image, Metadata]:
+    """Return the pixels in the file's own mode and colours."""
     if not data:
         raise InvalidMediaError(f"{field} is empty; send one of {', '.join(FORMATS)}", field=field)
     if len(data) > MAX_BYTES:
         raise InvalidMediaError(f"{field} must be at most {MAX_BYTES} bytes, got {len(data)}", field=field)
-    if data.startswith(JPEG_START) and (count := _scans(data)) > MAX_SCANS:
+    bare, metadata = split_metadata(data)
+    is_jpeg = bare.startswith(JPEG_START)
+    if is_jpeg and (count := count_scans(bare)) > MAX_SCANS:
         raise InvalidMediaError(f"{field} must have at most {MAX_SCANS} scans, got {count}; save it again as PNG or JPEG", field=field)
+    image, *others = (_load(file, field=field, most=most) for file in (with_endings(bare) if is_jpeg else [bare]))
+    if any(other.tobytes() != image.tobytes() for other in others):
+        raise ValueError("it ends before its last pixels")
+    exif = metadata.exif or image.info.get("exif", b"")  # Pillow states the orientation of an AVIF so
+    turn = TURNS.get(orientation_of(exif=exif, xmp=metadata.xmp))
+    return image if turn is None else image.transpose(turn), metadata
+
+
+def _load(data: bytes, *, field: str, most: int) -> Image.Image:
+    image = Image.open(io.BytesIO(data), formats=[name for name in FORMATS if name in Image.OPEN])
+    if max(image.size) > PHOTO_SIDE or image.width * image.height > PHOTO_PIXELS:
+        raise _too_large(field, f"{image.width}x{image.height}")
+    if image.width * image.height / _reduction(image) ** 2 > most:
+        raise InvalidMediaError(
+            f"{field}: a request's pictures must have at most {MAX_PIXELS_TOGETHER} pixels together; make them smaller", field=field
+        )
+    if _reduction(image) > 1:
+        image.draft(None, (max(image.width // 2, 1), max(image.height // 2, 1)))  # JPEG alone can
+    image.load()
+    return image
+
+
+@contextmanager
+def _refusing_damage(field: str) -> Iterator[None]:
+    """Turn what Pillow raises into InvalidMediaError."""
     try:
-        with warnings.catch_warnings():
-            # Pillow's own warning comes at a lower size than our limits, which are checked below, before any pixel is decoded.
-            warnings.simplefilter("ignore", Image.DecompressionBombWarning)
-            image = Image.open(io.BytesIO(data), formats=[name for name in FORMATS if name in Image.OPEN])
-        if max(image.size) > PHOTO_SIDE or image.width * image.height > PHOTO_PIXELS:
-            raise _too_large(field, f"{image.width}x{image.height}")
-        if image.width * image.height / _reduction(image) ** 2 > most:
-            raise InvalidMediaError(
-                f"{field}: a request's pictures must have at most {MAX_PIXELS_TOGETHER} pixels together; make them smaller", field=field
-            )
-        profile = image.info.get("icc_profile") or _tagged_profile(data)
-        if _reduction(image) > 1:
-            image.draft(None, (max(image.width // 2, 1), max(image.height // 2, 1)))  # JPEG alone can
-        ImageOps.exif_transpose(image, in_place=True)
-        if image.mode in ("RGB", "RGBA") and "transparency" not in image.info:
-            image = _reduced(image)  # before its colours are converted, which takes longer
-        return _reduced(_as_rgb(image, profile=profile))
+        # Pillow warns of faults in EXIF, and of sizes below our limits, which are checked before any pixel is decoded.
+        with warnings.catch_warnings(action="ignore"):
+            yield
     except (InvalidMediaError, MemoryError):
         raise
     except UnidentifiedImageError as error:
@@ -99,10 +135,24 @@ def fit_picture(image: Image.Image, *, height: int, width: int, stretch: float =
 
     All uploads are resized alike: bilinear, antialiased when they shrink, which is how LTX-2's own pipelines prepare them.
     """
-    ratio = width / height / stretch
+    box = _middle(image, ratio=width / height / stretch)
+    return image.resize((width, height), Image.Resampling.BILINEAR, box=box)
+
+
+def fit_mask(image: Image.Image, *, height: int, width: int, stretch: float = 1.0) -> Image.Image:
+    """Crop and resize like `fit_picture`, but mix no pixels. Returns mode LA: the brightest channel as it is stored, and alpha."""
+    small = image.resize((width, height), Image.Resampling.NEAREST, box=_middle(image, ratio=width / height / stretch))
+    if small.mode.startswith("I"):  # 16 bits, rounded up: 1 must not become 0
+        return small.convert("I").point(lambda level: level * (1 / 257) + 0.998).convert("L").convert("LA")
+    red, green, blue, alpha = small.convert("RGBA").split()
+    return Image.merge("LA", (ImageChops.lighter(ImageChops.lighter(red, green), blue), alpha))
+
+
+def _middle(image: Image.Image, *, ratio: float) -> tuple[float, float, float, float]:
+    """Return the largest box in the middle that has this width over height."""
     across, down = min(image.width, image.height * ratio), min(image.height, image.width / ratio)
     left, top = (image.width - across) / 2, (image.height - down) / 2
-    return image.resize((width, height), Image.Resampling.BILINEAR, box=(left, top, left + across, top + down))
+    return left, top, left + across, top + down
 
 
 def _reduction(image: Image.Image) -> int:
@@ -114,23 +164,9 @@ def _reduced(image: Image.Image) -> Image.Image:
     return image.reduce(factor) if factor > 1 else image
 
 
-def _scans(data: bytes) -> int:
-    """Count the scans of a JPEG up to its end marker; cameras append other data after it."""
-    count, at = 0, len(JPEG_START)
-    while (segment := SEGMENT.search(data, at)) and segment[1] != END:
-        count += segment[1] == SCAN
-        at = segment.end() + int.from_bytes(data[segment.end() : segment.end() + 2])
-    return count
-
-
 def _too_large(field: str, size: str) -> InvalidMediaError:
     limits = f"at most {PHOTO_SIDE} pixels a side and {PHOTO_PIXELS} in all"
     return InvalidMediaError(f"{field} must be {limits}, got {size}; make it smaller", field=field)
-
-
-def _tagged_profile(data: bytes) -> bytes | None:
-    tags = COLOUR_TAGS.search(data, 0, TAGS_WITHIN)
-    return None if tags is None else profile_of(tags[1][0], tags[2][0])
 
 
 def _as_rgb(image: Image.Image, *, profile: bytes | None) -> Image.Image:

@@ -27,7 +27,7 @@ START_SECONDS = 60.0  # starting takes a tenth of a second, but the machine may 
 END_SECONDS = 5.0  # for the child to exit after it closed its pipe
 # At most this many children at a time, since each may use a whole processor. Further requests wait.
 CHILD_SLOTS = BoundedSemaphore(os.cpu_count() or 1)
-PICTURE_TASKS = ("check_picture", "read_picture", "read_whole_picture", "watch_picture")
+PICTURE_TASKS = ("check_picture", "read_picture", "read_whole_picture", "read_mask", "watch_picture")
 # The first box of a HEIC file. Its brand may also be the general one, mif1.
 HEIC_START = re.compile(rb".{4}ftyp(?:he[iv][cxms]|mif1|msf1)", re.DOTALL)
 CHILD = """

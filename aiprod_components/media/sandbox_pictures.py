@@ -4,7 +4,7 @@ import io
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from aiprod_components.media.picture_decoder import MAX_PIXELS_TOGETHER, decode_picture, fit_picture
+from aiprod_components.media.picture_decoder import MAX_PIXELS_TOGETHER, decode_mask, decode_picture, fit_picture
 
 Answer = tuple[dict[str, Any], bytes]
 
@@ -30,6 +30,10 @@ class PictureReaders:
     def read_picture(self, upload: Upload, *, height: int, width: int) -> Iterator[Answer]:
         image = decode_picture(upload.data, field=upload.field)
         yield {}, fit_picture(image, height=height, width=width).tobytes()
+
+    def read_mask(self, upload: Upload, *, height: int, width: int) -> Iterator[Answer]:
+        mask, is_animated = decode_mask(upload.data, field=upload.field, height=height, width=width)
+        yield {"is_animated": is_animated}, mask.tobytes()
 
     def watch_picture(self, upload: Upload, *, descriptor: int, side: int) -> Iterator[Answer]:
         """Answer as for a film of one frame."""

@@ -2,12 +2,13 @@
 
 from collections.abc import Iterator
 from fractions import Fraction
+from functools import partial
 from itertools import takewhile
 
 from av.audio.frame import AudioFrame
 
 from aiprod_components.media.film_reader import decode_film_sound, pick_film_frames, watch_film
-from aiprod_components.media.frame_picker import pick_frames
+from aiprod_components.media.frame_picker import fit_mask_frame, pick_frames
 from aiprod_components.media.sandbox_pictures import Answer, PictureReaders, Upload
 from aiprod_components.media.sound_probe import SAMPLE_BYTES, decode_sound, measure_sound, measure_sound_of_video
 from aiprod_components.media.video_probe import measure_video
@@ -18,13 +19,23 @@ class Readers(PictureReaders):
 
     def check_footage(self, upload: Upload) -> Iterator[Answer]:
         width, height, seconds, frame_rate = measure_video(upload.data, field=upload.field)
-        heard = measure_sound_of_video(upload.data, field=upload.field)
-        yield {"width": width, "height": height, "seconds": seconds, "frame_rate": frame_rate, "sound_seconds": heard}, b""
+        heard, tracks, channels = measure_sound_of_video(upload.data, field=upload.field)
+        sound = {"sound_seconds": heard, "sound_tracks": tracks, "sound_channels": channels}
+        yield {"width": width, "height": height, "seconds": seconds, "frame_rate": frame_rate, **sound}, b""
 
     def read_footage(self, upload: Upload, *, num_frames: int, height: int, width: int, period: str, start: int = 0) -> Iterator[Answer]:
         shown = pick_frames(
             upload.data, field=upload.field, num_frames=num_frames, period=Fraction(period), size=(width, height), start=start
         )
+        for picture, times in shown:
+            yield {"times": times}, picture.tobytes()
+
+    def read_mask_video(
+        self, upload: Upload, *, num_frames: int, height: int, width: int, period: str, descriptor: int | None = None
+    ) -> Iterator[Answer]:
+        """Read an upload, or the open file `descriptor`."""
+        pick = partial(pick_frames, upload.data) if descriptor is None else partial(pick_film_frames, descriptor)
+        shown = pick(field=upload.field, num_frames=num_frames, period=Fraction(period), size=(width, height), fit=fit_mask_frame)
         for picture, times in shown:
             yield {"times": times}, picture.tobytes()
 

@@ -6,7 +6,7 @@ Runs in the sandbox, like `video_probe`: without torch and NumPy.
 import io
 import re
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, suppress
 from fractions import Fraction
 
 from av.audio.frame import AudioFrame
@@ -29,7 +29,11 @@ from aiprod_components.media.video_probe import (
 
 ACCEPTED_SOUND = "a wav, mp3, aac, flac, m4a, ogg, aiff, caf, mp4, mov or webm"
 # Accepted codecs. Uncompressed sound has many names.
-SOUND_CODECS = ("aac", "mp3", "mp3float", "opus", "libopus", "vorbis", "flac", "alac")
+CODEC_NAMES = "AAC, MP3, MP2, Opus, Vorbis, FLAC, ALAC, AC-3, E-AC-3, DTS, AMR or PCM"
+SOUND_CODECS = (
+    *("aac", "mp3", "mp3float", "mp2", "mp2float", "opus", "libopus", "vorbis", "flac", "alac"),
+    *("ac3", "eac3", "dca", "amrnb", "amrwb"),
+)
 PCM_CODECS = (
     *("pcm_u8", "pcm_s8", "pcm_s16le", "pcm_s16be", "pcm_s24le", "pcm_s24be", "pcm_s32le", "pcm_s32be"),
     *("pcm_f32le", "pcm_f32be", "pcm_f64le", "pcm_f64be"),
@@ -65,13 +69,17 @@ def measure_sound(data: bytes, *, field: str) -> float:
         return seconds
 
 
-def measure_sound_of_video(data: bytes, *, field: str) -> float:
-    """Return the seconds of a video's sound; 0 when it has none that can be read, since a video needs no sound."""
-    try:
-        with _open_sound(data, field=field) as (container, stream):
-            return _measure_seconds(container, stream, field=field)
-    except InvalidMediaError:
-        return 0.0
+def measure_sound_of_video(data: bytes, *, field: str) -> tuple[float, int, int]:
+    """Return the seconds of a video's sound, the number of its tracks, and the channels of the one that is read.
+
+    The seconds are 0 when it has none that can be read, since a video needs no sound.
+    """
+    tracks = 0
+    with suppress(InvalidMediaError), _open_file(data, field=field) as container:
+        tracks = len(container.streams.audio)
+        if (stream := find_sound(container)) is not None:
+            return _measure_seconds(container, stream, field=field), tracks, stream.channels
+    return 0.0, tracks, 0
 
 
 def decode_sound(data: bytes, *, field: str) -> Iterator[tuple[AudioFrame, float]]:
@@ -109,18 +117,23 @@ def _start(container: InputContainer) -> Fraction | None:
 @contextmanager
 def _open_sound(data: bytes, *, field: str) -> Iterator[tuple[InputContainer, AudioStream]]:
     """Open the container and find the first sound stream with an accepted codec."""
+    with _open_file(data, field=field) as container:
+        stream = find_sound(container)
+        if stream is None and container.streams.audio:
+            raise InvalidMediaError(f"{field} has no sound in {CODEC_NAMES}; save it as a wav", field=field)
+        if stream is None:
+            raise InvalidMediaError(f"{field} has no sound in it; send {ACCEPTED_SOUND} with some", field=field)
+        yield container, stream
+
+
+def _open_file(data: bytes, *, field: str) -> AbstractContextManager[InputContainer]:
     check_bytes(data, field=field, accepted=ACCEPTED_SOUND)
     reader = next((name for start, name in STARTS if start.match(data)), None)
     if reader is None:
         raise InvalidMediaError(f"{field} is not a sound; send {ACCEPTED_SOUND}", field=field)
     check_index(data, field=field)
-    with open_container(
-        io.BytesIO(data), field=field, reader=reader, readers=[name for _, name in STARTS], codecs=[*SOUND_CODECS, *PCM_CODECS]
-    ) as container:
-        stream = find_sound(container)
-        if stream is None:
-            raise InvalidMediaError(f"{field} has no sound in it; send {ACCEPTED_SOUND} with some", field=field)
-        yield container, stream
+    readers = [name for _, name in STARTS]
+    return open_container(io.BytesIO(data), field=field, reader=reader, readers=readers, codecs=[*SOUND_CODECS, *PCM_CODECS])
 
 
 def find_sound(container: InputContainer) -> AudioStream | None:

@@ -22,6 +22,7 @@ from aiprod_components.values import Footage, Sound
 FIELD = "sound"  # named in errors about a sound that was already checked
 REMEDY = "make it shorter, or save it again as wav"
 STEREO = 2
+PLAYED_RATE = 48_000  # of uploaded sound in a finished video
 PAUSE = 0.05  # seconds between two blocks that count as silence; smaller gaps come from coarse timestamps
 MARGIN = 1.0  # seconds that are read beyond those asked for, since resampling looks ahead
 # Sample format -> NumPy type, the value of silence, and the distance from silence to full scale.
@@ -86,7 +87,9 @@ def read_sound(
     task = Task("read_sound", field, sound.data, REMEDY, {})
     with read_in_sandbox([task], limits=READING) as answers:
         blocks = list(_take_until(receive_blocks(task, answers, watch=watch), start + seconds + MARGIN))
-    return cut_sound(blocks, sample_rate=sample_rate, start=start, seconds=seconds, task=task)
+    samples = cut_sound(blocks, sample_rate=sample_rate, start=start, seconds=seconds, task=task)
+    is_surround = any(len(block.samples) > STEREO for block in blocks)
+    return samples / np.abs(samples).max(initial=1.0) if is_surround else samples  # its channels can add up to more than full scale
 
 
 def _take_until(blocks: Iterator[Block], seconds: float) -> Iterator[Block]:

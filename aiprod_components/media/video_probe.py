@@ -25,7 +25,10 @@ from av.video.frame import VideoFrame
 from av.video.stream import VideoStream
 
 from aiprod_components.errors import InvalidMediaError
+from aiprod_components.media.boxes import walk_boxes
+from aiprod_components.media.frame_rates import measure_rate
 from aiprod_components.media.picture_decoder import MAX_PIXELS, MAX_SIDE
+from aiprod_components.values import exact_rate
 
 T = TypeVar("T")
 Shape = tuple[int, int, float, float]  # width and height as displayed (upright, square pixels), seconds, frames per second
@@ -44,7 +47,6 @@ MAX_RATE = 240
 MAX_FRAMES = 60 * MAX_RATE
 MAX_DECODED = 60 * 120 * 4096 * 2304  # pixels in all frames: a minute of 4K at 120 frames a second
 MAX_PACKETS = 4 * MAX_FRAMES  # of all streams together
-MAX_BOXES = 10_000  # top-level boxes of an mp4 that are parsed; the rest of the file counts as headers
 MAX_STREAMS = 50  # cameras write ten at most
 MAX_ENTRIES = 60 * 48_000  # in an mp4's index; uncompressed sound has one for each sample
 END_SLACK = 0.5  # seconds by which a Matroska header may overstate the length
@@ -105,8 +107,11 @@ def _shape_of(stream: VideoStream, frame: VideoFrame, shown: list[tuple[int, int
     seconds = float((last - first + (duration or gap)) * unit)
     _check_length(seconds, count=len(shown), field=field)
     _check_size(frame.width, frame.height, count=len(shown), field=field)
-    # Prefer the stated rate where it is plausible: the packets of VP8 include frames that are never shown.
-    return *shown_size(frame, stream), seconds, stated if 0 < stated <= MAX_RATE else len(shown) / seconds
+    rate = measure_rate([float(start * unit) for start, _ in shown], stated=stated, tick=float(unit)) or exact_rate(stated)
+    if not 0 < rate <= MAX_RATE:
+        return *shown_size(frame, stream), seconds, len(shown) / seconds
+    frames = round((last - first) * unit * rate) + max(round(duration * unit * rate), 1)
+    return *shown_size(frame, stream), float(frames / rate), float(rate)
 
 
 def shown_size(frame: VideoFrame, stream: VideoStream) -> tuple[int, int]:
@@ -196,27 +201,13 @@ def check_index(data: bytes, *, field: str) -> None:
 
 
 def _headers(data: bytes) -> Iterator[bytes]:
-    """Yield the parts of an mp4 outside its media data, which can contain any bytes."""
+    """Yield the parts of an mp4 outside its media data, which can contain any bytes. What follows too many boxes counts as headers."""
     at = 0
     for kind, _, end in walk_boxes(io.BytesIO(data), 0, len(data)):
         if kind != b"mdat":
             yield data[at:end]
         at = end
     yield data[at:]
-
-
-def walk_boxes(file: io.BytesIO | io.FileIO, begin: int, end: int) -> Iterator[tuple[bytes, int, int]]:
-    """Yield the type of each box in this part of an mp4, and where its content begins and ends. Stops after `MAX_BOXES`."""
-    for _ in range(MAX_BOXES):
-        if begin + 8 > end:
-            return
-        file.seek(begin)
-        header = file.read(16)
-        size, content = int.from_bytes(header[:4]), begin + 8
-        if size == 1:
-            size, content = int.from_bytes(header[8:]), begin + 16
-        begin = min(begin + size, end) if size >= 8 else end
-        yield header[4:8], content, begin
 
 
 def _open_nothing(url: str, flags: int, options: dict[str, str]) -> None:

@@ -35,7 +35,7 @@ from aiprod_components.pipelines.field_types import UPSCALES
 from aiprod_components.pipelines.mixins import MOST_DRAFTS, TEMPORAL, Chunked, at_double_rate
 from aiprod_components.pipelines.video_request import MAX_SEED
 from aiprod_components.plan import Input, PlanBuilder, Ref
-from aiprod_components.values import VideoShape
+from aiprod_components.values import Footage, VideoShape
 
 if TYPE_CHECKING:  # so that planning does not load torch
     from aiprod_components.tensors import DecodedClip, Latents, PromptEmbeds, Waveform
@@ -83,7 +83,7 @@ class Conditioning:
 
 
 Conditioner = Callable[[PlanBuilder, StageChunk], Conditioning]
-SoundSource = Callable[[PlanBuilder], Ref["Waveform"] | None]
+SoundSource = Callable[[PlanBuilder], Ref["Waveform"] | Footage | None]
 
 
 @dataclass(frozen=True)
@@ -294,14 +294,15 @@ class ChunkRecorder:
         return int.from_bytes(digest[:8], "little") % (MAX_SEED + 1)
 
     def _decode_sound(self, clips: list[Ref["Latents"]]) -> SoundSource:
+        if not self._family.makes_sound:
+            return lambda steps: None
         heard = tuple(again for _, again in self._audio_lengths)
         return lambda steps: steps.add("sound", DecodeAudio(tuple(clips), self._request.video, heard))
 
     def _finish(self, clips: list[Ref["Latents"]], *, sound: SoundSource) -> None:
         family, video = self._family, self._request.video
         overlap = family.grid.frames_in(family.chaining.overlap) if len(clips) > 1 else 0
-        has_sound = family.makes_sound and self._request.output_format == "mp4"
-        heard = sound(self._steps) if has_sound else None
+        heard = sound(self._steps) if self._request.output_format == "mp4" else None
         decoded = () if self._request.double_frame_rate else tuple(self._decoded)
         if self._request.double_frame_rate:
             clips = [self._double_frames(chunk, clip) for chunk, clip in zip(self._chunks, clips, strict=True)]

@@ -9,7 +9,7 @@ from typing import Any, cast
 
 from aiprod_components.calls import DecodeVideo, Denoise, Pause, ReadSound, Sample
 from aiprod_components.plan import Input, Plan, Ref, Step, cost_of, uses_uploads
-from aiprod_components.values import VideoShape
+from aiprod_components.values import Footage, VideoShape
 
 MOST_COST = 1 / 3  # of the video's, by the plans
 MOST_COST_WITH_UPLOADS = 0.3  # plans do not price the process that decodes an upload, which the draft has to start
@@ -67,4 +67,6 @@ def _cut(plan: Plan, sampled: Step, *, steps: int) -> Plan:
 
 def _given_sound(plan: Plan, video: DecodeVideo) -> Input[Any] | None:
     """Return the video's sound if it was uploaded. A draft decodes none."""
+    if isinstance(video.sound, Footage):
+        return video.sound
     return next((video.sound for step in plan.steps if Ref(step.name) == video.sound and isinstance(step.call, ReadSound)), None)

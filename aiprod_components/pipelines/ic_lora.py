@@ -19,6 +19,7 @@ from aiprod_components.pipelines.flow_field import FlowField, check_flow, guide_
 from aiprod_components.pipelines.mixins import Upscaled
 from aiprod_components.pipelines.optical_flow import estimate_flow
 from aiprod_components.pipelines.retake import defaults_of_reference
+from aiprod_components.pipelines.source_clip import sound_warnings
 from aiprod_components.pipelines.tracks import Points, check_tracks, guide_by_lines, guide_by_pictures
 from aiprod_components.pipelines.video_request import MediaByField
 from aiprod_components.plan import PlanBuilder, Ref
@@ -171,6 +172,10 @@ class ICLora(Upscaled, frozen=True):
                 "give them the same shape",
                 field="reference_video",
             )
+
+    def warnings_for(self, family: Family) -> list[str]:
+        lost = [] if self.reference_video is None else sound_warnings(self.reference_video.footage, is_kept=False)
+        return super().warnings_for(family) + lost
 
     def record(self, steps: PlanBuilder, family: Family) -> None:
         first = first_frame(self, antialias=family.antialiases_keyframes)

@@ -16,8 +16,10 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.families.ranges import FlowShift, NoiseLevel, Scale
 from aiprod_components.media.footage import check_length, probe_footage
+from aiprod_components.media.masks import judge_mask
 from aiprod_components.pipelines.field_types import FootageField, OneOf, PictureField, Reference
 from aiprod_components.pipelines.mixins import FromPicture, Prompted, WithCamera, WithDraft, WithFormat
+from aiprod_components.pipelines.source_clip import has_readable_sound, sound_warnings
 from aiprod_components.pipelines.video_request import MediaByField, check_interval, check_steps, check_text
 from aiprod_components.plan import PlanBuilder
 from aiprod_components.values import Footage
@@ -63,6 +65,11 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
     reference_video: Reference | None = None
     mask: PictureField | None = None
     mask_video: FootageField | None = None
+    show_masked: bool = Field(
+        default=False,
+        title="Show what is masked",
+        description="Let the model see what the mask selects, as a control such as depth or poses. By default it sees grey there.",
+    )
 
     @property
     def _is_guided(self) -> bool:
@@ -112,6 +119,8 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
         if self.reference_video is None and (self.mask or self.mask_video):
             field = "mask" if self.mask else "mask_video"
             raise InvalidRequestError(f"{field} says what to make anew in a video; send reference_video too", field=field)
+        if self.show_masked and self.mask is None and self.mask_video is None:
+            raise InvalidRequestError("show_masked needs a mask; send mask or mask_video too, or leave it out", field="show_masked")
         for field, footage in self._footage().items():
             check_length(probe_footage(footage), num_frames=self.num_frames, frame_rate=self.frame_rate, field=field)
 
@@ -122,12 +131,33 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
                 message = f"{field} needs guidance, and guidance_scale is {self.guidance_scale:g}; raise it or leave {field} out"
                 raise InvalidRequestError(message, field=field)
 
+    def warnings_for(self, family: Family) -> list[str]:
+        """Decode the mask, too. Raises InvalidMediaError if it is damaged."""
+        said = super().warnings_for(family)
+        if self.reference_video is None:
+            return said
+        for field, mask in (("mask", self.mask), ("mask_video", self.mask_video)):
+            said += [] if mask is None else judge_mask(mask, self.video, field=field)
+        return said + self._mask_rate_warnings(self.reference_video.footage) + sound_warnings(self.reference_video.footage, is_kept=True)
+
+    def _mask_rate_warnings(self, footage: Footage) -> list[str]:
+        """Warn of a mask that was drawn frame by frame, and saved at another rate."""
+        if self.mask_video is None:
+            return []
+        mask, clip = probe_footage(self.mask_video), probe_footage(footage)
+        is_frame_by_frame = mask.frames_at(mask.frame_rate) == clip.frames_at(clip.frame_rate)
+        if not is_frame_by_frame or abs(mask.seconds - clip.seconds) < 0.5 / clip.frame_rate:
+            return []
+        rates = f"{mask.frame_rate:.5g} a second instead of {clip.frame_rate:.5g}"
+        return [f"mask_video has as many frames as reference_video, but {rates}, so they drift apart; save it at the same rate"]
+
     def record(self, steps: PlanBuilder, family: Family) -> None:
         (text,) = self.texts(steps, family)
         negative = None if family.embeds_guidance else self.negative
         prompt = steps.add("prompt", EncodePrompt(text, negative))
         first, footage = self.image and self.image.picture, self._footage().get("reference_video")
-        encode = EncodeFirstFrame(prompt, first, self.video, self.last_frame, footage, self.mask or self.mask_video, self.reference_images)
+        mask = self.mask or self.mask_video
+        encode = EncodeFirstFrame(prompt, first, self.video, self.last_frame, footage, mask, self.reference_images, self.show_masked)
         given = steps.add("first_frame", encode) if first is not None or family.always_encodes else None
         second = None if self.guidance_scale_2 is None else max(self.guidance_scale_2, 1.0)
         call = Sample(
@@ -154,4 +184,6 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
             call = replace(call, high_steps=high_steps)
             call = SampleRest(**vars(call), begun=steps.add("draft_high", replace(call, loras=loras)))
         picture = None if first is None else given
-        steps.add("video", DecodeVideo((steps.add("draft", call),), self.video, container=self.output_format, picture=picture))
+        sound = footage if footage is not None and self.output_format == "mp4" and has_readable_sound(footage) else None
+        clips = (steps.add("draft", call),)
+        steps.add("video", DecodeVideo(clips, self.video, container=self.output_format, sound=sound, picture=picture))

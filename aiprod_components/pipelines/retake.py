@@ -15,6 +15,7 @@ from aiprod_components.pipelines.chunks import Chunk, ChunkRecorder, Conditionin
 from aiprod_components.pipelines.field_types import Reference
 from aiprod_components.pipelines.fitting import Size
 from aiprod_components.pipelines.guided_request import GuidedVideo
+from aiprod_components.pipelines.source_clip import has_readable_sound, sound_warnings
 from aiprod_components.pipelines.video_request import MediaByField, frame_rate_of
 from aiprod_components.plan import PlanBuilder
 from aiprod_components.values import FootageShape, LatentGrid, VideoShape
@@ -84,9 +85,12 @@ class Retake(GuidedVideo, frozen=True):
         if self.keep_sound and not shape.sound_seconds:
             raise InvalidMediaError("keep_sound needs a sound to keep, and reference_video has none; leave it out", field="keep_sound")
 
+    def warnings_for(self, family: Family) -> list[str]:
+        return super().warnings_for(family) + sound_warnings(self.reference_video.footage, is_kept=True)
+
     def record(self, steps: PlanBuilder, family: Family) -> None:
         first = first_frame(self)
-        has_sound = family.makes_sound and probe_footage(self.reference_video.footage).sound_seconds > 0
+        has_sound = family.makes_sound and has_readable_sound(self.reference_video.footage)
 
         def condition(steps: PlanBuilder, target: StageChunk) -> Conditioning:
             given = first(steps, target)
@@ -96,12 +100,14 @@ class Retake(GuidedVideo, frozen=True):
             return replace(given, pins=pins, sound_pins=self._sound_pins(steps, target.chunk, family.grid) if has_sound else ())
 
         stage1 = Stage1(self.sampling_of(family, is_draft=False), self.loras_of("denoiser", family), condition)
-        ChunkRecorder(self, steps, family).one_stage(stage1, sound=self._sound(has_sound=has_sound))
+        ChunkRecorder(self, steps, family).one_stage(stage1, sound=self._sound(family))
 
-    def _sound(self, *, has_sound: bool) -> SoundSource | None:
-        """The source's sound if it is kept, none for a silent source. None: decode the sound from the latents."""
-        if not has_sound:
+    def _sound(self, family: Family) -> SoundSource | None:
+        """The source's sound if it is kept or the family makes none; none for a silent source. None: decode it from the latents."""
+        if not has_readable_sound(self.reference_video.footage):
             return lambda steps: None
+        if not family.makes_sound:
+            return lambda steps: self.reference_video.footage
         if not self.keep_sound or self.extends:
             return None
         return lambda steps: steps.add("sound", ReadSound(self.reference_video.footage, self.video))
@@ -151,9 +157,14 @@ def shape_of_reference(given: Mapping[str, Any], family: Family) -> VideoShape |
         shape = probe_footage(Reference.model_validate(given["reference_video"]).footage)
     except (KeyError, ValidationError):
         return None
-    rate = frame_rate_of(given, otherwise=min(max(shape.frame_rate, 1.0), 120.0))
+    rate = frame_rate_of(given, otherwise=possible_rate(shape))
     height, width = _supported_size(shape, family)
-    return VideoShape(min(int(shape.seconds * rate + 1e-6), family.limits.max_frames), height, width, rate)
+    return VideoShape(min(shape.frames_at(rate) - 1, family.limits.max_frames), height, width, rate)
+
+
+def possible_rate(shape: FootageShape) -> float:
+    """Return a clip's frame rate, or the nearest that a request can have."""
+    return min(max(shape.frame_rate, 1.0), 120.0)
 
 
 def _supported_size(shape: FootageShape, family: Family) -> tuple[int, int]:

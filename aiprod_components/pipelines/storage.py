@@ -19,7 +19,7 @@ IN_ANY_RECORD = (
     *("enhance_prompt", "best_of", "quality_threshold", "output_format", "modality_guidance_scale", "audio_guidance"),
 )
 # Left out at their defaults, so that a server without these fields can take the job during an upgrade.
-STORED_IF_USED = ("draft", "guidance_interval", "guidance_reuse_after")
+STORED_IF_USED = ("draft", "guidance_interval", "guidance_reuse_after", "show_masked")
 
 
 def dump_request(request: VideoRequest) -> tuple[dict[str, Any], dict[str, bytes]]:

@@ -4,6 +4,7 @@ import hashlib
 from collections.abc import Iterator
 from typing import Literal, cast
 
+import torch
 from jaxtyping import Float, UInt8
 from torch import Tensor
 
@@ -13,11 +14,12 @@ from aiprod_components.media.encode import STILL_TYPES, encode_chunks, encode_st
 from aiprod_components.media.encoders import Encoder
 from aiprod_components.media.fragments import encode_fragment, header_bytes
 from aiprod_components.media.frames import to_bytes
+from aiprod_components.media.sounds import PLAYED_RATE, read_sound
 from aiprod_components.media.technical_check import TechnicalCheck
 from aiprod_components.media.thumbnails import Thumbnails
 from aiprod_components.stages.frame_memory import to_host
 from aiprod_components.tensors import Latents, Waveform
-from aiprod_components.values import Finding, Video
+from aiprod_components.values import Finding, Footage, Video
 from aiprod_components.watermarks import Watermark
 
 Pixels = UInt8[Tensor, "1 t H W 3"]
@@ -41,8 +43,9 @@ def make_video(chunks: Iterator[Pixels], call: DecodeVideo, *, watermark: Waterm
             yield marked
             start += chunk.shape[1]
 
-    data = _encode(finished(), call, encoder)
-    sound, picture = cast(Waveform | None, call.sound), cast(Latents | None, call.picture)
+    sound = _sound_of(call, seconds=call.video.seconds)
+    data = _encode(finished(), call, encoder, sound=sound)
+    picture = cast(Latents | None, call.picture)
     findings = check.findings(sound=sound, picture=None if picture is None else picture.picture)
     quality = min((score for draft in call.drafts if (score := cast(Latents, draft).score) is not None), default=None)
     if quality is not None and quality < call.enough:
@@ -61,13 +64,14 @@ def make_part(chunks: Iterator[Pixels], call: EncodePart, *, watermark: Watermar
                 yield new if watermark is None else watermark.apply(new, start=max(at, call.start))
             at += chunk.shape[1]
 
+    shape = call.chunk.video
     data = encode_fragment(
         added(),
-        frame_rate=call.chunk.video.frame_rate,
+        frame_rate=shape.frame_rate,
         number=call.number,
         start=call.start,
         is_last=call.is_last,
-        sound=cast(Waveform | None, call.chunk.sound),
+        sound=_sound_of(call.chunk, seconds=call.start / shape.frame_rate + shape.seconds),
         sound_start=call.sound_start,
         encoder=encoder,
     )
@@ -86,8 +90,16 @@ def _in_pieces(chunks: Iterator[Pixels]) -> Iterator[Pixels]:
             yield from chunk.split(max(PIECE_BYTES // chunk[:, 0].nbytes, 1), dim=1)
 
 
-def _encode(chunks: Iterator[Pixels], call: DecodeVideo, encoder: Encoder) -> bytes:
+def _sound_of(call: DecodeVideo, *, seconds: float) -> Waveform | None:
+    """Return the sound that a call brings. Of footage, read the first `seconds`."""
+    if not isinstance(call.sound, Footage):
+        return cast(Waveform | None, call.sound)
+    samples = read_sound(call.sound, sample_rate=PLAYED_RATE, start=0.0, seconds=seconds)
+    return Waveform(torch.from_numpy(samples)[None], PLAYED_RATE)
+
+
+def _encode(chunks: Iterator[Pixels], call: DecodeVideo, encoder: Encoder, *, sound: Waveform | None) -> bytes:
     if call.container == "mp4":
-        return encode_chunks(chunks, frame_rate=call.video.frame_rate, sound=cast(Waveform | None, call.sound), encoder=encoder)
+        return encode_chunks(chunks, frame_rate=call.video.frame_rate, sound=sound, encoder=encoder)
     (still,) = chunks
     return encode_still(still[0, 0], format=cast(Literal["png", "webp", "jpeg"], call.container))

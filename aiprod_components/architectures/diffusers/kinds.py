@@ -115,7 +115,7 @@ KANDINSKY_NEGATIVE = (
 )
 LTX_NEGATIVE = "worst quality, inconsistent motion, blurry, jittery, distorted"
 EXAMPLE, WAN_CONFIGS = "the example of its pipeline in diffusers", "wan/configs of Wan-Video/Wan2.2"
-EDITING = ("last_frame", "reference_images", "reference_video", "mask", "mask_video")
+EDITING = ("last_frame", "reference_images", "reference_video", "mask", "mask_video", "show_masked")
 PARTIAL_GUIDANCE = ("guidance_interval", "guidance_reuse_after")
 WAN_FIELDS = ("sampler", *PARTIAL_GUIDANCE)
 RARE_FIELDS = (*WAN_FIELDS, *EDITING)

@@ -20,6 +20,8 @@ from aiprod_components.architectures.diffusers.wan_layers import WAN_VAE
 from aiprod_components.calls import FLOAT, EncodeFirstFrame
 from aiprod_components.media.footage import read_footage
 from aiprod_components.media.frames import widen
+from aiprod_components.media.mask_meaning import HALF
+from aiprod_components.media.masks import read_mask
 from aiprod_components.media.pictures import as_picture, guess_pixels, read_picture, read_whole_picture
 from aiprod_components.media.technical_check import cells_of
 from aiprod_components.stages.base import Progress
@@ -27,6 +29,7 @@ from aiprod_components.tensors import TensorTree
 from aiprod_components.values import Footage, Picture, VideoShape
 
 GREY = 128  # what VACE reads as unknown
+WHITE = 255
 SMALLEST = 16  # pixels of a side of a reference picture, which VACE rounds down to whole latents
 
 
@@ -124,21 +127,31 @@ def _read_for_vace(
     if call.footage is None and first is None and last is None:
         return [], []
     video = call.video
-    size = (video.width, video.height)
-    if isinstance(call.mask, Footage):
-        masks = [_as_tensor(Image.fromarray(each).convert("L")) for each in _frames(call.mask, video, progress)]
-    else:
-        mask = Image.new("L", size, "white") if call.mask is None else _frame(call.mask, video).convert("L")
-        masks = [_as_tensor(mask)] * video.num_frames
+    masks = _masks(call.mask, video, progress)
     if call.footage is None:
-        frames = [_as_tensor(Image.new("RGB", size, (GREY,) * 3))] * video.num_frames
+        frames = [torch.full((video.height, video.width, 3), GREY, dtype=torch.uint8)] * video.num_frames
     else:
         frames = list(torch.from_numpy(_frames(call.footage, video, progress)))
+        if call.mask is not None and not call.shows_masked:
+            # VACE follows what lies under the mask as a control, so it would draw again what is to go.
+            for frame, mask in zip(frames, masks, strict=True):
+                frame.masked_fill_(mask.bool(), GREY)
     for place, kept in ((0, first), (-1, last)):
         if kept is not None:
             frames[place] = _as_tensor(kept)
             masks[place] = torch.zeros_like(masks[place])
     return frames, masks
+
+
+def _masks(mask: Picture | Footage | None, video: VideoShape, progress: Progress) -> list[Tensor]:
+    """Return each frame's mask in black and white, as VACE's own tools make them. Without a mask, all is white."""
+    if mask is None:
+        return [torch.full((video.height, video.width, 1), WHITE, dtype=torch.uint8)] * video.num_frames
+    field = "mask" if isinstance(mask, Picture) else "mask_video"
+    frames = read_mask(mask, video, field=field, watch=lambda: progress.advance(0, 1)).frames
+    for frame in frames:  # in place, since those of a still are one array
+        np.multiply(frame >= HALF, np.uint8(WHITE), out=frame)
+    return [torch.from_numpy(frame)[..., None] for frame in frames]
 
 
 def _placeholders_for_vace(media: PreparedMedia) -> dict[str, Any]:

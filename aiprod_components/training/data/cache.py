@@ -5,6 +5,7 @@ A file's name is the hash of the clip's content, its bucket and the encoder, so 
 
 import hashlib
 import json
+import logging
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass
@@ -26,11 +27,13 @@ from aiprod_components.families.training import LATENTS, Codec
 from aiprod_components.local import LocalStages, NoProgress
 from aiprod_components.media.controls import CONTROLS
 from aiprod_components.media.encode import encode_sound
-from aiprod_components.media.films import SAMPLE_RATE, read_film, read_film_sound
+from aiprod_components.media.films import SAMPLE_RATE, read_film, read_film_mask, read_film_sound
 from aiprod_components.tensors import Frames, Latents, PromptEmbeds, Waveform
 from aiprod_components.training.data.check import Clip
 from aiprod_components.training.hooks import hooks_of
 from aiprod_components.values import LatentGrid, Sound, VideoShape
+
+logger = logging.getLogger(__name__)
 
 Watch = Callable[[int], None]
 
@@ -158,10 +161,13 @@ class Cache:
         return file
 
     def _mask(self, path: Path, video: VideoShape) -> Path:
-        """Keep how much each latent counts: the share of its pixels that are white in the mask."""
-        file = self._file("mask", [digest_of_file(path), asdict(video), asdict(self._family.grid)])
+        """Keep how much each latent counts: the share of its pixels that the mask selects."""
+        file = self._file("mask", [digest_of_file(path), asdict(video), asdict(self._family.grid), self._fingerprints["vae_encoder"]])
         if not file.is_file():
-            light = torch.from_numpy(read_film(path, video))[None].float().mean(dim=-1) / 255
+            mask = read_film_mask(path, video)
+            for warning in mask.warnings:
+                logger.warning("the mask %s", warning)
+            light = torch.stack([torch.from_numpy(frame) for frame in mask.frames])[None].float() / 255
             save_whole({"weights": latent_means(light, grid=self._family.grid)}, file)
         return file
 

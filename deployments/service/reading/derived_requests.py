@@ -129,7 +129,7 @@ class DerivedRequests:
         defaults = {"model": source.family, **inherited, **inherited_options(source)}
         if not body.is_json:
             defaults = {name: value if isinstance(value, str) else json.dumps(value) for name, value in defaults.items()}
-        return replace(body, fields=defaults | body.fields, files={**body.files, REFERENCE: self._video(source)})
+        return replace(body, fields=defaults | body.fields, files={**body.files, REFERENCE: self._video(source)}, is_edit=True)
 
     def _plan(self, source: Job, fields: JobFields, change: Callable[[VideoRequest, Family], Changed]) -> PlannedRequest:
         self._reader.check_fault(source.family)

@@ -1,10 +1,16 @@
-"""Give a request the length of its clip, and say what its media lose to its size and length."""
+"""Give a request the length and rate of its clip, and say what its media lose to its size, length and rate."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from typing import Any
 
 from aiprod_components.families.base import Family
+from aiprod_components.media.footage import probe_footage
+from aiprod_components.pipelines.retake import possible_rate
 from aiprod_components.pipelines.video_request import VideoRequest
+from aiprod_components.values import Footage
+from deployments.service.reading.body import Body
 
+SAME_RATE = 0.002  # as 29.97 and 30 are
 LARGE_CROP = 0.15  # of a medium's width or height
 
 
@@ -22,23 +28,50 @@ def large_crops(request: VideoRequest) -> Iterator[tuple[str, str]]:
             yield field, f"{loss}; choose a size of its shape, or crop it yourself"
 
 
-def at_clip_length(request: VideoRequest, *, family: Family, whole: bool) -> tuple[VideoRequest, list[str]]:
+def is_edit(body: Body, record: Mapping[str, Any]) -> bool:
+    """Return whether a request changes its reference video, and so has its length and rate. Others only follow it."""
+    return body.is_edit or record["pipeline"] == "retake" or "mask" in record or "mask_video" in record
+
+
+def clip_rate(clip: Footage) -> float:
+    """Return the frame rate of an edit of this clip."""
+    return possible_rate(probe_footage(clip))
+
+
+def rate_warnings(request: VideoRequest, clip: Footage) -> list[str]:
+    """Warn if the request does not have the frame rate of its reference video."""
+    own, rate = probe_footage(clip).frame_rate, request.frame_rate
+    if abs(rate / own - 1) < SAME_RATE:
+        return []
+    change = f"its {own:.5g} frames a second become {rate:.5g}, so frames are {'left out' if rate < own else 'repeated'}"
+    way_out = f"; set fps to {own:.5g} to keep its rate" if clip_rate(clip) == own else ""
+    return [f"reference_video: {change}{way_out}"]
+
+
+def at_clip_length(request: VideoRequest, clip: Footage, *, family: Family, whole: bool) -> tuple[VideoRequest, list[str]]:
     """Fit the default length of a request to its reference video, and warn if that is longer.
 
-    The video is never longer than the clip. With `whole` it is as long, within the model's limit.
+    The video is at most one frame longer than the clip. With `whole` it is as long, as far as the model can.
     """
-    _, covered = request.given_frames()  # one more than the clip has
-    wanted = max(request.num_frames, covered - 1) if whole else request.num_frames
-    most = min(wanted, covered)
-    possible = [length for length in request.lengths(family) if 1 < length <= most]
+    rate, lengths = request.frame_rate, request.lengths(family)
+    own = probe_footage(clip).frames_at(rate) - 1
+    _, covered = request.given_frames()  # one more than the clip has, or than a shorter mask
+    # To repeat the last frame loses less than to cut down to the next length.
+    wanted = (own if own in lengths else own + 1) if whole else request.num_frames
+    possible = [length for length in lengths if 1 < length <= min(wanted, covered)]
     if not possible:
         return request, []  # planning refuses the clip
     frames = possible[-1]
     request = request.model_copy(update={"num_frames": frames})
-    if covered - frames <= family.grid.time:
+    if frames >= own:
         return request, []
-    rate = request.frame_rate
-    used = f"only the first {frames / rate:.2f} s of its {(covered - 1) / rate:.2f} s are used"
-    is_longest = frames == request.lengths(family)[-1]
-    way_out = f"{family.name} makes no longer video" if is_longest else "set seconds for more"
+    if frames == lengths[-1]:
+        way_out = f"{family.name} makes no longer video"
+    elif frames + lengths.step <= covered:
+        way_out = "set seconds for more"
+    elif covered <= own:
+        way_out = "mask_video is too short for more"
+    else:
+        way_out = f"the next length that {family.name} makes is {frames + lengths.step} frames"
+    used = f"only the first {frames / rate:.2f} s of its {own / rate:.2f} s are used, {frames} of {own} frames"
     return request, [f"reference_video: {used}; {way_out}"]

@@ -45,7 +45,7 @@ from deployments.service.reading.body import (
     whole_numbers,
 )
 from deployments.service.reading.job_options import JobFields
-from deployments.service.reading.media_fit import at_clip_length, large_crops
+from deployments.service.reading.media_fit import at_clip_length, clip_rate, is_edit, large_crops, rate_warnings
 from deployments.service.reading.model_names import ModelNames
 from deployments.service.reading.other_clients import errors_as_sent, translate, translate_for
 from deployments.service.reading.uploads import MEDIA, MEDIA_NAMES, Uploads, unwrap_media
@@ -268,9 +268,13 @@ class RequestReader:
                 if overruled_seconds is not None:
                     warnings += _check_seconds(overruled_seconds, request, strict=fields.strict)
                 fitted, changes = _fit(request, fields, family=family)
-                if "reference_video" in given and "num_frames" not in given:
-                    fitted, unused = at_clip_length(fitted, family=family, whole=body.is_edit)
-                    changes += unused
+                if "reference_video" in given:
+                    edits = is_edit(body, given)
+                    if "num_frames" not in given:
+                        fitted, unused = at_clip_length(fitted, given["reference_video"].footage, family=family, whole=edits)
+                        changes += unused
+                    if edits or "fps" not in fields.model_fields_set:
+                        changes += rate_warnings(fitted, given["reference_video"].footage)
                 return plan_request(
                     fitted,
                     family=family,
@@ -412,11 +416,13 @@ def _request_fields(fields: BaseModel, body: Body, *, family: Family, pipeline: 
     if given.get("size", AUTO) != AUTO:
         width, height = map(int, given["size"].split("x"))
         record |= {"width": width, "height": height}
-    record |= Uploads(given, body.files).read()
+    record |= Uploads(given, body.files).read() | {"pipeline": pipeline}
+    if "reference_video" in record and is_edit(body, record):
+        record.setdefault("frame_rate", clip_rate(record["reference_video"].footage))
     if "seconds" in given:
         rate = (defaults_of(family, pipeline, record) | record)["frame_rate"]
         record["num_frames"] = max(round(given["seconds"] * rate), 1)
-    return record | {"pipeline": pipeline}
+    return record
 
 
 def _fit(request: VideoRequest, asked: VideoFields, *, family: Family) -> tuple[VideoRequest, list[str]]:

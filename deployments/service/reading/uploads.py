@@ -154,7 +154,11 @@ MEDIA: dict[str, dict[str, Any]] = {
             Field(None, max_length=MOST_REFERENCES, description="Pictures of people or things that the video shows."),
         ],
     },
-    "mask": {"mask": _medium(PictureReference, "image/png", "White where reference_video is made anew, black where it is kept.")},
+    "mask": {
+        "mask": _medium(
+            PictureReference, "image/png", "Where reference_video is made anew: white on black, strokes, or a transparent hole."
+        )
+    },
     "mask_video": {"mask_video": _medium(FootageReference, "video/mp4", "The same for each frame, instead of mask.")},
 }
 

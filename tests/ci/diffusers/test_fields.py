@@ -76,6 +76,7 @@ def changes_for(served):
         "reference_video": [video],
         "reference_strength": [video | {"reference_strength": 0.3}],
         "mask": [video | {"mask": sent(half)}],
+        "show_masked": [video | {"mask": sent(half), "show_masked": True}],
         "mask_video": [video | {"mask_video": sent_video([half.rotate(90 * number) for number in range(17)])}],
     }
 

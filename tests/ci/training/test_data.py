@@ -18,6 +18,7 @@ from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.media.decode import decode_video
 from aiprod_components.media.films import Film
+from aiprod_components.media.sound_probe import CODEC_NAMES
 from aiprod_components.training.data.buckets import choose_bucket, make_buckets
 from aiprod_components.training.data.cache import Cache
 from aiprod_components.training.data.check import check_clips
@@ -218,11 +219,11 @@ def test_where_sound_is_trained_each_clip_without_it_is_named_and_used(tmp_path:
     write(folder / "loud.mp4", frames, samples=tone(0, 1))
     write(folder / "late.mp4", frames, samples=tone(1.5, 2))
     write(folder / "trackless.mp4", frames, heard=False)
-    write(folder / "foreign.mp4", frames, samples=tone(0, 1), sound_codec="ac3")
+    write(folder / "foreign.mov", frames, samples=tone(0, 1), sound_codec="adpcm_ima_qt")
     report = json.loads(CliRunner().invoke(app, ["data", "check", str(folder), "--model", "ltx2", "--json"]).stdout)
     assert report["used"] == 4
     assert {clip["video"]: clip["notes"][-1] for clip in report["clips"] if not clip["with_sound"]} == {
         "late.mp4": "is silent; its video is trained alone",
         "trackless.mp4": "is silent: it has no sound track; its video is trained alone",
-        "foreign.mp4": "has no sound in AAC, MP3, Opus, Vorbis, FLAC, ALAC or PCM; save it with AAC; its video is trained alone",
+        "foreign.mov": f"has no sound in {CODEC_NAMES}; save it with AAC; its video is trained alone",
     }

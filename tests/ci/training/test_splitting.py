@@ -71,9 +71,9 @@ def test_loud_surround_sound_is_not_clipped(tmp_path: Path) -> None:
 
 
 def test_a_film_whose_sound_cannot_be_decoded_is_divided_with_a_warning(tmp_path: Path) -> None:
-    film = write(tmp_path / "film.mp4", moving(32), caption=None, sound_codec="ac3")
+    film = write(tmp_path / "film.mov", moving(32), caption=None, sound_codec="adpcm_ima_qt")
     result = CliRunner().invoke(app, ["data", "split", str(film), "-o", str(tmp_path / "clips"), "--longest", "1"])
-    assert "the clips from number 1 on are silent: film.mp4 has no sound in AAC" in result.stderr
+    assert "the clips from number 1 on are silent: film.mov has no sound in AAC" in result.stderr
     assert len(list((tmp_path / "clips").iterdir())) == 2
 
 

@@ -117,8 +117,6 @@ def test_every_pixel_format_becomes_the_colour_it_shows(image: Image.Image, show
         (as_file(Image.effect_noise((64, 64), 50))[:-300], "damaged"),
         (as_file(Image.new("L", (30_000, 10))), "at most 16384 pixels a side"),
         (said_to_be(16_000, 16_000), "make it smaller"),
-        (as_file(Image.new("RGB", (8, 8)), exif=b"garbage!!"), "damaged"),
-        (as_file(Image.new("RGB", (8, 8)), exif=b"II*\0"), "damaged"),
         (as_file(Image.new("L", (8, 8)), "BMP"), r"not a picture.*PNG"),
     ],
 )

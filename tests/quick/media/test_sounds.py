@@ -72,7 +72,7 @@ def test_missing_sound_is_filled_with_silence() -> None:
         (b"#EXTM3U\nfile:///etc/passwd\n", "is not a sound"),
         (footage(), "has no sound in it"),
         (sound_file(tone(601.0, rate=4000), rate=4000), "600 s long, got 601 s"),
-        (sound_file(tone(0.01), codec="adpcm_ms"), "has no sound in it"),
+        (sound_file(tone(0.01), codec="adpcm_ms"), "has no sound in AAC"),
     ],
     ids=["empty", "text", "png", "stub", "playlist", "silent film", "long", "odd codec"],
 )

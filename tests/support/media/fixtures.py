@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from aiprod_components.media import footage, pictures, sounds, uploads
+from aiprod_components.media import footage, masks, pictures, sounds, uploads
 from aiprod_components.media.sandbox import Answers, Task
 from aiprod_components.media.sandbox_pictures import Upload
 from aiprod_components.media.sandbox_readers import Readers
@@ -36,5 +36,5 @@ def read_here(tasks: Sequence[Task], **_: object) -> Iterator[Answers]:
 
 @pytest.fixture
 def no_sandbox(monkeypatch: pytest.MonkeyPatch) -> None:
-    for module in (footage, pictures, sounds, uploads):
+    for module in (footage, masks, pictures, sounds, uploads):
         monkeypatch.setattr(module, "read_in_sandbox", read_here)

@@ -1,0 +1,27 @@
+"""Walk the boxes of an mp4, AVIF or HEIC file (ISO/IEC 14496-12). Runs in the sandbox, without FFmpeg."""
+
+import io
+from collections.abc import Iterator
+
+MAX_BOXES = 10_000  # of one level that are parsed
+
+File = io.BytesIO | io.FileIO
+
+
+def walk_boxes(file: File, begin: int, end: int) -> Iterator[tuple[bytes, int, int]]:
+    """Yield the type of each box in this part of a file, and where its content begins and ends. Stops after `MAX_BOXES`."""
+    for _ in range(MAX_BOXES):
+        if begin + 8 > end:
+            return
+        file.seek(begin)
+        header = file.read(16)
+        size, content = int.from_bytes(header[:4]), begin + 8
+        if size == 1:
+            size, content = int.from_bytes(header[8:]), begin + 16
+        begin = min(begin + size, end) if size >= 8 else end
+        yield header[4:8], content, begin
+
+
+def find_boxes(file: File, begin: int, end: int) -> dict[bytes, tuple[int, int]]:
+    """Return where the content of the first box of each type begins and ends, in this part of a file."""
+    return {kind: (content, after) for kind, content, after in reversed(list(walk_boxes(file, begin, end)))}

@@ -1,0 +1,51 @@
+"""the times of a video's frames -> the rate that it was recorded at, and its length in frames
+
+A header's rate is a mean, which dropped frames lower, and Matroska rounds times to milliseconds. Runs in the sandbox.
+"""
+
+from fractions import Fraction
+from itertools import pairwise
+from statistics import fmean
+
+from aiprod_components.values import exact_rate
+
+ROUNDING = 0.002  # seconds by which containers round a time, at most
+JITTER = 1 / 3  # of a period, by which a gap between two frames may be off
+REGULAR = 0.9  # the share of the gaps that must be whole periods
+DRIFT = 0.005  # by which the clock of a phone or a browser may miss its rate
+NTSC = (24, 30, 60, 120)  # the rates that also exist at 1000/1001
+
+
+def measure_rate(times: list[float], *, stated: float, tick: float) -> Fraction | None:
+    """Return the nominal rate of frames at these rising times in seconds, which are multiples of `tick`. None: they are one frame.
+
+    `stated` is the header's rate. Frames that follow no rate get their mean.
+    """
+    # Packets of VP8 that are never shown have the time of a neighbour.
+    shown = [times[0], *(time for before, time in pairwise(times) if time - before > ROUNDING)]
+    gaps = [time - before for before, time in pairwise(shown)]
+    if not gaps:
+        return None
+    span, steps = sum(gaps), _count_periods(gaps)
+    periods, rounding = sum(steps), min(tick, ROUNDING) + 1e-9
+    is_even = all(abs(gap - step * span / periods) <= rounding for gap, step in zip(gaps, steps, strict=True))
+    unnoticed = rounding if is_even else span / periods / 2
+    allowed = unnoticed if is_even else max(unnoticed, DRIFT * span)
+
+    def miss(rate: float) -> float:
+        return max(abs(periods / rate - span), unnoticed)
+
+    nearest = round(2 * periods / span) / 2  # half of 25 or 15 is usual too
+    usual = [nearest, nearest / 1.001] if nearest in NTSC else [nearest]
+    usual.sort(key=lambda rate: abs(rate - stated) > 1e-3)  # the header decides between those that fit equally
+    fitting = [rate for rate in (*usual, stated if is_even else 0.0) if rate and miss(rate) <= allowed]
+    return exact_rate(min(fitting, key=miss, default=periods / span))
+
+
+def _count_periods(gaps: list[float]) -> list[int]:
+    """Return how many periods each gap lasts: more than one where frames were dropped."""
+    short = sorted(gaps)[len(gaps) // 4]
+    period = fmean(gap for gap in gaps if abs(gap / short - 1) <= JITTER)
+    steps = [max(round(gap / period), 1) for gap in gaps]
+    regular = sum(abs(gap / period - step) <= JITTER for gap, step in zip(gaps, steps, strict=True))
+    return steps if regular >= REGULAR * len(gaps) else [1] * len(gaps)

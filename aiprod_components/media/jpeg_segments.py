@@ -1,0 +1,69 @@
+"""Walk the segments of a JPEG (ITU-T T.81), and end one that lacks its end marker. Runs in the sandbox."""
+
+import re
+from collections.abc import Iterator
+from typing import NamedTuple
+
+JPEG_START = b"\xff\xd8"
+# The marker of a segment with a length. It excludes escaped bytes in the pixel data, and markers without a length.
+SEGMENT = re.compile(rb"\xff([^\x00\x01\xd0-\xd7\xff])")
+SCAN, END, FIRST_RESTART = 0xDA, 0xD9, 0xD0
+SEQUENTIAL, PROGRESSIVE = (0xC0, 0xC1, 0xC9), (0xC2, 0xCA)  # markers of a frame's header
+COEFFICIENTS, RESTARTS = 64, 8
+UNWRITTEN = bytes(64)  # how a file ends that got its size before its content
+# Two kinds of nonsense for a decoder that reads on after the end. Neither has a marker in it.
+FILLERS = tuple(bytes((step * place + start) % 251 for place in range(256)) for step, start in ((37, 5), (101, 203)))
+
+
+class Segment(NamedTuple):
+    """A marker, where it begins and ends with its content, and that content."""
+
+    marker: int
+    begin: int
+    end: int
+    content: bytes
+
+
+def walk_segments(data: bytes) -> Iterator[Segment]:
+    """Yield the segments up to the end marker, and that too. Cameras append other data after it."""
+    at = len(JPEG_START)
+    while found := SEGMENT.search(data, at):
+        marker, after = found[1][0], found.end()
+        if marker == END:
+            yield Segment(END, found.start(), after, b"")
+            return
+        at = after + int.from_bytes(data[after : after + 2])
+        yield Segment(marker, found.start(), at, data[after + 2 : at])
+
+
+def count_scans(data: bytes) -> int:
+    return sum(segment.marker == SCAN for segment in walk_segments(data))
+
+
+def with_endings(data: bytes) -> list[bytes]:
+    """Return a whole file alone, and one without its end marker with two different endings. Raises ValueError if scans are missing.
+
+    A decoder makes up what is missing before an end marker. So the pixels are all there only if both endings give the same.
+    """
+    parts = [each for each in walk_segments(data) if each.marker in (*SEQUENTIAL, *PROGRESSIVE, SCAN, END)]
+    if not parts or parts[-1].marker == END:
+        return [data]
+    if not _has_all_scans(parts):
+        raise ValueError("it ends before its last scan")
+    data = (data.rstrip(b"\0") if data.endswith(UNWRITTEN) else data).rstrip(b"\xff")
+    # A decoder that waits for a restart marker passes over all else.
+    restarts = sum(data.count(bytes((0xFF, FIRST_RESTART + number)), parts[-1].end) for number in range(RESTARTS))
+    restart = bytes((0xFF, FIRST_RESTART + restarts % RESTARTS))
+    return [data + filler + restart + filler + bytes((0xFF, END)) for filler in FILLERS]
+
+
+def _has_all_scans(parts: list[Segment]) -> bool:
+    """Return whether the scans after a frame's header bring the last bit of every coefficient of every component."""
+    frame, *scans = parts
+    missing = {component: set(range(COEFFICIENTS)) for component in frame.content[6::3]}
+    for scan in scans:
+        first, last, bits = scan.content[-3:] if frame.marker in PROGRESSIVE else (0, COEFFICIENTS - 1, 0)
+        if bits % 16 == 0:
+            for component in missing.keys() & scan.content[1:-3:2]:
+                missing[component].difference_update(range(first, last + 1))
+    return not any(missing.values())

@@ -1,0 +1,90 @@
+"""how often each level and alpha occurs in a mask -> what its pixels select, and what is doubtful about that
+
+People draw masks in three ways: white on black, strokes on a transparent layer, and a transparent hole in the picture. One reading holds
+for all frames of a video. A level is the brightest channel of a pixel, so that a colour on black counts as white does.
+"""
+
+from dataclasses import dataclass
+
+import numpy as np
+from jaxtyping import Int, UInt8
+
+LEVELS = np.arange(256)
+HALF = 128  # from this weight on a pixel is selected
+DARK, BRIGHT = 32, 224  # levels below and above these are black and white, with the noise of compression
+FEW_LEVELS = 8  # in a drawing, as opposed to a photo
+NOISE = 10  # levels by which compression changes a flat colour
+PLAIN = "to be sure, send white on black, without transparency"
+
+Counts = Int[np.ndarray, "256 256"]  # by alpha and level
+Histogram = Int[np.ndarray, "256"]
+Weights = UInt8[np.ndarray, "256 256"]  # by alpha and level
+
+
+@dataclass(frozen=True)
+class Meaning:
+    """How much a pixel is selected, from 0 to 255. `doubt` continues a sentence that begins with the mask's name."""
+
+    weights: Weights
+    doubt: str | None = None
+
+
+def find_meaning(counts: Counts) -> Meaning:
+    """Decide how a mask is read."""
+    lowest, highest = _ends(counts.sum(axis=1))
+    if highest - lowest >= DARK:
+        meaning = _by_transparency(counts, lowest=lowest, highest=highest)
+    elif highest < DARK:
+        return Meaning(_table(np.zeros(256)), f"is transparent everywhere, so it selects nothing; {PLAIN}")
+    else:
+        meaning = _by_levels(counts.sum(axis=0))
+    selected = counts[meaning.weights >= HALF].sum()
+    if selected in (0, counts.sum()):
+        what = "everything" if selected else "nothing"
+        return Meaning(meaning.weights, f"selects {what} in the part that the video shows; draw the selection in white on black")
+    return meaning
+
+
+def _by_levels(levels: Histogram) -> Meaning:
+    darkest, brightest = _ends(levels)
+    if darkest == 0 < brightest < DARK:  # labels, as programs for segmentation save them
+        doubt = None if brightest == 1 else f"is almost black, and all of it above 0 is selected; {PLAIN}"
+        return Meaning(_table(255 * (LEVELS > 0)), doubt)
+    white = brightest if darkest < DARK <= brightest - darkest else 255
+    weights = np.minimum(255 * LEVELS / white, 255)
+    greys = levels[(weights >= DARK) & (weights < BRIGHT)].sum()
+    edges = 0 if np.count_nonzero(levels) <= FEW_LEVELS else levels[weights >= HALF].sum() / 2  # that may be soft
+    doubt = f"has greys or colours, and only those above half brightness are selected; {PLAIN}"
+    return Meaning(_table(weights), doubt if greys > edges else None)
+
+
+def _by_transparency(counts: Counts, *, lowest: int, highest: int) -> Meaning:
+    opacity = np.clip((LEVELS[:, None] - lowest) / (highest - lowest), 0, 1)
+    strokes, hole = _table(255 * opacity), _table(255 * (1 - opacity))
+    is_small = counts[strokes >= HALF].sum() < counts.sum() / 2
+    solid = counts[opacity[:, 0] > 0.9].sum(axis=0)  # the colours of soft edges are unreliable
+    shares = solid / solid.sum()
+    black, white = shares[:DARK].sum(), shares[BRIGHT:].sum()
+    is_flat = np.convolve(shares, np.ones(2 * NOISE + 1)).max() > 0.75 or np.sort(shares)[-FEW_LEVELS:].sum() > 0.95
+
+    def guess(weights: Weights, part: str) -> Meaning:
+        share = counts[weights >= HALF].sum() / counts.sum()
+        return Meaning(weights, f"can be read in two ways, and its {part} part is selected ({share:.0%}); {PLAIN}")
+
+    if black > 0.5 and white > 0 and black + white > 0.98 and not is_small:  # a mask of its own, with transparent margins
+        return guess(_table(opacity * LEVELS), "white")
+    if not is_flat:  # a photo
+        return guess(hole, "transparent") if is_small else Meaning(hole)
+    if is_small:
+        return guess(strokes, "opaque") if black > 0.02 else Meaning(strokes)
+    return guess(strokes, "opaque") if white > 0.9 else guess(hole, "transparent")
+
+
+def _ends(histogram: Histogram) -> tuple[int, int]:
+    present = np.flatnonzero(histogram)
+    return int(present[0]), int(present[-1])
+
+
+def _table(weights: np.ndarray) -> Weights:
+    """Spread weights by level, a row, or by alpha, a column, over both."""
+    return np.broadcast_to(weights, (256, 256)).round().astype(np.uint8)

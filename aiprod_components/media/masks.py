@@ -1,0 +1,101 @@
+"""Read a picture or a video as a mask: which pixels of each frame it selects.
+
+The sandbox sends level and alpha as they are stored, without colour management. `mask_meaning` decides what they select.
+"""
+
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+from jaxtyping import UInt8, UInt16
+
+from aiprod_components.media import footage, pictures
+from aiprod_components.media.mask_meaning import Counts, find_meaning
+from aiprod_components.media.sandbox import CHECKING, Answers, Limits, Task, read_in_sandbox
+from aiprod_components.values import Footage, Picture, VideoShape, exact_rate
+
+JUDGING = Limits(cpu_seconds=60, wall_seconds=180.0)  # for a video, while its client waits
+
+Layers = UInt16[np.ndarray, "H W"]  # 256 times alpha, plus the level
+Shown = tuple[Layers, int]  # with the number of consecutive frames that show it
+
+
+@dataclass(frozen=True)
+class Mask:
+    """How much each pixel of each frame is selected, from 0 to 255. Equal frames may be one array. `warnings` name the mask."""
+
+    frames: list[UInt8[np.ndarray, "H W"]]
+    warnings: list[str]
+
+
+def read_mask(mask: Picture | Footage, video: VideoShape, *, field: str, watch: Callable[[], None] = lambda: None) -> Mask:
+    """Read a mask for the frames of `video`, cropped as footage is. Raises InvalidMediaError. `watch` is called at every frame."""
+    if isinstance(mask, Picture):
+        return _read_still(mask, video, field=field)
+    task = _video_task(mask, video, field=field)
+    with read_in_sandbox([task], limits=footage.reading_limits(footage.probe_footage(mask), video)) as answers:
+        return receive_mask(task, answers, video, watch=watch)
+
+
+def judge_mask(mask: Picture | Footage, video: VideoShape, *, field: str) -> list[str]:
+    """Return the warnings of `read_mask`, with one frame in memory at a time. Raises InvalidMediaError."""
+    if isinstance(mask, Picture):
+        return _read_still(mask, video, field=field).warnings
+    task = _video_task(mask, video, field=field)
+    with read_in_sandbox([task], limits=JUDGING) as answers:
+        return _as_warnings(find_meaning(_count(_receive(task, answers, video))).doubt, field=field)
+
+
+def mask_arguments(video: VideoShape) -> dict[str, Any]:
+    """Return the arguments of the sandbox's task `read_mask_video`."""
+    return {"num_frames": video.num_frames, "height": video.height, "width": video.width, "period": str(1 / exact_rate(video.frame_rate))}
+
+
+def receive_mask(task: Task, answers: Answers, video: VideoShape, *, watch: Callable[[], None] = lambda: None) -> Mask:
+    """Return the mask from the sandbox's answers to `read_mask_video`."""
+    return _interpret(list(_receive(task, answers, video, watch=watch)), field=task.field)
+
+
+def _video_task(mask: Footage, video: VideoShape, *, field: str) -> Task:
+    return Task("read_mask_video", field, mask.data, footage.REMEDY, mask_arguments(video))
+
+
+def _read_still(mask: Picture, video: VideoShape, *, field: str) -> Mask:
+    task = Task("read_mask", field, mask.data, pictures.REMEDY, {"height": video.height, "width": video.width})
+    pixels = np.empty((video.height, video.width, 2), np.uint8)
+    with read_in_sandbox([task], limits=CHECKING) as answers:
+        is_animated = answers.header(task).get("is_animated")
+        answers.fill(task, pixels.reshape(-1).data)
+    read = _interpret([(_as_layers(pixels), video.num_frames)], field=field)
+    unused = "is animated, and only its first frame is used; send a mask that moves as a video" if is_animated else None
+    return Mask(read.frames, read.warnings + _as_warnings(unused, field=field))
+
+
+def _receive(task: Task, answers: Answers, video: VideoShape, *, watch: Callable[[], None] = lambda: None) -> Iterator[Shown]:
+    coming = footage.receive_frames(task, answers, num_frames=video.num_frames, height=video.height, width=video.width, channels=2)
+    for pixels, times in coming:
+        watch()
+        yield _as_layers(pixels), times
+
+
+def _as_layers(pixels: UInt8[np.ndarray, "H W 2"]) -> Layers:
+    return pixels.view("<u2")[..., 0]
+
+
+def _count(shown: Iterable[Shown]) -> Counts:
+    counts = np.zeros(256 * 256, np.int64)
+    for layers, times in shown:
+        counts += times * np.bincount(layers.reshape(-1), minlength=len(counts))
+    return counts.reshape(256, 256)
+
+
+def _interpret(shown: list[Shown], *, field: str) -> Mask:
+    meaning = find_meaning(_count(shown))
+    weights = meaning.weights.reshape(-1)
+    frames = [frame for layers, times in shown for frame in [weights[layers]] * times]
+    return Mask(frames, _as_warnings(meaning.doubt, field=field))
+
+
+def _as_warnings(doubt: str | None, *, field: str) -> list[str]:
+    return [] if doubt is None else [f"{field} {doubt}"]
