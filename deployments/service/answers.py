@@ -150,6 +150,17 @@ class Video(Requested):
     inference_time_s: Annotated[float | None, Field(description="Their sum, once it is completed.")]
 
 
+class OpenRouterVideo(TypedDict):
+    """A video job, as OpenRouter's clients read it. `GET /v1/videos/{id}` has its other fields."""
+
+    id: str
+    status: Literal["pending", "in_progress", "completed", "failed", "cancelled"]
+    polling_url: str
+    unsigned_urls: NotRequired[Annotated[list[str], Field(description="The finished file. It opens without an API key for an hour.")]]
+    error: NotRequired[Annotated[str, Field(description="Why the job failed.")]]
+    warnings: list[str]
+
+
 class DeletedVideo(TypedDict):
     """Confirms that a video was deleted."""
 

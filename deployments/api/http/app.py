@@ -13,6 +13,7 @@ from deployments.api.http.content_routes import ContentRoutes
 from deployments.api.http.documents import describe_api
 from deployments.api.http.image_routes import ImageRoutes
 from deployments.api.http.model_routes import ModelRoutes
+from deployments.api.http.openrouter_routes import OpenRouterRoutes
 from deployments.api.http.operator_routes import OperatorRoutes
 from deployments.api.http.other_sites import OtherSites
 from deployments.api.http.routing import add_route
@@ -39,6 +40,7 @@ def make_app(service: VideoService, reader: RequestReader, cluster: ClusterStatu
     routers = (
         VideoRoutes(service, cancelled_as=cluster.cancelled_as),
         ContentRoutes(service),
+        OpenRouterRoutes(service),
         ImageRoutes(service),
         BatchRoutes(service.batches),
         ModelRoutes(reader),

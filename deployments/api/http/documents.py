@@ -10,7 +10,7 @@ from typing_extensions import TypedDict
 
 from aiprod_components.values import SOUND_TYPES
 from deployments.jobs.analytics import Analytics
-from deployments.service.answers import DeletedVideo, Video
+from deployments.service.answers import DeletedVideo, OpenRouterVideo, Video
 from deployments.service.batch_documents import Batch, BatchFields, BatchResults, DeletedFile, File, FileForm
 from deployments.service.catalogue_documents import ModelInfo, ModelList, VideoPlan
 from deployments.service.following import LONGEST_ID, MOST_IN_FLIGHT, EndedVideos
@@ -67,6 +67,7 @@ SCHEMAS: Mapping[str, Any] = {
     "VideoIds": VideoIds,
     "EndedVideos": EndedVideos,
     "DeletedVideo": DeletedVideo,
+    "OpenRouterVideo": OpenRouterVideo,
     "LinkFields": LinkFields,
     "VideoLinks": VideoLinks,
     "LinkedVideo": LinkedVideo,
@@ -123,6 +124,7 @@ TAGS = {
     "/v1/batches": "Batches",
     "/v1/model": "Models",
     "/v1/operator": "Operator",
+    "/v1/openrouter": "OpenRouter",
     "/": "Server",
 }
 SERVERS = [{"url": "/", "description": "The server that this document comes from."}]

@@ -19,7 +19,7 @@ from deployments.service.auth import OPERATOR, READ, Caller
 from deployments.service.idempotency import LONGEST_KEY
 from deployments.service.operator_documents import BulkFields
 
-POLLED_PATHS = ("/v1/videos", "/v1/images", "/v1/batches", "/v1/files")
+POLLED_PATHS = ("/v1/videos", "/v1/images", "/v1/batches", "/v1/files", "/v1/openrouter")
 
 
 @dataclass(frozen=True)
@@ -89,7 +89,7 @@ def add_route(app: FastAPI, route: Route, access: Access) -> None:
         route.path,
         route.act,
         methods=[route.method],
-        status_code=200 if 200 in route.responses else 404,
+        status_code=next((status for status in (200, 202, 307) if status in route.responses), 404),
         responses=route.responses,
         operation_id=route.act.__name__,
         tags=[tag_of(route.path)],

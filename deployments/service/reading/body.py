@@ -41,6 +41,7 @@ class Body:
     is_json: bool = False
     sent_as: Mapping[str, str] = field(default_factory=dict[str, str])
     is_edit: bool = False  # whether its reference video gives the default length
+    ends_with_keyframe: bool = False  # whether its one keyframe is for the last frame, whichever that is
     hashed_fields: Mapping[str, Any] | None = None  # what an idempotency key compares; None: fields
 
     def with_files(self, files: Mapping[str, bytes]) -> "Body":

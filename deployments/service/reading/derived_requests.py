@@ -30,6 +30,7 @@ from deployments.service.reading.request_reader import (
     describe_changes,
     plan_request,
 )
+from deployments.service.reading.shapes import SHAPE_FIELDS
 from deployments.service.reading.uploads import unwrap_medium
 from deployments.service.upload_room import CountBytes
 from deployments.storage.artifacts import file_key
@@ -37,7 +38,7 @@ from deployments.storage.stores import Storage
 
 REFERENCE = "reference_video"
 # An edit has these fields of its source, unless the body has them, or others that say the same.
-INHERITED = {"size": ("width", "height"), "num_frames": ("seconds",), "fps": ()}
+INHERITED = {"size": ("width", "height", *SHAPE_FIELDS), "num_frames": ("seconds",), "fps": ()}
 
 Changed = tuple[VideoRequest, list[str]]  # a new request, and what its client should know
 

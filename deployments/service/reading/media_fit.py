@@ -5,6 +5,7 @@ from typing import Any
 
 from aiprod_components.families.base import Family
 from aiprod_components.media.footage import probe_footage
+from aiprod_components.pipelines.keyframe_interpolation import KeyframeInterpolation
 from aiprod_components.pipelines.retake import possible_rate
 from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.values import Footage
@@ -46,6 +47,14 @@ def rate_warnings(request: VideoRequest, clip: Footage) -> list[str]:
     change = f"its {own:.5g} frames a second become {rate:.5g}, so frames are {'left out' if rate < own else 'repeated'}"
     way_out = f"; set fps to {own:.5g} to keep its rate" if clip_rate(clip) == own else ""
     return [f"reference_video: {change}{way_out}"]
+
+
+def with_keyframe_last(request: VideoRequest) -> VideoRequest:
+    """Move a request's one keyframe to its last frame."""
+    assert isinstance(request, KeyframeInterpolation), "other pipelines refuse keyframes"
+    (keyframe,) = request.keyframes
+    last = keyframe.model_copy(update={"frame": request.num_frames - 1})
+    return request.model_copy(update={"keyframes": (last,)})
 
 
 def at_clip_length(request: VideoRequest, clip: Footage, *, family: Family, whole: bool) -> tuple[VideoRequest, list[str]]:

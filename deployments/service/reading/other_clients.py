@@ -1,4 +1,4 @@
-"""a body for SGLang, vLLM-Omni, LiteLLM or OpenAI -> the same in this API's fields
+"""a body for SGLang, vLLM-Omni, LiteLLM, OpenRouter or OpenAI -> the same in this API's fields
 
 `FIELDS` has a rule for each of their fields that is not ours. Other fields pass unchanged, so a
 misspelt one is refused later, by its name. docs/moving.md shows the table to users.
@@ -14,6 +14,7 @@ from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.families.base import Family
 from aiprod_components.families.lora_names import names_meant
 from aiprod_components.families.loras import LoraFile
+from aiprod_components.pipelines import pipelines_of
 from deployments.service.reading.body import Body, check_count, drop_blanks, parse_text, whole_numbers
 from deployments.service.reading.uploads import MEDIA_NAMES
 
@@ -24,6 +25,8 @@ LORA_SCALES = ("scale", "lora_scale")
 LORA_KEYS = (*LORA_NAMES, *LORA_PATHS, *LORA_SCALES, "target", "int_id", "lora_int_id")
 LORA_TARGETS = {"high": "transformer", "low": "transformer_2"}
 TASKS = ("T2V", "I2V", "TI2V", "S2V", "V2V", "T2I")
+# The types of OpenRouter's references, other than pictures -> our field.
+REFERENCE_TYPES = {"video_url": "reference_video", "audio_url": "sound"}
 
 # Every request gets the model's full quality, whichever level it names.
 Quality = Literal[
@@ -69,6 +72,18 @@ class Synonym:
 
 
 @dataclass(frozen=True)
+class References(Synonym):
+    """A list of media. One picture alone is the field `ours`; else they are OpenRouter's references."""
+
+    def apply(self, name: str, value: Any, rest: Body) -> Body:
+        media = _listed(value, field=name)
+        is_one_picture = len(media) == 1 and _reference_field(media[0]) is None
+        if is_one_picture and "frame_images" not in rest.fields:
+            return super().apply(name, value, rest)
+        return _read_references(name, media, rest)
+
+
+@dataclass(frozen=True)
 class Neutral:
     """A field that changes nothing with one of these `values`. Any other is refused."""
 
@@ -96,12 +111,48 @@ class ByModel:
     apply: Callable[[str, Any, Body, Family], Body]
 
 
+def _read_references(name: str, media: list[Any], rest: Body) -> Body:
+    """Give each of OpenRouter's references to the field for its type."""
+    for medium in media:
+        if (ours := _reference_field(medium)) is None:
+            continue
+        if rest.sent_as.get(ours) == name:
+            raise InvalidRequestError(f"{name} has several of type {medium['type']}; send one", field=name)
+        rest = _rename(rest, ours, medium, source=name)
+    pictures = [medium for medium in media if _reference_field(medium) is None]
+    return _rename(rest, "reference_images", pictures, source=name) if pictures else rest
+
+
+def _reference_field(medium: Any) -> str | None:
+    """Return our field for a reference, or None for a picture."""
+    return REFERENCE_TYPES.get(str(medium.get("type"))) if isinstance(medium, Mapping) else None
+
+
+def _read_frames(name: str, value: Any, rest: Body, family: Family) -> Body:
+    """Read OpenRouter's pictures for the first and the last frame."""
+    unused = ["first_frame", "last_frame"]
+    for each in _listed(value, field=name):
+        picture = dict(_read_object(each, field=name))
+        frame = picture.pop("frame_type", None)
+        if frame not in unused:
+            message = f"{name}: frame_type must be first_frame or last_frame, each at most once, got {shown(frame)}"
+            raise InvalidRequestError(message, field=name)
+        unused.remove(frame)
+        if frame == "first_frame":
+            rest = _rename(rest, "input_reference", picture, source=name)
+        elif "keyframe_interpolation" in pipelines_of(family):
+            # The reader moves it to the end, once the length is fitted.
+            rest = _rename(rest, "keyframes", [{**picture, "frame": 1}], source=name)
+            rest = replace(rest, ends_with_keyframe=True)
+        else:
+            rest = _rename(rest, "last_frame", picture, source=name)
+    return rest
+
+
 def _read_loras(name: str, value: Any, rest: Body, family: Family) -> Body:
     """Read one LoRA, or SGLang's list of them."""
-    parsed = parse_text(value, field=name)
-    listed = parsed if isinstance(parsed, list) else [parsed]
     known = family.loras
-    loras = [_read_lora(_read_object(each, field=name), known) for each in listed]
+    loras = [_read_lora(_read_object(each, field=name), known) for each in _listed(value, field=name)]
     return _rename(rest, "loras", loras, source=name) if loras else rest
 
 
@@ -167,7 +218,7 @@ FIELDS: Mapping[str, Wrapper | Synonym | Neutral | Ignored | ByModel] = {
     "diffusers_kwargs": Wrapper(),
     "video_params": Wrapper(),
     "image_reference": Synonym("input_reference"),
-    "input_references": Synonym("input_reference"),
+    "input_references": References("input_reference"),
     "reference_url": Synonym("input_reference"),
     "video_reference": Synonym("reference_video"),
     "video_url": Synonym("reference_video"),
@@ -175,6 +226,7 @@ FIELDS: Mapping[str, Wrapper | Synonym | Neutral | Ignored | ByModel] = {
     "sample_solver": Synonym("sampler"),
     "cfg_gate_step": Synonym("guidance_reuse_after"),
     "duration": Synonym("seconds"),
+    "callback_url": Synonym("webhook_url"),
     "safety_identifier": Synonym("user", yields=True),
     "num_outputs_per_prompt": Synonym("n"),
     "n": Neutral((1,), "a request makes one video; send a request for each"),
@@ -216,6 +268,13 @@ FIELDS: Mapping[str, Wrapper | Synonym | Neutral | Ignored | ByModel] = {
     "return_stage_metrics": Ignored(),
     "vae_use_slicing": Ignored(),
     "vae_use_tiling": Ignored(),
+    "provider": Ignored(),
+    "session_id": Ignored(),
+    "trace": Ignored(),
+    "previous_job_id": Neutral((), "ask POST /v1/videos/edits or POST /v1/videos/extensions"),
+    "upscale_factor": Neutral((1,), "ask for a larger size instead"),
+    "creativity": Neutral((), "it is for models that upscale a video; leave it out"),
+    "frame_images": ByModel(_read_frames),
     "lora": ByModel(_read_loras),
     "true_cfg_scale": ByModel(_read_true_cfg),
     "max_sequence_length": ByModel(_read_text_length),
@@ -229,7 +288,7 @@ TURNED_OFF: Mapping[str, tuple[object, ...]] = {
     "guidance_reuse_after": (1,),
     "enhance_prompt": (False,),
 }
-MAY_HOLD_MEDIA = frozenset(
+MAY_HOLD_MEDIA = {"frame_images"} | frozenset(
     name for name, rule in FIELDS.items() if isinstance(rule, Wrapper) or (isinstance(rule, Synonym) and rule.ours in MEDIA_NAMES)
 )
 
@@ -245,6 +304,14 @@ def translate(body: Body, *, keep: Container[str] = ()) -> Body:
             with errors_as_sent(body):
                 body = rule.apply(name, body.fields[name], _without(body, name))
     return _read_seed(_read_sides(_rename_files(body)))
+
+
+def translate_references(body: Body) -> Body:
+    """Read `input_references` as OpenRouter does, where even one picture is not the first frame."""
+    name = "input_references"
+    if body.fields.get(name) is None:
+        return body
+    return _read_references(name, _listed(body.fields[name], field=name), _without(body, name))
 
 
 def translate_for(family: Family, body: Body, *, known: Container[str]) -> Body:
@@ -317,6 +384,12 @@ def _read_object(value: Any, *, field: str) -> dict[str, Any]:
     if not isinstance(parsed, dict):
         raise InvalidRequestError(f"{field} must be a JSON object, got {shown(value)}", field=field)
     return parsed
+
+
+def _listed(value: Any, *, field: str) -> list[Any]:
+    """Return a list itself, and any other value as a list of one."""
+    parsed = parse_text(value, field=field)
+    return parsed if isinstance(parsed, list) else [parsed]
 
 
 def _single(value: Any, *, field: str) -> Any:

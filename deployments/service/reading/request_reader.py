@@ -45,9 +45,10 @@ from deployments.service.reading.body import (
     whole_numbers,
 )
 from deployments.service.reading.job_options import JobFields
-from deployments.service.reading.media_fit import at_clip_length, clip_rate, is_edit, large_crops, rate_warnings
+from deployments.service.reading.media_fit import at_clip_length, clip_rate, is_edit, large_crops, rate_warnings, with_keyframe_last
 from deployments.service.reading.model_names import ModelNames
 from deployments.service.reading.other_clients import errors_as_sent, translate, translate_for
+from deployments.service.reading.shapes import Change, Shape, split_shape
 from deployments.service.reading.uploads import MEDIA, MEDIA_NAMES, Uploads, unwrap_media
 
 # A request's field -> the client's field, where they differ.
@@ -135,9 +136,6 @@ def plan_request(
         user=options.user or None,
         metadata=options.metadata or None,
     )
-
-
-Change = tuple[str, str, str]  # a field, what was asked for, and the nearest that the family can make
 
 
 @contextmanager
@@ -255,7 +253,9 @@ class RequestReader:
         Raises InvalidRequestError, UnknownModelError or UnavailableError, with the client's field, its value and the way out.
         """
         family, pipeline = self._choose(body)
-        body = drop_unknown_empty(body, known=self._model_of((family.name, pipeline)).model_fields)
+        known = self._model_of((family.name, pipeline)).model_fields
+        body = drop_unknown_empty(body, known=known)
+        shape, body = split_shape(body) if "size" in known else (None, body)
         with errors_as_sent(body):
             fields = self._validate(body, (family.name, pipeline))
             overruled_seconds = None
@@ -264,7 +264,9 @@ class RequestReader:
                 fields = fields.model_copy(update={"seconds": None})
             given = _request_fields(fields, body, family=family, pipeline=pipeline)
             with client_names():
-                request, warnings = _drop_unused_negative(parse_request(given, family=family))
+                request, reshaped = _parse_with_shape(given, shape, family=family)
+                request, warnings = _drop_unused_negative(request)
+                warnings += describe_changes(reshaped, family=family, strict=fields.strict)
                 if overruled_seconds is not None:
                     warnings += _check_seconds(overruled_seconds, request, strict=fields.strict)
                 fitted, changes = _fit(request, fields, family=family)
@@ -275,6 +277,8 @@ class RequestReader:
                         changes += unused
                     if edits or "fps" not in fields.model_fields_set:
                         changes += rate_warnings(fitted, given["reference_video"].footage)
+                if body.ends_with_keyframe:
+                    fitted = with_keyframe_last(fitted)
                 return plan_request(
                     fitted,
                     family=family,
@@ -331,6 +335,21 @@ def _absent_fields(family: Family, pipeline: str) -> dict[str, str]:
     """The fields that a model has no use for, by the client's names, with the way out."""
     absent = PIPELINES[pipeline].absent_fields(family)
     return {name: way_out for own, way_out in absent.items() for name in MEDIA.get(own, [RENAMED.get(own, own)])}
+
+
+def _parse_with_shape(given: dict[str, Any], shape: Shape | None, *, family: Family) -> tuple[VideoRequest, list[Change]]:
+    """Parse a request whose size may follow from a shape. Return it, and what it lacks of the shape."""
+    request = parse_request(given, family=family)
+    if shape is None:
+        return request, []
+    size = request.video.width, request.video.height
+    if "width" in given:
+        shape.check_agrees(size)
+        return request, []
+    width, height = shape.size_among(request.sizes(family), usual=size)
+    # Parsed again, since some defaults depend on the size.
+    request = parse_request(given | {"width": width, "height": height}, family=family)
+    return request, shape.changes((width, height))
 
 
 def _drop_unused_negative(request: VideoRequest) -> tuple[VideoRequest, list[str]]:

@@ -1,0 +1,78 @@
+"""The routes for OpenRouter's clients: the same jobs as under /v1/videos, in OpenRouter's answers.
+
+Those clients insist on status 202, and on an `error` that is a text or absent. OpenAI's need others.
+"""
+
+from typing import Annotated
+
+from fastapi import Query, Request
+from fastapi.responses import JSONResponse, RedirectResponse, Response
+
+from deployments.api.http.bodies import receive_body
+from deployments.api.http.documents import JSON, REFUSED, answers, ref, takes
+from deployments.api.http.link_urls import file_url
+from deployments.api.http.routing import Authorized, IdempotencyKey, Route, VideoId
+from deployments.api.proxies import base_url
+from deployments.service.answers import OpenRouterVideo, Video
+from deployments.service.auth import READ, WRITE, Caller
+from deployments.service.reading.other_clients import translate_references
+from deployments.service.videos import VideoService
+
+VIDEOS = "/v1/openrouter/videos"
+
+
+class OpenRouterRoutes:
+    """One method for each route."""
+
+    def __init__(self, service: VideoService) -> None:
+        self._service = service
+
+    def routes(self) -> list[Route]:
+        video = {JSON: ref("OpenRouterVideo")}
+        accepted = answers(video, *REFUSED)
+        accepted = {202: accepted.pop(200), **accepted}
+        redirect = answers({}, 404)
+        del redirect[200]
+        redirect = {307: {"description": "Redirect to `/v1/videos/{video_id}/content`."}, **redirect}
+        one = f"{VIDEOS}/{{video_id}}"
+        return [
+            Route("POST", VIDEOS, self.create_openrouter_video, WRITE, accepted, takes("VideoRequest")),
+            Route("GET", one, self.get_openrouter_video, READ, answers(video, 404)),
+            Route("GET", f"{one}/content", self.download_openrouter_video, READ, redirect),
+        ]
+
+    async def create_openrouter_video(self, request: Request, caller: Authorized, idempotency_key: IdempotencyKey = None) -> Response:
+        """Create a video job for a client of OpenRouter, whose base URL is `/v1/openrouter`."""
+        body = translate_references(await receive_body(request, self._service.upload_room, caller))
+        created = await self._service.create(body, caller=caller, idempotency_key=idempotency_key)
+        return JSONResponse(self._describe(created.video, request, caller), 202)
+
+    async def get_openrouter_video(self, request: Request, caller: Authorized, video_id: VideoId) -> Response:
+        """Get a video job's status, and the URL of its file once it is completed."""
+        video = await self._service.get(video_id, caller=caller)
+        return JSONResponse(self._describe(video, request, caller))
+
+    async def download_openrouter_video(
+        self,
+        caller: Authorized,
+        video_id: VideoId,
+        index: Annotated[int, Query(ge=0, le=0, description="Which video of the job; it has one.")] = 0,
+    ) -> Response:
+        """Download the finished video."""
+        await self._service.check_owner(video_id, caller=caller)
+        return RedirectResponse(f"../../../videos/{video_id}/content")
+
+    def _describe(self, video: Video, request: Request, caller: Caller) -> OpenRouterVideo:
+        status = video["status"]
+        answer = OpenRouterVideo(
+            id=video["id"],
+            status="pending" if status == "queued" else status,
+            polling_url=f"{base_url(request)}{VIDEOS}/{video['id']}",
+            warnings=video["warnings"],
+        )
+        if status == "completed":
+            # Signed all the same: Vercel's AI SDK downloads without a key.
+            answer["unsigned_urls"] = [file_url(request, self._service.links, video["id"], caller=caller)]
+        if video["error"] is not None:
+            answer["error"] = video["error"]["message"]
+        return answer
