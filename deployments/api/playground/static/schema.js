@@ -2,7 +2,7 @@
 import { timed } from "./tracks.js";
 import { words } from "./view.js";
 
-const ELSEWHERE = new Set(["model", "pipeline", "prompt", "seconds", "strict", "flow", "draft"]); // num_frames replaces seconds; nobody types a flow; a button makes drafts
+const ELSEWHERE = new Set(["model", "pipeline", "prompt", "seconds", "strict", "flow", "draft", "metadata"]); // num_frames replaces seconds; nobody types a flow; a button makes drafts
 const LABELS = {
   num_frames: "Length", num_inference_steps: "Steps", guidance_scale: "Guidance", fps: "Frames per second", loras: "LoRAs",
   input_reference: "First frame", first_frame_model: "First frame made by", image_strength: "Hold on to the first frame", scale: "Scale", image_url: "Picture",
