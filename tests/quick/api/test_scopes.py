@@ -28,6 +28,8 @@ ROUTES = {
         "POST /v1/videos/characters",
         "GET /v1/videos/characters/{character_id}",
         "GET /v1/images/{image_id}/content",
+        "GET /v1/openrouter/videos/{video_id}",
+        "GET /v1/openrouter/videos/{video_id}/content",
         "POST /v1/plans",
         "GET /v1/files",
         "GET /v1/files/{file_id}",
@@ -48,6 +50,7 @@ ROUTES = {
     "write": {
         "POST /v1/videos",
         "POST /v1/videos/sync",
+        "POST /v1/openrouter/videos",
         "POST /v1/videos/edits",
         "POST /v1/videos/extensions",
         "DELETE /v1/videos/{video_id}",
@@ -80,7 +83,7 @@ SHOW_PROMPTS = {
     "GET /v1/operator/jobs/{video_id}",
     "GET /v1/videos/{video_id}",
 }
-REACH_OTHERS = {*SHOW_PROMPTS, "GET /v1/timelines/{video_id}", "POST /v1/videos/{video_id}/cancel"}
+REACH_OTHERS = {*SHOW_PROMPTS, "GET /v1/openrouter/videos/{video_id}", "GET /v1/timelines/{video_id}", "POST /v1/videos/{video_id}/cancel"}
 KEYS = [*({scope} for scope in SCOPES), set(SCOPES) - {"operator"}, set(SCOPES)]
 OWNER = "zanzibar"
 PROMPT = "a red ball in timbuktu"

@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 from aiprod_client import Client, VideoSettings
-from testbed.servers.api import FILES, VIDEO
-from tests.support.commands import refused, run
+from testbed.servers.api import FILES, VIDEO, make_api
+from tests.support.commands import aiprod, refused, run
 from tests.support.nobody import NOBODY
 from tests.support.scripted import Answer, Received, event, stream
-from tests.support.served import Server
+from tests.support.served import Server, serving
 from tests.support.wording import mentions
 
 
@@ -203,3 +203,27 @@ def test_a_link_is_printed_alone(server, ids):
     before = time.time()
     links = run("jobs", "link", "last", "--expires-in", "2d", "--json", server=server.url).stdout
     assert before <= json.loads(links)["expires_at"] - 2 * 86_400 <= time.time() + 1
+
+
+def test_a_link_that_would_outlast_its_key_is_told(tmp_path, monkeypatch):
+    api = make_api(tmp_path, keys=True)
+    key, _ = api.storage.keys.create("a", "for an hour", ["read", "write"], 3600)
+    with serving(api) as server, Client(server.url, api_key=key) as client:
+        monkeypatch.setenv("AIPROD_API_KEY", key)
+        command = ("jobs", "link", client.create("a red ball").id, "--server", server.url)
+        week, minute = (aiprod(*command, "--expires-in", time).stderr for time in ("7d", "1m"))
+    assert mentions(week, "API key expires then ... 7d")
+    assert "API key" not in minute
+
+
+def test_the_end_user_and_metadata_are_sent_or_inherited(server):
+    def made(*words):
+        job = json.loads(run("jobs", *words, "--json", server=server.url).stdout)
+        run("jobs", "watch", job["id"], server=server.url)
+        return server.api.storage.jobs.get(job["id"]).end_user, job["metadata"]
+
+    assert made("create", "a ball", "--draft", "--user", "anna", "--metadata", "order=007") == ("anna", {"order": "007"})
+    assert made("finish", "last", "--user", "bo") == ("bo", {"order": "007"})
+    assert made("extend", "last", "a star", "--seconds", "1", "--metadata", "a=b=c") == ("bo", {"a": "b=c"})
+    assert made("remix", "last", "a ring", "--user", "cy") == ("cy", {"a": "b=c"})
+    assert "KEY=VALUE" in refused(run("jobs", "finish", "last", "--metadata", "7", server=server.url), code=2)

@@ -190,7 +190,7 @@ def test_vllm_omnis_requests_are_accepted_as_written_and_made_small(case, http, 
 @pytest.fixture
 def litellm(url, tmp_path):
     """Give OpenAI's client for LiteLLM's proxy, which has the manual's config and a price."""
-    (block,) = (block for block in blocks("text") if block.page == "moving")
+    (block,) = (block for block in blocks("text") if block.page == "moving" and "model_list" in block.code)
     config = yaml.safe_load(block.code)
     (model,) = config["model_list"]
     model["litellm_params"]["api_base"] = f"{url}/v1"
