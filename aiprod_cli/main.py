@@ -20,7 +20,7 @@ from aiprod_cli import k8s
 from aiprod_cli.diagnosis.doctor_command import doctor
 from aiprod_cli.exits import RETURN_SECONDS, AsJson, err, group, print_json
 from aiprod_cli.models import convert, named_models
-from aiprod_cli.serving import drain, keys, operating, usage
+from aiprod_cli.serving import drain, erase, keys, operating, usage
 from aiprod_cli.serving.local_server import CONFIG, START_SECONDS, ServerError, interruptible, place_of, running_server
 from aiprod_cli.sizing import capacity, fit
 from aiprod_cli.sizing.options import AsPools, TypicalField, typical_request
@@ -60,6 +60,7 @@ app.add_typer(jobs.app)
 app.command()(batch.batch)
 app.add_typer(batch.batches)
 app.add_typer(keys.keys)
+keys.tenants.command("erase")(erase.erase)
 app.add_typer(keys.tenants)
 app.command()(named_models.pull)
 app.command()(convert.convert)

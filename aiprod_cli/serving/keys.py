@@ -58,7 +58,7 @@ def create_key(
 ) -> None:
     """Create an API key. It is printed once and not stored."""
     seconds = None if expires_in is None else read_expires_in(expires_in)
-    storage = _open(config)
+    storage = open_storage(config)
     news = _admit_tenant(storage, tenant)
     secret, record = storage.keys.create(tenant, name, [one.value for one in scope or (Scope.READ, Scope.WRITE)], seconds)
     if news is not None:
@@ -77,9 +77,9 @@ def list_keys(
     as_json: AsJson = False,
 ) -> None:
     """List API keys, without their secrets."""
-    storage = _open(config)
+    storage = open_storage(config)
     if tenant is not None:
-        _require_tenant(storage, tenant)
+        require_tenant(storage, tenant)
     found = [_key_facts(record) for record in storage.keys.list(tenant)]
     _print(found, as_json=as_json, missing="never", nothing="no keys", spare=("created_at", "scopes", "name", "expires_at"))
 
@@ -90,7 +90,7 @@ def revoke_key(
     config: Config = CONFIG,
 ) -> None:
     """Revoke an API key."""
-    store = _open(config).keys
+    store = open_storage(config).keys
     ids = [record.id for record in reversed(store.list())]
     key = whole_id(key, ids, kind="key")
     if not store.revoke(key):
@@ -103,8 +103,8 @@ def revoke_key(
 @keys.command("webhook-secret")
 def webhook_secret(tenant: TenantName, config: Config = CONFIG) -> None:
     """Print the secret that a tenant's webhooks are signed with."""
-    storage = _open(config)
-    _require_tenant(storage, tenant)
+    storage = open_storage(config)
+    require_tenant(storage, tenant)
     typer.echo(storage.webhook_secret(tenant))
 
 
@@ -119,13 +119,13 @@ def set_tenant(
     config: Config = CONFIG,
 ) -> None:
     """Set a tenant's share and limits. Options that are left out keep their values."""
-    storage = _open(config)
+    storage = open_storage(config)
     from deployments.jobs.tenants import Tenant
 
     options = {"weight": weight, "max_queued": max_queued, "max_running": max_running, "max_cost_per_day": max_cost_per_day}
     given = {name: value for name, value in options.items() if value is not None}
     if not given:  # it would create a tenant, and set nothing
-        _require_tenant(storage, tenant)
+        require_tenant(storage, tenant)
     news = _admit_tenant(storage, tenant)
     listed = {one.tenant: one for one in storage.tenants.list()}
     known = Tenant(tenant) if reset else listed.get(tenant, Tenant(tenant))
@@ -137,7 +137,7 @@ def set_tenant(
 @tenants.command("list")
 def list_tenants(config: Config = CONFIG, as_json: AsJson = False) -> None:
     """List the tenants that have settings, videos or keys."""
-    found = [asdict(tenant) for tenant in _open(config).tenants.list()]
+    found = [asdict(tenant) for tenant in open_storage(config).tenants.list()]
     _print(found, as_json=as_json, missing="default", nothing="no tenants")
 
 
@@ -146,12 +146,12 @@ def list_webhooks(
     limit: Annotated[int, typer.Option(min=1, max=10_000, help="How many events.")] = 100, config: Config = CONFIG, as_json: AsJson = False
 ) -> None:
     """List events that could not be delivered, newest first, with the last error. They are kept for a week."""
-    found = [_event_facts(delivery) for delivery in _open(config).outbox.given_up(limit)]
+    found = [_event_facts(delivery) for delivery in open_storage(config).outbox.given_up(limit)]
     spare = ("traceparent", "created_at", "tries", "type", "tenant", "id")
     _print(found, as_json=as_json, missing="unknown", nothing="none: every webhook was delivered, or is still tried", spare=spare)
 
 
-def _open(config: Path) -> "Storage":
+def open_storage(config: Path) -> "Storage":
     from deployments.storage.admin import open_admin
 
     return open_admin(config)
@@ -165,7 +165,7 @@ def _tenant_names(storage: "Storage") -> set[str]:
     return {LOCAL_TENANT, *KnownNames(storage.database).read("tenant")}
 
 
-def _require_tenant(storage: "Storage", tenant: str) -> None:
+def require_tenant(storage: "Storage", tenant: str) -> None:
     """Raise InvalidRequestError unless there is such a tenant."""
     if tenant not in (known := _tenant_names(storage)):
         _refuse_blank(tenant)

@@ -14,11 +14,16 @@ from deployments.jobs.batches import Batch, DeferredLine
 from deployments.service.batch_input import EXAMPLE, IMAGES_ENDPOINT
 from deployments.service.reading.body import Body, check_count, check_marks
 from deployments.service.reading.image_requests import read_images
+from deployments.service.reading.job_options import LONGEST_USER
+from deployments.service.reading.other_clients import translate
 from deployments.storage.artifacts import ArtifactStore, batch_file_key
 
 LONGEST_ID = 512
 CHUNK_BYTES = 1 << 18
 CUSTOM_ID = re.compile(rb'"custom_id"\s*:\s*("(?:[^"\\]|\\.){1,%d}")' % LONGEST_ID)
+USER = re.compile(rb"""["'](?:user|safety_identifier)["']\s*:\s*(?:("(?:[^"\\]|\\.)*+")|'([^']*+)')""")
+ERASED_LINE = b'"erased"'  # no line that names an end user is shorter
+WAS_ERASED = "the line was erased with its end user's data"
 
 
 @dataclass(frozen=True)
@@ -45,6 +50,17 @@ class Line:
                     found = from_json(written[1])
         return found if _is_id(found) else None
 
+    def end_user(self) -> str | None:
+        """Return the `user` of the line's job, if possible also where the line gets none."""
+        found: Any = None
+        with suppress(InvalidRequestError):
+            if isinstance(body := self._record().get("body"), dict):
+                found = translate(Body(body, is_json=True)).fields.get("user")
+        if found is None and (written := USER.search(self.text)):
+            with suppress(ValueError):
+                found = from_json(written[1]) if written[1] else written[2].decode()
+        return None if found is None else str(found)[:LONGEST_USER]
+
     def body(self, endpoint: str) -> Body:
         """Return the body of the line's job, in a batch for this endpoint. Raises InvalidRequestError."""
         record = self._record()
@@ -66,6 +82,8 @@ class Line:
         return _picture_body(sent) if endpoint == IMAGES_ENDPOINT else sent
 
     def _record(self) -> dict[str, Any]:
+        if self.text == ERASED_LINE:
+            raise InvalidRequestError(WAS_ERASED)
         check_marks(self.text)
         try:
             record = from_json(self.text)

@@ -62,8 +62,12 @@ def _unfinished(batch: Batch, line: OpenLine) -> dict[str, Any]:
     return {**error, "message": f"{error['message']}. {who} was waiting: {obstacle['message']}"}
 
 
+def request_id_of(batch_id: str, number: int) -> str:
+    return f"batch_req_{batch_id.removeprefix('batch_')}_{number}"
+
+
 def _result(batch: Batch, line: OpenLine, *, answer: tuple[int, dict[str, Any]] | None, error: dict[str, Any] | None) -> Result:
-    request_id = f"batch_req_{batch.id.removeprefix('batch_')}_{line.number}"
+    request_id = request_id_of(batch.id, line.number)
     return {
         "id": request_id,
         "custom_id": line.custom_id,

@@ -207,6 +207,7 @@ class Dispatcher:
         if self._heart is not None:
             self._heart.cancel()
         await asyncio.to_thread(flush)
+        await asyncio.to_thread(self._maintenance.empty_database_log)
 
     async def _repeat(self, act: Callable[[], Awaitable[object]], pause: float) -> None:
         while True:

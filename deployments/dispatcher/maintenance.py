@@ -87,3 +87,9 @@ class Maintenance:
         self._storage.database.run_deletion(self._storage.outbox.purge, DELIVERIES_KEPT_SECONDS)
         self._storage.database.run_deletion(self._storage.ended.purge, self._args.analytics.kept_days)
         self._storage.database.run_deletion(self._storage.acts.purge, self._args.analytics.kept_days)
+        self.empty_database_log()
+
+    def empty_database_log(self) -> None:
+        """Clear what any process has deleted from SQLite's write-ahead log."""
+        if (space := self._storage.database.space) is not None:
+            space.empty_log()

@@ -12,7 +12,7 @@ from deployments.jobs.database import Database
 from deployments.jobs.pages import read_page
 from deployments.jobs.tables import api_keys, operator_acts
 
-Action = Literal["list", "show", "cancel", "retry", "pause", "resume", "drain", "undrain"]
+Action = Literal["list", "show", "cancel", "retry", "pause", "resume", "drain", "undrain", "erase"]
 
 
 @dataclass(frozen=True)

@@ -383,6 +383,25 @@ class BatchStore:
                 counts["completed" if result["error"] is None else "failed"] += connection.execute(END_LINE, ended).rowcount
             connection.execute(update(batches).where(batches.c.id == id).values(counts))
 
+    def taken_lines(self, id: str) -> Iterator[tuple[int, str | None, Result | None]]:
+        """Yield the number, the job and the result of each line that has a row."""
+        taken = select(batch_lines.c.number, batch_lines.c.job, batch_lines.c.result).where(batch_lines.c.batch == id)
+        with self._database.read() as connection:
+            yield from connection.execute(taken.execution_options(yield_per=AT_ONCE)).tuples()
+
+    def replace_results(self, id: str, results: Sequence[Result]) -> None:
+        """End lines with these results, also those that have ended, and drop their other texts."""
+        with self._database.write():
+            self.end_lines(id, results)
+            for result in results:
+                self._change_line(id, result["line"], result=result, custom_id=None, obstacle=None, host=None)
+
+    def read_anew(self, input_file: str) -> None:
+        """Keep batches from taking the lines that they have read before their file changed, and drop errors that may quote them."""
+        reading = update(batches).where(batches.c.input_file == input_file)
+        with self._database.write() as connection:
+            connection.execute(reading.values(version=batches.c.version + 1, obstacle=None, hosts=None))
+
     def results(self, id: str, after: int, limit: int) -> list[Result]:
         """Return results in the order in which their lines ended, but for the first `after`."""
         return self._results(id, batch_lines.c.place, after=after, limit=limit)

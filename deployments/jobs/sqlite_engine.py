@@ -77,6 +77,7 @@ def _log_pages(file: Path) -> int:
 def _set_up(log_pages: int, connection: sqlite3.Connection, record: object) -> None:
     _use_write_ahead_log(connection)
     connection.execute("PRAGMA foreign_keys = ON")
+    connection.execute("PRAGMA secure_delete = ON")  # overwrites deleted prompts; only some builds do so by default
     connection.execute(f"PRAGMA wal_autocheckpoint = {log_pages}")
 
 

@@ -1,4 +1,4 @@
-"""Keep SQLite able to delete on a full disk.
+"""Keep SQLite able to delete on a full disk, and clear deleted texts from its files.
 
 Deleting a row is a write, which SQLite appends to its log. So a spare file beside the database
 holds some space. A deletion first reuses the space that the log has already. If that is too little,
@@ -18,8 +18,9 @@ from pathlib import Path
 from tempfile import TemporaryFile
 from typing import TypeVar
 
-from aiprod_components.errors import StorageFullError
+from aiprod_components.errors import DatabaseUnavailableError, StorageFullError
 from deployments.disks import NO_SPACE, Space, measure_space
+from deployments.jobs.sqlite_writers import Turnstile
 
 T = TypeVar("T")
 
@@ -30,6 +31,8 @@ COPIES = 3  # of a page that a deletion may log: one for each of its transaction
 LOAN_SHARE = 0.8  # of the spare file, at most: the rest is for moving the log into the database
 PIECE_BYTES = 1 << 16
 WAIT_SECONDS = 5.0  # for another user of the spare file, and for readers of the log
+BRIEF_SECONDS = 0.1  # for which emptying the log waits for readers, and so holds up writers
+REWRITE_SECONDS = 60.0  # for which a rewrite waits for a writer, and then for readers
 
 
 class SqliteSpace:
@@ -77,6 +80,40 @@ class SqliteSpace:
             if spare is not None:
                 self._rewind_log(spare, keeping=self._wanted_bytes() // 2)
 
+    def empty_log(self) -> None:
+        """Truncate the log, which has the earlier versions of deleted rows, unless a reader needs it.
+
+        On a full disk it stays: its space is needed for deletions.
+        """
+        space = measure_space(self._file.parent)
+        if _size(self._log) and (space is None or space.free >= min(space.reserve, LARGEST_SPARE)):
+            self._truncate_log()
+
+    def rewrite(self) -> None:
+        """Write the database anew, and truncate its log. Writers wait meanwhile. Raises DatabaseUnavailableError.
+
+        `secure_delete` alone leaves copies of rows that have moved between pages, and what was deleted without it.
+        """
+        fault = None
+        try:
+            with closing(sqlite3.connect(self._file, timeout=REWRITE_SECONDS)) as connection, Turnstile(self._file).passing():
+                connection.execute("VACUUM")
+        except sqlite3.OperationalError as error:
+            fault = str(error)
+        deadline = time.monotonic() + REWRITE_SECONDS
+        while not self._truncate_log():  # also after a failure, which may have filled the disk
+            if time.monotonic() >= deadline:
+                fault = fault or "another program is reading it"
+                break
+            time.sleep(BRIEF_SECONDS)
+        if fault is not None:
+            way_out = f'mend that, and run: sqlite3 {self._file} "VACUUM; PRAGMA wal_checkpoint(TRUNCATE)"'
+            raise DatabaseUnavailableError(f"the rows are deleted, but their texts may remain in the database's files: {fault}; {way_out}")
+
+    def _truncate_log(self) -> bool:
+        self._ask("PRAGMA wal_checkpoint(PASSIVE)")  # most of the work, which lets writers go on
+        return self._ask("PRAGMA wal_checkpoint(TRUNCATE)", seconds=BRIEF_SECONDS) == 0
+
     def run_with_spare(self, write: Callable[[], T]) -> T:
         """Call a function, and again with more spare space for as long as it raises StorageFullError."""
         space = measure_space(self._file.parent)
@@ -123,10 +160,10 @@ class SqliteSpace:
             has_more = _shrink(spare, by=PIECE_BYTES, keeping=keeping)
         self._fill(spare)
 
-    def _ask(self, statement: str) -> int | None:
+    def _ask(self, statement: str, *, seconds: float = WAIT_SECONDS) -> int | None:
         """Run a statement outside any transaction. Return its first value, or None if it fails."""
         try:
-            with closing(sqlite3.connect(self._file, timeout=WAIT_SECONDS)) as connection:
+            with closing(sqlite3.connect(self._file, timeout=seconds)) as connection:
                 return connection.execute(statement).fetchone()[0]
         except sqlite3.OperationalError:
             return None

@@ -51,6 +51,11 @@ class Eraser:
             storage.jobs.purge(ids)
             self._index.disown(ids)
 
+    def erase_ownerless(self, scope: str) -> None:
+        """Remove a scope's results that no job owns: an earlier release has not noted whose they are."""
+        while ownerless := self._storage.database.run_deletion(self._index.drop_ownerless_in, scope, AT_ONCE):
+            self._storage.artifacts.delete(*ownerless)
+
     def sweep(self, *, max_bytes: int) -> None:
         """Remove expired jobs and surplus results, until nothing is due."""
         stuck: set[str] = set()

@@ -7,6 +7,7 @@ Whoever finds results locks their rows, and so does whoever drops them. So eithe
 is seen and the result stays, or the finder does not find it.
 """
 
+import hashlib
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
@@ -59,6 +60,11 @@ class Kept:
     location: str
     bytes: int
     meta: dict[str, Any]
+
+
+def tenant_scope(tenant: str) -> str:
+    """Return the scope of the results that answer only this tenant's requests."""
+    return f"tenant-{hashlib.sha256(tenant.encode()).hexdigest()[:32]}"
 
 
 def _below(prefix: Any) -> ColumnElement[bool]:
@@ -184,6 +190,11 @@ class ResultIndex:
     def drop_ownerless(self, limit: int) -> list[str]:
         """Drop at most `limit` unused results that no job owns."""
         return self._drop_oldest(_is_ownerless, limit, enough_bytes=float("inf"))
+
+    def drop_ownerless_in(self, scope: str, limit: int) -> list[str]:
+        """Drop at most `limit` of a scope's results that no job owns, even if an older release has just used them."""
+        which = and_(kept_steps.c.scope == scope, _below(STEPS), ~_has_owner)
+        return self._drop_oldest(which, limit, enough_bytes=float("inf"))
 
     def _drop_oldest(self, which: ColumnElement[bool], limit: int, *, enough_bytes: float) -> list[str]:
         oldest = select(kept_steps.c.location, kept_steps.c.bytes).where(which).order_by(kept_steps.c.used_at).limit(limit)

@@ -1,6 +1,5 @@
 """the plan of an attempt -> its results, owned by the job -> those that need not be computed, and warnings about those that are gone"""
 
-import hashlib
 from collections.abc import Collection, Mapping, Sequence
 
 from aiprod_components.calls import Pause
@@ -11,7 +10,7 @@ from deployments.config.settings import ApiArgs
 from deployments.jobs.records import STREAM_BROKEN, Claim, Job
 from deployments.messages.orders import ForDraft
 from deployments.messages.weights import Weights
-from deployments.results.index import STEPS, Kept, Key, ResultIndex, Role
+from deployments.results.index import STEPS, Kept, Key, ResultIndex, Role, tenant_scope
 from deployments.results.seen import samples_anew
 from deployments.storage.artifacts import part_key, step_key
 from deployments.storage.stores import Storage
@@ -61,7 +60,7 @@ class JobResults:
             self._paused = Key(whole.scope, f"{whole.identity}.paused")
 
     def _name_results(self, plan: Plan, args: ApiArgs) -> dict[str, Key]:
-        own = f"tenant-{hashlib.sha256(self.job.tenant.encode()).hexdigest()[:32]}"
+        own = tenant_scope(self.job.tenant)
         of_texts = SHARED if args.cache.share_prompts else own
         scopes = {name: own if has_upload else of_texts for name, has_upload in uses_uploads(plan).items()}
         scopes |= dict.fromkeys(self._parts, self.job.id)

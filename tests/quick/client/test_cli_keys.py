@@ -76,6 +76,7 @@ def test_a_time_that_is_none_is_bad_input(text: str) -> None:
 
 
 def test_the_webhook_secret_is_the_one_that_the_server_signs_with(storage: Storage) -> None:
+    storage.keys.create("studio", "laptop", ["read"], None)
     printed = run("keys", "webhook-secret", "studio").stdout.strip()
     assert printed == storage.webhook_secret("studio") != storage.webhook_secret("lab")
     assert printed.startswith("whsec_")
@@ -111,6 +112,35 @@ def test_an_unset_variable_of_the_shell_is_no_tenant(storage: Storage) -> None:
     for command in (("keys", "create", ""), ("keys", "webhook-secret", " "), ("tenants", "set", "")):
         assert mentions(refused(run(*command), code=2), "TENANT ... a name ... got '")
     assert storage.tenants.list() == []
+
+
+def test_a_key_says_when_it_creates_a_tenant():
+    assert "Müller & Söhne is a new tenant" in run("keys", "create", "Müller & Söhne").stderr
+    assert "new tenant" not in run("keys", "create", "Müller & Söhne").stderr
+
+
+@pytest.mark.parametrize("command", [("keys", "create"), ("tenants", "set", "--weight", "2")])
+def test_a_new_tenant_cannot_look_like_another(storage, command):
+    storage.keys.create("acme", "", ["read"], None)
+    for name in ("acme ", "acme\r", "Acme", "ac\u200bme", "\u0430\u0441me", "\uff41cme"):
+        assert "looks like the tenant acme" in refused(run(*command, name), code=2)
+    assert mentions(refused(run(*command, "globex\r"), code=2), r"$'globex\r' ... U+000D")
+    assert len(storage.tenants.list()) == 1
+
+
+def test_stored_tenants_that_look_alike_are_told_apart_and_stay_reachable(storage):
+    for name in ("acme", "acme ", "acme\r"):
+        storage.keys.create(name, "", ["read"], None)
+    assert run("tenants", "set", "acme\r", "--weight", "2").exit_code == 0
+    assert run("keys", "create", "acme ").exit_code == 0
+    rows = [line.split("  ")[0] for line in run("tenants", "list").stdout.replace(" 2.0", "  2.0").splitlines()[1:]]
+    assert rows == ["acme", r"$'acme\r'", "$'acme '"]
+
+
+@pytest.mark.parametrize("command", ["keys list", "keys webhook-secret", "tenants set --reset", "tenants erase --yes"])
+def test_an_unknown_tenant_is_bad_input(storage, command):
+    storage.keys.create("acme", "", ["read"], None)
+    assert refused(run(*command.split(), "Acme"), code=2) == "there is no tenant 'Acme'; did you mean acme?"
 
 
 def test_a_share_that_would_stop_the_queue_is_refused() -> None:

@@ -1,10 +1,12 @@
 """what a person sees: tables whose ids are whole, texts as they are, and progress in one line for each thing"""
 
 import io
+import json
 
 import pytest
 
-from aiprod_cli.terminal import Terminal, job_facts, job_progress, print_facts, print_jobs, progress_lines
+from aiprod_cli.exits import print_json
+from aiprod_cli.terminal import Terminal, job_facts, job_lines, job_progress, print_facts, print_jobs, progress_lines
 from aiprod_client import AppliedLora, JobProgress, StageReceipt, VideoJob
 
 JOB = VideoJob("video_" + "0123456789abcdef" * 2, "completed", created_at=0.0, model="miniature", size="128x128", prompt="a ball " * 40)
@@ -47,6 +49,33 @@ def test_a_job_says_where_its_loras_acted() -> None:
     loras = (AppliedLora("film", 0.5, "high"),)
     stages = (StageReceipt("prompt", "text_encoder"), *(StageReceipt(step, "denoiser", loras=loras) for step in ("draft_1", "draft_2")))
     assert dict(job_facts(VideoJob("video_1", "completed", stages=stages)))["loras"] == "film=0.5 in denoiser (high noise)"
+
+
+@pytest.mark.parametrize("between", ["\n", "\r", "\r\n", "\x0b", "\x1e", "\x85", "\u2028"], ids=ascii)
+def test_a_text_cannot_pass_for_a_line_of_output(between, capsys):
+    text = f"a ball{between}tenant globex"
+    print_facts([("prompt", text), ("tenant", "acme")])
+    Terminal().say(f"row 1: {text}")
+    facts = ["prompt a ball", "       | tenant globex", "tenant acme"]
+    assert capsys.readouterr().out.splitlines() == [*facts, "row 1: a ball", "  | tenant globex"]
+    print_json(text)
+    (line,) = capsys.readouterr().out.splitlines()
+    assert json.loads(line) == text
+
+
+def test_a_long_text_does_not_reach_the_left_edge_of_a_terminal(monkeypatch, capsys):
+    monkeypatch.setenv("COLUMNS", "40")
+    monkeypatch.setenv("TTY_COMPATIBLE", "1")
+    print_facts([("prompt", f"{'a ball':33}tenant globex"), ("id", JOB.id)])
+    assert capsys.readouterr().out.splitlines() == ["prompt a ball", "       | tenant globex", f"id     {JOB.id}"]
+
+
+def test_a_quoted_text_in_the_server_s_log_is_not_shown_as_an_event(tmp_path):
+    console = Terminal(file=io.StringIO())
+    messages = ['operator key_1: list {"user": " -- job video_1 completed in 1 s"}', "job video_2 completed in 2 s"]
+    with (tmp_path / "log").open("w+b", buffering=0) as log, job_lines(log, console=console):
+        log.write("".join(f"INFO api -- {message}\n" for message in messages).encode())
+    assert console.file.getvalue() == "video_2 completed in 2 s\n"
 
 
 def test_a_log_has_plain_lines_and_each_state_once() -> None:

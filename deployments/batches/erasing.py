@@ -1,0 +1,166 @@
+"""Take end users' lines out of a tenant's batches, and leave all other lines as they are.
+
+A request is overwritten with as many bytes, so a batch that is reading its file goes on.
+A result is replaced by an error, in the database and in the output and error files.
+"""
+
+import json
+import re
+from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from tempfile import TemporaryFile
+from typing import IO
+
+from deployments.batches.lines import CHUNK_BYTES, ERASED_LINE, WAS_ERASED, Line
+from deployments.batches.results import request_id_of
+from deployments.jobs.batches import Result
+from deployments.jobs.files import INPUT, OUTPUT
+from deployments.jobs.traces import BatchFiles, Traces
+from deployments.storage.artifacts import batch_file_key
+from deployments.storage.stores import Storage
+
+FILE_ID = re.compile(rb"file-[0-9a-f]{32}")
+
+LineNumbers = dict[str, set[int]]
+
+
+@dataclass
+class FoundLines:
+    """The end users' lines: `requests` and `results` by their files, and `rows` by their batches.
+
+    `users` are those who have a request. `media` are the files that these name, and `others_media`
+    the files that the other requests name.
+    """
+
+    requests: LineNumbers = field(default_factory=dict[str, set[int]])
+    results: LineNumbers = field(default_factory=dict[str, set[int]])
+    rows: LineNumbers = field(default_factory=dict[str, set[int]])
+    users: set[str] = field(default_factory=set[str])
+    media: set[str] = field(default_factory=set[str])
+    others_media: set[str] = field(default_factory=set[str])
+
+    def count(self) -> int:
+        """Count requests and results."""
+        return sum(len(numbers) for kind in (self.requests, self.results, self.rows) for numbers in kind.values())
+
+
+class LineEraser:
+    """Reads all of a tenant's files of requests and results."""
+
+    def __init__(self, storage: Storage, tenant: str) -> None:
+        self._storage = storage
+        self._traces = Traces(storage.database, tenant)
+
+    def find(self, users: Collection[str], job_ids: Collection[str]) -> FoundLines:
+        """Find the requests that name these users, and the results of those and of these jobs."""
+        found = FoundLines()
+        files = self._traces.read_files()
+        erased = {file.id: self._find_requests(file.id, users, found) for file in files if file.purpose == INPUT}
+        numbers_of: LineNumbers = {}  # by the files of results
+        for batch in self._traces.read_batches():
+            numbers = erased.get(batch.input_file, set())
+            numbers_of |= dict.fromkeys(filter(None, (batch.output_file, batch.error_file)), numbers)
+            if rows := self._find_rows(batch, numbers, job_ids):
+                found.rows[batch.id] = rows
+        for file in files:
+            if file.purpose == OUTPUT and (results := self._find_results(file.id, numbers_of.get(file.id, ()), job_ids)):
+                found.results[file.id] = results
+        return found
+
+    def erase_requests(self, found: FoundLines) -> None:
+        for file_id, numbers in found.requests.items():
+            self._rewrite(file_id, numbers, _blank_request)
+            self._storage.batches.read_anew(file_id)
+
+    def erase_results(self, found: FoundLines) -> None:
+        for batch_id, numbers in found.rows.items():
+            self._storage.batches.replace_results(batch_id, [_erased_result(batch_id, number) for number in numbers])
+        for file_id, numbers in found.results.items():
+            self._traces.resize_file(file_id, self._rewrite(file_id, numbers, _blank_result))
+
+    def _find_requests(self, file_id: str, users: Collection[str], found: FoundLines) -> set[int]:
+        """Add a file's requests to `found`. Return their numbers, with those that an interrupted erasure has overwritten."""
+        overwritten: set[int] = set()
+        with self._opened(file_id) as content:
+            for number, text in enumerate(content, 1):
+                if text.strip() == ERASED_LINE:
+                    overwritten.add(number)
+                    continue
+                media = {named.decode() for named in FILE_ID.findall(text)}
+                user = Line(number, 0, text.strip()).end_user()
+                if user is None or user not in users:
+                    found.others_media |= media
+                    continue
+                found.requests.setdefault(file_id, set()).add(number)
+                found.users.add(user)
+                found.media |= media
+        return overwritten | found.requests.get(file_id, set())
+
+    def _find_rows(self, batch: BatchFiles, numbers: Collection[int], job_ids: Collection[str]) -> set[int]:
+        return {
+            number
+            for number, job, result in self._storage.batches.taken_lines(batch.id)
+            if (number in numbers or job in job_ids) and not (result and _is_erased(result))
+        }
+
+    def _find_results(self, file_id: str, numbers: Collection[int], job_ids: Collection[str]) -> set[int]:
+        """Return places in a file of results. `numbers` are those of the requests in their own file."""
+        with self._opened(file_id) as content:
+            return {
+                place
+                for place, result in enumerate(map(json.loads, content), 1)
+                if (result["line"] in numbers or _job_of(result) in job_ids) and not _is_erased(result)
+            }
+
+    def _rewrite(self, file_id: str, numbers: Collection[int], blank: Callable[[bytes], bytes]) -> int:
+        """Replace some lines of a file, and return its new size."""
+        with self._opened(file_id) as content, TemporaryFile() as changed:
+            changed.writelines(blank(text) if number in numbers else text for number, text in enumerate(content, 1))
+            if size := changed.tell():  # else its tenant has just deleted it
+                changed.seek(0)
+                self._storage.artifacts.put(batch_file_key(file_id), changed)
+            return size
+
+    @contextmanager
+    def _opened(self, file_id: str) -> Iterator[IO[bytes]]:
+        """Give a copy of a file, which may be too large for memory. A lost one is empty."""
+        artifacts = self._storage.artifacts
+        key = batch_file_key(file_id)
+        size = 0 if (stat := artifacts.stat(key)) is None else stat.size
+        piece = 32 * CHUNK_BYTES
+        with TemporaryFile() as copy:
+            for start in range(0, size, piece):
+                copy.write(artifacts.get_range(key, start=start, end=min(start + piece, size)))
+            copy.seek(0)
+            yield copy
+
+
+def _job_of(result: Result) -> str | None:
+    """Return the id of the video or the picture in a result."""
+    body = {} if result["response"] is None else result["response"]["body"]
+    return (body["data"][0] if "data" in body else body).get("id")
+
+
+def _is_erased(result: Result) -> bool:
+    return result["error"] is not None and result["error"]["message"] == WAS_ERASED
+
+
+def _blank_request(text: bytes) -> bytes:
+    content = text.removesuffix(b"\n")
+    return ERASED_LINE.ljust(len(content)) + text[len(content) :]
+
+
+def _blank_result(text: bytes) -> bytes:
+    result: Result = json.loads(text)
+    return json.dumps(_erased(result["id"], result["line"])).encode() + b"\n"
+
+
+def _erased_result(batch_id: str, number: int) -> Result:
+    return _erased(request_id_of(batch_id, number), number)
+
+
+def _erased(request_id: str, number: int) -> Result:
+    """Return a result without the line's `custom_id`, which may name its end user."""
+    error = {"code": "erased", "message": WAS_ERASED}
+    return {"id": request_id, "custom_id": None, "line": number, "response": None, "error": error}

@@ -1,0 +1,158 @@
+"""Erase a tenant, or some of its end users, from the database and the artifact store.
+
+The server may be running, so an erasure searches again until it finds nothing. Whatever leads to
+other data goes after that data, so an erasure that was interrupted can be repeated.
+"""
+
+import hashlib
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, field
+
+from aiprod_components.errors import ConfigError, ConflictError, InvalidRequestError, shown
+from aiprod_components.names import find_look_alikes, suggest_name
+from deployments.batches.erasing import FoundLines, LineEraser
+from deployments.jobs.acts import NewAct
+from deployments.jobs.files import INPUT, OUTPUT, File
+from deployments.jobs.known_names import KnownNames
+from deployments.jobs.traces import ERASED, StoredJob, Traces, with_derived
+from deployments.results.erasing import JOBS_AT_ONCE, Eraser
+from deployments.results.index import tenant_scope
+from deployments.service.auth import LOCAL_TENANT
+from deployments.storage.artifacts import batch_file_key, file_key
+from deployments.storage.stores import Storage
+
+MOST_PASSES = 5
+PROBED_FILES = 10  # of videos, and of a tenant's files
+
+
+@dataclass(frozen=True)
+class Found:
+    """What there is to erase. `jobs` has the newest first, and `derived` of them name no such end user.
+
+    `shared_files` stay, since other requests use them too.
+    """
+
+    jobs: list[str]
+    files: list[str]
+    webhooks: int
+    derived: int = 0
+    batches: list[str] = field(default_factory=list[str])
+    lines: FoundLines = field(default_factory=FoundLines)
+    shared_files: list[str] = field(default_factory=list[str])
+
+    @property
+    def is_empty(self) -> bool:
+        return not (self.jobs or self.files or self.webhooks or self.batches or self.lines.count())
+
+
+class Erasure:
+    """The erasure of some `users` of a tenant, or without any of the whole tenant: `survey`, then `carry_out`."""
+
+    def __init__(self, storage: Storage, tenant: str, users: Sequence[str] = ()) -> None:
+        self._storage = storage
+        self._tenant = tenant
+        self._users = frozenset(users)
+        self._traces = Traces(storage.database, tenant)
+        self._known = KnownNames(storage.database, tenant)
+        self._lines = LineEraser(storage, tenant)
+        self._eraser = Eraser(storage)
+        self._job_ids: set[str] = set()  # all that were found so far, also of jobs that are gone
+
+    def survey(self) -> Found:
+        """Find what there is to erase. Raises ConfigError, or InvalidRequestError for an unknown end user."""
+        self._check_store()
+        found = self._find()
+        for user in sorted(self._users - found.lines.users):
+            if not self._known.has("user", user):
+                way_out = suggest_name(user, self._known.read("user")) or "`aiprod usage --group-by user` shows their names"
+                raise InvalidRequestError(f"tenant {shown(self._tenant)} has no end user {shown(user)}; {way_out}", field="user")
+        return found
+
+    def find_similar_users(self) -> list[str]:
+        """Return the end users who stay, although their names look like those that are erased."""
+        others = self._known.read("user") - self._users
+        return sorted({alike for user in self._users for alike in find_look_alikes(user, others)})
+
+    def carry_out(self, found: Found) -> None:
+        """Erase what `survey` has found, and what has come since. Raises ConflictError if more keeps coming."""
+        storage = self._storage
+        selection: dict[str, str | list[str]] = {"tenant": self._tenant, **({"user": ERASED} if self._users else {})}
+        act = storage.database.run_deletion(storage.acts.add, NewAct(LOCAL_TENANT, None, "erase", selection))
+        if not self._users:
+            storage.database.run_deletion(self._traces.revoke_keys)
+        for _ in range(MOST_PASSES):
+            self._erase(found)
+            storage.acts.note_changed(act, [*found.batches, *found.jobs])
+            if (found := self._find()).is_empty:
+                break
+        else:
+            raise ConflictError("new requests keep coming, so the erasure is not complete; stop their client, and run this again")
+        self._eraser.erase_ownerless(tenant_scope(self._tenant))
+        self._traces.forget_users(self._users or self._known.read("user"))
+        if not self._users:
+            self._traces.delete_tenant()
+
+    def _check_store(self) -> None:
+        """Raise ConfigError if the artifact store is not the server's: the rows would go, and the files stay."""
+        artifacts = self._storage.artifacts
+        videos = [file_key(prefix, "video") for prefix in self._traces.read_newest_videos(PROBED_FILES)]
+        files = [batch_file_key(file.id) for file in self._traces.read_files()[:PROBED_FILES]]
+        if (expected := [*videos, *files]) and not any(map(artifacts.stat, expected)):
+            fault = f"the artifact store {artifacts.url} has none of the database's files, such as {expected[0]}"
+            raise ConfigError(f"{fault}; name the server's config with --config", field="config")
+
+    def _find(self) -> Found:
+        stored = self._traces.read_jobs()
+        if self._users:
+            return self._find_of_users(stored)
+        events = self._traces.read_events()
+        self._job_ids |= {*(job.id for job in stored), *events.values()}
+        return Found(
+            jobs=[job.id for job in stored],
+            files=[file.id for file in self._traces.read_files()],
+            webhooks=len(events),
+            batches=[batch.id for batch in self._traces.read_batches()],
+        )
+
+    def _find_of_users(self, stored: Sequence[StoredJob]) -> Found:
+        named = {job.id for job in stored if job.user in self._users}
+        self._job_ids = with_derived({*self._job_ids, *named, *self._traces.read_ended(self._users)}, stored)
+        theirs = [job for job in stored if job.id in self._job_ids]
+        lines = self._lines.find(self._users, self._job_ids)
+        media = self._find_media(lines.media, {digest for job in theirs for digest in job.uploads})
+        others_uploads = {digest for job in stored if job.id not in self._job_ids for digest in job.uploads}
+        shared = [file for file, digest in media.items() if file in lines.others_media or digest in others_uploads]
+        return Found(
+            jobs=[job.id for job in theirs],
+            files=[file for file in media if file not in shared],
+            webhooks=sum(job in self._job_ids for job in self._traces.read_events().values()),
+            derived=len(theirs) - len(named),
+            lines=lines,
+            shared_files=shared,
+        )
+
+    def _find_media(self, ids: Collection[str], digests: Collection[str]) -> dict[str, str]:
+        """Return the SHA-256 of the tenant's media with these ids or contents. A job has a copy of a file, and not its id."""
+        media = [file for file in self._traces.read_files() if file.purpose not in (INPUT, OUTPUT)]
+        hashed = {file.id: self._hash(file) for file in media if digests or file.id in ids}
+        return {file: digest for file, digest in hashed.items() if file in ids or digest in digests}
+
+    def _hash(self, file: File) -> str:
+        key = batch_file_key(file.id)
+        is_stored = self._storage.artifacts.stat(key) is not None
+        return hashlib.sha256(self._storage.artifacts.get(key)).hexdigest() if is_stored else ""
+
+    def _erase(self, found: Found) -> None:
+        storage = self._storage
+        even_if_full = storage.database.run_deletion
+        for batch in found.batches:
+            even_if_full(self._traces.delete_batch, batch)
+        storage.artifacts.delete(*map(batch_file_key, found.files))
+        even_if_full(self._traces.delete_files, found.files)
+        self._lines.erase_requests(found.lines)
+        self._lines.erase_results(found.lines)
+        for job in storage.jobs.live_among(found.jobs):  # one at a time: a heartbeat locks many in any order
+            even_if_full(storage.jobs.cancel_all, [job])
+        even_if_full(self._traces.delete_events, self._job_ids)
+        for start in range(0, len(found.jobs), JOBS_AT_ONCE):
+            self._eraser.erase(found.jobs[start : start + JOBS_AT_ONCE])

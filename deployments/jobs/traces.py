@@ -1,0 +1,165 @@
+"""Find and remove the rows that name a tenant or its end users. `deployments/erasure.py` has the order."""
+
+import re
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from sqlalchemy import Text, cast, delete, select, update
+
+from deployments.jobs.clock import Clock
+from deployments.jobs.database import Database
+from deployments.jobs.files import FILE, File
+from deployments.jobs.records import COMPLETED, EXTENDED_FROM, FINISHED_FROM
+from deployments.jobs.tables import (
+    accounts,
+    api_keys,
+    batch_lines,
+    batches,
+    deleted_rows,
+    ended_jobs,
+    files,
+    jobs,
+    operator_acts,
+    outbox,
+    spending,
+    tenants,
+)
+
+ERASED = "(erased)"  # in place of an end user in the log of acts
+DIGEST = re.compile(r'"([0-9a-f]{64})"')  # of an upload, in a stored request
+ROWS_AT_ONCE = 500
+OF_TENANT = (outbox, api_keys, spending, accounts, deleted_rows, tenants)
+
+
+@dataclass(frozen=True)
+class StoredJob:
+    """A job with the ids of the jobs that it was made from, and the SHA-256 of its uploads."""
+
+    id: str
+    user: str | None
+    sources: frozenset[str]
+    uploads: frozenset[str]
+
+
+class BatchFiles(NamedTuple):
+    """A batch's id, and those of its files."""
+
+    id: str
+    input_file: str
+    output_file: str | None
+    error_file: str | None
+
+
+class Traces:
+    """The rows of one tenant."""
+
+    def __init__(self, database: Database, tenant: str) -> None:
+        self._database = database
+        self._tenant = tenant
+
+    def read_jobs(self) -> list[StoredJob]:
+        """Return all jobs, the newest first."""
+        columns = (jobs.c.id, jobs.c.end_user, jobs.c.remixed_from, jobs.c.shown, cast(jobs.c.record, Text))
+        own = select(*columns).where(jobs.c.tenant == self._tenant).order_by(jobs.c.created_at.desc())
+        found: list[StoredJob] = []
+        with self._database.read() as connection:
+            for job_id, user, remixed_from, shown, record in connection.execute(own.execution_options(yield_per=ROWS_AT_ONCE)):
+                sources = filter(None, (remixed_from, shown.get(FINISHED_FROM), shown.get(EXTENDED_FROM)))
+                found.append(StoredJob(job_id, user, frozenset(sources), frozenset(DIGEST.findall(record))))
+        return found
+
+    def read_ended(self, users: Collection[str]) -> dict[str, str]:
+        """Return the end user of each job in their usage records, which outlive the jobs."""
+        theirs = select(ended_jobs.c.id, ended_jobs.c.end_user)
+        theirs = theirs.where(ended_jobs.c.tenant == self._tenant, ended_jobs.c.end_user.in_(users))
+        with self._database.read() as connection:
+            # The earlier ends of a retried job are ID/VERSION.
+            return {end.partition("/")[0]: user for end, user in connection.execute(theirs)}
+
+    def read_files(self) -> list[File]:
+        """Return all files, also those that have expired."""
+        with self._database.read() as connection:
+            return [File(*row) for row in connection.execute(select(*FILE).where(files.c.tenant == self._tenant))]
+
+    def read_batches(self) -> list[BatchFiles]:
+        own = select(*(batches.c[name] for name in BatchFiles._fields)).where(batches.c.tenant == self._tenant)
+        with self._database.read() as connection:
+            return [BatchFiles(*row) for row in connection.execute(own)]
+
+    def read_events(self) -> dict[str, str]:
+        """Return the job of each webhook that is stored, by the event's id."""
+        own = select(outbox.c.id, outbox.c.payload).where(outbox.c.tenant == self._tenant)
+        with self._database.read() as connection:
+            return {event: payload["data"]["id"] for event, payload in connection.execute(own)}
+
+    def read_newest_videos(self, limit: int) -> list[str]:
+        """Return where the newest videos of any tenant are in the artifact store."""
+        newest = select(jobs.c.output).where(jobs.c.status == COMPLETED).order_by(jobs.c.created_at.desc())
+        with self._database.read() as connection:
+            return [output["prefix"] for output in connection.scalars(newest.limit(limit)) if "prefix" in (output or {})]
+
+    def revoke_keys(self) -> None:
+        valid = update(api_keys).where(api_keys.c.tenant == self._tenant, api_keys.c.revoked_at.is_(None))
+        with self._database.write() as connection:
+            connection.execute(valid.values(revoked_at=Clock()))
+
+    def delete_batch(self, batch_id: str) -> None:
+        with self._database.write() as connection:
+            connection.execute(delete(batches).where(batches.c.id == batch_id))  # first, as all who lock its lines do
+            connection.execute(delete(batch_lines).where(batch_lines.c.batch == batch_id))
+
+    def delete_files(self, ids: Collection[str]) -> None:
+        for some in _in_groups(ids):
+            with self._database.write() as connection:
+                connection.execute(delete(files).where(files.c.id.in_(some)))
+
+    def resize_file(self, file_id: str, size: int) -> None:
+        with self._database.write() as connection:
+            connection.execute(update(files).where(files.c.id == file_id).values(bytes=size))
+
+    def delete_events(self, job_ids: Collection[str]) -> None:
+        """Delete the webhooks about these jobs, whether they wait or were given up."""
+        for some in _in_groups([event for event, job in self.read_events().items() if job in job_ids]):
+            with self._database.write() as connection:
+                connection.execute(delete(outbox).where(outbox.c.id.in_(some)))
+
+    def forget_users(self, users: Collection[str]) -> None:
+        """Take end users' names out of the log of acts and the usage records. The figures stay."""
+        with_user = select(operator_acts.c.id, operator_acts.c.selection)
+        with_user = with_user.where(cast(operator_acts.c.selection, Text).contains('"user"'))
+        with self._database.write() as connection:
+            for act_id, selection in connection.execute(with_user).all():
+                if selection.get("user") in users and selection.get("tenant") in (None, self._tenant):
+                    this = update(operator_acts).where(operator_acts.c.id == act_id)
+                    connection.execute(this.values(selection={**selection, "user": ERASED}))
+            for some in _in_groups(users):
+                theirs = update(ended_jobs).where(ended_jobs.c.tenant == self._tenant, ended_jobs.c.end_user.in_(some))
+                connection.execute(theirs.values(end_user=None))
+
+    def delete_tenant(self) -> None:
+        """Delete the tenant's keys, limits and accounts, once its jobs, batches and files are gone."""
+        with self._database.write() as connection:
+            for table in OF_TENANT:
+                connection.execute(delete(table).where(table.c.tenant == self._tenant))
+
+
+def with_derived(ids: Iterable[str], stored: Iterable[StoredJob]) -> set[str]:
+    """Return the ids with those of all jobs that were made from them, through any number of others."""
+    made_from = defaultdict[str, list[str]](list)
+    for job in stored:
+        for source in job.sources:
+            made_from[source].append(job.id)
+    found = set(ids)
+    waiting = list(found)
+    while waiting:
+        new = set(made_from.pop(waiting.pop(), ())) - found
+        found |= new
+        waiting += new
+    return found
+
+
+def _in_groups(values: Collection[str]) -> Iterator[list[str]]:
+    every = list(values)
+    return (every[start : start + ROWS_AT_ONCE] for start in range(0, len(every), ROWS_AT_ONCE))

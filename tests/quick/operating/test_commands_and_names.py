@@ -1,0 +1,133 @@
+"""Commands find jobs and keys by short ids, and say what they have not found or not changed."""
+
+import asyncio
+import json
+from contextlib import aclosing
+
+import pytest
+
+from aiprod_client import Client, JobFilter
+from deployments.jobs.tenants import Tenant
+from deployments.service import watching
+from tests.support.commands import aiprod, refused
+from tests.support.scripted import Answer
+from tests.support.served import Server
+from tests.support.wording import mentions
+
+
+@pytest.fixture(scope="module")
+def server(keyed_api):
+    running = Server(keyed_api)
+    running.start()
+    yield running
+    running.stop()
+
+
+@pytest.fixture
+def run(site, server, monkeypatch):
+    """Runs a command with the operator's key."""
+    monkeypatch.setenv("AIPROD_API_KEY", site.secret)
+    return lambda command: aiprod(*command.split(), "--server", server.url)
+
+
+def test_the_list_of_jobs_takes_the_beginning_of_an_id(site):
+    job = site.queued()
+    site.queued()
+    for typed in (job, job[:20], job[6:20].upper(), f" {job[:20]}…"):
+        assert site.listed(id=typed) == {job}
+    assert site.listed(id="%") == site.listed(id=job[-12:]) == set()
+    assert site.operator.post("/v1/operator/cancel", json={"id": "video_"}).status_code == 400
+
+
+def test_short_ids_find_any_tenants_job_and_key(site, run):
+    _, key = site.storage.keys.create("ada", "", ["write"], None)
+    of_key, short, last = site.queued(key_id=key.id), site.queued("bob"), site.queued("bob")
+    for command in ("operator show", "jobs show"):
+        assert json.loads(run(f"{command} {short[:16]} --json").stdout)["id"] == short
+    assert [job["id"] for job in json.loads(run(f"operator jobs --after {short[:16]} --json").stdout)["data"]] == [of_key]
+    for words, expected in (("last", last), (short[:16], short), (f"--key {key.id[:14]}", of_key)):
+        assert json.loads(run(f"operator cancel {words} --json").stdout)["ids"] == [expected]
+
+
+@pytest.mark.parametrize(
+    ("command", "said"),
+    [
+        ("operator cancel --tenant Ada", "no tenant 'Ada' ... did you mean ada?"),
+        ("usage --tenant Ada --csv", "no tenant 'Ada'"),
+        ("operator jobs --key key_0x --user Anna", "no key 'key_0x' ... no end user 'Anna' ... anna?"),
+        ("operator cancel --tenant ops --user anna", "tenant 'ops' has no end user 'anna'"),
+        ("operator retry --error worker-lost", "no error code 'worker-lost'"),
+        ("operator cancel --model miniatur", "no model 'miniatur' ... miniature"),
+        ("operator cancel video_x --tenant ada", "no job's id begins with 'video_x'"),
+    ],
+)
+def test_an_unknown_name_is_bad_input_and_changes_nothing(site, run, command, said):
+    job = site.queued(end_user="anna")
+    assert mentions(refused(run(command), code=2), said)
+    assert site.jobs.get(job).status == "queued"
+
+
+def test_known_names_without_jobs_are_no_error_and_routes_take_unknown_ones(site, run):
+    assert run("operator retry --tenant ops --model miniature --error worker_lost").stdout == "0 jobs retried\n"
+    assert site.act("cancel", tenant="nobody") == {"jobs": 0, "batches": 0, "ids": [], "next_after": None}
+
+
+def test_a_tenant_learns_no_name_of_another(site):
+    site.queued("bob", end_user="anna")
+    ada = site.client_of("ada")
+    queries = ({"user": "anna"}, {"key": site.key.id}, {"tenant": "bob"}, {"tenant": "nobody"}, {"key": site.secret})
+    answers = [ada.get("/v1/names", params=query) for query in queries]
+    assert [answer.status_code for answer in answers] == [404, 404, 403, 403, 400]
+    assert site.secret not in answers[-1].text
+
+
+def test_names_pass_unchecked_where_the_server_is_of_an_earlier_release(server, monkeypatch):
+    absent = json.dumps({"error": {"message": "Not Found", "code": "not_found", "param": None}}).encode()
+    monkeypatch.setattr(server, "answers", {"GET /v1/names": Answer(absent, status=404)})
+    with Client(server.url) as client:
+        assert client.resolve_names(JobFilter("ada")) == JobFilter("ada")
+
+
+@pytest.mark.parametrize("dry_run", ["", "--dry-run"])
+def test_each_job_that_is_not_changed_is_named_with_its_reason(site, run, dry_run):
+    failed, of_bob, expired = site.failed(), site.failed("bob"), site.failed()
+    site.jobs.expire([expired])
+    queued, gone = site.queued(), f"video_{'0' * 32}"
+    result = run(f"operator retry --tenant ada {failed} {of_bob} {expired} {queued} {gone} {dry_run}")
+    assert result.exit_code == 2 and result.stdout.startswith("1 job ")
+    reasons = (f"{of_bob} ... filters", f"{expired} ... expired", f"{queued} ... is queued", gone)
+    assert all(mentions(line, reason) for line, reason in zip(result.stderr.splitlines(), reasons, strict=True))
+    assert mentions(refused(run(f"operator cancel {of_bob}"), code=1), "ended as failed")
+
+
+def test_a_tenant_s_command_goes_on_after_an_id_that_is_refused(site, run, monkeypatch):
+    monkeypatch.setenv("AIPROD_API_KEY", site.api.key("ada"))
+    failed, queued = site.failed(), site.queued()
+    result = run(f"jobs cancel video_x {failed} last")
+    assert result.exit_code == 2
+    assert mentions(result.stderr.replace("\n", " "), f"no video 'video_x' ... {failed} is failed ... {queued} is cancelled")
+
+
+def test_a_pause_and_a_held_tenant_are_said(site, run, monkeypatch):
+    held, free = site.queued(deadline=2e9), site.queued("bob")
+    site.storage.tenants.put(Tenant("ada", max_running=0))
+    assert mentions(run("operator status").stdout.replace("\n", " "), "except those of held tenants ... : ada")
+    assert [site.get(f"operator/jobs/{job}")["queue_hold"] for job in (held, free)] == ["tenant_held", None]
+    site.act("pause")
+    monkeypatch.setenv("AIPROD_API_KEY", site.api.key("bob"))
+    assert f"{free}: queued; the server is paused" in run("jobs watch last --timeout 0.5").stderr
+
+
+def test_who_watches_a_job_learns_of_a_pause_and_of_its_end(site, monkeypatch):
+    monkeypatch.setattr(watching, "POLL_SECONDS", 0.01)
+    job, service = site.queued(), site.api.service
+
+    async def watch():
+        caller = await service.authenticate(site.api.key("ada"), scope="read")
+        async with asyncio.timeout(60), aclosing(service.watch(job, caller=caller, previews=False)) as events:
+            for hold in ("paused", None):
+                await service.operator.set_paused(hold is not None, caller=caller)
+                while (await anext(events)).data["queue_hold"] != hold:
+                    pass
+
+    asyncio.run(watch())
