@@ -130,6 +130,8 @@ class ICLora(Upscaled, frozen=True):
 
     def _lora(self, family: Family) -> LoraFile:
         lora = self._find_lora(family)
+        if named := lora or family.loras.get(self.control):
+            named.check_settled()
         if lora is None:
             if self.control == "tracks" and not self.tracks:
                 raise InvalidRequestError("tracks is required for control tracks", field="tracks")

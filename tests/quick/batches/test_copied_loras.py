@@ -11,6 +11,7 @@ from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.pipelines import parse_request
 from deployments.config.settings import FamilyArgs
 from deployments.dispatcher import retry_rules
+from deployments.service.reading.request_reader import RequestReader
 from tests.support.batches.fixtures import SMALL, line, until
 
 WHOLE = (SHIPPED_WEIGHTS / "loras/patterns.safetensors").read_bytes()
@@ -27,8 +28,8 @@ def file(tmp_path):
 @pytest.fixture
 def world(make_world, file, monkeypatch):
     monkeypatch.setattr(retry_rules, "WAIT_SECONDS", 0.05)
-    monkeypatch.setattr("deployments.service.problems.PAUSES", {})
-    return make_world(families=[FamilyArgs(name="miniature", loras=str(file.parent))])
+    args = FamilyArgs(name="miniature", loras=str(file.parent))
+    return make_world(families=[args], reader=RequestReader({"miniature": args.make()}))
 
 
 def create(world):
