@@ -15,7 +15,7 @@ from tests.support.scripted import json_answer, problem
 from tests.support.served import Server
 
 MARKUP = "<b>a red ball</b>"
-# The elements that end beyond the window, or beyond a part of it that scrolls sideways.
+# The parts of the page that scroll sideways.
 BEYOND = """() => [...document.querySelectorAll("html, .wide")]
   .filter(box => box.scrollWidth > box.clientWidth + 1).map(box => box.ariaLabel ?? "the page")"""
 
@@ -86,6 +86,12 @@ def test_an_admin_downloads_the_usage_and_sees_no_jobs(open_page, site):
     expect(page.locator(".operator .alert")).to_contain_text("scope operator")
 
 
+def assert_fits(page):
+    for width in (1360, 920, 360):
+        page.set_viewport_size({"width": width, "height": 740})
+        assert page.evaluate(BEYOND) == [], width
+
+
 def change_key(page, key):
     press(page, "API key set")
     page.locator("#api-key").fill(key)
@@ -94,7 +100,7 @@ def change_key(page, key):
 
 def test_another_key_sees_nothing_of_the_previous_one_not_even_a_late_answer(open_page, site):
     page = visit(open_page, site, "Operator", site.secret)
-    page.get_by_label("End user").fill("Zoë")
+    page.locator("#filter-user").fill("Zoë")
     page.keyboard.press("Enter")
     late = json_answer(site.get("usage", since="2025-01-01"))
     asked = threading.Event()
@@ -133,12 +139,11 @@ def test_a_revoked_key_takes_its_data_along_and_leaves_the_form(open_page, site)
 def test_an_id_leads_to_its_timeline_and_back_and_long_texts_fit_a_phone(open_page, site):
     job = site.failed("t" * 60, shown={"prompt": "p" * 900}, end_user="u" * 250)
     page = visit(open_page, site, "Operator", site.secret)
-    page.set_viewport_size({"width": 360, "height": 740})
     ids = page.get_by_role("region", name="Jobs", exact=True).get_by_role("link")
     page.get_by_label("Job id").fill(job[6:12])
     page.keyboard.press("Enter")
     expect(ids).to_have_text([job[:14]])
-    assert page.evaluate(BEYOND) == []
+    assert_fits(page)
     ids.click()
     expect(page.locator(".one-job .heading")).to_contain_text(job[:14])
     page.go_back()
@@ -148,6 +153,4 @@ def test_an_id_leads_to_its_timeline_and_back_and_long_texts_fit_a_phone(open_pa
     expect(page.get_by_label("Job id")).to_have_value(job)
     page.get_by_role("link", name="Usage").click()
     expect(page.locator(".total")).to_be_visible()
-    for width in (360, 800, 1360):
-        page.set_viewport_size({"width": width, "height": 740})
-        assert page.evaluate(BEYOND) == [], width
+    assert_fits(page)

@@ -24,6 +24,7 @@ export function useHash() {
   const [hash, setHash] = useState(location.hash.slice(1));
   useEffect(() => {
     const follow = () => setHash(location.hash.slice(1));
+    follow(); // it may have changed since the page was drawn
     addEventListener("hashchange", follow);
     return () => removeEventListener("hashchange", follow);
   }, []);

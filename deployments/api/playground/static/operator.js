@@ -12,7 +12,7 @@ const LIVE = ["queued", "in_progress"];
 const RETRYABLE = ["failed", "cancelled"];
 const DONE = { cancel: "cancelled", retry: "retried" };
 const FIELDS = [
-  { name: "id", label: "Job id", placeholder: "or its beginning" },
+  { name: "id", label: "Job id", placeholder: "video_20c9…" },
   { name: "tenant", label: "Tenant" },
   { name: "model", label: "Model" },
   { name: "status", label: "Status", options: [...LIVE, "completed", ...RETRYABLE] },
