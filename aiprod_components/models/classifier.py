@@ -33,7 +33,7 @@ class Classifier:
         reader = AutoTokenizer.from_pretrained if reads_text else partial(AutoImageProcessor.from_pretrained, backend="pil")
         network = AutoModelForSequenceClassification if reads_text else AutoModelForImageClassification
         what = "a text classifier" if reads_text else "an image classifier"
-        self._read, loaded = load_pretrained(folder, reader=reader, network=network.from_pretrained, what=what, option=option)
+        self._read, loaded = load_pretrained(folder, reader=reader, network=network, what=what, option=option)
         self._network: Any = loaded.to(device, torch.float32)
         config = self._network.config
         self.labels: list[str] = [config.id2label[number] for number in range(config.num_labels)]

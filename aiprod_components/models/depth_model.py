@@ -46,7 +46,7 @@ def load_depth_model(folder: Path, device: torch.device) -> DepthModel:
     processor, network = load_pretrained(
         folder,
         reader=partial(AutoImageProcessor.from_pretrained, backend="pil"),
-        network=AutoModelForDepthEstimation.from_pretrained,
+        network=AutoModelForDepthEstimation,
         what="a depth estimation model with its image processor",
         option="depth_estimator",
         unused=UNUSED,

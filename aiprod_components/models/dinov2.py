@@ -20,9 +20,7 @@ class DINOv2:
     def __init__(self, folder: Path, *, device: torch.device) -> None:
         from transformers import AutoConfig, AutoModel
 
-        config, network = load_pretrained(
-            folder, reader=AutoConfig.from_pretrained, network=AutoModel.from_pretrained, what="a DINOv2", option="--dinov2"
-        )
+        config, network = load_pretrained(folder, reader=AutoConfig.from_pretrained, network=AutoModel, what="a DINOv2", option="--dinov2")
         if config.model_type not in KINDS:
             raise CheckpointError(f"--dinov2 {folder} is a {config.model_type}; name a DINOv2, such as facebook/dinov2-small")
         self._network, self._device = network.to(device, torch.float32), device

@@ -3,7 +3,6 @@
 from collections.abc import Callable, Iterable
 from contextlib import nullcontext
 from dataclasses import dataclass
-from functools import partial
 from itertools import chain
 from pathlib import Path
 from typing import Any
@@ -115,7 +114,7 @@ def load_language_model(folder: Path) -> LanguageModel:
     tokenizer, network = load_pretrained(
         folder,
         reader=AutoTokenizer.from_pretrained,
-        network=partial(AutoModelForCausalLM.from_pretrained, dtype="auto"),
+        network=AutoModelForCausalLM,
         what="a causal language model with its tokenizer",
         option="prompt_enhancer",
     )

@@ -46,7 +46,7 @@ def load_pose_model(folder: Path, device: torch.device) -> PoseModel:
     processor, network = load_pretrained(
         folder,
         reader=partial(AutoImageProcessor.from_pretrained, backend="pil"),
-        network=VitPoseForPoseEstimation.from_pretrained,
+        network=VitPoseForPoseEstimation,
         what="a ViTPose model with its image processor",
         option="pose_estimator",
     )

@@ -19,8 +19,8 @@ LOCAL: dict[str, Any] = {"local_files_only": True, "trust_remote_code": False}
 WEIGHTS = ("model.safetensors", "pytorch_model.bin")  # in the order in which the library looks for them, or for their index
 
 
-def load_pretrained(folder: Path, *, reader: Load, network: Load, what: str, option: str, unused: str = "") -> tuple[Any, Any]:
-    """Return the reader and the network, for inference. Weights whose names contain `unused` may be missing.
+def load_pretrained(folder: Path, *, reader: Load, network: Any, what: str, option: str, unused: str = "") -> tuple[Any, Any]:
+    """Return the reader and one of the class `network`, for inference. Weights whose names contain `unused` may be missing.
 
     Raises CheckpointError: the family's `option` must name a folder of `what`.
     """
@@ -44,18 +44,23 @@ def load_pretrained(folder: Path, *, reader: Load, network: Load, what: str, opt
     return read, loaded.eval().requires_grad_(False)
 
 
-def load_unmapped(network: Load, folder: Path, **options: Any) -> tuple[Any, Any]:
+def load_unmapped(network: Any, folder: Path, **options: Any) -> tuple[Any, Any]:
     """Return a network whose weights are no views of their files, and the library's report. Raises CheckpointError and `FAULTS`."""
+    import torch
     from transformers import AutoConfig, GenerationConfig
 
     options |= {**LOCAL, "output_loading_info": True}
     files = _list_weights(folder)
     with SeenFiles(files).reading():
         if not files or (folder / "adapter_config.json").is_file():
-            return network(folder, disable_mmap=True, **options)  # which holds each file twice for a moment
+            return network.from_pretrained(folder, disable_mmap=True, **options)  # which holds each file twice for a moment
         config = AutoConfig.from_pretrained(folder, **LOCAL)
         weights = {key: tensor for file in files for key, tensor in _read_weights(file).items()}
-    loaded, report = network(None, config=config, state_dict=weights, **options)
+    if hasattr(network, "from_config"):  # an Auto class, which takes no tensors, but knows the class that does
+        with torch.device("meta"):
+            outline = network.from_config(config, trust_remote_code=False)
+        network, config = type(outline), outline.config
+    loaded, report = network.from_pretrained(None, config=config, state_dict=weights, **options)
     if loaded.can_generate() and (folder / "generation_config.json").is_file():
         loaded.generation_config = GenerationConfig.from_pretrained(folder, local_files_only=True)
     return loaded, report

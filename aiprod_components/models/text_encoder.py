@@ -162,7 +162,7 @@ class TextEncoder(nn.Module):
         """
         from transformers import AutoConfig, AutoModelForTextEncoding
 
-        reader, network = AutoConfig.from_pretrained, AutoModelForTextEncoding.from_pretrained
+        reader, network = AutoConfig.from_pretrained, AutoModelForTextEncoding
         config, published = load_pretrained(folder, reader=reader, network=network, what="a T5 or mT5", option="pretrained")
         _check_kind(config, folder)
         weights: dict[str, Tensor] = published.state_dict()

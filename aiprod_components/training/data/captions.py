@@ -169,7 +169,7 @@ class LocalCaptioner:
         dtype = torch.float32 if device.type == "cpu" else "auto"  # many processors only emulate half precision
         try:
             self._processor: Any = _load_processor(folder, **local)
-            model, _ = load_unmapped(AutoModelForImageTextToText.from_pretrained, folder, dtype=dtype)
+            model, _ = load_unmapped(AutoModelForImageTextToText, folder, dtype=dtype)
         except ImportError as error:
             raise ConfigError(f"{folder} needs a package that is not installed: {first_sentence(error)}") from error
         except Exception as error:  # transformers raises anything for a folder that it does not understand

@@ -82,9 +82,7 @@ def test_a_helper_model_is_the_saved_one_and_stays(form, tmp_path):
     if form == "a pickle":
         (tmp_path / "model.safetensors").unlink()
         torch.save(saved.state_dict(), tmp_path / "pytorch_model.bin")
-    _, loaded = load_pretrained(
-        tmp_path, reader=AutoConfig.from_pretrained, network=AutoModelForCausalLM.from_pretrained, what="", option=""
-    )
+    _, loaded = load_pretrained(tmp_path, reader=AutoConfig.from_pretrained, network=AutoModelForCausalLM, what="", option="")
     assert bits(loaded) == bits(saved) and loaded.generation_config.eos_token_id == [3, 5]
     assert_stay([loaded], tmp_path)
 
