@@ -106,6 +106,7 @@ class FootageShape:
     """The size of a video as it is shown, upright and with square pixels; its length in seconds and its frames per second.
 
     `sound_seconds` is the length of its sound, 0 without one that can be read. One of its `sound_tracks` is read, with `sound_channels`.
+    `crowded_frames` come too soon after another to have a place at `frame_rate`.
     """
 
     width: int
@@ -115,6 +116,7 @@ class FootageShape:
     sound_seconds: float = 0.0
     sound_tracks: int = 0
     sound_channels: int = 0
+    crowded_frames: int = 0
 
     def frames_at(self, frame_rate: float) -> int:
         """Return how many frames of a video at this rate it covers; one frame period may be missing."""

@@ -43,9 +43,10 @@ def footage_from_answer(task: Task, answers: Answers) -> Footage:
             "sound_seconds": float(heard),
             "sound_tracks": int(tracks),
             "sound_channels": int(channels),
+            "crowded_frames": int(crowded),
         }:
             if min(width, height) > 0 and isfinite(seconds) and isfinite(rate) and isfinite(heard):
-                return Footage(task.data, FootageShape(width, height, seconds, rate, heard, tracks, channels))
+                return Footage(task.data, FootageShape(width, height, seconds, rate, heard, tracks, channels, crowded))
         case _:
             pass
     raise unreadable(task, "it reported an impossible shape")

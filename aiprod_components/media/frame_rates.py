@@ -1,4 +1,4 @@
-"""the times of a video's frames -> the rate that it was recorded at, and its length in frames
+"""the times of a video's frames -> the rate that it was recorded at, and how many frames do not fit that
 
 A header's rate is a mean, which dropped frames lower, and Matroska rounds times to milliseconds. Runs in the sandbox.
 """
@@ -21,9 +21,7 @@ def measure_rate(times: list[float], *, stated: float, tick: float) -> Fraction 
 
     `stated` is the header's rate. Frames that follow no rate get their mean.
     """
-    # Packets of VP8 that are never shown have the time of a neighbour.
-    shown = [times[0], *(time for before, time in pairwise(times) if time - before > ROUNDING)]
-    gaps = [time - before for before, time in pairwise(shown)]
+    gaps = [time - before for before, time in pairwise(_shown(times))]
     if not gaps:
         return None
     span, steps = sum(gaps), _count_periods(gaps)
@@ -42,10 +40,22 @@ def measure_rate(times: list[float], *, stated: float, tick: float) -> Fraction 
     return exact_rate(min(fitting, key=miss, default=periods / span))
 
 
+def count_crowded(times: list[float], rate: float) -> int:
+    """Return how many frames share their place at this rate with another, and so are left out."""
+    shown = _shown(times)
+    return len(shown) - len({round((time - shown[0]) * rate) for time in shown})
+
+
+def _shown(times: list[float]) -> list[float]:
+    """Drop the packets of VP8 that are never shown, which have the time of a neighbour."""
+    return [times[0], *(time for before, time in pairwise(times) if time - before > ROUNDING)]
+
+
 def _count_periods(gaps: list[float]) -> list[int]:
     """Return how many periods each gap lasts: more than one where frames were dropped."""
-    short = sorted(gaps)[len(gaps) // 4]
-    period = fmean(gap for gap in gaps if abs(gap / short - 1) <= JITTER)
-    steps = [max(round(gap / period), 1) for gap in gaps]
-    regular = sum(abs(gap / period - step) <= JITTER for gap, step in zip(gaps, steps, strict=True))
-    return steps if regular >= REGULAR * len(gaps) else [1] * len(gaps)
+    for short in (sorted(gaps)[len(gaps) // 4], min(gaps)):  # the second is the period where most frames were dropped
+        period = fmean(gap for gap in gaps if abs(gap / short - 1) <= JITTER)
+        steps = [max(round(gap / period), 1) for gap in gaps]
+        if sum(abs(gap / period - step) <= JITTER for gap, step in zip(gaps, steps, strict=True)) >= REGULAR * len(gaps):
+            return steps
+    return [1] * len(gaps)

@@ -1,6 +1,7 @@
 """What the sandbox's child does for videos and sound, beside pictures."""
 
 from collections.abc import Iterator
+from dataclasses import asdict, replace
 from fractions import Fraction
 from functools import partial
 from itertools import takewhile
@@ -18,10 +19,9 @@ class Readers(PictureReaders):
     """One method for each kind of task."""
 
     def check_footage(self, upload: Upload) -> Iterator[Answer]:
-        width, height, seconds, frame_rate = measure_video(upload.data, field=upload.field)
+        shape = measure_video(upload.data, field=upload.field)
         heard, tracks, channels = measure_sound_of_video(upload.data, field=upload.field)
-        sound = {"sound_seconds": heard, "sound_tracks": tracks, "sound_channels": channels}
-        yield {"width": width, "height": height, "seconds": seconds, "frame_rate": frame_rate, **sound}, b""
+        yield asdict(replace(shape, sound_seconds=heard, sound_tracks=tracks, sound_channels=channels)), b""
 
     def read_footage(self, upload: Upload, *, num_frames: int, height: int, width: int, period: str, start: int = 0) -> Iterator[Answer]:
         shown = pick_frames(

@@ -26,12 +26,11 @@ from av.video.stream import VideoStream
 
 from aiprod_components.errors import InvalidMediaError
 from aiprod_components.media.boxes import walk_boxes
-from aiprod_components.media.frame_rates import measure_rate
+from aiprod_components.media.frame_rates import count_crowded, measure_rate
 from aiprod_components.media.picture_decoder import MAX_PIXELS, MAX_SIDE
-from aiprod_components.values import exact_rate
+from aiprod_components.values import FootageShape, exact_rate
 
 T = TypeVar("T")
-Shape = tuple[int, int, float, float]  # width and height as displayed (upright, square pixels), seconds, frames per second
 
 # PyAV imports these when it first meets subtitles. In the sandbox that is too late, since no file can be opened there.
 PARTS = (SubtitleCodecContext, SubtitleStream)
@@ -60,7 +59,7 @@ READERS = ("mov", "matroska")  # names of FFmpeg's demuxers
 ENTRIES = re.compile(rb"st(?:sz|z2).{8}(?P<all>.{4})|trun.{4}(?P<run>.{4})|(?P<hidden>cmvd)", re.DOTALL)
 
 
-def measure_video(data: bytes, *, field: str) -> Shape:
+def measure_video(data: bytes, *, field: str) -> FootageShape:
     """Read every packet, since headers can lie about times, and decode the first frame for its size and orientation.
 
     Raises InvalidMediaError naming the field and the way out, or MemoryError at the sandbox's limit.
@@ -99,7 +98,7 @@ def check_whole(container: InputContainer, stream: VideoStream, *, whole: int, e
         raise damaged(field, f"it ends after {end:.2f} of its {container.duration / av.time_base:.2f} s")
 
 
-def _shape_of(stream: VideoStream, frame: VideoFrame, shown: list[tuple[int, int]], *, field: str) -> Shape:
+def _shape_of(stream: VideoStream, frame: VideoFrame, shown: list[tuple[int, int]], *, field: str) -> FootageShape:
     """Return the shape by the packets' own times (earliest first). Raises InvalidMediaError beyond the limits."""
     (first, _), (last, duration) = shown[0], shown[-1]
     unit, stated = stream.time_base or Fraction(1), float(stream.average_rate or 0)
@@ -107,11 +106,12 @@ def _shape_of(stream: VideoStream, frame: VideoFrame, shown: list[tuple[int, int
     seconds = float((last - first + (duration or gap)) * unit)
     _check_length(seconds, count=len(shown), field=field)
     _check_size(frame.width, frame.height, count=len(shown), field=field)
-    rate = measure_rate([float(start * unit) for start, _ in shown], stated=stated, tick=float(unit)) or exact_rate(stated)
+    times = [float(start * unit) for start, _ in shown]
+    rate = measure_rate(times, stated=stated, tick=float(unit)) or exact_rate(stated)
     if not 0 < rate <= MAX_RATE:
-        return *shown_size(frame, stream), seconds, len(shown) / seconds
+        rate = Fraction(len(shown) / seconds)
     frames = round((last - first) * unit * rate) + max(round(duration * unit * rate), 1)
-    return *shown_size(frame, stream), float(frames / rate), float(rate)
+    return FootageShape(*shown_size(frame, stream), float(frames / rate), float(rate), crowded_frames=count_crowded(times, float(rate)))
 
 
 def shown_size(frame: VideoFrame, stream: VideoStream) -> tuple[int, int]:

@@ -40,10 +40,12 @@ def clip_rate(clip: Footage) -> float:
 
 
 def rate_warnings(request: VideoRequest, clip: Footage) -> list[str]:
-    """Warn if the request does not have the frame rate of its reference video."""
-    own, rate = probe_footage(clip).frame_rate, request.frame_rate
+    """Warn if the request does not have the frame rate of its reference video, or that has no steady one."""
+    shape = probe_footage(clip)
+    own, rate = shape.frame_rate, request.frame_rate
     if abs(rate / own - 1) < SAME_RATE:
-        return []
+        uneven = f"its frames come at uneven times, and {shape.crowded_frames} of them have no place at {own:.5g} a second"
+        return [f"reference_video: {uneven}; set a higher fps to keep them"] if shape.crowded_frames else []
     change = f"its {own:.5g} frames a second become {rate:.5g}, so frames are {'left out' if rate < own else 'repeated'}"
     way_out = f"; set fps to {own:.5g} to keep its rate" if clip_rate(clip) == own else ""
     return [f"reference_video: {change}{way_out}"]

@@ -15,7 +15,7 @@ import torch
 from aiprod_components.media import video_probe
 from aiprod_components.media.colour_tags import BT2020, HLG
 from aiprod_components.media.footage import read_footage
-from aiprod_components.values import Footage
+from aiprod_components.values import Footage, FootageShape
 from tests.support.comfyui.clips import CLIPS, COUNT, RATE, TRIMMED, TRIMS, Clip, assert_shows
 from tests.support.comfyui.loaded import PACK, load
 
@@ -96,7 +96,7 @@ def test_a_large_video_is_compressed_until_it_fits(pack: Any, monkeypatch: pytes
     best = from_images(pack, noise)
     monkeypatch.setattr(pack, "MAX_BYTES", len(best) // 2)
     smaller = from_file(pack, io.BytesIO(best))
-    assert len(smaller) <= len(best) // 2 and video_probe.measure_video(smaller, field="") == (64, 64, COUNT / RATE, RATE)
+    assert len(smaller) <= len(best) // 2 and video_probe.measure_video(smaller, field="") == FootageShape(64, 64, COUNT / RATE, RATE)
     monkeypatch.setattr(pack, "MAX_BYTES", 100)
     with pytest.raises(ValueError, match="does not fit in 100 bytes"):
         from_images(pack, noise)

@@ -20,7 +20,7 @@ from deployments.service.reading.body import Body
 from deployments.service.reading.request_reader import RequestReader
 from testbed.servers.api import FAMILY
 from tests.support.bodies import image_url, video_url
-from tests.support.media.clips import as_file
+from tests.support.media.clips import as_file, encoded, gray
 from tests.support.media.fixtures import no_sandbox as no_sandbox
 
 pytestmark = pytest.mark.usefixtures("no_sandbox")
@@ -69,6 +69,12 @@ def test_an_edit_has_the_rate_and_the_frames_of_its_clip(fields, frames, made, l
 def test_a_video_that_follows_a_clip_says_that_it_has_another_rate():
     assert "24 frames a second become 16" in losses(planned(clip(25, rate=24), model="vace"))
     assert "a second" not in losses(planned(clip(25, rate=24), model="vace", fps=16))
+
+
+def test_frames_that_come_too_soon_for_the_rate_of_their_clip_get_a_warning(tmp_path):
+    times = sorted([*range(0, 1640, 40), 410])
+    found = planned(encoded(gray([40] * 42, height=64), tmp_path, times=times), **RETAKE)
+    assert found.request.frame_rate == 25 and "1 of them" in losses(found)
 
 
 def test_a_mask_that_does_not_last_as_its_clip_is_named():

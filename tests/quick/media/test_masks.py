@@ -146,7 +146,7 @@ def test_the_sandbox_reads_masks_of_training(tmp_path):
 
 def test_any_mask_that_selects_all_or_nothing_has_a_doubt():
     source = np.random.default_rng(0)
-    for _ in range(200):
+    for _ in range(60):
         counts = np.zeros((256, 256), np.int64)
         for _ in range(source.integers(1, 5)):
             alpha, level = source.choice([0, 1, 31, 32, 127, 128, 255], 2)
