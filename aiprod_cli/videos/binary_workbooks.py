@@ -9,7 +9,7 @@ import resource
 import sys
 from contextlib import suppress
 
-from python_calamine import CalamineError, CalamineSheet, CalamineWorkbook, SheetVisibleEnum
+from python_calamine import CalamineError, CalamineSheet, CalamineWorkbook, SheetTypeEnum, SheetVisibleEnum
 
 UNREADABLE = 3  # the exit code where the output says what is wrong with the file
 
@@ -20,7 +20,8 @@ def main(path: str, memory_bytes: str) -> int:
         resource.setrlimit(resource.RLIMIT_AS, (int(memory_bytes), int(memory_bytes)))
     try:
         with CalamineWorkbook.from_path(path) as book:
-            visible = (each.name for each in book.sheets_metadata if each.visible == SheetVisibleEnum.Visible)
+            tables = (each for each in book.sheets_metadata if each.typ == SheetTypeEnum.WorkSheet)
+            visible = (each.name for each in tables if each.visible == SheetVisibleEnum.Visible)
             sheets = {name: _filled_rows(book.get_sheet_by_name(name)) for name in visible}
     except (CalamineError, OSError) as error:
         json.dump(str(error), sys.stdout)

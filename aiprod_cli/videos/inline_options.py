@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any
 
-from aiprod_cli.videos.batch_columns import MEDIUM_ENDING, PICTURE_ENDING, field_of, read_cell
+from aiprod_cli.videos.batch_columns import FIELDS, MEDIUM_ENDING, PICTURE_ENDING, field_of, read_cell
 from aiprod_components.errors import InvalidRequestError, shown
 
 Setting = tuple[str, Any]  # a field and its value
@@ -41,8 +41,10 @@ VALUES = {
 }
 # An option, and its value if that is in quotes. Dashes within these quotes begin no option.
 OPTION = re.compile(r"""(?<![^\s,;])--(?P<name>[A-Za-z][\w-]*+)(?<!-)(?:[\s=]+(?P<quoted>"[^"]*"|'[^']*')(?!\S)|(?![^\s=]))""")
-# Two words, or words up to a closing dash, as in "the sea --calm and blue-- at dawn".
-PROSE = re.compile(r"\s+[^\W\d_]+(--|,?\s+[^\W\d_])")
+# What follows a dash in a sentence: words up to a closing dash, as in "the sea --calm and blue-- at dawn", or two words.
+ASIDE = re.compile(r"[^-\d]{0,200}[^\W\d]--(?!\w)")
+TWO_WORDS = re.compile(r"\s+[^\W\d_]+,?\s+[^\W\d_]")
+TAKE_WORDS = {"n", "i", "no", "neg", "style", *FIELDS}  # options whose values may be several words
 LORA = re.compile(r"<lora:([^:<>]+)(?::(-?\d*\.?\d+))?>", re.IGNORECASE)
 PICTURE_MARK = "@@"
 NOT_TAKEN = re.compile(
@@ -50,8 +52,8 @@ NOT_TAKEN = re.compile(
         (
             r"<(lora|lyco|hypernet):[^<>]*>?",
             r"(?<=[^\s@])\s?@@\s?[^\s@]+",
-            # One dash, as Pika and InvokeAI have it, or as a word processor leaves two.
-            r"(?<!\S)[-–—]([a-z]|ar|gs|fs|fps|seed|steps|motion) ?\d[\d:.]*+(?=\s+[-–—]+[a-z]|\s*$)",
+            # One dash, as Pika and InvokeAI have it, or as a word processor leaves two; or two without a space in front.
+            r"((?<!\S)[-–]|--|—)([a-z]|ar|gs|fs|fps|seed|steps|motion) ?\d[\d:.]*+(?=\s+[-–—]+[a-z]|\s*$)",
             r"\bnegative[ _]prompt\s*[:=]",
             r"\b(seed|cfg|cfg[ _]scale)\s*[:=]\s*\d+|\bsteps(=\d+|: \d+,)",
             r"(?<=[\w.])::-?\d[\d.]*",  # Midjourney's weights
@@ -118,8 +120,9 @@ def _split_options(written: str) -> tuple[str, list[_Option]]:
 def _is_prose(found: re.Match[str]) -> bool:
     """Return whether two hyphens stand for a dash in a sentence."""
     name = found["name"]
-    takes_words = name in ("n", "no") or VALUES.get(field_of(name)) is ANY_TEXT
-    return name.isalpha() and not takes_words and PROSE.match(found.string, found.end("name")) is not None
+    if ASIDE.match(found.string, found.end("name")):
+        return True
+    return name.isalpha() and field_of(name) not in TAKE_WORDS and TWO_WORDS.match(found.string, found.end("name")) is not None
 
 
 def _read_options(options: list[_Option]) -> Iterator[Setting]:

@@ -26,6 +26,7 @@ from aiprod_components.text_files import (
 
 Say = Callable[[str], object]
 
+ANY_PROMPT_COLUMN = (*PROMPT_COLUMNS, LIKE_PROMPT)
 NAME_THE_COLUMN = "name the column of the prompts with --prompt-column NAME"
 KEEP_THE_LINES = "if each line is a prompt, write `prompt` on a line above them"
 TABLES = (".csv", ".tsv", ".json", ".jsonl", ".ndjson")
@@ -43,7 +44,7 @@ def read_prompt_file(path: Path, say: Say, *, column: str | None = None) -> list
     """Read a file by its name, or by how it begins. `column` has the prompts. Raises InvalidRequestError."""
     ending = path.suffix.lower()
     if ending in WORKBOOKS:
-        return _read_sheets(path, say, [(column,)] if column else [PROMPT_COLUMNS, (*PROMPT_COLUMNS, LIKE_PROMPT)])
+        return _read_sheets(path, say, column)
     records = None if ending in TABLES or column else _read_list(path, say)
     if records is None:
         records = _read_table(path, column)
@@ -54,7 +55,7 @@ def read_prompt_file(path: Path, say: Say, *, column: str | None = None) -> list
 
 def _read_table(path: Path, column: str | None) -> list[Record]:
     try:
-        records = read_table(path, columns=[(column,) if column else (*PROMPT_COLUMNS, LIKE_PROMPT)])
+        records = read_table(path, columns=[(column,) if column else ANY_PROMPT_COLUMN])
     except MissingColumnError as error:
         for_lists = "" if column or path.suffix.lower() in TABLES else f"; {KEEP_THE_LINES}"
         raise InvalidRequestError(f"{error.message}, or {NAME_THE_COLUMN}{for_lists}", field=error.field) from error
@@ -136,17 +137,18 @@ def _listed_record(number: int, line: str, *, note: str) -> Record:
     return Record(number, {"prompt": line.strip()}, note=note)
 
 
-def _read_sheets(path: Path, say: Say, choices: Sequence[Names]) -> list[Record]:
-    """Read the first visible sheet that has prompts, under the first of the `choices` of names that any sheet has."""
+def _read_sheets(path: Path, say: Say, column: str | None) -> list[Record]:
+    """Read the first visible sheet that has prompts. One with a usual name for their column goes first."""
     sheets = read_workbook(path)
-    for known in choices:
-        filled = [name for name, rows in sheets.items() if any(_sheet_records(rows, known))]
+    usual, known = ((column,), (column,)) if column else (PROMPT_COLUMNS, ANY_PROMPT_COLUMN)
+    for names in (usual, known):
+        filled = [name for name, rows in sheets.items() if any(_sheet_records(rows, names))]
         if filled[1:]:
             say(f"only the sheet {shown(filled[0])} is read, not {', '.join(map(shown, filled[1:]))}")
         if filled:
             return list(_sheet_records(sheets[filled[0]], known))
     way_out = f"write that above the prompts, or {NAME_THE_COLUMN}"
-    raise InvalidRequestError(f"{path} has no sheet with rows in a column `{choices[0][0]}`; {way_out}", field="file")
+    raise InvalidRequestError(f"{path} has no sheet with rows in a column `{usual[0]}`; {way_out}", field="file")
 
 
 def _sheet_records(rows: Sheet, known: Names) -> Iterator[Record]:
@@ -156,7 +158,10 @@ def _sheet_records(rows: Sheet, known: Names) -> Iterator[Record]:
         return
     at = max(ranks, key=ranks.__getitem__)
     _, names = rows[at]
-    for number, cells in rows[at + 1 :]:
+    below = rows[at + 1 :]
+    if len(names) == 1 and any(_names_columns("\t".join(cells.values()).replace("\n", " ")) for _, cells in below[:1] if len(cells) > 1):
+        return  # only a title, such as "Prompts"
+    for number, cells in below:
         fields = name_cells((names.get(column, ""), cell) for column, cell in cells.items())
         if fields and cells != names and not REMARK.match(next(iter(cells.values()))):
             yield Record(number, fields)

@@ -168,7 +168,8 @@ class _XlsxReader:
     def _value(self, cell: Element) -> object:
         if (inline := cell.find("is")) is not None:
             return _rich_text(inline)
-        if not (value := cell.findtext("v", "").strip()):
+        value = cell.findtext("v", "").strip()
+        if not value or cell.get("t") == "e":  # an error, such as #N/A
             return ""
         match cell.get("t", "n"):
             case "s":
@@ -179,7 +180,7 @@ class _XlsxReader:
                 return self._date(float(value))
             case "n":
                 return int(value) if value.isdecimal() else float(value)
-            case _:  # the text of a formula, an error such as #REF!, or a date in ISO's form
+            case _:  # the text of a formula, or a date in ISO's form
                 return _unescape(value)
 
     def _date(self, days: float) -> object:

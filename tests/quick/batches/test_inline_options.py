@@ -29,11 +29,12 @@ REFUSED = [
     *("a boat --ar 16:9", "a boat --s 250", "a boat --no red cars", "a boat --style raw", "a boat --tile", "a boat —ar 16:9"),
     *("a boat --d 1 --cn depth.mp4", "a boat --d many", "a boat --d 1 --seed 2", "--prompt 'a boat' --sampler_name Euler a"),
     *("a boat -fps 24 -motion 2", "a boat <lora:ink:1:0.5>", "a boat <hypernet:ink:1>", "a boat@@clip.mp4", "a boat|a.png"),
+    *("a boat --style oil painting", "a boat --camera zoom in", "一只船--ar 16:9"),
     *("Negative prompt: blur", "a boat, seed=7", "a boat::2 a lake::1", f"{PICTURE} a boat", 'a boat{"reference_path": "a"}'),
 ]
 PROSE = [
     *("a boat -- slowly -- sinks", "a boat--slowly--sinks", "the sea --calm and blue-- at dawn", "a boat --slowly-- sinks"),
-    *("a boat --camera pans left", "a close-up - 4k - 35 mm", "a city —circa 1920", "a lake at -5 degrees, f/1.8, 16:9"),
+    *("a boat --drifting far away", "a close-up - 4k - 35 mm", "a city —circa 1920", "a lake at -5 degrees, f/1.8, 16:9"),
     *("(red:1.3) boat", "steps: 3 of stone", "a sign says me@example.com", "a < b: c > d", "a boat --- a lake"),
 ]
 

@@ -144,8 +144,11 @@ def test_the_first_visible_sheet_with_prompts_is_read(kind, tmp_path):
 
 
 def test_a_sheets_prompt_column_may_have_another_name(tmp_path):
-    assert rows_of(write_xlsx(tmp_path / "a.xlsx", {"Shots": SHOTS | {(0, 0): "May", (2, 1): "Video prompt"}})) == [ROW]
-    assert rows_of(write_xlsx(tmp_path / "a.xlsx", {"Shots": SHOTS | {(2, 1): "Idea"}}), prompt_column="idea") == [ROW]
+    assert rows_of(write_xlsx(tmp_path / "a.xlsx", {"Shots": SHOTS | {(2, 1): "Video prompt"}})) == [ROW]
+    ideas = write_xlsx(tmp_path / "a.xlsx", {"Shots": SHOTS | {(2, 1): "Idea"}})
+    with pytest.raises(InvalidRequestError, match="--prompt-column"):
+        rows_of(ideas)
+    assert rows_of(ideas, prompt_column="idea") == [ROW]
 
 
 @pytest.mark.parametrize("kind", ["xlsx", "ods"])
@@ -177,7 +180,6 @@ def test_excels_shared_texts_formulas_and_times_are_read(tmp_path):
         '<c t="s"><v>0</v></c>': "a red\rball",
         '<c t="str"><f>A1</f><v>a star</v></c>': "a star",
         '<c t="b"><v>1</v></c>': "True",
-        '<c t="e"><v>#REF!</v></c>': "#REF!",
         '<c s="1"><v>0.67291666666666672</v></c>': "16:09:00",
         '<c s="2"><v>45292</v></c>': "2024-01-01",
         '<c s="3"><v>5</v></c>': "5",
@@ -187,7 +189,7 @@ def test_excels_shared_texts_formulas_and_times_are_read(tmp_path):
     files = {
         "xl/sharedStrings.xml": "<sst><si><r><t>a red</t></r><r><t>_x000D_ball</t></r><rPh><t>akai</t></rPh></si></sst>",
         "xl/styles.xml": f"<styleSheet><numFmts>{formats}</numFmts><cellXfs>{styles}</cellXfs></styleSheet>",
-        "xl/worksheets/A.xml": f"<x:worksheet><x:row>{''.join(cells)}</x:row></x:worksheet>",
+        "xl/worksheets/A.xml": f"<x:worksheet><x:row>{''.join(cells)}<c t='e'><v>#REF!</v></c></x:row></x:worksheet>",
     }
     assert read_workbook(write_xlsx(tmp_path / "a.xlsx", {"A": {}}, files)) == {"A": [(1, dict(enumerate(cells.values(), 1)))]}
 
