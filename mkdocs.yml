@@ -39,6 +39,7 @@ nav:
       - Make videos:
           - videos.md
           - uploads.md
+          - edits.md
           - Controls: controls.md
           - Streams: streams.md
           - links.md

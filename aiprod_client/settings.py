@@ -71,7 +71,7 @@ class VideoSettings:
       first_frame_model: Another model, which makes the first frame instead of a given `image`.
       last_frame: A picture that the video ends with.
       reference_images: Pictures of people or things that the video shows.
-      mask: A picture that is white where `reference_video` is made anew, and black where it is kept.
+      mask: A picture that selects where `reference_video` is made anew: white on black, strokes, or a transparent hole.
       mask_video: The same for each frame, as a video.
       keyframes: Pictures for other frames.
       reference_video: A video that the new one follows: an mp4, mov or webm file.

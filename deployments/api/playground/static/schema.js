@@ -14,7 +14,7 @@ const LABELS = {
 export const GIVEN = "Given"; // what the video is made from
 const GROUPS = {
   [GIVEN]: ["input_reference", "first_frame_model", "image_strength", "last_frame", "reference_images", "reference_video",
-    "reference_strength", "mask", "mask_video", "from_seconds", "to_seconds",
+    "reference_strength", "mask", "mask_video", "show_masked", "from_seconds", "to_seconds",
     "keep_sound", "sound", "tracks", "control", "reference_shows", "control_strength", "control_scale", "keyframes"],
   "": ["size", "num_frames", "num_inference_steps", "guidance_scale", "seed", "camera"],
   Guidance: ["negative_prompt", "guidance_scale_2", "guidance_rescale", "guidance_interval", "guidance_reuse_after",
