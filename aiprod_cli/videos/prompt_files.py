@@ -32,6 +32,7 @@ KEEP_THE_LINES = "if each line is a prompt, write `prompt` on a line above them"
 TABLES = (".csv", ".tsv", ".json", ".jsonl", ".ndjson")
 JSON_BEGINS = re.compile(r'\s*[\[{][\s{]*"')
 JSON_PROMPT = re.compile(r'(^|[{,])\s*"(\w*prompts?|caption)"\s*:', re.IGNORECASE)
+ALIGNMENT = re.compile(r" {3,}")
 COLUMN_NAME = re.compile(r"(\S{1,40}( \S{1,40}){0,3})?")
 ROW_COLUMNS = {"custom_id", "seed", "index", "idx"}  # which no prompt has among its keywords
 # Each line of these would pass for a prompt.
@@ -112,14 +113,15 @@ def _has_prompt_column(line: str) -> bool:
 def _names_columns(line: str) -> bool:
     """Tell the names of several columns from a prompt with commas, such as "a sign, text, photo"."""
     for separator in SEPARATORS:
-        cells = split_line(line, separator)
+        cells = split_line(ALIGNMENT.sub("\t", line) if separator == "\t" else line, separator)
         if len(cells) < 2 or not all(map(COLUMN_NAME.fullmatch, cells)):
             continue
         names = {field_of(cell) for cell in cells if cell}
         known = {name for name in names if name in FIELDS or name in ROW_COLUMNS or name in PROMPT_COLUMNS or LIKE_PROMPT.fullmatch(name)}
-        has_prompts = any("prompt" in name for name in known)
+        has_prompts = any("prompt" in name for name in names)
         if separator in ",;" and f"{separator} " in line:  # as in a sentence
-            is_header = "prompt" in names or (len(known) > 1 and (has_prompts or "custom_id" in known))
+            has_several = len(known) > 1 and (has_prompts or "custom_id" in known)
+            is_header = has_several or cells[0] == "prompt" or "Prompt" in cells
         else:
             is_header = has_prompts or not known.isdisjoint(ROW_COLUMNS) or 2 * len(known) > len(names)
         if is_header:

@@ -103,6 +103,7 @@ def test_the_only_column_named_like_a_prompt_has_the_prompts(read, notes, column
         ("a.txt", "id\tidea\n1\ta ball", "idea"),
         ("a.txt", "scene\tidea\nfirst\ta ball", "Idea"),
         ("a.csv", "Prompts\nid,idea\n1,a ball", "idea"),
+        ("a.txt", "May\nscene,Prompt (English)\n1,a ball", "Prompt (English)"),
         ("a.json", '[{"idea": "a ball"}]', "idea"),
         ("a.json", '{"one": {"idea": "a ball"}}', "idea"),
         ("a.csv", "image_prompt,video_prompt\na photo,a ball", "video_prompt"),
@@ -153,6 +154,11 @@ def test_an_object_of_rows_gives_all_of_them(read, whole, ids):
 @pytest.mark.parametrize("title", ["", "Shots for May, second try\nby Ada\n\n", "Prompts\n"])
 def test_a_table_in_a_text_file_is_found_below_its_title(read, title, table):
     assert [row.body for row in read("a.txt", title + table)] == [{**BALL, "seed": 7}]
+
+
+def test_a_table_that_is_aligned_by_spaces_is_stopped(read):
+    with pytest.raises(InvalidRequestError, match="no line that names a column"):
+        read("a.txt", "My shots\nprompt    seed\na ball    7")
 
 
 def test_json_below_a_title_is_stopped(read):
