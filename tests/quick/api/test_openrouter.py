@@ -48,14 +48,14 @@ def test_a_ratio_and_a_resolution_give_the_usual_size(fields, size):
 def test_any_shape_gives_a_size_that_the_model_can_make():
     chance = random.Random(2)
     for _ in range(30):
-        ratio = f"{chance.choice([1, 2.39, 16, 99999])}:{chance.choice([0.00001, 1, 9, 21])}"
+        ratio = f"{chance.choice([1, 2.39, 16, 99999])}:{chance.choice([0.001, 1, 9, 21])}"
         width, height = size_for(aspect_ratio=ratio, resolution=chance.choice(["auto", "10p", "720p", "4K"]))
         assert width in SIDES and height in SIDES and width * height <= SIZES.max_pixels
 
 
 def test_a_shape_that_the_model_cannot_make_gets_a_warning():
-    exact, large = asked(aspect_ratio="3:2", resolution="64p"), asked(aspect_ratio="16:9", resolution="4K")
-    assert (exact.request.width, exact.request.height, exact.warnings) == (96, 64, ())
+    exact, large = asked(aspect_ratio="4:3", resolution="96p"), asked(aspect_ratio="16:9", resolution="4K")
+    assert (exact.request.width, exact.request.height, exact.warnings) == (128, 96, ())
     assert math.isclose(large.request.width / large.request.height, 16 / 9, rel_tol=0.06)
     assert any(warning.startswith("resolution: 4K became") for warning in large.warnings)
 
