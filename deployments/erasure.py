@@ -59,9 +59,12 @@ class Erasure:
         self._job_ids: set[str] = set()  # all that were found so far, also of jobs that are gone
 
     def survey(self) -> Found:
-        """Find what there is to erase. Raises ConfigError, or InvalidRequestError for an unknown end user."""
+        """Find what there is to erase. Raises ConfigError, or InvalidRequestError for a name without any record."""
         self._check_store()
         found = self._find()
+        if not self._known.has("tenant", self._tenant):  # as `local` in a data folder that is not the server's
+            way_out = "run this with the server's --config and AIPROD_DATA"
+            raise InvalidRequestError(f"the database has nothing of tenant {shown(self._tenant)}; {way_out}", field="tenant")
         for user in sorted(self._users - found.lines.users):
             if not self._known.has("user", user):
                 way_out = suggest_name(user, self._known.read("user")) or "`aiprod usage --group-by user` shows their names"

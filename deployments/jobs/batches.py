@@ -387,7 +387,7 @@ class BatchStore:
         """Yield the number, the job and the result of each line that has a row."""
         taken = select(batch_lines.c.number, batch_lines.c.job, batch_lines.c.result).where(batch_lines.c.batch == id)
         with self._database.read() as connection:
-            yield from connection.execute(taken.execution_options(yield_per=AT_ONCE)).tuples()
+            yield from connection.execute(taken.execution_options(yield_per=AT_ONCE))
 
     def replace_results(self, id: str, results: Sequence[Result]) -> None:
         """End lines with these results, also those that have ended, and drop their other texts."""

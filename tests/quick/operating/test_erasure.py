@@ -114,6 +114,7 @@ def test_nothing_is_erased_by_mistake(site, tmp_path):
         (elsewhere, ["--yes"], "artifact store ... --config"),
     ):
         assert mentions(refused(run_erase(storage, "ada", *words), code=2), said)
+    assert "nothing of tenant 'local'" in refused(run_erase(site.storage, "local", "--yes"), code=2)
     assert run_erase(site.storage, "ada", "--dry-run").stdout.split()[:2] == ["jobs", "1"]
     assert site.listed() == {job}
 
