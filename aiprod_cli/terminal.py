@@ -295,6 +295,8 @@ def job_facts(job: VideoJob) -> list[tuple[str, str]]:
     )
     if loras := "; ".join(dict.fromkeys(applied)):
         facts["loras"] = loras
+    if job.metadata:
+        facts["metadata"] = ", ".join(f"{key}={text}" for key, text in job.metadata.items())
     if job.warnings:
         facts["warnings"] = "\n".join(job.warnings)
     if job.findings is not None:

@@ -46,7 +46,8 @@ SYNONYMS = {
     **{name: rule.ours for name, rule in other_clients.FIELDS.items() if isinstance(rule, Synonym)},
 }
 FIELDS = {
-    *("custom_id", "size", *VideoFields.model_fields, *MEDIA_NAMES),
+    *("custom_id", "size", *MEDIA_NAMES),
+    *(VideoFields.model_fields.keys() - {"metadata"}),  # data sets have a column of that name, with anything in it
     *(RENAMED.get(name, name) for each in PIPELINES.values() for name in each.model_fields if name not in INTERNAL),
     # A table's `style` or `quality` is its own, not the field of another server.
     *(name for name, rule in other_clients.FIELDS.items() if not isinstance(rule, Neutral | Ignored)),
