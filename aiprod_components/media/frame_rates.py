@@ -55,7 +55,8 @@ def _count_periods(gaps: list[float]) -> list[int]:
     """Return how many periods each gap lasts: more than one where frames were dropped."""
     for short in (sorted(gaps)[len(gaps) // 4], min(gaps)):  # the second is the period where most frames were dropped
         period = fmean(gap for gap in gaps if abs(gap / short - 1) <= JITTER)
-        steps = [max(round(gap / period), 1) for gap in gaps]
-        if sum(abs(gap / period - step) <= JITTER for gap, step in zip(gaps, steps, strict=True)) >= REGULAR * len(gaps):
+        steps = [round(gap / period) for gap in gaps]
+        regular = sum(step > 0 and abs(gap / period - step) <= JITTER for gap, step in zip(gaps, steps, strict=True))
+        if regular >= REGULAR * len(gaps):
             return steps
     return [1] * len(gaps)

@@ -28,7 +28,7 @@ const GROUP_OF = Object.fromEntries(ORDER);
 const PLACE = Object.fromEntries(ORDER.map(([name], place) => [name, place]));
 const MEDIA = { video_url: "footage", audio_url: "sound", image_url: "picture" };
 const FILES = Object.values(MEDIA);
-const NEEDS = { image_strength: "input_reference", reference_strength: "reference_video" };
+const NEEDS = { image_strength: "input_reference", reference_strength: "reference_video", show_masked: "reference_video" };
 const INSTEAD = { first_frame_model: "input_reference" }; // one or the other is given
 const SHAPE = ["size", "num_frames", "fps"];
 // Pipeline -> what the server takes from the given clip or sound, in place of the defaults in its schema.
