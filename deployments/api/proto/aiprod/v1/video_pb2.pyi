@@ -402,7 +402,7 @@ class CurrentStep(_message.Message):
     def __init__(self, step: _Optional[str] = ..., stage: _Optional[str] = ..., done: _Optional[int] = ..., total: _Optional[int] = ...) -> None: ...
 
 class StepReceipt(_message.Message):
-    __slots__ = ("step", "stage", "replica", "queued_seconds", "run_seconds", "cache_hit", "attempt", "verdict", "host_seconds", "ended_at")
+    __slots__ = ("step", "stage", "replica", "queued_seconds", "run_seconds", "cache_hit", "attempt", "verdict", "host_seconds", "ended_at", "loras")
     STEP_FIELD_NUMBER: _ClassVar[int]
     STAGE_FIELD_NUMBER: _ClassVar[int]
     REPLICA_FIELD_NUMBER: _ClassVar[int]
@@ -413,6 +413,7 @@ class StepReceipt(_message.Message):
     VERDICT_FIELD_NUMBER: _ClassVar[int]
     HOST_SECONDS_FIELD_NUMBER: _ClassVar[int]
     ENDED_AT_FIELD_NUMBER: _ClassVar[int]
+    LORAS_FIELD_NUMBER: _ClassVar[int]
     step: str
     stage: str
     replica: str
@@ -423,7 +424,18 @@ class StepReceipt(_message.Message):
     verdict: Verdict
     host_seconds: float
     ended_at: float
-    def __init__(self, step: _Optional[str] = ..., stage: _Optional[str] = ..., replica: _Optional[str] = ..., queued_seconds: _Optional[float] = ..., run_seconds: _Optional[float] = ..., cache_hit: _Optional[bool] = ..., attempt: _Optional[int] = ..., verdict: _Optional[_Union[Verdict, _Mapping]] = ..., host_seconds: _Optional[float] = ..., ended_at: _Optional[float] = ...) -> None: ...
+    loras: _containers.RepeatedCompositeFieldContainer[AppliedLora]
+    def __init__(self, step: _Optional[str] = ..., stage: _Optional[str] = ..., replica: _Optional[str] = ..., queued_seconds: _Optional[float] = ..., run_seconds: _Optional[float] = ..., cache_hit: _Optional[bool] = ..., attempt: _Optional[int] = ..., verdict: _Optional[_Union[Verdict, _Mapping]] = ..., host_seconds: _Optional[float] = ..., ended_at: _Optional[float] = ..., loras: _Optional[_Iterable[_Union[AppliedLora, _Mapping]]] = ...) -> None: ...
+
+class AppliedLora(_message.Message):
+    __slots__ = ("name", "scale", "transformer")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    SCALE_FIELD_NUMBER: _ClassVar[int]
+    TRANSFORMER_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    scale: float
+    transformer: str
+    def __init__(self, name: _Optional[str] = ..., scale: _Optional[float] = ..., transformer: _Optional[str] = ...) -> None: ...
 
 class Verdict(_message.Message):
     __slots__ = ("flagged", "subject", "categories", "scores", "checked")
