@@ -12,6 +12,7 @@ from aiprod_cli.exits import FAILED, RETURN_SECONDS, AsJson, ServerUrl, err, gro
 from aiprod_cli.terminal import moment, print_rows, progress_lines
 from aiprod_cli.videos.batch_folder import TABLE, BatchFolder, Outcome, Pending, name_of
 from aiprod_cli.videos.batch_requests import Medium, Row
+from aiprod_cli.videos.ids import HINT, whole_batch_id
 from aiprod_cli.videos.options import with_settings
 from aiprod_cli.videos.outputs import ENDINGS
 from aiprod_client.batches import MOST_LINES, Batch, BatchResult
@@ -217,7 +218,10 @@ def list_batches(
 
 
 @batches.command()
-def cancel(id: Annotated[str, typer.Argument(metavar="ID", help="The batch's id.", show_default=False)], server: ServerUrl = None) -> None:
+def cancel(
+    id: Annotated[str, typer.Argument(metavar="ID", help=f"The batch's id, {HINT}.", show_default=False)], server: ServerUrl = None
+) -> None:
     """Cancel a batch. Its finished videos stay."""
     with Client(server, retries=QUICK) as client:
-        err.say(f"{id} is {client.cancel_batch(id).status}")
+        cancelled = client.cancel_batch(whole_batch_id(client, id))
+    err.say(f"{cancelled.id} is {cancelled.status}")

@@ -53,6 +53,7 @@ ONLY_PARSED = {
     "aiprod serve": "a cluster of its own, which tests/ci/client/test_server.py starts",
     "aiprod k8s": "a cluster with KubeRay",
     "aiprod keys create monitoring --scope metrics --config": "a pod",
+    "aiprod tenants erase": "a tenant with data; tests/quick/operating/test_erasure.py erases one",
     "aiprod data caption": "a model of the Hub",
     "aiprod publish": "an account of the Hub",
     "aiprod train clips/ --trigger zorb --workers": "eight GPUs; tests/ci/training/test_workers.py trains with CPU workers",
@@ -198,6 +199,7 @@ def blank(request):
 def planning_server(folder, reader=READER):
     """The real API, which checks and plans each request, with `blank` in place of the stages."""
     with serving(make_api(folder / "server", reader), draw=blank) as server:
+        server.api.key("acme")  # the tenant of the pages
         yield server.url
 
 

@@ -96,7 +96,7 @@ def test_each_job_that_is_not_changed_is_named_with_its_reason(site, run, dry_ru
     result = run(f"operator retry --tenant ada {failed} {of_bob} {expired} {queued} {gone} {dry_run}")
     assert result.exit_code == 2 and result.stdout.startswith("1 job ")
     reasons = (f"{of_bob} ... filters", f"{expired} ... expired", f"{queued} ... is queued", gone)
-    assert all(mentions(line, reason) for line, reason in zip(result.stderr.splitlines(), reasons, strict=True))
+    assert all(mentions(said, reason) for said, reason in zip(result.stderr.splitlines(), reasons, strict=True))
     assert mentions(refused(run(f"operator cancel {of_bob}"), code=1), "ended as failed")
 
 
@@ -106,6 +106,15 @@ def test_a_tenant_s_command_goes_on_after_an_id_that_is_refused(site, run, monke
     result = run(f"jobs cancel video_x {failed} last")
     assert result.exit_code == 2
     assert mentions(result.stderr.replace("\n", " "), f"no video 'video_x' ... {failed} is failed ... {queued} is cancelled")
+
+
+def test_a_batch_is_cancelled_by_a_short_id(site, run, server, monkeypatch):
+    monkeypatch.setenv("AIPROD_API_KEY", site.api.key("ada"))
+    with Client(server.url) as client:
+        file = client.upload_requests([("1", {"prompt": "a ball"})])
+        older, newer = (client.create_batch(file).id for _ in range(2))
+    for typed, batch in ((older[:16], older), ("last", newer)):
+        assert run(f"batches cancel {typed}").stderr == f"{batch} is cancelling\n"
 
 
 def test_a_pause_and_a_held_tenant_are_said(site, run, monkeypatch):
