@@ -20,7 +20,7 @@ async function download({ url }) {
 
 const model = createOpenRouter({ baseURL, apiKey }).videoModel("miniature", { pollIntervalMs: 100, generateAudio: true });
 const common = { model, download, maxRetries: 0 };
-const { video } = await generateVideo({ ...common, prompt, aspectRatio: "3:2", duration: 1, seed: 1 });
+const { video } = await generateVideo({ ...common, prompt, aspectRatio: "4:3", duration: 1, seed: 1 });
 const providerOptions = { openrouter: { fps: 8, user: "ada" } };
 await generateVideo({ ...common, prompt: { text: prompt, image }, resolution: "64x96", duration: 1, providerOptions });
 await assert.rejects(generateVideo({ ...common, prompt, duration: 9999 }), /duration.*at most/);
