@@ -254,8 +254,8 @@ def _side_by_side(whole: dict[str, Any], needed: str) -> list[dict[str, Any]]:
         return [whole]
     rows: dict[object, dict[str, Any]] = {key: {} for key in whole[needed]} if kind is dict else {}
     for name, cells in whole.items():
-        if isinstance(cells, kind):
-            for key, cell in cells.items() if kind is dict else enumerate(cells):
+        if isinstance(cells, list | dict) and type(cells) is kind:
+            for key, cell in cells.items() if isinstance(cells, dict) else enumerate(cells):
                 if kind is list or key in rows:
                     rows.setdefault(key, {})[name] = cell
     return list(rows.values())
@@ -272,16 +272,27 @@ def find_column(names: Iterable[str], known: Names) -> str | None:
     return None
 
 
-def rank_names(cells: Sequence[str], columns: Columns) -> tuple[int, ...] | None:
-    """Return how well a row would do as the names of the columns, for comparing it with titles and with other rows.
+def find_header(rows: Sequence[Sequence[str]], columns: Columns) -> int | None:
+    """Return the index of the row that names the most known columns, and else the most columns. None: no row names the needed one."""
+    best: int | None = None
+    best_rank = (0, 0)
+    best_is_usual = False
+    for at, cells in enumerate(rows):
+        if find_column(cells, columns[0]) is None:
+            continue
+        known = sum(find_column(cells, names) is not None for names in columns)
+        is_usual = find_column(cells, columns[0][:1]) is not None
+        # Below `prompt`, the row "a sign, text, neon" is no better for being longer.
+        filled = 0 if best_is_usual and not is_usual else sum(bool(cell) and not cell.isdecimal() for cell in cells)
+        is_below_title = is_usual and best is not None and _is_title(rows[best], columns[0])
+        if (known, filled) > best_rank or ((known, filled) == best_rank and is_below_title):
+            best, best_rank, best_is_usual = at, (known, filled), is_usual
+    return best
 
-    None: it lacks the needed column.
-    """
-    if find_column(cells, columns[0]) is None:
-        return None
-    known = sum(find_column(cells, names) is not None for names in columns)
-    has_usual_name = find_column(cells, columns[0][:1]) is not None
-    return known, has_usual_name, sum(bool(cell) and not cell.isdecimal() for cell in cells)
+
+def _is_title(cells: Sequence[str], known: Names) -> bool:
+    """Return whether a row begins with the plural of a column's usual name, as "Prompts, May" does."""
+    return same_name(cells[0], f"{known[0]}s")
 
 
 def name_cells(pairs: Iterable[tuple[str, str]]) -> dict[str, Any]:
@@ -340,22 +351,18 @@ def split_line(line: str, separator: str) -> list[str]:
 
 def _find_names(lines: Sequence[str], path: str | Path, columns: Columns) -> tuple[int, str, list[str]]:
     """Return the index, the separator and the cells of the line that names the most known columns; without `columns`, of the first."""
-    found: list[tuple[tuple[int, ...], int, str, list[str]]] = []
-    for at, line in enumerate(islice(lines, HEAD)):
-        is_remark = REMARK.match(line) is not None  # NumPy writes the names as a comment
-        for separator in SEPARATORS:
-            names = split_line(line, separator)
-            if columns and (rank := rank_names(names, columns)):
-                found.append(((not is_remark, *rank, -at), at, separator, names))
-            elif not columns and any(names) and not is_remark:
-                found.append(((-at, sum(map(bool, names))), at, separator, names))
-    if not found:
-        first = next((line for line in lines if line.strip() and not REMARK.match(line)), "")
-        names = ",".join(str(each[0]) for each in columns[:2]) or "their names"
-        wanted = f"a column `{columns[0][0]}`" if columns else "its columns"
-        message = f"{path} has no line that names {wanted}, and begins with {shown(first)}; put {names} above its rows"
-        raise MissingColumnError(message, field=str(path))
-    return max(found, key=lambda each: each[0])[1:]
+    for as_remark in (False, True) if columns else (False,):  # NumPy writes the names as a comment
+        head = [(at, line) for at, line in enumerate(islice(lines, HEAD)) if bool(REMARK.match(line)) == as_remark]
+        splits = [(at, separator, split_line(line, separator)) for at, line in head for separator in SEPARATORS]
+        if not columns and (filled := [split for split in splits if any(split[2])]):
+            return max(filled, key=lambda split: (-split[0], sum(map(bool, split[2]))))
+        if columns and (best := find_header([cells for _, _, cells in splits], columns)) is not None:
+            return splits[best]
+    first = next((line for line in lines if line.strip() and not REMARK.match(line)), "")
+    names = ",".join(str(each[0]) for each in columns[:2]) or "their names"
+    wanted = f"a column `{columns[0][0]}`" if columns else "its columns"
+    message = f"{path} has no line that names {wanted}, and begins with {shown(first)}; put {names} above its rows"
+    raise MissingColumnError(message, field=str(path))
 
 
 @dataclass(frozen=True)

@@ -7,7 +7,6 @@ refused, since the model would read it as words.
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
-from itertools import pairwise
 from typing import Any
 
 from aiprod_cli.videos.batch_columns import FIELDS, MEDIUM_ENDING, PICTURE_ENDING, field_of, read_cell
@@ -111,8 +110,9 @@ def _split_options(written: str) -> tuple[str, list[_Option]]:
     if not found:
         return written, []
     options: list[_Option] = []
-    for each, following in pairwise([*found, None]):
-        value = written[each.end("name") : following.start() if following else None].strip().removeprefix("=").strip()
+    ends = [*(each.start() for each in found[1:]), len(written)]
+    for each, end in zip(found, ends, strict=True):
+        value = written[each.end("name") : end].strip().removeprefix("=").strip()
         options.append(_Option(each["name"], value[1:-1] if value == each["quoted"] else value))
     return written[: found[0].start()].strip().rstrip(",;"), options
 

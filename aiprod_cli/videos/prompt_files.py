@@ -17,8 +17,8 @@ from aiprod_components.text_files import (
     MissingColumnError,
     Names,
     Record,
+    find_header,
     name_cells,
-    rank_names,
     read_lines,
     read_table,
     split_line,
@@ -118,7 +118,7 @@ def _names_columns(line: str) -> bool:
             continue
         names = {field_of(cell) for cell in cells if cell}
         known = {name for name in names if name in FIELDS or name in ROW_COLUMNS or name in PROMPT_COLUMNS or LIKE_PROMPT.fullmatch(name)}
-        has_prompts = any("prompt" in name for name in names)
+        has_prompts = any(word in ("prompt", "prompts") for name in names for word in name.split("_"))
         if separator in ",;" and f"{separator} " in line:  # as in a sentence
             has_several = len(known) > 1 and (has_prompts or "custom_id" in known)
             is_header = has_several or cells[0] == "prompt" or "Prompt" in cells
@@ -155,13 +155,13 @@ def _read_sheets(path: Path, say: Say, column: str | None) -> list[Record]:
 
 def _sheet_records(rows: Sheet, known: Names) -> Iterator[Record]:
     """Yield the rows below the one that names the columns, as the sheet's CSV would give them."""
-    ranks = {at: rank for at, (_, cells) in enumerate(rows[:HEAD]) if (rank := rank_names(list(cells.values()), [known]))}
-    if not ranks:
+    at = find_header([list(cells.values()) for _, cells in rows[:HEAD]], [known])
+    if at is None:
         return
-    at = max(ranks, key=ranks.__getitem__)
     _, names = rows[at]
     below = rows[at + 1 :]
-    if len(names) == 1 and any(_names_columns("\t".join(cells.values()).replace("\n", " ")) for _, cells in below[:1] if len(cells) > 1):
+    first = list(below[0][1].values()) if below else []
+    if len(names) == 1 < len(first) and _names_columns("\t".join(first).replace("\n", " ")):
         return  # only a title, such as "Prompts"
     for number, cells in below:
         fields = name_cells((names.get(column, ""), cell) for column, cell in cells.items())

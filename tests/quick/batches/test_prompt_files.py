@@ -156,6 +156,10 @@ def test_a_table_in_a_text_file_is_found_below_its_title(read, title, table):
     assert [row.body for row in read("a.txt", title + table)] == [{**BALL, "seed": 7}]
 
 
+def test_a_title_with_a_comma_does_not_name_the_columns(read):
+    assert [row.body for row in read("a.txt", "Prompts, May\nseed,prompt\n7,a ball")] == [{**BALL, "seed": 7}]
+
+
 def test_a_table_that_is_aligned_by_spaces_is_stopped(read):
     with pytest.raises(InvalidRequestError, match="no line that names a column"):
         read("a.txt", "My shots\nprompt    seed\na ball    7")
@@ -168,7 +172,7 @@ def test_json_below_a_title_is_stopped(read):
 
 @pytest.mark.parametrize("above", ["", "prompt\n"])
 def test_keywords_with_commas_are_no_names_of_columns(read, above):
-    prompts = ["a neon sign, text, photo", "sunflower, seed, macro", "1girl,solo,text,sky", "a notebook, writing prompt"]
+    prompts = ["a neon sign, text, photo", "sunflower, seed, macro", "1girl,solo,text,sky", "a notebook, writing prompt", "impromptu,night"]
     assert [row.body["prompt"] for row in read("a.txt", above + "\n".join(prompts))] == prompts
 
 

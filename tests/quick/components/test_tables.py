@@ -88,8 +88,8 @@ def test_a_row_of_json_is_read_wherever_its_parts_end(tmp_path):
 
 
 def test_a_row_that_has_a_columns_name_as_a_cell_does_not_name_the_columns(tmp_path):
-    (tmp_path / "table").write_text(",file,kind\n0,a.mp4,file\n")
-    assert read_records(tmp_path / "table", columns=COLUMNS) == [(2, {"file": "a.mp4", "kind": "file"})]
+    (tmp_path / "table").write_text(",file,kind\n0,a.mp4,video\n")
+    assert read_records(tmp_path / "table", columns=COLUMNS) == [(2, {"file": "a.mp4", "kind": "video"})]
 
 
 def test_without_known_columns_the_first_line_names_them(tmp_path):
