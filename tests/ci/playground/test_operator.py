@@ -126,11 +126,11 @@ def test_a_revoked_key_takes_its_data_along_and_leaves_the_form(open_page, site)
     page = visit(open_page, site, "Videos", site.secret)
     page.get_by_label("What should happen?").fill("half a thought")
     page.get_by_role("link", name="Operator").click()
-    expect(page.locator(".cut")).to_have_count(3)
+    expect(page.get_by_text(MARKUP)).to_have_count(2)
     site.answers["POST /v1/operator/pause"] = problem(401, "it was revoked", code="invalid_api_key")
     press(page, "Pause the queue")
     expect(page.get_by_role("dialog")).to_contain_text("revoked")
-    assert page.locator(".cut").count() == 0
+    assert page.get_by_text(MARKUP).count() == 0
     page.locator("#api-key").fill(site.api.key("ops"))
     press(page, "Use this key")
     expect(page.get_by_label("What should happen?")).to_have_value("half a thought")

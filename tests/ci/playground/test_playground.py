@@ -228,7 +228,7 @@ def test_every_field_of_every_pipeline_has_a_control(page: Any, server_url: str)
     choose(page, "Image")
     expect(page.locator("[data-path=input_reference]")).to_have_count(1)
     choose(page, "Text")
-    apart = {"model", "pipeline", "seconds", "strict", "flow", "draft", "input_reference", "first_frame_model"} | {
+    apart = {"model", "pipeline", "seconds", "strict", "flow", "draft", "metadata", "input_reference", "first_frame_model"} | {
         name for name, able in family["abilities"].items() if able is False
     }
     conditional = {"image_strength", "reference_strength", "tracks"}  # shown with their file, or in a task of their own
