@@ -150,13 +150,8 @@ class TensorFile:
 
 def read_tensor(file: Path, start: int, shape: Sequence[int], dtype: "torch.dtype") -> "torch.Tensor":
     """Read a tensor at an offset. A large one that is a hole in the file takes no memory. Raises OSError."""
-    import torch
-
     size = math.prod(shape) * dtype.itemsize
-    if size < OWN_PAGES:
-        memory = torch.empty(size, dtype=torch.uint8, device="cpu")
-    else:
-        memory = torch.frombuffer(mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE), dtype=torch.uint8)
+    memory = _allocate(size)
     with file.open("rb", buffering=0) as content:
         left = memory.numpy().data
         is_hole = size >= OWN_PAGES and _find_data(content.fileno(), start) >= start + size
@@ -166,6 +161,18 @@ def read_tensor(file: Path, start: int, shape: Sequence[int], dtype: "torch.dtyp
                 raise OSError("it ends inside a tensor")
             left = left[count:]
     return memory.view(dtype).view(tuple(shape))
+
+
+def _allocate(size: int) -> "torch.Tensor":
+    """Return so many bytes, which from `OWN_PAGES` on are zeros."""
+    import torch
+
+    if size < OWN_PAGES:
+        return torch.empty(size, dtype=torch.uint8, device="cpu")
+    try:
+        return torch.frombuffer(mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE), dtype=torch.uint8)
+    except OSError as error:  # which is no fault of the file
+        raise MemoryError(f"main memory has no room for a tensor of {size} bytes") from error
 
 
 def _find_data(descriptor: int, start: int) -> int:
