@@ -10,9 +10,12 @@ from aiprod_client import Client, JobFilter
 from deployments.jobs.tenants import Tenant
 from deployments.service import watching
 from tests.support.commands import aiprod, refused
+from tests.support.operating.fixtures import postgresql_is_slow
 from tests.support.scripted import Answer
 from tests.support.served import Server
 from tests.support.wording import mentions
+
+pytestmark = postgresql_is_slow
 
 
 @pytest.fixture(scope="module")

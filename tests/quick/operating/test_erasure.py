@@ -20,6 +20,7 @@ from tests.support.bodies import picture
 from tests.support.commands import refused
 from tests.support.deployments.jobs.samples import delete
 from tests.support.operating.erasing import ANNA, SECRET, files_with, run_erase
+from tests.support.operating.fixtures import postgresql_is_slow
 from tests.support.wording import mentions
 
 
@@ -74,6 +75,7 @@ def test_an_end_user_goes_with_all_that_was_made_from_their_jobs(site):
     assert (act["selection"], len(act["changed"])) == ({"tenant": "ada", "user": "(erased)"}, 4)
 
 
+@postgresql_is_slow
 def test_an_end_users_uploaded_file_goes_unless_another_uses_it_too(site):
     ada = site.client_of("ada")
     contents = (picture(), picture() + b"\0")
@@ -85,6 +87,7 @@ def test_an_end_users_uploaded_file_goes_unless_another_uses_it_too(site):
     assert f"{logo} stays" in said and "end user Anna stays" in said
 
 
+@postgresql_is_slow
 def test_a_tenant_leaves_only_its_usage_without_end_users(site):
     client = site.client_of("zanzibar")
     finished(site, "zanzibar", end_user=ANNA, webhook_url=f"https://{SECRET}.example")
@@ -104,6 +107,7 @@ def test_a_tenant_leaves_only_its_usage_without_end_users(site):
     assert site.get("names", tenant="zanzibar")["tenant"] == "zanzibar"  # for the last bill
 
 
+@postgresql_is_slow
 def test_nothing_is_erased_by_mistake(site, tmp_path):
     job = finished(site, end_user="anna")
     elsewhere = replace(site.storage, artifacts=ArtifactStore(f"file://{tmp_path}"))
@@ -119,6 +123,7 @@ def test_nothing_is_erased_by_mistake(site, tmp_path):
     assert site.listed() == {job}
 
 
+@postgresql_is_slow
 def test_an_interrupted_erasure_can_be_repeated(site, monkeypatch):
     source = finished(site, end_user="anna")
     remix = finished(site, remixed_from=source)

@@ -10,6 +10,10 @@ from tests.support.api.databases import add_empty_database
 from tests.support.deployments.jobs.fixtures import KINDS, empty
 from tests.support.deployments.jobs.samples import claim, create
 
+postgresql_is_slow = pytest.mark.parametrize(
+    "keyed_api", ["sqlite", pytest.param("postgresql", marks=pytest.mark.slow)], indirect=True, scope="module"
+)
+
 
 class Site:
     """`operator` is a client whose key has that scope alone, and is named maria."""
