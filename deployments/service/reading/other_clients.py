@@ -138,6 +138,8 @@ def _read_frames(name: str, value: Any, rest: Body, family: Family) -> Body:
             message = f"{name}: frame_type must be first_frame or last_frame, each at most once, got {shown(frame)}"
             raise InvalidRequestError(message, field=name)
         unused.remove(frame)
+        if picture.keys() <= {"type"}:
+            raise InvalidRequestError(f"{name}: the {frame} has no picture; send its image_url", field=name)
         if frame == "first_frame":
             rest = _rename(rest, "input_reference", picture, source=name)
         elif "keyframe_interpolation" in pipelines_of(family):

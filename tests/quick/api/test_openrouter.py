@@ -97,6 +97,7 @@ def test_references_go_to_the_field_of_their_type():
         {"resolution": "4K", "strict": True},
         {"frame_images": [PICTURE]},
         {"frame_images": [FIRST, FIRST]},
+        {"frame_images": [{**FIRST, "image_url": {"url": ""}}]},
         {"frame_images": [FIRST], "input_reference": URL},
         {"previous_job_id": "video_1"},
     ],
