@@ -53,13 +53,15 @@ class Line:
     def end_user(self) -> str | None:
         """Return the `user` of the line's job, if possible also where the line gets none."""
         found: Any = None
-        with suppress(InvalidRequestError):
-            if isinstance(body := self._record().get("body"), dict):
-                found = translate(Body(body, is_json=True)).fields.get("user")
-        if found is None and (written := USER.search(self.text)):
-            with suppress(ValueError):
-                found = from_json(written[1]) if written[1] else written[2].decode()
-        return None if found is None else str(found)[:LONGEST_USER]
+        try:
+            record = self._record()
+            fields = record["body"] if isinstance(record.get("body"), dict) else {}
+            found = translate(Body(fields, is_json=True)).fields.get("user", record.get("user"))
+        except InvalidRequestError:
+            if written := USER.search(self.text):
+                with suppress(ValueError):
+                    found = from_json(written[1]) if written[1] else written[2].decode()
+        return None if found in (None, "") else str(found)[:LONGEST_USER]
 
     def body(self, endpoint: str) -> Body:
         """Return the body of the line's job, in a batch for this endpoint. Raises InvalidRequestError."""

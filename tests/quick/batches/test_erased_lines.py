@@ -25,7 +25,9 @@ def test_batches_lose_an_end_users_lines_and_go_on_with_the_others(world):
 
 
 def test_lines_that_no_batch_has_read_yet_are_erased_too(world):
-    batch = world.send([line(SECRET, user=ANNA), line("bob", user="bob")])
+    batch = world.send([line(SECRET, user=ANNA), line("bob", "a sign with 'user': 'bob'", user="")])
+    for nobody in ("", "bob"):
+        assert run_erase(world.storage, "local", "--user", nobody, "--yes").exit_code == 2
     assert run_erase(world.storage, "local", "--user", ANNA, "--yes").exit_code == 0
     world.start_dispatcher()
     _, (made,), (lost,) = world.ended(batch)
