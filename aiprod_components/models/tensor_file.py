@@ -9,7 +9,7 @@ import math
 import mmap
 import os
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -189,16 +189,19 @@ def copy_errors(folder: Path) -> Iterator[None]:
     try:
         yield
     except CheckpointError as error:
-        files = (file for pattern in ("*.safetensors", "*/*.safetensors") for file in folder.glob(pattern))
-        if isinstance(error, FileChangingError) or (file := next(filter(_is_being_copied, files), None)) is None:
+        if isinstance(error, FileChangingError) or (file := _find_copy(folder)) is None:
             raise
         hint = "" if str(file) in error.message else f"; or wait, since {file} seems to be still being copied"
         raise FileChangingError(error.message + hint, field=error.field) from error
 
 
-def _is_being_copied(file: Path) -> bool:
-    try:
-        TensorFile(file)
-    except CheckpointError as error:
-        return isinstance(error, FileChangingError)
-    return False
+def _find_copy(folder: Path) -> Path | None:
+    """Return a file of weights in a folder or its parts that is being copied, or None."""
+    with suppress(OSError):  # the folder's own fault
+        for file in filter(Path.is_file, (*folder.glob("*.safetensors"), *folder.glob("*/*.safetensors"))):
+            try:
+                TensorFile(file)
+            except CheckpointError as error:
+                if isinstance(error, FileChangingError):
+                    return file
+    return None

@@ -53,7 +53,7 @@ def _read_entry(file: Path, entry: Any) -> Tensor:
         known = ", ".join(sorted(each.name for each in SUPPORTED_GGUF_QUANT_TYPES))
         raise ValueError(f"{entry.name} is {kind.name}, and diffusers reads {known}")
     tensor = read_tensor(file, entry.data_offset, entry.data.shape, getattr(torch, entry.data.dtype.name))
-    return GGUFParameter(tensor, quant_type=kind) if is_quantized else tensor
+    return GGUFParameter(tensor, quant_type=kind) if is_quantized else tensor  # pyright: ignore[reportCallIssue]  # its __new__ takes it
 
 
 def _describe_fault(file: Path, error: Exception) -> str:
