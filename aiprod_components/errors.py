@@ -62,6 +62,10 @@ class LoraChangingError(InvalidRequestError):
     code = "lora_changing"
 
 
+class MissingColumnError(InvalidRequestError):
+    """No line of a table names the column that it needs."""
+
+
 class NumericalError(InvalidRequestError):
     """The result holds infinite numbers: the request's settings are too strong in combination."""
 

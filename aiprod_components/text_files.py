@@ -18,7 +18,7 @@ from typing import Any
 import yaml
 
 from aiprod_components.code_pages import NOT_UTF8, UNDECODED, from_code_page, guess_code_page, was_read_as
-from aiprod_components.errors import AiprodError, InvalidRequestError, shown
+from aiprod_components.errors import AiprodError, InvalidRequestError, MissingColumnError, shown
 
 Refusal = type[AiprodError]
 Names = Sequence[str | re.Pattern[str]]  # that a column may have; the first is the usual one
@@ -53,10 +53,6 @@ YAML_ADVICE = {
     "could not determine a constructor": "remove the tag that begins with !",
     "cannot start any token": "put the value in quotes",
 }
-
-
-class MissingColumnError(InvalidRequestError):
-    """No line of a table names the column that it needs."""
 
 
 def read_text(path: str | Path, *, refuse: Refusal = InvalidRequestError) -> str:

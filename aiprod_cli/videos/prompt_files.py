@@ -9,12 +9,11 @@ from pathlib import Path
 from aiprod_cli.videos.batch_columns import FIELDS, LIKE_PROMPT, PROMPT_COLUMNS, field_of
 from aiprod_cli.videos.workbooks import WORKBOOKS, Sheet, read_workbook
 from aiprod_components.code_pages import NOT_UTF8, UNDECODED
-from aiprod_components.errors import InvalidRequestError, shown
+from aiprod_components.errors import InvalidRequestError, MissingColumnError, shown
 from aiprod_components.text_files import (
     HEAD,
     REMARK,
     SEPARATORS,
-    MissingColumnError,
     Names,
     Record,
     find_header,

@@ -68,9 +68,12 @@ def orientation_of(*, exif: bytes, xmp: bytes) -> int:
 def _split_png(data: bytes) -> tuple[bytes, Metadata]:
     bare = bytearray(PNG_START)
     found: dict[bytes, tuple[bytes, bytes]] = {}  # by a chunk's type or a text's keyword: that type, and the content
+    end = PNG_END
     for kind, chunk in _walk_png(data):
         if kind in PNG_PIXELS:
             bare += chunk
+            if len(chunk) < 12 + int.from_bytes(chunk[:4]):
+                end = b""  # the decoder would take it for the pixels that were cut off
         elif zlib.crc32(chunk[4:-4]) == int.from_bytes(chunk[-4:]):
             content = chunk[8:-4]
             name = content.partition(b"\0")[0] if kind in PNG_TEXTS else kind
@@ -83,7 +86,7 @@ def _split_png(data: bytes) -> tuple[bytes, Metadata]:
     exif = read(b"eXIf") or _from_hexadecimal(read(EXIF_TEXT))
     tags = read(b"cICP")  # they outrank a profile
     profile = profile_of(tags[0], tags[1]) if len(tags) == 4 else read(b"iCCP")
-    return bytes(bare) + PNG_END, Metadata(exif, read(XMP_TEXT), profile, is_animated=int.from_bytes(read(b"acTL")[:4]) > 1)
+    return bytes(bare) + end, Metadata(exif, read(XMP_TEXT), profile, is_animated=int.from_bytes(read(b"acTL")[:4]) > 1)
 
 
 def _walk_png(data: bytes) -> Iterator[tuple[bytes, bytes]]:

@@ -110,7 +110,7 @@ def test_what_cannot_be_reported_is_refused_by_name(site, monkeypatch):
         ("since=11/01/2025", "since"),
         ("since=1761011200000", "since"),
         ("since=2025-12&until=2025-11", "until"),
-        ("month=11", "month"),
+        ("groupby=model", "groupby"),
         ("format=xlsx", "format"),
         ("group_by=model,team", "group_by"),
         ("group_by=tenant", "group_by"),
