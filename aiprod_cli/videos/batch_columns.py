@@ -17,6 +17,7 @@ from aiprod_components.pipelines.field_errors import OTHER_NAMES
 from deployments.service.reading import other_clients
 from deployments.service.reading.other_clients import Ignored, Neutral, Synonym
 from deployments.service.reading.request_reader import INTERNAL, RENAMED, VideoFields
+from deployments.service.reading.shapes import LINES, NAMED_LINES
 from deployments.service.reading.uploads import MEDIA_NAMES, URL
 
 # Of these columns, the first that a file has holds the prompts.
@@ -46,7 +47,7 @@ SYNONYMS = {
     **{name: rule.ours for name, rule in other_clients.FIELDS.items() if isinstance(rule, Synonym)},
 }
 FIELDS = {
-    *("custom_id", "size", *MEDIA_NAMES),
+    *("custom_id", "size", "aspect_ratio", *MEDIA_NAMES),
     *(VideoFields.model_fields.keys() - {"metadata"}),  # data sets have a column of that name, with anything in it
     *(RENAMED.get(name, name) for each in PIPELINES.values() for name in each.model_fields if name not in INTERNAL),
     # A table's `style` or `quality` is its own, not the field of another server.
@@ -59,6 +60,7 @@ TEXTS = {
 # What pandas, R, databases and spreadsheets write into an empty cell.
 NULLS = {"null", "NULL", "None", "nan", "NaN", "NA", "<NA>", "N/A", "n/a", "#N/A", "\\N"}
 NUMBER = re.compile(r"-?(\d+|\d{1,3}( \d{3})+)(\.\d+|,\d\d?)?")  # not 1,234, which has two readings
+RATIO_AS_TIME = re.compile(r"(?:PT)?0?(\d+)[:H]0?(\d+)[:M]00S?")  # what spreadsheets make of 16:9
 PICTURE_ENDING = r"\.(?:png|jpe?g|jfif|webp|avif|hei[cf]|bmp|tiff?)"
 MEDIUM_ENDING = rf"(?:{PICTURE_ENDING}|\.(?:mp4|mov|webm|mkv|wav|mp3))"
 # At the end of a cell, or of an element of its list.
@@ -106,7 +108,13 @@ def is_blank(field: str, cell: Any) -> bool:
 
 def read_cell(field: str, cell: Any) -> tuple[str, Any]:
     """Return the field and the value that a cell stands for. Raises InvalidRequestError."""
-    if field in TEXTS or not isinstance(cell, str):
+    if not isinstance(cell, str):
+        return field, cell
+    if field == "size" and (LINES.fullmatch(cell.lower()) or cell.lower() in NAMED_LINES):
+        return "resolution", cell
+    if field == "aspect_ratio" and (time := RATIO_AS_TIME.fullmatch(cell)):
+        return field, f"{time[1]}:{time[2]}"
+    if field in TEXTS:
         return field, cell
     if field in ("lora", "loras") and not cell.startswith(("[", "{")):
         chosen = (read_lora(each.replace(",", ".")) for each in re.split(r";|,(?!\d)", cell) if each.strip())

@@ -32,6 +32,7 @@ from aiprod_components.words import words_in
 from deployments.service.batch_input import ENDPOINT, IMAGES_ENDPOINT
 from deployments.service.reading.body import Body
 from deployments.service.reading.image_requests import read_images
+from deployments.service.reading.shapes import SHAPE_FIELDS
 from deployments.service.reading.uploads import PICTURE_LISTS, URL, URL_KEYS
 
 Fields = dict[str, Any]
@@ -40,7 +41,7 @@ LENGTHS = {"seconds", "num_frames"}
 # Two ways to say the same: a row that has one does not take the other from the options.
 ALTERNATIVES = (
     ({"seconds"}, {"num_frames"}),
-    ({"size"}, {"width", "height"}),
+    ({"size"}, {"width", "height", *SHAPE_FIELDS}),
     ({"input_reference"}, {"first_frame_model"}),
     ({"mask"}, {"mask_video"}),
     ({"lora"}, {"loras"}),
@@ -100,6 +101,8 @@ def _prompt_columns(path: Path, columns: Collection[str], say: Say) -> dict[str,
     names = {field_of(column) for column in columns}
     name = next((each for each in PROMPT_COLUMNS if each in names), None)
     alike = {field_of(column): column for column in columns if LIKE_PROMPT.fullmatch(column)}
+    if name in ("caption", "text") and "video_prompt" in alike:  # then these may be a post's words, or what is spoken
+        name = None
     if name is None and len(alike) == 1:
         (name,) = alike
         say(f"the prompts are taken from the column {shown(alike[name])}")

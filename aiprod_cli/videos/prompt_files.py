@@ -34,6 +34,8 @@ JSON_PROMPT = re.compile(r'(^|[{,])\s*"(\w*prompts?|caption)"\s*:', re.IGNORECAS
 ALIGNMENT = re.compile(r" {3,}")
 COLUMN_NAME = re.compile(r"(\S{1,40}( \S{1,40}){0,3})?")
 ROW_COLUMNS = {"custom_id", "seed", "index", "idx"}  # which no prompt has among its keywords
+TITLE_LINES = 5  # below which only a line that speaks of prompts names columns; "hand,seed,soil" is a prompt there
+OF_PROMPTS = re.compile(r"prompt|caption", re.IGNORECASE)
 # Each line of these would pass for a prompt.
 DOCUMENTS = (".rtf", ".yaml", ".yml", ".toml", ".xml", ".html", ".htm", ".pdf")
 DOCUMENT_BEGINS = re.compile(r"(?i)\s*({\\rtf|%PDF|<\?xml|<!doctype|<html|---\n|\w+:\n\s*- |- prompt:)")
@@ -97,7 +99,8 @@ def _is_table(lines: Sequence[str], path: Path, say: Say) -> bool:
         if JSON_PROMPT.search(line):
             way_out = f"remove the lines that are not JSON; {KEEP_THE_LINES}"
             raise InvalidRequestError(f"{path} has JSON below {shown(lines[0])}; {way_out}", field="file")
-        if _names_columns(line) or line.strip().lower() == "prompt":
+        may_be_header = above <= TITLE_LINES or OF_PROMPTS.search(line)
+        if (may_be_header and _names_columns(line)) or line.strip().lower() == "prompt":
             if above:
                 say(f"{path} is read as a table, without the lines above {shown(line)}; {KEEP_THE_LINES}")
             return True

@@ -36,10 +36,14 @@ class Half:
 
 @dataclass(frozen=True)
 class _Mark:
-    """A word that may name a transformer. `rest` is what the other half's name has too. `is_clear`: it needs no other half."""
+    """A word that may name a transformer. `is_clear`: it needs no other half.
+
+    The other half's name has the same `rest`, and as many marks `before` its own: two versions of HIGH_low_angle are no pair.
+    """
 
     noise: str
     rest: Words
+    before: int
     is_clear: bool
 
 
@@ -47,16 +51,17 @@ class _Mark:
 def find_halves(names: frozenset[str]) -> Mapping[str, Half]:
     """Find the LoRAs of one of Wan 2.2's two transformers among these names."""
     marks = {name: [*_marks(name)] for name in sorted(names)}
-    owners = dict[tuple[str, Words], list[str]]()
+    owners = dict[tuple[str, Words, int], list[str]]()
     for name, own in marks.items():
         for mark in own:
-            owners.setdefault((mark.noise, mark.rest), []).append(name)
+            owners.setdefault((mark.noise, mark.rest, mark.before), []).append(name)
 
     def half_of(name: str) -> Half:
         for mark in marks[name]:
             if mark.is_clear:
                 return Half(mark.noise)
-            if partner := next((other for other in owners.get((OTHER[mark.noise], mark.rest), ()) if other != name), None):
+            opposite = owners.get((OTHER[mark.noise], mark.rest, mark.before), ())
+            if partner := next((other for other in opposite if other != name), None):
                 return Half(mark.noise, partner)
         return Half()
 
@@ -76,7 +81,8 @@ def _marks(name: str) -> Iterator[_Mark]:
         stands_out = mark in OTHER and (written[place].isupper() or TECHNICAL.issuperset(later))
         is_clear = not start and (stands_out or later[:1] == ["noise"])
         rest = (each for each in (*words[:place], start, *words[place + 1 :]) if each not in MARKS)
-        yield _Mark(MARKS[mark], tuple(filter(_is_telling, rest)), is_clear)
+        before = sum(each in MARKS for each in words[:place])
+        yield _Mark(MARKS[mark], tuple(filter(_is_telling, rest)), before, is_clear)
 
 
 def look_like_a_pair(one: str, other: str) -> bool:

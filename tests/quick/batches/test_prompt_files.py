@@ -40,7 +40,7 @@ def test_columns_of_ones_own_are_left_out_and_named_once(read, notes, columns):
     assert all(column in note for column in columns.split(","))
 
 
-@pytest.mark.parametrize(("column", "meant"), [("sead", "seed"), ("negativ prompt", "negative_prompt"), ("aspect_ratio", "size")])
+@pytest.mark.parametrize(("column", "meant"), [("sead", "seed"), ("negativ prompt", "negative_prompt"), ("dimensions", "size")])
 def test_a_column_that_resembles_a_field_is_refused_unless_it_is_ignored(read, column, meant):
     table = f"prompt,{column}\na ball,7\n"
     assert meant in read("a.csv", table)[0].error
@@ -67,6 +67,32 @@ def test_a_row_overrides_an_option_under_any_name(read):
     (row,) = read("a.csv", table, size="128x128", fps=16, num_frames=9, loras={"oil": 1.0})
     loras = [{"name": "ink", "scale": 0.5}, {"name": "glow", "scale": 1.0}]
     assert row.body == {**BALL, "width": 64, "height": 96, "fps": 8, "seconds": 2, "loras": loras}
+
+
+@pytest.mark.parametrize(
+    ("cells", "fields"),
+    [
+        ("9:16,", {"aspect_ratio": "9:16"}),
+        ("16:09:00,720p", {"aspect_ratio": "16:9", "resolution": "720p"}),
+        ("PT09H16M00S,2K", {"aspect_ratio": "9:16", "resolution": "2K"}),
+        (",832x480", {"size": "832x480"}),
+        (",", {"size": "128x128"}),
+    ],
+)
+def test_a_rows_shape_overrides_the_options_size(read, cells, fields):
+    (row,) = read("a.csv", f"prompt,Aspect ratio,resolution\na ball,{cells}\n", size="128x128")
+    assert row.body == {**BALL, **fields}
+
+
+def test_a_text_or_caption_does_not_silently_outrank_a_video_prompt(read):
+    assert read("a.csv", "text,video_prompt\nHello,a ball")[0].body == BALL
+    with pytest.raises(InvalidRequestError, match="--prompt-column"):
+        read("a.csv", "Caption,Video Prompt\nBuy now,a ball")
+
+
+def test_keywords_far_down_a_list_do_not_make_it_a_table(read):
+    prompts = [*(f"{count} balls" for count in range(2, 9)), "close up,hand,seed,soil", "neon,text,photo", "a ball,red"]
+    assert [row.body["prompt"] for row in read("a.txt", "\n".join(prompts))] == prompts
 
 
 @pytest.mark.parametrize(("cell", "value"), [("０．５", 0.5), ("2,5", 2.5), ("1\u00a0234", 1234), ("1,234", "1,234")])

@@ -40,6 +40,12 @@ def test_a_word_that_is_no_mark_by_itself_needs_a_partner():
     assert find_halves(frozenset(("say_hi", "say_lo")))["say_hi"] == Half("high", partner="say_lo")
 
 
+def test_a_word_of_the_subject_does_not_pair_with_another_files_mark():
+    assert noises("HIGH_low_angle_e10", "HIGH_low_angle_e20") == ["high", "high"]
+    assert noises("Wan_HIGH_high_heels_v1", "Wan_LOW_high_heels_v1", "Wan_LOW_high_heels_v2") == ["high", "low", "low"]
+    assert noises("LOW_thigh", "low_noise_model") == ["low", "low"]
+
+
 def test_pairs_in_one_folder_do_not_disturb_each_other():
     draw, expected = random.Random(0), {}
     for _ in range(100):
