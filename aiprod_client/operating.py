@@ -146,7 +146,7 @@ class OperatorCalls:
         """Add up ended jobs: your own, or with the scope `admin` those of all tenants.
 
         Args:
-          where: Which jobs, without `status` and `error`. The default period is the last 30 days.
+          where: Which jobs, without `status`, `error` and `id`. The default period is the last 30 days.
           group_by: Some of tenant, key, user, model and day. The default is the first three.
         """
         answer = await self._connection.send(_ask_usage(where, group_by, "json"))
@@ -185,6 +185,10 @@ class OperatorCalls:
 
 
 def _ask_usage(where: JobFilter, group_by: Sequence[str], form: str) -> Request:
+    for name in ("status", "error", "id"):  # the server would ignore them, and add up all jobs
+        if (value := getattr(where, name)) is not None:
+            message = f"usage cannot be filtered by {name}, got {value!r}; leave it out"
+            raise AiprodClientError(message, code="invalid_request", param=name)
     query = {**asdict(where), "group_by": ",".join(group_by) or None, "format": form}
     return Request("GET", "/v1/usage", _given(query), timeout=SLOW_SECONDS)
 

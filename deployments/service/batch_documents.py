@@ -8,10 +8,11 @@ from typing_extensions import TypedDict
 
 from deployments.jobs import batches, files
 from deployments.jobs.batches import EXPIRED, MONTH
-from deployments.jobs.records import CANCELLED, COMPLETED, FAILED
+from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, IN_PROGRESS, Holds
 from deployments.service.answers import whole_seconds
 
 MOST_HOURS = 168
+NO_HOLDS = Holds()
 LOST = {"code": "batch_failed", "message": "the server has lost the input file; send the lines without a result again"}
 
 Purpose = Literal["batch", "batch_output", "vision", "user_data"]
@@ -140,7 +141,7 @@ def file_object(file: files.File) -> File:
     }
 
 
-def batch_object(batch: batches.Batch) -> Batch:
+def batch_object(batch: batches.Batch, holds: Holds = NO_HOLDS) -> Batch:
     is_cancelled = batch.outcome == CANCELLED
     stopped_at = whole_seconds(batch.stopped_at)
     ended_at = whole_seconds(batch.ended_at)
@@ -155,7 +156,7 @@ def batch_object(batch: batches.Batch) -> Batch:
         "output_file_id": batch.output_file,
         "error_file_id": batch.error_file,
         "errors": {"object": "list", "data": [LOST]} if batch.outcome == FAILED else None,
-        "obstacle": batch.obstacle,
+        "obstacle": _obstacle_of(batch, holds),
         "metadata": batch.labels,
         "created_at": int(batch.created_at),
         "in_progress_at": int(batch.created_at),
@@ -167,3 +168,16 @@ def batch_object(batch: batches.Batch) -> Batch:
         "failed_at": ended_at if batch.status == FAILED else None,
         "cancelled_at": ended_at if batch.status == CANCELLED else None,
     }
+
+
+def _obstacle_of(batch: batches.Batch, holds: Holds) -> Obstacle | None:
+    """Return why a batch waits: for an operator, or else for what its lines have met."""
+    if batch.status != IN_PROGRESS:
+        return batch.obstacle
+    if holds.is_paused:
+        code, message = "paused", "the server is paused, until an operator resumes it"
+    elif batch.tenant in holds.tenants:
+        code, message = "tenant_held", "your tenant is held, until an operator lets it run jobs"
+    else:
+        return batch.obstacle
+    return Obstacle(code=code, message=message, param=None, line=None)

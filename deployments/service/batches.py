@@ -119,12 +119,14 @@ class BatchService:
         return batch_object(store.create(new, key_id))
 
     async def get(self, batch_id: str, *, caller: Caller) -> Batch:
-        return batch_object(await in_database_thread(self._storage.batches.get, caller.tenant, batch_id))
+        batch = await in_database_thread(self._storage.batches.get, caller.tenant, batch_id)
+        return batch_object(batch, await in_database_thread(self._storage.jobs.read_holds))
 
     async def list(self, *, caller: Caller, after: str | None = None, limit: int = USUAL_LIMIT) -> Page[Batch]:
         check_page(after, limit)
         found, has_more = await in_database_thread(self._storage.batches.page, caller.tenant, after, limit)
-        return page_of([batch_object(batch) for batch in found], has_more=has_more)
+        holds = await in_database_thread(self._storage.jobs.read_holds)
+        return page_of([batch_object(batch, holds) for batch in found], has_more=has_more)
 
     async def cancel(self, batch_id: str, *, caller: Caller) -> Batch:
         run_deletion = self._storage.database.run_deletion

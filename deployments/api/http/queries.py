@@ -4,7 +4,7 @@ Any other unknown parameter is the client's own, such as `t`, `api-version` or `
 """
 
 import re
-from collections.abc import Container, Mapping
+from collections.abc import Collection, Mapping
 from typing import Any
 
 from starlette.datastructures import QueryParams
@@ -12,8 +12,8 @@ from starlette.datastructures import QueryParams
 from aiprod_components.errors import InvalidRequestError, shown
 
 
-def check_query(query: QueryParams, *, known: Mapping[str, Any], of_body: Container[str] = ()) -> None:
-    """Raise InvalidRequestError for a misspelt parameter, one with two values, or a field `of_body`.
+def check_query(query: QueryParams, *, known: Mapping[str, Any], of_body: Collection[str] = ()) -> None:
+    """Raise InvalidRequestError for a misspelt parameter, one with two values, or one like a field `of_body`.
 
     `known` has the schema of each of the route's parameters.
     """
@@ -21,9 +21,9 @@ def check_query(query: QueryParams, *, known: Mapping[str, Any], of_body: Contai
     for name in query:
         if name in known:
             _check_single(name, query.getlist(name), known[name])
-        elif name in of_body:
-            message = f"{name} is not a query parameter of this route; filters belong in the JSON body"
-            raise InvalidRequestError(message, field=name)
+        elif any(is_misspelling(name, field) for field in of_body):
+            message = f"{shown(name)} is not a query parameter of this route; filters belong in the JSON body"
+            raise InvalidRequestError(message, field=name[:60])
         elif meant := next((each for each in absent if is_misspelling(name, each)), None):
             message = f"{shown(name)} is not a query parameter of this route; did you mean {meant}?"
             raise InvalidRequestError(message, field=name[:60])

@@ -3,7 +3,7 @@
 Before a route's function runs, its caller is authorized and its query is checked.
 """
 
-from collections.abc import Awaitable, Callable, Container, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from functools import cache
 from typing import Annotated, Any
@@ -44,7 +44,7 @@ class Route:
         return self.scope == READ and self.path.startswith(POLLED_PATHS)
 
     @property
-    def body_filters(self) -> Container[str]:
+    def body_filters(self) -> Collection[str]:
         """Return the names that limit an operator's act. To ignore one in the query would widen it."""
         is_act = self.scope == OPERATOR and self.method != "GET"
         return BulkFields.model_fields if is_act else ()

@@ -91,7 +91,7 @@ def test_a_server_that_goes_and_comes_back_loses_nothing(open_page: Open, server
     expect(page.locator(".health")).to_contain_text("Offline")
     server.start()
     expect(page.locator(".banner")).to_have_count(0)
-    expect(page.locator(".health")).to_contain_text("Ready")
+    expect(page.locator(".health")).to_contain_text("Stalled")  # the stand-in has no dispatcher
     expect(page.get_by_label("What should happen?")).to_have_value("a draft that stays")
     create(page)
     expect(page.locator(".card")).to_have_count(2)

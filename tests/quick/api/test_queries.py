@@ -48,10 +48,11 @@ def test_a_query_may_repeat_itself_but_not_contradict_itself(api):
     assert answer.json()["error"]["param"] == "status"
 
 
-def test_an_operators_filter_in_the_query_does_not_cancel_everything(api):
+@pytest.mark.parametrize("name", ["dry_run", "dry-run", "dryRun", "tennant"])
+def test_an_operators_filter_in_the_query_does_not_cancel_everything(api, name):
     path = f"/v1/videos/{made(api)['id']}"
-    answer = api.client().post("/v1/operator/cancel?dry_run=true", json={"all": True})
-    assert answer.json()["error"]["param"] == "dry_run"
+    answer = api.client().post(f"/v1/operator/cancel?{name}=true", json={"all": True})
+    assert answer.json()["error"]["param"] == name
     assert api.client().get(path).json()["status"] == "queued"
 
 

@@ -6,7 +6,7 @@ from contextlib import aclosing
 
 import pytest
 
-from aiprod_client import Client, JobFilter
+from aiprod_client import AiprodClientError, Client, JobFilter
 from deployments.jobs.tenants import Tenant
 from deployments.service import watching
 from tests.support.commands import aiprod, refused
@@ -128,6 +128,23 @@ def test_a_pause_and_a_held_tenant_are_said(site, run, monkeypatch):
     site.act("pause")
     monkeypatch.setenv("AIPROD_API_KEY", site.api.key("bob"))
     assert f"{free}: queued; the server is paused" in run("jobs watch last --timeout 0.5").stderr
+
+
+def test_a_batch_says_that_it_waits_for_an_operator(site, run, server, monkeypatch):
+    monkeypatch.setenv("AIPROD_API_KEY", site.api.key("ada"))
+    with Client(server.url) as client:
+        batch = client.create_batch(client.upload_requests([("1", {"prompt": "a ball"})]))
+        site.storage.tenants.put(Tenant("ada", max_running=0))
+        assert client.retrieve_batch(batch).record["obstacle"]["code"] == "tenant_held"
+        site.act("pause")
+        assert "held up by paused" in run("batches list").stdout
+        client.cancel_batch(batch)
+        assert client.retrieve_batch(batch).record["obstacle"] is None
+
+
+def test_usage_refuses_a_filter_that_it_would_ignore(server):
+    with Client(server.url) as client, pytest.raises(AiprodClientError, match="by status"):
+        client.usage(JobFilter(status="failed"))
 
 
 def test_who_watches_a_job_learns_of_a_pause_and_of_its_end(site, monkeypatch):

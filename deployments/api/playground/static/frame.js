@@ -12,7 +12,8 @@ function healthOf({ online, starting }, graph, isHeld) {
   if (starting) return "Starting";
   if (!graph) return "Online";
   if (graph.paused) return "Paused";
-  return isHeld ? "Held" : "Ready";
+  if (isHeld) return "Held";
+  return graph.dispatchers ? "Ready" : "Stalled";
 }
 
 /** `video`: the video that was selected before another `page`. `isHeld`: an operator lets none of the tenant's jobs start. */
