@@ -16,7 +16,7 @@ from deployments.jobs.files import INPUT, OUTPUT, File
 from deployments.jobs.known_names import KnownNames
 from deployments.jobs.traces import ERASED, StoredJob, Traces, with_derived
 from deployments.results.erasing import JOBS_AT_ONCE, Eraser
-from deployments.results.index import tenant_scope
+from deployments.results.index import STEPS, tenant_scope
 from deployments.service.auth import LOCAL_TENANT
 from deployments.storage.artifacts import batch_file_key, file_key
 from deployments.storage.stores import Storage
@@ -93,6 +93,8 @@ class Erasure:
         self._eraser.erase_ownerless(tenant_scope(self._tenant))
         self._traces.forget_users(self._users or self._known.read("user"))
         if not self._users:
+            # No row names the sampler's state of a job that an earlier release has begun.
+            storage.artifacts.delete_under(f"{STEPS}{tenant_scope(self._tenant)}")
             self._traces.delete_tenant()
 
     def _check_store(self) -> None:

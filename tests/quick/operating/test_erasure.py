@@ -4,6 +4,7 @@ import json
 import shutil
 from dataclasses import replace
 
+import pytest
 from sqlalchemy import select
 
 from deployments.erasure import Erasure
@@ -140,13 +141,14 @@ def test_an_interrupted_erasure_can_be_repeated(site, monkeypatch):
     assert site.listed() == set()
 
 
-def test_a_released_servers_texts_are_gone_from_its_files(tmp_path):
-    folder = shutil.copytree(RELEASED / "0d5c9b2" / "data", tmp_path / "data")
-    videos = json.loads((RELEASED / "0d5c9b2" / "answers.json").read_text(encoding="utf-8"))["videos"]["data"]
+@pytest.mark.parametrize("release", ["5450b31", "0d5c9b2"])
+def test_a_released_servers_texts_are_gone_from_its_files(tmp_path, release):
+    folder = shutil.copytree(RELEASED / release / "data", tmp_path / "data")
+    videos = json.loads((RELEASED / release / "answers.json").read_text(encoding="utf-8"))["videos"]["data"]
     assert files_with(folder, videos[0]["prompt"])
     storage = make_api(folder).storage
     erasure = Erasure(storage, "local")
     erasure.carry_out(erasure.survey())
     storage.database.space.rewrite()
     assert [video["prompt"] for video in videos if files_with(folder, video["prompt"])] == []
-    assert storage.artifacts.keys_under("videos") == storage.artifacts.keys_under("files") == []
+    assert [key for kind in ("videos", "files", "steps") for key in storage.artifacts.keys_under(kind)] == []
