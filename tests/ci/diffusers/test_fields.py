@@ -31,6 +31,7 @@ ELSEWHERE = {
     "stream",
     "draft",
     "user",
+    "metadata",
     "webhook_url",
     "strict",
     "output_format",

@@ -2,6 +2,7 @@
 
 import json
 import os
+import os
 import re
 import shutil
 from pathlib import Path
@@ -63,6 +64,7 @@ def test_loras_are_listed_and_those_that_do_not_fit_are_refused_by_name(wan: Fam
     write_lora(tmp_path / "other.safetensors", make_family("it", weights=str(folder_of("mochi"))))
     save_file({"first.weight": torch.ones(2, 2)}, tmp_path / "whole.safetensors")
     (tmp_path / "cut.safetensors").write_bytes(b"")
+    os.utime(tmp_path / "cut.safetensors", (0, 0))  # its copy has ended long ago
     reader = RequestReader({"wan": wan})
     (model,) = list_models(reader)["data"]
     faults = {lora["name"]: lora["fault"] for lora in model["loras"]}

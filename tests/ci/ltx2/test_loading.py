@@ -148,7 +148,7 @@ def test_pickles_are_not_read(part: str, copy_of: FolderOf, tmp_path: Path):
     other = file.rename(file.with_name("other.safetensors"))
     for stem in ("pytorch_model", "diffusion_pytorch_model"):
         (file.parent / f"{stem}.bin").write_bytes(pickle.dumps(Mine(tmp_path / "taken")))
-    with pytest.raises(CheckpointError, match="cannot be loaded"):
+    with pytest.raises(CheckpointError, match=f"but neither {file.name}"):
         family.load(part)
     assert refusal(folder).startswith(
         f"{folder / part} has {other.name}, but neither {file.name} nor its index of parts, {file.name}.index"

@@ -120,7 +120,8 @@ def test_small_gpus_have_the_weights_in_float8_or_in_main_memory(
     memory: float, way: tuple[str | None, bool] | None, folder_of: FolderOf, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """By the shapes of LTX-2 2.0, whose weights nobody needs for this."""
-    monkeypatch.setattr(LTX2Family, "_transformer_shapes", full_shapes())
+    shapes = full_shapes()
+    monkeypatch.setattr(LTX2Family, "changeable_shapes", lambda family, name: shapes)
     family = family_of(folder_of("2.0"))
     clips = [Clip(Row("a.mp4", Path("a.mp4")), bucket=family.video, with_sound=True)]
     recipe = make_recipe({"data": "clips", "model": "ltx2", "device": "cuda", "memory": memory, "layers": "both"}, family)
