@@ -51,7 +51,7 @@ def test_a_job_says_where_its_loras_acted() -> None:
     assert dict(job_facts(VideoJob("video_1", "completed", stages=stages)))["loras"] == "film=0.5 in denoiser (high noise)"
 
 
-@pytest.mark.parametrize("between", ["\n", "\r", "\r\n", "\x0b", "\x1e", "\x85", "\u2028"], ids=ascii)
+@pytest.mark.parametrize("between", ["\n", "\r", "\r\n", "\x0b", "\x1e", "\x85", "\u2028"])
 def test_a_text_cannot_pass_for_a_line_of_output(between, capsys):
     text = f"a ball{between}tenant globex"
     print_facts([("prompt", text), ("tenant", "acme")])

@@ -16,7 +16,6 @@ def test_a_plain_name_is_shown_as_it_is(name):
 @pytest.mark.parametrize(
     "name",
     [" a", "a  b", "a\tb", "a\u00a0b", "a\u00ad", "\ufeffa", "a\u3164", "a\ufe0f", "a\u2800", "a\u2010b", "u\u0308", "p\u0430y", "\udcff"],
-    ids=ascii,
 )
 def test_a_name_with_more_than_one_sees_has_a_flaw(name):
     assert find_flaw(name) is not None
@@ -25,7 +24,6 @@ def test_a_name_with_more_than_one_sees_has_a_flaw(name):
 @pytest.mark.parametrize(
     ("one", "other"),
     [("straße", "STRASSE"), ("\u00fc", "u\u0308"), ("fix", "\ufb01x"), ("cop", "\u0441\u043e\u0440"), ("ABE", "\u0391\u0392\u0395")],
-    ids=ascii,
 )
 def test_names_look_alike(one, other):
     assert find_look_alikes(one, [one, other, f"{one}2"]) == [other]

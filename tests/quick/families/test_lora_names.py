@@ -28,7 +28,6 @@ def noises(*names):
         ("WAN22_I2VHIGH", "WAN22_I2VLOW"),
         ("舞蹈高噪", "舞蹈低噪"),
     ],
-    ids=lambda pair: pair[0],
 )
 def test_each_half_finds_its_transformer(pair):
     assert noises(*pair) == ["high", "low"]
