@@ -63,6 +63,7 @@ class VideoSettings:
       flow_shift: How far the steps crowd towards high noise.
       negative_prompt: What the video should not show. `""` turns the model's own off.
       seed: The same seed and settings give the same frames, but for rounding.
+      acceleration: `none` computes exactly; `regular` is faster and cheaper, and details differ.
       draft: Stop early with a rough video, at about a third of the cost. A server can finish it later.
       best_of: How many candidates to make; the best is finished.
       quality_threshold: Make one more candidate if none has this score, from 0 to 1.
@@ -102,6 +103,7 @@ class VideoSettings:
     flow_shift: float | None = None
     negative_prompt: str | None = None
     seed: int | None = None
+    acceleration: str | None = None
     draft: bool | None = None
     best_of: int | None = None
     quality_threshold: float | None = None

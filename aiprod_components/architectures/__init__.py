@@ -20,7 +20,7 @@ from aiprod_components.architectures.hf.hub_folder import INDEX, open_folder, ti
 from aiprod_components.catalogue import CATALOGUE, Published, or_default, short_name
 from aiprod_components.errors import ConfigError, UnknownModelError
 from aiprod_components.families.architecture import EXTRAS, LORA_BUDGETS, Architecture, Lazy
-from aiprod_components.families.base import FLOW, HELPERS, REFINING, Family
+from aiprod_components.families.base import ACCELERATIONS, EXACT, FLOW, HELPERS, REFINING, Family
 from aiprod_components.hub import fetch_headers, fetch_model, find_name, is_named, pinned
 from aiprod_components.media.encoding import ENCODING_ARGS, Encoding
 from aiprod_components.miniature import SHIPPED_WEIGHTS
@@ -35,7 +35,7 @@ ADDED = "AIPROD_ARCHITECTURE"  # names the record of one more, which has no opti
 
 NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,62}")
 ON_THE_HUB = (
-    *(key for key in EXTRAS if key not in ("watermark", "flow_estimator", *LORA_BUDGETS, *ENCODING_ARGS)),
+    *(key for key in EXTRAS if key not in ("watermark", "flow_estimator", "acceleration", *LORA_BUDGETS, *ENCODING_ARGS)),
     *(key for each in ARCHITECTURES.values() for key in each.options.on_the_hub),
 )
 RESERVED = ("api",)  # the application of the API
@@ -51,6 +51,8 @@ def make_family(name: str, **args: Any) -> Family:
     architecture = _architecture_for(name, given)
     options = architecture.options(**{key: value for key, value in given.items() if key not in EXTRAS})
     encoding = Encoding(**{key: given[key] for key in ENCODING_ARGS if key in given})
+    if (acceleration := given.get("acceleration", EXACT)) not in ACCELERATIONS:
+        raise ConfigError(f"acceleration {acceleration!r} is unknown; write none (exact) or regular (fast)")
     weights = given.get("weights")
     with nullcontext() if weights is None else copy_errors(Path(weights)):
         family = architecture.make.load()(name, weights, options)
@@ -58,7 +60,7 @@ def make_family(name: str, **args: Any) -> Family:
         raise ConfigError(f"model {way_out}")
     if "reward" in given and "reward" not in architecture.stages:
         raise ConfigError(f"reward chooses between drafts, and {name} makes none; leave it out")
-    family = _with_helpers(replace(family, watermark=given.get("watermark"), encoding=encoding), given)
+    family = _with_helpers(replace(family, watermark=given.get("watermark"), encoding=encoding, acceleration=acceleration), given)
     family = replace(family, **{key: given[key] for key in LORA_BUDGETS if key in given})
     family = _with_flow(family, given.get("flow_estimator"))
     missing = family.missing_for(REFINING)

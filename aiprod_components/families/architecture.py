@@ -24,6 +24,7 @@ EXTRAS = (
     *LORA_BUDGETS,
     *("weights", "loras", "prompt_enhancer", "depth_estimator", "pose_estimator", "flow_estimator", "reward", "watermark"),
     *ENCODING_ARGS,
+    "acceleration",
 )
 # The pipelines for stages that take AIPROD's own samplers, conditioning and guidance.
 SAMPLED = (

@@ -42,6 +42,7 @@ if TYPE_CHECKING:
 F = TypeVar("F", bound="Family")
 
 RANDOM = "random"  # the name that selects random weights, which are good for measurements only
+EXACT, FAST = ACCELERATIONS = ("none", "regular")  # the values of a request's `acceleration`
 VIDEO_REWARD_FILES = ("model_config.json", "checkpoint-*/model.pth", "prompt_template.py", "base/config.json", "base/tokenizer.json")
 
 _listed = ContextVar[dict[int, tuple["Family", dict[str, LoraFile]]]]("listed")  # the family is held, so that its id stays its own
@@ -205,6 +206,7 @@ class Family:
     lora_gpu_bytes: int = 2_000_000_000  # of the LoRAs that each transformer keeps on its device
     lora_host_bytes: int = 4_000_000_000  # of those that each process keeps in main memory
     watermark: str | None = None  # a name that `make_watermark` knows; None: no watermark
+    acceleration: str = EXACT  # of requests that name none
     encoding: Encoding = field(default_factory=Encoding)
     has_one_size: bool = False  # whether it makes only frames as large as those of `video`
     largest_size: tuple[int, int] | None = None  # the width and the height up to which it has positions, beside `limits`

@@ -98,6 +98,7 @@ def defaults_of(family: Family, pipeline: str | None = None, given: Mapping[str,
         "modality_guidance_scale": guidance.modality_scale,
         "audio_guidance": AudioGuidance.of(family.sampling.audio_guidance),
         "scheduler": family.sampling.scheduler,
+        "acceleration": family.acceleration,
     }
     defaults |= request.derived_defaults(given or {}, family)
     return {name: value for name, value in (defaults | _carried_defaults(given or {}, family)).items() if name in known}

@@ -3,12 +3,12 @@
 from collections.abc import Mapping
 
 from aiprod_components.errors import InvalidRequestError, LoraChangingError
-from aiprod_components.families.base import Family, listing_loras_once
+from aiprod_components.families.base import EXACT, Family, listing_loras_once
 from aiprod_components.pipelines import PIPELINES, default_pipeline, parse_request
 from aiprod_components.pipelines.camera import cameras_of
 from aiprod_components.pipelines.drafts import STILL
 from aiprod_components.pipelines.field_types import FirstFrame
-from aiprod_components.pipelines.mixins import FromPicture, WithCamera, WithFormat
+from aiprod_components.pipelines.mixins import FromPicture, Prompted, WithCamera, WithFormat
 from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.plan import Plan, begin_with
 from aiprod_components.values import Picture
@@ -49,4 +49,5 @@ def _still(request: FromPicture, family: Family) -> VideoRequest:
     width, height = still.sizes(family).nearest(request.width, request.height)
     asked = request.camera if isinstance(request, WithCamera) else "auto"
     camera = asked if asked in ("auto", *cameras_of(family)) else "none"
-    return still.model_copy(update={"width": width, "height": height, "camera": camera})
+    acceleration = request.acceleration if isinstance(request, Prompted) else EXACT
+    return still.model_copy(update={"width": width, "height": height, "camera": camera, "acceleration": acceleration})

@@ -13,7 +13,7 @@ from pydantic import Field
 
 from aiprod_components.calls import EncodePrompt, EnhancePrompt, LoraUse
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.families.base import Family
+from aiprod_components.families.base import ACCELERATIONS, EXACT, FAST, Family
 from aiprod_components.families.loras import LoraFile
 from aiprod_components.pipelines.camera import CAMERAS, choose_camera
 from aiprod_components.pipelines.drafts import as_draft
@@ -50,6 +50,14 @@ class Prompted(VideoRequest, frozen=True):
     """A model reads the prompt."""
 
     enhance_prompt: bool = Field(default=False, description="Let a language model rewrite the prompt first.")
+    acceleration: Annotated[str, OneOf(ACCELERATIONS)] = Field(
+        default=EXACT, description="`none` computes exactly. `regular` leaves out some work: it is faster and cheaper, and details differ."
+    )
+
+    @property
+    def is_accelerated(self) -> bool:
+        """Whether the plan may approximate."""
+        return self.acceleration == FAST
 
     @property
     def negative(self) -> str | None:

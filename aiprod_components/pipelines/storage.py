@@ -7,7 +7,7 @@ from typing import Any
 from pydantic import BaseModel, TypeAdapter
 
 from aiprod_components.errors import UnknownModelError, shown
-from aiprod_components.families.base import Family
+from aiprod_components.families.base import EXACT, Family
 from aiprod_components.pipelines import PIPELINES, with_defaults
 from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.values import Footage, Picture, Sound
@@ -17,9 +17,10 @@ MEDIA: dict[str, type[Picture | Footage | Sound]] = {"picture": Picture, "footag
 IN_ANY_RECORD = (
     *("height", "width", "image", "first_frame_model", "loras", "camera", "double_frame_rate", "next_prompts", "extends"),
     *("enhance_prompt", "best_of", "quality_threshold", "output_format", "modality_guidance_scale", "audio_guidance"),
+    "acceleration",
 )
 # Left out at their defaults, so that a server without these fields can take the job during an upgrade.
-STORED_IF_USED = ("draft", "guidance_interval", "guidance_reuse_after", "show_masked")
+STORED_IF_USED = ("draft", "guidance_interval", "guidance_reuse_after", "show_masked", "acceleration")
 
 
 def dump_request(request: VideoRequest) -> tuple[dict[str, Any], dict[str, bytes]]:
@@ -41,7 +42,8 @@ def load_request(record: dict[str, Any], *, media: Callable[[str], bytes], famil
     if name not in PIPELINES:
         raise UnknownModelError(f"pipeline {shown(name)} is unknown; the pipelines are {', '.join(PIPELINES)}", field="pipeline")
     # A job that is older than `camera` was made without such LoRAs, and so must its extensions be.
-    fields, own = {"camera": "none", **_load(record, media)}, PIPELINES[name].model_fields
+    # One without `acceleration` is exact, whatever the model's default is.
+    fields, own = {"camera": "none", "acceleration": EXACT, **_load(record, media)}, PIPELINES[name].model_fields
     kept = {field: value for field, value in fields.items() if field in own or field not in IN_ANY_RECORD}
     return with_defaults(name, kept, family=family)
 

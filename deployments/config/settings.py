@@ -58,6 +58,9 @@ class CommonArgs(_Strict):
         description="A folder of VideoReward, which scores best_of's candidates; by default the weights' own, or the denoiser.",
     )
     watermark: str | None = Field(default=None, description="In every frame: visible, invisible, or your own as package.module:factory.")
+    acceleration: Literal["none", "regular"] | None = Field(
+        default=None, description="The [acceleration](acceleration.md) of requests that name none; by default `none`, which is exact."
+    )
     lora_gpu_bytes: int | None = Field(
         default=None, ge=0, description="Bytes of LoRAs that each transformer keeps on its GPU; default: 2 GB."
     )

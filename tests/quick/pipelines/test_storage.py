@@ -38,6 +38,7 @@ SHARED: dict[str, Any] = {
     "double_frame_rate": True,
     "extends": [33],
     "camera": "jib_up",
+    "acceleration": "regular",
 }
 GUIDED: dict[str, Any] = {
     **SHARED,
@@ -52,7 +53,7 @@ GUIDED: dict[str, Any] = {
     "sigmas": [1.0, THIRD, 5e-324, 0.0],
 }
 UPSCALED = {"upscale": 1.5}
-OWN = {name: SHARED[name] for name in ("prompt", "num_frames", "height", "width", "frame_rate", "seed")} | {
+OWN = {name: SHARED[name] for name in ("prompt", "num_frames", "height", "width", "frame_rate", "seed", "acceleration")} | {
     "negative_prompt": "blur",
     "guidance_scale": 2 + THIRD,
     "image": {"picture": PICTURE},

@@ -19,7 +19,7 @@ const GROUPS = {
   "": ["size", "num_frames", "num_inference_steps", "guidance_scale", "seed", "camera"],
   Guidance: ["negative_prompt", "guidance_scale_2", "guidance_rescale", "guidance_interval", "guidance_reuse_after",
     "skip_guidance", "projected_guidance"],
-  Sampling: ["best_of", "quality_threshold", "sampler", "scheduler", "flow_shift", "boundary_ratio", "sigmas"],
+  Sampling: ["acceleration", "best_of", "quality_threshold", "sampler", "scheduler", "flow_shift", "boundary_ratio", "sigmas"],
   Output: ["fps", "upscale", "double_frame_rate", "output_format", "stream"],
   More: [],
 };
