@@ -5,15 +5,15 @@ A refusal has to be certain, so it counts the least that a video takes. A warnin
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
-from itertools import combinations
 
 from aiprod_capacity.cards import CARDS, CardKind, format_bytes
-from aiprod_capacity.fit import with_saving
+from aiprod_capacity.fit import OFFLOAD, find_enough, with_saving
+from aiprod_capacity.layouts.processes import Process, fit_together
 from aiprod_capacity.placed_stages import Group, PlacedStage, describe_group
 from aiprod_capacity.rehearsal import Rehearsal, StageNeeds, cut_after
 from aiprod_capacity.requests import default_request, smallest_request
 from aiprod_components.families.base import Family
-from aiprod_components.families.options import GROUP
+from aiprod_components.families.options import Saving
 from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.room import Room, room_in_pool
 
@@ -27,7 +27,7 @@ def find_refusals(family: Family, groups: Sequence[Group], card: CardKind) -> It
     for group in groups:
         needs = _needs_of(group, family, rehearsal, card)
         # One stage computes at a time, in one of its replicas.
-        least = sum(each.weights for each in needs.values()) + CERTAIN * max(_working(*each) for each in needs.items())
+        least = sum(each.weights for each in needs.values()) + CERTAIN * max(each.working for each in _processes(needs))
         if least > card.memory_gb * 1e9:
             problem = f"{describe_group(group)}: not even the smallest video ({request.video.describe()}) fits on {_title(card)}"
             yield f"{problem}, it needs at least {format_bytes(least)}; {_way_out(group, family, rehearsal, card)}"
@@ -41,7 +41,7 @@ def find_warnings(family: Family, groups: Sequence[Group], card: CardKind) -> It
         needs = _needs_of(group, family, rehearsal, card)
         if not _fits(needs, card):
             problem = f"the default video of {family.name} ({request.video.describe()}) may run out of memory on {_title(card)}"
-            taken = f"it needs {format_bytes(_total(needs))} and a margin"
+            taken = f"it needs {format_bytes(sum(each.least for each in _processes(needs)))} and a margin"
             yield f"{describe_group(group)}: {problem}, {taken}; ask for smaller videos, or {_way_out(group, family, rehearsal, card)}"
 
 
@@ -67,17 +67,13 @@ def _needs_of(
     return needs
 
 
-def _working(placed: PlacedStage, needs: StageNeeds) -> float:
-    return needs.working / placed.ranks
-
-
-def _total(needs: Mapping[PlacedStage, StageNeeds]) -> float:
-    """Add up the peaks of all replicas: they compute at the same time, and PyTorch keeps what each has taken once."""
-    return sum(placed.replicas * (placed.resident * each.weights + _working(placed, each)) for placed, each in needs.items())
+def _processes(needs: Mapping[PlacedStage, StageNeeds]) -> list[Process]:
+    """Return all replicas: they compute at the same time, and PyTorch keeps what each has taken once."""
+    return [placed.process(weights=each.weights, working=each.working) for placed, each in needs.items() for _ in range(placed.replicas)]
 
 
 def _fits(needs: Mapping[PlacedStage, StageNeeds], card: CardKind) -> bool:
-    return card.fits(_total(needs), processes=sum(placed.replicas for placed in needs))
+    return fit_together(_processes(needs), card)
 
 
 def _way_out(group: Group, family: Family, rehearsal: Rehearsal, card: CardKind) -> str:
@@ -95,16 +91,16 @@ def _fitting_options(group: Group, family: Family, rehearsal: Rehearsal, card: C
     """Return the fewest of the family's options that make room, or None. Offloading is the slowest, and comes last."""
     stages = {each.stage for each in group if each.family == family.name}
     savings = [each for each in family.options.savings() if stages & set(each.stages)]
-    choices = [chosen for count in range(len(savings) + 1) for chosen in combinations(savings, count)]
-    for offloads in (False, True) if family.options.can_offload else (False,):
-        for chosen in choices:
-            changed = {stage: with_saving(family, saving) for saving in chosen for stage in saving.stages}
-            placed = [
-                replace(each, resident=family.offload_shares.get(each.stage, 1)) if offloads and each.family == family.name else each
-                for each in group
-            ]
-            if (chosen or offloads) and _fits(_needs_of(placed, family, rehearsal, card, changed), card):
-                return " and ".join([*map(str, chosen), *([f"offload: {GROUP}"] if offloads else [])])
+
+    def fits(chosen: Sequence[Saving]) -> bool:
+        changed = {stage: with_saving(family, saving) for saving in chosen if saving is not OFFLOAD for stage in saving.stages}
+        shares = family.offload_shares if OFFLOAD in chosen else {}
+        placed = [replace(each, resident=shares.get(each.stage, each.resident)) if each.family == family.name else each for each in group]
+        return _fits(_needs_of(placed, family, rehearsal, card, changed), card)
+
+    for offered in (savings, [*savings, OFFLOAD]) if family.options.can_offload else (savings,):
+        if chosen := next(find_enough(offered, fits), None):
+            return " and ".join(map(str, chosen))
     return None
 
 

@@ -1,23 +1,22 @@
 """what the stages need -> the cards that they fit on, and what helps where one does not fit"""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from functools import reduce
 from itertools import combinations
 from typing import Any
 
 from aiprod_capacity.cards import CARDS, CardKind, format_bytes
-from aiprod_capacity.layouts.costs import Way
+from aiprod_capacity.layouts.costs import Way, stage_cost
 from aiprod_capacity.layouts.layout import Place
-from aiprod_capacity.layouts.processes import shared_process
+from aiprod_capacity.layouts.processes import Process, shared_process
 from aiprod_capacity.layouts.variants import ModelWork, StageWork, own_costs, streamed_bytes
-from aiprod_capacity.main_memory import offloaded_bytes, waiting_bytes
 from aiprod_capacity.placed_stages import divides_tokens
 from aiprod_capacity.rehearsal import Rehearsal, StageNeeds
 from aiprod_components.calls import SampleRest
 from aiprod_components.families.base import Family
 from aiprod_components.families.options import GROUP, Saving
-from aiprod_components.families.weight_sizes import added_by_stage, loras_on_card, loras_on_host, resident_shares, stored_shares
+from aiprod_components.families.weight_sizes import added_by_stage, loras_on_card, resident_shares, stored_shares
 from aiprod_components.room import NO_ROOM, room_in_shared_process
 from aiprod_components.stage_table import OFFLOADED
 from aiprod_components.stages import stages_of
@@ -101,66 +100,79 @@ def fit(rehearsal: Rehearsal, family: Family, card: CardKind) -> list[StageFit]:
 
 def fit_together(rehearsal: Rehearsal, family: Family, card: CardKind) -> ProcessFit:
     """Return what a shared process needs on the card, and beside it."""
-    stages = rehearsal.stages
-    added = added_by_stage(family, stages)
-    resident = resident_shares(family)
-    weights = sum(added[stage] * resident.get(stage, 1) * needs.weights for stage, needs in stages.items())
-    working = max(needs.working for needs in stages.values())
-    if "vae_decoder" in stages and card.fits(weights) and not card.fits(weights + working):  # a VAE takes smaller tiles here
-        room = room_in_shared_process(card.memory_gb * 1e9, weights=weights, own=stages["vae_decoder"].weights)
-        working = max(rehearsal.needs_in(room, stage).working for stage in stages)
-    moves = not card.fits(weights + working)
-    offloaded = sum(added[stage] * memory_of(family, stage, needs)[1] for stage, needs in stages.items())
-    loading = max(needs.weights for stage, needs in stages.items() if stage not in resident)
-    host_loras = loras_on_host(family)
-    waiting = waiting_bytes(stages)
+    process = _shared_process(rehearsal, family, card)
+    added = added_by_stage(family, rehearsal.stages)
     return ProcessFit(
-        weights=weights,
-        peak=weights + working,
-        moves=moves,
-        loras=sum(added[stage] * loras_on_card(family, stage) for stage in stages),
-        host_loras=host_loras,
-        waiting=waiting,
-        main_memory=offloaded + (weights if moves else loading) + host_loras + waiting,
+        weights=process.weights,
+        peak=process.peak_on(card),
+        moves=process.moves_on(card),
+        loras=sum(added[place.stage] * cost.loras for place, cost in process.stages.items()),
+        host_loras=process.host_loras,
+        waiting=process.buffers,
+        main_memory=process.main_memory_on(card),
     )
 
 
 def time_lone_video(rehearsal: Rehearsal, family: Family, card: CardKind) -> LoneVideo:
     """Return what each video takes after the first, if they come one at a time. The card's speed must be known."""
-    works: dict[str, StageWork] = {}
-    for stage, needs in rehearsal.stages.items():
-        way = Way(working=needs.working, seconds={card.sheet: needs.seconds(card)})
-        weights = needs.weights / stored_shares(family).get(stage, 1)
-        works[stage] = StageWork(weights, (way,), passes=rehearsal.passes_of(stage))
-    costs = own_costs(ModelWork({}, family, works))
-    process = shared_process({Place(family.name, stage): cost for stage, cost in costs.items()}, [family.name])
-    moved = process.moved_on(card) if fit_together(rehearsal, family, card).moves else 0.0
-    stages = sum(max(cost.ways[0].seconds[card.sheet], card.copy_seconds(cost.streamed)) for cost in costs.values())
+    process = _shared_process(rehearsal, family, card)
+    moved = process.moved_on(card) if process.moves_on(card) else 0.0
+    stages = sum(max(cost.ways[0].seconds[card.sheet], card.copy_seconds(cost.streamed)) for cost in process.stages.values())
     moving = card.copy_seconds(moved)
     return LoneVideo(stages + moving, moving, moved)
 
 
+def _shared_process(rehearsal: Rehearsal, family: Family, card: CardKind) -> Process:
+    """Return the process with all stages. Its VAE takes smaller tiles if only the weights have room."""
+
+    def process_with(stages: Mapping[str, StageNeeds]) -> Process:
+        works: dict[str, StageWork] = {}
+        for stage, needs in rehearsal.stages.items():
+            way = Way(working=stages[stage].working, seconds={card.sheet: needs.seconds(card)})
+            weights = needs.weights / stored_shares(family).get(stage, 1)
+            works[stage] = StageWork(weights, (way,), passes=rehearsal.passes_of(stage))
+        costs = own_costs(ModelWork({}, family, works))
+        return shared_process({Place(family.name, stage): cost for stage, cost in costs.items()}, [family.name])
+
+    process = process_with(rehearsal.stages)
+    decoder = rehearsal.stages.get("vae_decoder")
+    if decoder is None or not card.fits(process.weights) or not process.moves_on(card):
+        return process
+    room = room_in_shared_process(card.memory_gb * 1e9, weights=process.weights, own=decoder.weights)
+    return process_with({stage: rehearsal.needs_in(room, stage) for stage in rehearsal.stages})
+
+
 def memory_of(family: Family, stage: str, needs: StageNeeds) -> tuple[float, float]:
     """Return the most bytes that a stage has on its card, and in main memory."""
-    if (resident := resident_shares(family).get(stage)) is None:
-        return needs.peak, 0
-    return resident * needs.weights + needs.working, offloaded_bytes(stage, needs.weights)
+    way = Way(working=needs.working, seconds={})
+    cost = stage_cost(stage, {stage: needs.weights}, [way], resident=resident_shares(family).get(stage, 1))
+    return cost.least, cost.offloaded
+
+
+def find_enough(savings: Sequence[Saving], fits: Callable[[Sequence[Saving]], bool]) -> Iterator[Sequence[Saving]]:
+    """Yield each choice of savings that `fits` and has none needlessly, the smallest first."""
+    enough: list[set[Saving]] = []
+    for count in range(1, len(savings) + 1):
+        for chosen in combinations(savings, count):
+            if not any(fewer <= set(chosen) for fewer in enough) and fits(chosen):
+                enough.append(set(chosen))
+                yield chosen
 
 
 def _ways_out(stage: str, needs: StageNeeds, rehearsal: Rehearsal, family: Family, card: CardKind) -> Iterator[str]:
-    """Name the options with which a stage fits, none of them needlessly; then ranks, and a larger card."""
-    savings, enough = [each for each in _savings_of(family) if stage in each.stages], list[set[Saving]]()
-    for chosen in (chosen for count in range(1, len(savings) + 1) for chosen in combinations(savings, count)):
-        if any(fewer <= set(chosen) for fewer in enough):
-            continue
-        changed = reduce(with_saving, chosen, family)
+    """Name the options with which a stage fits; then ranks, and a larger card."""
+
+    def memory_with(chosen: Sequence[Saving]) -> tuple[float, float]:
         # A rehearsal is the same with and without offloading.
         rehearsed = reduce(with_saving, (each for each in chosen if each is not OFFLOAD), family)
-        peak, main_memory = memory_of(changed, stage, needs if rehearsed is family else rehearsal.needs_of(stage, rehearsed))
-        if card.fits(peak):
-            enough.append(set(chosen))
-            beside = f", and {format_bytes(main_memory)} of main memory" if main_memory else ""
-            yield f"{' and '.join(map(str, chosen))} ({format_bytes(peak)}{beside})"
+        changed = needs if rehearsed is family else rehearsal.needs_of(stage, rehearsed)
+        return memory_of(reduce(with_saving, chosen, family), stage, changed)
+
+    savings = [each for each in _savings_of(family) if stage in each.stages]
+    for chosen in find_enough(savings, lambda chosen: card.fits(memory_with(chosen)[0])):
+        peak, main_memory = memory_with(chosen)
+        beside = f", and {format_bytes(main_memory)} of main memory" if main_memory else ""
+        yield f"{' and '.join(map(str, chosen))} ({format_bytes(peak)}{beside})"
     peak = memory_of(family, stage, needs)[0]
     possible = (count for count in RANKS if divides_tokens(family, stage, ranks=count))
     if ranks := next((count for count in possible if card.fits(peak - needs.working * (1 - 1 / count))), None):

@@ -9,6 +9,9 @@ from deployments.config.settings import HOST_BYTES
 # this share of the weights. Text encoders travel without pinning.
 PINNED = 0.15
 FOR_WEIGHTS = 0.9  # of main memory; the processes themselves take the rest
+PROCESS_BYTES = 2e9  # for Python with torch and CUDA; and as much for Ray on a node
+# Of a node. Ray kills workers from 95 % on; its object store and the tensor that is being converted take the rest.
+USABLE = 0.9
 
 
 def offloaded_bytes(stage: str, weights: float) -> float:
@@ -19,6 +22,11 @@ def offloaded_bytes(stage: str, weights: float) -> float:
 def waiting_bytes(stages: Iterable[str]) -> int:
     """Return what `host_bytes` lets these stages hold: prepared uploads, and frames to encode."""
     return HOST_BYTES * len({"vae_encoder", "vae_decoder"}.intersection(stages))
+
+
+def node_bytes(processes: Iterable[float]) -> float:
+    """Return the main memory of a node whose processes hold so many bytes each."""
+    return (PROCESS_BYTES + sum(PROCESS_BYTES + each for each in processes)) / USABLE
 
 
 def room_for_weights() -> float:

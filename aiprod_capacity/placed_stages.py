@@ -3,14 +3,17 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import product
-from typing import Any
+from typing import Any, NamedTuple
 
 from aiprod_capacity.cards import CardKind
-from aiprod_capacity.main_memory import offloaded_bytes
+from aiprod_capacity.layouts.costs import Way, stage_cost
+from aiprod_capacity.layouts.layout import Place
+from aiprod_capacity.layouts.processes import Process
 from aiprod_components.families.base import Family
 from aiprod_components.families.weight_sizes import added_shares, resident_shares, stored_shares, weight_bytes
 from aiprod_components.stages import stages_of
 from deployments.config.defaults import FAMILY_BUILDER, SHARED_BUILDER
+from deployments.config.resources import first_replicas
 from deployments.config.serve_config import applications_of
 from deployments.config.settings import SharedArgs
 from deployments.stage.card_choice import CARDS, ROOM, read_room
@@ -24,6 +27,7 @@ class PlacedStage:
     `is_certain`: whether it starts with the server and keeps all its weights on the card while it computes. `shared` names its shared
     process, in which one stage computes at a time and the others' weights make room. `added` is the share of its weights
     that no earlier stage of that process has. `cards` and `room` are what its deployment states, if it does.
+    `processes` counts the ranks of all replicas that it starts with.
     """
 
     family: str
@@ -38,10 +42,25 @@ class PlacedStage:
     added: float = 1.0
     cards: str = ""
     room: float | None = None
+    processes: int = 1
 
     @property
     def name(self) -> str:
         return f"{self.family}.{self.stage}"
+
+    def process(self, *, weights: float, working: float = 0.0) -> Process:
+        """Return a replica with this stage alone. `working` is what all of its ranks need beside the weights."""
+        way = Way(working=working / self.ranks, seconds={})
+        cost = stage_cost(self.stage, {self.name: weights}, [way], resident=self.resident)
+        return Process(self.name, {Place(self.family, self.stage): cost})
+
+
+class MainMemory(NamedTuple):
+    """The bytes of weights in a machine's main memory: at `least`, those that are `waiting`, and more while all are `loading`."""
+
+    least: float
+    waiting: float
+    loading: float
 
 
 Group = Sequence[PlacedStage]  # on one card
@@ -94,6 +113,7 @@ def _place(family: Family, stages: Sequence[str], deployment: Mapping[str, Any],
             shared=shared,
             cards=cards,
             room=room and room.planned,
+            processes=first_replicas(deployment) * ranks,
         )
         for stage in stages
         if gpus and stage in stages_of(family) and stage not in family.missing_weights
@@ -137,18 +157,31 @@ def _packed(placed: Sequence[PlacedStage]) -> list[list[PlacedStage]]:
 
 def _at_once(placed: Sequence[PlacedStage]) -> list[list[PlacedStage]]:
     """Return each choice of one stage from every process."""
+    return [list(chosen) for chosen in product(*_by_process(placed))] if placed else []
+
+
+def _by_process(placed: Sequence[PlacedStage]) -> list[list[PlacedStage]]:
     processes: dict[tuple[str, ...], list[PlacedStage]] = {}
     for each in placed:
         processes.setdefault((each.family, each.stage) if each.shared is None else (each.shared,), []).append(each)
-    return [list(chosen) for chosen in product(*processes.values())] if placed else []
+    return list(processes.values())
 
 
-def main_memory_of(placed: Sequence[PlacedStage], card: CardKind) -> tuple[float, float]:
-    """Return the least and the most bytes of main memory that weights take: offloaded ones, and idle ones of a shared process."""
-    least = sum(each.replicas * each.added * each.weights for each in placed if each.resident < 1)
-    most = sum(each.replicas * offloaded_bytes(each.stage, each.added * each.weights) for each in placed if each.resident < 1)
-    for process in {each.shared for each in placed} - {None}:
-        moving = sum(each.added * each.weights for each in placed if each.shared == process and each.resident == 1)
-        if not card.fits(moving):
-            least, most = least + max(moving - card.memory_gb * 1e9, 0), most + moving
-    return least, most
+def main_memory_of(placed: Sequence[PlacedStage], card: CardKind) -> MainMemory:
+    """Add up the weights of all processes.
+
+    The least is that of one card, since replicas share the weights that come from the start cache.
+    """
+    least = 0.0
+    waiting = 0.0
+    loading = 0.0
+    for stages in _by_process(placed):
+        alone = [each.process(weights=each.added * each.weights) for each in stages]
+        costs = {place: cost for each in alone for place, cost in each.stages.items()}
+        process = Process(stages[0].name, costs, is_shared=stages[0].shared is not None)
+        staying = sum(each.added * each.weights for each in stages if each.resident == 1)
+        least += sum(each.replicas * each.added * each.weights for each in stages if each.resident < 1)
+        least += max(staying - card.memory_gb * 1e9, 0) if process.is_shared else 0
+        waiting += max(stages[0].processes, 1) * process.waiting_on(card)
+        loading += stages[0].processes * process.loading_on(card)
+    return MainMemory(least, waiting, loading)

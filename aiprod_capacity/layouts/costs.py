@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from aiprod_capacity.cards import CardKind
+from aiprod_capacity.main_memory import offloaded_bytes
 from aiprod_components.families.options import FLOAT8, GROUP, PRODUCTS
 from aiprod_components.models.tile_choice import WORKSPACE
 from aiprod_components.written_values import Strict
@@ -35,8 +36,8 @@ class StageCost(Strict):
     ways          by falling memory; a VAE has several, with smaller and smaller tiles
     host_seconds  CPU seconds beside the card
     offloaded     bytes of main memory for weights that are `streamed` to the card in each pass
-    buffers       bytes of main memory for frames, uploads and LoRAs
-    loras         bytes of LoRAs that stay on the card between calls
+    buffers       bytes of main memory for frames and uploads
+    loras         bytes of LoRAs that stay on the card between calls, and `host_loras` in main memory
     """
 
     networks: Mapping[str, float]
@@ -46,6 +47,7 @@ class StageCost(Strict):
     streamed: float = 0.0
     buffers: float = 0.0
     loras: float = 0.0
+    host_loras: float = 0.0
 
     @property
     def weights(self) -> float:
@@ -59,6 +61,23 @@ class StageCost(Strict):
     def way_in(self, room: float) -> Way:
         """Return the way that the stage takes in so many bytes."""
         return next((way for way in self.ways if WORKSPACE * way.working <= room), self.ways[-1])
+
+
+def stage_cost(
+    stage: str,
+    stored: Mapping[str, float],
+    ways: Iterable[Way],
+    *,
+    resident: float,
+    **more: float,
+) -> StageCost:
+    """Return the cost of a stage that has the `resident` share of its `stored` networks on the card."""
+    return StageCost(
+        networks={name: resident * size for name, size in stored.items()},
+        ways=tuple(ways),
+        offloaded=offloaded_bytes(stage, sum(stored.values())) if resident < 1 else 0.0,
+        **more,
+    )
 
 
 class Variant(Strict):

@@ -120,8 +120,7 @@ def _beside(loads: Sequence[Load]) -> float:
     total = 0.0
     for load in loads:
         for each in load.processes:
-            moving = each.weights if each.moves_on(load.supply.card) else 0.0
-            total += load.count * (moving + (0.0 if is_single else each.offloaded))
+            total += load.count * (each.waiting_on(load.supply.card) - (each.offloaded if is_single else 0.0))
     return total
 
 

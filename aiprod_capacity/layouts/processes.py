@@ -1,4 +1,7 @@
-"""the costs of stages -> the processes that serve them, with their memory and seconds on a card"""
+"""the costs of stages -> the processes that serve them, with their memory and seconds on a card
+
+This is the one model of memory: for layouts, pods, `aiprod fit` and the check before a start.
+"""
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -72,6 +75,10 @@ class Process:
         return sum({place.stage: cost.buffers for place, cost in self.stages.items()}.values())
 
     @cached_property
+    def host_loras(self) -> float:
+        return max(cost.host_loras for cost in self.stages.values())
+
+    @cached_property
     def samples(self) -> bool:
         return any(place.stage in SAMPLING for place in self.stages)
 
@@ -101,18 +108,39 @@ class Process:
     def moves_on(self, card: CardKind) -> bool:
         return self.is_shared and not card.fits(self.peak_on(card))
 
+    def waiting_on(self, card: CardKind) -> float:
+        """Return the bytes of weights that stay in main memory: offloaded ones, and copies of those that move."""
+        whole = _networks(cost for cost in self.stages.values() if not cost.offloaded)
+        return self.offloaded + (sum(whole.values()) if self.moves_on(card) else 0.0)
+
+    def loading_on(self, card: CardKind) -> float:
+        """Return the bytes of main memory that a stage takes beyond those, on its way to the card.
+
+        Files are read and not mapped, so each process has a copy of its own.
+        """
+        sizes = [cost.weights for cost in self.stages.values() if not cost.offloaded]
+        return 0.0 if self.moves_on(card) else max(sizes, default=0.0)
+
+    def main_memory_on(self, card: CardKind) -> float:
+        """Return the most bytes that it holds beside a card. It may load new weights while it serves."""
+        return self.waiting_on(card) + self.loading_on(card) + self.buffers + self.host_loras
+
     def moved_on(self, card: CardKind) -> float:
-        """Return the bytes of the networks that must leave the card in each round of the stages."""
+        """Return the bytes that must come back to the card in each round of the stages."""
+        return sum(self.leaving(card).values())
+
+    def leaving(self, card: CardKind) -> dict[str, float]:
+        """Return the networks that must leave the card in each round of the stages."""
         used = [cost for cost in self.stages.values() if cost.ways[0].seconds[card.sheet]]
         kept: dict[str, float] = {}
-        moved = 0.0
+        moved: dict[str, float] = {}
         for name, size in sorted(_networks(used).items(), key=lambda item: -item[1]):
             tried = kept | {name: size}
             peaks = (sum({**tried, **cost.networks}.values()) + self._working_of(cost, card) for cost in used)
             if card.fits(max(peaks)):
                 kept = tried
             else:
-                moved += size
+                moved[name] = size
         return moved
 
     def _room_of(self, cost: StageCost, card: CardKind) -> float:

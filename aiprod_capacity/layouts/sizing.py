@@ -10,7 +10,8 @@ from aiprod_capacity.layouts.arranging import thin_out
 from aiprod_capacity.layouts.costs import ModelCost, Variant
 from aiprod_capacity.layouts.layout import GOAL, HOST, MOST_THREADS, Deployment, Layout, Machine, Place
 from aiprod_capacity.layouts.processes import JOBS_A_CARD, Process
-from aiprod_capacity.layouts.throughput import Flow, Load, Supply
+from aiprod_capacity.layouts.throughput import Flow, Supply
+from aiprod_capacity.main_memory import node_bytes
 from aiprod_capacity.pools import Pool
 from aiprod_components.room import MARGIN, PROCESS_GB
 from deployments.config.defaults import MOST_TOGETHER
@@ -18,7 +19,6 @@ from deployments.config.defaults import MOST_TOGETHER
 RAY_UNITS = 10_000  # into which Ray divides a GPU
 TURN = 0.6  # of a GPU: more than half, so that Ray puts no two of those that take turns on one card
 BATCH_SLOTS = MOST_TOGETHER + 2  # a full batch, while one job is encoded and one decoded
-PROCESS_BYTES = 2e9  # of main memory, for Python with torch and CUDA; and as much for Ray on a node
 
 
 def size_layout(
@@ -192,7 +192,7 @@ def _pool(name: str, flow: Flow, full: Flow) -> Pool:
     given = loads[0].supply.pool
     together, in_turn = _members(name, flow, full)
     nodes = [[*together, each] for each in in_turn] or [list(together)]
-    size = PROCESS_BYTES + max(sum(_main_memory(each, loads[0]) for each in node) for node in nodes)
+    size = max(node_bytes(each.main_memory_on(given.card) for each in node) for node in nodes)
     cores = 1 + max(sum(_cores(each, flow) for each in node) for node in nodes)
     cards = sum(load.count for load in loads)
     kept = cards * given.min // given.max
@@ -214,9 +214,3 @@ def _cores(process: Process, flow: Flow) -> int:
     """Return a core that feeds the card, and twice those that encode on average: files come in bursts."""
     encoding = process.host_seconds / flow.period / flow.replicas(process)
     return int(process.work > 0) + min(math.ceil(2 * encoding), MOST_THREADS)
-
-
-def _main_memory(process: Process, load: Load) -> float:
-    loading = max(cost.weights for cost in process.stages.values())
-    weights = process.weights if process.moves_on(load.supply.card) else loading
-    return PROCESS_BYTES + weights + process.offloaded + process.buffers

@@ -8,8 +8,8 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from aiprod_capacity.cards import CARDS, CardKind
-from aiprod_capacity.layouts.costs import Costs, ModelCost, StageCost, Variant, Way
-from aiprod_capacity.main_memory import offloaded_bytes, waiting_bytes
+from aiprod_capacity.layouts.costs import Costs, ModelCost, StageCost, Variant, Way, stage_cost
+from aiprod_capacity.main_memory import waiting_bytes
 from aiprod_components.errors import ConfigError
 from aiprod_components.families.base import Family
 from aiprod_components.families.options import GROUP
@@ -160,21 +160,22 @@ def _variant(
     for stage in filter(works.__contains__, stages_of(family)):
         work = works[stage]
         stored = work.weights * stored_shares(family).get(stage, 1)
-        resident = resident_shares(family).get(stage, 1)
         networks: dict[str, float] = {}
         for name, share in _network_shares(family, stage).items():
             key = keys.get((stage, name), f"{family.name}.{stage}.{name}")
             if (form := family.options.of_network(name)) != model.family.options.of_network(name):
                 key = f"{key} {form}"
-            networks[key] = share * resident * stored
-        stages[stage] = StageCost(
-            networks=networks,
-            ways=work.ways,
+            networks[key] = share * stored
+        stages[stage] = stage_cost(
+            stage,
+            networks,
+            work.ways,
+            resident=resident_shares(family).get(stage, 1),
             host_seconds=work.host_seconds,
-            offloaded=offloaded_bytes(stage, stored) if resident < 1 else 0.0,
             streamed=streamed_bytes(family, stage, weights=stored, passes=work.passes),
-            buffers=waiting_bytes([stage]) + (loras_on_host(family) if stage in SAMPLING else 0),
+            buffers=waiting_bytes([stage]),
             loras=loras_on_card(family, stage),
+            host_loras=loras_on_host(family) if stage in SAMPLING else 0,
         )
     return Variant(options=options, stages=stages)
 

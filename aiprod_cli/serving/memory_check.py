@@ -51,7 +51,7 @@ def check_memory(config: Mapping[str, Any], families: Sequence[Family]) -> CardK
             f"{describe_group(fullest)}: {size / 1e9:.0f} GB of weights do not fit on {card.name} with {card.memory_gb:.0f} GB; "
             "see `aiprod fit` for the options and the cards with which they do"
         )
-    if (least := main_memory_of(placed, card)[0]) > main_memory.total_bytes():
+    if (least := main_memory_of(placed, card).least) > main_memory.total_bytes():
         raise ServerError(_lack_of_main_memory(f"at least {format_bytes(least)}", families))
     if tight := [group for group in groups if _most_weights(group, families) + ROOM > card.memory_gb * 1e9]:
         with asking(REFUSALS, _question(config, tight, card), is_urgent=True) as answers:
@@ -66,8 +66,11 @@ def check_memory(config: Mapping[str, Any], families: Sequence[Family]) -> CardK
 def warning_of_memory(config: Mapping[str, Any], families: Sequence[Family], card: CardKind, warn: Callable[[str], None]) -> Iterator[None]:
     """Rehearse each family's default video beside the block, and call `warn` from a thread for each card that it does not fit on."""
     placed = find_placed_stages(config, families)
-    if (most := main_memory_of(placed, card)[1]) > main_memory.room_for_weights():
-        warn(f"warning: {_lack_of_main_memory(f'up to {format_bytes(most)}', families)}")
+    _, waiting, loading = main_memory_of(placed, card)
+    if waiting > main_memory.room_for_weights():
+        warn(f"warning: {_lack_of_main_memory(f'up to {format_bytes(waiting)}', families)}")
+    elif waiting + loading > main_memory.room_for_weights():
+        warn(f"warning: {_lack_while_loading(waiting + loading)}")
     with asking(WARNINGS, _question(config, likely_groups(placed), card), is_urgent=False) as answers:
 
         def tell() -> None:
@@ -89,6 +92,12 @@ def _lack_of_main_memory(taken: str, families: Sequence[Family]) -> str:
     total = format_bytes(main_memory.total_bytes())
     problem = f"weights that wait beside the GPU take {taken} of main memory, and this machine has {total}"
     return f"{problem}; {''.join(narrower)}use a machine with more of it or a larger GPU"
+
+
+def _lack_while_loading(size: float) -> str:
+    total = format_bytes(main_memory.total_bytes())
+    problem = f"replicas and ranks that load together take up to {format_bytes(size)} of main memory, and this machine has {total}"
+    return f"{problem}; if one is killed, start fewer, or use a machine with more of it (docs/starting.md)"
 
 
 def _most_weights(group: Group, families: Sequence[Family]) -> float:

@@ -66,6 +66,6 @@ def _cell(plain: Family, rehearsal: Rehearsal, costs: Costs, card: CardKind) -> 
     if not card.fits(peak):
         raise ServerError(f"{weights} gets {options} on {card.name}, and needs {peak / 1e9:.1f} GB with them")
     left = replace(card, memory_gb=card.memory_gb - MARGIN * max(each.working for each in stages.values()) / 1e9)
-    beside = main_memory_of(find_placed_stages(config, [family]), left)[1]
+    beside = main_memory_of(find_placed_stages(config, [family]), left).waiting
     said = [f"`{name}={str(value).lower()}`" for name, value in options.items()]
     return " ".join([*said, f"{peak / 1e9:.1f}", *([f"({beside / 1e9:.0f})"] if beside else [])])

@@ -47,6 +47,7 @@ def costs_of_overlay(overlay: str) -> Costs:
         for stage, cost in variant["stages"].items():
             if stage in SAMPLING:
                 cost["loras"] = Family.lora_gpu_bytes * len(cost["networks"])
+                cost["host_loras"] = Family.lora_host_bytes
             if stage in (*SAMPLING, *WITH_VAE, "upsampler"):
                 for way in cost["ways"]:
                     way["working"] *= math.prod(large) / math.prod(default)

@@ -428,11 +428,11 @@ spec:
             resources:
               requests:
                 cpu: '2'
-                memory: 40Gi
+                memory: 48Gi
                 nvidia.com/gpu: '1'
               limits:
                 cpu: '2'
-                memory: 40Gi
+                memory: 48Gi
                 nvidia.com/gpu: '1'
           volumes:
           - name: tmp
@@ -601,11 +601,11 @@ spec:
             resources:
               requests:
                 cpu: '13'
-                memory: 51Gi
+                memory: 57Gi
                 nvidia.com/gpu: '1'
               limits:
                 cpu: '13'
-                memory: 51Gi
+                memory: 57Gi
                 nvidia.com/gpu: '1'
           volumes:
           - name: tmp

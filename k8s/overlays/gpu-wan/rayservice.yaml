@@ -376,11 +376,11 @@ spec:
             resources:
               requests:
                 cpu: '2'
-                memory: 58Gi
+                memory: 68Gi
                 nvidia.com/gpu: '1'
               limits:
                 cpu: '2'
-                memory: 58Gi
+                memory: 68Gi
                 nvidia.com/gpu: '1'
           volumes:
           - name: tmp
@@ -549,11 +549,11 @@ spec:
             resources:
               requests:
                 cpu: '4'
-                memory: 21Gi
+                memory: 23Gi
                 nvidia.com/gpu: '1'
               limits:
                 cpu: '4'
-                memory: 21Gi
+                memory: 23Gi
                 nvidia.com/gpu: '1'
           volumes:
           - name: tmp

@@ -433,11 +433,11 @@ spec:
             resources:
               requests:
                 cpu: '6'
-                memory: 17Gi
+                memory: 27Gi
                 nvidia.com/gpu: '1'
               limits:
                 cpu: '6'
-                memory: 17Gi
+                memory: 27Gi
                 nvidia.com/gpu: '1'
           volumes:
           - name: tmp
@@ -606,11 +606,11 @@ spec:
             resources:
               requests:
                 cpu: '4'
-                memory: 13Gi
+                memory: 15Gi
                 nvidia.com/gpu: '1'
               limits:
                 cpu: '4'
-                memory: 13Gi
+                memory: 15Gi
                 nvidia.com/gpu: '1'
           volumes:
           - name: tmp

@@ -161,7 +161,19 @@ def test_offloaded_weights_need_main_memory(cards: Cards, monkeypatch: pytest.Mo
     monkeypatch.setattr(main_memory, "total_bytes", lambda: 0.99 * weights)
     with pytest.raises(ServerError, match=r"main memory.*precision: float8.*wan"):
         check_memory(config, [family])
-    for share, count in ((2, 0), (1.01, 1)):  # no room for pinned blocks
+    for share, count in ((100, 0), (1.01, 1)):  # no room for pinned blocks
         monkeypatch.setattr(main_memory, "total_bytes", lambda share=share: share * weights)
         with warning_of_memory(config, [family], check_memory(config, [family]) or H100, warnings.append):
             assert len(warnings) == count and all("of main memory" in each for each in warnings)
+
+
+@pytest.mark.parametrize(("replicas", "warns"), [(2, False), (3, True)])
+def test_each_replica_reads_its_own_weights_while_it_loads(replicas: int, warns: bool, monkeypatch: pytest.MonkeyPatch):
+    config = sharing({"name": "miniature"})
+    config["applications"][0]["deployments"][0]["num_replicas"] = replicas
+    largest = max(weight_bytes(MINIATURE, stage) for stage in stages_of(MINIATURE))
+    monkeypatch.setattr("sys.executable", "false")
+    monkeypatch.setattr(main_memory, "total_bytes", lambda: 3 * largest)
+    warnings = list[str]()
+    with warning_of_memory(config, [MINIATURE], H100, warnings.append):
+        assert [mentions(each, "load together ... main memory") for each in warnings] == [True] * warns

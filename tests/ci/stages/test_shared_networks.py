@@ -107,7 +107,7 @@ def test_fit_counts_equal_networks_once_and_loras_up_to_their_budgets():
 
 
 def test_fit_needs_no_video_decoder():
-    rehearsal = SimpleNamespace(stages={"denoiser": StageNeeds(weights=10**9, peak=10**11)})
+    rehearsal = SimpleNamespace(stages={"denoiser": StageNeeds(weights=10**9, peak=10**11)}, passes_of=lambda _: 1)
     assert fit_together(rehearsal, make_family("miniature"), CardKind("card", 24)).moves
 
 

@@ -66,3 +66,9 @@ def test_the_shipped_wan_has_room_for_720p_and_its_loras():
     beside = [each for each in layout.deployments if "h100" in each.replicas]
     taken = sum(each.loaded + (each.room or 0) for each in beside)
     assert layout.pools[0].card.fits(taken + 7.5e9 + 4e9, processes=len(beside))
+
+
+def test_a_pod_that_loads_ltx2_stays_below_the_share_at_which_ray_kills_workers():
+    layout = plan_layout(costs_of_overlay("gpu-ltx2"), parse_gpus(GPUS), form="pools").layout
+    taken = 38e9 + 4e9 + 2 * 2e9  # 19 billion weights of two bytes, the budget of LoRAs, the replica and Ray
+    assert taken < 0.95 * layout.pools[0].gibibytes_a_card * 2**30 < 1.1 * taken
