@@ -1,52 +1,26 @@
 """a loaded stage -> a small call through it, before any request
 
-A GPU loads its kernels, and the compiler does its work, at the first call; what cannot work there shows then. The call's inputs are ones.
-Their sizes come from the stages before it, which run without weights on the meta device.
+A GPU loads its kernels, and the compiler does its work, at the first call; what cannot work there shows then.
 """
 
-import io
 import logging
-from collections import deque
-from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any, cast
 
 import torch
-from PIL import Image
-from torch import Tensor
-from torch.overrides import TorchFunctionMode
 
-from aiprod_components.calls import DecodeVideo, Denoise, EncodePrompt, EncodeSound, EstimateFlow, Refine
-from aiprod_components.devices import CPU
 from aiprod_components.errors import CancelledError, ConfigError
-from aiprod_components.families.base import FLOW, REFINING, Family
+from aiprod_components.families.base import REFINING, Family
 from aiprod_components.full_memory import is_out_of_memory
 from aiprod_components.local import NoProgress
-from aiprod_components.media.encode import encode_chunks
-from aiprod_components.pipelines import default_pipeline, fields_of, parse_request, pipelines_of
-from aiprod_components.plan import Call, Plan, Step, fill
-from aiprod_components.stages import make_stage
+from aiprod_components.stage_table import SAMPLING
 from aiprod_components.stages.base import SteppedStage, run_steps
 from aiprod_components.stages.rank_group import without_compiling
-from aiprod_components.tensors import Waveform
-from aiprod_components.values import Footage, Picture, VideoShape
 
 log = logging.getLogger(__name__)
 
-META = torch.device("meta")
-SAMPLING = ("denoiser", "denoiser_2", "refiner")  # the stages that `compile` applies to
-READING = ("cpu", "item", "tolist", "__bool__", "__int__", "__float__", "__index__", "equal", "allclose")
 STEPS = 3  # UniPC first solves a linear system, for which CUDA loads cuSOLVER, in its third
-ONE_STAGE = "ti2vid_one_stage"
-SIDE, SAMPLE_RATE = 64, 16_000  # of the picture and the sound that are given
-# Stage -> the fields without which a request does not reach it.
-REACHING: Mapping[str, Mapping[str, Any]] = {
-    "prompt_enhancer": {"enhance_prompt": True},
-    "denoiser_2": {"boundary_ratio": 1.0},
-    "reward": {"best_of": 2},
-}
-_prompts = deque[tuple[tuple[Family, EncodePrompt], Any]](maxlen=2)  # with and without a negative prompt; families have no hash
 
 
 def warm_up(family: Family, name: str, stage: Any, *, device: torch.device) -> None:
@@ -88,6 +62,8 @@ def _fits(family: Family, name: str, stage: Any) -> bool:
 
 
 def _try(family: Family, name: str, stage: Any, *, is_small: bool) -> None:
+    from aiprod_components.trial_calls import trial_call  # imports all pipelines, which a replica needs for nothing else
+
     try:
         call = trial_call(family, name, is_small=is_small)
     except Exception:  # the stage is not at fault, and may serve
@@ -110,113 +86,3 @@ class _FirstSteps:
     def advance(self, done: int, total: int) -> None:
         if done >= min(self.count, total):
             raise CancelledError("these steps are enough")
-
-
-def trial_call(family: Family, name: str, *, is_small: bool = True) -> Call[Any]:
-    """Return a stage's call for the smallest or the default video, with ones for the results of other stages."""
-    if name in (FLOW, "audio_encoder"):
-        video = VideoShape(2 if name == FLOW else family.grid.frames_in(2), 2 * SIDE, 2 * SIDE, family.video.frame_rate)
-        return EstimateFlow(_footage(video), 0, video) if name == FLOW else EncodeSound(_footage(video), 0.0, video)
-    plan = _plan(family, name, is_small=is_small)
-    step = next(step for step in plan.steps if step.call.stage == name)
-    if isinstance(step.call, DecodeVideo):
-        step = replace(step, call=replace(step.call, sound=None))  # which the device never sees
-    return _filled(step, plan, family, {})
-
-
-def _plan(family: Family, name: str, *, is_small: bool) -> Plan:
-    is_short = is_small and name not in REFINING and ONE_STAGE in pipelines_of(family)
-    pipeline = ONE_STAGE if is_short else default_pipeline(family)
-    known = fields_of(pipeline, family)
-    pictures = {"image": {"picture": _picture()}, "last_frame": _picture()}
-    needed = {*family.required_fields, *(["image"] if name == "vae_encoder" else [])}
-    fields: dict[str, Any] = {"prompt": "a red ball", "pipeline": pipeline, "seed": 0, **REACHING.get(name, {})}
-    fields |= {field: value for field, value in pictures.items() if field in needed}
-    if pipeline == "native" and name not in SAMPLING:  # its passes cannot be left out on the meta device, and take seconds there
-        fewest = {"num_inference_steps": family.limits.min_steps, "guidance_scale": 1.0}
-        fields |= {field: value for field, value in fewest.items() if field in known}
-    if is_small:
-        usual = parse_request(fields, family=family)
-        lengths, side = usual.lengths(family), usual.sides(family)[0]
-        fields |= {"num_frames": next((each for each in lengths if each > 1), 1)}
-        fields |= {} if family.has_one_size else {"height": side, "width": side}
-    return parse_request(fields, family=family).plan(family)
-
-
-def _filled(step: Step, plan: Plan, family: Family, results: dict[str, Any]) -> Call[Any]:
-    """Return a step's call with its inputs, which are added to `results` where they are missing."""
-    for earlier in plan.steps:
-        if earlier.name in step.inputs and earlier.name not in results:
-            call = _filled(earlier, plan, family, results)
-            results[earlier.name] = _blank_prompt(family, call) if isinstance(call, EncodePrompt) else _blank_result(family, call)
-    return fill(step.call, results)
-
-
-def _blank_prompt(family: Family, call: EncodePrompt) -> Any:
-    """Outline a prompt once for all stages of a process. A large text encoder takes a quarter of a minute for it."""
-    known = next((result for asked, result in _prompts if asked == (replace(family, room=None), call)), None)
-    if known is None:
-        known = _blank_result(family, call)
-        _prompts.append(((replace(family, room=None), call), known))
-    return known
-
-
-def _blank_result(family: Family, call: Call[Any]) -> Any:
-    assert family.architecture.outline is not None
-    precision = torch.get_float32_matmul_precision()
-    with _WithoutNumbers():
-        stage = make_stage(call.stage, family.architecture.outline.load()(family), device=META)
-        torch.set_float32_matmul_precision(precision)  # another stage's choice is not this process's
-        with torch.inference_mode():
-            # Steps change no size.
-            return stage.finish(stage.start(call)) if isinstance(call, Denoise | Refine) else stage.run(call, NoProgress())
-
-
-class _WithoutNumbers(TorchFunctionMode):
-    """Keeps tokens, masks and lengths on the host, since sizes depend on them. What else is read from the meta device is ones."""
-
-    def __torch_function__(self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: Mapping[str, Any] | None = None) -> Any:
-        name, given = getattr(func, "__name__", ""), dict(kwargs or {})
-        parts = list[Any]()
-        _mapped([args, given], parts.append)
-        if not any(isinstance(each, Tensor) and each.is_meta for each in parts):
-            made = func(*args, **given)
-            if not isinstance(made, Tensor) or not made.is_meta or made.is_floating_point() or made.is_complex():
-                return made
-            args, given = _mapped([args, given], lambda each: CPU if isinstance(each, torch.device) else each)
-        elif name in READING or any(isinstance(each, torch.device) and each == CPU for each in parts):
-            args, given = _mapped([args, given], _on_host)
-        elif name in ("__setitem__", "copy_") and not args[0].is_meta:
-            args = _mapped(args, _on_host)
-        elif name in ("__getitem__", "__setitem__"):
-            args = (args[0].to(META), _mapped(args[1], _on_host), *_mapped(args[2:], _on_meta))
-        elif name == "nonzero":
-            return torch.zeros((1, args[0].ndim), dtype=torch.long)  # schedulers look so for their first step
-        else:
-            args, given = _mapped([args, given], _on_meta)
-        return func(*args, **given)
-
-
-def _mapped(value: Any, change: Callable[[Any], Any]) -> Any:
-    if isinstance(value, dict):
-        return {name: _mapped(each, change) for name, each in value.items()}
-    return type(value)(_mapped(each, change) for each in value) if type(value) in (list, tuple) else change(value)
-
-
-def _on_host(value: Any) -> Any:
-    return torch.ones(value.shape, dtype=value.dtype) if isinstance(value, Tensor) and value.is_meta else value
-
-
-def _on_meta(value: Any) -> Any:
-    return value.to(META) if isinstance(value, Tensor) and value.ndim else value
-
-
-def _picture() -> Picture:
-    Image.new("RGB", (SIDE, SIDE), "grey").save(file := io.BytesIO(), "PNG")
-    return Picture(file.getvalue())
-
-
-def _footage(video: VideoShape) -> Footage:
-    frames = torch.zeros(1, video.num_frames, video.height, video.width, 3, dtype=torch.uint8)
-    silence = Waveform(torch.zeros(1, 2, round(video.seconds * SAMPLE_RATE)), SAMPLE_RATE)
-    return Footage(encode_chunks([frames], frame_rate=video.frame_rate, sound=silence))

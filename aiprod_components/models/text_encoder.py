@@ -19,6 +19,7 @@ from aiprod_components.hub import fetch_folder, is_named
 from aiprod_components.models.configs import TextEncoderConfig
 from aiprod_components.models.known_words import KnownWords, words_in
 from aiprod_components.models.pretrained import FAULTS, first_sentence, load_pretrained
+from aiprod_components.models.t5 import T5Encoder
 from aiprod_components.models.token_counts import can_count, locate_tokenizer
 from aiprod_components.models.video_vocabulary import NUM_TERMS, match_terms
 
@@ -131,7 +132,7 @@ class TextEncoder(nn.Module):
     def __init__(self, config: TextEncoderConfig) -> None:
         super().__init__()
         self.config = config
-        self.transformer = _t5(config)
+        self.transformer = T5Encoder(config)
         self.terms = nn.Embedding(NUM_TERMS + 1, config.hidden, padding_idx=0)
         self.words = KnownWords(config.known_words, config.word_width, config.hidden) if config.known_words else None
         self.spell = nn.Conv1d(config.hidden, config.hidden, config.neighbours, padding="same") if config.neighbours else None
@@ -153,7 +154,7 @@ class TextEncoder(nn.Module):
             embeds = embeds + rearrange(F.silu(self.spell(letters)), "b e s -> b s e")
         if self.words is not None:
             embeds = embeds + self.words(tokens.words)
-        return self.transformer(inputs_embeds=embeds, attention_mask=tokens.mask).last_hidden_state
+        return self.transformer(embeds, tokens.mask)
 
     def load_published(self, folder: Path) -> None:
         """Replace the transformer's weights by those of the T5 or mT5 in a `transformers` folder.
@@ -183,20 +184,3 @@ def project_states(
 
 def _with_terms(x: Float[Tensor, "B S H"], terms: Int[Tensor, "B S"], embedding: nn.Embedding) -> Float[Tensor, "B S H"]:
     return x + embedding(terms) * (terms > 0).unsqueeze(-1)
-
-
-def _t5(config: TextEncoderConfig) -> Any:
-    from transformers import T5Config, T5EncoderModel  # takes seconds, and the processes of all stages import this module
-
-    return T5EncoderModel(
-        T5Config(
-            vocab_size=config.vocabulary,
-            d_model=config.hidden,
-            num_layers=config.layers,
-            num_heads=config.heads,
-            d_kv=config.head_width,
-            d_ff=config.feed_forward,
-            feed_forward_proj="gated-gelu_pytorch_tanh",  # T5's "gated-gelu" in one kernel
-            dropout_rate=0.0,
-        )
-    )

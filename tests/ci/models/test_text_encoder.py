@@ -1,7 +1,5 @@
 """Byte tokens, video terms and prompt embeds."""
 
-import subprocess
-import sys
 from pathlib import Path
 
 import torch
@@ -73,9 +71,3 @@ def test_an_encoder_saved_in_float32_gives_the_same_embeds(tmp_path: Path) -> No
     save_model(ENCODER, tmp_path / "text_encoder")
     again = load_model(TextEncoder, TextEncoderConfig, tmp_path / "text_encoder")
     assert torch.equal(again(tokens_of("a red ball")), ENCODER(tokens_of("a red ball")))
-
-
-def test_other_stages_do_not_import_transformers() -> None:
-    """It takes seconds, and 150 MB in each process."""
-    script = "import sys, aiprod_components.models.networks; assert 'transformers' not in sys.modules"
-    subprocess.run([sys.executable, "-c", script], check=True)

@@ -1,4 +1,4 @@
-"""Processes that only plan do not pay for torch: three seconds of start-up and 150 MB each."""
+"""Each process imports only what it needs. torch alone costs three seconds of start-up and 150 MB."""
 
 import json
 import subprocess
@@ -14,7 +14,7 @@ PLANNING = (
     *("errors", "values", "calls", "plan", "stages", "pipelines.storage", "media.uploads", "media.thumbnails"),
     *("architectures", "families.stage_weights"),
 )
-SERVING = ("deployments.api.ingress", "deployments.dispatcher.dispatcher", "deployments.family_root", "deployments.graph")
+SERVING = ("deployments.api.ingress", "deployments.dispatcher.dispatcher", "deployments.family_root")
 SCRIPT = """
 import importlib, json, sys
 from pathlib import Path
@@ -26,6 +26,11 @@ for name in planning.split():
 family = sys.modules["aiprod_components.architectures"].make_family("miniature")
 assert family.loras and family.fingerprint
 assert "torch" not in sys.modules, "a family is described"
+
+from deployments import graph
+
+assert graph.default_family and graph.default_api
+assert not {"torch", "sqlalchemy"} & sys.modules.keys(), "Serve builds the applications"
 for name in serving.split():
     importlib.import_module(name)
     assert "torch" not in sys.modules, name
@@ -39,6 +44,30 @@ with api.client() as client:
     assert client.post(f"/v1/videos/{video['id']}/remix", json={"prompt": "a blue ball"}).status_code == 200
 assert "torch" not in sys.modules, "the API takes uploads and plans them"
 """
+REPLICA = """
+import sys
+from deployments import replica_classes
+
+assert replica_classes.StageReplica
+import torch
+from aiprod_components.architectures import make_family
+from aiprod_components.calls import EncodePrompt
+from aiprod_components.local import LocalStages, NoProgress
+from aiprod_components.warm_up import warm_up
+
+family, cpu = make_family("miniature"), torch.device("cpu")
+stages = LocalStages(family, device=cpu)
+for name in ("text_encoder", "denoiser", "upsampler", "refiner", "audio_decoder", "vae_decoder"):
+    warm_up(family, name, stages[name], device=cpu)
+stages["text_encoder"].run(EncodePrompt("a red ball", None), NoProgress())
+print(*set(sys.argv[1:]) & sys.modules.keys())
+"""
+NOT_IN_REPLICAS = ("transformers", "diffusers", "torch._dynamo", "sympy", "scipy", "triton", "sqlalchemy", "aiprod_components.pipelines")
+
+
+def test_the_miniatures_replicas_start_without_what_only_other_processes_need() -> None:
+    ran = subprocess.run([sys.executable, "-c", REPLICA, *NOT_IN_REPLICAS], check=True, stdout=subprocess.PIPE, text=True)
+    assert ran.stdout.split() == []
 
 
 def test_only_stages_load_torch(tmp_path: Path) -> None:

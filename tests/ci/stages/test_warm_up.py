@@ -27,7 +27,8 @@ import torch
 from torch._dynamo.utils import counters
 from aiprod_components.architectures import make_family
 from aiprod_components.local import LocalStages, NoProgress
-from aiprod_components.warm_up import trial_call, warm_up
+from aiprod_components.trial_calls import trial_call
+from aiprod_components.warm_up import warm_up
 from deployments.stage.device import keep_compiled_code
 
 keep_compiled_code()

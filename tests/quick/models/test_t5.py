@@ -47,8 +47,32 @@ def test_the_published_mt5_reads_prompts_as_in_transformers(published: Path) -> 
     ours.load_published(published)
     with torch.inference_mode():
         expected = theirs.get_encoder()(input_ids=tokens.ids, attention_mask=tokens.mask).last_hidden_state
-        found = ours.transformer(input_ids=tokens.ids, attention_mask=tokens.mask).last_hidden_state
+        found = ours.transformer(ours.transformer.shared(tokens.ids), tokens.mask)
     torch.testing.assert_close(found[tokens.mask], expected[tokens.mask], atol=1e-5, rtol=1e-5)
+
+
+@pytest.mark.parametrize("lengths", [[1], [300], [300, 7]], ids=str)
+def test_the_encoder_computes_the_bits_that_transformers_computes(lengths: list[int]) -> None:
+    """300 tokens reach every bucket of distances."""
+    torch.manual_seed(0)
+    sizes = {"vocab_size": 64, "d_model": 16, "num_layers": 2, "num_heads": 4, "d_kv": 4, "d_ff": 24}
+    theirs = T5EncoderModel(T5Config(**sizes, feed_forward_proj="gated-gelu_pytorch_tanh")).eval()
+    ours = encoder().transformer
+    ours.load_state_dict(theirs.state_dict())
+    ids = torch.randint(64, (len(lengths), max(lengths)))
+    mask = torch.arange(max(lengths)) < torch.tensor(lengths)[:, None]
+    with torch.inference_mode():
+        assert torch.equal(ours(ours.shared(ids), mask), theirs(input_ids=ids, attention_mask=mask).last_hidden_state)
+
+
+def test_new_weights_are_spread_as_in_transformers() -> None:
+    torch.manual_seed(0)
+    sizes = {"vocab_size": 64, "d_model": 64, "num_layers": 2, "num_heads": 16, "d_kv": 8, "d_ff": 24}
+    theirs = T5EncoderModel(T5Config(**sizes, feed_forward_proj="gated-gelu"))
+    ours = encoder(hidden=64, heads=16, head_width=8).transformer.state_dict()
+    for name, weight in theirs.state_dict().items():
+        # The smallest table has 512 numbers, whose spread is known to 3 %.
+        assert float(ours[name].square().mean().sqrt()) == pytest.approx(float(weight.square().mean().sqrt()), rel=0.15), name
 
 
 @pytest.mark.slow
@@ -64,7 +88,7 @@ def test_weights_from_the_model_hub_give_the_hidden_states_that_they_give_in_tra
     ours.load_published(folder)
     with torch.inference_mode():
         expected = T5EncoderModel.from_pretrained(folder)(input_ids=tokens.ids, attention_mask=tokens.mask).last_hidden_state
-        found = ours.transformer(input_ids=tokens.ids, attention_mask=tokens.mask).last_hidden_state
+        found = ours.transformer(ours.transformer.shared(tokens.ids), tokens.mask)
     torch.testing.assert_close(found[tokens.mask], expected[tokens.mask], atol=1e-5, rtol=1e-5)
 
 
