@@ -18,14 +18,15 @@ from aiprod_components.architectures.hf.family import check_packages as check_pa
 from aiprod_components.architectures.hf.folder import read_json
 from aiprod_components.architectures.hf.hub_folder import INDEX, open_folder, title_of
 from aiprod_components.catalogue import CATALOGUE, Published, or_default, short_name
-from aiprod_components.errors import ConfigError, UnknownModelError
+from aiprod_components.errors import CheckpointError, ConfigError, UnknownModelError
 from aiprod_components.families.architecture import EXTRAS, LORA_BUDGETS, Architecture, Lazy
 from aiprod_components.families.base import ACCELERATIONS, EXACT, FLOW, HELPERS, REFINING, Family
 from aiprod_components.hub import fetch_headers, fetch_model, find_name, is_named, pinned
 from aiprod_components.media.encoding import ENCODING_ARGS, Encoding
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.models.raft_published import find_raft
-from aiprod_components.models.tensor_file import copy_errors
+from aiprod_components.models.tensor_file import TensorFile, copy_errors
+from aiprod_components.models.tiny_decoder_file import ENDINGS, SAFETENSORS
 from aiprod_components.stages import stages_of
 
 FOLDERS = ("remote", "aiprod", "ltx2", "diffusers")  # the first that claims a family serves it
@@ -63,6 +64,7 @@ def make_family(name: str, **args: Any) -> Family:
     family = _with_helpers(replace(family, watermark=given.get("watermark"), encoding=encoding, acceleration=acceleration), given)
     family = replace(family, **{key: given[key] for key in LORA_BUDGETS if key in given})
     family = _with_flow(family, given.get("flow_estimator"))
+    family = _with_tiny_decoder(family, given.get("tiny_decoder"))
     missing = family.missing_for(REFINING)
     warnings = [family.warning, f"pipelines that refine are off: they need {missing}" if missing else None]
     warnings += [_replaced_loras(family), _large_cache(given.get("cache", 0.0))]
@@ -90,6 +92,23 @@ def _with_flow(family: Family, estimator: str | None = None) -> Family:
     if FLOW in stages_of(family) and not family.has("raft"):
         return replace(family, replaced={**family.replaced, "raft": SHIPPED_WEIGHTS})
     return family
+
+
+def _with_tiny_decoder(family: Family, given: str | None) -> Family:
+    """Add the file of a tiny decoder. Its tensors are checked by the header where that is here, and else when a stage loads them."""
+    if given is None:
+        return family
+    if (latents := family.tiny_latents) is None:
+        raise ConfigError(f"tiny_decoder is for Wan, SkyReels, LTX-2 and AIPROD v2, and {family.name} is none of them; leave it out")
+    name = find_name(given)
+    file = Path(given) if name is None else name.place
+    if file.suffix not in ENDINGS or not (file.is_file() if name is None else "" in name.sizes):
+        forms = f"{' or '.join(ENDINGS)} file, here or as ORG/NAME/FILE on the hub"
+        raise CheckpointError(f"tiny_decoder {given} is no {forms}; {latents.way_out}, and name its path")
+    latents.check_name(file)
+    if name is None and file.suffix == SAFETENSORS:
+        latents.config_in(TensorFile(file).shapes, file)
+    return replace(family, tiny_decoder=file, named={**family.named, **({} if name is None else {file: name})})
 
 
 def pin_names(name: str, args: Mapping[str, Any]) -> dict[str, Any]:

@@ -1,6 +1,7 @@
 """Every call that a pipeline can make.
 
 prompt --EncodePrompt--> prompt embeds --Denoise--> latents --Upsample--> latents --Refine--> latents --DecodeVideo--> video
+latents --DecodeTiny--> a video with less detail, in a fraction of DecodeVideo's time
 latents --DecodeAudio--> waveform, for DecodeVideo
 latents of drafts --ChooseByReward--> latents of the best; --ChooseDraft--> the same, in families without a reward model
 prompt, earlier prompts --EnhancePrompt--> prompt
@@ -36,6 +37,7 @@ EMBED_BYTES = 256 * FLOAT  # of one token of a prompt
 PIXELS_PER_BYTE = 50  # in an mp4, roughly
 # Measured with the miniature on a CPU core: a token takes 0.17 ms through the denoiser, 0.7 through the VAE, 0.03 through the upsampler.
 VAE_WEIGHT, UPSAMPLER_WEIGHT = 4.0, 0.2
+TINY_DECODER_WEIGHT = 0.1  # computed for an H100 and Wan 2.2 5B
 AUDIO_WEIGHT = 4.0
 FLOW_WEIGHT = 6.0
 FLOW_BYTES = 2  # of a number in the optical flow that travels
@@ -495,6 +497,13 @@ class DecodeVideo(Call[Video]):
         clips = len(self.clips) - len(self.decoded)
         rest = replace(self.video, num_frames=self.video.num_frames - max(self.decoded_frames - self.overlap, 0))
         return Work(clips, grid.tokens_of(rest) // clips, self.video.pixels // PIXELS_PER_BYTE)
+
+
+@dataclass(frozen=True)
+class DecodeTiny(DecodeVideo):
+    """Decode all clips with the family's tiny decoder instead of its VAE."""
+
+    weight: ClassVar[float] = TINY_DECODER_WEIGHT
 
 
 @dataclass(frozen=True)

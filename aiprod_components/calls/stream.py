@@ -3,7 +3,7 @@
 from dataclasses import dataclass, replace
 from typing import ClassVar
 
-from aiprod_components.calls import PIXELS_PER_BYTE, VAE_WEIGHT, DecodeVideo
+from aiprod_components.calls import PIXELS_PER_BYTE, TINY_DECODER_WEIGHT, VAE_WEIGHT, DecodeVideo
 from aiprod_components.plan import Call, Work
 from aiprod_components.values import LatentGrid
 
@@ -41,3 +41,10 @@ class EncodePart(Call[StreamPart]):
     def work(self, grid: LatentGrid) -> Work:
         encoding = Work(0, 0, self.chunk.video.pixels // PIXELS_PER_BYTE)
         return encoding if self.chunk.decoded else replace(encoding, network_calls=1, tokens=grid.tokens_of(self.chunk.video))
+
+
+@dataclass(frozen=True)
+class EncodeTinyPart(EncodePart):
+    """Encode a part whose `chunk` is a `DecodeTiny`."""
+
+    weight: ClassVar[float] = TINY_DECODER_WEIGHT

@@ -25,6 +25,7 @@ EXTRAS = (
     *("weights", "loras", "prompt_enhancer", "depth_estimator", "pose_estimator", "flow_estimator", "reward", "watermark"),
     *ENCODING_ARGS,
     "acceleration",
+    "tiny_decoder",
 )
 # The pipelines for stages that take AIPROD's own samplers, conditioning and guidance.
 SAMPLED = (

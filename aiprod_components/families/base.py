@@ -29,6 +29,7 @@ from aiprod_components.media.encoding import Encoding
 from aiprod_components.models.lora_headers import Layout, read_layout
 from aiprod_components.models.lora_layers import LayerNames
 from aiprod_components.models.raft_published import PublishedRAFT
+from aiprod_components.models.tiny_decoder_file import TinyLatents
 from aiprod_components.models.token_counts import count_tokens
 from aiprod_components.room import Room
 from aiprod_components.stage_table import OFFLOADED
@@ -202,6 +203,7 @@ class Family:
     flow_estimator: PublishedRAFT | None = None  # None: the network `raft` estimates optical flow
     has_flat_world: bool = False  # whether its videos show flat things on a ground, whose depth and poses are found without a model
     reward: Path | None = None  # a folder of VideoReward; None: the network `reward` of the weights scores drafts, if they have it
+    tiny_decoder: Path | None = None  # a file of TAEHV, for accelerated requests, drafts and previews
     lora_folder: Path | None = None  # NAME.safetensors in PEFT's or diffusers' format
     lora_gpu_bytes: int = 2_000_000_000  # of the LoRAs that each transformer keeps on its device
     lora_host_bytes: int = 4_000_000_000  # of those that each process keeps in main memory
@@ -255,6 +257,18 @@ class Family:
         """Fetch all weights that stages would fetch when they start. Raises CheckpointError."""
         for stage in self.architecture.stages:
             self.pull_helpers(stage)
+        if self.tiny_decoder is not None:
+            self.fetch_tiny_decoder()
+
+    @property
+    def tiny_latents(self) -> TinyLatents | None:
+        """The latents that a tiny decoder would read. None: the family can have none."""
+        return None
+
+    def fetch_tiny_decoder(self) -> Path:
+        """Return the file of the tiny decoder, which is fetched if it is on the hub. Raises CheckpointError."""
+        assert self.tiny_decoder is not None, "only families with one ask for it"
+        return self.tiny_decoder if (name := self.named.get(self.tiny_decoder)) is None else name.fetch([""])
 
     def pull_helpers(self, stage: str) -> None:
         """Fetch the helper models and the LoRAs that a stage computes with. Raises CheckpointError."""
@@ -351,13 +365,14 @@ class Family:
 
     def hash_helpers(self) -> dict[str, str]:
         """Hash the files of the helper models by samples. One on the hub counts by its commit, whatever this node has of it."""
-        named = {arg: str(self.named[folder]) for arg in HELPERS if (folder := getattr(self, arg)) in self.named}
+        named = {arg: str(self.named[folder]) for arg in (*HELPERS, "tiny_decoder") if (folder := getattr(self, arg)) in self.named}
         named |= {} if self.flow_estimator is None else {"flow_estimator": self.flow_estimator.name}
         return named | {name: sample_of_file(file) for name, file in self._helper_files()}
 
     def _helper_files(self) -> list[tuple[str, Path]]:
         folders: dict[str, Path | None] = {arg: getattr(self, arg) for arg in HELPERS}
-        return [file for arg, folder in folders.items() if folder not in self.named for file in files_below(arg, folder, "")]
+        files = [file for arg, folder in folders.items() if folder not in self.named for file in files_below(arg, folder, "")]
+        return files if self.tiny_decoder is None or self.tiny_decoder in self.named else [*files, ("tiny_decoder", self.tiny_decoder)]
 
     def hashed_files(self) -> list[Path]:
         """Return the user's files that the fingerprint stands for."""

@@ -1,6 +1,7 @@
 """Save and load a network: NAME.safetensors for its weights, NAME.json for its config."""
 
 import json
+import pickle
 import shutil
 from collections.abc import Callable, Iterable
 from dataclasses import asdict
@@ -32,6 +33,20 @@ def save_model(model: nn.Module, path: Path, *, dtype: torch.dtype = torch.float
     save_file(tensors, weights)
     description.write_text(json.dumps({"model": type(model).__name__, "config": asdict(config)}, indent=2) + "\n")
     shutil.copymode(description, weights)  # safetensors lets only the owner read its files, and a server may be another user
+
+
+def read_state_dict(source: Path) -> dict[str, Tensor]:
+    """Read the tensors that `torch.save` wrote, without running code of the file. Raises CheckpointError."""
+    try:
+        weights: Any = torch.load(source, map_location="cpu", weights_only=True)
+    except (RuntimeError, EOFError, OSError) as error:
+        reason = " ".join(str(error).split())[:200]
+        raise CheckpointError(f"{source} is not a whole file of weights ({reason}); download it again") from error
+    except (pickle.UnpicklingError, LookupError, ValueError, TypeError):  # the first one's text tells how to run the file's code
+        weights = None
+    if not isinstance(weights, dict) or not all(isinstance(value, Tensor) for value in weights.values()):
+        raise CheckpointError(f"{source} holds something other than weights by their names; save the network's state_dict() alone")
+    return weights
 
 
 class _WithoutDraws(TorchFunctionMode):

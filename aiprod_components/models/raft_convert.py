@@ -1,15 +1,12 @@
 """Read torchvision's weights of RAFT, and convert them into the files that a family loads."""
 
-import pickle
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any
 
-import torch
 from torch import Tensor
 
 from aiprod_components.errors import CheckpointError, InvalidRequestError
-from aiprod_components.models.checkpoint import save_model
+from aiprod_components.models.checkpoint import read_state_dict, save_model
 from aiprod_components.models.raft import RAFT
 from aiprod_components.models.raft_published import SIZES
 
@@ -34,23 +31,10 @@ def convert_raft(source: Path, folder: Path) -> str:
 
 def read_raft(source: Path) -> tuple[str, RAFT]:
     """Load a file of torchvision for inference, and return its size too. Raises CheckpointError."""
-    weights = _read(source)
+    weights = read_state_dict(source)
     size, network = _network_of(weights, source)
     network.load_state_dict(weights)
     return size, network.eval().requires_grad_(False)
-
-
-def _read(source: Path) -> dict[str, Tensor]:
-    try:
-        weights: Any = torch.load(source, map_location="cpu", weights_only=True)
-    except (RuntimeError, EOFError, OSError) as error:
-        reason = " ".join(str(error).split())[:200]
-        raise CheckpointError(f"{source} is not a whole file of weights ({reason}); download it again") from error
-    except pickle.UnpicklingError:  # whose text tells how to run the file's code
-        weights = None
-    if not isinstance(weights, dict) or not all(isinstance(value, Tensor) for value in weights.values()):
-        raise CheckpointError(f"{source} holds something other than weights by their names; save the network's state_dict() alone")
-    return weights
 
 
 def _network_of(weights: dict[str, Tensor], source: Path) -> tuple[str, RAFT]:

@@ -8,6 +8,8 @@ from dataclasses import replace
 from typing import Any, cast
 
 from aiprod_components.calls import DecodeVideo, Denoise, Pause, ReadSound, Sample
+from aiprod_components.families.base import Family
+from aiprod_components.pipelines.tiny_decoding import with_tiny_decoder
 from aiprod_components.plan import Input, Plan, Ref, Step, cost_of, uses_uploads
 from aiprod_components.values import Footage, VideoShape
 
@@ -17,14 +19,18 @@ FEWEST_STEPS = 1 / 5  # of the sampler's, whatever they cost
 STILL = "still"  # the step that makes a first frame; the names of those before it begin so too
 
 
-def as_draft(plan: Plan) -> Plan:
+def as_draft(plan: Plan, family: Family) -> Plan:
     """Return the draft with the most sampler steps that MOST_COST allows. Of a long video it has the first chunk."""
     step = sampled_step(plan)
     call = cast(Denoise | Sample, step.call)
     share = MOST_COST_WITH_UPLOADS if uses_uploads(plan)[step.name] else MOST_COST
     fewest, most_cost = math.ceil(FEWEST_STEPS * call.steps), share * cost_of(plan)
-    shorter = (_cut(plan, step, steps=steps) for steps in range(call.steps, fewest, -1))
-    return next((draft for draft in shorter if cost_of(draft) <= most_cost), None) or _cut(plan, step, steps=fewest)
+
+    def draft_of(steps: int) -> Plan:
+        return with_tiny_decoder(_cut(plan, step, steps=steps), family)
+
+    shorter = map(draft_of, range(call.steps, fewest, -1))
+    return next((draft for draft in shorter if cost_of(draft) <= most_cost), None) or draft_of(fewest)
 
 
 def sampled_step(plan: Plan) -> Step:

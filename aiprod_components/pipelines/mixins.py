@@ -19,6 +19,7 @@ from aiprod_components.pipelines.camera import CAMERAS, choose_camera
 from aiprod_components.pipelines.drafts import as_draft
 from aiprod_components.pipelines.field_types import UPSCALES, FirstFrame, LoraChoice, OneOf, Prompt, Upscale
 from aiprod_components.pipelines.lora_warnings import warn_of_loras
+from aiprod_components.pipelines.tiny_decoding import with_tiny_decoder
 from aiprod_components.pipelines.video_request import MediaByField, VideoRequest, check_text
 from aiprod_components.plan import Input, Plan, PlanBuilder, Ref
 from aiprod_components.values import VideoShape
@@ -58,6 +59,10 @@ class Prompted(VideoRequest, frozen=True):
     def is_accelerated(self) -> bool:
         """Whether the plan may approximate."""
         return self.acceleration == FAST
+
+    def plan(self, family: Family) -> Plan:
+        plan = super().plan(family)
+        return with_tiny_decoder(plan, family) if self.is_accelerated else plan
 
     @property
     def negative(self) -> str | None:
@@ -199,7 +204,7 @@ class WithDraft(Sized, frozen=True):
 
     def plan(self, family: Family) -> Plan:
         plan = super().plan(family)
-        return as_draft(plan) if self.draft else plan
+        return as_draft(plan, family) if self.draft else plan
 
 
 class Chunked(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=True):

@@ -6,8 +6,8 @@ The video's own steps stay as they are, so its file is the same with and without
 from dataclasses import replace
 from typing import Any, cast
 
-from aiprod_components.calls import DecodeAudio, DecodeVideo, Refine
-from aiprod_components.calls.stream import EncodePart
+from aiprod_components.calls import DecodeAudio, DecodeTiny, DecodeVideo, Refine
+from aiprod_components.calls.stream import EncodePart, EncodeTinyPart
 from aiprod_components.plan import Plan, Ref, Step
 
 
@@ -18,6 +18,7 @@ def with_parts(plan: Plan) -> Plan:
     if not isinstance(video, DecodeVideo) or len(video.clips) == 1:
         return plan
     whole_sound = calls[video.sound.step] if isinstance(video.sound, Ref) else None
+    encode = EncodeTinyPart if isinstance(video, DecodeTiny) else EncodePart
     steps, begins = list(plan.steps), [0]  # of each chunk its first frame in the video
     for number, clip in enumerate(video.clips):
         shape = cast(Refine, calls[cast(Ref[Any], clip).step]).video  # every call that yields a chunk says its shape
@@ -30,9 +31,9 @@ def with_parts(plan: Plan) -> Plan:
             steps.append(Step(f"{name}_sound", decode))
             sound = Ref[Any](f"{name}_sound")
             sound_start = plan.grid.audio_latent(begins[first], frame_rate=shape.frame_rate) / plan.grid.audio_rate
-        chunk = DecodeVideo((clip,), shape, sound=sound, decoded=video.decoded[number : number + 1])
+        chunk = type(video)((clip,), shape, sound=sound, decoded=video.decoded[number : number + 1])
         repeated = video.overlap if number else 0
-        part = EncodePart(number, chunk, begins[number] + repeated, 0 if chunk.decoded else repeated, sound_start, clip == video.clips[-1])
+        part = encode(number, chunk, begins[number] + repeated, 0 if chunk.decoded else repeated, sound_start, clip == video.clips[-1])
         steps.append(Step(name, part, is_aside=True))
         begins.append(begins[number] + shape.num_frames - video.overlap)
     # The video stays the last step that is not aside.

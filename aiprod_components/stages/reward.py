@@ -37,7 +37,7 @@ class Reward:
     """Chooses by the operator's VideoReward where the family names one, else by the network `reward` of its weights."""
 
     def __init__(self, family: Family, *, device: torch.device) -> None:
-        self._decoder: VideoDecoder = make_stage("vae_decoder", replace(family, watermark=None), device=device)
+        self._decoder: VideoDecoder = make_stage("vae_decoder", replace(family, watermark=None, tiny_decoder=None), device=device)
         self._scorer: Scorer = (
             cast(RewardHead, load_shared(family, "reward", "reward", device=device))
             if family.reward is None

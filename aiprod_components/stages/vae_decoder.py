@@ -2,26 +2,32 @@
 
 from collections.abc import Iterator
 from functools import partial
-from typing import overload
+from typing import cast, overload
 
 import torch
+from jaxtyping import Float
+from torch import Tensor
 
-from aiprod_components.calls import DecodeVideo
+from aiprod_components.calls import DecodeTiny, DecodeVideo
 from aiprod_components.calls.stream import EncodePart, StreamPart
+from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.media.encoders import Encoder
 from aiprod_components.stages.base import Progress, Unfinished, finish_here
+from aiprod_components.stages.tiny_decoding import load_tiny_decoder
 from aiprod_components.stages.video_file import Pixels, make_part, make_video
+from aiprod_components.tensors import Latents
 from aiprod_components.values import Video
 from aiprod_components.watermarks import make_watermark
 
 
 class VideoDecoder:
-    """Each architecture has a subclass with its VAE and `frames`."""
+    """Each architecture has a subclass with its VAE and `vae_frames`."""
 
     def __init__(self, family: Family, *, device: torch.device) -> None:
         self._device = device
         self._watermark = None if family.watermark is None else make_watermark(family.watermark)
+        self._tiny = load_tiny_decoder(family, device=device)
         self._file_encoder = Encoder(family.encoding)
         if device.type == "cuda":
             with torch.cuda.device(device):
@@ -50,12 +56,29 @@ class VideoDecoder:
         return make_video(frames, call, watermark=self._watermark, encoder=self._file_encoder)
 
     def working_bytes(self, call: DecodeVideo | EncodePart) -> float | None:
-        return self.decoding_bytes(call.chunk if isinstance(call, EncodePart) else call)
+        decode = call.chunk if isinstance(call, EncodePart) else call
+        if self._tiny is not None and isinstance(decode, DecodeTiny):
+            return self._tiny.working_bytes(decode.video)
+        return self.decoding_bytes(decode)
 
     def decoding_bytes(self, call: DecodeVideo) -> float | None:
-        """Estimate the memory that `frames` takes, or return None."""
+        """Estimate the memory that `vae_frames` takes, or return None."""
         return None
 
     def frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
         """Yield decoded frames. A chunk counts as done when the consumer asks for the next one."""
+        if not isinstance(call, DecodeTiny):
+            return self.vae_frames(call, progress)
+        if self._tiny is None:
+            raise InvalidRequestError(
+                "the model's decoder is served without the tiny_decoder that its API has; name it in the args of both", field="acceleration"
+            )
+        return self._tiny.frames([self.normalized(clip) for clip in call.clips], progress, overlap=call.overlap)
+
+    def vae_frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
+        """Yield the frames that the VAE decodes."""
         raise NotImplementedError
+
+    def normalized(self, clip: object) -> Float[Tensor, "1 C T h w"]:
+        """Return a clip's latents as the denoiser sees them, which is what a tiny decoder reads."""
+        return cast(Latents, clip).video

@@ -61,6 +61,9 @@ class CommonArgs(_Strict):
     acceleration: Literal["none", "regular"] | None = Field(
         default=None, description="The [acceleration](acceleration.md) of requests that name none; by default `none`, which is exact."
     )
+    tiny_decoder: str | None = Field(
+        default=None, description="A file of TAEHV, here or as ORG/NAME/FILE: the [tiny decoder](vae.md#the-tiny-decoder) of Wan or LTX-2."
+    )
     lora_gpu_bytes: int | None = Field(
         default=None, ge=0, description="Bytes of LoRAs that each transformer keeps on its GPU; default: 2 GB."
     )

@@ -32,6 +32,7 @@ from aiprod_components.stages.kept_state import keep, resume
 from aiprod_components.stages.prepared_sampling import PreparedSampling, PreparesSampling, count_token_bytes
 from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.stages.stage_loras import StageLoras
+from aiprod_components.stages.tiny_decoding import load_tiny_decoder
 from aiprod_components.tensors import AudioLatents, Latents, TensorTree
 from aiprod_components.values import VideoShape
 
@@ -52,6 +53,7 @@ class FlowStage(PreparesSampling):
         self._token_bytes = count_token_bytes([backbone])
         self._network = FlowNetwork(backbone, self._sound, grid=family.grid, device=device)
         self._loras = StageLoras(family, fuser)
+        self._tiny = load_tiny_decoder(family, device=device)
         self._preview = load_shared(family, component, "preview", device=device) if family.has("preview") else None
 
     def run(
@@ -124,7 +126,11 @@ class FlowStage(PreparesSampling):
     @torch.inference_mode()
     def preview(self, before: FlowState, after: FlowState) -> UInt8[Tensor, "T h w 3"] | None:
         """Return small frames of the clean latents that the step predicted, evenly spaced from the first to the last."""
-        if self._preview is None or before.pictures is None or after.pictures is None:
+        if before.pictures is None or after.pictures is None:
+            return None
+        if self._tiny is not None:
+            return self._tiny.preview(_heading(before, after))
+        if self._preview is None:
             return None
         data = _heading(before, after)
         count = data.shape[2]

@@ -16,6 +16,7 @@ from aiprod_components.families.loras import Shapes, layers_in
 from aiprod_components.families.outlined import OutlinedLoras
 from aiprod_components.hub import fetch_folder
 from aiprod_components.models.configs import shapes_in
+from aiprod_components.models.tiny_decoder_file import TinyLatents
 from aiprod_components.models.token_counts import locate_tokenizer
 
 if TYPE_CHECKING:
@@ -41,6 +42,10 @@ class AiprodFamily(Family):
     @property
     def float8_shares(self) -> Mapping[str, float]:
         return dict.fromkeys(("denoiser", "refiner"), BACKBONE_IN_FLOAT8)
+
+    @property
+    def tiny_latents(self) -> TinyLatents:
+        return TinyLatents(self.grid)
 
     def without_reward(self) -> Family:
         return replace(self, reward=None, components={name: part for name, part in self.components.items() if name != "reward"})

@@ -12,6 +12,7 @@ from aiprod_components.families.base import Limits, SamplingDefaults
 from aiprod_components.families.model_file import LORA_FILES, MODEL_FILE, TOKENIZER_FILES, ModelFile, damaged
 from aiprod_components.hub import fetch_model, find_name
 from aiprod_components.models.configs import BackboneConfig, VideoVAEConfig, read_config
+from aiprod_components.models.tiny_decoder_file import OWN_FILE
 from aiprod_components.values import VideoShape
 
 OWN_LICENCE = "set by whoever trained it; see README.md in its folder"
@@ -34,6 +35,8 @@ def fetch_weights(weights: str) -> Path:
 def with_folder(family: AiprodFamily, folder: Path) -> AiprodFamily:
     """Return the family as a folder describes it. Raises CheckpointError for a damaged `model.json`."""
     family = _with_sizes(replace(family, weights=folder), folder)
+    if (folder / OWN_FILE).is_file():
+        family = replace(family, tiny_decoder=folder / OWN_FILE)
     if (model := ModelFile.read(folder)) is None:
         return family
     video = VideoShape(**model.video.model_dump())

@@ -57,7 +57,7 @@ class VAEDecoder(VideoDecoder):
             return 0.0
         return working_bytes(self._room, self._vae, self._grid.shape_of(call.video)[1:])
 
-    def frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
+    def vae_frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
         yield from (cast(DecodedClip, clip).pixels for clip in call.decoded)
         clips = [cast(Latents, clip) for clip in call.clips[len(call.decoded) :]]
         pieces = self._decode(clips, progress, repeated=call.overlap if call.decoded else 0, overlap=call.overlap)

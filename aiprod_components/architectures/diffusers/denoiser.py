@@ -21,6 +21,7 @@ from aiprod_components.errors import InvalidRequestError, NumericalError
 from aiprod_components.stages.base import Progress, run_steps
 from aiprod_components.stages.prepared_sampling import PreparedSampling, PreparesSampling, count_token_bytes
 from aiprod_components.stages.rank_group import RankHolder, Ranks
+from aiprod_components.stages.tiny_decoding import load_tiny_decoder
 from aiprod_components.tensors import TensorTree
 
 
@@ -30,7 +31,8 @@ class DiffusersDenoiser(RankHolder, PreparesSampling):
     def __init__(self, family: DiffusersFamily, *, device: torch.device, ranks: Ranks | None = None) -> None:
         """With `ranks`, other processes compute a share of every pass. Only this one runs the pipeline."""
         self._family, self._device = family, device
-        self._colours = load_colours(family, _fit_colours)
+        self._tiny = load_tiny_decoder(family, device=device)
+        self._colours = None if self._tiny else load_colours(family, _fit_colours)
         self._transformers: Transformers = self._hold(partial(Transformers, family, self.stage), ranks, device=device)
         self._pipeline = PartialPipeline(family, outline_parts(family, self._transformers.modules, device=device), device=device)
         self._token_bytes = count_token_bytes(self._transformers.modules.values())
@@ -127,6 +129,8 @@ class DiffusersDenoiser(RankHolder, PreparesSampling):
         return replace(state, **values, cached=cached, asked=asked)
 
     def preview(self, before: LoopState, after: LoopState) -> UInt8[Tensor, "T h w 3"] | None:
+        if self._tiny is not None and after.heading is not None:
+            return self._tiny.preview(after.heading[:, :, after.call.references :])
         if self._colours is None or after.heading is None:
             return None
         _, *shape = self._family.grid.shape_of(after.call.video)

@@ -23,8 +23,9 @@ from aiprod_components.families.base import Family, Limits, SamplingDefaults
 from aiprod_components.families.loras import LoraFile
 from aiprod_components.families.options import AUTO
 from aiprod_components.models.lora_headers import Layout, Shapes
+from aiprod_components.models.tiny_decoder_file import TinyLatents
 from aiprod_components.models.token_counts import can_count
-from aiprod_components.values import VideoShape
+from aiprod_components.values import LatentGrid, VideoShape
 
 if TYPE_CHECKING:
     import torch
@@ -54,6 +55,11 @@ POOLS = {Sample.stage: TRANSFORMER, SampleRest.stage: TRANSFORMER_2}  # with the
 VAE_SPACE = 8  # pixels of a latent of CogVideoX, whose learned positions are for one size
 UMT5_EMBEDDINGS = 0.185  # of its weights; they are one layer
 FEW_STEPS_SHIFT = 5.0  # at which lightx2v distilled Wan's LoRAs, with Euler's sampler
+# Pixels along a token of Wan, which has 2 x 2 latents -> these latents. Wan 2.2 A14B and SkyReels have those of Wan 2.1.
+WAN_LATENTS = {
+    16: TinyLatents(LatentGrid(time=4, space=8, channels=16), "taew2_1"),
+    32: TinyLatents(LatentGrid(time=4, space=16, channels=48), "taew2_2"),
+}
 Part = tuple[str, str]  # library and class
 NOTHING: Mapping[str, Part] = {}
 DEFAULTS = DiffusersOptions()
@@ -170,6 +176,10 @@ class DiffusersFamily(FolderFamily):
     @property
     def takes_true_cfg_scale(self) -> bool:
         return self.kind.scale == "true_cfg_scale"
+
+    @property
+    def tiny_latents(self) -> TinyLatents | None:
+        return WAN_LATENTS[self.grid.space] if self.parts.get("vae") == ("diffusers", "AutoencoderKLWan") else None
 
     @property
     def always_encodes(self) -> bool:

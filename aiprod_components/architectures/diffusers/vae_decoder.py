@@ -28,6 +28,7 @@ from aiprod_components.architectures.diffusers.parts import load_part
 from aiprod_components.architectures.diffusers.vae_tiles import VAES, Window, choose_mosaic, is_modest, kind_of, working_bytes
 from aiprod_components.architectures.diffusers.wan_decoder import WanDecoder, stream_frames
 from aiprod_components.architectures.diffusers.wan_layers import WAN_VAE
+from aiprod_components.architectures.hf.preview import normalize
 from aiprod_components.architectures.hf.vae_ranks import SharedDecoder, gather_tiles
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.devices import CPU
@@ -59,13 +60,18 @@ class DiffusersVAEDecoder(SharedDecoder):
         can_choose = not family.options.reference and kind_of(self._local.vae) is not None
         self._has_fixed_tiles = not can_choose or (self._tiling == "always" and not self._local.streams)
 
-    def frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
+    def vae_frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
         """Yield decoded frames, a few at a time."""
         (clip,) = call.clips
         decode = self._decode_fixed if self._has_fixed_tiles else self._decode_chosen
         for decoded in decode(cast(TensorTree, clip), call.video, progress):
             # From an even number of latent frames, CogVideoX makes four frames of the first, which stands for one.
             yield from in_bytes(decoded[:, :, -call.video.num_frames :])
+
+    def normalized(self, clip: object) -> Float[Tensor, "1 C T h w"]:
+        """Undo the scaling by which the pipeline has prepared the latents for its VAE."""
+        (latents, *_), _ = cast(TensorTree, clip).open(CPU)
+        return normalize(self._local.vae, latents)
 
     def decoding_bytes(self, call: DecodeVideo) -> float | None:
         vae = self._local.vae

@@ -36,6 +36,7 @@ from aiprod_components.stages.draft_scores import choose_draft
 from aiprod_components.stages.kept_state import keep, resume
 from aiprod_components.stages.prepared_sampling import PreparedSampling, PreparesSampling
 from aiprod_components.stages.rank_group import RankHolder, Ranks
+from aiprod_components.stages.tiny_decoding import load_tiny_decoder
 from aiprod_components.tensors import AudioLatents, Latents, TensorTree
 
 PREVIEW_SIDE = 256  # of the pictures to which colours are fitted: three times as many latents as these have channels
@@ -49,8 +50,10 @@ class LTX2FlowStage(RankHolder, PreparesSampling):
     ) -> None:
         """With `ranks`, other processes compute a share of every video's tokens. `fused` is a LoRA that is fused into the weights."""
         self._family, self._device = family, device
-        # Before the transformer takes the memory.
-        self._colours = load_colours(family, lambda vae: fit_colours(vae.to(device, torch.float32), side=PREVIEW_SIDE))
+        self._tiny = load_tiny_decoder(family, device=device)
+        self._colours = None
+        if self._tiny is None:  # before the transformer takes the memory
+            self._colours = load_colours(family, lambda vae: fit_colours(vae.to(device, torch.float32), side=PREVIEW_SIDE))
         self._placeholders = 1 if ranks is None else ranks.count  # video tokens for a sound without video: each rank needs one
         self._network: JointNetwork = self._hold(partial(JointNetwork, family, transformer, fused=fused), ranks, device=device)
         self._token_bytes = self._network.token_bytes
@@ -124,11 +127,14 @@ class LTX2FlowStage(RankHolder, PreparesSampling):
 
     @torch.inference_mode()
     def preview(self, before: JointState, after: JointState) -> UInt8[Tensor, "T h w 3"] | None:
-        """Return small frames of the latents that the step heads for: a pixel for each."""
-        if self._colours is None or after.is_sound_alone or after.heading is None:
+        """Return small frames of the latents that the step heads for: the tiny decoder's, or else a pixel for each."""
+        if after.is_sound_alone or after.heading is None:
             return None
         _, frames, height, width = self._family.grid.shape_of(after.video)
-        return self._colours.frames(grid_of(after.heading, shape=(frames, height, width)))
+        latents = grid_of(after.heading, shape=(frames, height, width))
+        if self._tiny is not None:
+            return self._tiny.preview(latents)
+        return None if self._colours is None else self._colours.frames(latents)
 
 
 class LTX2Denoiser(LTX2FlowStage):

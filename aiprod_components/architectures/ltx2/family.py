@@ -40,6 +40,7 @@ from aiprod_components.families.fingerprint import sample_of_file
 from aiprod_components.families.loras import LoraFile, Shapes
 from aiprod_components.hub import fetch_headers, find_name
 from aiprod_components.models.lora_layers import LayerNames
+from aiprod_components.models.tiny_decoder_file import TinyLatents
 from aiprod_components.values import LatentGrid, VideoShape
 
 if TYPE_CHECKING:
@@ -85,6 +86,10 @@ class LTX2Family(FolderFamily):
     @property
     def absent_fields(self) -> Mapping[str, str]:
         return {"modality_direction": "compiled blocks skip both directions or none; leave it out"} if self.options.compile else {}
+
+    @property
+    def tiny_latents(self) -> TinyLatents:
+        return TinyLatents(self.grid, "taeltx_2" if self.version.name == "2.0" else "taeltx2_3")  # 2.5 has the latents of 2.3
 
     @property
     def transformer(self) -> str:

@@ -30,7 +30,7 @@ class LTX2VAEDecoder(SharedDecoder):
         self._room = None if family.options.reference else room_of(family, device)
         self._rank_count = 1 if ranks is None else ranks.count
 
-    def frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
+    def vae_frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
         """Yield decoded frames, a few at a time. Progress counts clips."""
         for number, clip in enumerate(call.clips, start=1):
             repeated = call.overlap if number > 1 else 0  # frames that the clip before has already shown

@@ -1,0 +1,140 @@
+"""normalized latents -> three levels of plain convolutions -> frames from 0 to 1
+
+The network is the decoder of Ollin Boer Bohan's TAEHV. Each block sees a frame and the one before, so a video is decoded one latent frame
+at a time, in memory that does not depend on its length. Inside, frames are the batch: time first, with their channels last in memory.
+"""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import torch
+import torch.nn.functional as F
+from einops import rearrange
+from jaxtyping import Float
+from safetensors.torch import save_file
+from torch import Tensor, nn
+
+from aiprod_components.errors import CheckpointError
+from aiprod_components.models.checkpoint import read_state_dict
+from aiprod_components.models.tensor_file import TensorFile
+from aiprod_components.models.tiny_decoder_file import BLOCKS, LEVELS, SAFETENSORS, Form, TinyDecoderConfig, TinyLatents, layer_names
+
+Planes = Float[Tensor, "N C H W"]
+Past = dict[nn.Module, Tensor]  # the last frame that each block has read
+
+LATENT_LIMIT = 3.0  # to which the forms `base` and `wide` squash latents
+GROUP_WIDTH = 64  # of the grouped convolutions in the form `wide`
+
+
+def _convolution(given: int, made: int, side: int = 3, *, groups: int = 1, bias: bool = True) -> nn.Conv2d:
+    return nn.Conv2d(given, made, side, padding=side // 2, groups=groups, bias=bias)
+
+
+def _block(form: Form, width: int) -> nn.Sequential:
+    """Build the layers that read a frame beside the one before, and return what is added to it."""
+    both, relu = 2 * width, nn.ReLU(inplace=True)
+    if form == "super":
+        alone = _convolution(both, both, 7, groups=both, bias=False)
+        return nn.Sequential(alone, _convolution(both, 2 * both, 1), relu, _convolution(2 * both, width, 1, bias=False))
+    if form == "wide":
+        first, second = (_convolution(width, width, groups=max(width // GROUP_WIDTH, 1)) for _ in range(2))
+        return nn.Sequential(_convolution(both, width, 1), relu, first, relu, _convolution(width, width, 1), relu, second)
+    return nn.Sequential(_convolution(both, width), relu, _convolution(width, width), relu, _convolution(width, width))
+
+
+class _Level(nn.Module):
+    """Blocks, then `grow` makes more frames and `widen` more pixels. The form `super` widens first."""
+
+    def __init__(self, form: Form, width: int, next_width: int, *, time_factor: int) -> None:
+        super().__init__()
+        self._is_super = form == "super"
+        self._time_factor = time_factor
+        self.blocks = nn.ModuleList(_block(form, width) for _ in range(BLOCKS))
+        self.widen = _convolution(width, 4 * next_width) if self._is_super else _convolution(width, next_width, bias=False)
+        grown = next_width if self._is_super else width
+        self.grow = _convolution(grown, time_factor * grown, 1, bias=False)
+
+    def forward(self, x: Planes, past: Past, *, clips: int) -> Planes:
+        """Compute all that depends on earlier frames. `finish` takes the result, or any frames of it."""
+        for block in self.blocks:
+            before = past[block] if block in past else torch.zeros_like(x[:clips])
+            past[block] = x[-clips:]
+            x = block(torch.cat([x, torch.cat([before, x[:-clips]]) if len(x) > clips else before], dim=1)) + x
+            x = x if self._is_super else x.relu_()
+        if self._is_super:
+            x = rearrange(self.widen(x).relu_(), "n (c y x) h w -> n (h y) (w x) c", y=2, x=2).movedim(-1, 1)
+        # TAEHV enlarges before it grows. Since `grow` sees single pixels, this order gives the same with a quarter of the work.
+        return rearrange(self.grow(x), "(t b) (f c) h w -> (t f b) h w c", b=clips, f=self._time_factor).movedim(-1, 1)
+
+    def finish(self, x: Planes) -> Planes:
+        return x if self._is_super else self.widen(F.interpolate(x, scale_factor=2.0))
+
+
+class TinyDecoder(nn.Module):
+    def __init__(self, config: TinyDecoderConfig) -> None:
+        super().__init__()
+        self.config = config
+        self._is_super = config.form == "super"
+        channels, widths = config.grid.channels, config.widths
+        self.enter = _convolution(channels, widths[0], 1, bias=False) if self._is_super else _convolution(channels, widths[0])
+        self._levels = [_Level(config.form, widths[n], widths[n + 1], time_factor=config.time_factors[n]) for n in range(LEVELS)]
+        self.levels = nn.ModuleList(self._levels)
+        self.leave = _convolution(widths[-1], 3 * config.patch**2)
+
+    def forward(self, latents: Float[Tensor, "B C t h w"]) -> Float[Tensor, "B 3 T H W"]:
+        """Decode whole clips at once, for training. The frames can leave [0, 1]."""
+        frames = self.draw(self._features(latents, {}))
+        return rearrange(frames, "(t b) c h w -> b c t h w", b=len(latents))[:, :, self.config.grid.time - 1 :]
+
+    def features(self, latents: Float[Tensor, "1 C t h w"]) -> Iterator[Planes]:
+        """Yield for each latent frame what `draw` turns into its frames."""
+        past: Past = {}
+        for number, latent in enumerate(latents.to(self.enter.weight).split(1, dim=2)):
+            yield self._features(latent, past)[-1 if number == 0 else 0 :]  # the first stands for one frame
+
+    def draw(self, features: Planes) -> Float[Tensor, "N 3 Y X"]:
+        x = self._levels[-1].finish(features)
+        return F.pixel_shuffle(self.leave(x if self._is_super else x.relu_()), self.config.patch)
+
+    def _features(self, latents: Float[Tensor, "B C t h w"], past: Past) -> Planes:
+        x = rearrange(latents, "b c t h w -> (t b) h w c").contiguous().movedim(-1, 1)
+        x = self.enter(x) if self._is_super else self.enter(torch.tanh(x / LATENT_LIMIT) * LATENT_LIMIT).relu_()
+        *early, last = self._levels
+        for level in early:
+            x = level.finish(level(x, past, clips=len(latents)))
+        return last(x, past, clips=len(latents))
+
+
+def read_tiny_decoder(file: Path, latents: TinyLatents) -> TinyDecoder:
+    """Load the decoder in a file for inference. Raises CheckpointError if it is none for these latents."""
+    stored = TensorFile(file).read_all() if file.suffix == SAFETENSORS else read_state_dict(file)
+    config = latents.config_in({name: tuple(tensor.shape) for name, tensor in stored.items()}, file)
+    with torch.device("meta"):
+        network = TinyDecoder(config)
+    names, weights = _names_in_file(network), dict[str, Tensor]()
+    unread = sorted(name for name in stored.keys() - names.values() if name.startswith("decoder."))
+    if unread:
+        raise CheckpointError(f"tiny_decoder {file} is a form of TAEHV that is not known: it has {unread[0]}; {latents.way_out}")
+    for own, blank in network.state_dict().items():
+        weight = stored.get(names[own])
+        if weight is not None and weight.ndim and ".grow." in own:
+            weight = weight[-len(blank) :]  # a file may grow more frames than its model has; TAEHV keeps the last
+        if weight is None or weight.shape != blank.shape:
+            found = "missing" if weight is None else tuple(weight.shape)
+            problem = f"{names[own]} is {found}, and should be {tuple(blank.shape)}"
+            raise CheckpointError(f"tiny_decoder {file} does not fit this model: {problem}; {latents.way_out}")
+        weights[own] = weight.float()
+    network.load_state_dict(weights, assign=True)
+    return network.eval().requires_grad_(False)
+
+
+def write_tiny_decoder(network: TinyDecoder, file: Path) -> None:
+    """Write a network as TAEHV's files have it, in float16."""
+    file.parent.mkdir(parents=True, exist_ok=True)
+    names = _names_in_file(network)
+    save_file({names[own]: weight.to("cpu", torch.float16).contiguous() for own, weight in network.state_dict().items()}, file)
+
+
+def _names_in_file(network: TinyDecoder) -> dict[str, str]:
+    layers = layer_names(network.config.form).items()
+    return {own: theirs + own.removeprefix(ours) for own in network.state_dict() for ours, theirs in layers if own.startswith(f"{ours}.")}

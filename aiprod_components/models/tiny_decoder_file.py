@@ -1,0 +1,110 @@
+"""a file of TAEHV (github.com/madebyollin/taehv) -> the sizes of its decoder, if it is one for a model's latents
+
+These files have no config: the sizes follow from the shapes of their tensors. Nothing here imports torch.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from math import isqrt
+from pathlib import Path
+from typing import Literal, NamedTuple
+
+from aiprod_components.errors import CheckpointError
+from aiprod_components.values import LatentGrid
+
+Form = Literal["base", "wide", "super"]
+
+SAFETENSORS, PICKLE = ENDINGS = (".safetensors", ".pth")
+OWN_FILE = f"tiny_decoder{SAFETENSORS}"  # in the folder of a model that was trained here
+LEVELS, BLOCKS = 3, 3  # each level doubles height and width
+# The author's name for some latents -> the published files for them. Many have equal shapes, so only their names tell them apart.
+PUBLISHED: Mapping[str, tuple[str, ...]] = {
+    "taew2_1": ("taew2_1",),
+    "taew2_2": ("taew2_2", "taew2_2_super"),
+    "taeltx_2": ("taeltx_2",),
+    "taeltx2_3": ("taeltx2_3", "taeltx2_3_wide"),
+}
+# For other models, and LightX2V's, some of which read latents that are not normalized.
+UNSUPPORTED = ("taehv", "taehv1_5", "taehv1_5_super", "taecvx", "taeos1_3", "taeh3", "lighttaew2_1", "lighttaew2_2", "lighttaehy1_5")
+
+
+class _Places(NamedTuple):
+    """The numbers of layers in a file. `widen` and `grow` count from a level's first block."""
+
+    enter: int
+    first_block: int
+    per_level: int
+    widen: int
+    grow: int
+    leave: int = 22
+
+
+_BASE = _Places(enter=1, first_block=3, per_level=6, widen=5, grow=4)
+PLACES: Mapping[Form, _Places] = {"base": _BASE, "wide": _BASE, "super": _Places(enter=0, first_block=1, per_level=7, widen=3, grow=6)}
+
+
+@dataclass(frozen=True)
+class TinyDecoderConfig:
+    """`grid` is that of the latents. `widths` are those of the three levels and of the last layer's input."""
+
+    form: Form
+    grid: LatentGrid
+    widths: tuple[int, ...]
+
+    @property
+    def patch(self) -> int:
+        """The side of the square of pixels that the last layer makes at each position."""
+        return self.grid.space // 2**LEVELS
+
+    @property
+    def time_factors(self) -> tuple[int, ...]:
+        """How many frames each level makes of one. The last levels double them."""
+        return tuple(2 if self.grid.time >= 2 ** (LEVELS - level) else 1 for level in range(LEVELS))
+
+
+@dataclass(frozen=True)
+class TinyLatents:
+    """The latents that a model's tiny decoder reads. `name` is their key in `PUBLISHED`; None: nothing is published for them."""
+
+    grid: LatentGrid
+    name: str | None = None
+
+    @property
+    def way_out(self) -> str:
+        if self.name is None:
+            return "distil one with `aiprod train RUN --part tiny_decoder`"
+        return f"take {self.name}{PICKLE} from github.com/madebyollin/taehv"
+
+    def check_name(self, file: Path) -> None:
+        """Raise CheckpointError for a published file that is for other latents."""
+        others = (stem for name, stems in PUBLISHED.items() if name != self.name for stem in stems)
+        if file.stem in (*others, *UNSUPPORTED):
+            raise CheckpointError(f"tiny_decoder {file} is, by its name, for other latents than this model's; {self.way_out}")
+
+    def config_in(self, shapes: Mapping[str, tuple[int, ...]], file: Path) -> TinyDecoderConfig:
+        """Return the sizes of the decoder in a file. Raises CheckpointError if it has none for these latents."""
+        form: Form = "super" if "decoder.0.weight" in shapes else "wide" if "decoder.3.conv.6.weight" in shapes else "base"
+        names = layer_names(form)
+        layers = ("enter", *(f"levels.{level}.widen" for level in range(LEVELS)), "leave")
+        weights = [shapes.get(f"{names[layer]}.weight", ()) for layer in layers]
+        if any(len(shape) != 4 or 0 in shape for shape in weights):
+            raise CheckpointError(f"tiny_decoder {file} is no decoder of TAEHV; {self.way_out}")
+        enter, *others = weights
+        found = (enter[1], 2**LEVELS * isqrt(others[-1][0] // 3))
+        wanted = (self.grid.channels, self.grid.space)
+        if found != wanted:
+            theirs, ours = (f"{channels} channels for {side}x{side} pixels" for channels, side in (found, wanted))
+            raise CheckpointError(f"tiny_decoder {file} reads latents of {theirs}, and this model's have {ours}; {self.way_out}")
+        return TinyDecoderConfig(form, self.grid, tuple(shape[1] for shape in others))
+
+
+def layer_names(form: Form) -> dict[str, str]:
+    """Return for each layer of `TinyDecoder` its name in a file."""
+    places = PLACES[form]
+    names = {"enter": f"decoder.{places.enter}", "leave": f"decoder.{places.leave}"}
+    for level in range(LEVELS):
+        first = places.first_block + level * places.per_level
+        names |= {f"levels.{level}.blocks.{block}": f"decoder.{first + block}.conv" for block in range(BLOCKS)}
+        names[f"levels.{level}.widen"] = f"decoder.{first + places.widen}"
+        names[f"levels.{level}.grow"] = f"decoder.{first + places.grow}.conv"
+    return names

@@ -1,0 +1,19 @@
+"""a plan -> the same with the family's tiny decoder in the place of the VAE's, for the frames that are shown"""
+
+from dataclasses import replace
+
+from aiprod_components.calls import DecodeTiny, DecodeVideo
+from aiprod_components.families.base import Family
+from aiprod_components.plan import Plan
+
+
+def with_tiny_decoder(plan: Plan, family: Family) -> Plan:
+    """Return the plan as it is if the family has no tiny decoder, or its result has no pictures.
+
+    The frames that a long video's next chunk begins with still come from the VAE. They are not shown, so that all chunks look alike.
+    """
+    *earlier, last = plan.steps
+    if family.tiny_decoder is None or not isinstance(last.call, DecodeVideo):
+        return plan
+    call = DecodeTiny(**vars(replace(last.call, decoded=(), decoded_frames=0)))
+    return replace(plan, steps=(*earlier, replace(last, call=call)))

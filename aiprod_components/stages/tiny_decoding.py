@@ -1,0 +1,86 @@
+"""normalized latents -> a family's tiny decoder -> the frames of a video, or a few small ones for a preview"""
+
+import math
+from collections.abc import Iterator, Sequence
+from itertools import accumulate
+from operator import mul
+
+import torch
+import torch.nn.functional as F
+from einops import rearrange
+from jaxtyping import Float, UInt8
+from torch import Tensor
+
+from aiprod_components.families.base import Family
+from aiprod_components.media.frames import to_bytes
+from aiprod_components.models.tiny_decoder import read_tiny_decoder
+from aiprod_components.models.tiny_decoder_file import BLOCKS, LEVELS
+from aiprod_components.stages.base import Progress
+from aiprod_components.stages.frame_memory import to_host
+from aiprod_components.stages.video_file import Pixels
+from aiprod_components.values import VideoShape
+
+Clip = Float[Tensor, "1 C T h w"]
+
+PREVIEW_FRAMES, PREVIEW_SIDE = 9, 384  # at most
+# How many times its input a block holds at once, by the network's form.
+BLOCK_COPIES = {"base": 6, "wide": 6, "super": 10}
+OUTPUT_BYTES = 8  # of a number of the frames while they are rounded
+
+
+class TinyDecoding:
+    """A tiny decoder on a device. On a GPU it computes in float16, as its author does."""
+
+    def __init__(self, family: Family, *, device: torch.device) -> None:
+        """Raises CheckpointError."""
+        assert family.tiny_latents is not None, "other families refuse the arg"
+        network = read_tiny_decoder(family.fetch_tiny_decoder(), family.tiny_latents)
+        self._dtype = torch.float32 if device.type == "cpu" else torch.float16
+        self._network = network.to(device, self._dtype, memory_format=torch.channels_last)  # pyright: ignore[reportCallIssue]  # missing in torch's stubs
+
+    @torch.inference_mode()
+    def frames(self, clips: Sequence[Clip], progress: Progress, *, overlap: int) -> Iterator[Pixels]:
+        """Yield the frames of each latent frame. The first `overlap` frames of each later clip are left out."""
+        done, total = 0, sum(clip.shape[2] for clip in clips)
+        for number, clip in enumerate(clips):
+            repeated = overlap if number else 0
+            for features in self._network.features(clip):
+                if repeated < len(features):
+                    # One by one: the last layers have the largest tensors.
+                    yield to_host(_in_bytes([self._network.draw(frame) for frame in features[repeated:].split(1)]))
+                repeated = max(repeated - len(features), 0)
+                done += 1
+                progress.advance(done, total)
+
+    @torch.inference_mode()
+    def preview(self, clip: Clip) -> UInt8[Tensor, "T h w 3"]:
+        """Return small frames, evenly spaced from the first to the last."""
+        count = clip.shape[2]
+        chosen = torch.linspace(0, count - 1, min(count, PREVIEW_FRAMES)).round().long().tolist()
+        factor = math.ceil(max(clip.shape[3:]) * self._network.config.grid.space / PREVIEW_SIDE)
+        shown = (features[-1:] for number, features in enumerate(self._network.features(clip)) if number in chosen)
+        return _in_bytes([F.avg_pool2d(self._network.draw(frame), factor, ceil_mode=True) for frame in shown]).cpu()[0]
+
+    def working_bytes(self, video: VideoShape) -> float:
+        """Estimate the memory that `frames` takes, a little above what a rehearsal counts."""
+        config = self._network.config
+        *sizes, grown = (
+            frames * width * 4**level
+            for level, (frames, width) in enumerate(zip(accumulate((1, *config.time_factors), mul), config.widths, strict=True))
+        )
+        if config.form != "super":  # which has enlarged only one of these frames at a time
+            grown = config.grid.time * config.widths[-2] * 4 ** (LEVELS - 1)
+        drawn = sum(config.widths[-2:]) * 4**LEVELS
+        numbers = BLOCKS * sum(sizes) + 2 * grown + max(BLOCK_COPIES[config.form] * max(sizes), drawn, grown)
+        channels, latent_frames, height, width = config.grid.shape_of(video)
+        frames = OUTPUT_BYTES * 3 * config.grid.time * video.height * video.width
+        return self._dtype.itemsize * height * width * (numbers + channels * latent_frames) + frames
+
+
+def load_tiny_decoder(family: Family, *, device: torch.device) -> TinyDecoding | None:
+    """Return the family's tiny decoder, or None if it has none. Raises CheckpointError."""
+    return None if family.tiny_decoder is None else TinyDecoding(family, device=device)
+
+
+def _in_bytes(frames: list[Float[Tensor, "1 3 H W"]]) -> Pixels:
+    return to_bytes(rearrange(torch.cat(frames), "t c h w -> 1 c t h w"))
