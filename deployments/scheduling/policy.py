@@ -9,6 +9,7 @@ Each rule chooses among what the rule before has left:
    On a shared device these are the job's, and elsewhere the call's.
 
 All functions are pure. A caller asks `choose`, does one piece of work, and books it with `charge`.
+Where a replica has several ranks, `ranks.py` divides them among the calls in this order.
 """
 
 import math
@@ -40,7 +41,7 @@ def choose(
     """
     first_class = min(call.standing.job_class for call in calls)
     calls = [call for call in calls if call.standing.job_class == first_class]
-    after = _level_leads(calls, history)
+    after = level_leads(calls, history)
     if any(call.place in device.unloaded for call in calls):
         calls, after = _choose_in_round(calls, after, device, now=now)
         changes_family = after.round.family != history.round.family
@@ -120,7 +121,7 @@ def _sort_by_account(calls: list[W], history: History) -> list[W]:
     return sorted(calls, key=order)
 
 
-def _level_leads(calls: Sequence[Waiting], history: History) -> History:
+def level_leads(calls: Sequence[Waiting], history: History) -> History:
     """Measure the leads in the calls' class from the least served tenant that waits.
 
     So a tenant saves nothing up while it is away, and owes nothing for having used an idle device.

@@ -1,0 +1,142 @@
+"""the calls of a replica with several ranks -> the ranks that take each one's next sampler step
+
+The calls of the first class divide all ranks, so a lone one has the whole group.
+The tenant with the fewest ranks for its weight gets the next ones, and uses them in this order:
+
+1. Its calls with a deadline, the earliest first, each get the fewest ranks that meet it.
+   Those that cannot meet theirs any more follow, and ask for the whole group.
+2. Its other calls each get their fewest ranks, by urgency.
+3. Its call with the fewest ranks moves to the next larger subgroup.
+
+All functions are pure. A caller asks `assign_ranks` whenever a step ends or a call arrives,
+starts the steps that it returns, and books each with `policy.charge`.
+"""
+
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Generic, Protocol, TypeVar
+
+from aiprod_components.stages.subgroup_sizes import subgroup_sizes, subgroups_of
+from deployments.scheduling.policy import level_leads, rank
+from deployments.scheduling.state import History, Waiting
+
+PACE = 0.8  # of the time until a deadline that is planned with: more ranks are less efficient, and moves take time
+
+
+class RankedCall(Waiting, Protocol):
+    """A call in a group of ranks. Its `expected` seconds are those on the whole group."""
+
+    @property
+    def due(self) -> float:
+        """When it must end for its job to meet a deadline; infinite without one."""
+        ...
+
+    @property
+    def min_ranks(self) -> int:
+        """The fewest ranks that may take its steps."""
+        ...
+
+    @property
+    def ranks(self) -> range:
+        """The ranks of its latest step; empty before the first."""
+        ...
+
+    @property
+    def is_computing(self) -> bool:
+        """Whether that step is still under way."""
+        ...
+
+
+R = TypeVar("R", bound=RankedCall)
+
+
+def assign_ranks(calls: Sequence[R], history: History, *, count: int, now: float) -> tuple[list[tuple[R, range]], History]:
+    """Return the calls that begin a step now, each with its ranks; and the new history.
+
+    `calls` includes those that are computing. Ranks stay idle while the rest of their new subgroup ends its steps.
+    """
+    first_class = min(call.standing.job_class for call in calls)
+    first = [call for call in calls if call.standing.job_class == first_class]
+    history = level_leads(first, history)
+    busy = {number for call in calls if call.is_computing for number in call.ranks}
+    placed = _place(divide_ranks(first, history, count=count, now=now), busy, count=count)
+    return [(call, ranks) for call, ranks in placed if not call.is_computing and busy.isdisjoint(ranks)], history
+
+
+def divide_ranks(calls: Sequence[R], history: History, *, count: int, now: float) -> list[tuple[R, int]]:
+    """Return how many ranks each call of one class should have. Those that must wait are left out."""
+    tenants = dict[str, list[_Share[R]]]()
+    for call in rank(calls, history, now=now):
+        sizes = [size for size in subgroup_sizes(count) if size >= min(call.min_ranks, count)]
+        tenants.setdefault(call.standing.tenant, []).append(_Share(call, sizes, _needed(call, sizes, now=now)))
+    asking = [sorted(shares, key=_by_deadline) for shares in tenants.values()]
+    spare = count
+    while spare and asking:
+        shares = min(asking, key=_served)
+        if (share := _next_to_grow(shares, spare)) is None:
+            asking.remove(shares)
+        else:
+            spare -= share.growth
+            share.size += share.growth
+    return [(share.call, share.size) for shares in tenants.values() for share in shares if share.size]
+
+
+@dataclass(eq=False)
+class _Share(Generic[R]):
+    """The ranks that a call has been given so far. `needed` meet its deadline; None: no number does."""
+
+    call: R
+    sizes: Sequence[int]
+    needed: int | None
+    size: int = 0
+
+    @property
+    def growth(self) -> int:
+        """The ranks that its next larger subgroup adds; 0: it has the whole group."""
+        return next((size - self.size for size in self.sizes if size > self.size), 0)
+
+
+def _needed(call: RankedCall, sizes: Sequence[int], *, now: float) -> int | None:
+    rank_seconds = call.expected * sizes[-1]
+    left = call.due - now
+    if call.expected > left:
+        return None
+    return next((size for size in sizes if rank_seconds / size <= PACE * left), sizes[-1])
+
+
+def _by_deadline(share: _Share[R]) -> tuple[bool, bool, float]:
+    """Put a lost deadline behind those that can be met, or it would make them late as well."""
+    return math.isinf(share.call.due), share.needed is None, share.call.due
+
+
+def _served(shares: Sequence[_Share[R]]) -> tuple[float, float]:
+    """Return a tenant's ranks for its weight, and what decides between equal ones.
+
+    Tenants without a rank stay in the policy's order. For the others that order would move videos at every step.
+    """
+    held = sum(share.size for share in shares)
+    oldest = min(share.call.since for share in shares) if held else 0.0
+    return held / shares[0].call.standing.weight, oldest
+
+
+def _next_to_grow(shares: Sequence[_Share[R]], spare: int) -> _Share[R] | None:
+    """Return the share of a tenant that gets more of the spare ranks, or None if none can."""
+    fitting = [share for share in shares if 0 < share.growth <= spare]
+    lacking = (share for share in fitting if share.size < (share.needed or share.sizes[-1]))
+    return next(lacking, None) or min(fitting, key=lambda share: share.size, default=None)
+
+
+def _place(sized: Sequence[tuple[R, int]], busy: set[int], *, count: int) -> list[tuple[R, range]]:
+    """Give each call a subgroup of its size. The largest choose first, so that all find one."""
+    taken = set[int]()
+    placed = list[tuple[R, range]]()
+    for call, size in sorted(sized, key=lambda each: (-each[1], not each[0].is_computing, not each[0].ranks)):
+        own = set(call.ranks)
+        of_others = busy - own if call.is_computing else busy
+        free = [ranks for ranks in subgroups_of(count, size) if taken.isdisjoint(ranks)]
+        # Its own ranks have its LoRAs loaded.
+        ranks = min(free, key=lambda ranks: (len(of_others.intersection(ranks)), -len(own.intersection(ranks))))
+        taken.update(ranks)
+        placed.append((call, ranks))
+    return placed
