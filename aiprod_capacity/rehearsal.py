@@ -18,6 +18,7 @@ from aiprod_capacity.meter import CPU, META, Meter
 from aiprod_capacity.operations import Operation
 from aiprod_capacity.speeds import DEFAULT
 from aiprod_components.calls import DecodeVideo, Denoise, DenoiseSound, LoraUse, Pause, Refine, Sample
+from aiprod_components.calls.skips import Skips
 from aiprod_components.errors import ConfigError
 from aiprod_components.families.base import Family
 from aiprod_components.local import NoProgress
@@ -249,12 +250,15 @@ def _shortened(call: Call[Any], *, is_cached: bool) -> Call[Any]:
     match call:
         case Denoise() | DenoiseSound() | Refine():
             sigmas = call.sampling.sigmas[:-1][: 2 if is_cached or call.loras else 1]
-            return replace(call, sampling=replace(call.sampling, sigmas=(*sigmas, 0.0)), loras=_unchecked(call.loras))
+            skips = _after(len(sigmas), call.sampling.skips)
+            return replace(call, sampling=replace(call.sampling, sigmas=(*sigmas, 0.0), skips=skips), loras=_unchecked(call.loras))
         case Sample():
             # Noise levels have no numbers here, so the first of two transformers takes every step. The second one has its shape.
             whole = Sample(**{each.name: getattr(call, each.name) for each in fields(Sample)})
             scale = max(call.guidance_scale, call.schedule.guidance_scale_2 or 0)
-            schedule = replace(call.schedule, sigmas=None, guidance_scale_2=None, partial_guidance=None)
+            schedule = replace(
+                call.schedule, sigmas=None, guidance_scale_2=None, partial_guidance=None, skips=_after(2, call.schedule.skips)
+            )
             return replace(
                 whole, num_inference_steps=2, high_steps=None, guidance_scale=scale, loras=_unchecked(call.loras), schedule=schedule
             )
@@ -262,6 +266,11 @@ def _shortened(call: Call[Any], *, is_cached: bool) -> Call[Any]:
             return _shortened(call.call, is_cached=is_cached)
         case _:
             return call
+
+
+def _after(steps: int, skips: Skips | None) -> Skips | None:
+    """Move a call's skips behind its rehearsed steps. So the last step takes the memory that they need, and they take no time."""
+    return None if skips is None else Skips((steps,), (steps,))
 
 
 def _unchecked(loras: tuple[LoraUse, ...]) -> tuple[LoraUse, ...]:

@@ -48,6 +48,11 @@ class Call(Generic[T]):
         """Estimate the cost."""
         raise NotImplementedError
 
+    @property
+    def left_out(self) -> str | None:
+        """What the call leaves out for `acceleration`, in words for plans and receipts. None: nothing."""
+        return None
+
 
 @dataclass(frozen=True)
 class OtherFamily:
@@ -253,6 +258,7 @@ def _describe_step(step: Step, *, work: Work) -> dict[str, Any]:
         "inputs": list(step.inputs),
         **({"after": list(step.after)} if step.after else {}),
         "arguments": _describe_value(step.call),
+        **({"left_out": step.call.left_out} if step.call.left_out else {}),
         "cost": round(call_cost(step.call, work), 6),
         "work": {"network_calls": work.network_calls, "tokens": work.tokens, "output_bytes": work.output_bytes},
     }

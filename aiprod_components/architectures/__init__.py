@@ -19,8 +19,9 @@ from aiprod_components.architectures.hf.folder import read_json
 from aiprod_components.architectures.hf.hub_folder import INDEX, open_folder, title_of
 from aiprod_components.catalogue import CATALOGUE, Published, or_default, short_name
 from aiprod_components.errors import CheckpointError, ConfigError, UnknownModelError
-from aiprod_components.families.architecture import EXTRAS, LORA_BUDGETS, Architecture, Lazy
+from aiprod_components.families.architecture import ACCELERATION_ARGS, EXTRAS, LORA_BUDGETS, Architecture, Lazy
 from aiprod_components.families.base import ACCELERATIONS, EXACT, FLOW, HELPERS, REFINING, Family
+from aiprod_components.families.magnitudes import read_tables
 from aiprod_components.hub import fetch_headers, fetch_model, find_name, is_named, pinned
 from aiprod_components.media.encoding import ENCODING_ARGS, Encoding
 from aiprod_components.miniature import SHIPPED_WEIGHTS
@@ -36,7 +37,7 @@ ADDED = "AIPROD_ARCHITECTURE"  # names the record of one more, which has no opti
 
 NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,62}")
 ON_THE_HUB = (
-    *(key for key in EXTRAS if key not in ("watermark", "flow_estimator", "acceleration", *LORA_BUDGETS, *ENCODING_ARGS)),
+    *(key for key in EXTRAS if key not in ("watermark", "flow_estimator", *ACCELERATION_ARGS, *LORA_BUDGETS, *ENCODING_ARGS)),
     *(key for each in ARCHITECTURES.values() for key in each.options.on_the_hub),
 )
 RESERVED = ("api",)  # the application of the API
@@ -63,6 +64,7 @@ def make_family(name: str, **args: Any) -> Family:
         raise ConfigError(f"reward chooses between drafts, and {name} makes none; leave it out")
     family = _with_helpers(replace(family, watermark=given.get("watermark"), encoding=encoding, acceleration=acceleration), given)
     family = replace(family, **{key: given[key] for key in LORA_BUDGETS if key in given})
+    family = _with_magnitudes(family, given)
     family = _with_flow(family, given.get("flow_estimator"))
     family = _with_tiny_decoder(family, given.get("tiny_decoder"))
     missing = family.missing_for(REFINING)
@@ -81,6 +83,15 @@ def _with_helpers(family: Family, given: Mapping[str, Any]) -> Family:
         folders[arg], files = fetch_headers(name) if arg == "loras" else (fetch_model(name, with_weights=False), {})
         named |= {folders[arg]: name, **files}
     return replace(family, named=named, lora_folder=folders.pop("loras", None), **folders)
+
+
+def _with_magnitudes(family: Family, given: Mapping[str, Any]) -> Family:
+    """Add the operator's tables of magnitudes. Raises ConfigError."""
+    if "magnitudes" not in given:
+        return family
+    if given.get("cache"):
+        raise ConfigError(f"magnitudes and cache {given['cache']:g} both decide which blocks are skipped; leave one of them out")
+    return replace(family, magnitudes=read_tables(Path(given["magnitudes"])))
 
 
 def _with_flow(family: Family, estimator: str | None = None) -> Family:

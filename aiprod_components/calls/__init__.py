@@ -26,6 +26,7 @@ from aiprod_components.calls.sampling import EVALUATIONS as EVALUATIONS
 from aiprod_components.calls.sampling import Guidance, Guide, LoraUse, Pin, Sampling, Schedule, SoundPin
 from aiprod_components.calls.sampling import Pass as Pass
 from aiprod_components.calls.sampling import Projection as Projection
+from aiprod_components.calls.skips import word_skipped
 from aiprod_components.plan import Call, Input, Ref, Work
 from aiprod_components.values import Footage, LatentGrid, Picture, Sound, Track, Video, VideoShape
 
@@ -243,6 +244,18 @@ class Denoise(Call["Latents"]):
     def steps(self) -> int:
         return self.sampling.num_inference_steps
 
+    @property
+    def left_out(self) -> str | None:
+        return word_skipped(self.skipped_in(self.steps), computed=self.sampling.network_calls)
+
+    def skipped_in(self, steps: int) -> int:
+        return self.sampling.skipped_in(steps)
+
+    def passes_in(self, steps: int) -> int:
+        """Estimate the passes through the network in the call's first `steps`."""
+        exact = replace(self.sampling, skips=None).network_calls
+        return round(exact * steps / self.steps) - self.skipped_in(steps)
+
     def work(self, grid: LatentGrid) -> Work:
         return _sampling_work(grid, self.video, sampling=self.sampling, guides=self.guides)
 
@@ -287,8 +300,17 @@ class Sample(Call["Latents"]):
     def passes_in(self, steps: int) -> int:
         """Estimate the passes through the network in the call's first `steps`."""
         if (partial := self.schedule.partial_guidance) is None:
-            return steps * self.passes
-        return sum(partial.passes[self.first_step :][:steps])
+            return steps * self.passes - self.skipped_in(steps)
+        return sum(partial.passes[self.first_step :][:steps]) - self.skipped_in(steps)
+
+    def skipped_in(self, steps: int) -> int:
+        """Count the passes that the call's first `steps` skip."""
+        skips = self.schedule.skips
+        return 0 if skips is None else skips.count(range(self.first_step, self.first_step + steps))
+
+    @property
+    def left_out(self) -> str | None:
+        return word_skipped(self.skipped_in(self.steps), computed=self.passes_in(self.steps))
 
     def work(self, grid: LatentGrid) -> Work:
         video = replace(self.video, num_frames=self.video.num_frames + self.references * grid.time)
@@ -320,10 +342,11 @@ class Pause(Call["Latents"]):
     steps: int
 
     def work(self, grid: LatentGrid) -> Work:
-        whole = self.call.work(grid)
-        if isinstance(self.call, Sample):
-            return replace(whole, network_calls=max(self.call.passes_in(self.steps), 1))
-        return replace(whole, network_calls=max(round(whole.network_calls * self.steps / self.call.steps), 1))
+        return replace(self.call.work(grid), network_calls=max(self.call.passes_in(self.steps), 1))
+
+    @property
+    def left_out(self) -> str | None:
+        return word_skipped(self.call.skipped_in(self.steps), computed=self.call.passes_in(self.steps))
 
 
 @dataclass(frozen=True)

@@ -4,6 +4,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Literal
 
 from aiprod_components.calls.partial_guidance import PartialGuidance
+from aiprod_components.calls.skips import Skips
 from aiprod_components.plan import OMIT_IF_NONE, Input
 from aiprod_components.values import VideoShape
 
@@ -87,6 +88,7 @@ class Sampling:
     seed: int
     sampler: str = "euler"
     audio_guidance: Guidance = Guidance()
+    skips: Skips | None = field(default=None, metadata=OMIT_IF_NONE)
 
     @property
     def num_inference_steps(self) -> int:
@@ -99,7 +101,14 @@ class Sampling:
     @property
     def network_calls(self) -> int:
         *starts, last = (len(self.passes_at(sigma)) for sigma in self.sigmas[:-1])
-        return sum(starts) * EVALUATIONS[self.sampler] + last
+        return sum(starts) * EVALUATIONS[self.sampler] + last - self.skipped_in(self.num_inference_steps)
+
+    def skipped_in(self, steps: int) -> int:
+        """Count the passes that the first `steps` skip. One that the step before does not have is computed."""
+        if (skips := self.skips) is None:
+            return 0
+        passes = [set(self.passes_at(sigma)) for sigma in self.sigmas[:steps]]
+        return sum(skips.has(step, kind) for step in range(1, steps) for kind in passes[step] & passes[step - 1])
 
 
 @dataclass(frozen=True)
@@ -163,3 +172,4 @@ class Schedule:
     boundary_ratio: float | None = None
     guidance_scale_2: float | None = None
     partial_guidance: PartialGuidance | None = field(default=None, metadata=OMIT_IF_NONE)
+    skips: Skips | None = field(default=None, metadata=OMIT_IF_NONE)

@@ -19,12 +19,13 @@ F = TypeVar("F")
 T = TypeVar("T")
 
 LORA_BUDGETS = ("lora_gpu_bytes", "lora_host_bytes")
+ACCELERATION_ARGS = ("acceleration", "magnitudes")
 # What an operator can add to any family, beside the options of its architecture.
 EXTRAS = (
     *LORA_BUDGETS,
     *("weights", "loras", "prompt_enhancer", "depth_estimator", "pose_estimator", "flow_estimator", "reward", "watermark"),
     *ENCODING_ARGS,
-    "acceleration",
+    *ACCELERATION_ARGS,
     "tiny_decoder",
 )
 # The pipelines for stages that take AIPROD's own samplers, conditioning and guidance.

@@ -12,7 +12,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
 
-from aiprod_components.calls import Guidance, Sample, Schedule
+from aiprod_components.calls import Denoise, Guidance, Sample, Schedule
 from aiprod_components.calls.partial_guidance import PartialGuidance
 from aiprod_components.diffusion.schedulers import TokenShift
 from aiprod_components.errors import InvalidRequestError
@@ -21,6 +21,7 @@ from aiprod_components.families.components import Description
 from aiprod_components.families.content import Content
 from aiprod_components.families.fingerprint import files_below, sample_of_file
 from aiprod_components.families.loras import COMPONENTS, LoraFile, Shapes, by_control, describe_lora, stamp_of, with_noise
+from aiprod_components.families.magnitudes import Magnitudes
 from aiprod_components.families.options import IN_FLOAT8, Options
 from aiprod_components.families.trained_loras import published, version_named
 from aiprod_components.file_changes import SeenFiles
@@ -209,6 +210,7 @@ class Family:
     lora_host_bytes: int = 4_000_000_000  # of those that each process keeps in main memory
     watermark: str | None = None  # a name that `make_watermark` knows; None: no watermark
     acceleration: str = EXACT  # of requests that name none
+    magnitudes: tuple[Magnitudes, ...] = ()  # the operator's tables, by which fast requests skip passes
     encoding: Encoding = field(default_factory=Encoding)
     has_one_size: bool = False  # whether it makes only frames as large as those of `video`
     largest_size: tuple[int, int] | None = None  # the width and the height up to which it has positions, beside `limits`
@@ -341,6 +343,19 @@ class Family:
     def step_passes(self, call: Sample, partial: PartialGuidance) -> tuple[int, ...]:
         """Estimate the passes through the network in each step of a call, if it had this guidance."""
         return (call.passes,) * call.num_inference_steps
+
+    def first_transformer_steps(self, call: Sample) -> int:
+        """Estimate how many steps of a call's whole schedule the first of two transformers takes, or the only one."""
+        return call.num_inference_steps
+
+    @property
+    def guides_in_rows(self) -> bool:
+        """Whether both passes of guidance are one call of the network, so that neither can be skipped alone."""
+        return False
+
+    def shipped_magnitudes(self, call: Denoise | Sample) -> tuple[Magnitudes, ...]:
+        """Return the tables of magnitudes that this package has for a call to the model."""
+        return ()
 
     def sharing_fault(self, stage: str) -> str | None:
         """Return why several processes cannot share a stage's work, or None."""

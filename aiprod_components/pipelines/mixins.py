@@ -19,6 +19,7 @@ from aiprod_components.pipelines.camera import CAMERAS, choose_camera
 from aiprod_components.pipelines.drafts import as_draft
 from aiprod_components.pipelines.field_types import UPSCALES, FirstFrame, LoraChoice, OneOf, Prompt, Upscale
 from aiprod_components.pipelines.lora_warnings import warn_of_loras
+from aiprod_components.pipelines.skipping import with_skips
 from aiprod_components.pipelines.tiny_decoding import with_tiny_decoder
 from aiprod_components.pipelines.video_request import MediaByField, VideoRequest, check_text
 from aiprod_components.plan import Input, Plan, PlanBuilder, Ref
@@ -62,7 +63,7 @@ class Prompted(VideoRequest, frozen=True):
 
     def plan(self, family: Family) -> Plan:
         plan = super().plan(family)
-        return with_tiny_decoder(plan, family) if self.is_accelerated else plan
+        return with_tiny_decoder(with_skips(plan, family), family) if self.is_accelerated else plan
 
     @property
     def negative(self) -> str | None:

@@ -64,6 +64,7 @@ class CommonArgs(_Strict):
     tiny_decoder: str | None = Field(
         default=None, description="A file of TAEHV, here or as ORG/NAME/FILE: the [tiny decoder](vae.md#the-tiny-decoder) of Wan or LTX-2."
     )
+    magnitudes: str | None = Field(default=None, description="A file of `aiprod calibrate`, by whose tables fast requests skip passes.")
     lora_gpu_bytes: int | None = Field(
         default=None, ge=0, description="Bytes of LoRAs that each transformer keeps on its GPU; default: 2 GB."
     )

@@ -1,10 +1,10 @@
-"""First-block caching (`stages/block_cache.py`) for the transformers of diffusers' models.
+"""First-block caching (`stages/block_cache.py`) and skipped passes (`calls/skips.py`) for the transformers of diffusers' models.
 
 diffusers' own cache keeps its memory in the transformer, where requests that take turns would read each other's. Here each pass brings
 its request's memory along, and takes the new one away.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Any
@@ -46,20 +46,88 @@ class CachedPass:
         return made[0] if isinstance(self._opening, Tensor) else made
 
 
-def cache_blocks(transformer: nn.Module, build: Build) -> None:
-    for name in build.blocks:
+class RecordedPass:
+    """A pass through all blocks. Afterwards `added` is what they have added to the video's tokens."""
+
+    added: Tensor
+
+    def __init__(self, *, blocks: int, stream: int) -> None:
+        self._left, self._stream = blocks, stream
+        self._entered: Tensor | None = None
+
+    def through(self, block: nn.Module, *args: Any, **kwargs: Any) -> Any:
+        if self._entered is None:
+            self._entered = args[0] if args else kwargs["hidden_states"]
+        made = block(*args, **kwargs)
+        self._left -= 1
+        if not self._left:
+            self.added = _streams(made)[self._stream] - self._entered
+        return made
+
+
+class SkippedPass:
+    """A pass through no block. Each one answers with the tokens that entered the first, and what is `added` to them."""
+
+    def __init__(self, added: Callable[[], Tensor], build: Build) -> None:
+        self._added, self._build = added, build
+        self._made: Any = None
+
+    def through(self, block: nn.Module, *args: Any, **kwargs: Any) -> Any:
+        if self._made is None:
+            self._made = (args[0] if args else kwargs["hidden_states"]) + self._added()
+            if self._build.has_text:  # no later layer makes use of it
+                text = args[1] if args else kwargs["encoder_hidden_states"]
+                self._made = (text, self._made) if self._build.stream else (self._made, text)
+        return self._made
+
+
+def route_blocks(transformer: nn.Module, build: Build) -> None:
+    """Let each pass choose which blocks it computes."""
+    for name in filter(None, (*build.blocks, build.control_blocks)):
         setattr(transformer, name, RoutedBlocks(getattr(transformer, name)))
 
 
 @contextmanager
 def cached_pass(transformer: nn.Module, build: Build, computed: Computed | None, *, threshold: float) -> Iterator[CachedPass]:
     """Use the cache for the pass that is made inside."""
-    lists: list[RoutedBlocks] = [getattr(transformer, name) for name in build.blocks]
-    cached = CachedPass(computed, blocks=sum(map(len, lists)), stream=build.stream, threshold=threshold)
-    with ExitStack() as routes:
-        for each in lists:
-            routes.enter_context(each.routed(lambda blocks: (partial(cached.through, block) for block in blocks)))
+    cached = CachedPass(computed, blocks=_count_blocks(transformer, build), stream=build.stream, threshold=threshold)
+    with _routed(transformer, build.blocks, cached.through):
         yield cached
+
+
+@contextmanager
+def recorded_pass(transformer: nn.Module, build: Build) -> Iterator[RecordedPass]:
+    """Record what the blocks add in the pass that is made inside."""
+    recorded = RecordedPass(blocks=_count_blocks(transformer, build), stream=build.stream)
+    with _routed(transformer, build.blocks, recorded.through):
+        yield recorded
+
+
+@contextmanager
+def skipped_pass(transformer: Any, build: Build, added: Callable[[], Tensor]) -> Iterator[None]:
+    """Skip all blocks in the pass that is made inside. `added` is asked for once the pass has begun."""
+    # A hint for the last block's result is no part of what was recorded, and is computed again.
+    skips_hints = build.control_blocks is not None and len(transformer.blocks) - 1 not in transformer.config.vace_layers
+    controls = (build.control_blocks,) if build.control_blocks and skips_hints else ()
+    with _routed(transformer, build.blocks, SkippedPass(added, build).through), _routed(transformer, controls, _no_hint):
+        yield
+
+
+def _no_hint(block: nn.Module, tokens: Tensor, prompt: Tensor, control: Tensor, *_: Any) -> tuple[Tensor, Tensor]:
+    return tokens.new_zeros(1), control
+
+
+@contextmanager
+def _routed(transformer: nn.Module, lists: tuple[str, ...], through: Callable[..., Any]) -> Iterator[None]:
+    """Call `through` with each block of these lists and its arguments, instead of the block."""
+    with ExitStack() as routes:
+        for name in lists:
+            routes.enter_context(getattr(transformer, name).routed(lambda blocks: (partial(through, block) for block in blocks)))
+        yield
+
+
+def _count_blocks(transformer: nn.Module, build: Build) -> int:
+    return sum(len(getattr(transformer, name)) for name in build.blocks)
 
 
 def _streams(made: Any) -> Streams:

@@ -91,7 +91,7 @@ class DiffusersDenoiser(RankHolder, PreparesSampling):
         """
         groups: dict[Hashable, list[int]] = {}
         for number, passes in asked.items():
-            groups.setdefault(tuple(each.transformer for each in passes), []).append(number)
+            groups.setdefault(tuple((each.transformer, each.computed is None) for each in passes), []).append(number)
         answers: dict[int, Predict] = {}
         for numbers in groups.values():
             predicted = iter(self._predict([each for number in numbers for each in asked[number]]))
@@ -116,15 +116,16 @@ class DiffusersDenoiser(RankHolder, PreparesSampling):
         return _to_decode(skip_to_end(self._pipeline, after))
 
     def keep(self, state: LoopState) -> TensorTree:
-        """Keep the arguments of the passes that the cache remembers, and not its memory, which has gigabytes."""
+        """Keep the arguments of the passes that are remembered, and not their memory, which has gigabytes."""
         return _kept(state, asked=list(state.asked.items()))
 
     @torch.inference_mode()
     def resume(self, state: LoopState, kept: TensorTree) -> LoopState:
-        """Return the kept state. With `cache` this takes up to one step, to compute what the cache remembered."""
+        """Return the kept state. With `cache` or before a skipped pass this takes up to one step, to compute what was remembered."""
         values = kept.open(self._device)
         asked = dict(values.pop("asked", ()))
-        predicted = self._predict([Asked(name, number, args, kwargs, state.call.loras) for (name, number), (args, kwargs) in asked.items()])
+        passes = [Asked(name, number, args, kwargs, state.call.loras, remembers=True) for (name, number), (args, kwargs) in asked.items()]
+        predicted = self._predict(passes)
         cached = {place: each.computed for place, each in zip(asked, predicted, strict=True) if each.computed is not None}
         return replace(state, **values, cached=cached, asked=asked)
 

@@ -13,14 +13,16 @@ from aiprod_components.architectures.diffusers.kinds import EDITING, KINDS, PART
 from aiprod_components.architectures.diffusers.loras import LoraReader
 from aiprod_components.architectures.diffusers.options import GUIDANCE, SEQUENCE, DiffusersOptions
 from aiprod_components.architectures.diffusers.schedule import noise_levels
+from aiprod_components.architectures.diffusers.wan_magnitudes import published_tables
 from aiprod_components.architectures.hf.family import FolderFamily, check_packages, check_single_files
 from aiprod_components.architectures.hf.folder import GGUF, UNKNOWN_LICENCE, Config, check_weights, config_of, licence_of, read_json
 from aiprod_components.architectures.hf.hub_folder import INDEX, open_folder, title_of
-from aiprod_components.calls import Guidance, Sample, SampleRest, Schedule
+from aiprod_components.calls import Denoise, Guidance, Sample, SampleRest, Schedule
 from aiprod_components.calls.partial_guidance import PASSES, PartialGuidance
 from aiprod_components.errors import CheckpointError, ConfigError, checkpoint_errors
 from aiprod_components.families.base import Family, Limits, SamplingDefaults
 from aiprod_components.families.loras import LoraFile
+from aiprod_components.families.magnitudes import Magnitudes
 from aiprod_components.families.options import AUTO
 from aiprod_components.models.lora_headers import Layout, Shapes
 from aiprod_components.models.tiny_decoder_file import TinyLatents
@@ -76,6 +78,7 @@ class DiffusersFamily(FolderFamily):
     parts: Mapping[str, Part]
     boundary: float | None = None  # the noise level between two transformers, of which the folder may leave one out
     own_shift: float | None = None  # in the scheduler's config
+    blocks: int = 0  # `num_layers` of the first transformer, which tells the sizes of Wan apart
 
     @property
     def float8_shares(self) -> Mapping[str, float]:
@@ -135,6 +138,17 @@ class DiffusersFamily(FolderFamily):
         levels = noise_levels(call.schedule, steps=steps, own_shift=self.own_shift).tolist()
         high_steps = self._steps_above_boundary(call.schedule, steps=steps)
         return tuple(PASSES[each] for each in partial.by_step(levels, scales=call.scales, high_steps=high_steps))
+
+    def first_transformer_steps(self, call: Sample) -> int:
+        return self._steps_above_boundary(call.schedule, steps=call.num_inference_steps)
+
+    @property
+    def guides_in_rows(self) -> bool:
+        return bool(self.parts) and self.build.guides_in_rows
+
+    def shipped_magnitudes(self, call: Denoise | Sample) -> tuple[Magnitudes, ...]:
+        is_vace_2_2 = self.always_encodes and self.has_two_transformers
+        return () if is_vace_2_2 or isinstance(call, Denoise) else published_tables(self.kind.title, call, blocks=self.blocks)
 
     def _steps_above_boundary(self, schedule: Schedule, *, steps: int) -> int:
         if self.boundary is None or not self.can_split:
@@ -347,7 +361,7 @@ def _with_configs(family: DiffusersFamily) -> DiffusersFamily:
         family = replace(family, largest_size=(VAE_SPACE * transformer["sample_width"], VAE_SPACE * transformer["sample_height"]))
     if configs.get("scheduler", {}).get("shift_terminal"):  # it stretches the levels between the first and the last
         family = replace(family, limits=replace(family.limits, min_steps=2))
-    return replace(family, own_shift=configs.get("scheduler", {}).get("flow_shift"))
+    return replace(family, own_shift=configs.get("scheduler", {}).get("flow_shift"), blocks=transformer.get("num_layers", 0))
 
 
 def describe_model(

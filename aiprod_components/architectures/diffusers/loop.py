@@ -20,13 +20,14 @@ from torch import Tensor
 from aiprod_components.architectures.diffusers.family import TRANSFORMER_2
 from aiprod_components.architectures.diffusers.network import Asked, Predicted
 from aiprod_components.architectures.diffusers.pipeline import PartialPipeline, run, stop, take_over
-from aiprod_components.calls import Sample
+from aiprod_components.calls import Pass, Sample
 from aiprod_components.calls.partial_guidance import PASSES, StepGuidance
 from aiprod_components.stages.block_cache import Computed
 
 Predict = Callable[[list[Asked]], list[Predicted]]
 Place = tuple[str, int]  # of a pass: its transformer, and its number in the step
 Arguments = tuple[tuple[Any, ...], dict[str, Any]]
+KINDS: tuple[Pass, ...] = ("conditional", "unconditional")  # of the passes of a step, by their numbers
 PROMPT = "encoder_hidden_states"  # among the arguments of Wan's transformers
 
 
@@ -40,8 +41,8 @@ class LoopState:
     drawn     noise that was drawn before the call's turn, for the pipeline's argument `latents`, and the generator's state after it
     prepared  the first noise, and the generator's state after it, so that no step draws it again
     heading   for previews and drafts, the clean latents that the last step predicted
-    cached    what the cache remembers of the last step's passes, by transformer and number
-    asked     for each of these the transformer's arguments, from which the cache's memory can be computed again
+    cached    what the cache, or the next step's skipped passes, remember of the last step's passes, by transformer and number
+    asked     for each of these the transformer's arguments, from which that memory can be computed again
     guidance  how each step is guided, where the request guides only some
     """
 
@@ -69,6 +70,19 @@ class LoopState:
     @property
     def rows(self) -> int:
         return min(self.call.passes, PASSES[self.guidance_at(self.taken)])
+
+    @property
+    def remembered(self) -> Mapping[Pass, Tensor]:
+        """What the blocks have added to the video's tokens in the passes that are remembered for skipping."""
+        return {KINDS[number]: each.added[0] for (_, number), each in self.cached.items()}
+
+    def ask(self, place: Place, arguments: Arguments) -> Asked:
+        """Return a pass of the next step. One that should be skipped is computed if nothing is remembered for it."""
+        asked = Asked(*place, *arguments, self.call.loras, self.cached.get(place))
+        if (skips := self.call.schedule.skips) is None:
+            return asked
+        kind = KINDS[asked.number]
+        return replace(asked, computed=asked.computed if skips.has(self.taken, kind) else None, remembers=skips.remembers(self.taken, kind))
 
     def guidance_at(self, step: int) -> StepGuidance:
         """Return how a step is guided. By default it computes all passes that the pipeline asks for."""
@@ -205,8 +219,10 @@ class _Step:
 
     def _compute(self, passes: Mapping[Place, Arguments]) -> None:
         state = self.state
-        asked = [Asked(*place, *arguments, state.call.loras, state.cached.get(place)) for place, arguments in passes.items()]
-        for place, predicted in zip(passes, self._predict(asked), strict=True):
+        asked = [state.ask(place, arguments) for place, arguments in passes.items()]
+        for place, each, made in zip(passes, asked, self._predict(asked), strict=True):
+            is_planned = state.call.schedule.skips is not None
+            predicted = Predicted(made.sample, (each.computed or made.computed) if each.remembers else None) if is_planned else made
             self._predicted[place] = predicted
             if predicted.computed is not None:
                 is_known = predicted.computed is state.cached.get(place)

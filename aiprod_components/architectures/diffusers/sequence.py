@@ -27,7 +27,7 @@ class SharedAttention(WanAttention):
         return self._shares.by_tokens(super().attend(query, key, value, mask))
 
 
-def share_tokens(transformer: Any, group: dist.ProcessGroup) -> None:
+def share_tokens(transformer: Any, group: dist.ProcessGroup) -> Shares:
     """From now on every rank must call the transformer with the same keyword arguments, and gets the whole result.
 
     Raises ConfigError when the attention heads cannot be divided among the ranks.
@@ -52,3 +52,4 @@ def share_tokens(transformer: Any, group: dist.ProcessGroup) -> None:
             module.register_forward_hook(own_tokens)
         if name.endswith(".attn1"):
             module.set_processor(SharedAttention(shares, backend=module.processor._attention_backend))
+    return shares

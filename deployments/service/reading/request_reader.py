@@ -30,7 +30,9 @@ from aiprod_components.pipelines import PIPELINES, choose_pipeline, defaults_of,
 from aiprod_components.pipelines.field_errors import explain
 from aiprod_components.pipelines.first_frame import makes_stills, plan_video
 from aiprod_components.pipelines.guided_request import GuidedRequest
+from aiprod_components.pipelines.mixins import Prompted
 from aiprod_components.pipelines.native import Native
+from aiprod_components.pipelines.skipping import warn_of_acceleration
 from aiprod_components.pipelines.streaming import with_parts
 from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.plan import Plan
@@ -122,6 +124,8 @@ def plan_request(
     plan = plan_video(request, family=family, families=families)
     crops = [f"{RENAMED.get(field, field)}: {loss}" for field, loss in large_crops(request)]
     said = [*warnings, *crops, *request.warnings_for(family)]
+    if isinstance(request, Prompted) and request.is_accelerated:
+        said += warn_of_acceleration(plan, family)
     if (warn := family.architecture.warnings) is not None:
         said += warn.load()(family, request, plan)
     plan = with_parts(plan) if options.stream else plan

@@ -1,0 +1,85 @@
+"""the plan of an exact video -> the same with skipped passes; and a warning where `acceleration` changes nothing"""
+
+from dataclasses import replace
+from typing import Any
+
+from aiprod_components.calls import Denoise, Sample
+from aiprod_components.calls.partial_guidance import PartialGuidance
+from aiprod_components.calls.skips import Skips
+from aiprod_components.families.base import Family
+from aiprod_components.families.magnitudes import Magnitudes, find_table
+from aiprod_components.plan import Call, Plan, parts_of
+
+# These ask once in a step, and add no noise. What the blocks added for other noise would be of no use. None is a model's own sampler.
+SAMPLERS = (None, "unipc", "euler", "dpmpp_2m", "gradient_estimation")
+
+
+def with_skips(plan: Plan, family: Family) -> Plan:
+    """Return the plan with the skips that the family's tables allow in stage 1."""
+    return replace(plan, steps=tuple(replace(step, call=_with_table(step.call, family)) for step in plan.steps))
+
+
+def _with_table(call: Call[Any], family: Family) -> Call[Any]:
+    if not isinstance(call, Denoise | Sample) or skipping_fault(call, family):
+        return call
+    guided = guided_steps(call, family)
+    table = find_table(_tables_for(call, family), steps=len(guided), is_guided=any(guided))
+    if table is None:
+        return call
+    skips = choose_skips(call, family, table)
+    return call if skips == Skips() else set_skips(call, skips)
+
+
+def _tables_for(call: Denoise | Sample, family: Family) -> tuple[Magnitudes, ...]:
+    return (*family.magnitudes, *family.shipped_magnitudes(call))
+
+
+def choose_skips(call: Denoise | Sample, family: Family, table: Magnitudes) -> Skips:
+    """Return the passes of a call that a table lets it skip."""
+    second_from = family.first_transformer_steps(call) if isinstance(call, Sample) else None
+    skips = table.choose_skips(guided_steps(call, family), second_from=second_from)
+    return replace(skips, unconditional=skips.conditional) if family.guides_in_rows and table.is_guided else skips
+
+
+def set_skips(call: Denoise | Sample, skips: Skips) -> Denoise | Sample:
+    if isinstance(call, Sample):
+        return replace(call, schedule=replace(call.schedule, skips=skips))
+    return replace(call, sampling=replace(call.sampling, skips=skips))
+
+
+def guided_steps(call: Denoise | Sample, family: Family) -> list[bool]:
+    """Return for each step of the whole schedule whether it has an unconditional pass."""
+    if isinstance(call, Denoise):
+        return ["unconditional" in call.sampling.passes_at(sigma) for sigma in call.sampling.sigmas[:-1]]
+    passes = family.step_passes(call, call.schedule.partial_guidance or PartialGuidance())
+    return [min(each, call.passes) > 1 for each in passes]
+
+
+def skipping_fault(call: Denoise | Sample, family: Family) -> str | None:
+    """Return why a call can skip no pass whatever the tables say, or None."""
+    if getattr(family.options, "cache", 0):
+        return f"{family.name} is served with the option cache, which skips blocks of every request by its own rule"
+    sampler = call.schedule.sampler if isinstance(call, Sample) else call.sampling.sampler
+    return None if sampler in SAMPLERS else f"sampler {sampler} needs all of its passes"
+
+
+def warn_of_acceleration(plan: Plan, family: Family) -> list[str]:
+    """Say why the plan of a request with `acceleration: regular` leaves nothing out, if that is so."""
+    calls = [step.call for step in plan.steps]
+    has_skips = any(isinstance(part, Skips) for call in calls for part in parts_of(call))  # a draft may end before the first
+    if has_skips or any(call.left_out for call in calls):
+        return []
+    own = (part for step in plan.steps if step.other is None for part in parts_of(step.call))
+    sampled = next((part for part in own if isinstance(part, Denoise | Sample)), None)
+    reason = f"pipeline {plan.pipeline} has no work that could be left out" if sampled is None else _why_exact(sampled, family)
+    return [f"acceleration regular changes nothing: {reason}"]
+
+
+def _why_exact(call: Denoise | Sample, family: Family) -> str:
+    if fault := skipping_fault(call, family):
+        return fault
+    guided = guided_steps(call, family)
+    sampling = f"{len(guided)} steps {'with' if any(guided) else 'without'} guidance"
+    if find_table(_tables_for(call, family), steps=len(guided), is_guided=any(guided)) is not None:
+        return f"the table of magnitudes of {family.name} lets it skip no pass of {sampling}"
+    return f"{family.name} has no table of magnitudes for {sampling}; its operator can make one with `aiprod calibrate`"
