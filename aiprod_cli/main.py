@@ -19,7 +19,7 @@ import typer
 from aiprod_cli import k8s
 from aiprod_cli.diagnosis.doctor_command import doctor
 from aiprod_cli.exits import RETURN_SECONDS, AsJson, err, group, print_json
-from aiprod_cli.models import convert, named_models
+from aiprod_cli.models import calibrate, convert, named_models
 from aiprod_cli.serving import drain, erase, keys, operating, usage
 from aiprod_cli.serving.local_server import CONFIG, START_SECONDS, ServerError, interruptible, place_of, running_server
 from aiprod_cli.sizing import capacity, fit
@@ -64,6 +64,7 @@ keys.tenants.command("erase")(erase.erase)
 app.add_typer(keys.tenants)
 app.command()(named_models.pull)
 app.command()(convert.convert)
+app.command()(calibrate.calibrate)
 app.command()(evaluate.evaluate)
 app.add_typer(data.data)
 app.command()(train.train)
@@ -162,6 +163,9 @@ def plan(prompt: Prompt, as_json: AsJson = False, *, settings: VideoSettings) ->
     else:
         Terminal().print(plan_table(described))
         err.say(f"cost: {cost_of(asked.plan):,.3f}, as quotas count it")
+        for step in asked.plan.steps:
+            if step.call.left_out:
+                err.say(f"{step.name} leaves out {step.call.left_out}")
         for warning in asked.warnings:
             err.say(with_option_names(warning))
 

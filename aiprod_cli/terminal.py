@@ -295,6 +295,8 @@ def job_facts(job: VideoJob) -> list[tuple[str, str]]:
     )
     if loras := "; ".join(dict.fromkeys(applied)):
         facts["loras"] = loras
+    if left_out := "; ".join(dict.fromkeys(f"{receipt.left_out} in {receipt.step}" for receipt in job.stages if receipt.left_out)):
+        facts["left out"] = left_out
     if job.metadata:
         facts["metadata"] = ", ".join(f"{key}={text}" for key, text in job.metadata.items())
     if job.warnings:

@@ -30,6 +30,7 @@ def fit(
     size: Annotated[str | None, typer.Option(metavar="WxH", help="Size in pixels. [default: the model's]")] = None,
     num_frames: Annotated[int | None, typer.Option("--frames", help="Length in frames. [default: the model's]")] = None,
     steps: Annotated[int | None, typer.Option("--steps", help="Denoising steps of the first stage. [default: the model's]")] = None,
+    acceleration: Annotated[str | None, typer.Option(help="none (exact) or regular (fast). [default: the model's]")] = None,
     weights: Annotated[str | None, typer.Option(help="The folder of weights, or ORG/NAME, of which only configs are read.")] = None,
     arg: FamilyArg = None,
     picture: Annotated[bool, typer.Option("--picture", help="Begin with a picture. Models that need one always do.")] = False,
@@ -67,7 +68,7 @@ def fit(
             args |= precision
             family = _family(args, pipeline)
         given: dict[str, Any] = {name: grey_picture(family) for name in (*family.required_fields, *["image"] * picture)}
-        given |= {"size": size, "num_frames": num_frames, "num_inference_steps": steps}
+        given |= {"size": size, "num_frames": num_frames, "num_inference_steps": steps, "acceleration": acceleration}
         named = f"{family.name}/{pipeline}" if pipeline else family.name
         asked = understand(PROMPT, VideoSettings(model=named, seed=0, **given), family=family)
         rehearsal = Rehearsal(family, asked.plan, kind)
@@ -75,6 +76,9 @@ def fit(
         together = fit_together(rehearsal, family, kind)
         lacking = [each.stage for each in fits if not each.fits]
         lone = None if lacking or kind.speeds is None else time_lone_video(rehearsal, family, kind)
+    if acceleration is not None:
+        for warning in asked.warnings:
+            err.say(warning)
     report: dict[str, Any] = {
         "family": family.title,
         "pipeline": asked.request.pipeline,

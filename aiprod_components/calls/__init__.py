@@ -528,6 +528,10 @@ class DecodeTiny(DecodeVideo):
 
     weight: ClassVar[float] = TINY_DECODER_WEIGHT
 
+    @property
+    def left_out(self) -> str:
+        return "the VAE's decoder"
+
 
 @dataclass(frozen=True)
 class EstimateFlow(Call["OpticalFlow"]):

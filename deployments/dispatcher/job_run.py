@@ -281,6 +281,8 @@ class JobRun:
             }
             if loras := applied_loras(calls[name]):
                 hit["loras"] = loras
+            if left_out := calls[name].left_out:
+                hit["left_out"] = left_out
             if text := kept[name].meta.get("text"):
                 hit["text"] = text
             if warning := kept[name].meta.get("warning"):

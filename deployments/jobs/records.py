@@ -61,6 +61,7 @@ class StepReceipt(TypedDict):
     verdict: NotRequired[Verdict]
     shape: NotRequired[dict[str, Any]]
     loras: NotRequired[list[AppliedLora]]
+    left_out: NotRequired[str]  # for `acceleration`
 
 
 @dataclass(frozen=True)

@@ -83,6 +83,7 @@ class StageLine(TypedDict):
         Annotated[dict[str, Any] | None, Field(default=None, description="Size, length and frame rate of a file that another server made.")]
     ]
     loras: NotRequired[Annotated[list[LoraLine], Field(description="The LoRAs that acted in it; absent if none did.")]]
+    left_out: NotRequired[Annotated[str, Field(description="What `acceleration` left out, such as `50 of 100 passes`; absent if nothing.")]]
 
 
 class FindingLine(TypedDict):

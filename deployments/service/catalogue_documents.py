@@ -121,6 +121,7 @@ class PlannedStep(TypedDict):
     inputs: Annotated[list[str], Field(description="The steps whose results it takes.")]
     after: NotRequired[Annotated[list[str], Field(description="Other steps that it waits for.")]]
     arguments: dict[str, Any]
+    left_out: NotRequired[Annotated[str, Field(description="What `acceleration` leaves out, as the step's receipt will say.")]]
     cost: float
     work: PlannedWork
 

@@ -265,6 +265,8 @@ class CallRun:
         }
         if loras := applied_loras(self._order.call):
             receipt["loras"] = loras
+        if left_out := self._order.call.left_out:
+            receipt["left_out"] = left_out
         if isinstance(value, str):
             receipt["text"] = str(value)
         if isinstance(value, KeptPrompt):

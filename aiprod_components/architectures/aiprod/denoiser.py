@@ -88,13 +88,15 @@ class FlowStage(PreparesSampling):
         self._loras.load([use for state in states for use in state.loras])
         self._loras.fuse(fused)
         with plain_forms(self._family.options.reference):
-            return take_steps([RunningStep(state) for state in states], partial(self._predict, fused=fused, video=first.video))
+            steps = [RunningStep(state, is_cached=bool(self._family.options.cache)) for state in states]
+            return take_steps(steps, partial(self._predict, fused=fused, video=first.video))
 
     def _predict(self, rows: Sequence[Row], *, fused: Sequence[LoraUse], video: VideoShape) -> list[Predicted]:
         def loras_of(numbers: Sequence[int]) -> AbstractContextManager[None]:
             return self._loras.beside([[use for use in rows[number].loras if use not in fused] for number in numbers])
 
-        if threshold := self._family.options.cache:
+        threshold = self._family.options.cache
+        if threshold or any(row.remembers or row.computed is not None for row in rows):
             return self._network.predict_cached(rows, video=video, threshold=threshold, loras_of=loras_of)
         with loras_of(range(len(rows))):
             return self._network.predict(rows, video=video)

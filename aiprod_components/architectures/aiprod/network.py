@@ -43,8 +43,9 @@ class Row(NamedTuple):
     skipped_blocks: tuple[int, ...] = ()  # attention blocks whose self-attention is skipped
     is_joined: bool = True  # whether pictures and sound take notice of each other
     loras: tuple[LoraUse, ...] = ()
-    computed: Computed | None = None  # what the block cache remembers of this kind of pass
+    computed: Computed | None = None  # what the block cache remembers of this kind of pass; without that cache, the pass is skipped
     group: int = 1  # consecutive tokens of the pictures that share a noise level
+    remembers: bool = False  # whether the next step skips this kind of pass
 
 
 class Predicted(NamedTuple):
@@ -74,32 +75,47 @@ class FlowNetwork:
         return [Predicted(*parts) for parts in zip(_clips(velocities.pictures, pictures.grid), _sounds(velocities.sound), strict=True)]
 
     def predict_cached(self, rows: Sequence[Row], *, video: VideoShape, threshold: float, loras_of: LorasOf) -> list[Predicted]:
-        """Predict with the block cache. Each row decides for itself, and only those that cannot skip go through the later blocks."""
+        """Predict with the block cache. Each row decides for itself, and only those that cannot skip go through the later blocks.
+
+        With `threshold` 0 the plan has decided: a row with `computed` skips all blocks, and the others remember what these add.
+        """
         pictures, sound = self._picture_tokens(rows, video=video), self._sound_tokens(rows)
-        context, kept = self._context(rows, video=video), None if pictures is None else self._kept(rows)
-        parts = [] if pictures is None else [(self._backbone, pictures, kept)]
+        context = self._context(rows, video=video)
+        parts = [] if pictures is None else [(self._backbone, pictures)]
         if self._sound is not None and sound is not None:
-            parts.append((self._sound.sound, sound, self._sound.kept_of(kept)))
+            parts.append((self._sound.sound, sound))
         with loras_of(range(len(rows))):
-            entered, shared = zip(*(network.begin(tokens, context) for network, tokens, _ in parts), strict=True)
-            first = tuple(network.relate(0, x, own, mask) for (network, _, mask), x, own in zip(parts, entered, shared, strict=True))
-        changed = row_differences(first, entered)
+            entered, shared = zip(*(network.begin(tokens, context) for network, tokens in parts), strict=True)
+            first = self._first_block(rows, entered, shared) if threshold else entered
+        changed: Sequence[Streams] = row_differences(first, entered) if threshold else [()] * len(rows)
         known = _skipping(rows, changed, threshold=threshold)
         full, last = [number for number in range(len(rows)) if number not in known], ()
         if full:
             chosen = tuple(x[full] for x in first)
+            own_rows = [rows[number] for number in full]
+            own_shared = [own.select(full) for own in shared]
             with loras_of(full):
-                last = self._after_first([rows[n] for n in full], chosen, [own.select(full) for own in shared], pictures, sound)
+                opened = chosen if threshold else self._first_block(own_rows, chosen, own_shared)
+                last = self._after_first(own_rows, opened, own_shared, pictures, sound)
             known |= {n: Computed(changed[n], added) for n, added in zip(full, row_differences(last, chosen), strict=True)}
         computed = [known[number] for number in range(len(rows))]
         streams = add_known(first, computed)
         for stream, exact in zip(streams, last, strict=False):
             stream[full] = exact  # taking the difference and adding it again would round
         with loras_of(range(len(rows))):
-            velocities = [network.end(x, own) for (network, _, _), x, own in zip(parts, streams, shared, strict=True)]
+            velocities = [network.end(x, own) for (network, _), x, own in zip(parts, streams, shared, strict=True)]
         clips = [None] * len(rows) if pictures is None else _clips(velocities[0], pictures.grid)
         sounds = [None] * len(rows) if sound is None else _sounds(velocities[-1])
         return [Predicted(*each) for each in zip(clips, sounds, computed, strict=True)]
+
+    def _first_block(self, rows: Sequence[Row], entered: Streams, shared: Sequence[Shared]) -> Streams:
+        """Apply the first block to the pictures and the sound of these rows."""
+        has_pictures = rows[0].pictures is not None
+        kept = self._kept(rows) if has_pictures else None
+        made = [self._backbone.relate(0, entered[0], shared[0], kept)] if has_pictures else []
+        if self._sound is not None and rows[0].sound is not None:
+            made.append(self._sound.sound.relate(0, entered[-1], shared[-1], self._sound.kept_of(kept)))
+        return tuple(made)
 
     def _after_first(
         self, rows: Sequence[Row], first: Streams, shared: Sequence[Shared], pictures: Tokens | None, sound: Tokens | None
@@ -186,8 +202,8 @@ def _hears(rows: Sequence[Row]) -> bool:
 def _skipping(rows: Sequence[Row], changed: Sequence[Streams], *, threshold: float) -> dict[int, Computed]:
     """Return what replaces the later blocks, by the number of each row that skips them. Synchronizes with the device once."""
     known = {number: row.computed for number, row in enumerate(rows) if row.computed is not None}
-    if not known:
-        return {}
+    if not known or not threshold:
+        return known
     skips = may_skip([changed[number] for number in known], list(known.values()), threshold=threshold).cpu().tolist()
     return dict(compress(known.items(), skips))
 

@@ -56,7 +56,7 @@ class FlowState:
 
     `done` counts finished steps. `guide_noise` is added to guides below strength 1. `made_sound` is sound that was made before, and stays.
     `follows_sound`: all of the sound was given, so the pictures listen to it, which the network does for a whole batch.
-    `block_cache` has the last pass of each kind through all blocks, with the family's option `cache`.
+    `block_cache` has the last pass of each kind through all blocks, with the family's option `cache` or before a skipped pass.
     `group` is how many consecutive tokens of pictures and guides share a noise level in every step.
     """
 
@@ -86,6 +86,11 @@ class FlowState:
     @property
     def rows(self) -> int:
         return len(self.sampling.passes_at(self.sigma))
+
+    @property
+    def remembered(self) -> Mapping[Pass, Tensor]:
+        """What the blocks have added to the video's tokens in the passes that are remembered for skipping."""
+        return {kind: each.added[0] for kind, each in self.block_cache.items()}
 
     def noisy_guides(self, levels: Float[Tensor, "1 1 T H W"]) -> GuideTokens:
         """Return the guides with the noise that they have when the pictures are at these levels."""

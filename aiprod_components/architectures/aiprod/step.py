@@ -8,6 +8,7 @@ from torch import Tensor
 from aiprod_components.architectures.aiprod.network import Predicted, Row
 from aiprod_components.architectures.aiprod.state import FlowState, Stream
 from aiprod_components.calls import Guidance, Pass, Sampling
+from aiprod_components.calls.skips import Skips
 from aiprod_components.diffusion.guiders import combine
 from aiprod_components.diffusion.samplers import Point, Query
 
@@ -15,10 +16,13 @@ from aiprod_components.diffusion.samplers import Point, Query
 class RunningStep:
     """A step of pictures and sound. Both have the same sampler, so they ask together."""
 
-    def __init__(self, state: FlowState) -> None:
+    def __init__(self, state: FlowState, *, is_cached: bool) -> None:
+        """`is_cached`: the family has the option `cache`, which remembers every pass."""
         sampling = state.sampling
         self._state = state
         self._block_cache = dict(state.block_cache)
+        self._is_cached = is_cached
+        self._skips = sampling.skips or Skips()
         self.passes: tuple[Pass, ...] = sampling.passes_at(state.sigma)
         guidance = sampling.guidance if state.pictures is None else sampling.audio_guidance
         self._pictures = None if state.pictures is None else _RunningStream(state.pictures, state.done, sampling, sampling.guidance)
@@ -35,7 +39,9 @@ class RunningStep:
         return [self._row(kind, Row(pictures, sound, guides, *self._prompt(kind), loras=self._state.loras)) for kind in self.passes]
 
     def _row(self, kind: Pass, row: Row) -> Row:
-        row = row._replace(computed=self._block_cache.get(kind), group=self._state.group)
+        step = self._state.done
+        computed = self._block_cache.get(kind) if self._is_cached or self._skips.has(step, kind) else None
+        row = row._replace(computed=computed, group=self._state.group, remembers=self._skips.remembers(step, kind))
         if kind == "perturbed":
             return row._replace(skipped_blocks=self._state.sampling.guidance.stg_blocks)
         return row._replace(is_joined=False) if kind == "isolated" else row
@@ -50,6 +56,8 @@ class RunningStep:
     def answer(self, predicted: dict[Pass, Predicted]) -> None:
         """Take the velocities of each pass, and continue to the next question or the end of the step."""
         self._block_cache |= {kind: each.computed for kind, each in predicted.items() if each.computed is not None}
+        if not self._is_cached:
+            self._block_cache = {kind: self._block_cache[kind] for kind in predicted if self._skips.remembers(self._state.done, kind)}
         if self._pictures is not None:
             self._pictures.answer({kind: each.pictures for kind, each in predicted.items() if each.pictures is not None})
         if self._sound is not None:

@@ -70,7 +70,8 @@ function Receipt({ receipt, longest, cost }) {
   const { step, stage, replica, queued_seconds: waited, cache_hit: kept, attempt } = receipt;
   const ran = worked(receipt);
   const width = seconds => ({ width: `${(100 * seconds) / longest}%` });
-  const about = [words(stage), kept && "from the cache", attempt > 1 && `attempt ${attempt}`].filter(Boolean).join(", ");
+  const without = receipt.left_out && `without ${receipt.left_out}`;
+  const about = [words(stage), without, kept && "from the cache", attempt > 1 && `attempt ${attempt}`].filter(Boolean).join(", ");
   return html`
     <tr>
       <th scope="row" title=${`${step}${replica ? ` on replica ${replica}` : ""}`}>${plain(step)}<small>${about}</small></th>
