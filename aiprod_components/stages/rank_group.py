@@ -1,8 +1,9 @@
 """Share a network's work among several processes (ranks), each with a device of its own.
 
 Rank 0 is the stage's process. It starts the others and sends them every call, which all ranks execute together. Between calls ranks wait
-without limit, within a call at most `timeout`. A rank that runs out of device memory or refuses the call tells the others before their next
-exchange (`agree`), and only that call fails. Any other error on one rank alone ends the whole group, so that no rank waits for ever.
+without limit, within a call at most `timeout`. If a rank runs out of device memory or refuses the call, only that call fails
+(`rank_votes.py`). Any other error on one rank alone ends the whole group, so that no rank waits for ever.
+Subgroups can take the sampler steps of different videos at once (`subgroup_steps.py`).
 """
 
 import gc
@@ -12,7 +13,7 @@ import pickle
 import socket
 import threading
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
 from datetime import timedelta
@@ -24,8 +25,11 @@ import torch.distributed as dist
 from torch import Tensor
 
 from aiprod_components.errors import AiprodError, RankRefusalError, UnavailableError
-from aiprod_components.full_memory import has_allocator_refused
 from aiprod_components.models.lora_placement import drop_loras
+from aiprod_components.stages.parked_state import ParkedState
+from aiprod_components.stages.rank_votes import RankMemoryError, agree, together
+from aiprod_components.stages.subgroup_steps import Stepped, SubgroupMember
+from aiprod_components.stages.subgroups import Subgroup, make_subgroups
 
 log = logging.getLogger(__name__)
 
@@ -33,7 +37,6 @@ T = TypeVar("T")
 
 LEAVE_TIMEOUT = 10.0  # seconds
 LOCAL = "127.0.0.1"  # all ranks are on one node: they exchange too much in every block for a network between nodes
-WELL, REFUSES, FULL = range(3)  # votes, of which the highest counts
 
 _is_eager = ContextVar("is_eager", default=False)
 
@@ -80,8 +83,8 @@ class RankHandle(Protocol):
         """Call a method of its `RankWorker` without waiting."""
         ...
 
-    def wait(self, timeout: float | None) -> None:
-        """Wait until it has started and finished all its calls. Raises UnavailableError when it fails or takes too long."""
+    def wait(self, timeout: float | None) -> Any:
+        """Wait for its start and all its calls, and return the last answer. Raises UnavailableError when it fails or takes too long."""
         ...
 
     def wait_for_end(self) -> None:
@@ -124,8 +127,10 @@ class RankWorker:
         self._made: Any = factory(device)
 
     def join(self) -> None:
+        self._whole = _meet(self._setup, self._device)
+        self._member = SubgroupMember(self._made, self._whole)
         with suppress(AiprodError):  # rank 0 raises the same one
-            self._made.share(_meet(self._setup, self._device))
+            self._made.share(self._whole.group)
 
     @torch.inference_mode()
     def execute(self, order: Order) -> None:
@@ -137,7 +142,7 @@ class RankWorker:
                 getattr(self._made, order.method)(*arguments, **options)
 
         try:
-            _together(work)
+            together(self._whole, work)
             return
         except RankMemoryError:
             drop_loras()  # as rank 0 does before it tries again
@@ -146,6 +151,18 @@ class RankWorker:
         except AiprodError as error:  # rank 0 may know only that this rank refused; the message may quote the request
             log.warning("rank %d refused %s with %s (field: %s)", self._setup.rank, order.method, type(error).__name__, error.field)
         gc.collect()  # an error and its frames may refer to each other, and these hold what the call had on the device
+
+    def take_part(self, method: str, arguments: bytes) -> bytes:
+        """Call a method of its `SubgroupMember`, and return the pickled answer, or the error with which the subgroup has left it."""
+        try:
+            return pickle.dumps(getattr(self._member, method)(*pickle.loads(arguments)), pickle.HIGHEST_PROTOCOL)
+        except RankMemoryError as error:
+            failure = pickle.dumps(error)
+            drop_loras()
+        except AiprodError as error:
+            failure = pickle.dumps(error)
+        gc.collect()
+        return failure
 
     def leave(self) -> None:
         dist.destroy_process_group()
@@ -159,8 +176,9 @@ class RankGroup:
         self._timeout, self._device = ranks.timeout, device
         self._failure: str | None = None
         self._closed = False
-        self._asking = threading.Lock()
-        self._group: dist.ProcessGroup | None = None
+        self.count = ranks.count
+        self._asking = [threading.Lock() for _ in range(ranks.count)]  # each is held while its rank has a call
+        self._whole: Subgroup | None = None
         listening = socket.create_server((LOCAL, 0))  # unreachable from other machines
         setups = [RankSetup(rank, ranks.count, listening.getsockname()[1], ranks.timeout) for rank in range(ranks.count)]
         self._others: list[RankHandle] = []
@@ -169,8 +187,9 @@ class RankGroup:
             self.local: Any = factory(device)
             self._wait(timeout=None)  # loading weights can take long
             self._send("join")
-            self._group = _meet(setups[0], device, listening)
-            self.local.share(self._group)
+            self._whole = _meet(setups[0], device, listening)
+            self._member = SubgroupMember(self.local, self._whole)
+            self.local.share(self._whole.group)
             self._wait(timeout=self._timeout)
         except BaseException:
             self.close()
@@ -188,29 +207,45 @@ class RankGroup:
 
         Raises torch.OutOfMemoryError when any rank runs out of device memory, and UnavailableError when one is lost, which ends the group.
         """
-        with self._asking:
-            if self._failure is not None or self._closed:
-                raise UnavailableError(f"{self._failure or 'the ranks have ended'}; the stage is being restarted, try again")
+        with self._holding(range(self.count)):
             order, tensors = self._pack(method, arguments, options)
-            try:
-                return self._call_all(order, tensors, partial(getattr(self.local, method), *arguments, **options))
-            except (AiprodError, RankMemoryError):
-                raise  # all ranks have left the call at the same exchange, or the group has ended already
-            except BaseException:
-                self._fail(f"rank 0 left the others in {method}")
-                raise
+            own = partial(self._work, tensors, partial(getattr(self.local, method), *arguments, **options))
+            return self._call(method, own, send=partial(self._send, "execute", order), others=self._others)
+
+    def step_on(self, ranks: range, state: ParkedState | None) -> Stepped:
+        """Take a sampler step on a subgroup, from a state or else from the one that it holds. Raises as `call` does.
+
+        Other threads may do the same on other subgroups meanwhile.
+        """
+        return self._call_subgroup(ranks, "step", (len(ranks), state), (len(ranks), state))
+
+    def release(self, ranks: range, *, is_wanted: bool) -> ParkedState | None:
+        """Let a subgroup drop the state that it holds, and return all of that if it `is_wanted`."""
+        return self._call_subgroup(ranks, "release", (is_wanted,), (False,))
 
     def close(self) -> None:
         """End the other ranks. Idle ones leave the group first."""
         if self._closed:
             return
         self._closed = True
-        if self._group is not None and self._asking.acquire(blocking=False):
+        held = [lock for lock in self._asking if lock.acquire(blocking=False)]
+        if self._whole is not None and len(held) == self.count:
             with suppress(UnavailableError, RuntimeError):
                 self._leave()
-            self._asking.release()
+        for lock in held:
+            lock.release()
         for rank_handle in self._others:
             rank_handle.end()
+
+    @contextmanager
+    def _holding(self, ranks: range) -> Iterator[None]:
+        """Surround a call of some ranks, once they have none."""
+        with ExitStack() as held:
+            for rank in ranks:
+                held.enter_context(self._asking[rank])
+            if self._failure is not None or self._closed:
+                raise UnavailableError(f"{self._failure or 'the ranks have ended'}; the stage is being restarted, try again")
+            yield
 
     def _pack(self, method: str, arguments: tuple[Any, ...], options: dict[str, Any]) -> tuple[Order, list[Tensor]]:
         packed = io.BytesIO()
@@ -221,32 +256,69 @@ class RankGroup:
         outlines = tuple((tensor.shape, tensor.dtype) for tensor in tensors)
         return Order(method, packed.getvalue(), outlines, _is_eager.get()), tensors
 
-    def _call_all(self, order: Order, tensors: list[Tensor], own: Callable[[], T]) -> T:
+    def _work(self, tensors: list[Tensor], own: Callable[[], T]) -> T:
         def work() -> T:
             _broadcast(tensors)
             return own()
 
-        self._reach(order, partial(self._send, "execute", order))
-        wait = partial(self._wait, timeout=self._timeout)
-        try:
-            answer = _together(work)
-        except (AiprodError, RankMemoryError):
-            self._reach(order, wait)
-            raise
-        except RuntimeError as error:  # PyTorch's, for a broken exchange
-            raise self._lose(order, error) from error
-        self._reach(order, wait)
+        assert self._whole is not None, "the ranks have met"
+        return together(self._whole, work)
+
+    def _call_subgroup(self, ranks: range, method: str, of_first: tuple[Any, ...], of_others: tuple[Any, ...]) -> Any:
+        """Call a method of each `SubgroupMember` of some ranks, with these arguments, and return the first one's answer."""
+        others = [self._others[rank - 1] for rank in ranks[1:]]
+
+        def send() -> None:
+            arguments = pickle.dumps(of_others, pickle.HIGHEST_PROTOCOL) if others else b""
+            for rank_handle in others:
+                rank_handle.send("take_part", method, arguments)
+
+        first = getattr(self._member, method) if ranks[0] == 0 else partial(self._ask_rank, ranks[0], method)
+        with self._holding(ranks):
+            return self._call(method, partial(first, *of_first), send=send, others=others)
+
+    def _ask_rank(self, rank: int, method: str, *arguments: Any) -> Any:
+        """Wait without limit, since a step may take long: the replica's watchdog ends a hang."""
+        rank_handle = self._others[rank - 1]
+        self._reach(method, partial(rank_handle.send, "take_part", method, pickle.dumps(arguments, pickle.HIGHEST_PROTOCOL)))
+        answer = pickle.loads(self._reach(method, partial(rank_handle.wait, None)))
+        if isinstance(answer, Exception):
+            raise answer
         return answer
 
-    def _reach(self, order: Order, others: Callable[[], None]) -> None:
-        """Send to the other ranks or wait for them, and end the group when one is lost."""
-        try:
-            others()
-        except (RuntimeError, UnavailableError) as error:
-            raise self._lose(order, error) from error
+    def _call(self, method: str, first: Callable[[], T], *, send: Callable[[], None], others: Sequence[RankHandle]) -> T:
+        """Send a call to the `others`, return the answer of the call's `first` rank, and wait for all."""
 
-    def _lose(self, order: Order, error: Exception) -> UnavailableError:
-        self._fail(f"a rank was lost in {order.method}: {error}")
+        def wait() -> None:
+            for rank_handle in others:
+                rank_handle.wait(self._timeout)
+
+        try:
+            self._reach(method, send)
+            try:
+                answer = first()
+            except (AiprodError, RankMemoryError):
+                self._reach(method, wait)
+                raise
+            except RuntimeError as error:  # PyTorch's, for a broken exchange
+                raise self._lose(method, error) from error
+            self._reach(method, wait)
+        except (AiprodError, RankMemoryError):
+            raise  # all ranks have left the call at the same exchange, or the group has ended already
+        except BaseException:
+            self._fail(f"rank 0 left the others in {method}")
+            raise
+        return answer
+
+    def _reach(self, method: str, others: Callable[[], T]) -> T:
+        """Send to other ranks or wait for them, and end the group when one is lost."""
+        try:
+            return others()
+        except (RuntimeError, UnavailableError) as error:
+            raise self._lose(method, error) from error
+
+    def _lose(self, method: str, error: Exception) -> UnavailableError:
+        self._fail(f"a rank was lost in {method}: {error}")
         return UnavailableError(f"{self._failure}; the stage is being restarted, try again")
 
     def _leave(self) -> None:
@@ -273,8 +345,9 @@ class RankGroup:
         self._failure = self._failure or why
         for rank_handle in self._others:
             rank_handle.end()
-        if self._group is not None and self._device.type == "cuda":
-            self._group.abort()  # with NCCL this rank would wait for the lost one for ever; with sockets it notices the loss
+        if self._whole is not None and self._device.type == "cuda":
+            for subgroup in self._whole.descend():
+                subgroup.group.abort()  # with NCCL this rank would wait for the lost one for ever; with sockets it notices the loss
 
 
 class RankHolder:
@@ -304,44 +377,12 @@ class RankHolder:
             self._ranks.close()
 
 
-class RankMemoryError(torch.OutOfMemoryError):
-    """A rank has run out of device memory, and all ranks know it."""
+class SamplerOnRanks(RankHolder):
+    """The base of sampling stages whose shared object is `Stepping`. Subgroups of their ranks can take a step."""
 
-
-def agree(group: dist.ProcessGroup | None = None) -> None:
-    """Wait until every rank has all that it needs for the next exchange. Raises RankMemoryError or RankRefusalError when one has not.
-
-    Between this and the exchange no rank may take device memory. The vote goes from host to host, so it does not wait for the device.
-    """
-    if (worst := _vote(group, WELL)) == FULL:
-        raise RankMemoryError("another rank ran out of device memory")
-    if worst == REFUSES:
-        raise RankRefusalError("another rank refused the call, as when a LoRA is replaced while the ranks read it; try again")
-
-
-def _vote(group: dist.ProcessGroup | None, own: int) -> int:
-    """Return the highest vote of all ranks."""
-    votes = torch.tensor([own], device="cpu")
-    dist.all_reduce(votes, dist.ReduceOp.MAX, group=group)
-    return int(votes)
-
-
-def _together(work: Callable[[], T]) -> T:
-    """Do this rank's part of a call. Its failure answers the others' next `agree`; the last one is at the call's end."""
-    try:
-        answer = work()
-    except (RankMemoryError, RankRefusalError):
-        raise
-    except (RuntimeError, AiprodError) as error:
-        # Only the allocator's error is sure to come from outside an exchange. Loading a LoRA reports it as the cause of its own.
-        is_full = has_allocator_refused(error)
-        if not is_full and not isinstance(error, AiprodError):
-            raise
-        if _vote(None, FULL if is_full else REFUSES) == FULL:
-            raise RankMemoryError(str(error.__cause__ or error)) from error
-        raise
-    agree()
-    return answer
+    @property
+    def rank_group(self) -> RankGroup | None:
+        return self._ranks
 
 
 class _Pickler(pickle.Pickler):
@@ -377,7 +418,7 @@ def _broadcast(tensors: Sequence[Tensor]) -> None:
         dist.broadcast(tensor.view(-1).view(torch.uint8), src=0)
 
 
-def _meet(setup: RankSetup, device: torch.device, listening: socket.socket | None = None) -> dist.ProcessGroup:
+def _meet(setup: RankSetup, device: torch.device, listening: socket.socket | None = None) -> Subgroup:
     """Join the process group, where rank 0 listens. It is the process's default group, so a process can share only one network."""
     limit = timedelta(seconds=setup.timeout)
     store = dist.TCPStore(  # pyright: ignore[reportPrivateImportUsage]  # public by PyTorch's documentation
@@ -392,4 +433,4 @@ def _meet(setup: RankSetup, device: torch.device, listening: socket.socket | Non
     dist.init_process_group(backend, store=store, rank=setup.rank, world_size=setup.count, timeout=limit)
     group = dist.group.WORLD
     assert group is not None, "init_process_group sets it"
-    return group
+    return make_subgroups(group, device, timeout=limit)

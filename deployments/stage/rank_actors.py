@@ -41,15 +41,16 @@ class RankActor:
         with reporting_progress():
             self._following = RankWorker(pickle.loads(factory), setup, device=device)
 
-    def send(self, method: str, *arguments: Any) -> None:
+    def send(self, method: str, *arguments: Any) -> Any:
         is_well = False
         try:
-            getattr(self._following, method)(*arguments)
+            answer = getattr(self._following, method)(*arguments)
             is_well = True
         finally:
             if not is_well:  # an actor outlives its errors, and the other ranks would wait for it
                 traceback.print_exc()
                 os._exit(1)
+        return answer
 
     def be(self) -> None:
         """Return never: a waiting caller learns from the error that the process has ended."""
@@ -74,14 +75,15 @@ class RankHold:
     def send(self, method: str, *arguments: Any) -> None:
         self._asked.append(self._actor.send.remote(method, *arguments))
 
-    def wait(self, timeout: float | None) -> None:
+    def wait(self, timeout: float | None) -> Any:
         try:
-            ray.get(self._asked, timeout=timeout)
+            answers = ray.get(self._asked, timeout=timeout)
         except GetTimeoutError as error:
             raise UnavailableError(f"no answer within {timeout} s") from error
         except RayError as error:
             raise UnavailableError(f"its process has ended: {error}") from error
         self._asked = []
+        return answers[-1] if answers else None
 
     def wait_for_end(self) -> None:
         ray.wait([self._being])

@@ -28,6 +28,7 @@ from aiprod_components.stages.base import (
     last_step,
     start_steps,
 )
+from aiprod_components.stages.parked_state import ParkedState
 from aiprod_components.tensors import TensorTree
 from deployments.messages.threads import refuse
 from deployments.scheduling.standing import Standing
@@ -35,7 +36,6 @@ from deployments.stage.card import Card
 from deployments.stage.host import Host
 from deployments.stage.host_threads import is_host_thread, note_advance
 from deployments.stage.kept_state import KeptState
-from deployments.stage.parked_state import ParkedState
 from deployments.stage.progress import CallProgress
 
 GAVE_WAY = "a replica tries one job at a time after a loss, and a more urgent one goes first"

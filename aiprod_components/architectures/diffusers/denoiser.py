@@ -12,7 +12,6 @@ from torch import Tensor
 from aiprod_components.architectures.diffusers.family import DiffusersFamily
 from aiprod_components.architectures.diffusers.loop import LoopState, Predict, passes_of, skip_to_end, take_step
 from aiprod_components.architectures.diffusers.network import Asked, Predicted, Transformers
-from aiprod_components.architectures.diffusers.options import GUIDANCE
 from aiprod_components.architectures.diffusers.parts import outline_parts
 from aiprod_components.architectures.diffusers.pipeline import PartialPipeline
 from aiprod_components.architectures.hf.preview import ColourMap, as_grid, fit_colours, load_colours
@@ -20,21 +19,38 @@ from aiprod_components.calls import Pause, Sample, SampleRest
 from aiprod_components.errors import InvalidRequestError, NumericalError
 from aiprod_components.stages.base import Progress, run_steps
 from aiprod_components.stages.prepared_sampling import PreparedSampling, PreparesSampling, count_token_bytes
-from aiprod_components.stages.rank_group import RankHolder, Ranks
+from aiprod_components.stages.rank_group import Ranks, SamplerOnRanks
+from aiprod_components.stages.subgroups import computing_subgroup
 from aiprod_components.stages.tiny_decoding import load_tiny_decoder
 from aiprod_components.tensors import TensorTree
 
 
-class DiffusersDenoiser(RankHolder, PreparesSampling):
+class _SteppingTransformers(Transformers):
+    """The transformers of a rank, with the pipeline by which it takes the steps of a subgroup."""
+
+    def __init__(self, family: DiffusersFamily, stage: str, device: torch.device) -> None:
+        super().__init__(family, stage, device)
+        self.pipeline = PartialPipeline(family, outline_parts(family, self.modules, device=device), device=device)
+
+    def step(self, states: Sequence[LoopState]) -> list[LoopState]:
+        subgroup = computing_subgroup()
+        divides_passes = subgroup is not None and self.divides_passes(subgroup.group.size())
+        return _take_steps(self.pipeline, states, self.predict, divides_passes=divides_passes)
+
+    def lighten(self, state: LoopState) -> LoopState:
+        return replace(state, cached={}) if state.cached else state
+
+
+class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
     stage = Sample.stage
 
     def __init__(self, family: DiffusersFamily, *, device: torch.device, ranks: Ranks | None = None) -> None:
-        """With `ranks`, other processes compute a share of every pass. Only this one runs the pipeline."""
+        """With `ranks`, other processes compute a share of every pass."""
         self._family, self._device = family, device
         self._tiny = load_tiny_decoder(family, device=device)
         self._colours = None if self._tiny else load_colours(family, _fit_colours)
-        self._transformers: Transformers = self._hold(partial(Transformers, family, self.stage), ranks, device=device)
-        self._pipeline = PartialPipeline(family, outline_parts(family, self._transformers.modules, device=device), device=device)
+        self._transformers: _SteppingTransformers = self._hold(partial(_SteppingTransformers, family, self.stage), ranks, device=device)
+        self._pipeline = self._transformers.pipeline
         self._token_bytes = count_token_bytes(self._transformers.modules.values())
 
     def run(self, call: Sample | Pause | PreparedSampling, progress: Progress) -> TensorTree:
@@ -72,31 +88,11 @@ class DiffusersDenoiser(RankHolder, PreparesSampling):
 
     @torch.inference_mode()
     def step(self, states: Sequence[LoopState]) -> list[LoopState]:
-        """Take one step for each state. Raises ValueError unless all are of one kind.
-
-        Passes that are computed together, as a batch or by two ranks, are collected first. A request's first step cannot be among them.
-        """
+        """Take one step for each state. Raises ValueError unless all are of one kind."""
         if len({self.kind(state) for state in states}) != 1:
             raise ValueError("states of one step must have one video shape, the same kind of pictures and guidance, and the same LoRAs")
-        divides_guidance = self._ranks is not None and self._family.parallel == GUIDANCE
-        collects = len(states) > 1 or (divides_guidance and not self._pipeline.pairs_passes)
-        asked = {number: passes_of(self._pipeline, state) for number, state in enumerate(states) if collects and state.taken}
-        answers = self._predict_together(asked)
-        return [take_step(self._pipeline, state, answers.get(number, self._predict)) for number, state in enumerate(states)]
-
-    def _predict_together(self, asked: Mapping[int, list[Asked]]) -> dict[int, Predict]:
-        """Compute the passes of several requests, and return for each a function that hands out its predictions.
-
-        Only requests with the same passes go together: two passes that share work or ranks must have the same rows.
-        """
-        groups: dict[Hashable, list[int]] = {}
-        for number, passes in asked.items():
-            groups.setdefault(tuple((each.transformer, each.computed is None) for each in passes), []).append(number)
-        answers: dict[int, Predict] = {}
-        for numbers in groups.values():
-            predicted = iter(self._predict([each for number in numbers for each in asked[number]]))
-            answers |= dict.fromkeys(numbers, partial(_hand_out, predicted))
-        return answers
+        divides_passes = self._ranks is not None and self._transformers.divides_passes(self._ranks.count)
+        return _take_steps(self._pipeline, states, self._predict, divides_passes=divides_passes)
 
     def _predict(self, passes: list[Asked]) -> list[Predicted]:
         return self._call_ranks("predict", passes) if passes else []
@@ -142,6 +138,33 @@ class DiffusersDenoiser(RankHolder, PreparesSampling):
 
 class SecondDenoiser(DiffusersDenoiser):
     stage = SampleRest.stage
+
+
+def _take_steps(pipeline: PartialPipeline, states: Sequence[LoopState], predict: Predict, *, divides_passes: bool) -> list[LoopState]:
+    """Take one step for each state.
+
+    Passes that are computed together, as a batch or by two halves of the ranks, are collected first.
+    A request's first step cannot be among them.
+    """
+    collects = len(states) > 1 or (divides_passes and not pipeline.pairs_passes)
+    asked = {number: passes_of(pipeline, state) for number, state in enumerate(states) if collects and state.taken}
+    answers = _predict_together(asked, predict)
+    return [take_step(pipeline, state, answers.get(number, predict)) for number, state in enumerate(states)]
+
+
+def _predict_together(asked: Mapping[int, list[Asked]], predict: Predict) -> dict[int, Predict]:
+    """Compute the passes of several requests, and return for each a function that hands out its predictions.
+
+    Only requests with the same passes go together: two passes that share work or ranks must have the same rows.
+    """
+    groups: dict[Hashable, list[int]] = {}
+    for number, passes in asked.items():
+        groups.setdefault(tuple((each.transformer, each.computed is None) for each in passes), []).append(number)
+    answers: dict[int, Predict] = {}
+    for numbers in groups.values():
+        passes = [each for number in numbers for each in asked[number]]
+        answers |= dict.fromkeys(numbers, partial(_hand_out, iter(predict(passes) if passes else ())))
+    return answers
 
 
 def _hand_out(predicted: Iterator[Predicted], passes: list[Asked]) -> list[Predicted]:

@@ -162,7 +162,7 @@ class DiffusersFamily(FolderFamily):
 
     @property
     def parallel(self) -> str:
-        """What the ranks of a denoiser divide."""
+        """What the ranks of a denoiser divide. With `auto`, more ranks than can divide the heads divide the passes as well."""
         return self.options.parallel if self.options.parallel != AUTO else SEQUENCE if self.build.shares_tokens else GUIDANCE
 
     @property
@@ -176,8 +176,8 @@ class DiffusersFamily(FolderFamily):
             return super().sharing_fault(stage)
         if self.options.cache:
             return "cache and ranks do not go together; leave out cache or placement_group_bundles"
-        if self.parallel == SEQUENCE and not self.build.shares_tokens:
-            return f"parallel: sequence is for Wan and SkyReels, and {self.name} is {self.kind.title}; leave parallel out"
+        if self.parallel != GUIDANCE and not self.build.shares_tokens:
+            return f"parallel: {self.parallel} is for Wan and SkyReels, and {self.name} is {self.kind.title}; leave parallel out"
         has_passes = self.kind.guidance in ("prompts", "empty") and (self.build.has_rows or not self.build.guides_in_rows)
         if self.parallel == GUIDANCE and not has_passes:
             return f"ranks can divide neither the tokens nor the guidance of {self.kind.title}; leave placement_group_bundles out"

@@ -1,5 +1,6 @@
 """the passes that pipelines ask for -> a denoiser's transformers, with LoRAs, the cache, batches and ranks -> predictions"""
 
+import math
 from collections.abc import Hashable, Mapping, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass, replace
@@ -13,22 +14,24 @@ from torch import Tensor
 from aiprod_components.architectures.diffusers.builds import ROWS
 from aiprod_components.architectures.diffusers.cache import cached_pass, recorded_pass, route_blocks, skipped_pass
 from aiprod_components.architectures.diffusers.family import DiffusersFamily
-from aiprod_components.architectures.diffusers.options import SEQUENCE
+from aiprod_components.architectures.diffusers.options import BOTH, GUIDANCE
 from aiprod_components.architectures.diffusers.parts import load_part
 from aiprod_components.architectures.diffusers.sequence import share_tokens
 from aiprod_components.architectures.diffusers.wan_blocks import fuse_blocks, project_padding_once, sharing_first_attention
 from aiprod_components.architectures.hf.fuser import make_fuser
 from aiprod_components.architectures.hf.prepare import prepare_transformer
-from aiprod_components.architectures.hf.token_shares import Shares
+from aiprod_components.architectures.hf.token_shares import Shares, check_heads
 from aiprod_components.calls import LoraUse
 from aiprod_components.errors import ConfigError
+from aiprod_components.families.options import AUTO
 from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.kernels.fused import plain_forms
 from aiprod_components.models.lora_fuser import LoraFuser
 from aiprod_components.stages.block_cache import Computed
-from aiprod_components.stages.rank_group import agree
+from aiprod_components.stages.rank_votes import agree, in_half
 from aiprod_components.stages.shared_networks import load_once
 from aiprod_components.stages.stage_loras import StageLoras
+from aiprod_components.stages.subgroups import computing_subgroup
 
 
 @dataclass(frozen=True)
@@ -65,7 +68,6 @@ class Transformers:
 
     def __init__(self, family: DiffusersFamily, stage: str, device: torch.device) -> None:
         self._family, options = family, family.options
-        self._pair: dist.ProcessGroup | None = None
         self._shares: dict[str, Shares] = {}  # of each transformer whose tokens ranks divide
         self._is_fused = family.build.shares_tokens and not options.reference
         self.modules: dict[str, Any] = {}
@@ -88,12 +90,27 @@ class Transformers:
 
     def share(self, group: dist.ProcessGroup) -> None:
         """Do only this rank's share from now on. Raises ConfigError when this many ranks cannot share the work."""
-        if self._family.parallel == SEQUENCE:
-            self._shares = {name: share_tokens(module, group) for name, module in self.modules.items()}
-        elif group.size() == 2:
-            self._pair = group
-        else:
-            raise ConfigError(f"ranks of {self._family.name} divide the two passes of guidance, and there are {group.size()}; take 2")
+        family, count = self._family, group.size()
+        if family.parallel == GUIDANCE:
+            if count != 2:
+                raise ConfigError(f"ranks of {family.name} divide the two passes of guidance, and there are {count}; take 2")
+            return
+        if family.parallel == BOTH and count % 2:
+            raise ConfigError(f"parallel: both gives each pass of guidance half of the ranks, and there are {count}; take an even number")
+        check_heads(self._heads, ranks=count // 2 if self.divides_passes(count) else count)
+        self._shares = {name: share_tokens(module, group) for name, module in self.modules.items()}
+
+    def divides_passes(self, count: int) -> bool:
+        """Return whether so many ranks give each pass of guidance to one half of them."""
+        if count % 2:
+            return False
+        if self._family.parallel in (GUIDANCE, BOTH):
+            return True
+        return self._family.options.parallel == AUTO and self._heads % count != 0 and self._heads % (count // 2) == 0
+
+    @property
+    def _heads(self) -> int:
+        return math.gcd(*(module.config.num_attention_heads for module in self.modules.values()))
 
     def predict(self, passes: Sequence[Asked]) -> list[Predicted]:
         """Compute the passes of one step of requests that skip alike. Where the model can, the same pass of all is one batch."""
@@ -102,8 +119,12 @@ class Transformers:
         for place, asked in enumerate(passes):
             batches.setdefault((asked.transformer, asked.number) if joins else place, []).append(place)
         joined = [_join([passes[place] for place in places]) for places in batches.values()]
+        subgroup = computing_subgroup()
         with plain_forms(self._family.options.reference):
-            made = self._compute_in_turn(joined) if self._pair is None else self._compute_in_pairs(joined, self._pair)
+            if subgroup is not None and self.divides_passes(subgroup.group.size()):
+                made = self._compute_in_halves(joined, subgroup.group)
+            else:
+                made = self._compute_in_turn(joined)
         by_place: dict[int, Predicted] = {}
         for places, each in zip(batches.values(), made, strict=True):
             parts = [each] if len(places) == 1 else _divide(each, [passes[place] for place in places])
@@ -124,17 +145,22 @@ class Transformers:
                 made += map(self._compute, group)
         return made
 
-    def _compute_in_pairs(self, passes: Sequence[Asked], pair: dist.ProcessGroup) -> list[Predicted]:
-        """Return the predictions on rank 0. Each rank computes one of two passes, or half of the rows of one."""
-        if any(asked.computed is not None for asked in passes):  # a skipped pass leaves nothing to divide
-            return list(map(self._compute, passes))
-        if self._family.build.guides_in_rows and all(len(asked.kwargs["hidden_states"]) % 2 == 0 for asked in passes):
-            halves = [asked.with_rows({name: rows.chunk(2)[pair.rank()] for name, rows in asked.rows.items()}) for asked in passes]
-            return [_as_rows(*_exchange(self._compute(half), pair)) for half in halves]
-        if len(passes) == 2 and passes[0].number != passes[1].number:
-            own = replace(passes[pair.rank()], remembers=any(asked.remembers for asked in passes))
-            return list(_exchange(self._compute(own), pair))
-        return list(map(self._compute, passes))
+    def _compute_in_halves(self, passes: Sequence[Asked], group: dist.ProcessGroup) -> list[Predicted]:
+        """Let each half of the ranks compute one of two passes, or half of the rows of one."""
+        half = 2 * group.rank() // group.size()
+
+        def compute(own: Asked) -> tuple[Predicted, Predicted]:
+            return _exchange(in_half(partial(self._compute, own)), group)
+
+        if all(asked.computed is None for asked in passes):  # a skipped pass leaves nothing to divide
+            if self._family.build.guides_in_rows and all(len(asked.kwargs["hidden_states"]) % 2 == 0 for asked in passes):
+                halves = [asked.with_rows({name: rows.chunk(2)[half] for name, rows in asked.rows.items()}) for asked in passes]
+                return [_as_rows(*compute(own)) for own in halves]
+            if len(passes) == 2 and passes[0].number != passes[1].number:
+                return list(compute(replace(passes[half], remembers=any(asked.remembers for asked in passes))))
+        if self._shares and self._heads % group.size() == 0:
+            return self._compute_in_turn(passes)
+        return in_half(lambda: list(map(self._compute, passes)))
 
     def _compute(self, asked: Asked) -> Predicted:
         family, module = self._family, self.modules[asked.transformer]
@@ -198,18 +224,21 @@ def _as_rows(first: Predicted, second: Predicted) -> Predicted:
     return Predicted(torch.cat([first.sample, second.sample]), _join_computed([first.computed, second.computed]))
 
 
-def _exchange(own: Predicted, pair: dist.ProcessGroup) -> tuple[Predicted, Predicted]:
-    """Return this rank's prediction and that of rank 1, each with what it remembers."""
-    _, sample = _with_second(own.sample, pair)
-    if own.computed is None:
-        return own, Predicted(sample)
-    _, added = _with_second(own.computed.added[0], pair)
-    return own, Predicted(sample, _as_computed(added))
+def _exchange(own: Predicted, group: dist.ProcessGroup) -> tuple[Predicted, Predicted]:
+    """Return the predictions of both halves of the ranks, each with what it remembers."""
+    samples = _of_both_halves(own.sample, group)
+    computed = (None, None) if own.computed is None else map(_as_computed, _of_both_halves(own.computed.added[0], group))
+    first, second = map(Predicted, samples, computed)
+    return first, second
 
 
-def _with_second(own: Tensor, pair: dist.ProcessGroup) -> tuple[Tensor, Tensor]:
-    """Return this rank's tensor and that of rank 1."""
-    second = own.clone(memory_format=torch.contiguous_format)
-    agree(pair)
-    dist.broadcast(second, src=1, group=pair)
-    return own, second
+def _of_both_halves(own: Tensor, group: dist.ProcessGroup) -> list[Tensor]:
+    """Return the tensor of the first half of the ranks, and that of the second."""
+    half = group.size() // 2
+    both = [own.clone(memory_format=torch.contiguous_format) for _ in range(2)]
+    agree(group)
+    for number, tensor in enumerate(both):
+        dist.broadcast(tensor, group=group, group_src=number * half)
+    if group.rank() < half:
+        both[0] = own  # its layout in memory decides the order of later sums
+    return both

@@ -12,7 +12,7 @@ from jaxtyping import Float
 from torch import Tensor, nn
 
 from aiprod_components.architectures.diffusers.wan_blocks import WanAttention
-from aiprod_components.architectures.hf.token_shares import Shares, check_heads
+from aiprod_components.architectures.hf.token_shares import Shares
 
 
 class SharedAttention(WanAttention):
@@ -23,16 +23,17 @@ class SharedAttention(WanAttention):
         self._shares = shares
 
     def attend(self, query: Tensor, key: Tensor, value: Tensor, mask: Tensor | None) -> Tensor:
+        if self._shares.ranks == 1:
+            return super().attend(query, key, value, mask)
         query, key, value = self._shares.by_heads(torch.cat([query, key, value])).chunk(3)
         return self._shares.by_tokens(super().attend(query, key, value, mask))
 
 
 def share_tokens(transformer: Any, group: dist.ProcessGroup) -> Shares:
-    """From now on every rank must call the transformer with the same keyword arguments, and gets the whole result.
+    """From now on the computing ranks must call the transformer with the same keyword arguments, and each gets the whole result.
 
-    Raises ConfigError when the attention heads cannot be divided among the ranks.
+    Their number must divide the attention heads.
     """
-    check_heads(transformer.config.num_attention_heads, ranks=group.size())
     shares, patch = Shares(group), transformer.config.patch_size
 
     def divide(_: nn.Module, args: tuple[()], given: dict[str, Any]) -> tuple[tuple[()], dict[str, Any]]:

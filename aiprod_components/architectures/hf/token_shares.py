@@ -12,14 +12,15 @@ from jaxtyping import Float
 from torch import Tensor
 
 from aiprod_components.errors import ConfigError, InvalidRequestError
-from aiprod_components.stages.rank_group import agree
+from aiprod_components.stages.rank_votes import agree
+from aiprod_components.stages.subgroups import computing_subgroup
 
 Rotation = tuple[Tensor, Tensor]  # cosines and sines
 
 
 @dataclass
 class Shares:
-    """How the current pass's video tokens are divided among the ranks."""
+    """How the current pass's video tokens are divided among the ranks that compute it."""
 
     group: dist.ProcessGroup
     sizes: list[int] = field(default_factory=list)
@@ -34,6 +35,8 @@ class Shares:
 
     def divide(self, tokens: int) -> None:
         """Divide the tokens evenly. Raises InvalidRequestError when there are fewer tokens than ranks."""
+        if (subgroup := computing_subgroup()) is not None:
+            self.group = subgroup.group
         if tokens < self.ranks:
             raise InvalidRequestError(f"{tokens} tokens are too few for {self.ranks} ranks to share; ask for a larger or a longer video")
         each, over = divmod(tokens, self.ranks)
@@ -72,6 +75,8 @@ class Shares:
 # Compiled code would take memory for the exchange after the ranks have agreed.
 @torch.compiler.disable()  # pyright: ignore[reportUntypedFunctionDecorator]
 def _exchange(group: dist.ProcessGroup, parts: Tensor, *, sent: list[int], received: list[int]) -> Tensor:
+    if group.size() == 1:
+        return parts
     parts, out = parts.contiguous(), parts.new_empty(sum(received), *parts.shape[1:])
     agree(group)
     dist.all_to_all_single(out, parts, received, sent, group=group)

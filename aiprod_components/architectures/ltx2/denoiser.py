@@ -35,14 +35,25 @@ from aiprod_components.stages.block_cache import Computed
 from aiprod_components.stages.draft_scores import choose_draft
 from aiprod_components.stages.kept_state import keep, resume
 from aiprod_components.stages.prepared_sampling import PreparedSampling, PreparesSampling
-from aiprod_components.stages.rank_group import RankHolder, Ranks
+from aiprod_components.stages.rank_group import Ranks, SamplerOnRanks
 from aiprod_components.stages.tiny_decoding import load_tiny_decoder
 from aiprod_components.tensors import AudioLatents, Latents, TensorTree
 
 PREVIEW_SIDE = 256  # of the pictures to which colours are fitted: three times as many latents as these have channels
 
 
-class LTX2FlowStage(RankHolder, PreparesSampling):
+class _SteppingNetwork(JointNetwork):
+    """The network of a rank, which also takes the steps of a subgroup."""
+
+    def step(self, states: Sequence[JointState]) -> list[JointState]:
+        self.load_loras(tuple(use for state in states for use in state.loras))
+        return take_steps([_RunningStep(state) for state in states], partial(self.predict, video=states[0].video))
+
+    def lighten(self, state: JointState) -> JointState:
+        return state
+
+
+class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
     """Samples video and audio latents with one of LTX-2's transformers."""
 
     def __init__(
@@ -55,7 +66,7 @@ class LTX2FlowStage(RankHolder, PreparesSampling):
         if self._tiny is None:  # before the transformer takes the memory
             self._colours = load_colours(family, lambda vae: fit_colours(vae.to(device, torch.float32), side=PREVIEW_SIDE))
         self._placeholders = 1 if ranks is None else ranks.count  # video tokens for a sound without video: each rank needs one
-        self._network: JointNetwork = self._hold(partial(JointNetwork, family, transformer, fused=fused), ranks, device=device)
+        self._network: JointNetwork = self._hold(partial(_SteppingNetwork, family, transformer, fused=fused), ranks, device=device)
         self._token_bytes = self._network.token_bytes
         self._normalization = Normalization.of_audio(family, device=torch.device("cpu"))  # states start and finish there
 

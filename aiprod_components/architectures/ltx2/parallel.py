@@ -29,6 +29,8 @@ class SharedAttention(LTX2Attention):
         self._from_audio = from_audio
 
     def attend(self, query: Tensor, key: Tensor, value: Tensor, mask: Tensor | None) -> Tensor:
+        if self._shares.ranks == 1:
+            return super().attend(query, key, value, mask)
         if self._from_audio:
             key, value = self._shares.by_heads(torch.cat([key, value])).chunk(2)
             return self._shares.all_heads(super().attend(self._shares.heads_of(query), key, value, mask))

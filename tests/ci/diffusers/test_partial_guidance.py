@@ -16,8 +16,8 @@ from aiprod_components.calls import Pause, Sample
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.pipelines.storage import dump_request
 from aiprod_components.plan import describe, identify
+from aiprod_components.stages.parked_state import ParkedState
 from deployments.api.proto.messages import read_body
-from deployments.stage.parked_state import ParkedState
 from testbed.models.tiny_diffusers import MODELS, VARIANTS
 from testbed.servers.one_process import Replicas
 from tests.support.diffusers.asking import PROMPT, SEED, Served, pattern, sent

@@ -12,8 +12,8 @@ from aiprod_components.architectures.diffusers.network import Transformers
 from aiprod_components.errors import ConfigError
 from aiprod_components.local import NoProgress
 from aiprod_components.stages import make_stage
+from aiprod_components.stages.parked_state import ParkedState
 from deployments.scheduling.standing import Standing
-from deployments.stage.parked_state import ParkedState
 from deployments.stage.progress import CallProgress
 from deployments.stage.stage_thread import StageThread
 from deployments.stage.turn import Turn

@@ -13,9 +13,9 @@ from aiprod_components.architectures.aiprod.state import FlowState
 from aiprod_components.calls import Denoise, DenoiseSound, Guidance, LoraUse, Pin, Refine, Sampling, SoundPin
 from aiprod_components.errors import ConfigError
 from aiprod_components.local import NoProgress
+from aiprod_components.stages.parked_state import ParkedState
 from aiprod_components.tensors import AudioLatents, Latents
 from deployments.config.settings import FamilyArgs
-from deployments.stage.parked_state import ParkedState
 from testbed.instruments.block_cache import Metered
 from tests.support.parameters import slow_but
 from tests.support.stages.calls import SHAPE, VIDEO, some_call

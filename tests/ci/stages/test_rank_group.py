@@ -15,7 +15,8 @@ import torch.distributed as dist
 from torch import Tensor
 
 from aiprod_components.errors import InvalidRequestError, RankRefusalError, UnavailableError
-from aiprod_components.stages.rank_group import Factory, RankGroup, Ranks, RankSetup, agree, without_compiling
+from aiprod_components.stages.rank_group import Factory, RankGroup, Ranks, RankSetup, without_compiling
+from aiprod_components.stages.rank_votes import agree
 from tests.support.ltx2.rank_processes import CPU, RankProcess
 
 SOON = 30.0  # seconds, of a machine that does much else

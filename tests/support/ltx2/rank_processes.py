@@ -39,15 +39,17 @@ class RankProcess:
             raise UnavailableError("the process has ended") from error
         self._asked += 1
 
-    def wait(self, timeout: float | None) -> None:
+    def wait(self, timeout: float | None) -> Any:
+        answer = None
         while self._asked:
             try:
                 if not self._line.poll(timeout):
                     raise UnavailableError(f"no answer within {timeout} s")
-                self._line.recv()
+                answer = self._line.recv()
             except (EOFError, OSError) as error:
                 raise UnavailableError("the process has ended") from error
             self._asked -= 1
+        return answer
 
     def wait_for_end(self) -> None:
         multiprocessing.connection.wait([self._process.sentinel])
@@ -70,5 +72,4 @@ def _follow(line: Connection, factory: Factory, setup: RankSetup) -> None:
     line.send(None)
     while True:
         method, arguments = line.recv()
-        getattr(following, method)(*arguments)
-        line.send(None)
+        line.send(getattr(following, method)(*arguments))

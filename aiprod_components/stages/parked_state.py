@@ -9,7 +9,10 @@ from torch import Tensor
 
 
 class ParkedState:
-    """A state whose tensors are in main memory. One of the CPU stays where it is."""
+    """A state whose tensors are in main memory. One of the CPU stays where it is.
+
+    Another rank can restore it, since each sees only its own card, and so has the same name for it.
+    """
 
     def __init__(self, state: Any) -> None:
         self._devices: list[torch.device] = []

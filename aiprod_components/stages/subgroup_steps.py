@@ -1,0 +1,73 @@
+"""a state from rank 0 -> sampler steps on a subgroup, which holds the state between them -> what rank 0 needs of it
+
+Every rank of the subgroup runs the whole step, and they share its passes. So a step needs nothing from rank 0's device,
+which may be computing for another video. States travel through main memory.
+"""
+
+import logging
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Protocol
+
+import torch
+
+from aiprod_components.errors import AiprodError
+from aiprod_components.stages.parked_state import ParkedState
+from aiprod_components.stages.rank_votes import together
+from aiprod_components.stages.subgroups import Subgroup
+
+log = logging.getLogger(__name__)
+
+
+class Stepping(Protocol):
+    """The object that every rank of a sampling stage has."""
+
+    def step(self, states: Sequence[Any]) -> list[Any]:
+        """Take one step for each state, as one of the ranks that compute at the moment."""
+        ...
+
+    def lighten(self, state: Any) -> Any:
+        """Return a state without the large tensors that only its next step reads, or the same one if it has none."""
+        ...
+
+
+@dataclass(frozen=True)
+class Stepped:
+    """A state after a step. Unless it `is_whole`, it serves for all but another step."""
+
+    state: ParkedState
+    is_whole: bool
+
+
+class SubgroupMember:
+    """One rank's part in the steps of its subgroups. Only a subgroup's first rank answers."""
+
+    def __init__(self, made: Stepping, whole: Subgroup) -> None:
+        self._made = made
+        self._whole = whole
+        self._state: Any = None
+
+    @torch.inference_mode()
+    def step(self, size: int, given: ParkedState | None) -> Stepped | None:
+        """Take a step from the given state, or else from the one that is held. After a failure that one is as before."""
+        subgroup = self._whole.of_size(size)
+        self._state, answer = together(subgroup, partial(self._step, given, answers=subgroup.group.rank() == 0))
+        return answer
+
+    def _step(self, given: ParkedState | None, *, answers: bool) -> tuple[Any, Stepped | None]:
+        try:
+            (state,) = self._made.step([self._state if given is None else given.restore()])
+        except (RuntimeError, AiprodError):
+            raise
+        except Exception as error:  # a pipeline's, which comes from no exchange, and need not end the other videos
+            log.exception("a step failed on rank %d", self._whole.group.rank())
+            raise AiprodError(f"a sampler step failed with {type(error).__name__}; see the server's log") from error
+        light = self._made.lighten(state)
+        return state, Stepped(ParkedState(light), is_whole=light is state) if answers else None
+
+    @torch.inference_mode()
+    def release(self, is_wanted: bool) -> ParkedState | None:
+        """Drop the state that is held, and return all of it if it `is_wanted`."""
+        state, self._state = self._state, None
+        return ParkedState(state) if is_wanted else None
