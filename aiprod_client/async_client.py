@@ -50,6 +50,7 @@ class Calls(OperatorCalls, BatchCalls):
         idempotency_key: str | None = None,
         user: str | None = None,
         metadata: Mapping[str, str] | None = None,
+        deadline_seconds: float | None = None,
     ) -> VideoJob:
         """Create a video job from a prompt. Returns at once; `wait`, `stream` or `retrieve` follow the job.
 
@@ -61,8 +62,11 @@ class Calls(OperatorCalls, BatchCalls):
           idempotency_key: Repeating the call with the same key returns the same job. By default each call has a new key.
           user: Your end user, for usage reports and erasure.
           metadata: Up to 16 texts of your own, such as an order's id. The job and its webhook show them.
+          deadline_seconds: How soon you need the video. Where videos divide a group of GPUs, it gets more of your share.
         """
-        body = settings.body(prompt) | _given(webhook_url=webhook_url, priority=priority, user=user, metadata=metadata)
+        body = settings.body(prompt) | _given(
+            webhook_url=webhook_url, priority=priority, user=user, metadata=metadata, deadline_seconds=deadline_seconds
+        )
         return await self._video(routes.new_video(body, key=idempotency_key))
 
     def create_many(
@@ -96,16 +100,20 @@ class Calls(OperatorCalls, BatchCalls):
         idempotency_key: str | None = None,
         user: str | None = None,
         metadata: Mapping[str, str] | None = None,
+        deadline_seconds: float | None = None,
     ) -> VideoJob:
         """Create a video job with the settings and the seed of another video and a new prompt.
 
         Args:
           video: The other video, or its id.
           prompt: What the new video shows.
-          webhook_url, priority, idempotency_key: As in `create`.
+          webhook_url, priority, deadline_seconds, idempotency_key: As in `create`.
           user, metadata: As in `create`. By default they are those of `video`.
         """
-        body = {"prompt": prompt, **_given(webhook_url=webhook_url, priority=priority, user=user, metadata=metadata)}
+        body = {
+            "prompt": prompt,
+            **_given(webhook_url=webhook_url, priority=priority, user=user, metadata=metadata, deadline_seconds=deadline_seconds),
+        }
         return await self._video(routes.new_video(body, path=f"/{routes.id_of(video)}/remix", key=idempotency_key))
 
     async def finish(
@@ -117,15 +125,16 @@ class Calls(OperatorCalls, BatchCalls):
         idempotency_key: str | None = None,
         user: str | None = None,
         metadata: Mapping[str, str] | None = None,
+        deadline_seconds: float | None = None,
     ) -> VideoJob:
         """Create the video job of a completed draft. It goes on where the draft stopped.
 
         Args:
           video: A video that was created with `draft=True`, or its id.
-          webhook_url, priority, idempotency_key: As in `create`.
+          webhook_url, priority, deadline_seconds, idempotency_key: As in `create`.
           user, metadata: As in `create`. By default they are those of `video`.
         """
-        body = _given(webhook_url=webhook_url, priority=priority, user=user, metadata=metadata)
+        body = _given(webhook_url=webhook_url, priority=priority, user=user, metadata=metadata, deadline_seconds=deadline_seconds)
         return await self._video(routes.new_video(body, path=f"/{routes.id_of(video)}/finish", key=idempotency_key))
 
     async def edit(
@@ -139,6 +148,7 @@ class Calls(OperatorCalls, BatchCalls):
         idempotency_key: str | None = None,
         user: str | None = None,
         metadata: Mapping[str, str] | None = None,
+        deadline_seconds: float | None = None,
     ) -> VideoJob:
         """Create a video job that follows the motion of another video.
 
@@ -146,10 +156,12 @@ class Calls(OperatorCalls, BatchCalls):
           prompt: What the new video shows.
           video: A video of the server, its id, or the bytes of any video file.
           settings: Settings of the new video.
-          webhook_url, priority, idempotency_key: As in `create`.
+          webhook_url, priority, deadline_seconds, idempotency_key: As in `create`.
           user, metadata: As in `create`. By default they are those of `video`.
         """
-        body = settings.body(prompt) | _given(webhook_url=webhook_url, priority=priority, user=user, metadata=metadata)
+        body = settings.body(prompt) | _given(
+            webhook_url=webhook_url, priority=priority, user=user, metadata=metadata, deadline_seconds=deadline_seconds
+        )
         if isinstance(video, bytes):
             return await self._video(routes.edit(body, video, key=idempotency_key))
         return await self._video(routes.new_video({**body, "video": {"id": routes.id_of(video)}}, path="/edits", key=idempotency_key))
@@ -165,6 +177,7 @@ class Calls(OperatorCalls, BatchCalls):
         idempotency_key: str | None = None,
         user: str | None = None,
         metadata: Mapping[str, str] | None = None,
+        deadline_seconds: float | None = None,
     ) -> VideoJob:
         """Create a video job that continues another video. The result contains both.
 
@@ -172,10 +185,10 @@ class Calls(OperatorCalls, BatchCalls):
           video: The video to continue, or its id.
           prompt: What happens next.
           seconds: How much is added.
-          webhook_url, priority, idempotency_key: As in `create`.
+          webhook_url, priority, deadline_seconds, idempotency_key: As in `create`.
           user, metadata: As in `create`. By default they are those of `video`.
         """
-        options = _given(webhook_url=webhook_url, priority=priority, user=user, metadata=metadata)
+        options = _given(webhook_url=webhook_url, priority=priority, user=user, metadata=metadata, deadline_seconds=deadline_seconds)
         body = {"prompt": prompt, "seconds": str(seconds), "video": {"id": routes.id_of(video)}, **options}
         return await self._video(routes.new_video(body, path="/extensions", key=idempotency_key))
 

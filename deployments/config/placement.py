@@ -7,6 +7,9 @@ whole bundle.
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from aiprod_components.stage_table import SAMPLING
+from aiprod_components.stages.subgroup_sizes import subgroup_sizes
+
 ONE_NODE = "STRICT_PACK"
 # Ray takes other spellings for custom resources, and waits for them forever.
 SPELLINGS = {"cpu": "CPU", "num_cpus": "CPU", "gpu": "GPU", "num_gpus": "GPU"}
@@ -28,6 +31,24 @@ def placement_faults(deployment: Mapping[str, Any], *, at: str) -> Iterator[str]
         if strategy != ONE_NODE:
             value = "missing, which means PACK" if strategy is None else strategy
             yield f"{at}.placement_group_strategy is {value}, but ranks must be on one node; set {ONE_NODE}"
+    config = deployment.get("user_config")
+    min_ranks = config.get("min_ranks") if isinstance(config, Mapping) else None
+    if isinstance(min_ranks, int) and (fault := min_ranks_fault(min_ranks, stage=deployment["name"], ranks=len(bundles) or 1)):
+        yield f"{at}.user_config.{fault}"
+
+
+def min_ranks_fault(min_ranks: int | None, *, stage: str, ranks: int) -> str | None:
+    """Return why the videos in a stage with so many ranks cannot divide them into subgroups of `min_ranks`, or None."""
+    if min_ranks is None:
+        return None
+    said = f"min_ranks is {min_ranks}, but"
+    if stage not in SAMPLING:
+        return f"{said} videos divide only the ranks of {', '.join(SAMPLING)}; leave it out"
+    if ranks == 1:
+        return f"{said} the stage has one rank; give it placement_group_bundles, or leave min_ranks out"
+    if min_ranks not in (sizes := subgroup_sizes(ranks)):
+        return f"{said} {ranks} ranks divide by halving; take {', '.join(map(str, sizes))}"
+    return None
 
 
 def _replica_faults(bundle: Bundle, options: Mapping[str, Any], *, at: str) -> Iterator[str]:

@@ -325,6 +325,7 @@ class StageConfig(_Strict):
     `threads` is how many threads compute; `auto` divides the machine's cores among the stages that work at the moment.
     `batch` is how many requests may take a sampler step together where that pays; default: 8 on a GPU, 1 otherwise. The last bits of a
     video depend on both, so with a number of threads and `batch: 1` the same request gives the same frames, whatever else is going on.
+    `min_ranks` lets videos divide the ranks of a denoiser or refiner, each with at least so many; by default every step takes all.
     `prompts` are encoded by each replica of `text_encoder` before it serves.
     `host_bytes` limits the main memory of frames that wait for the encoder, and likewise that of a stage's prepared calls.
     A replica is replaced when its work shows no sign of advance for `hung_seconds`, or when a single step takes `max_step_seconds`.
@@ -332,6 +333,7 @@ class StageConfig(_Strict):
 
     threads: Annotated[int, Field(ge=1, le=1024)] | Literal["auto"] = 1
     batch: int | None = Field(default=None, ge=1, le=64)
+    min_ranks: int | None = Field(default=None, ge=1)
     weights: str | None = Field(default=None, min_length=1)
     prompts: list[Annotated[str, Field(min_length=1)]] = Field(default=[], max_length=256)
     hung_seconds: float = Field(default=600.0, gt=0)

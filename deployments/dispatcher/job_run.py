@@ -93,6 +93,7 @@ class JobRun:
             other_cost=other_cost,
             is_suspect=self.is_suspect,
             created_at=job.created_at,
+            due_at=job.due_at,
         )
         return Order(name, step.call, whose)
 

@@ -27,6 +27,7 @@ FINISHED_FROM = "finished_from_video_id"
 EXTENDED_FROM = "extended_from_video_id"
 STREAM_BROKEN = "stream_broken"
 METADATA = "metadata"
+DEADLINE_SECONDS = "deadline_seconds"
 
 
 class AppliedLora(TypedDict):
@@ -165,6 +166,12 @@ class Job:
     def metadata(self) -> dict[str, str]:
         """Return the client's own texts."""
         return self.shown.get(METADATA, {})
+
+    @property
+    def due_at(self) -> float | None:
+        """Return when its request wants it to be complete. Unlike a batch's `deadline`, that time ends nothing."""
+        seconds = self.shown.get(DEADLINE_SECONDS)
+        return None if seconds is None else self.queued_at + seconds
 
     @property
     def is_streamed(self) -> bool:

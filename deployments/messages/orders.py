@@ -61,6 +61,7 @@ class ForJob:
     other_cost: float = 0.0  # of the job's other unfinished steps
     is_suspect: bool = False  # the job has lost a worker, so it gets each replica to itself
     created_at: float = 0.0  # of the job, by the database's clock
+    due_at: float | None = None  # by the request's `deadline_seconds`
 
     @property
     def location(self) -> str:

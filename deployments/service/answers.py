@@ -105,6 +105,7 @@ class Requested(TypedDict):
     seed: int
     warnings: Annotated[list[str], Field(description="What differs from the request, or was not understood, in sentences.")]
     stream: NotRequired[Annotated[bool, Field(default=False, description="Whether it was asked for with `stream`; absent if not.")]]
+    deadline_seconds: NotRequired[Annotated[float, Field(description="The request's deadline; absent if it has none.")]]
     draft: Annotated[
         bool, Field(description="Whether it is a draft, which can be finished. Size and length are those of the draft's own file.")
     ]

@@ -5,6 +5,7 @@ Nothing counts as done before the last one, so a job loses only this call with i
 """
 
 import asyncio
+import math
 import threading
 import time
 from collections.abc import Callable, Mapping
@@ -172,6 +173,7 @@ class CallRun:
             cost=call_cost(order.call, order.call.work(self._stage.family.grid)) or 1.0,
             job_seconds=0.0 if job is None else job.seconds,
             other_cost=0.0 if job is None else job.other_cost,
+            deadline_seconds=math.inf if job is None or job.due_at is None else job.due_at - time.time(),
             kept=self._state,
             host=self._host if isinstance(self._stage.stage, FinishingStage) else None,
         )

@@ -14,12 +14,13 @@ import ray
 from ray.exceptions import RayError
 
 from aiprod_components.calls import EncodePrompt
-from aiprod_components.errors import CancelledError, InvalidRequestError, NotReadyError, UnavailableError
+from aiprod_components.errors import CancelledError, ConfigError, InvalidRequestError, NotReadyError, UnavailableError
 from aiprod_components.families.base import Family
 from aiprod_components.full_memory import is_out_of_memory
 from aiprod_components.kernels.freed_memory import keep_freed_memory
 from aiprod_components.stages.base import NotedStage
 from deployments.config.defaults import DISPATCHER, MOST_TOGETHER, SHARED
+from deployments.config.placement import min_ranks_fault
 from deployments.config.settings import FamilyArgs, SharedArgs, SharedConfig, StageConfig
 from deployments.failures import Failure, failure_of
 from deployments.head.cluster import RAY, Cluster
@@ -69,7 +70,7 @@ class Replica:
         self._name, self._replica = name, replica_id()
         device, ranks = granted_device(), ranks_here()
         self._card = Card(device, has_neighbours=_has_neighbours(), host_share=granted_host_share(device))
-        self._thread = StageThread(name, self._card)
+        self._thread = StageThread(name, self._card, ranks=1 if ranks is None else ranks.count)
         self._gpus = 0 if device.type == "cpu" else 1 if ranks is None else ranks.count
         self._usual_batch = self._thread.sizes.most = MOST_TOGETHER if self._gpus == 1 else 1
         if not self._gpus:
@@ -164,6 +165,10 @@ class Replica:
             await asyncio.to_thread(self._publish_weights, weights)
 
     def set_values(self, config: StageConfig) -> None:
+        subgroups = self._thread.subgroups
+        if fault := min_ranks_fault(config.min_ranks, stage=self._name, ranks=subgroups.count):
+            raise ConfigError(f"stage {self._name}: user_config.{fault}")
+        subgroups.min_ranks = config.min_ranks or subgroups.count
         self._thread.sizes.most = config.batch or self._usual_batch
         self._thread.watchdog.config = config
         self._thread.host.limit(config.host_bytes)

@@ -3,6 +3,7 @@
 After each whole call and each sampler step, the thread asks who goes next (`turn_order.py`).
 Requests of one kind take a step together where that pays (`batch_sizes.py`) and fits
 (`step_memory.py`). What the others have on the device waits in main memory.
+With `min_ranks`, subgroups of the replica's ranks take steps side by side (`subgroup_turns.py`).
 """
 
 import threading
@@ -27,6 +28,7 @@ from deployments.stage.health import Health
 from deployments.stage.host import Host
 from deployments.stage.lost_device import describe_loss, is_device_lost
 from deployments.stage.step_memory import StepMemory
+from deployments.stage.subgroup_turns import SubgroupTurns
 from deployments.stage.turn import Turn
 from deployments.stage.turn_order import TurnOrder
 from deployments.stage.watchdog import Watchdog
@@ -49,13 +51,14 @@ class _Task:
 class StageThread:
     """Runs a replica's networks in one thread: each thread would start its own OpenMP pool, and these would compete for the cores."""
 
-    def __init__(self, name: str, card: Card | None = None) -> None:
+    def __init__(self, name: str, card: Card | None = None, *, ranks: int = 1) -> None:
         self._pool = ThreadPoolExecutor(max_workers=1, thread_name_prefix=name)
         self._lock = threading.Lock()
         self._arrived = deque[Turn | _Task]()
         self._between_steps = deque[_Task]()
         self._stepped: list[Turn] = []
         self._is_working = False
+        self._woken = threading.Event()  # by an arrival, or the end of a subgroup's step
         self._card = card or Card(torch.device("cpu"))
         self._memory = StepMemory(self._card)
         self._cores = CoreShare()
@@ -64,6 +67,7 @@ class StageThread:
         self._refusal: str | None = None
         self.sizes = BatchSizes()
         self.order = TurnOrder(self._card)
+        self.subgroups = SubgroupTurns(self._card, self.order, count=ranks, wake=self._woken.set)
         self.watchdog = Watchdog(self._card)
         self.host = Host(is_cpu=self._card.is_cpu)
         self.health = Health(name, look_for_hang=self.look_for_hang, refuse_work=self._refuse_all)
@@ -96,7 +100,8 @@ class StageThread:
 
     def look_for_hang(self) -> None:
         """Make the replica broken if this thread or one of the host's hangs. Call it regularly."""
-        if reason := self.watchdog.find_hang() or self.host.find_hang(self.watchdog.config):
+        config = self.watchdog.config
+        if reason := self.watchdog.find_hang() or self.subgroups.find_hang(config) or self.host.find_hang(config):
             self.health.break_down(f"is hung: {reason}")
 
     def _refuse_all(self, message: str) -> None:
@@ -109,11 +114,12 @@ class StageThread:
             waiting = [*self._arrived, *self._between_steps, *self._stepped]
             self._arrived.clear()
             self._between_steps.clear()
-        for turn in [] if self.host.hangs_for_another else self._computing:
+        for turn in [] if self.host.hangs_for_another else [*self._computing, *self.subgroups.computing]:
             refuse(turn.answer, UnavailableError(message))
         for work in filter(None, (self._task, *waiting)):
             refuse(work.answer, NotReadyError(message))
         self.host.give_up(message)
+        self._woken.set()
 
     def _arrive(self, work: Turn | _Task, *, queue: deque[Any]) -> None:
         with self._lock:
@@ -121,6 +127,7 @@ class StageThread:
                 refuse(work.answer, NotReadyError(self._refusal))
                 return
             queue.append(work)
+            self._woken.set()
             if not self._is_working:
                 self._is_working = True
                 self._pool.submit(self._work)
@@ -138,6 +145,7 @@ class StageThread:
             except Exception as error:  # else these calls would wait for ever, and all that follow
                 failed = [turn for turn in self._stepped if not turn.answer.done()] or list(filter(self._take, self._waiting_calls()))
                 log.exception("%d calls of a stage fail", len(failed))
+                self.subgroups.wait()  # the policy will not see these calls any more, and would give their ranks away
                 for turn in failed:
                     turn.fail(error)
                 self._stepped = []
@@ -150,7 +158,9 @@ class StageThread:
 
     def _go_on(self) -> None:
         """Begin a call or take a step, as the policy says. A function waits until no call is left, and those behind it wait for it."""
-        for turn in self._stepped:
+        self._woken.clear()
+        self.subgroups.collect()
+        for turn in [turn for turn in self._stepped if not turn.is_computing]:
             try:
                 turn.progress.check()
             except CancelledError as error:
@@ -162,6 +172,9 @@ class StageThread:
             if self._arrived and isinstance(task := self._arrived[0], _Task) and self._take(task):
                 self._run_task(task)
             return
+        if self.subgroups.is_in_use:
+            self._divide_ranks([*self._stepped, *calls])
+            return
         chosen = self.order.choose(self._without_held_up([*self._stepped, *calls]))
         self._cores.adjust()
         if not chosen:
@@ -170,6 +183,23 @@ class StageThread:
             self._begin(chosen[0])
         else:
             self._step(chosen)
+
+    def _divide_ranks(self, turns: list[Turn]) -> None:
+        """Begin the calls and the steps that have their ranks now. A step of the whole group is taken in this thread."""
+        chosen = self.subgroups.choose(turns)
+        self._cores.adjust()
+        # Steps first, since a call that resumes may wait for all ranks.
+        for turn, ranks in sorted(chosen.items(), key=lambda each: each[0].state is None):
+            if turn.state is None:
+                self._begin(turn)
+            elif len(ranks) < self.subgroups.count:
+                self.subgroups.start(turn, ranks)
+            else:
+                turn.ranks = ranks
+                self._step([turn])
+        if not chosen and self.subgroups.computing:
+            self.watchdog.rest()  # each subgroup has its own
+            self._woken.wait()
 
     def _without_held_up(self, turns: list[Turn]) -> list[Turn]:
         """Leave out the calls that would wait for the host on the device, if others of the first class can use it as it is."""
@@ -225,7 +255,8 @@ class StageThread:
             if other.place != turn.place:  # before any weights leave, of which a state may hold views
                 other.park()
         with self._working_for([turn]):
-            turn.begin(self._card, between=self._between_parts)
+            # A card that is full drops its LoRAs, which a subgroup's step may be using.
+            turn.begin(None if self.subgroups.uses_first_rank else self._card, between=self._between_parts)
 
     def _between_parts(self) -> None:
         self.watchdog.beat()
@@ -311,5 +342,8 @@ class StageThread:
         errors = [turn.answer.exception() for turn in answered]
         for error in filter(is_device_lost, errors):  # before another call meets it, and is blamed
             self.health.break_down(describe_loss(error))
-        if self.health.find_fault() is None and any(map(is_out_of_memory, errors)):
+        if self.health.find_fault() is not None:
+            return
+        self.subgroups.release_answered()
+        if any(map(is_out_of_memory, errors)) and not self.subgroups.uses_first_rank:
             self._card.recover()

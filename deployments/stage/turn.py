@@ -1,6 +1,7 @@
 """Hold one call while it is in a replica's thread: its state between two steps, and its answer."""
 
 import contextvars
+import math
 import threading
 import time
 from collections.abc import Callable, Hashable
@@ -73,7 +74,7 @@ class Turn:
 
     `begin` returns the stage once the thread is ready for the call. `place` is its FAMILY.STAGE,
     and calls of one `job` have the same id. `cost` is its estimated work.
-    The job has run for `job_seconds`, and its other unfinished steps have `other_cost`.
+    The job has run for `job_seconds`, and its other unfinished steps have `other_cost`. It should end within `deadline_seconds`.
     `kept` holds the state of a long call, and `notes` are for a stage whose work goes on without this process.
     `host` is for a `FinishingStage`. Where it takes the call over, the answer is a future of the result.
     """
@@ -90,6 +91,7 @@ class Turn:
         cost: float = 1.0,
         job_seconds: float = 0.0,
         other_cost: float = 0.0,
+        deadline_seconds: float = math.inf,
         kept: KeptState | None = None,
         host: Host | None = None,
     ) -> None:
@@ -100,8 +102,14 @@ class Turn:
         self.cost = cost
         self.since = time.monotonic()
         self.job_since = self.since - job_seconds
-        self._other_cost = other_cost
+        self.other_cost = other_cost
+        self.deadline = self.since + deadline_seconds
         self.expected = 0.0  # seconds left, as `TurnOrder` has last estimated them
+        # Where subgroups take the steps, these make it a `RankedCall` of `scheduling/ranks.py`.
+        self.due = self.deadline
+        self.min_ranks = 1
+        self.ranks = range(0)
+        self.is_computing = False
         self.job: Hashable = job or object()
         self.answer = Future[Any]()
         self.seconds = 0.0
@@ -154,14 +162,17 @@ class Turn:
         self.stage = self._begin()
         if (known := self._known_answer()) is not None:
             return known
-        if card is None:
-            return self._compute(progress)
+        try:
+            return self._compute(progress) if card is None else self._compute_on(card, progress)
+        finally:
+            self.on_begun()
+
+    def _compute_on(self, card: Card, progress: _Pausing) -> Any:
         moving = card.moving_seconds
         try:
             return card.run(self.place, partial(self._compute, progress), call=self.call)
         finally:
             self.seconds -= card.moving_seconds - moving  # that is waiting, not work
-            self.on_begun()
 
     def _compute(self, progress: _Pausing) -> Any:
         call = self.call if self._prepared is None else self._prepared
@@ -204,13 +215,16 @@ class Turn:
     def job_cost(self) -> float:
         """The estimated work that the call's job has left."""
         share = 1.0 if self.state is None else 1 - self.state.done / self.steps
-        return share * self.cost + self._other_cost
+        return share * self.cost + self.other_cost
 
-    def park(self) -> None:
+    def park(self) -> ParkedState:
         """Leave the device's memory to other calls."""
-        if self._parked is None:
-            self._parked = ParkedState(self.state)
-            self.state = self._parked.state
+        return self._parked or self.take_parked(ParkedState(self.state))
+
+    def take_parked(self, parked: ParkedState) -> ParkedState:
+        self._parked = parked
+        self.state = parked.state
+        return parked
 
     def unpark(self) -> Any:
         """Return the state as the device needs it."""
@@ -223,6 +237,11 @@ class Turn:
         """Take the state after a step, which so many requests took together. `seconds` is this call's part of it."""
         self.seconds += seconds
         self._work(partial(self._note, self.state, state, together))
+
+    def advance_parked(self, parked: ParkedState, *, seconds: float) -> None:
+        """Take the state after a subgroup's step. It stays in main memory, since the device may be computing for another call."""
+        self._parked = parked
+        self.advance(parked.state, seconds=seconds, together=1)
 
     def _note(self, before: Any, state: Any, together: int) -> Any:
         self.state = state
@@ -245,6 +264,7 @@ class Turn:
             return NO_ANSWER
         if isinstance(self.call, Pause):
             self.paused = self.stage.keep(self.state)
+            self.unpark()
         return end_steps(self.stage, self.call, before, self.state)
 
     def _work(self, function: Callable[[], Any]) -> None:
@@ -260,7 +280,7 @@ class Turn:
         if failure is not None:
             self.fail(failure)
         elif result is not NO_ANSWER:
-            self.state = None
+            self.state = self._parked = None
             with suppress(InvalidStateError):  # it was given up as hung
                 self.answer.set_result(result)
 

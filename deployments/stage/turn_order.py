@@ -6,6 +6,7 @@ from collections.abc import Hashable, Iterator, Sequence
 from contextlib import contextmanager
 
 from deployments.scheduling.policy import charge, choose, family_of
+from deployments.scheduling.ranks import assign_ranks
 from deployments.scheduling.state import JOBS_PER_ROUND, Device, History, WholeJob
 from deployments.stage.batch_sizes import StepTimes
 from deployments.stage.card import Card
@@ -46,6 +47,15 @@ class TurnOrder:
         chosen, self._history = choose(turns, self._history, device, now=time.monotonic())
         return chosen
 
+    def assign(self, turns: Sequence[Turn], *, count: int) -> list[tuple[Turn, range]]:
+        """Return the turns that go on now on some of `count` ranks, each with these."""
+        for turn in turns:
+            turn.expected = max(self._estimate(turn), _left_at_own_pace(turn))
+            # The job's other steps are counted as on one card.
+            turn.due = turn.deadline - turn.other_cost * self._family_rate(turn) * count
+        chosen, self._history = assign_ranks(turns, self._history, count=count, now=time.monotonic())
+        return chosen
+
     @contextmanager
     def preparing(self, turn: Turn) -> Iterator[None]:
         """Surround the host's work before a turn, in any thread."""
@@ -78,11 +88,13 @@ class TurnOrder:
         """Estimate each job by its family's mean rate, and by the turn that knows of the most progress."""
         jobs = dict[Hashable, WholeJob]()
         for turn in sorted(turns, key=lambda turn: turn.job_cost):
-            family = family_of(turn.place)
-            timed_cost = self._family_costs[family]
-            rate = self._family_seconds[family] / timed_cost if timed_cost else UNTIMED_RATE
-            jobs.setdefault(turn.job, WholeJob(turn.job_since, turn.job_cost * rate))
+            jobs.setdefault(turn.job, WholeJob(turn.job_since, turn.job_cost * self._family_rate(turn)))
         return jobs
+
+    def _family_rate(self, turn: Turn) -> float:
+        family = family_of(turn.place)
+        timed_cost = self._family_costs[family]
+        return self._family_seconds[family] / timed_cost if timed_cost else UNTIMED_RATE
 
     def _estimate(self, turn: Turn) -> float:
         """Return the seconds that a turn has left: by its steps once they are timed, else by its cost."""
@@ -91,3 +103,9 @@ class TurnOrder:
             return turn.cost * rate
         step_seconds = self._steps.shortest(turn.workload) or turn.cost * rate / turn.steps
         return (turn.steps - turn.state.done) * step_seconds
+
+
+def _left_at_own_pace(turn: Turn) -> float:
+    """Return the seconds that a turn has left by its mean step. The shortest would miss a deadline where passes are skipped."""
+    taken = len(turn.progress.batches)
+    return (turn.steps - turn.state.done) * turn.seconds / taken if taken else 0.0

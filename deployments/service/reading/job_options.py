@@ -19,6 +19,12 @@ class JobFields(BaseModel):
     model_config = ConfigDict(extra="forbid", frozen=True)
 
     priority: int = Field(default=0, ge=-100, le=100, description="Higher runs earlier, among your own waiting videos.")
+    deadline_seconds: float | None = Field(
+        default=None,
+        gt=0,
+        allow_inf_nan=False,
+        description="How soon you need the video. It gets more of your share where videos divide GPUs. A late one still completes.",
+    )
     webhook_url: Annotated[str, StringConstraints(strip_whitespace=True)] = Field(
         default="", max_length=2000, description="URL to notify when the video is completed, failed or cancelled."
     )
@@ -33,6 +39,7 @@ class JobFields(BaseModel):
 # Each field of JobFields -> its value in a stored job, or None if derived jobs do not inherit it.
 FROM_SOURCE: Mapping[str, Callable[[Job], Any] | None] = {
     "priority": None,  # it says how urgent one request is
+    "deadline_seconds": None,
     "webhook_url": None,  # its receiver expects one event
     "stream": lambda job: job.is_streamed,
     "user": lambda job: job.end_user,

@@ -111,6 +111,7 @@ class PlannedRequest:
     extends: str | None = None  # the id of the video that it begins with
     user: str | None = None
     metadata: Mapping[str, str] | None = None
+    deadline_seconds: float | None = None
 
 
 @listing_loras_once()
@@ -139,6 +140,7 @@ def plan_request(
         stream=options.stream,
         user=options.user or None,
         metadata=options.metadata or None,
+        deadline_seconds=options.deadline_seconds,
     )
 
 

@@ -28,6 +28,7 @@ ELSEWHERE = {
     "model",
     "pipeline",
     "priority",
+    "deadline_seconds",
     "stream",
     "draft",
     "user",

@@ -30,7 +30,19 @@ from tests.support.single_files import write_scaled
 from tests.support.small_videos import CPU
 
 # These say nothing of the result, or need a second model or RAFT. The tests of the API, pipelines and stages have them.
-ELSEWHERE = {"model", "pipeline", "priority", "user", "metadata", "webhook_url", "stream", "strict", "enhance_prompt", "first_frame_model"}
+ELSEWHERE = {
+    "model",
+    "pipeline",
+    "priority",
+    "deadline_seconds",
+    "user",
+    "metadata",
+    "webhook_url",
+    "stream",
+    "strict",
+    "enhance_prompt",
+    "first_frame_model",
+}
 PIPELINES = [name for name in SAMPLED if name != "optical_flow"]
 LORAS = {"distilled": {}, "style": {}, "jib": {"camera": "jib_up"}, **{name: {"control": name} for name in ("canny", "tracks", "flow")}}
 NEED_GUIDANCE = {"projected_guidance", "guidance_interval", "guidance_rescale"}
