@@ -13,6 +13,7 @@ import statistics
 import sys
 import tempfile
 import time
+from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from itertools import count
@@ -33,7 +34,7 @@ from benchmarks.scaling.simulated_cards import NAME, RECORD, STAGES, TIMES, take
 from deployments.config.defaults import API, API_BUILDER, DISPATCHER, FAMILY, FAMILY_BUILDER, INGRESS
 
 VIDEO = {"pipeline": "distilled", "size": "768x512", "num_frames": 97}
-REPLICAS = dict.fromkeys(STAGES, 1) | {"refiner": 2}
+OPTIONS = {"refiner": {"num_replicas": 2}}
 SLOTS = 16
 NUMBERS = count()
 
@@ -45,7 +46,7 @@ def main() -> None:
         folder = Path(scratch)
         write_times(times_on(dict.fromkeys(STAGES, "H100"), faster=options.faster), folder / TIMES)
         log = held.enter_context((folder / "server.log").open("w+b"))
-        with running_server(write_config(folder), port=free_port(), data=folder / "data", log=log) as server:
+        with running_server(write_config(folder, OPTIONS, slots=SLOTS), port=free_port(), data=folder / "data", log=log) as server:
             bench = Bench(server, folder, clients=options.clients)
             bench.measure(3.0)  # in which handles connect and replicas time their steps
             rows = {"alone": bench.measure(options.seconds)}
@@ -58,12 +59,13 @@ def main() -> None:
     save("batches", {**vars(options), "rows": rows}, packages=("ray",))
 
 
-def write_config(folder: Path) -> Path:
+def write_config(folder: Path, options: Mapping[str, Mapping[str, Any]], *, slots: int) -> Path:
+    """Write a config for the simulated family, with these options of some stages."""
     args, idle = {"name": NAME, "weights": str(folder)}, {"ray_actor_options": {"num_cpus": 0}}
-    stages = [{"name": stage, "num_replicas": replicas, **idle} for stage, replicas in REPLICAS.items()]
+    stages = [{"name": stage, **idle, **options.get(stage, {})} for stage in STAGES]
     unused = {"name": FAMILY, "autoscaling_config": {"min_replicas": 0, "initial_replicas": 0, "max_replicas": 1}}
     family = {"name": NAME, "route_prefix": None, "import_path": FAMILY_BUILDER, "args": args, "deployments": [*stages, unused]}
-    deployments = [{"name": INGRESS, **idle}, {"name": DISPATCHER, "user_config": {"slots": SLOTS}, **idle}]
+    deployments = [{"name": INGRESS, **idle}, {"name": DISPATCHER, "user_config": {"slots": slots}, **idle}]
     api = {"name": API, "route_prefix": "/", "import_path": API_BUILDER, "args": {"families": [args]}, "deployments": deployments}
     (path := folder / "serve_config.yaml").write_text(yaml.safe_dump({"proxy_location": "HeadOnly", "applications": [family, api]}))
     return path

@@ -1,14 +1,14 @@
 """The family `simulated`: distilled LTX-2's requests and plans, with stages that wait as long as a card would compute.
 
 `AIPROD_ARCHITECTURE` names this record to a server. The family's `weights` are a folder with the planner's `times.yaml`, in which the
-stages also note their work. Tensors and videos are tiny, whatever was asked for.
+stages also note their work. Tensors and videos are tiny, whatever was asked for. The denoiser can have ranks.
 """
 
 import json
 import time
 from collections.abc import Hashable, Sequence
 from dataclasses import asdict, dataclass, fields, replace
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Any
 
@@ -24,12 +24,17 @@ from aiprod_components.families.options import Options
 from aiprod_components.media.encode import encode_chunks
 from aiprod_components.plan import Call
 from aiprod_components.stages.base import Progress
+from aiprod_components.stages.rank_group import Ranks, SamplerOnRanks
+from aiprod_components.stages.subgroups import computing_subgroup
 from aiprod_components.tensors import Latents
 from aiprod_components.values import Video
 from aiprod_components.written_values import read_model
 
 NAME, RECORD = "simulated", f"{__name__}:ARCHITECTURE"
 TIMES, WORK = "times.yaml", "work.jsonl"
+ONE_CARD_STEP, EIGHT_CARDS_STEP = 5.18, 0.75  # seconds of Wan 14B at 480p on H100s, by LightX2V's README
+UNSHARED = (8 * EIGHT_CARDS_STEP / ONE_CARD_STEP - 1) / 7  # of a step, by Amdahl's law
+STATE_BYTES = 63e6  # of that model's state between two steps (computed)
 
 
 @dataclass(frozen=True)
@@ -66,12 +71,15 @@ class Waiting:
         return Video(self._file, call.video, NAME) if isinstance(call, DecodeVideo) else Latents(torch.zeros(1, 1, 1, 1, 1))
 
     def _wait(self, call: Call[Any], *, share: float) -> None:
-        work = call.work(self._grid)
-        units = call.weight * work.network_calls * work.tokens
+        units = self._units(call)
         wait = Wait(call.stage, time.time(), share * self._times.of(NAME, call.stage).seconds(units), share * units)
         with (self._folder / WORK).open("a") as file:
             file.write(json.dumps(asdict(wait)) + "\n")
         time.sleep(max(wait.ended - time.time(), 0.0))
+
+    def _units(self, call: Call[Any]) -> float:
+        work = call.work(self._grid)
+        return call.weight * work.network_calls * work.tokens
 
     @cached_property
     def _file(self) -> bytes:
@@ -84,6 +92,7 @@ class State:
     total: int
     done: int = 0
     rows: int = 1
+    carried: torch.Tensor | None = None
 
 
 class WaitingInSteps(Waiting):
@@ -113,9 +122,45 @@ class WaitingInSteps(Waiting):
         return None
 
 
+class WaitingRank(WaitingInSteps):
+    """A rank that waits for its part of each step, and notes it."""
+
+    def __init__(self, family: Family, device: torch.device) -> None:
+        super().__init__(family, device=device)
+
+    def share(self, group: object) -> None:
+        pass
+
+    def _wait(self, call: Call[Any], *, share: float) -> None:
+        ranks = 1 if (subgroup := computing_subgroup()) is None else subgroup.group.size()
+        super()._wait(call, share=share * (UNSHARED + (1 - UNSHARED) / ranks))
+
+    def lighten(self, state: State) -> State:
+        return state
+
+
+class WaitingOnRanks(WaitingInSteps, SamplerOnRanks):
+    """A sampling stage that may have ranks. Their states take as long to travel, beside a step, as the true model's."""
+
+    def __init__(self, family: Family, *, device: torch.device, ranks: Ranks | None = None) -> None:
+        super().__init__(family, device=device)
+        self._hold(partial(WaitingRank, family), ranks, device=device)
+
+    def start(self, call: Call[Any]) -> State:
+        state = super().start(call)
+        if self._ranks is None:
+            return state
+        step_seconds = self._times.of(NAME, call.stage).seconds(self._units(call)) / state.total
+        return replace(state, carried=torch.zeros(round(STATE_BYTES * step_seconds / ONE_CARD_STEP), dtype=torch.uint8))
+
+    def step(self, states: Sequence[State]) -> list[State]:
+        self._call_ranks("step", [replace(state, carried=None) for state in states])  # the whole group's stays on the first card
+        return [replace(state, done=state.done + 1) for state in states]
+
+
 STAGES = {
     "text_encoder": Waiting,
-    "denoiser": WaitingInSteps,
+    "denoiser": WaitingOnRanks,
     "upsampler": Waiting,
     "refiner": WaitingInSteps,
     "audio_decoder": Waiting,
@@ -126,8 +171,8 @@ ARCHITECTURE = Architecture[Family](
     names=(NAME,),
     options=Options,
     make=Lazy(f"{__name__}:make"),
-    stages={name: StageCode(code) for name, code in STAGES.items()},
-    pipelines=("distilled",),
+    stages={name: StageCode(code, shards=code is WaitingOnRanks) for name, code in STAGES.items()},
+    pipelines=("distilled", "ti2vid_one_stage"),
 )
 
 

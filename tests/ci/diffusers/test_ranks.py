@@ -10,7 +10,7 @@ from deployments.stage.stage_thread import StageThread
 from deployments.stage.turn import Turn
 from tests.support.diffusers.asking import Served
 from tests.support.diffusers.drafts import distance, draft_of, drawn, latents_in
-from tests.support.diffusers.ranks import ROUNDING, on_ranks
+from tests.support.diffusers.ranks import ROUNDING, WatchedTurn, dividing_thread, on_ranks
 
 # A model for each class of transformers that can be divided so, and for each of Wan's kinds of input.
 BY_TOKENS = ("wan-2.2-5b", "wan-2.2-a14b-i2v", "wan-flf2v", "wan-vace", "skyreels-v2-i2v")
@@ -30,6 +30,18 @@ def test_two_ranks_draw_what_one_process_draws(name, parallel, folder_of):
     with on_ranks(served.family) as shared:
         for call in (draft_of(served, steps=3, guidance_scale=4, **shape), draft_of(served, steps=2, guidance_scale=1)):
             assert distance(drawn(shared, call), drawn(served.stages["denoiser"], call)) < ROUNDING
+
+
+def test_a_video_gives_a_rank_to_another_and_both_end_as_in_one_process(folder_of):
+    served = Served(folder_of("wan-2.2-5b"))
+    calls = draft_of(served, steps=8, guidance_scale=4), draft_of(served, steps=2, prompt="a boat")
+    with on_ranks(served.family) as shared:
+        thread, second = dividing_thread(shared), WatchedTurn(calls[1], shared)
+        first = WatchedTurn(calls[0], shared, after={2: lambda: thread.answer(second)})
+        made = [thread.answer(first).result(60), second.answer.result(60)]
+    assert first.sizes[:3] == [2, 2, 1] and second.steps_on[0] == range(1, 2)
+    for latents, call in zip(made, calls, strict=True):
+        assert distance(latents_in(latents), drawn(served.stages["denoiser"], call)) < ROUNDING
 
 
 def test_with_guidance_each_rank_computes_one_pass(folder_of):
@@ -70,6 +82,7 @@ def test_compiled_blocks_go_with_ranks(folder_of, monkeypatch):
     [
         ("flux-dev", {}, "ranks.*neither.*FLUX.1 dev"),
         ("qwen-image", {"parallel": "sequence"}, "parallel: sequence is for Wan and SkyReels"),
+        ("qwen-image", {"parallel": "both"}, "parallel: both is for Wan and SkyReels"),
         ("wan-2.1", {"cache": 0.1}, "cache and ranks do not go together"),
     ],
 )
@@ -79,7 +92,10 @@ def test_what_a_model_cannot_do_is_refused_at_start(name, args, said, folder_of)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("parallel", "said"), [("guidance", "there are 3; take 2"), ("sequence", "heads cannot be shared by 3 ranks")])
+@pytest.mark.parametrize(
+    ("parallel", "said"),
+    [("guidance", "there are 3; take 2"), ("sequence", "heads cannot be shared by 3 ranks"), ("both", "3; take an even")],
+)
 def test_three_ranks_are_refused(parallel, said, folder_of):
     with pytest.raises(ConfigError, match=said):
         on_ranks(Served(folder_of("wan-2.1"), parallel=parallel).family, 3)

@@ -34,6 +34,15 @@ def options_of(api, video_id):
     return job.end_user, job.metadata, job.is_streamed, job.priority
 
 
+def test_a_deadline_counts_from_the_creation_and_is_not_inherited(api):
+    video = made(api, deadline_seconds=90)
+    job = api.storage.jobs.get(video["id"])
+    assert (video["deadline_seconds"], job.due_at) == (90, job.created_at + 90)
+    with api.client() as client:
+        assert "deadline_seconds" not in client.post(f"/v1/videos/{video['id']}/remix", json={"prompt": "a star"}).json()
+        assert client.post("/v1/videos", json={**SMALL, "deadline_seconds": 0}).json()["error"]["param"] == "deadline_seconds"
+
+
 def test_it_is_decided_for_every_option_whether_it_is_inherited():
     assert FROM_SOURCE.keys() == JobFields.model_fields.keys()
 

@@ -4,6 +4,9 @@ from contextlib import closing
 
 from aiprod_components.stages import make_stage
 from aiprod_components.stages.rank_group import Ranks
+from deployments.stage.progress import CallProgress
+from deployments.stage.stage_thread import StageThread
+from deployments.stage.turn import Turn
 from tests.support.diffusers.apart import CPU
 from tests.support.ltx2.rank_processes import RankProcess
 
@@ -12,3 +15,28 @@ ROUNDING = 1e-4  # of float32: products of fewer rows sum in another order, and 
 
 def on_ranks(family, count=2):
     return closing(make_stage("denoiser", family, device=CPU, ranks=Ranks(count, RankProcess, timeout=60.0)))
+
+
+def dividing_thread(stage):
+    """Return a replica's thread in which videos divide the stage's ranks down to one each."""
+    thread = StageThread("denoiser", ranks=stage.rank_group.count)
+    thread.subgroups.min_ranks = 1
+    thread.health.faults.append(lambda: stage.failure)
+    return thread
+
+
+class WatchedTurn(Turn):
+    """A turn that notes the ranks of its steps. `after[n]` is called in the replica's thread after its nth step."""
+
+    def __init__(self, call, stage, *, after=None, **more):
+        super().__init__(call, lambda: stage, progress=CallProgress(count=self._count), **more)
+        self.after = after or {}
+        self.steps_on = []
+
+    @property
+    def sizes(self):
+        return [len(ranks) for ranks in self.steps_on]
+
+    def _count(self):
+        self.steps_on.append(self.ranks)
+        self.after.get(len(self.steps_on), lambda: None)()

@@ -32,6 +32,21 @@ def test_equal_ranks_on_one_node_and_replicas_that_work_alone_are_accepted(said)
     assert faults(**said) == ""
 
 
+@pytest.mark.parametrize(
+    ("stage", "ranks", "min_ranks", "said"),
+    [
+        ("denoiser", 8, 2, None),
+        ("refiner", 6, 2, "6 ranks divide by halving; take 1, 3, 6"),
+        ("denoiser", 1, 1, "has one rank ... placement_group_bundles"),
+        ("vae_decoder", 2, 1, "only the ranks of denoiser"),
+    ],
+)
+def test_min_ranks_must_be_a_subgroup_of_a_sampling_stage(stage, ranks, min_ranks, said):
+    group = {"placement_group_bundles": [CARD] * ranks, "placement_group_strategy": "STRICT_PACK", "ray_actor_options": ONE_OF_EACH}
+    found = "; ".join(placement_faults({"name": stage, "user_config": {"min_ranks": min_ranks}, **group}, at="it"))
+    assert mentions(found, f"it.user_config.min_ranks is {min_ranks} ... {said}") if said else not found
+
+
 WRONG = {
     "a replica without a card": (
         {"bundles": [CARD, CARD], "options": None},

@@ -1,0 +1,121 @@
+"""Ranks chosen at each step beside one card for each video, on a real Serve cluster with simulated cards; writes results/ranks.json.
+
+python -m benchmarks.scaling.ranks [--seconds 120 --faster 20 --loads 0.3,0.9,1.2]      about 17 minutes
+
+Ingress, dispatcher, replicas and the ranks' processes are the real ones. Eight cards denoise, and wait as long as an H100 computes
+for Wan 14B at 480p (`simulated_cards.py`). The other stages have cards of their own. Both forms get the same random arrivals.
+A load is a share of what the eight cards can do one by one. The results are in the cards' time, so the server's own counts `faster` times.
+"""
+
+import os
+import random
+import statistics
+import sys
+import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+from uuid import uuid4
+
+import httpx2
+
+from aiprod_capacity.calibrate import write_times
+from aiprod_capacity.times import StageTime, Times
+from aiprod_cli.serving.local_server import free_port, running_server
+from aiprod_components.architectures import ADDED
+from benchmarks.measuring import read_options, save, table
+from benchmarks.scaling.batches import write_config
+from benchmarks.scaling.simulated_cards import NAME, ONE_CARD_STEP, RECORD, TIMES
+from deployments.config.placement import ONE_NODE
+
+CARDS, STEPS, SLOTS = 8, 40, 32
+VIDEO = {"pipeline": "ti2vid_one_stage", "size": "768x512", "num_frames": 81, "num_inference_steps": STEPS}
+SECONDS = {"text_encoder": 0.1, "denoiser": STEPS * ONE_CARD_STEP, "audio_decoder": 0.001, "vae_decoder": 2.0}  # the others' are assumed
+SHARE = 0.01  # of a CPU, since a bundle must ask for something
+ONE_EACH, BY_STEP = "one card each", "by step"
+DENOISERS: dict[str, dict[str, Any]] = {
+    # With one call each, no video waits behind another while a card is free.
+    ONE_EACH: {"num_replicas": CARDS, "max_ongoing_requests": 1},
+    BY_STEP: {
+        "max_ongoing_requests": SLOTS,
+        "ray_actor_options": {"num_cpus": SHARE},
+        "placement_group_bundles": [{"CPU": SHARE} for _ in range(CARDS)],
+        "placement_group_strategy": ONE_NODE,
+        "user_config": {"min_ranks": 1},
+    },
+}
+FIGURES = ("p50 s", "p95 s", "videos an hour")
+
+
+def main() -> None:
+    options = read_options(__doc__, seconds=120.0, faster=20.0, loads="0.3,0.9,1.2")
+    os.environ[ADDED] = RECORD
+    forms = {form: _serve_and_measure(denoiser, options) for form, denoiser in DENOISERS.items()}
+    rows = [
+        (load, figure, f"{own[figure]:.1f}", f"{forms[BY_STEP][load][figure]:.1f}", f"{forms[BY_STEP][load][figure] / own[figure]:.2f}")
+        for load, own in forms[ONE_EACH].items()
+        for figure in FIGURES
+    ]
+    sys.stdout.write(table(("load", "", ONE_EACH, BY_STEP, "ratio"), rows))
+    save("ranks", {**vars(options), "forms": forms}, packages=("ray",))
+
+
+def _serve_and_measure(denoiser: dict[str, Any], options: Any) -> dict[str, dict[str, float]]:
+    with tempfile.TemporaryDirectory() as scratch:
+        folder = Path(scratch)
+        write_stage_times(folder, faster=options.faster)
+        unused = {"autoscaling_config": {"min_replicas": 0, "initial_replicas": 0, "max_replicas": 1}}
+        config = write_config(folder, {"denoiser": denoiser, "upsampler": unused, "refiner": unused}, slots=SLOTS)
+        with (
+            running_server(config, port=free_port(), data=folder / "data") as server,
+            httpx2.Client(base_url=server.url, timeout=120, trust_env=False) as http,
+        ):
+            measure(http, [0.0] * CARDS, faster=options.faster)  # in which handles and subgroups connect
+            return {
+                load: measure(http, draw_arrivals(float(load), seconds=options.seconds, faster=options.faster), faster=options.faster)
+                for load in options.loads.split(",")
+            }
+
+
+def write_stage_times(folder: Path, *, faster: float) -> None:
+    stages = {stage: StageTime(seconds_per_call=seconds / faster) for stage, seconds in SECONDS.items()}
+    write_times(
+        Times(source="published and assumed", stages={NAME: stages | dict.fromkeys(("upsampler", "refiner"), stages["denoiser"])}),
+        folder / TIMES,
+    )
+
+
+def draw_arrivals(load: float, *, seconds: float, faster: float) -> list[float]:
+    """Return the times of Poisson arrivals, of which there are just as many as bring the load."""
+    draw = random.Random(0)
+    count = round(load * CARDS * seconds * faster / SECONDS["denoiser"])
+    return sorted(draw.uniform(0, seconds) for _ in range(count))
+
+
+def measure(http: httpx2.Client, arrivals: list[float], *, faster: float) -> dict[str, float]:
+    """Ask for a video at each of these times. The videos an hour count until the last one is complete."""
+    began = time.monotonic()
+
+    def make(at: float) -> float:
+        time.sleep(max(began + at - time.monotonic(), 0.0))
+        video = http.post("/v1/videos", json={**VIDEO, "prompt": f"waves, take {uuid4()}"}).raise_for_status().json()
+        while video["status"] in ("queued", "in_progress"):
+            video = http.get(f"/v1/videos/{video['id']}", params={"wait": 60}).raise_for_status().json()
+        if video["status"] != "completed":
+            sys.exit(f"a video is {video['status']}: {video['error']}")
+        return time.monotonic() - began
+
+    with ThreadPoolExecutor(len(arrivals)) as threads:
+        ends = list(threads.map(make, arrivals))
+    latencies = [faster * (end - at) for at, end in zip(arrivals, ends, strict=True)]
+    return {
+        "videos": len(ends),
+        "p50 s": statistics.median(latencies),
+        "p95 s": statistics.quantiles(latencies, n=20, method="inclusive")[-1],
+        "videos an hour": 3600 * len(ends) / (faster * (max(ends) - arrivals[0])),
+    }
+
+
+if __name__ == "__main__":
+    main()
