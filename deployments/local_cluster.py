@@ -21,6 +21,8 @@ import yaml
 from aiprod_components.errors import ConfigError
 from deployments import ray_internals
 from deployments.config.resources import lacking_resources
+from deployments.config.view import ServeConfig
+from deployments.importing import lasting_objects
 from deployments.machine import is_apple_silicon
 from deployments.worker_errors import describe_failed_worker, wait_for_worker
 
@@ -182,7 +184,8 @@ def noting_errors(folder: Path) -> Iterator[None]:
 
 
 def main() -> None:
-    import ray
+    with lasting_objects():
+        import ray
 
     config, *options = sys.argv[1:]
     beside = Path(config).parent
@@ -193,11 +196,12 @@ def main() -> None:
         gpus = 1 if is_apple_silicon() else None  # Ray asks a system tool, and counts none when that takes more than 5 s
         logs = start_ray(dashboard="--dashboard" in options, num_gpus=gpus)
         (beside / LOGS).symlink_to(logs)
-        if faults := list(lacking_resources(settings, ray.cluster_resources())):
+        if faults := list(lacking_resources(ServeConfig(settings), ray.cluster_resources())):
             _write_reason(beside, f"{'; '.join(faults)}; {FITTING}")
             sys.exit("; ".join(faults))
         wait_for_worker(logs)
-        from ray.serve.scripts import cli
+        with lasting_objects():
+            from ray.serve.scripts import cli
 
         cli(["run", config])  # Ray runs already, so this starts no other
 

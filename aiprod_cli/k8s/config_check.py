@@ -5,7 +5,6 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 from tempfile import TemporaryDirectory
-from typing import Any
 
 from aiprod_capacity.pools import EDGE, LABEL
 from aiprod_cli.k8s.pods import API_LABEL, Object
@@ -15,29 +14,14 @@ from aiprod_components.errors import CheckpointError, ConfigError
 from aiprod_components.families.base import Family
 from aiprod_components.stage_table import STAGES
 from aiprod_components.stages import stages_of
-from deployments.config.defaults import (
-    API_BUILDER,
-    DISPATCHER,
-    FAMILY_BUILDER,
-    INGRESS,
-    with_defaults,
-)
-from deployments.config.resources import NOUNS, first_replicas, needs_of_replica
-from deployments.config.serve_config import (
-    LOOPBACK,
-    applications_of,
-    load_config,
-    read_config,
-    served_args,
-)
-from deployments.config.settings import ApiArgs, FamilyArgs
+from deployments.config.defaults import DISPATCHER, INGRESS
+from deployments.config.resources import NOUNS
+from deployments.config.serve_config import LOOPBACK, load_config, read_config
+from deployments.config.view import Deployment, ServeConfig
 from deployments.head.unplaced import matches, values_in
 
 OWN_DISK_GB = 20  # the limit of /tmp in worker.yaml
-# A block of the config -> the name of its port in a pod, and Serve's default.
-PORTS = {"http_options": ("serve", 8000), "grpc_options": ("serve-grpc", 9000)}
 
-Config = Mapping[str, Any]
 Warn = Callable[[str], None]
 
 
@@ -63,7 +47,7 @@ class Demand:
     """What a deployment needs to start, and the groups that it selects."""
 
     at: str
-    options: Config
+    per_node: float
     needs: Mapping[str, float]
     replicas: int
     selector: Mapping[str, str]
@@ -71,7 +55,7 @@ class Demand:
 
     def room_in(self, group: Group) -> float:
         """Return how many replicas a group would hold if it had no others."""
-        counts = [self.options.get("max_replicas_per_node") or math.inf]
+        counts = [self.per_node]
         for name, amount in self.needs.items():
             if name not in group.resources:
                 continue
@@ -98,7 +82,7 @@ def check_service(service: Object, *, warn: Warn) -> None:
 
 def check_on_pools(path: Path, worker_groups: Sequence[Object], *, warn: Warn) -> None:
     """Check a Serve config, and compare it with the pods. Raises ConfigError."""
-    config = load_config(path, in_cluster=True)
+    config = ServeConfig(load_config(path, in_cluster=True))
     groups = [_read_group(group) for group in worker_groups]
     demands = list(_demands(config, groups))
     faults = [*_proxy_faults(config, groups), *_api_faults(config, groups)]
@@ -142,26 +126,20 @@ def _whole(quantity: str) -> int:
     return math.ceil(float(quantity[:-1]) / 1000 if quantity.endswith("m") else float(quantity))
 
 
-def _demands(config: Config, groups: Sequence[Group]) -> Iterator[Demand]:
-    for application in config["applications"]:
-        for deployment in application.get("deployments") or []:
-            options = with_defaults(deployment)
-            selector = _selector(options)
-            needs = needs_of_replica(options)
-            yield Demand(
-                at=f"{application.get('name')}.{deployment['name']}",
-                options=options,
-                needs={name: needs[name] for name in NOUNS if needs.get(name)},
-                replicas=first_replicas(options),
-                selector=selector,
-                groups=[group for group in groups if group.is_selected(selector)],
-            )
+def _demands(config: ServeConfig, groups: Sequence[Group]) -> Iterator[Demand]:
+    for deployment in config.deployments:
+        yield Demand(
+            at=deployment.place,
+            per_node=deployment.max_replicas_per_node or math.inf,
+            needs={name: amount for name in NOUNS if (amount := deployment.needs.get(name))},
+            replicas=deployment.first_replicas,
+            selector=deployment.label_selector,
+            groups=_selected(deployment, groups),
+        )
 
 
-def _selector(deployment: Config) -> Mapping[str, str]:
-    if of_bundles := deployment.get("placement_group_bundle_label_selector"):
-        return of_bundles[0]  # all ranks are on one node
-    return (deployment.get("ray_actor_options") or {}).get("label_selector") or {}
+def _selected(deployment: Deployment, groups: Sequence[Group]) -> list[Group]:
+    return [group for group in groups if group.is_selected(deployment.label_selector)]
 
 
 def _placement_faults(demands: Sequence[Demand], groups: Sequence[Group]) -> Iterator[str]:
@@ -207,43 +185,42 @@ def _crowding_faults(demands: Sequence[Demand]) -> Iterator[str]:
                 yield f"{problem}, and there are {there:g} in {names}; raise max in pools.yaml"
 
 
-def _proxy_faults(config: Config, groups: Sequence[Group]) -> Iterator[str]:
-    if (host := (config.get("http_options") or {}).get("host")) in LOOPBACK:
+def _proxy_faults(config: ServeConfig, groups: Sequence[Group]) -> Iterator[str]:
+    proxies = config.proxies
+    if (host := proxies.http_options.host) in LOOPBACK:
         yield f"http_options.host is {host}, which neither probes nor the Service reach; set 0.0.0.0"
-    if (location := config.get("proxy_location", "EveryNode")) != "EveryNode":
+    if (location := proxies.proxy_location) != "EveryNode":
         yield f"proxy_location is {location}, and a pod is ready only with a proxy; set EveryNode"
     ports = [port for group in groups for port in group.container.get("ports", ())]
-    for block, (name, default) in PORTS.items():
-        port = (config.get(block) or {}).get("port", default)
+    for block, name, port in (
+        ("http_options", "serve", proxies.http_options.port),
+        ("grpc_options", "serve-grpc", proxies.grpc_options.port),
+    ):
         if others := {each["containerPort"] for each in ports if each.get("name") == name} - {port}:
             yield f"{block}.port is {port}, and the pods offer {min(others)}; set that"
 
 
-def _api_faults(config: Config, groups: Sequence[Group]) -> Iterator[str]:
-    for application in applications_of(API_BUILDER, config):
-        args = ApiArgs.model_validate(application["args"])
-        if fault := args.fits_one_machine_only:
+def _api_faults(config: ServeConfig, groups: Sequence[Group]) -> Iterator[str]:
+    for api in config.apis:
+        if fault := api.args.fits_one_machine_only:
             yield f"api.args: {fault}"
-        deployments = {each["name"]: each for each in application.get("deployments") or []}
         for name in (INGRESS, DISPATCHER):
-            selector = _selector(deployments.get(name, {}))
-            selected = [group for group in groups if group.is_selected(selector)]
-            if barred := [group for group in selected if not group.has_database]:
+            if barred := [group for group in _selected(api.deployment(name), groups) if not group.has_database]:
                 problem = f"api.{name} may run in {_names(barred)}, without access to the database"
                 yield f"{problem}; give it the label_selector of a pool with api: true"
 
 
-def _without_keys(config: Config) -> Iterator[str]:
-    if not all(each["args"].get("keys") for each in applications_of(API_BUILDER, config)):
+def _without_keys(config: ServeConfig) -> Iterator[str]:
+    if not all(api.args.keys for api in config.apis):
         yield "api.args.keys is off, so only clients in its own pods are answered; set keys: true"
 
 
-def _cache_faults(config: Config, groups: Sequence[Group]) -> Iterator[str]:
+def _cache_faults(config: ServeConfig, groups: Sequence[Group]) -> Iterator[str]:
     """Find models whose download would get a pod evicted."""
     mounts = [mount for group in groups for mount in _mounts(group) if not mount.get("readOnly")]
     if any(mount["mountPath"] not in ("/tmp", "/start-cache") for mount in mounts):
         return
-    for args in served_args(config):
+    for args in config.served_args.values():
         name = catalogue_name(hub_names(args).get("weights", ""))
         if name and (size := download_of(name)).least_gb > OWN_DISK_GB:
             problem = f"{args['name']}.args.weights is {name}, with {size.least_gb} GB or more"
@@ -251,48 +228,48 @@ def _cache_faults(config: Config, groups: Sequence[Group]) -> Iterator[str]:
             yield f"{problem}, and a pod may write {OWN_DISK_GB}; {way_out}"
 
 
-def _unreadable(config: Config, *, warn: Warn) -> Iterator[str]:
+def _unreadable(config: ServeConfig, *, warn: Warn) -> Iterator[str]:
     """Yield the names of families that need what only pods have: folders, code, keys or the hub."""
-    for application in applications_of(FAMILY_BUILDER, config):
-        stages = [each.get("user_config") or {} for each in application.get("deployments") or []]
-        if any(stage.get("weights") for stage in stages):
-            yield application["args"]["name"]
-    for args in served_args(config):
-        has_own_file = "/" in (args.get("flow_estimator") or "")
-        has_own_code = ":" in (args.get("watermark") or "")
-        if paths(args) or args.get("url") or has_own_file or has_own_code:
-            yield args["name"]
-        elif hub_names(args):
+    for application in config.pools:
+        if any(each.stage_config.weights for each in application.deployments):
+            yield application.args.name
+    for name, written in config.served_args.items():
+        args = config.families[name]
+        has_own_file = "/" in (args.flow_estimator or "")
+        has_own_code = ":" in (args.watermark or "")
+        if paths(written) or written.get("url") or has_own_file or has_own_code:
+            yield args.name
+        elif hub_names(written):
             try:
-                FamilyArgs.model_validate(args).make()
+                args.make()
             except CheckpointError as error:
-                warn(f"the stages of {args['name']} are not checked: {error.message}")
-                yield args["name"]
+                warn(f"the stages of {args.name} are not checked: {error.message}")
+                yield args.name
 
 
 def _forgotten_stages(
-    config: Config,
+    config: ServeConfig,
     families: Sequence[Family],
     groups: Sequence[Group],
 ) -> Iterator[str]:
     """Find heavy stages without a deployment, which would compute on the CPU of any pod."""
     if not any(group.resources["GPU"] for group in groups):
         return
-    applications = {each["name"]: each for each in applications_of(FAMILY_BUILDER, config)}
+    applications = {each.name: each for each in config.pools}
     for family in (each for each in families if each.name in applications):
         application = applications[family.name]
-        placed = {each["name"] for each in application.get("deployments") or []}
-        placed.update(application["args"].get("shared_stages") or (), family.missing_weights)
+        placed = {each.name for each in application.deployments}
+        placed.update(application.args.shared_stages or (), family.missing_weights)
         for stage in stages_of(family):
             if stage not in placed and not STAGES[stage].is_light:
                 problem = f"{family.name}.{stage} has no deployment, and so no GPU and no pool"
                 yield f"{problem}; add one, or let `aiprod k8s init` plan for this model"
 
 
-def _unmounted(config: Config, groups: Sequence[Group]) -> Iterator[str]:
+def _unmounted(config: ServeConfig, groups: Sequence[Group]) -> Iterator[str]:
     """Name the paths that are on no volume. An operator's own image may have them."""
     mounted = {mount["mountPath"] for group in groups for mount in _mounts(group)} - {"/tmp"}
-    for args in served_args(config):
+    for args in config.served_args.values():
         for arg, path in paths(args).items():
             if not any(PurePosixPath(path).is_relative_to(each) for each in mounted):
                 problem = f"{args['name']}.args.{arg} is {path}, which is on no volume of the pods"

@@ -9,8 +9,7 @@ from aiprod_capacity.pools import LABEL, Pool, Pools
 from aiprod_cli.k8s.gpu_nodes import node_affinity
 from aiprod_cli.k8s.weights import hub_names, pull_command
 from aiprod_components import start_cache
-from deployments.config.defaults import API_BUILDER
-from deployments.config.serve_config import applications_of, served_args
+from deployments.config.view import ServeConfig
 from deployments.storage import admin
 
 PART_OF = {"app.kubernetes.io/part-of": "aiprod"}
@@ -38,7 +37,7 @@ class Pods:
 
     template: Object
     pools: Pools
-    config: Mapping[str, Any]
+    config: ServeConfig
 
     def worker_group(self, pool: Pool) -> Object:
         """Return KubeRay's worker group for a pool."""
@@ -65,7 +64,7 @@ class Pods:
 
     def fetcher(self) -> Object | None:
         """Return a pod with a container for each family that has weights on the hub, or None."""
-        commands = [pull_command(args) for args in served_args(self.config) if hub_names(args)]
+        commands = [pull_command(args) for args in self.config.served_args.values() if hub_names(args)]
         if not commands:
             return None
         spec = deepcopy(self.template["spec"])
@@ -116,14 +115,14 @@ class Pods:
 
     def _credentials(self, pool: Pool) -> list[Object]:
         """Return a pool's variables from the Secret, with each `key_variable` of the config."""
-        api = next((each["args"] for each in applications_of(API_BUILDER, self.config)), {})
-        moderation = api.get("moderation") or {}
-        callers = [*served_args(self.config), moderation.get("text"), moderation.get("pictures")]
-        named = [each["key_variable"] for each in callers if each and each.get("key_variable")]
+        api = next((each.args for each in self.config.apis), None)
+        scorers = (api.moderation.text, api.moderation.pictures) if api and api.moderation else ()
+        of_families = [args.get("key_variable") for args in self.config.served_args.values()]
+        named = filter(None, (*of_families, *(each.key_variable for each in scorers if each)))
         optional = [_secret(name, optional=True) for name in (*OPTIONAL_KEYS, *named)]
         if not pool.api:
             return optional
-        database = _variable(admin.DATABASE, api.get("database") or "")
+        database = _variable(admin.DATABASE, (api.database or "") if api else "")
         return [*map(_secret, API_KEYS), database, *optional]
 
     def _mount_weights(self, spec: Object) -> None:

@@ -29,10 +29,10 @@ from aiprod_client.client import Client
 
 if TYPE_CHECKING:
     from aiprod_components.families.base import Family
+    from deployments.config.view import ServeConfig
 
 START_SECONDS = 600  # without progress
 LOOPBACK = "127.0.0.1"
-DEFAULT_PORT, DEFAULT_GRPC_PORT = 8000, 9000
 SHARING = ("keys", "database", "artifacts")  # args of a server for others
 NICENESS = "RAY_worker_niceness"
 TOKEN = "RAY_AUTH_TOKEN"
@@ -114,8 +114,8 @@ def running_server(
     with tempfile.TemporaryDirectory() as folder, interruptible(), _short_temp() as temp, ExitStack() as held:
         settings, families = _config_for(config, host=host, port=port, grpc_port=grpc_port, api_args=api_args, keeps_videos=keeps_videos)
         held.enter_context(_checking_memory(settings, families, warn))
-        chosen: int = settings["http_options"]["port"]
-        grpc: int | None = settings.get("grpc_options", {}).get("port")
+        chosen = settings.proxies.http_options.port
+        grpc = settings.proxies.grpc_options.port if settings.content.get("grpc_options") else None
         held.enter_context(hold_port(chosen, option="--port"))
         if grpc is not None:
             held.enter_context(hold_port(grpc, option="--grpc-port"))
@@ -124,7 +124,7 @@ def running_server(
         for family in families:
             family.pull()  # after all that can refuse the start; here it shows its progress, and has no limit of time
         path = Path(folder) / "serve_config.yaml"
-        path.write_text(yaml.safe_dump(settings))
+        path.write_text(yaml.safe_dump(settings.content))
         options = ["--dashboard"] if dashboard else []
         progress = Path(folder) / "progress"
         progress.touch()
@@ -142,21 +142,18 @@ def running_server(
         yield Server(url, None if grpc is None else f"{LOOPBACK}:{grpc}", seconds, process, lines, warning)
 
 
-def _spinning(settings: Mapping[str, Any]) -> dict[str, str]:
+def _spinning(settings: "ServeConfig") -> dict[str, str]:
     """Return the config's way of waiting, unless the user has chosen one."""
     from deployments.config.waiting_threads import spinning
 
     return {} if "GOMP_SPINCOUNT" in os.environ else spinning(settings)
 
 
-def _cache_reserve(settings: Mapping[str, Any]) -> dict[str, str]:
+def _cache_reserve(settings: "ServeConfig") -> dict[str, str]:
     """Return the variable that keeps the start cache out of the stores' reserve. Raises ConfigError for a wrong size."""
     from aiprod_components.start_cache import RESERVE, start_cache
-    from deployments.config.serve_config import API_BUILDER, applications_of
-    from deployments.config.settings import ApiArgs
 
-    (api,) = applications_of(API_BUILDER, settings)
-    of_stores = ApiArgs.model_validate(api["args"]).reserve_bytes or 0
+    of_stores = settings.api.args.reserve_bytes or 0
     return {RESERVE: str(max(of_stores, start_cache().reserve) / 1e9)}
 
 
@@ -168,39 +165,43 @@ def free_port() -> int:
 
 def _config_for(
     config: Path, *, host: str, port: int | None, grpc_port: int | None, api_args: Mapping[str, Any], keeps_videos: bool = False
-) -> "tuple[dict[str, Any], tuple[Family, ...]]":
+) -> "tuple[ServeConfig, tuple[Family, ...]]":
     """Return the config with the chosen address and ports, and its families."""
     if find_spec("ray") is None:
         raise ServerError("ray is not installed; install it with: pip install 'ray[serve]'")
     # Ray takes seconds to import, and may not be there.
-    from deployments.config.serve_config import API_BUILDER, applications_of, check_exposure, read_config, with_api_args
+    from deployments.config.serve_config import check_exposure, read_config, with_api_args
+    from deployments.config.view import ServeConfig
 
-    settings, families = read_config(config)
-    settings = with_api_args(settings, api_args)
-    (api,) = applications_of(API_BUILDER, settings)
-    if keeps_videos and "retention_hours" not in api["args"] and not any(api["args"].get(name) for name in SHARING):
-        settings = with_api_args(settings, {"retention_hours": None})
+    written, families = read_config(config)
+    content = with_api_args(written.content, api_args)
+    args = ServeConfig(content).api.args
+    if keeps_videos and "retention_hours" not in args.model_fields_set and not any(getattr(args, name) for name in SHARING):
+        content = with_api_args(content, {"retention_hours": None})
+    content["http_options"] = {**(content.get("http_options") or {}), "host": host, "port": port or written.proxies.http_options.port}
+    if grpc := content.get("grpc_options"):
+        chosen = grpc_port or (written.proxies.grpc_options.port if port is None else free_port())
+        content["grpc_options"] = {**grpc, "port": chosen}
+    settings = ServeConfig(content)
     check_exposure(settings, host=host)
-    http, grpc = settings.get("http_options") or {}, settings.get("grpc_options")
-    settings = {**settings, "http_options": {**http, "host": host, "port": port or http.get("port", DEFAULT_PORT)}}
-    if grpc:
-        chosen = grpc_port or (grpc.get("port", DEFAULT_GRPC_PORT) if port is None else free_port())
-        settings["grpc_options"] = {**grpc, "port": chosen}
     return settings, families
 
 
 def _checking_memory(
-    settings: Mapping[str, Any], families: "tuple[Family, ...]", warn: Callable[[str], None] | None
+    settings: "ServeConfig", families: "tuple[Family, ...]", warn: Callable[[str], None] | None
 ) -> AbstractContextManager[None]:
     """Raise ServerError where no video fits on the GPUs, and return the block beside which the default videos are rehearsed."""
-    from aiprod_cli.serving.memory_check import check_memory, warning_of_memory  # imports Ray
     from aiprod_cli.serving.unused_gpu import unused_gpu_warnings
 
     if warn is not None:
-        for line in unused_gpu_warnings(settings, families):
+        for line in unused_gpu_warnings(settings.content, families):
             warn(line)
-    card = check_memory(settings, families)
-    return nullcontext() if card is None or warn is None else warning_of_memory(settings, families, card, warn)
+    if not any(each.ray_actor_options.num_gpus for each in settings.deployments):
+        return nullcontext()
+    from aiprod_cli.serving.memory_check import check_memory, warning_of_memory  # imports the planner, which takes seconds
+
+    card = check_memory(settings.content, families)
+    return nullcontext() if card is None or warn is None else warning_of_memory(settings.content, families, card, warn)
 
 
 def _describe(family: "Family") -> Iterator[str]:
@@ -226,17 +227,14 @@ def hold_port(port: int, *, option: str) -> Iterator[None]:
 
 
 @contextmanager
-def _claim_data(settings: Mapping[str, Any], data: Path | None, *, url: str) -> Iterator[str | None]:
+def _claim_data(settings: "ServeConfig", data: Path | None, *, url: str) -> Iterator[str | None]:
     """Hold the folder of the job database, and give a warning if another server has it: the two would make each other's videos.
 
     A database that the config names is left alone, since it may be shared. Raises ConfigError for a folder that cannot be used.
     """
-    from deployments.config.serve_config import API_BUILDER, applications_of
-    from deployments.config.settings import ApiArgs
     from deployments.storage.data_folder import claim_folder
 
-    (api,) = applications_of(API_BUILDER, settings)
-    args = ApiArgs.model_validate(api["args"])
+    args = settings.api.args
     if args.database is not None:
         yield None
         return

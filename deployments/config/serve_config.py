@@ -4,7 +4,6 @@ Ray Serve ignores misspelt options and fails late, or never, on values that do n
 place, as in `miniature.denoiser.num_replicas`, and name the value and the way out.
 """
 
-import math
 import re
 from collections.abc import Container, Iterator, Mapping, Sequence
 from pathlib import Path
@@ -30,12 +29,13 @@ from aiprod_components.stage_table import STAGES
 from aiprod_components.stages import stages_of
 from aiprod_components.text_files import YamlFile, read_yaml
 from aiprod_components.written_values import correct, describe, meant_or_all, named
-from deployments.config.autoscaling import policy_faults, slot_faults
 from deployments.config.cards import cards_faults
 from deployments.config.defaults import API, API_BUILDER, DISPATCHER, FAMILY, FAMILY_BUILDER, INGRESS, MODERATOR, SHARED, SHARED_BUILDER
 from deployments.config.placement import placement_faults
+from deployments.config.policies import policy_faults, slot_faults
 from deployments.config.settings import ApiArgs, DispatcherConfig, FamilyArgs, NoConfig, SharedArgs, SharedConfig, StageConfig
 from deployments.config.shared import coverage_faults, shared_faults
+from deployments.config.view import Application, Deployment, ServeConfig, name_of
 
 LOOPBACK = ("127.0.0.1", "localhost", "::1")
 PRETRAINED_FILES = ("config.json",)  # every model of `transformers` has it; its other files have many names
@@ -52,7 +52,7 @@ BLOCKS: dict[str, type[BaseModel]] = {"ray_actor_options": RayActorOptionsSchema
 
 def check_config(path: str | Path) -> dict[str, Any]:
     """Return the config as the file has it. Raises ConfigError with all its mistakes."""
-    return read_config(path)[0]
+    return dict(read_config(path)[0].content)
 
 
 def read_config(
@@ -60,23 +60,22 @@ def read_config(
     *,
     elsewhere: Container[str] = (),
     in_cluster: bool = False,
-) -> tuple[dict[str, Any], tuple[Family, ...]]:
+) -> tuple[ServeConfig, tuple[Family, ...]]:
     """Return the config and its families, which the check has to build anyway. Raises ConfigError like `check_config`.
 
     The families named in `elsewhere` have their folders on other machines, and are not built.
     A config `in_cluster` may lack keys, and have applications of one's own, which are left out.
     """
-    file = _read(path, in_cluster=in_cluster)
-    config = file.content
-    built = {name: _build(args) for name, args in _served(config).items() if name not in elsewhere}
-    exposure = () if in_cluster else _exposure_faults(config)
+    file, config = _read(path, in_cluster=in_cluster)
+    built = {name: _build(args) for name, args in config.families.items() if name not in elsewhere}
+    exposure = () if in_cluster else _exposure_faults(config, host=config.proxies.http_options.host or LOOPBACK[0])
     _refuse(file, [*_family_faults(config, built), *exposure])
     return config, tuple(family for family in built.values() if isinstance(family, Family))
 
 
 def load_config(path: str | Path, *, in_cluster: bool = False) -> dict[str, Any]:
     """Return the config with its options checked, but not the folders that it names. Raises ConfigError like `check_config`."""
-    return _read(path, in_cluster=in_cluster).content
+    return _read(path, in_cluster=in_cluster)[0].content
 
 
 def _is_foreign(application: Mapping[str, Any]) -> bool:
@@ -84,7 +83,7 @@ def _is_foreign(application: Mapping[str, Any]) -> bool:
     return not application["import_path"].startswith(API_BUILDER.partition(":")[0])
 
 
-def _read(path: str | Path, *, in_cluster: bool) -> YamlFile:
+def _read(path: str | Path, *, in_cluster: bool) -> tuple[YamlFile, ServeConfig]:
     file = read_yaml(path, refuse=ConfigError)
     if not isinstance(file.content, dict):
         raise ConfigError(f"{path} is not a Ray Serve config: it has no `applications:`; start from a copy of serve_config.yaml")
@@ -93,8 +92,9 @@ def _read(path: str | Path, *, in_cluster: bool) -> YamlFile:
         ours = [each for each in file.content["applications"] if not _is_foreign(each)]
         file.content["applications"] = ours
     _refuse(file, list(_option_faults(file.content)))
-    _refuse(file, list(cards_faults({_name(each): each for each in file.content["applications"]})))
-    return file
+    config = ServeConfig(file.content)
+    _refuse(file, list(cards_faults(config)))
+    return file, config
 
 
 def _refuse(file: YamlFile, faults: Sequence[str]) -> None:
@@ -116,28 +116,12 @@ def applications_of(builder: str, config: Mapping[str, Any]) -> list[dict[str, A
 
 def served_args(config: Mapping[str, Any]) -> list[dict[str, Any]]:
     """Return the args of each family that the config serves, in pools or in shared processes."""
-    return list(_served(config).values())
-
-
-def _served(config: Mapping[str, Any]) -> dict[str, dict[str, Any]]:
-    """Return the args of the families by the name under which the API looks for them."""
-    shared = {args["name"]: args for each in applications_of(SHARED_BUILDER, config) for args in each["args"]["families"]}
-    pooled = _pooled(config)
-    return pooled | {name: args for name, args in shared.items() if name not in pooled}
-
-
-def _pooled(config: Mapping[str, Any]) -> dict[str, dict[str, Any]]:
-    """Return the args of the families that have an application of their own, by its name."""
-    return {_name(each): each.get("args") or {} for each in applications_of(FAMILY_BUILDER, config)}
+    return [dict(args) for args in ServeConfig(config).served_args.values()]
 
 
 def total_slots(config: Mapping[str, Any]) -> float:
     """Return how many jobs of one family all dispatchers run at once; infinity if dispatchers are scaled automatically."""
-    deployments = [each for api in applications_of(API_BUILDER, config) for each in api.get("deployments") or []]
-    dispatcher = next((each for each in deployments if each["name"] == DISPATCHER), {})
-    is_scaled = "autoscaling_config" in dispatcher or dispatcher.get("num_replicas") == "auto"
-    count = math.inf if is_scaled else dispatcher.get("num_replicas") or 1
-    return DispatcherConfig.model_validate(dispatcher.get("user_config") or {}).slots * count
+    return ServeConfig(config).total_slots
 
 
 def with_api_args(config: Mapping[str, Any], args: Mapping[str, Any]) -> dict[str, Any]:
@@ -149,9 +133,9 @@ def with_api_args(config: Mapping[str, Any], args: Mapping[str, Any]) -> dict[st
     return {**config, "applications": [{**each, "args": changed} if each is api else each for each in config["applications"]]}
 
 
-def check_exposure(config: Mapping[str, Any], *, host: str) -> None:
+def check_exposure(config: ServeConfig, *, host: str) -> None:
     """Raise ConfigError if an API without keys would listen on this address and be reachable from other machines."""
-    if faults := list(_exposure_faults({**config, "http_options": {**(config.get("http_options") or {}), "host": host}})):
+    if faults := list(_exposure_faults(config, host=host)):
         raise ConfigError("; ".join(faults))
 
 
@@ -164,7 +148,7 @@ def _option_faults(config: dict[str, Any]) -> Iterator[str]:
 
 
 def _application_faults(application: dict[str, Any]) -> Iterator[str]:
-    name = _name(application)
+    name = name_of(application)
     yield from _unknown_keys(application, ServeApplicationSchema, at=name)
     if application["import_path"] not in BUILDERS:
         yield f"{name}.import_path is {application['import_path']!r}; the builders are {', '.join(BUILDERS)}"
@@ -172,25 +156,32 @@ def _application_faults(application: dict[str, Any]) -> Iterator[str]:
     args, deployments = BUILDERS[application["import_path"]]
     yield from _invalid_fields(application.get("args") or {}, args, at=f"{name}.args")
     yield from _unknown_keys(application.get("autoscaling_policy") or {}, AutoscalingPolicy, at=f"{name}.autoscaling_policy")
-    yield from policy_faults(application, at=name, stages=(*STAGES, SHARED))
+    is_readable = True
     for deployment in application.get("deployments") or []:
         at = f"{name}.{deployment['name']}"
         if deployment["name"] not in deployments:
+            is_readable = False
             yield f"{at} is not a deployment; {meant_or_all(deployment['name'], deployments, others='the deployments are')}"
             continue
         if deployment["name"] == MODERATOR and not (application.get("args") or {}).get("moderation"):
             yield f"{at} has nothing to check; set moderation in the application's args, or remove the deployment"
         yield from _unknown_keys(deployment, DeploymentSchema, at=at)
-        yield from placement_faults(deployment, at=at)
         for block, schema in BLOCKS.items():
             yield from _unknown_keys(deployment.get(block) or {}, schema, at=f"{at}.{block}")
         yield from _invalid_fields(deployment.get("user_config") or {}, deployments[deployment["name"]], at=f"{at}.user_config")
+        if faults := correct(deployment, Deployment):
+            is_readable = False
+            yield from (describe(deployment, fault, Deployment, at=at)[1] for fault in faults)
+        else:
+            yield from placement_faults(deployment, at=at)
+    if is_readable:
+        yield from policy_faults(application, at=name, stages=(*STAGES, SHARED))
 
 
-def _build(args: Mapping[str, Any]) -> Family | AiprodError:
+def _build(args: FamilyArgs) -> Family | AiprodError:
     """Build a family, or return the error."""
     try:
-        family = FamilyArgs.model_validate(args).make()
+        family = args.make()
         if family.watermark is not None:
             from aiprod_components.watermarks import make_watermark  # loads torch
 
@@ -200,11 +191,11 @@ def _build(args: Mapping[str, Any]) -> Family | AiprodError:
     return family
 
 
-def _family_faults(config: Mapping[str, Any], built: Mapping[str, Family | AiprodError]) -> Iterator[str]:
+def _family_faults(config: ServeConfig, built: Mapping[str, Family | AiprodError]) -> Iterator[str]:
     """Check that families can be built, and that the API will find them: in shared processes, or in an application of the family's name."""
-    served = _served(config)
-    for application in applications_of(FAMILY_BUILDER, config):
-        name, family = _name(application), built.get(_name(application))
+    for application in config.pools:
+        name = application.name
+        family = built.get(name)
         if isinstance(family, AiprodError):
             yield f"{name}.args: {family.message}"
         elif family is not None:
@@ -212,73 +203,72 @@ def _family_faults(config: Mapping[str, Any], built: Mapping[str, Family | Aipro
                 yield f"{name}.args.name is {family.name!r}; give the application the family's name"
             yield from _folder_faults(family, at=f"{name}.args")
             yield from _stage_faults(application, family)
-            if not any(map(_is_denoiser_with_ranks, application.get("deployments") or [])) and (fault := family.unshared_fault):
+            if not any(map(_is_denoiser_with_ranks, application.deployments)) and (fault := family.unshared_fault):
                 yield f"{name}.args.{fault}, or give the denoiser placement_group_bundles"
-        yield from slot_faults(application, at=name, slots=total_slots(config))
+        yield from slot_faults(application, slots=config.total_slots)
     yield from _sharing_faults(config, built)
-    apis = applications_of(API_BUILDER, config)
-    if [application.get("route_prefix", "/") for application in apis] != ["/"]:
+    if [api.route_prefix for api in config.apis] != ["/"]:
         yield f"exactly one application must have import_path {API_BUILDER}, with route_prefix /"
-    for application in apis:
-        if application.get("name") != API:
-            yield f"{_name(application)}.name must be {API!r}: stages look for the dispatcher there"
-        for offered in (application.get("args") or {}).get("families") or []:
-            own = served.get(offered["name"])
-            if own is None or not _is_same_family(offered, own, built.get(offered["name"])):
-                there = "no application here has these args" if own is None else f"application {offered['name']} has {own}; write the same"
-                yield f"{_name(application)}.args.families has {offered}, but {there}"
+    for api in config.apis:
+        if api.name != API:
+            yield f"{api.name}.name must be {API!r}: stages look for the dispatcher there"
+        for offered, written in zip(api.args.families, api.written_args["families"], strict=True):
+            own = config.served_args.get(offered.name)
+            if own is None or not _is_same_family(offered, config.families[offered.name], built.get(offered.name)):
+                there = "no application here has these args" if own is None else f"application {offered.name} has {own}; write the same"
+                yield f"{api.name}.args.families has {written}, but {there}"
 
 
 def _is_same_family(
-    args: Mapping[str, Any],
-    own: Mapping[str, Any],
+    args: FamilyArgs,
+    own: FamilyArgs,
     built: Family | AiprodError | None,
 ) -> bool:
     """Return whether `args` mean the family that was `built` of `own`. Its error is said elsewhere."""
-    if {**args, "shared_stages": None} == {**own, "shared_stages": None}:
+    if dict(args, shared_stages=None) == dict(own, shared_stages=None):
         return True
     # Other args can mean the same family, as when one side writes a default out.
     return isinstance(built, AiprodError) or (built is not None and _build(args) == built)
 
 
-def _is_denoiser_with_ranks(deployment: Mapping[str, Any]) -> bool:
-    return deployment["name"] in (Sample.stage, SampleRest.stage) and len(deployment.get("placement_group_bundles") or []) > 1
+def _is_denoiser_with_ranks(deployment: Deployment) -> bool:
+    return deployment.name in (Sample.stage, SampleRest.stage) and deployment.ranks > 1
 
 
-def _sharing_faults(config: Mapping[str, Any], built: Mapping[str, Family | AiprodError]) -> Iterator[str]:
+def _sharing_faults(config: ServeConfig, built: Mapping[str, Family | AiprodError]) -> Iterator[str]:
     """Check the shared processes and their families."""
-    served = _served(config)
-    processes = {_name(each): each for each in applications_of(SHARED_BUILDER, config)}
-    for name, application in processes.items():
-        yield from shared_faults(application, at=name)
-        slots = total_slots(config) * len(application["args"]["families"])
-        yield from slot_faults(application, at=name, slots=slots)
-        for number, args in enumerate(application["args"]["families"]):
-            at, family = f"{name}.args.families.{number}", built.get(args["name"])
+    for application in config.shared:
+        yield from shared_faults(application)
+        yield from slot_faults(application, slots=config.total_slots * len(application.args.families))
+        process = application.deployment(SHARED)
+        for number, args in enumerate(application.args.families):
+            at = f"{application.name}.args.families.{number}"
+            family = built.get(args.name)
             if isinstance(family, AiprodError):
                 yield f"{at}: {family.message}"
-            elif not _is_same_family(args, served[args["name"]], family):
-                yield f"{at} is {args}, but elsewhere {args['name']} has {served[args['name']]}; write the same, or choose another name"
+            elif not _is_same_family(args, config.families[args.name], family):
+                written = application.written_args["families"][number]
+                other = config.served_args[args.name]
+                yield f"{at} is {written}, but elsewhere {args.name} has {other}; write the same, or choose another name"
             elif family is not None:
                 yield from _folder_faults(family, at=at)
-                stages = SharedArgs.model_validate(application["args"]).stages_of(family)
+                stages = application.args.stages_of(family)
                 if Sample.stage in stages and (fault := family.unshared_fault):
                     yield f"{at}.{fault}"
                 for stage in stages:
-                    if any(map(_may_have_several, application.get("deployments") or [])) and (fault := family.replicas_fault(stage)):
-                        yield f"{name}.{SHARED} may have several replicas, and {fault}; set num_replicas: 1"
-    shared = {name: SharedArgs.model_validate(each["args"]) for name, each in processes.items()}
-    pooled = {name: FamilyArgs.model_validate(args) for name, args in _pooled(config).items()}
+                    if process.most_replicas > 1 and (fault := family.replicas_fault(stage)):
+                        yield f"{process.place} may have several replicas, and {fault}; set num_replicas: 1"
+    shared = {each.name: each.args for each in config.shared}
+    pooled = {each.name: each.args for each in config.pools}
     for name, family in built.items():
         if isinstance(family, Family):
             yield from coverage_faults(family, shared, pooled.get(name))
 
 
-def _exposure_faults(config: Mapping[str, Any]) -> Iterator[str]:
-    host = (config.get("http_options") or {}).get("host", "127.0.0.1")
-    for application in applications_of(API_BUILDER, config):
-        if host not in LOOPBACK and not (application.get("args") or {}).get("keys"):
-            yield f"http_options.host is {host} while {_name(application)}.args.keys is off; set keys: true (--keys), or host 127.0.0.1"
+def _exposure_faults(config: ServeConfig, *, host: str) -> Iterator[str]:
+    for api in config.apis:
+        if host not in LOOPBACK and not api.args.keys:
+            yield f"http_options.host is {host} while {api.name}.args.keys is off; set keys: true (--keys), or host 127.0.0.1"
 
 
 def _folder_faults(family: Family, *, at: str) -> Iterator[str]:
@@ -302,27 +292,28 @@ def _folder_faults(family: Family, *, at: str) -> Iterator[str]:
         yield f"{at}.weights is {str(family.weights)!r}, which lacks {', '.join(lacking)}; name a folder that has them"
 
 
-def _stage_faults(application: Mapping[str, Any], family: Family) -> Iterator[str]:
+def _stage_faults(application: Application[FamilyArgs], family: Family) -> Iterator[str]:
     """Check the options that depend on what a family's stages are."""
-    for deployment in application.get("deployments") or []:
-        stage, at = deployment["name"], f"{_name(application)}.{deployment['name']}"
+    for deployment in application.deployments:
+        stage = deployment.name
+        at = deployment.place
         if stage in STAGES and stage not in stages_of(family):
             way_out = "set split: true" if stage == SampleRest.stage else f"name a folder as {stage}"
             yield f"{at} has no weights to run; {way_out} in the application's args, or remove the deployment"
-        elif stage in (application["args"].get("shared_stages") or ()):
+        elif stage in (application.args.shared_stages or ()):
             yield f"{at} is among args.shared_stages; move its options to the shared pool, and remove it"
-        elif (weights := (deployment.get("user_config") or {}).get("weights")) is not None and not is_named(weights):
+        elif (weights := deployment.stage_config.weights) is not None and not is_named(weights):
             try:
                 with_weights(family, stage, Path(weights))
             except AiprodError as error:
                 yield f"{at}.user_config.weights: {error.message}"
-        if (deployment.get("autoscaling_config") or {}).get("min_replicas") == 0 and (fault := _damage(family, stage)):
+        if deployment.scaling.min_replicas == 0 and (fault := _damage(family, stage)):
             yield f"{at}: {fault}"
-        if stage != "text_encoder" and (deployment.get("user_config") or {}).get("prompts"):
+        if stage != "text_encoder" and deployment.stage_config.prompts:
             yield f"{at}.user_config.prompts: this stage encodes no prompts; move them to text_encoder"
-        if len(deployment.get("placement_group_bundles") or []) > 1 and (fault := family.sharing_fault(stage)):
+        if deployment.ranks > 1 and (fault := family.sharing_fault(stage)):
             yield f"{at}: {fault}"
-        if _may_have_several(deployment) and (fault := family.replicas_fault(stage)):
+        if deployment.most_replicas > 1 and (fault := family.replicas_fault(stage)):
             yield f"{at} may have several replicas, and {fault}; set num_replicas: 1"
 
 
@@ -334,16 +325,6 @@ def _damage(family: Family, stage: str) -> str | None:
     except AiprodError as error:
         return error.message
     return None
-
-
-def _may_have_several(deployment: Mapping[str, Any]) -> bool:
-    """Return whether a deployment can have more than one replica."""
-    replicas, scaled = deployment.get("num_replicas"), deployment.get("autoscaling_config") or {}
-    return scaled.get("max_replicas", math.inf if replicas == "auto" else replicas or 1) > 1
-
-
-def _name(application: Mapping[str, Any]) -> str:
-    return application.get("name", ServeApplicationSchema.model_fields["name"].default)
 
 
 def _unknown_keys(record: dict[str, Any], schema: type[BaseModel], *, at: str) -> Iterator[str]:

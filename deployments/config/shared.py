@@ -1,26 +1,26 @@
 """Checks of the applications in which several stages share a process."""
 
 from collections.abc import Iterator, Mapping
-from typing import Any
 
 from aiprod_components.calls import EncodePrompt
 from aiprod_components.families.base import Family
 from aiprod_components.stages import stages_of
 from deployments.config.defaults import FAMILY_BUILDER
 from deployments.config.settings import FamilyArgs, SharedArgs
+from deployments.config.view import Application
 
 POOLS = f"serve the family in pools (import_path {FAMILY_BUILDER})"
 
 
-def shared_faults(application: Mapping[str, Any], *, at: str) -> Iterator[str]:
-    """Find the options that only pools have; `at` is the application's place in the config."""
-    for deployment in application.get("deployments") or []:
-        place, config = f"{at}.{deployment['name']}", deployment.get("user_config") or {}
-        if config.get("prompts") and EncodePrompt.stage not in (application["args"].get("stages") or [EncodePrompt.stage]):
+def shared_faults(application: Application[SharedArgs]) -> Iterator[str]:
+    """Find the options that only pools have."""
+    for deployment in application.deployments:
+        place = deployment.place
+        if deployment.stage_config.prompts and EncodePrompt.stage not in (application.args.stages or [EncodePrompt.stage]):
             yield f"{place}.user_config.prompts: these stages encode no prompts; move them to the process with {EncodePrompt.stage}"
-        if (ranks := len(deployment.get("placement_group_bundles") or [])) > 1:
+        if (ranks := deployment.ranks) > 1:
             yield f"{place}.placement_group_bundles has {ranks} ranks, but a shared process has one device; remove them, or {POOLS}"
-        if (gpus := (deployment.get("ray_actor_options") or {}).get("num_gpus") or 0) > 1:
+        if (gpus := deployment.ray_actor_options.num_gpus) > 1:
             yield f"{place}.ray_actor_options.num_gpus is {gpus:g}, but a shared process has one device; set 1, and raise num_replicas"
 
 

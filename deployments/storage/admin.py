@@ -35,7 +35,6 @@ def _api_args(config: Path) -> ApiArgs:
         (api,) = [each for each in content["applications"] if each["import_path"] == API_BUILDER]
         return ApiArgs.model_validate(api["args"])
     except (LookupError, TypeError, ValueError, ValidationError):
-        from deployments.config.serve_config import applications_of, check_config
+        from deployments.config.serve_config import read_config
 
-        (api,) = applications_of(API_BUILDER, check_config(config))
-        return ApiArgs.model_validate(api["args"])
+        return read_config(config)[0].api.args

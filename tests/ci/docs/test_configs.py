@@ -11,8 +11,8 @@ from ray.serve.schema import DeploymentSchema, ServeApplicationSchema, ServeDepl
 
 from aiprod_capacity.pools import Pools
 from aiprod_components.lab.recipe_files import read_recipe
-from deployments.config.autoscaling import policy_faults
 from deployments.config.defaults import DISPATCHER, SHARED, SHARED_BUILDER
+from deployments.config.policies import policy_faults
 from deployments.config.settings import ApiArgs, DispatcherConfig, FamilyArgs, SharedArgs, SharedConfig, StageConfig
 from tests.support.docs.pages import blocks
 

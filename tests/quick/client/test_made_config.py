@@ -13,6 +13,7 @@ from aiprod_cli.serving.planned_start import needs_rehearsal
 from deployments.config.defaults import MOST_TOGETHER, with_defaults
 from deployments.config.resources import lacking_resources
 from deployments.config.serve_config import check_config, served_args, total_slots
+from deployments.config.view import ServeConfig
 from deployments.stage.card_choice import CARDS
 from testbed.instruments.stage_costs import recorded
 from tests.support.capacity.layouts import costs_by_hand, made_for
@@ -44,7 +45,7 @@ def test_a_made_config_is_valid_and_asks_for_what_there_is(count: int, pools: bo
     made = made_for([H100] * count, pools=pools) if count else make_cpu_config({"name": "miniature"})
     made.write(tmp_path / "made.yaml")
     assert check_config(tmp_path / "made.yaml") == made.config
-    assert list(lacking_resources(made.config, {"CPU": 2.0, "GPU": float(count)})) == []
+    assert list(lacking_resources(ServeConfig(made.config), {"CPU": 2.0, "GPU": float(count)})) == []
     stages = [each for name, each in deployments_of(made).items() if name != "family"]
     assert served_args(made.config) == [{"name": "miniature"}] and (len(stages) > 1) is pools
     assert all(each["ray_actor_options"].get("num_gpus") for each in stages) is bool(count)

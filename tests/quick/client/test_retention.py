@@ -26,7 +26,7 @@ def test_only_a_config_for_one_person_that_names_no_time_keeps_videos(written, o
     config["applications"][-1]["args"] |= written
     (file := tmp_path / "config.yaml").write_text(yaml.safe_dump(config))
     served, _ = _config_for(file, host="127.0.0.1", port=None, grpc_port=None, api_args=options, keeps_videos=True)
-    assert ApiArgs.model_validate(served["applications"][-1]["args"]).retention_hours == hours
+    assert served.api.args.retention_hours == hours
 
 
 @pytest.mark.parametrize(("options", "hours"), [([], None), (["--config", str(CONFIG)], 24)])

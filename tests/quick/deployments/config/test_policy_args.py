@@ -4,8 +4,9 @@ import pytest
 import yaml
 
 from aiprod_components.stage_table import STAGES
-from deployments.config.autoscaling import POLICY, policy_faults
+from deployments.config.autoscaling import POLICY
 from deployments.config.defaults import with_defaults
+from deployments.config.policies import policy_faults
 from deployments.config.serve_config import check_config
 from tests.support.graph import CONFIG, ROOT
 from tests.support.wording import mentions

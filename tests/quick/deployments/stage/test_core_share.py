@@ -10,6 +10,7 @@ import torch
 from pydantic import ValidationError
 
 from deployments.config.settings import StageConfig
+from deployments.config.view import ServeConfig
 from deployments.config.waiting_threads import spinning
 from deployments.stage import core_share
 from deployments.stage.core_share import CoreShare, usable_cores, yield_to_later_stages
@@ -123,8 +124,8 @@ def test_other_values_are_refused_with_both_ways_out(given):
 
 @pytest.mark.parametrize(("threads", "spins"), [(("auto", 1), True), (("auto", 2), False), ((1, 1), False)])
 def test_threads_spin_only_where_no_stage_keeps_several_beside_others(threads, spins):
-    deployments = [{"user_config": {"threads": each}} for each in threads]
-    assert bool(spinning({"applications": [{"deployments": [*deployments, {"name": "ingress"}]}, {}]})) is spins
+    deployments = [{"name": "denoiser", "user_config": {"threads": each}} for each in threads]
+    assert bool(spinning(ServeConfig({"applications": [{"deployments": [*deployments, {"name": "ingress"}]}, {}]}))) is spins
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has a niceness for each thread")

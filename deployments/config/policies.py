@@ -1,0 +1,51 @@
+"""Check the autoscaling policy of an application."""
+
+from collections.abc import Collection, Iterator, Mapping
+from typing import Any
+
+from aiprod_components.written_values import correct, describe
+from deployments.config.autoscaling import POLICY, PolicyArgs, is_ours
+from deployments.config.view import Application, Deployment, read_deployments
+
+
+def policy_faults(application: Mapping[str, Any], *, at: str, stages: Collection[str]) -> Iterator[str]:
+    """Check the policies of an application as it is written. `at` is its place, and `stages` name the deployments that are stages."""
+    policy = application.get("autoscaling_policy")
+    deployments = read_deployments(application)
+    for deployment in deployments:
+        if is_ours(deployment.scaling.policy.policy_function):
+            place = f"{at}.{deployment.name}.autoscaling_config.policy"
+            yield f"{place} is {POLICY}, which scales all stages of a family together; set it once, as {at}.autoscaling_policy"
+    if policy is None:
+        return
+    if is_ours(policy.get("policy_function")):
+        arguments = policy.get("policy_kwargs") or {}
+        for fault in correct(arguments, PolicyArgs):
+            yield describe(arguments, fault, PolicyArgs, at=f"{at}.autoscaling_policy.policy_kwargs")[1]
+        yield from _stage_faults([each for each in deployments if each.name in stages], at=at)
+    elif application.get("import_path", "").endswith(":family"):
+        yield f"{at}.autoscaling_policy.policy_function is {policy.get('policy_function')!r}; the policy for a family is {POLICY}"
+
+
+def slot_faults(application: Application[Any], *, slots: float) -> Iterator[str]:
+    """Find stages with more replicas than the dispatchers have slots for jobs: a job keeps one replica busy, so the others never work.
+
+    Fewer slots than all stages' `max_replicas` together are no fault: stages seldom need their maximum at the same time.
+    """
+    if application.policy is None:
+        return
+    for deployment in application.deployments:
+        if (most := deployment.scaling.max_replicas) is not None and most > slots:
+            place = f"{deployment.place}.autoscaling_config.max_replicas"
+            yield f"{place} is {most}, but the dispatchers run {slots} jobs at once; lower it, or raise dispatcher.user_config.slots"
+
+
+def _stage_faults(stages: list[Deployment], *, at: str) -> Iterator[str]:
+    if not stages:
+        yield f"{at}.autoscaling_policy has nothing to scale; give the stages autoscaling_config, or remove the policy"
+    for stage in stages:
+        if not stage.is_autoscaled:
+            # Serve shows the policy only deployments with this option, and it would scale the others beyond what this one lets through.
+            count = stage.first_replicas
+            way_out = f"for a fixed number replace num_replicas by {{min_replicas: {count}, max_replicas: {count}}}"
+            yield f"{at}.{stage.name}.autoscaling_config is missing, so the policy does not see the stage; {way_out}"
