@@ -17,6 +17,7 @@ from aiprod_components.models.configs import (
 )
 from aiprod_components.models.linear_code import AROUND
 from aiprod_components.models.sound_stream import RASTER
+from aiprod_components.models.tiny_decoder_file import BLOCKS, TinyDecoderConfig
 
 CAPTION_TOKENS = 128  # assumed
 FLOAT = 4  # bytes
@@ -89,6 +90,22 @@ def vae_layers(config: VideoVAEConfig, clip: Grid, *, number: int) -> tuple[Laye
     code = 3 * prod(map(prod, config.strides)) * latents if config.linear_code else 0
     encoder += Layers(buffers=code, flops=2 * code * positions)
     return encoder, decoder + Layers(buffers=AROUND * code, flops=2 * AROUND * code * positions)
+
+
+def tiny_decoder_layers(config: TinyDecoderConfig, latents: Grid, *, number: int) -> Layers:
+    """Count a tiny decoder of the form `super`."""
+    positions, widths = prod(latents), config.widths
+    layers = _product(config.grid.channels * widths[0], positions=positions, kept=number * positions * config.grid.channels)
+    for wide, following, factor in zip(widths, widths[1:], config.time_factors, strict=False):
+        size = number * positions * wide
+        layers += (_product(98 * wide + 12 * wide**2, positions=positions, kept=8 * size) + Layers(count=5, largest=4 * size)) * BLOCKS
+        layers += _product(36 * wide * following, positions=positions, kept=size + 8 * number * positions * following)
+        layers += _product(factor * following**2, positions=4 * positions)
+        positions *= 4 * factor
+    numbers, size = 3 * config.patch**2, number * positions * widths[-1]
+    return (
+        layers + _product(9 * widths[-1] * numbers, positions=positions, kept=size + 3 * FLOAT * positions * numbers) + Layers(largest=size)
+    )
 
 
 def upsampler_layers(config: UpsamplerConfig, low: Grid, *, number: int) -> Layers:

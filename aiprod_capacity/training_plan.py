@@ -174,7 +174,7 @@ class _Planner:
 
     def _with_steps(self, recipe: ModelRecipe, seconds: float) -> ModelRecipe:
         """Multiply the default steps of all parts by the largest factor that the time allows."""
-        defaults = {part: steps for part, steps in recipe.sized.steps.items() if not self._is_wished(part, "steps")}
+        defaults = {part: recipe.sized.steps[part] for part in recipe.parts if not self._is_wished(part, "steps")}
 
         def scaled(factor: float) -> ModelRecipe:
             steps = {part: own * (min(factor, 1) if part in UNSCALED else factor) for part, own in defaults.items()}

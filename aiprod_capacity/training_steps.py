@@ -14,6 +14,7 @@ from aiprod_capacity.training_networks import (
     backbone_layers,
     bridge_weights,
     lora_weights,
+    tiny_decoder_layers,
     upsampler_layers,
     vae_layers,
     vocoder_layers,
@@ -24,7 +25,7 @@ from aiprod_components.training.objectives.backbones import GRID
 from aiprod_components.training.objectives.flow import MOST_STILLS
 from aiprod_components.training.objectives.sound_stream import SOUNDS_PER_CLIP
 from aiprod_components.training.whole.part_objectives import FULL_TOKENS, SOUND_LATENTS
-from aiprod_components.training.whole.part_recipes import GIVEN
+from aiprod_components.training.whole.part_recipes import GIVEN, tiny_decoder_config
 from aiprod_components.training.whole.parts import PHASES
 from aiprod_components.training.whole.recipe import ModelRecipe
 from aiprod_components.training.whole.sizes import Crop
@@ -166,6 +167,23 @@ def _preview(recipe: ModelRecipe, part: str) -> Work:
     return Work(Batch(rows, rows * vae.flops, rows * vae.count, _vae_working(vae, window)), trained=0, frozen=_numbers(vae))
 
 
+def _tiny_decoder(recipe: ModelRecipe, part: str) -> Work:
+    """The VAE encodes and decodes each window first."""
+    rows = recipe.parts[part].rows
+    frames, height, width = window = _window(recipe, recipe.sized.vae_crop)
+    encoder, decoder = vae_layers(recipe.sized.vae, window, number=_number(recipe))
+    vae = encoder + decoder
+    latents = (ceil(frames / GRID.time), height // GRID.space, width // GRID.space)
+    work = _plain(recipe, part, tiny_decoder_layers(tiny_decoder_config(recipe), latents, number=_number(recipe)))
+    batch = replace(
+        work.batch,
+        flops=work.batch.flops + rows * vae.flops,
+        layers=work.batch.layers + vae.count,
+        kept=max(work.batch.kept, rows * _vae_working(vae, window)),
+    )
+    return Work(batch, work.trained, _numbers(vae))
+
+
 def _vae_working(layers: Layers, window: Grid) -> float:
     """Return the bytes of a VAE's pass without gradients."""
     frames, height, width = window
@@ -297,4 +315,5 @@ WORK: Mapping[str, Callable[[ModelRecipe, str], Work]] = {
     "vocoder": _vocoder,
     "sound": _sound,
     "listening": _sound,
+    "tiny_decoder": _tiny_decoder,
 }

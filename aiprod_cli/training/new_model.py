@@ -46,18 +46,17 @@ def _is_empty(source: Path) -> bool:
 def _plan_without_clips(source: Path, wishes: dict[str, Any], *, parts: Sequence[str]) -> None:
     """Print the plan for the wished hours of footage, which are not here yet."""
     from aiprod_capacity.training_plan import fit_recipe
-    from aiprod_components.training.whole.parts import PARTS
     from aiprod_components.training.whole.planning import named_parts
     from aiprod_components.training.whole.recipe import default_fields, with_wishes
 
-    chosen = named_parts(parts) or PARTS
+    chosen = named_parts(parts)
     fields = default_fields(wishes.get("new_model"), wishes) | {"data": str(source), "output": ""}
     recipe = with_wishes(fields, wishes, chosen=chosen)
     if recipe.hours is None:
         raise InvalidRequestError(f"{source} has no clips; say how many hours will come, such as hours=150", field="hours")
     recipe = fit_recipe(recipe, None, wishes)
     facts = [("model", _title(recipe)), ("clips", f"none in {source} yet; planned for {recipe.hours:g} hours")]
-    _print_plan(facts, recipe, None, parts=[part for part in recipe.trained_parts if part in chosen], folder=None)
+    _print_plan(facts, recipe, None, parts=[part for part in recipe.trained_parts if part in chosen or not chosen], folder=None)
 
 
 def _title(recipe: "ModelRecipe") -> str:

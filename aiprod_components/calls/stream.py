@@ -48,3 +48,7 @@ class EncodeTinyPart(EncodePart):
     """Encode a part whose `chunk` is a `DecodeTiny`."""
 
     weight: ClassVar[float] = TINY_DECODER_WEIGHT
+
+    @property
+    def left_out(self) -> str | None:
+        return self.chunk.left_out

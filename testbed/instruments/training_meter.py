@@ -32,6 +32,7 @@ from aiprod_components.training.objectives.preview import PreviewObjective
 from aiprod_components.training.objectives.prompts import context_of
 from aiprod_components.training.objectives.sound import AudioVAEObjective, VocoderObjective
 from aiprod_components.training.objectives.sound_stream import SoundStreamObjective
+from aiprod_components.training.objectives.tiny_decoder import TinyDecoderObjective
 from aiprod_components.training.objectives.upsampler import UpsamplerObjective
 from aiprod_components.training.objectives.vae import VAEObjective
 from aiprod_components.training.whole.part_objectives import FULL_TOKENS, SOUND_LATENTS
@@ -47,7 +48,7 @@ SMALL = 2**12  # numbers; of larger weights the host gets no real copies, which 
 NARROWED = ("linear", "matmul", "conv1d", "conv3d", "conv_transpose1d")  # by CUDA's autocast
 WIDENED = ("layer_norm", "group_norm", "l1_loss")
 ACROSS_DEVICES = {"copy_", "index", "index_put", "index_put_", "_index_put_impl_"}
-LOADING = ("base", "backbones", "flow", "preview", "sound", "sound_stream")  # the objectives' modules that read weights
+LOADING = ("base", "backbones", "flow", "preview", "sound", "sound_stream", "tiny_decoder")  # the objectives' modules that read weights
 
 
 class TrainingMeter(Meter):
@@ -252,6 +253,7 @@ def _objective(recipe: ModelRecipe, part: str, place: Place, *, is_half: bool) -
         "vae": lambda: VAEObjective(own, place, crops(size.vae_crop)),
         **dict.fromkeys(PHASES, lambda: flow(half if is_half else replace(full, rows=max(rows // FULL_TOKENS, 1)))),
         "upsampler": upsampler,
+        "tiny_decoder": lambda: TinyDecoderObjective(own, place, crops(size.vae_crop)),
         "refiner": lambda: flow(full),
         "distilled": lambda: DistillationObjective(
             own.model_copy(update={"count": 1, "pace": 1}), place, halves, prompts, sigmas=(1.0, 0.0), guidance_scale=2, kept=place.output

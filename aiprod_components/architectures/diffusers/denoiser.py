@@ -14,7 +14,7 @@ from aiprod_components.architectures.diffusers.loop import LoopState, Predict, p
 from aiprod_components.architectures.diffusers.network import Asked, Predicted, Transformers
 from aiprod_components.architectures.diffusers.parts import outline_parts
 from aiprod_components.architectures.diffusers.pipeline import PartialPipeline
-from aiprod_components.architectures.hf.preview import ColourMap, as_grid, fit_colours, load_colours
+from aiprod_components.architectures.hf.preview import ColourMap, as_grid, fit_colours, load_colours, normalize
 from aiprod_components.calls import Pause, Sample, SampleRest
 from aiprod_components.errors import InvalidRequestError, NumericalError
 from aiprod_components.stages.base import Progress, run_steps
@@ -127,7 +127,9 @@ class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
 
     def preview(self, before: LoopState, after: LoopState) -> UInt8[Tensor, "T h w 3"] | None:
         if self._tiny is not None and after.heading is not None:
-            return self._tiny.preview(after.heading[:, :, after.call.references :])
+            with torch.inference_mode():
+                latents = skip_to_end(self._pipeline, after).result[0][0]  # with a given first frame, which later frames depend on
+            return self._tiny.preview(normalize(self._pipeline.vae, latents.cpu()))
         if self._colours is None or after.heading is None:
             return None
         _, *shape = self._family.grid.shape_of(after.call.video)

@@ -59,6 +59,11 @@ class PartialPipeline:
         self._settings = {key: value for key, value in read_json(family.folder / INDEX).items() if not isinstance(value, list)}
 
     @property
+    def vae(self) -> Any:
+        """The VAE, or its outline."""
+        return self._parts["vae"]
+
+    @property
     def is_wan(self) -> bool:
         """Whether the pipeline has Wan's loop, as SkyReels' has too."""
         return self._family.build.shares_tokens

@@ -15,6 +15,7 @@ from aiprod_components.training.objectives.flow import FlowObjective
 from aiprod_components.training.objectives.preview import PreviewObjective
 from aiprod_components.training.objectives.sound import AudioVAEObjective, VocoderObjective
 from aiprod_components.training.objectives.sound_stream import SoundStreamObjective
+from aiprod_components.training.objectives.tiny_decoder import TinyDecoderObjective
 from aiprod_components.training.objectives.upsampler import UpsamplerObjective
 from aiprod_components.training.objectives.vae import VAEObjective
 from aiprod_components.training.tuning.dataset import Watcher
@@ -73,6 +74,7 @@ class PartObjectives:
             "vocoder": self._vocoder,
             "sound": self._sound,
             "listening": self._sound,
+            "tiny_decoder": self._tiny_decoder,
         }
         return makers[part](part, place)
 
@@ -129,6 +131,9 @@ class PartObjectives:
     def _preview(self, part: str, place: Place) -> Trainable:
         source = self._crops(part, self._size.vae_crop, half_share=0.5, rows=self.recipe.parts[part].batch)
         return PreviewObjective(RECIPES[part](self.recipe, part), place, source, batches=self.recipe.parts[part].steps)
+
+    def _tiny_decoder(self, part: str, place: Place) -> Trainable:
+        return TinyDecoderObjective(RECIPES[part](self.recipe, part), place, self._crops(part, self._size.vae_crop, half_share=0.3))
 
     def _audio_vae(self, part: str, place: Place) -> Trainable:
         return AudioVAEObjective(RECIPES[part](self.recipe, part), place, self._pieces(part))

@@ -1,19 +1,22 @@
 """the recipe of a model, and the name of a part -> the recipe of its objective"""
 
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from typing import Any
 
 from aiprod_components.models.configs import PreviewConfig
-from aiprod_components.training.objectives.backbones import Factors, NoiseLevels
+from aiprod_components.models.tiny_decoder_file import TinyDecoderConfig
+from aiprod_components.training.objectives.backbones import GRID, Factors, NoiseLevels
 from aiprod_components.training.objectives.base import RecipeSchedule
 from aiprod_components.training.objectives.distillation import DistillationRecipe
 from aiprod_components.training.objectives.flow import Control, FlowRecipe, Given
 from aiprod_components.training.objectives.preview import PreviewRecipe
 from aiprod_components.training.objectives.sound import AudioVAERecipe, VocoderRecipe
 from aiprod_components.training.objectives.sound_stream import SoundStreamRecipe
+from aiprod_components.training.objectives.tiny_decoder import TinyDecoderRecipe
 from aiprod_components.training.objectives.upsampler import UpsamplerRecipe
 from aiprod_components.training.objectives.vae import VAERecipe
-from aiprod_components.training.whole.parts import PHASES
+from aiprod_components.training.whole.parts import PHASES, REQUIRED
 from aiprod_components.training.whole.recipe import ModelRecipe
 
 GIVEN = Given(first=0.15, beginning=0.15, stills=0.2)
@@ -100,6 +103,18 @@ def preview_recipe(recipe: ModelRecipe, part: str) -> PreviewRecipe:
     return PreviewRecipe(component="preview", model=model, ridge=1e-3, threads=recipe.threads, device=recipe.device)
 
 
+def tiny_decoder_config(recipe: ModelRecipe) -> TinyDecoderConfig:
+    """Choose the form `super`. The others squash latents, and the first channels of a linear code are far larger than 1."""
+    channels = recipe.sized.vae.latent_channels
+    return TinyDecoderConfig("super", replace(GRID, channels=channels), (channels, channels // 2, channels // 4, channels // 4))
+
+
+def tiny_decoder_recipe(recipe: ModelRecipe, part: str) -> TinyDecoderRecipe:
+    return TinyDecoderRecipe(
+        component="tiny_decoder", model=tiny_decoder_config(recipe), l1_weight=0.05, noise=0.1, **_common(recipe, part)
+    )
+
+
 def audio_vae_recipe(recipe: ModelRecipe, part: str) -> AudioVAERecipe:
     return AudioVAERecipe(component="audio_vae", model=recipe.sized.audio_vae, kl_weight=1e-4, **_common(recipe, part))
 
@@ -135,6 +150,7 @@ RECIPES: Mapping[str, Callable[[ModelRecipe, str], Any]] = {
     "vocoder": vocoder_recipe,
     "sound": sound_recipe,
     "listening": sound_recipe,
+    "tiny_decoder": tiny_decoder_recipe,
 }
 
 
@@ -145,7 +161,7 @@ def _common(recipe: ModelRecipe, part: str) -> dict[str, Any]:
     )
     return {
         "schedule": schedule,
-        "seed": recipe.seed * 2 * len(RECIPES) + 2 * list(RECIPES).index(part),  # a teacher takes the next one
+        "seed": recipe.seed * 2 * len(REQUIRED) + 2 * list(RECIPES).index(part),  # a teacher takes the next one
         "optimizer": recipe.sized.optimizer,
         "accumulation": settings.batch // settings.rows,
         **recipe.model_dump(include={"threads", "device", "precision", "checkpointing", "offloaded"}),

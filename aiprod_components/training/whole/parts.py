@@ -8,13 +8,17 @@ from aiprod_components.training.stress import Stress
 
 @dataclass(frozen=True)
 class Part:
-    """`needs` are the parts whose weights it reads. `batch` and `learning_rate` are those of the specified size."""
+    """`needs` are the parts whose weights it reads. `batch` and `learning_rate` are those of the specified size.
+
+    A run has a part that `is_optional` only once a command has named it.
+    """
 
     title: str
     needs: tuple[str, ...]
     batch: int
     learning_rate: float
     is_sound: bool = False
+    is_optional: bool = False
 
 
 PARTS: Mapping[str, Part] = {
@@ -35,7 +39,9 @@ PARTS: Mapping[str, Part] = {
     "vocoder": Part("the vocoder", (), 8, 1e-4, is_sound=True),
     "sound": Part("the sound", ("refinement", "audio_vae"), 8, 1e-4, is_sound=True),
     "listening": Part("following a given sound", ("sound",), 8, 5e-5, is_sound=True),
+    "tiny_decoder": Part("the tiny decoder", ("vae",), 8, 3e-4, is_optional=True),
 }
+REQUIRED = tuple(name for name, part in PARTS.items() if not part.is_optional)
 # What counts more in each phase: where things are, then their motion, then light, then hard clips, and at last detail.
 PHASES: Mapping[str, Stress] = {
     "simple": Stress(composition=0.5),

@@ -79,7 +79,7 @@ def plan_model(
     has_begun = any(map(progress.has_begun, PARTS))
     begun = noted if has_begun or folder == source else None  # a start that has saved nothing binds no later command
     fields = default_fields(wishes.get("new_model"), wishes) if begun is None else begun.model_dump(mode="json")
-    recipe = with_wishes(fields, wishes, chosen=named or PARTS)
+    recipe = with_wishes(fields, wishes, chosen=named)
     check_device(recipe.device, gpu_is_elsewhere=True)
     check_output(Path(recipe.output), progress, former=None if noted is None else Path(noted.output))
     check_report(recipe)

@@ -1,7 +1,7 @@
 """The settings of a new model: written into the folder of its run, and what counts from then on."""
 
 import os
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Literal, Self
@@ -14,7 +14,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.model_file import VideoSize
 from aiprod_components.training.devices import check_device
 from aiprod_components.training.precision import fastest_dtype
-from aiprod_components.training.whole.parts import PARTS
+from aiprod_components.training.whole.parts import PARTS, REQUIRED
 from aiprod_components.training.whole.sizes import SIZES, Size, SizeName
 from aiprod_components.training.whole.times import seconds_in
 from aiprod_components.values import VideoShape
@@ -23,6 +23,7 @@ from aiprod_components.written_values import Strict, correct, describe
 SIDE = 32  # of which sides are multiples: stage 1 has half of them, in latents of 16 pixels
 SHORTEST_SIDE = 64
 FEWEST_FRAMES = 17  # a chunk of a long video begins with nine frames of the one before
+OPTIONAL = tuple(name for name in PARTS if name not in REQUIRED)
 PATHS = ("data", "output", "held_out", "i3d", "alexnet")
 
 
@@ -82,8 +83,8 @@ class ModelRecipe(Strict):
         if (frames - 1) % 4 or frames < FEWEST_FRAMES:
             nearest = max(round((frames - 1) / 4) * 4 + 1, FEWEST_FRAMES)
             raise ValueError(f"size.num_frames must be 1 + a multiple of 4 from {FEWEST_FRAMES} on, got {frames}; nearest is {nearest}")
-        if self.parts.keys() != PARTS.keys():
-            raise ValueError(f"parts must have {', '.join(PARTS)}")
+        if self.parts.keys() - OPTIONAL != set(REQUIRED):
+            raise ValueError(f"parts must have {', '.join(REQUIRED)}, and may have {', '.join(OPTIONAL)}")
         return self
 
     @model_validator(mode="after")
@@ -104,7 +105,7 @@ class ModelRecipe(Strict):
 
     @property
     def trained_parts(self) -> list[str]:
-        return [name for name, part in PARTS.items() if self.sound or not part.is_sound]
+        return [name for name, part in PARTS.items() if name in self.parts and (self.sound or not part.is_sound)]
 
 
 def default_fields(name: object, wishes: Mapping[str, Any]) -> dict[str, Any]:
@@ -112,31 +113,49 @@ def default_fields(name: object, wishes: Mapping[str, Any]) -> dict[str, Any]:
     size = next((size for known, size in SIZES.items() if known == name), None)
     if size is None:
         raise InvalidRequestError(f"--new-model must be one of {', '.join(SIZES)}, got {name!r}", field="new_model")
-    parts = {
-        name: {"steps": size.steps[name], "batch": part.batch, "learning_rate": float(f"{part.learning_rate * size.rate_factor:.3g}")}
-        for name, part in PARTS.items()
-    }
+    parts = {name: _default_settings(name, size) for name in REQUIRED}
     device = wishes.get("device", "cuda" if torch.cuda.is_available() else "cpu")
     check_device(device, gpu_is_elsewhere=True)
     precision = str(fastest_dtype(device)).removeprefix("torch.")
     return {"size": size.model.video.model_dump(), "parts": parts, "device": device, "threads": os.cpu_count() or 1, "precision": precision}
 
 
-def with_wishes(fields: Mapping[str, Any], wishes: Mapping[str, Any], *, chosen: Iterable[str]) -> ModelRecipe:
+def _default_settings(name: str, size: Size) -> dict[str, Any]:
+    part = PARTS[name]
+    return {"steps": size.steps[name], "batch": part.batch, "learning_rate": float(f"{part.learning_rate * size.rate_factor:.3g}")}
+
+
+def with_wishes(fields: Mapping[str, Any], wishes: Mapping[str, Any], *, chosen: Collection[str]) -> ModelRecipe:
     """Return the recipe of these fields, changed by a command's wishes. Raises InvalidRequestError naming field, value and way out.
 
-    A wish may name a part, as in `vae.steps`. The wish `steps` is for each `chosen` part.
+    A wish may name a part, as in `vae.steps`. The wish `steps` is for each `chosen` part; none stands for all that the run has.
+    An optional part joins the run when it is chosen or wished.
     """
     changes = {name: wish for name, wish in wishes.items() if name != "steps" and not _is_part(name, wish)}
     changes |= {name: str(Path(changes[name]).absolute()) for name in PATHS if isinstance(changes.get(name), str)}
     content = _merged(fields, changes)
+    content = _with_optional(content, {*chosen, *wishes})
     if "steps" in wishes:
-        content = _merged(content, {"parts": {name: {"steps": wishes["steps"]} for name in chosen}})
+        content = _merged(content, {"parts": {name: {"steps": wishes["steps"]} for name in chosen or _parts_in(content)}})
     content = _merged(content, {"parts": {name: wish for name, wish in wishes.items() if _is_part(name, wish)}})
     if faults := correct(content, ModelRecipe):
         field, message = describe(content, faults[0], ModelRecipe)
         raise InvalidRequestError(message.removeprefix("the file: ").removeprefix("parts."), field=field.removeprefix("parts."))
     return ModelRecipe.model_validate(content)
+
+
+def _with_optional(content: dict[str, Any], named: Collection[str]) -> dict[str, Any]:
+    """Give the optional parts that are named, or partly set, the defaults for what they lack."""
+    own = _parts_in(content)
+    size = next((size for known, size in SIZES.items() if known == content.get("new_model")), None)
+    if size is None or not own:  # validation says what is wrong
+        return content
+    defaults = {name: _default_settings(name, size) for name in OPTIONAL if name in named or name in own}
+    return content | {"parts": _merged(own, _merged(defaults, own))}
+
+
+def _parts_in(content: Mapping[str, Any]) -> Mapping[str, Any]:
+    return parts if isinstance(parts := content.get("parts"), Mapping) else {}
 
 
 def _is_part(name: str, wish: object) -> bool:

@@ -44,7 +44,7 @@ def test_more_time_buys_a_larger_video():
 def test_without_a_time_the_size_and_the_steps_are_the_default_ones():
     recipe, _ = fitted(card="gtx1070")
     assert recipe.size == recipe.sized.model.video == new_recipe("specified").size
-    assert {part: settings.steps for part, settings in recipe.parts.items()} == recipe.sized.steps
+    assert {part: settings.steps for part, settings in recipe.parts.items()}.items() <= recipe.sized.steps.items()
 
 
 def test_wishes_win_over_what_is_chosen():

@@ -39,6 +39,7 @@ PARTS = (
     "vocoder",
     "sound",
     "listening",
+    "tiny_decoder",
 )
 WAYS = {
     "whole": {"precision": "float32"},
@@ -52,14 +53,14 @@ PROMISED = 0.15
 @pytest.mark.parametrize("case", slow_but(CASES, "vae bfloat16", "refiner whole"))
 def test_the_plans_memory_is_that_of_a_counted_step(case, tmp_path):
     part, way = case.split()
-    recipe = new_recipe("tiny", **WAYS[way])
+    recipe = new_recipe("tiny", optional=[part], **WAYS[way])
     assert step_needs(recipe, part).peak == pytest.approx(count_part(recipe, part, tmp_path).peak, rel=PROMISED)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("part", PARTS)
 def test_each_part_of_the_specified_size_fits_a_gtx_1070_as_planned(part, tmp_path):
-    recipe = new_recipe("specified", **WAYS["offloaded"])
+    recipe = new_recipe("specified", optional=[part], **WAYS["offloaded"])
     peak = count_part(recipe, part, tmp_path).peak
     assert find_card("GTX 1070", also=OLDER_CARDS).fits(peak)
     assert step_needs(recipe, part).peak == pytest.approx(peak, rel=PROMISED)
@@ -67,7 +68,7 @@ def test_each_part_of_the_specified_size_fits_a_gtx_1070_as_planned(part, tmp_pa
 
 @pytest.mark.parametrize("part", slow_but(PARTS, "upsampler"))
 def test_a_part_is_trained_measured_and_written_on_a_device_that_refuses_tensors_of_the_host(part, tmp_path):
-    count_part(new_recipe("tiny", **WAYS["offloaded"]), part, tmp_path, to_the_end=True)
+    count_part(new_recipe("tiny", optional=[part], **WAYS["offloaded"]), part, tmp_path, to_the_end=True)
     assert list(tmp_path.rglob("*.safetensors"))
 
 

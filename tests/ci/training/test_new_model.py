@@ -139,6 +139,20 @@ def test_a_killed_run_goes_on_to_the_same_weights(parts, made, footage, t5, tmp_
     assert resumed.items() <= weights_in(made.model).items()
 
 
+def test_a_finished_model_gets_a_tiny_decoder_only_when_it_is_named_and_then_serves_it(copied):
+    recipe = yaml.safe_load((copied.run / "recipe.yaml").read_text())
+    del recipe["parts"]["tiny_decoder"]
+    (copied.run / "recipe.yaml").write_text(yaml.safe_dump(recipe))
+    shutil.rmtree(copied.run / "tiny_decoder")
+    (copied.model / "tiny_decoder.safetensors").unlink()
+    assert plan(copied.run, {}, folder=None).left == []
+    before = weights_in(copied.model)
+    result = run("train", str(copied.run), "--part", "tiny-decoder", "--steps", "2")
+    assert result.exit_code == 0 and "is ready" in result.stderr, result.output
+    assert {name for name, _ in weights_in(copied.model).items() ^ before.items()} == {"tiny_decoder.safetensors"}
+    assert make_family("aiprod", weights=str(copied.model)).tiny_decoder == copied.model / "tiny_decoder.safetensors"
+
+
 def test_a_part_is_trained_anew_alone_and_takes_those_built_on_it_along(copied):
     before = weights_in(copied.model)
     result = run("train", str(copied.run), "--part", "upsampler", "--steps", "3")

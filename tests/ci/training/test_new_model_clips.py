@@ -17,7 +17,7 @@ from aiprod_components.training.objectives.vae import VAEObjective
 from aiprod_components.training.whole import pixels
 from aiprod_components.training.whole.footage import Span, check_footage, warnings_of
 from aiprod_components.training.whole.part_recipes import RECIPES
-from aiprod_components.training.whole.parts import PARTS, PHASES
+from aiprod_components.training.whole.parts import PHASES
 from aiprod_components.training.whole.pixels import CropSource, FrameReader
 from aiprod_components.training.whole.recipe import default_fields, with_wishes
 from aiprod_components.training.whole.sizes import Crop
@@ -30,7 +30,7 @@ from tests.support.training.new_models import SIZE, Watching, real_frames
 
 def recipe_for(data, size="tiny", **wishes):
     wishes = {"new_model": size, "data": str(data), "output": "model", "device": "cpu", "size": SIZE, "threads": 1, **wishes}
-    return with_wishes(default_fields(size, wishes), wishes, chosen=PARTS)
+    return with_wishes(default_fields(size, wishes), wishes, chosen=())
 
 
 def some_spans(count):

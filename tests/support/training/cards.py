@@ -4,7 +4,7 @@ from contextlib import nullcontext
 
 import torch
 
-from aiprod_components.training.whole.parts import PARTS
+from aiprod_components.training.whole.parts import REQUIRED
 from aiprod_components.training.whole.recipe import default_fields, with_wishes
 
 
@@ -27,7 +27,7 @@ def pretend_gtx_1070(monkeypatch, *, free=7.4e9):
     pretend_card(monkeypatch, "NVIDIA GeForce GTX 1070", free=free, capability=(6, 1))
 
 
-def new_recipe(new_model, *, at_once=None, **wishes):
+def new_recipe(new_model, *, at_once=None, optional=(), **wishes):
     """Return the recipe of a size for a GPU, before it is fitted."""
     fields = default_fields(new_model, {"device": "cuda"}) | {"new_model": new_model, "data": "clips", "output": "model"}
-    return with_wishes(fields, {part: {"at_once": at_once} for part in PARTS} | wishes, chosen=PARTS)
+    return with_wishes(fields, {part: {"at_once": at_once} for part in (*REQUIRED, *optional)} | wishes, chosen=())
