@@ -19,6 +19,7 @@ class CardKind:
     `sustained` is the share of it that large products reach at the card's power limit.
     A `measured` card has its own speeds instead, and `report` is the file that they come from.
     `price` is an example in dollars an hour, for pools that name none.
+    `nvlink` is the gigabytes per second that it can send to the other cards of its machine, if it has that link.
     """
 
     name: str
@@ -32,6 +33,7 @@ class CardKind:
     has_bfloat16: bool = True
     generation: Generation | None = None
     sustained: float = 1.0
+    nvlink: float | None = None
     measured: MeasuredCard | None = field(default=None, hash=False)
     report: str | None = None
 
@@ -74,10 +76,10 @@ CARDS = (
     CardKind("L4", 24, 121, 300, tf32=60, float32=30.3, float8=242, price=0.80, generation="Ada", sustained=0.47),
     CardKind("RTX 4090", 24, 165.2, 1008, tf32=82.6, float32=82.6, float8=330.3, price=0.70, generation="Ada", sustained=0.96),
     CardKind("L40S", 48, 362, 864, tf32=183, float32=91.6, float8=733, price=1.95, generation="Ada", sustained=0.74),
-    CardKind("H100", 80, 989, 3350, tf32=495, float32=67, float8=1979, price=3.95, generation="Hopper", sustained=0.78),
-    CardKind("A100", 80, 312, 2039, tf32=156, float32=19.5, price=2.50, generation="Ampere", sustained=0.83),
-    CardKind("H200", 141, 989, 4800, tf32=495, float32=67, float8=1979, price=4.55, generation="Hopper", sustained=0.78),
-    CardKind("B200", 180, 2250, 8000, tf32=1100, float32=75, float8=4500, price=6.25, generation="Blackwell", sustained=0.64),
+    CardKind("H100", 80, 989, 3350, tf32=495, float32=67, float8=1979, price=3.95, generation="Hopper", sustained=0.78, nvlink=450),
+    CardKind("A100", 80, 312, 2039, tf32=156, float32=19.5, price=2.50, generation="Ampere", sustained=0.83, nvlink=300),
+    CardKind("H200", 141, 989, 4800, tf32=495, float32=67, float8=1979, price=4.55, generation="Hopper", sustained=0.78, nvlink=450),
+    CardKind("B200", 180, 2250, 8000, tf32=1100, float32=75, float8=4500, price=6.25, generation="Blackwell", sustained=0.64, nvlink=900),
 )
 # Only for plans of training: no layout is made for them. They compute in float32, since training has no float16.
 OLDER_CARDS = (
@@ -93,7 +95,7 @@ def format_bytes(size: float) -> str:
 
 
 def card_of(measured: MeasuredCard, *, report: str | None = None) -> CardKind:
-    """Return the kind of a measured card. Its price is that of the known card with its name."""
+    """Return the kind of a measured card. Its price and its link are those of the known card with its name."""
     known = _named_in(measured.name, CARDS)
     return CardKind(
         measured.name,
@@ -102,6 +104,7 @@ def card_of(measured: MeasuredCard, *, report: str | None = None) -> CardKind:
         bandwidth=measured.bandwidth,
         price=0.0 if known is None else known.price,
         has_bfloat16=measured.has_bfloat16,
+        nvlink=None if known is None else known.nvlink,
         measured=measured,
         report=report,
     )

@@ -4,7 +4,7 @@ All work on a machine slows down by the same factor. So each machine has a clock
 clock, however often the speed changes. Work that shares no cores has a clock of constant speed.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from heapq import heappush
 from itertools import count
 from math import inf
@@ -53,3 +53,56 @@ class Clock:
             self._reading, self._since = self.read(now), now
             self._wanted += threads
             self._pace = self._machine.pace(self._wanted)
+
+
+Card = list["CardClock"]  # the work that computes on it
+
+
+class CardClock:
+    """The clock of one piece of work on some cards, which has an equal slice of the fullest one.
+
+    It has one event at a time, and keeps that in a `base` clock of constant speed.
+    """
+
+    def __init__(self, base: Clock, cards: Sequence[Card], *, speed: float) -> None:
+        self._base = base
+        self._cards = cards
+        self._speed = speed
+        self._pace = speed
+        self._reading = 0.0
+        self._since = 0.0
+        self._event: tuple[float, Happen, Any] | None = None
+        self._version = 0
+
+    def read(self, now: float) -> float:
+        return self._reading + (now - self._since) * self._pace
+
+    def at(self, reading: float, happen: Happen, subject: Any) -> None:
+        self._event = reading, happen, subject
+        self._version += 1
+        self._base.at(self._since + (reading - self._reading) / self._pace, self._happen, self._version)
+
+    def want(self, threads: float, now: float) -> None:
+        """Take a slice of each card, or with a negative number give it back."""
+        for card in self._cards:
+            if threads > 0:
+                card.append(self)
+            else:
+                card.remove(self)
+        for card in self._cards:
+            for clock in card:
+                clock._set_pace(now)
+
+    def _set_pace(self, now: float) -> None:
+        pace = self._speed / max(map(len, self._cards))
+        if pace != self._pace:
+            self._reading = self.read(now)
+            self._since = now
+            self._pace = pace
+            if self._event is not None:
+                self.at(*self._event)
+
+    def _happen(self, version: int, now: float) -> None:
+        if version == self._version and self._event is not None:
+            _, happen, subject = self._event
+            happen(subject, now)

@@ -1,7 +1,7 @@
 """The queueing model that is simulated, and the result."""
 
-from collections.abc import Hashable
-from dataclasses import dataclass, replace
+from collections.abc import Hashable, Mapping
+from dataclasses import dataclass, field, replace
 
 import numpy as np
 from numpy.typing import NDArray
@@ -26,10 +26,20 @@ class Machine:
 
 
 @dataclass(frozen=True)
+class Seat:
+    """The numbers of a replica's cards, one for each rank, and their speed beside that of its visits' seconds."""
+
+    cards: tuple[int, ...]
+    speed: float = 1.0
+
+
+@dataclass(frozen=True)
 class Line:
     """The replicas of a stage. Each `accepts` so many calls, of which up to `batch` take a step together; further calls wait in line.
 
     With `machine` (an index), each busy replica wants `threads` of that machine's cores.
+    With `seats`, one for each replica, those that compute on one card get equal slices of its time.
+    A line that `is_shared` serves several stages. One with `min_ranks` has groups of ranks, and gives no call fewer.
     """
 
     name: str
@@ -38,6 +48,9 @@ class Line:
     threads: float = 1.0
     accepts: int = 1
     batch: int = 1
+    seats: tuple[Seat, ...] = ()
+    is_shared: bool = False
+    min_ranks: int | None = None
 
 
 @dataclass(frozen=True)
@@ -46,6 +59,8 @@ class Visit:
 
     Between its sampler `steps` others may take a turn. Calls of one `kind` can take a step together, and then pay its share `shared` once.
     For `host` seconds more, the call keeps its place in the replica, but not the device.
+    `on_ranks` has the share of its seconds that it takes on so many ranks.
+    In a shared process it is for a `place`, and first takes `load` seconds unless its `moving` networks are still on the card.
     """
 
     line: int
@@ -57,6 +72,10 @@ class Visit:
     kind: Hashable = None
     shared: float = 0.0
     host: float = 0.0
+    on_ranks: Mapping[int, float] = field(default_factory=dict[int, float], hash=False)
+    place: str = ""
+    moving: tuple[str, ...] = ()
+    load: float = 0.0
 
 
 @dataclass(frozen=True)

@@ -72,7 +72,7 @@ def describe_group(group: Group) -> str:
 
 
 def find_placed_stages(config: Mapping[str, Any], families: Sequence[Family]) -> list[PlacedStage]:
-    """Return the stages of a checked config that ask for a GPU and have weights."""
+    """Return the stages of a checked config that ask for a GPU or name one, and have weights."""
     by_name = {family.name: family for family in families}
     placed: list[PlacedStage] = []
     for application in applications_of(FAMILY_BUILDER, config):
@@ -116,7 +116,7 @@ def _place(family: Family, stages: Sequence[str], deployment: Mapping[str, Any],
             processes=first_replicas(deployment) * ranks,
         )
         for stage in stages
-        if gpus and stage in stages_of(family) and stage not in family.missing_weights
+        if (gpus or cards) and stage in stages_of(family) and stage not in family.missing_weights
     ]
 
 

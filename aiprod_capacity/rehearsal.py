@@ -117,6 +117,10 @@ class Rehearsal:
         family = self._family
         return {stage: self.needs_of(stage) for stage in stages_of(family) if stage not in family.missing_weights}
 
+    @property
+    def plan(self) -> Plan:
+        return self._plan
+
     def passes_of(self, stage: str) -> int:
         """Return how often the plan runs a stage's network."""
         steps = [step for step in self._plan.steps if step.call.stage == stage]

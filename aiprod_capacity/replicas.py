@@ -4,11 +4,12 @@ The order of turns and the sizes of batches are decided by the code that real re
 """
 
 from collections import deque
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from random import Random
 from typing import Any
 
-from aiprod_capacity.clock import Clock, Happen
+from aiprod_capacity.clock import Card, CardClock, Clock, Happen
 from aiprod_capacity.model import Line, Visit
 from deployments.scheduling.policy import rank
 from deployments.scheduling.standing import Standing
@@ -22,19 +23,27 @@ NO_HISTORY = History()
 
 @dataclass(slots=True, eq=False)
 class Call:
-    """A job's visit of that `number`, with `left` steps of `step_seconds`. Its replica has had it `since` that time."""
+    """A job's visit of that `number`, with `left` steps of `step_seconds`. Its replica has had it `since` that time.
+
+    Its job has had a slot since it was `begun`, and has a `rest` of seconds in other calls.
+    """
 
     job: Any
     number: int
     visit: Visit
     left: int
     step_seconds: float
+    begun: float = 0.0
+    rest: float = 0.0
     sent_at: float = 0.0
     since: float = 0.0
     worked: float = 0.0
     replica: "Replica | None" = None
     standing: Standing = ONE_TENANT
-    place: str = ""
+
+    @property
+    def place(self) -> str:
+        return self.visit.place
 
     @property
     def expected(self) -> float:
@@ -54,7 +63,7 @@ class Replica:
 
 @dataclass(slots=True, eq=False)
 class Turn:
-    """`steps` of `seconds` each that calls take together, from the time `began` on, at which the clock showed `reading`."""
+    """`steps` of `seconds` each that calls take together, from the time `began` on. The first begins at the `clock`'s `reading`."""
 
     replica: Replica
     calls: list[Call]
@@ -62,12 +71,18 @@ class Turn:
     seconds: float
     began: float
     reading: float
+    clock: Clock | CardClock
+
+    def steps_done(self, now: float) -> int:
+        done = int((self.clock.read(now) - self.reading) / self.seconds) if self.seconds else 0
+        return min(max(done, 0), self.steps - 1)
 
 
 class Replicas:
     """The replicas of a line. `answer` gets each finished call; `busy` counts their seconds of work."""
 
-    def __init__(self, line: Line, clock: Clock, answer: Happen, *, seed: int) -> None:
+    def __init__(self, line: Line, clock: Clock, answer: Happen, *, seed: int, cards: Mapping[int, Card]) -> None:
+        self._cards = cards
         self.clock, self.busy = clock, 0.0
         self._line, self._answer, self._random = line, answer, Random(seed).random
         self._sizes = BatchSizes(line.batch)
@@ -90,9 +105,14 @@ class Replicas:
         if (turn := replica.turn) is None:
             self._occupied[replica.number] = replica
             self._go_on(replica, now)
-        elif (steps := self._steps_done(turn, now) + 1) < turn.steps:
-            turn.steps = steps  # the replica chooses anew after the step that it is taking
-            self.clock.at(turn.reading + steps * turn.seconds, self._end, turn)
+        else:
+            self._shorten(turn, now)
+
+    def _shorten(self, turn: Turn, now: float) -> None:
+        """End a turn after the step that it is taking."""
+        if (steps := turn.steps_done(now) + 1) < turn.steps:
+            turn.steps = steps
+            turn.clock.at(turn.reading + steps * turn.seconds, self._end, turn)
 
     def cancel(self, call: Call, now: float) -> None:
         if (replica := call.replica) is None:
@@ -103,8 +123,11 @@ class Replicas:
             return
         replica.calls.remove(call)
         self._release(replica, now)
+        self._interrupt(call, replica, now)
+
+    def _interrupt(self, call: Call, replica: Replica, now: float) -> None:
         if (turn := replica.turn) is not None and call in turn.calls:
-            self._stop(turn, self._steps_done(turn, now), now)
+            self._stop(turn, turn.steps_done(now), now)
             self._go_on(replica, now)
 
     def resize(self, count: int, now: float) -> None:
@@ -149,33 +172,51 @@ class Replicas:
         first = calls[0]
         together, steps, seconds = [first], first.left, first.step_seconds
         if len(calls) > 1:
-            ranked = rank(calls, NO_HISTORY, now=now)
+            ranked = self._rank(replica, now)
             first = ranked[0]
             alike = [call for call in ranked if call.visit.kind == first.visit.kind] if first.visit.shared else [first]
             together = alike[: self._sizes.choose(first.visit.kind, len(alike))]
             seconds = sum(call.step_seconds * (1 - call.visit.shared) for call in together) + first.step_seconds * first.visit.shared
             # Only a call with less work left can become more urgent.
-            stays_first = len(alike) == 1 and all(call.expected >= first.expected for call in calls)
+            stays_first = len(alike) == 1 and self._stays_first(first, calls)
             steps = first.left if stays_first else 1
         if first.visit.shared:
             self._sizes.note(first.visit.kind, len(together), seconds)
-        self.clock.want(self._line.threads, now)
-        replica.turn = turn = Turn(replica, together, steps, seconds, now, self.clock.read(now))
-        self.clock.at(turn.reading + steps * seconds, self._end, turn)
+        replica.turn = self._begin(replica, together, steps, seconds, now)
 
-    def _steps_done(self, turn: Turn, now: float) -> int:
-        return min(int((self.clock.read(now) - turn.reading) / turn.seconds), turn.steps - 1) if turn.seconds else 0
+    def _rank(self, replica: Replica, now: float) -> list[Call]:
+        return rank(replica.calls, NO_HISTORY, now=now)
+
+    def _stays_first(self, first: Call, calls: Sequence[Call]) -> bool:
+        return all(call.expected >= first.expected for call in calls)
+
+    def _prepare(self, replica: Replica, calls: Sequence[Call], now: float) -> float:
+        """Return the seconds before the first step of a turn."""
+        return 0.0
+
+    def _begin(self, replica: Replica, calls: list[Call], steps: int, seconds: float, now: float, ranks: range = range(1)) -> Turn:
+        clock = self.clock
+        if self._line.seats:
+            seat = self._line.seats[replica.number]
+            clock = CardClock(self.clock, [self._cards[seat.cards[each]] for each in ranks], speed=seat.speed)
+        clock.want(self._line.threads, now)
+        turn = Turn(replica, calls, steps, seconds, now, clock.read(now) + self._prepare(replica, calls, now), clock)
+        clock.at(turn.reading + steps * seconds, self._end, turn)
+        return turn
+
+    def _is_under_way(self, turn: Turn) -> bool:
+        return turn.replica.turn is turn
 
     def _stop(self, turn: Turn, steps: int, now: float) -> None:
         turn.replica.turn = None
-        self.clock.want(-self._line.threads, now)
+        turn.clock.want(-self._line.threads, now)
         self.busy += now - turn.began
         for call in turn.calls:
             call.left -= steps
             call.worked += now - turn.began
 
     def _end(self, turn: Turn, now: float) -> None:
-        if turn.replica.turn is not turn:
+        if not self._is_under_way(turn):
             return  # it was cut short
         self._stop(turn, turn.steps, now)
         for call in turn.calls:

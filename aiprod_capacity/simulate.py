@@ -1,15 +1,17 @@
 """arrivals -> slots -> a call for each visit whose inputs are made -> the outcome, event by event"""
 
-from collections import deque
+from collections import defaultdict, deque
 from dataclasses import dataclass, field
 from heapq import heappop
 from math import inf
 
 import numpy as np
 
-from aiprod_capacity.clock import Clock
-from aiprod_capacity.model import Model, Outcome
+from aiprod_capacity.clock import Card, Clock
+from aiprod_capacity.model import Line, Model, Outcome
+from aiprod_capacity.rank_groups import RankGroups
 from aiprod_capacity.replicas import Call, Replicas
+from aiprod_capacity.shared_replicas import SharedReplicas
 from aiprod_capacity.traffic import Columns
 
 ROUNDING = 1e-9  # seconds
@@ -17,12 +19,17 @@ ROUNDING = 1e-9  # seconds
 
 @dataclass(slots=True, eq=False)
 class Job:
-    """A request of the class `kind`, with the `seconds` of each visit. In a slot, `missing` counts the inputs that each one waits for."""
+    """A request of the class `kind`, with the `seconds` of each visit. In a slot, `missing` counts the inputs that each one waits for.
+
+    It has had the slot since it was `begun`, and its unanswered visits have so many seconds `left`.
+    """
 
     number: int
     kind: int
     seconds: list[float]
     queued_at: float = 0.0
+    begun: float = 0.0
+    left: float = 0.0
     missing: list[int] | None = None
     calls: list[Call] = field(default_factory=list[Call])
     answered: int = 0
@@ -37,8 +44,9 @@ class Simulation:
         self._clocks = [Clock(None), *map(Clock, model.machines)]
         self._api_clock = self._clocks[1 if model.machines else 0]  # the API runs on the first shared machine
         clocks = [self._clocks[0 if line.machine is None else line.machine + 1] for line in model.lines]
+        cards = defaultdict[int, Card](list)
         self._lines = [
-            Replicas(line, clock, self._answer, seed=model.seed * len(clocks) + number)
+            _kind_of(line)(line, clock, self._answer, seed=model.seed * len(clocks) + number, cards=cards)
             for number, (line, clock) in enumerate(zip(model.lines, clocks, strict=True))
         ]
         # For each class and visit: the visits that need its result, as often as they use it.
@@ -92,6 +100,8 @@ class Simulation:
             self._at_work += 1
             self._peak = max(self._peak, self._at_work)
             self._for_slot[job.number] = now - job.queued_at
+            job.begun = now
+            job.left = sum(visit.seconds for visit in self._model.jobs[job.kind])
             job.missing = [len(visit.inputs) for visit in self._model.jobs[job.kind]]
             self._api_clock.delay(self._model.overhead.held, now, self._begin, job)
 
@@ -102,7 +112,7 @@ class Simulation:
 
     def _send(self, job: Job, number: int, now: float) -> None:
         visit = self._model.jobs[job.kind][number]
-        call = Call(job, number, visit, visit.steps, job.seconds[number] / visit.steps)
+        call = Call(job, number, visit, visit.steps, job.seconds[number] / visit.steps, job.begun, max(job.left - visit.seconds, 0.0))
         self._lines[visit.line].clock.delay(visit.hop, now, self._reach, call)
 
     def _reach(self, call: Call, now: float) -> None:
@@ -115,6 +125,7 @@ class Simulation:
         job: Job = call.job
         assert job.missing is not None
         self._leave(call, now)
+        job.left -= call.visit.seconds
         for fed in self._feeds[job.kind][call.number]:
             job.missing[fed] -= 1
             if not job.missing[fed]:
@@ -143,6 +154,12 @@ class Simulation:
             self._slots[family] += 1
             self._at_work -= 1
             self._claim(family, now)
+
+
+def _kind_of(line: Line) -> type[Replicas]:
+    if line.min_ranks is not None:
+        return RankGroups
+    return SharedReplicas if line.is_shared else Replicas
 
 
 def simulate(model: Model, columns: Columns) -> Outcome:

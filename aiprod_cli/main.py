@@ -23,7 +23,7 @@ from aiprod_cli.models import calibrate, convert, named_models
 from aiprod_cli.serving import drain, erase, keys, operating, usage
 from aiprod_cli.serving.local_server import CONFIG, START_SECONDS, ServerError, interruptible, place_of, running_server
 from aiprod_cli.sizing import capacity, fit
-from aiprod_cli.sizing.options import AsPools, TypicalField, typical_request
+from aiprod_cli.sizing.options import AsPools, LatencyGoal, TypicalField, typical_request
 from aiprod_cli.terminal import (
     Terminal,
     Warn,
@@ -203,6 +203,7 @@ def serve(
     arg: named_models.FamilyArg = None,
     pools: AsPools = False,
     request: TypicalField = None,
+    slo: LatencyGoal = None,
     save: Annotated[Path | None, typer.Option(help="Write the config that was made for the model to this file.")] = None,
     data: Annotated[Path | None, typer.Option(help="The folder of jobs, videos and keys. [default: the config's]")] = None,
     keys: Annotated[bool, typer.Option("--keys", help="Ask every client for an API key, as `keys: true` in the config does.")] = False,
@@ -223,8 +224,8 @@ def serve(
 ) -> None:
     """Run the server on this machine until Ctrl-C. Prints a line for each video that is made."""
     family = _family_to_serve(name, model=model, weights=weights, more=arg or (), config=config, save=save)
-    if family is None and (pools or request):
-        option = "--pools" if pools else "--request"
+    if family is None and (pools or request or slo is not None):
+        option = "--pools" if pools else "--request" if request else "--slo"
         raise InvalidRequestError(f"{option} needs --model, such as --model ltx2", field="model")
     args = _api_args(keys=keys, origins=allow_origin, data=data, moderation=moderation)
     create_key = _key_command(config, data)
@@ -232,7 +233,7 @@ def serve(
     with ExitStack() as stack:
         if family is not None:
             config = save or Path(stack.enter_context(TemporaryDirectory())) / "serve_config.yaml"
-            _plan_config(family, config, stack, request=typical_request(request), pools=pools, api_args=args)
+            _plan_config(family, config, stack, request=typical_request(request), pools=pools, slo=slo, api_args=args)
         log = None if verbose else stack.enter_context(NamedTemporaryFile(prefix="aiprod-serve-", suffix=".log", delete=False))
         if log is not None:
             err.say(f"the server's log is {log.name}")
@@ -298,13 +299,14 @@ def _plan_config(
     *,
     request: dict[str, Any],
     pools: bool,
+    slo: str | None,
     api_args: dict[str, Any],
 ) -> None:
     named_models.checked(args)
     with err.status("looking at the GPUs and the weights"):
         from aiprod_cli.serving.planned_start import planned_config
 
-        stack.enter_context(planned_config(args, path, request=request, pools=pools, api_args=api_args, say=err.say_lines))
+        stack.enter_context(planned_config(args, path, request=request, pools=pools, slo=slo, api_args=api_args, say=err.say_lines))
 
 
 app.command()(doctor)

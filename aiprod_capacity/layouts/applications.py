@@ -3,6 +3,7 @@
 Ray puts a fraction of a GPU on the fullest one that has room, so fractions alone cannot say which
 stages meet on a card. In a cluster each node has one card, and at most one replica of a deployment.
 On one machine a deployment names its cards (`deployments/stage/card_choice.py`).
+Ray chooses the cards of a group of ranks, and gives it all of each. So a stage beside ranks asks for no GPU, and names its cards.
 """
 
 import json
@@ -15,12 +16,14 @@ from aiprod_capacity.pools import LABEL
 from aiprod_components.stage_table import SAMPLING, STAGES
 from deployments.config.autoscaling import POLICY
 from deployments.config.defaults import DEFAULTS, FAMILY, FAMILY_BUILDER, MOST_TOGETHER, SHARED, SHARED_BUILDER
+from deployments.config.placement import ONE_NODE
 from deployments.stage.card_choice import CARDS, KEEP_VISIBLE, ROOM
 
 Options = dict[str, Any]
 
 CPUS = 0.02  # that a replica asks for; they do not limit it, and so it starts on any node
 BOOKING = 0.9  # of a GPU, which one replica asks for on behalf of all on its card
+MIN_RANKS = 1  # of a video; the memory is planned for a whole one on each card
 HORIZON_SECONDS = 300  # a new replica needs a node and its weights
 START_SECONDS = 60  # assumed for a replica without its weights
 READ_SPEED = 250e6  # bytes a second, assumed for weights on a network volume
@@ -39,17 +42,21 @@ def machine_applications(layout: Layout, cards: Sequence[int], *, threads: int) 
     placed = [each for each in layout.deployments if each.replicas]
     are_whole = all(each.gpus == 1 for each in placed)
     are_alike = len(layout.pools) == 1 and layout.pools[0].cards == len(cards)
-    names_cards = len(cards) > 1 and not (are_whole and are_alike)
+    names_cards = len(cards) > 1 and not (are_whole and are_alike) and not layout.has_groups
     shares = _booked_shares(placed) if names_cards else {}
     options: dict[str, Options] = {}
     for each in layout.deployments:
         own = _options(each, layout, threads=threads, is_single=each.count == 1)
         if each.name in shares:
             own["ray_actor_options"]["num_gpus"] = shares[each.name]
-            numbers = ",".join(str(cards[number]) for number in each.cards)
-            _variables(own).update({CARDS: numbers, KEEP_VISIBLE: "1"})
+        if each.name in shares or each.positions:
+            _name_cards(own, [cards[number] for number in each.cards])
         options[each.name] = {"num_replicas": each.count or 1, **own}
     return _unshared(_applications(layout, options, cpu_pool=None))
+
+
+def _name_cards(options: Options, numbers: Sequence[int]) -> None:
+    _variables(options).update({CARDS: ",".join(map(str, numbers)), KEEP_VISIBLE: "1"})
 
 
 def _booked_shares(placed: Sequence[Deployment]) -> dict[str, float]:
@@ -76,19 +83,27 @@ def cluster_applications(
     cpu_pool: str | None = None,
     scales: bool = True,
 ) -> list[Options]:
-    """Return applications for nodes with one card each, which are labelled as the layout's pools.
+    """Return applications for nodes that are labelled as the layout's pools.
 
-    With `scales`, replicas follow the work, and models that take turns in a pool exchange its cards.
+    With `scales`, and unless the layout is fixed, replicas follow the work, and models that take turns in a pool exchange its cards.
     What needs no GPU runs in `cpu_pool`, or anywhere.
     """
+    scales = scales and not layout.is_fixed
     exchanged = _exchanged_cards(layout)
     options: dict[str, Options] = {}
     for each in layout.deployments:
         cpus = [pool.cpus or 1 for pool in layout.pools if pool.name in each.replicas]
         threads = min(*cpus, MOST_THREADS) if cpus else 1
         own = _options(each, layout, threads=threads, is_single=not scales and each.count == 1)
-        own["ray_actor_options"] |= _selector(list(each.replicas) or [cpu_pool])
-        if 0 < each.gpus < 1:
+        selector = _selector(list(each.replicas) or [cpu_pool])
+        if each.ranks > 1:
+            own["placement_group_bundle_label_selector"] = list(selector.values())
+        else:
+            own["ray_actor_options"] |= selector
+        if each.positions:
+            _name_cards(own, each.positions)
+            own["max_replicas_per_node"] = len(each.positions)
+        elif 0 < each.gpus < 1:
             own["max_replicas_per_node"] = 1
         if scales:
             is_held = not exchanged.keys().isdisjoint(each.replicas)
@@ -140,13 +155,17 @@ def _options(deployment: Deployment, layout: Layout, *, threads: int, is_single:
     if not deployment.replicas:
         return options
     options["ray_actor_options"]["num_gpus"] = 1 if deployment.gpus == 1 else deployment.gpus
+    if deployment.ranks > 1:
+        options["placement_group_bundles"] = [{"CPU": CPUS, "GPU": 1}] * deployment.ranks
+        options["placement_group_strategy"] = ONE_NODE
+        options["user_config"]["min_ranks"] = MIN_RANKS
     if deployment.room is not None:
         _variables(options)[ROOM] = f"{deployment.room / 1e9:.3f}"
     if deployment.batch is not None and deployment.batch < MOST_TOGETHER:
         options["user_config"]["batch"] = deployment.batch
     defaults = DEFAULTS[_served_as(deployment, layout)[1]]
-    accepted = _accepted_calls(deployment, layout, is_single=is_single)
-    if accepted not in (None, defaults["max_ongoing_requests"]):
+    accepted = accepted_calls(deployment, layout, is_single=is_single)
+    if accepted != defaults["max_ongoing_requests"]:
         options["max_ongoing_requests"] = accepted
     waiting = layout.slots * len({place.family for place in deployment.places})
     if waiting > defaults["max_queued_requests"]:
@@ -154,17 +173,19 @@ def _options(deployment: Deployment, layout: Layout, *, threads: int, is_single:
     return options
 
 
-def _accepted_calls(deployment: Deployment, layout: Layout, *, is_single: bool) -> int | None:
-    """Return `max_ongoing_requests`, or None for the default.
+def accepted_calls(deployment: Deployment, layout: Layout, *, is_single: bool) -> int:
+    """Return `max_ongoing_requests`.
 
     A single replica takes the calls of all jobs, to order and batch them. Several take few, since an
     accepted call cannot move to another one that becomes free.
     """
     if layout.form == "shared":
         has_rounds = len({place.family for place in deployment.places}) > 1
-        return None if is_single or has_rounds else MOST_TOGETHER
+        return DEFAULTS[SHARED]["max_ongoing_requests"] if is_single or has_rounds else MOST_TOGETHER
     stage = deployment.places[0].stage
-    return layout.slots if is_single and stage in SAMPLING else STAGES[stage].ongoing
+    if is_single and stage in SAMPLING:
+        return layout.slots
+    return STAGES[stage].ongoing + deployment.ranks - 1
 
 
 def _served_as(deployment: Deployment, layout: Layout) -> tuple[str, str]:

@@ -38,7 +38,7 @@ def arrangements(processes: Sequence[Process], supplies: Sequence[Supply]) -> It
         rules = (fits, samples_fast) if count > 1 else (fits,)
         divisions = dict.fromkeys(each for supply in used for each in _divisions(processes, supply.card))
         for (riders, groups), allows in product(divisions, rules):
-            loads = _with_riders(_apportion(groups, used, allows), riders, allows)
+            loads = _with_riders(apportion(groups, used, allows), riders, allows)
             if {each for load in loads for each in load.processes} == set(processes):
                 yield _with_pools(loads)
     if loads := _beside_samplers(processes, by_speed[0], fits):
@@ -57,9 +57,9 @@ def _beside_samplers(processes: Sequence[Process], supply: Supply, allows: Allow
     if not samplers or not others:
         return []
     largest = max(samplers, key=lambda each: each.least)
-    groups = _pack(others, (largest,), supply.card)
-    sampling = _apportion([(each,) for each in samplers], [supply], allows)
-    beside = _apportion(groups, [supply], lambda group, _: allows((largest, *group), supply))
+    groups = pack(others, (largest,), supply.card)
+    sampling = apportion([(each,) for each in samplers], [supply], allows)
+    beside = apportion(groups, [supply], lambda group, _: allows((largest, *group), supply))
     left = {load.processes: load.count for load in sampling}
     loads: list[Load] = []
     for number, load in enumerate(sorted(beside, key=lambda load: -load.count), start=1):
@@ -88,11 +88,11 @@ def _divisions(processes: Sequence[Process], card: CardKind) -> Iterator[tuple[G
         others = [each for each in busiest if each not in riders]
         for apart in range(sum(each.work > 0 for each in others) + 1):
             alone = [(each,) for each in others[:apart]]
-            yield riders, (*alone, *_pack(others[apart:], riders, card))
-        yield riders, tuple(_pack(sorted(others, key=lambda each: -each.least), riders, card))
+            yield riders, (*alone, *pack(others[apart:], riders, card))
+        yield riders, tuple(pack(sorted(others, key=lambda each: -each.least), riders, card))
 
 
-def _pack(processes: Sequence[Process], riders: Group, card: CardKind) -> list[Group]:
+def pack(processes: Sequence[Process], riders: Group, card: CardKind) -> list[Group]:
     """Put each process into the first group that has room for it beside the riders."""
     groups: list[Group] = []
     for process in processes:
@@ -105,7 +105,7 @@ def _pack(processes: Sequence[Process], riders: Group, card: CardKind) -> list[G
     return groups
 
 
-def _apportion(groups: Sequence[Group], supplies: Sequence[Supply], allows: Allows) -> list[Load]:
+def apportion(groups: Sequence[Group], supplies: Sequence[Supply], allows: Allows) -> list[Load]:
     """Give each group the slowest card that holds it, and each further card to the slowest group."""
     gains: dict[tuple[Supply, Group], float] = {}
     for supply, group in product(supplies, groups):

@@ -9,10 +9,12 @@ from typing import Any
 
 from aiprod_capacity.cards import CardKind
 from aiprod_capacity.main_memory import offloaded_bytes
+from aiprod_capacity.times import Overhead
 from aiprod_components.families.options import FLOAT8, GROUP, PRODUCTS
 from aiprod_components.models.tile_choice import WORKSPACE
 from aiprod_components.written_values import Strict
 
+USUAL_BATCH = 4  # requests that share the host's launches where a full queue lets a sampler batch them
 COMPUTED = "computed from the cards' data sheets, not measured"
 
 
@@ -92,16 +94,51 @@ class Variant(Strict):
         return 2 if "offload" in self.options else int("precision" in self.options)
 
 
+class CallCost(Strict):
+    """A call of a request, after its `inputs`, which are positions among the calls. Seconds are by each card's `sheet`.
+
+    seconds   on a card of its own, in the stage's first way
+    batched   for each request of a `USUAL_BATCH`, where that is less
+    on_ranks  the share of its seconds that it takes on so many ranks
+    host      seconds after those on the card, and `hop` before them
+    """
+
+    stage: str
+    inputs: tuple[int, ...] = ()
+    steps: int = 1
+    units: float = 0.0
+    input_bytes: int = 0
+    seconds: Mapping[str, float]
+    batched: Mapping[str, float] = {}
+    on_ranks: Mapping[str, Mapping[int, float]] = {}
+    host: float = 0.0
+    hop: float = 0.0
+    spread: float = 0.0
+
+
+class RequestCost(Strict):
+    """The calls of the requests with this `body`, which have a `share` of the whole traffic."""
+
+    body: Mapping[str, Any] = {}
+    share: float = 1.0
+    calls: tuple[CallCost, ...]
+
+
 class ModelCost(Strict):
     """A model's args and its variants, the plain one first. `unloaded` stages lack their weights.
 
     `video` is the largest one that the memory is for, as WIDTHxHEIGHTxFRAMES.
+    `requests` are those of the plain variant; `split` moves the share `second` of their sampling.
+    Its samplers can have groups of so many `ranks`.
     """
 
     args: Mapping[str, Any]
     variants: tuple[Variant, ...]
     unloaded: tuple[str, ...] = ()
     video: str | None = None
+    requests: tuple[RequestCost, ...] = ()
+    second: float = 0.5
+    ranks: tuple[int, ...] = ()
 
     @property
     def name(self) -> str:
@@ -120,3 +157,4 @@ class Costs(Strict):
     models: tuple[ModelCost, ...]
     source: str | None
     is_measured: bool = False
+    overhead: Overhead = Overhead()

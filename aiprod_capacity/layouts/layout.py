@@ -5,7 +5,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Literal, NamedTuple
 
+from aiprod_capacity.cards import CardKind
 from aiprod_capacity.pools import Pool
+from aiprod_capacity.slo import Slo
 
 Form = Literal["shared", "pools"]  # all stages in one process, or a deployment for each
 HOST = "host"  # the bottleneck when the cards wait for the encoding of files
@@ -37,13 +39,15 @@ class Deployment:
 
     places       what it serves: equal stages of some families, or all stages in a shared process
     replicas     how many there are in each pool that it may use; none for a stage that lacks its weights
-    gpus         what each asks of a node with one card
+    gpus         what each asks of a card; nothing beside a rank, which has asked for all of it
     busy         the share of its card's time that a replica takes
     cards        the numbers of its cards, counted through the given pools
     takes_turns  whether its pool's cards can pass between it and other deployments
     room         bytes that a VAE's tiles may take
     batch        the most requests in a sampler step that leave its neighbours their memory
     loaded       bytes of weights that a replica reads when it starts
+    ranks        the cards of a replica, which its videos divide at each step
+    positions    the cards that it may take beside the ranks of a node
     """
 
     name: str
@@ -56,6 +60,8 @@ class Deployment:
     room: float | None = None
     batch: int | None = None
     loaded: float = 0.0
+    ranks: int = 1
+    positions: tuple[int, ...] = ()
 
     @property
     def count(self) -> int:
@@ -68,13 +74,15 @@ class Layout:
 
     families  the args of each family, with the `options` that the planner has added
     videos    the largest video that the memory is planned for, of each rehearsed family
-    pools     nodes of one card each, with the CPUs and the main memory that their stages need
+    pools     nodes of one card or one group of ranks, with the CPUs and the main memory that their stages need
+    cards     the kind of each given card, by its number
     unused    how many cards of each given pool it leaves out
     use       the share of all given cards that computes, weighted by their speed
     limit     what keeps that below the goal, if anything does
     moves     whether weights take turns on a card
     cores     that encode the files
     slots     the jobs at once that keep the cards busy
+    is_fixed  whether all replicas run always: on one machine, and for a latency goal
     """
 
     form: Form
@@ -82,6 +90,7 @@ class Layout:
     options: Mapping[str, Mapping[str, Any]]
     videos: Mapping[str, str]
     pools: tuple[Pool, ...]
+    cards: tuple[CardKind, ...]
     unused: Mapping[str, int]
     deployments: tuple[Deployment, ...]
     videos_per_hour: float
@@ -91,6 +100,11 @@ class Layout:
     moves: bool
     cores: float
     slots: int
+    is_fixed: bool = False
+
+    @property
+    def has_groups(self) -> bool:
+        return any(each.ranks > 1 for each in self.deployments)
 
     @property
     def cost_per_hour(self) -> float | None:
@@ -104,12 +118,35 @@ class Layout:
 
 
 @dataclass(frozen=True)
+class Latency:
+    """The simulated seconds by quantile, for so many `arrivals` at a rate of `videos_per_hour`."""
+
+    videos_per_hour: float
+    arrivals: int
+    seconds: Mapping[float, float]
+
+
+@dataclass(frozen=True)
+class Goal:
+    """A latency goal, and the `faults` for which the layout misses it. Without a traffic it holds `up_to` so many videos an hour."""
+
+    slo: Slo
+    faults: tuple[str, ...]
+    up_to: float | None = None
+
+
+@dataclass(frozen=True)
 class Choice:
     """The chosen layout, and the best of the other form, or the reason why that has none.
 
+    Beside a layout with groups of ranks, the `other` is the best without.
     `source` says where the seconds come from. Without one, only their proportions mean something.
+    `latencies` and `other_latencies` are for the same arrivals.
     """
 
     layout: Layout
     other: Layout | str
     source: str | None
+    latencies: tuple[Latency, ...] = ()
+    other_latencies: tuple[Latency, ...] = ()
+    goal: Goal | None = None

@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from aiprod_capacity.cards import format_bytes
 from aiprod_capacity.layouts.arranging import arrangements
 from aiprod_capacity.layouts.costs import Costs, ModelCost, StageCost, Variant
+from aiprod_capacity.layouts.grouping import group_arrangements
 from aiprod_capacity.layouts.layout import GOAL, Choice, Form, Layout, Machine, Place
 from aiprod_capacity.layouts.processes import Process, shared_process, stage_processes
 from aiprod_capacity.layouts.sizing import size_layout
@@ -59,6 +60,31 @@ def plan_layout(
     (other,) = found.values()
     is_timed = costs.is_measured or all(each.card.tflops for each in supplies)
     return Choice(chosen, other, costs.source if is_timed else None)
+
+
+def plan_groups(
+    costs: Costs,
+    pools: Sequence[Pool],
+    *,
+    machine: Machine | None = None,
+    node_cards: int | None = None,
+) -> list[Layout]:
+    """Return the layout with the most videos for each size of the groups of ranks, the largest first.
+
+    A cluster's machines have `node_cards`; by default the `gpus` of their pool. The options are those of the best pools.
+    """
+    supplies = [_supply_of(pool, costs) for pool in with_gpus(pools)]
+    best = _best_within_main_memory(costs.models, supplies, "pools", machine)
+    if best is None or (machine is not None and len(supplies) > 1):  # Ray would give a rank any kind of card
+        return []
+    processes = stage_processes(_stages_of(costs.models, best.variants))
+    cards = node_cards or max(supplies, key=lambda each: each.speed).pool.gpus or 1
+    by_size = defaultdict[tuple[int, ...], list[Candidate]](list)
+    for loads in group_arrangements(processes, costs.models, supplies, node_cards=cards, is_one_machine=machine is not None):
+        ranks = {each.name: each.ranks for load in loads for each in load.processes if each.samples}
+        by_size[tuple(ranks[name] for name in sorted(ranks))].append(Candidate(best.variants, find_flow(loads)))
+    chosen = [_choose(by_size[sizes], shifts=False) for sizes in sorted(by_size, key=sum, reverse=True)]
+    return [size_layout(costs.models, each.variants, each.flow, supplies, machine) for each in chosen]
 
 
 def _supply_of(pool: Pool, costs: Costs) -> Supply:

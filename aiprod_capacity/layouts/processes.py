@@ -9,7 +9,7 @@ from functools import cached_property
 from typing import NamedTuple
 
 from aiprod_capacity.cards import CardKind
-from aiprod_capacity.layouts.costs import StageCost
+from aiprod_capacity.layouts.costs import StageCost, Way
 from aiprod_capacity.layouts.layout import Place
 from aiprod_components.models.tile_choice import WORKSPACE
 from aiprod_components.room import room_in_pool, room_in_shared_process
@@ -32,11 +32,15 @@ class Time(NamedTuple):
 
 @dataclass(frozen=True, eq=False)
 class Process:
-    """A replica: of one stage, which several models may have, or with all stages of some models."""
+    """A replica: of one stage, which several models may have, or with all stages of some models.
+
+    With several `ranks` it stands for one of them. Under a full queue each has a video of its own.
+    """
 
     name: str
     stages: Mapping[Place, StageCost]
     is_shared: bool = False
+    ranks: int = 1
 
     @cached_property
     def weights(self) -> float:
@@ -91,8 +95,7 @@ class Process:
         computing = 0.0
         waiting = 0.0
         for cost in self.stages.values():
-            way = cost.way_in(self._room_of(cost, card) if self.is_shared else room)
-            seconds = way.seconds[card.sheet]
+            seconds = self.way_of(cost, card, room).seconds[card.sheet]
             computing += seconds
             waiting += max(card.copy_seconds(cost.streamed) - seconds, 0)  # blocks arrive while others compute
         if computing and self.is_shared:
@@ -100,6 +103,10 @@ class Process:
             jobs = min(max(PATIENCE_SECONDS / computing, 1), JOBS_A_CARD)
             waiting += card.copy_seconds(self.moved_on(card)) / jobs
         return Time(computing, waiting)
+
+    def way_of(self, cost: StageCost, card: CardKind, room: float) -> Way:
+        """Return the way that one of its stages takes."""
+        return cost.way_in(self._room_of(cost, card) if self.is_shared else room)
 
     def peak_on(self, card: CardKind) -> float:
         """Return the bytes that a shared process needs to keep all of its weights on a card."""

@@ -1,11 +1,14 @@
 """models and their typical requests -> a rehearsal of each request -> the costs of their stages"""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
+from itertools import chain, repeat
 from typing import Any
 
 from aiprod_capacity.cards import CARDS, CardKind
-from aiprod_capacity.layouts.costs import Costs, Way, computed_from
+from aiprod_capacity.exchanges import Sharing, sharing_of
+from aiprod_capacity.layouts.calls import calls_of, queued_seconds
+from aiprod_capacity.layouts.costs import Costs, RequestCost, Way, computed_from
 from aiprod_capacity.layouts.variants import ModelWork, StageWork, costs_of, make_family_for_layout, with_options
 from aiprod_capacity.layouts.workload import Typical, plan_requests
 from aiprod_capacity.pools import Pool, with_gpus
@@ -15,32 +18,34 @@ from aiprod_components.families.weight_sizes import stored_shares
 from aiprod_components.models.tile_choice import WORKSPACE
 from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.room import LEAST_ROOM, Room
-from aiprod_components.stage_table import SAMPLING, WITH_VAE
+from aiprod_components.stage_table import WITH_VAE
 from aiprod_components.stages.vae_room import room_alone
 from deployments.jobs.work import graph_of
 
-USUAL_BATCH = 4  # requests that share the host's launches where a full queue lets a sampler batch them
 SMALL_TILES = 1 / 12  # of a card; a VAE that takes less is not rehearsed with smaller ones
 
 
 @dataclass(frozen=True)
 class Rehearsed:
-    """A request, its rehearsal, and its share of the traffic."""
+    """A request, its rehearsal, its share of the traffic, and the body that it was read from."""
 
     request: VideoRequest
     rehearsal: Rehearsal
     share: float = 1.0
+    body: Mapping[str, Any] = field(default_factory=dict[str, Any])
 
 
 def rehearse_models(
     models: Sequence[Mapping[str, Any]],
     pools: Sequence[Pool],
     requests: Sequence[Typical] = (),
+    *,
+    with_ranks: bool = False,
 ) -> Costs:
-    """Return the costs of the models with these args. Raises AiprodError."""
+    """Return the costs of the models with these args, if asked also on several ranks. Raises AiprodError."""
     families = [make_family_for_layout(args) for args in models]
     source = computed_from(pool.card for pool in with_gpus(pools))
-    return costs_of(rehearse_work(models, families, pools, requests), source=source)
+    return costs_of(rehearse_work(models, families, pools, requests, with_ranks=with_ranks), source=source)
 
 
 def rehearse_work(
@@ -48,16 +53,20 @@ def rehearse_work(
     families: Sequence[Family],
     pools: Sequence[Pool],
     requests: Sequence[Typical],
+    *,
+    with_ranks: bool = False,
 ) -> list[ModelWork]:
     """Rehearse each request, and return the work of each model. Raises AiprodError."""
     cards = [pool.card for pool in with_gpus(pools)]
     largest = max(cards, key=lambda card: card.memory_gb)
     planned = plan_requests(requests, families)
+    bodies = chain((body for body, _ in requests), repeat(dict[str, Any]()))  # the rest are default videos
+    named = list(zip(planned, bodies, strict=False))
     works: list[ModelWork] = []
     for args, family in zip(models, families, strict=True):
-        own = [(each, share) for each, share in planned if each.family.name == family.name]
-        done = [Rehearsed(each.request, Rehearsal(family, each.plan, largest), share) for each, share in own]
-        works.append(work_of(args, family, done, cards))
+        own = [(each, share, body) for (each, share), body in named if each.family.name == family.name]
+        done = [Rehearsed(each.request, Rehearsal(family, each.plan, largest), share, body) for each, share, body in own]
+        works.append(work_of(args, family, done, cards, with_ranks=with_ranks))
     return works
 
 
@@ -66,6 +75,8 @@ def work_of(
     family: Family,
     requests: Sequence[Rehearsed],
     cards: Sequence[CardKind],
+    *,
+    with_ranks: bool = False,
 ) -> ModelWork:
     """Add up a model's requests: seconds by their shares, and the memory of the largest."""
     stages: dict[str, StageWork] = {}
@@ -84,7 +95,15 @@ def work_of(
         stages["vae_encoder"] = replace(encoder, ways=(way,))
     largest = max((each.request.video for each in requests), key=lambda video: video.pixels)
     video = f"{largest.width}x{largest.height}x{largest.num_frames}"
-    return ModelWork(args, family, stages, _second_share(family, requests), video)
+    sharing = sharing_of(family) if with_ranks else Sharing()
+    timed = [card for card in _timed(cards) if any(card.sheet == each.sheet for each in cards)]
+    costs = [RequestCost(body=each.body, share=each.share, calls=calls_of(family, each.rehearsal, timed, sharing)) for each in requests]
+    return ModelWork(args, family, stages, _second_share(family, requests), video, tuple(costs), sharing.sizes)
+
+
+def _timed(cards: Sequence[CardKind]) -> list[CardKind]:
+    """Return a card for each `sheet` that there can be."""
+    return [*CARDS, *(card for card in cards if card.measured is not None)]
 
 
 def _ways(
@@ -108,13 +127,11 @@ def _ways(
 
 def _way_in(family: Family, room: Room, stage: str, requests: Sequence[Rehearsed], cards: Sequence[CardKind]) -> Way:
     needs = [(each.rehearsal.needs_in(room, stage), each.share) for each in requests if each.rehearsal.calls(stage)]
-    timed = [*CARDS, *(card for card in cards if card.measured is not None)]
-    together = USUAL_BATCH if stage in SAMPLING and family.architecture.stages[stage].batches else 1
 
     def seconds_on(card: CardKind) -> float:
-        return sum(share * max(each.card_seconds(card), each.launch_seconds(card) / together) for each, share in needs)
+        return sum(share * queued_seconds(family, stage, each, card) for each, share in needs)
 
-    seconds = {card.sheet: seconds_on(card) for card in timed}
+    seconds = {card.sheet: seconds_on(card) for card in _timed(cards)}
     return Way(working=max((each.working for each, _ in needs), default=0), seconds=seconds)
 
 

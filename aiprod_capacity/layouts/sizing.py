@@ -2,15 +2,15 @@
 
 import math
 from collections import Counter
-from collections.abc import Sequence
-from itertools import accumulate
+from collections.abc import Iterator, Sequence
+from itertools import accumulate, islice
 
 from aiprod_capacity.cards import format_bytes
 from aiprod_capacity.layouts.arranging import thin_out
 from aiprod_capacity.layouts.costs import ModelCost, Variant
 from aiprod_capacity.layouts.layout import GOAL, HOST, MOST_THREADS, Deployment, Layout, Machine, Place
 from aiprod_capacity.layouts.processes import JOBS_A_CARD, Process
-from aiprod_capacity.layouts.throughput import Flow, Supply
+from aiprod_capacity.layouts.throughput import Flow, Load, Supply
 from aiprod_capacity.main_memory import node_bytes
 from aiprod_capacity.pools import Pool
 from aiprod_components.room import MARGIN, PROCESS_GB
@@ -19,6 +19,7 @@ from deployments.config.defaults import MOST_TOGETHER
 RAY_UNITS = 10_000  # into which Ray divides a GPU
 TURN = 0.6  # of a GPU: more than half, so that Ray puts no two of those that take turns on one card
 BATCH_SLOTS = MOST_TOGETHER + 2  # a full batch, while one job is encoded and one decoded
+GROUPS_LIMIT = "the groups of ranks, which divide the cards in larger parts than single replicas"
 
 
 def size_layout(
@@ -36,7 +37,8 @@ def size_layout(
     card_use = flow.computing / sum(each.count * each.speed for each in supplies)
     use = card_use * flow.period / period
     needed_cores = host_seconds / flow.period
-    limits = [_memory_limit(flow, supplies, machine)] if card_use < GOAL else []
+    has_groups = any(each.ranks > 1 for each in flow.seconds)
+    limits = [GROUPS_LIMIT if has_groups else _memory_limit(flow, supplies, machine)] if card_use < GOAL else []
     if use < min(GOAL, card_use) and period > flow.period:
         limits.append(f"the host: encoding needs {needed_cores:.1f} cores, and has {cores:g}")
 
@@ -55,6 +57,7 @@ def size_layout(
         options={model.name: variant.options for model, variant in pairs},
         videos={model.name: model.video for model in models if model.video},
         pools=tuple(_pool(name, flow, full) for name in sorted({load.pool for load in flow.loads})),
+        cards=tuple(each.card for each in supplies for _ in range(each.count)),
         unused=_unused(flow, supplies),
         deployments=tuple(deployments),
         videos_per_hour=3600 / period,
@@ -64,6 +67,7 @@ def size_layout(
         moves=any(each.moves_on(load.supply.card) for load in flow.loads for each in load.processes),
         cores=needed_cores,
         slots=max(JOBS_A_CARD * cards + math.ceil(min(needed_cores, cards)), BATCH_SLOTS),
+        is_fixed=machine is not None,
     )
 
 
@@ -126,18 +130,16 @@ def _deployment(
     *,
     period: float,
 ) -> Deployment:
-    starts = accumulate((each.count for each in supplies), initial=0)
-    next_card = dict(zip((each.pool.name for each in supplies), starts, strict=False))
-    in_turn = {load.pool for load in flow.loads if process in _members(load.pool, flow, full)[1]}
-    replicas = Counter(dict.fromkeys(in_turn, 0))
-    cards: list[int] = []
-    for load in flow.loads:
-        first = next_card[load.supply.pool.name]
-        next_card[load.supply.pool.name] += load.count
-        if process in load.processes:
-            replicas[load.pool] += load.count
-            cards += range(first, first + load.count)
-    gpus = min(_share_of(process, pool, flow, full) for pool in replicas)
+    own = [load for load in flow.loads if process in load.processes]
+    positions = tuple(sorted({each for load in own for each in load.positions}))
+    pools = {load.pool for load in flow.loads if not load.positions}
+    in_turn = {pool for pool in pools if process in _members(pool, flow, full)[1]}
+    on_cards = Counter(dict.fromkeys(in_turn, 0))
+    for load in own:
+        on_cards[load.pool] += load.count
+    replicas = {pool: count // process.ranks for pool, count in on_cards.items()}
+    cards = [card for load, numbers in _number_cards(flow, supplies) if process in load.processes for card in numbers]
+    gpus = int(process.ranks > 1) if positions else min(_share_of(process, pool, flow, full) for pool in replicas)
     room = flow.rooms[process]
     return Deployment(
         name=process.name,
@@ -150,7 +152,36 @@ def _deployment(
         room=room if process.tiles and gpus < 1 else None,
         batch=_largest_batch(process, room) if process.samples and gpus < 1 else None,
         loaded=max(process.weights, process.offloaded),
+        ranks=process.ranks,
+        positions=() if process.ranks > 1 else positions,
     )
+
+
+def _number_cards(flow: Flow, supplies: Sequence[Supply]) -> Iterator[tuple[Load, list[int]]]:
+    """Yield each load with the numbers of its cards. Those of a group of ranks follow each other."""
+    starts = accumulate((each.count for each in supplies), initial=0)
+    next_card = dict(zip((each.pool.name for each in supplies), starts, strict=False))
+
+    def take(load: Load, count: int) -> range:
+        first = next_card[load.supply.pool.name]
+        next_card[load.supply.pool.name] += count
+        return range(first, first + count)
+
+    of_groups: dict[str, range] = {}
+    free: dict[tuple[str, tuple[int, ...]], Iterator[int]] = {}
+    for load in flow.loads:
+        if not load.positions:
+            yield load, list(take(load, load.count))
+            continue
+        if load.pool not in of_groups:
+            of_groups[load.pool] = take(load, sum(each.count for each in flow.loads if each.pool == load.pool))
+        firsts = of_groups[load.pool][:: _ranks_in(load)]
+        cards = free.setdefault((load.pool, load.positions), iter([first + each for each in load.positions for first in firsts]))
+        yield load, list(islice(cards, load.count))
+
+
+def _ranks_in(load: Load) -> int:
+    return max(each.ranks for each in load.processes)
 
 
 def _members(pool: str, flow: Flow, full: Flow) -> tuple[set[Process], set[Process]]:
@@ -187,23 +218,28 @@ def _largest_batch(process: Process, room: float) -> int:
 
 
 def _pool(name: str, flow: Flow, full: Flow) -> Pool:
-    """Return a pool of nodes with one card, which have room for any replicas that Ray puts there."""
+    """Return a pool of nodes with one card or one group of ranks, which have room for any replicas that Ray puts there."""
     loads = [load for load in flow.loads if load.pool == name]
     given = loads[0].supply.pool
-    together, in_turn = _members(name, flow, full)
-    nodes = [[*together, each] for each in in_turn] or [list(together)]
+    gpus = _ranks_in(loads[0])
+    if gpus > 1:
+        positions = {each: len(load.positions) for load in loads for each in load.processes}
+        nodes = [[each for each, most in positions.items() for _ in range(gpus if each.ranks > 1 else min(most, flow.replicas(each)))]]
+    else:
+        together, in_turn = _members(name, flow, full)
+        nodes = [[*together, each] for each in in_turn] or [list(together)]
     size = max(node_bytes(each.main_memory_on(given.card) for each in node) for node in nodes)
     cores = 1 + max(sum(_cores(each, flow) for each in node) for node in nodes)
-    cards = sum(load.count for load in loads)
-    kept = cards * given.min // given.max
+    count = sum(load.count for load in loads) // gpus
+    kept = count * given.min // given.max
     sizes = {
         "name": name,
         "part_of": given.part_of or (given.name if name != given.name else None),
-        "gpus": 1,
-        "min": max(min(len(nodes), cards), kept),
-        "max": cards,
-        "cpus": _cpus_a_card(given) or cores,
-        "memory": f"{max(math.ceil(size / 2**30), given.gibibytes_a_card)}Gi",
+        "gpus": gpus,
+        "min": max(min(len(nodes), count), kept),
+        "max": count,
+        "cpus": gpus * (_cpus_a_card(given) or 0) or cores,
+        "memory": f"{max(math.ceil(size / 2**30), gpus * given.gibibytes_a_card)}Gi",
         "price_per_hour": given.price or given.price_per_hour,  # a given 0 is a price
         "stages": {},
     }

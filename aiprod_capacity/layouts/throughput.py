@@ -29,12 +29,16 @@ class Supply:
 
 @dataclass(frozen=True)
 class Load:
-    """So many cards that each run these processes. `pool` is the name of their planned pool."""
+    """So many cards that each run these processes. `pool` is the name of their planned pool.
+
+    Where a node has a group of ranks, these cards are at some of its `positions`.
+    """
 
     supply: Supply
     count: int
     processes: tuple[Process, ...]
     pool: str = ""
+    positions: tuple[int, ...] = ()
 
 
 @dataclass(frozen=True)

@@ -11,7 +11,7 @@ from deployments.config.defaults import FAMILY_BUILDER, SHARED, SHARED_BUILDER
 
 
 def keep_user_configs(given: Sequence[Options], planned: Sequence[Options]) -> None:
-    """Copy the given applications' settings into the planned ones, except for `threads`.
+    """Copy the given applications' settings into the planned ones, except for `threads` and `min_ranks`.
 
     Raises InvalidRequestError for a setting that models with one pool cannot share.
     """
@@ -39,6 +39,7 @@ def _merge(settings: Mapping[str, Any], deployment: Options, place: Place) -> No
     is_shared = deployment["name"] == SHARED
     applies = {
         "threads": False,
+        "min_ranks": False,
         "prompts": place.stage == "text_encoder",
         "jobs_per_round": is_shared,
     }

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from aiprod_capacity.cards import CARDS, CardKind
-from aiprod_capacity.layouts.costs import Costs, ModelCost, StageCost, Variant, Way, stage_cost
+from aiprod_capacity.layouts.costs import Costs, ModelCost, RequestCost, StageCost, Variant, Way, stage_cost
 from aiprod_capacity.main_memory import waiting_bytes
 from aiprod_components.errors import ConfigError
 from aiprod_components.families.base import Family
@@ -56,10 +56,12 @@ class ModelWork:
     stages: Mapping[str, StageWork]
     second: float = 0.5
     video: str | None = None
+    requests: tuple[RequestCost, ...] = ()
+    ranks: tuple[int, ...] = ()
 
 
 def make_family_for_layout(args: Mapping[str, Any]) -> Family:
-    """Make a family. Raises AiprodError, also for one that needs ranks, which no layout has."""
+    """Make a family. Raises AiprodError, also for one whose args need ranks: the planner chooses those."""
     family = FamilyArgs.model_validate(args).make()
     _refuse_ranks(family)
     return family
@@ -104,6 +106,9 @@ def costs_of(models: Sequence[ModelWork], *, source: str | None, is_measured: bo
             variants=tuple(variants),
             unloaded=tuple(unloaded),
             video=model.video,
+            requests=model.requests,
+            second=model.second,
+            ranks=model.ranks,
         )
         costs.append(cost)
     return Costs(models=tuple(costs), source=source, is_measured=is_measured)

@@ -1,13 +1,13 @@
 """a typical request, a traffic file or a server's receipts -> the work that a layout is sized for"""
 
 from collections import Counter, defaultdict
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
 from aiprod_capacity.calibrate import COMPLETED, Receipt
 from aiprod_capacity.cards import CardKind
-from aiprod_capacity.layouts.costs import Way
+from aiprod_capacity.layouts.costs import CallCost, Way
 from aiprod_capacity.layouts.layout import Place
 from aiprod_capacity.layouts.variants import ModelWork, StageWork
 from aiprod_capacity.requests import PROMPT, grey_picture
@@ -138,7 +138,45 @@ def with_measured(model: ModelWork, seconds: Mapping[Place, Seconds], card: Card
     stages = dict(model.stages)
     for stage in stages.keys() & own.keys():
         stages[stage] = _corrected(stages[stage], own[stage], card)
-    return replace(model, stages=stages)
+    means = defaultdict[str, float](float)
+    for request in model.requests:
+        for call in request.calls:
+            means[call.stage] += request.share * call.seconds[card.sheet]
+
+    def scaled(call: CallCost) -> CallCost:
+        if call.stage not in own or not means[call.stage]:
+            return call
+        part = call.seconds[card.sheet] / means[call.stage]
+        return _timed_call(call, card, seconds=part * own[call.stage].card, host=part * own[call.stage].host)
+
+    return _with_calls(replace(model, stages=stages), scaled)
+
+
+def with_times(model: ModelWork, times: Times, card: CardKind) -> ModelWork:
+    """Return the model with the time of each call that a file of times has, since its requests may differ."""
+    own = times.stages.get(model.family.name, {})
+
+    def timed(call: CallCost) -> CallCost:
+        call = call.model_copy(update={"hop": times.hop.of(call.input_bytes)})
+        is_split = call.stage == "denoiser" and "denoiser_2" in own.keys() - model.stages.keys()
+        if (time := own.get(call.stage)) is None or is_split:
+            return call
+        call = _timed_call(call, card, seconds=time.seconds(call.units), host=time.host_seconds(call.units))
+        return call.model_copy(update={"spread": time.spread})
+
+    return _with_calls(model, timed)
+
+
+def _timed_call(call: CallCost, card: CardKind, *, seconds: float, host: float) -> CallCost:
+    """Return a call that takes so many seconds on a card, also in a batch. Other cards keep their proportion."""
+    computed = call.seconds[card.sheet]
+    scaled = {sheet: seconds * (each / computed if computed else 1) for sheet, each in call.seconds.items()}
+    return call.model_copy(update={"seconds": scaled, "batched": {}, "host": host or call.host})
+
+
+def _with_calls(model: ModelWork, change: Callable[[CallCost], CallCost]) -> ModelWork:
+    requests = (each.model_copy(update={"calls": tuple(map(change, each.calls))}) for each in model.requests)
+    return replace(model, requests=tuple(requests))
 
 
 def _corrected(work: StageWork, measured: Seconds, card: CardKind) -> StageWork:

@@ -10,7 +10,7 @@ import typer
 
 from aiprod_cli.exits import err
 from aiprod_cli.models.named_models import MODEL, FamilyArg, checked, family_args
-from aiprod_cli.sizing.options import TypicalField, typical_request
+from aiprod_cli.sizing.options import LatencyGoal, TypicalField, typical_request
 from aiprod_cli.videos.options import once
 from aiprod_components.errors import InvalidRequestError
 
@@ -64,6 +64,7 @@ def init(
     ] = "aiprod",
     arg: FamilyArg = None,
     request: TypicalField = None,
+    slo: LatencyGoal = None,
     traffic: Annotated[
         Path | None,
         typer.Option(help="Plan for the requests of a traffic.yaml."),
@@ -83,8 +84,8 @@ def init(
     if not force and output.exists() and any(output.iterdir()):
         way_out = "name another --output, or replace its files with --force"
         raise InvalidRequestError(f"{output} is not empty; {way_out}", field="output")
-    from aiprod_capacity.layouts.planner import plan_layout
-    from aiprod_capacity.layouts.report import lines_of
+    from aiprod_capacity.layouts.report import check_goal, lines_of
+    from aiprod_capacity.slo import parse_slo
     from aiprod_cli.k8s import rendering
     from aiprod_cli.k8s.overlay import check_paths, claimed_gigabytes, memory_warnings, overlay_files
     from aiprod_cli.k8s.site import Site
@@ -102,14 +103,16 @@ def init(
         monitoring=monitoring,
     )
     given = _read_pools(gpus, pools)
+    goal = None if slo is None else parse_slo(slo)
     families = _read_models(models, arg or ())
     check_paths(families)
     with err.status("rehearsing without weights"):
-        from aiprod_cli.sizing.layouts import find_costs
+        from aiprod_cli.sizing.layouts import find_costs, plan_cluster
 
         typical = typical_request(request)
-        costs = find_costs(families, given.pools, request=typical, traffic=traffic, server=server)
-        choice = plan_layout(costs, given.pools, form="pools")
+        costs = find_costs(families, given.pools, request=typical, traffic=traffic, server=server, with_ranks=goal is not None)
+        choice = plan_cluster(costs, given.pools, goal=goal, traffic=traffic, knows_nodes=gpus is None)
+    check_goal(choice)
     files = overlay_files(choice, site, given, claimed=claimed_gigabytes(output))
     rendering.check_files(files)
     rendering.write_files(output, files)

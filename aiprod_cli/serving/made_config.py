@@ -18,10 +18,11 @@ from aiprod_capacity.layouts.applications import cpu_application, machine_applic
 from aiprod_capacity.layouts.costs import Costs, ModelCost
 from aiprod_capacity.layouts.layout import MOST_THREADS, Choice, Machine
 from aiprod_capacity.layouts.planner import plan_layout
-from aiprod_capacity.layouts.report import summary_of
+from aiprod_capacity.layouts.report import check_goal, summary_of
 from aiprod_capacity.layouts.variants import make_family_for_layout
 from aiprod_capacity.pools import pools_of
 from aiprod_capacity.serve_config import with_models
+from aiprod_capacity.slo import Slo
 from aiprod_cli.serving.server_setup import CONFIG, ServerError, child_environment
 from aiprod_components.errors import ConfigError, UnsupportedOptionError
 from aiprod_components.families.base import Family
@@ -116,10 +117,11 @@ def make_config(
     cpus: float = CORES,
     main_memory: float = math.inf,
     pools: bool = False,
+    goal: Slo | None = None,
 ) -> MadeConfig:
     """Make a config for a machine's cards. With `pools` each stage is a deployment, whatever that costs.
 
-    Raises ServerError if the models do not fit.
+    Raises ServerError if the models do not fit, and AiprodError if no layout keeps the latency `goal`.
     """
     if cards[0].name.startswith(APPLE):
         plain = [model.model_copy(update={"variants": model.variants[:1]}) for model in costs.models]
@@ -129,10 +131,19 @@ def make_config(
     used = cards_to_use(cards)
     if not used[0].has_bfloat16:
         costs = costs.model_copy(update={"models": tuple(map(_with_fixed_precision, costs.models))})
+    if len(used) < len(cards):  # Ray would give a rank one of the others
+        costs = costs.model_copy(update={"models": tuple(each.model_copy(update={"ranks": ()}) for each in costs.models)})
+    form = "pools" if pools else None
     try:
-        choice = plan_layout(costs, pools_of(used), form="pools" if pools else None, machine=machine)
+        if goal is None:
+            choice = plan_layout(costs, pools_of(used), form=form, machine=machine)
+        else:
+            from aiprod_capacity.layouts.latency import plan_for_goal  # other starts need no simulator
+
+            choice = plan_for_goal(costs, pools_of(used), goal, form=form, machine=machine)
     except ConfigError as error:
         raise ServerError(f"{error.message}; AIPROD_DEVICE=cpu uses the CPU instead") from error
+    check_goal(choice)
     layout = choice.layout
     # Unused cards come last. Since they are counted, the deployments name their own.
     by_kind = sorted(range(len(cards)), key=lambda number: (cards[number] not in used, cards.index(cards[number])))

@@ -13,9 +13,11 @@ from aiprod_capacity.layouts.costs import Costs
 from aiprod_capacity.layouts.report import figures_of, lines_of
 from aiprod_capacity.layouts.variants import estimate_costs, make_family_for_layout
 from aiprod_capacity.main_memory import room_for_weights
+from aiprod_capacity.slo import parse_slo
 from aiprod_cli.serving import made_config
 from aiprod_cli.serving.rehearsing import COSTS, FAILURE, asking
 from aiprod_cli.serving.server_setup import ServerError
+from aiprod_components.errors import InvalidRequestError
 
 AMPLE = 20e9  # bytes beside the weights that are enough for a stage's part of any default video
 
@@ -29,12 +31,14 @@ def planned_config(
     pools: bool,
     api_args: Mapping[str, Any],
     say: Callable[[str], None],
+    slo: str | None = None,
 ) -> Iterator[None]:
     """Write a config, and `say` what it yields: at once, or from a thread while the block runs.
 
-    `request` has the fields of the typical one. The file has the `api_args` too, so that a saved
+    `request` has the fields of the typical one, and `slo` its latency goal. The file has the `api_args` too, so that a saved
     config does not lose its keys or moderation. Raises AiprodError and ServerError.
     """
+    goal = None if slo is None else parse_slo(slo)
     family = make_family_for_layout(args)
     if request:
         from aiprod_capacity.layouts.workload import plan_requests
@@ -42,6 +46,9 @@ def planned_config(
         plan_requests([(request, 1)], [family])  # a mistake in it is reported here, not by the child
     is_remote = family.architecture.outline is None
     cards = [] if is_remote else made_config.find_cards()
+    if not cards and goal is not None:
+        reason = "runs on another server" if is_remote else "finds no GPU here"
+        raise InvalidRequestError(f"--slo {slo} plans GPUs, and {family.name} {reason}; leave it out", field="slo")
     if not cards:
         made = made_config.make_cpu_config(args)
         made.with_api_args(api_args).write(path)
@@ -55,9 +62,9 @@ def planned_config(
         args = {**args, **precision}
     estimate = estimate_costs(args, min(used, key=lambda card: card.memory_gb))
     is_wide = args.get("precision") == "float32"  # the estimate counts two bytes for a weight
-    waits = pools or bool(request) or is_wide or needs_rehearsal(estimate, used)
-    make = partial(made_config.make_config, cards=cards, main_memory=room_for_weights(), pools=pools)
-    question = {"families": [args], "cards": [asdict(card) for card in used], "request": request}
+    waits = pools or bool(request) or goal is not None or is_wide or needs_rehearsal(estimate, used)
+    make = partial(made_config.make_config, cards=cards, main_memory=room_for_weights(), pools=pools, goal=goal)
+    question = {"families": [args], "cards": [asdict(card) for card in used], "request": request, "with_ranks": goal is not None}
     ended = threading.Event()
     with asking(COSTS, question, is_urgent=waits) as answers:
 
@@ -67,8 +74,8 @@ def planned_config(
                 return Costs.model_validate(found)
             reason = found.get(FAILURE, "its process gave no answer; `aiprod fit` repeats it")
             problem = f"the rehearsal of {family.name} failed ({reason})"
-            if request:
-                raise ServerError(f"{problem}; leave --request out to plan by the weights alone")
+            if request or goal is not None:
+                raise ServerError(f"{problem}; leave {'--request' if request else '--slo'} out to plan by the weights alone")
             if not ended.is_set():  # the end of the block kills the child
                 say(f"warning: {problem}; the layout is planned by the weights alone")
             return estimate

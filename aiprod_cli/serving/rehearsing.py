@@ -60,7 +60,8 @@ def _find_costs(question: Mapping[str, Any]) -> dict[str, Any]:
 
     pools = pools_of([CardKind(**each) for each in question["cards"]])
     try:
-        return rehearse_models(question["families"], pools, [(question["request"], 1)]).model_dump()
+        requests = [(question["request"], 1)]
+        return rehearse_models(question["families"], pools, requests, with_ranks=question.get("with_ranks", False)).model_dump()
     except AiprodError as error:
         return {FAILURE: error.message}
 

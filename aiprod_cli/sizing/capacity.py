@@ -26,6 +26,7 @@ EXAMPLES = Path(__file__).parents[2] / "aiprod_capacity" / "miniature"  # in a c
 TIMES = EXAMPLES / "times.yaml"
 POOLS = EXAMPLES / "pools.yaml"
 SLO = "p95=60s"
+SLO_HELP = f"The latency to keep, such as p95=60s,p50=20s. [default: {SLO} for pools that name their stages]"
 GPUS_HELP = "The cards to lay out, such as H100:8,L4:2, or H100:8@2.50 with a price. A report of `doctor --gpu` can replace a name."
 
 capacity = group("capacity", help="Lay models out on GPUs, or plan the replicas that keep a latency.")
@@ -44,20 +45,21 @@ def plan(
     request: TypicalField = None,
     server: Annotated[str | None, typer.Option(metavar="URL", help="Size the layout by the receipts of this server's videos.")] = None,
     traffic: TrafficFile = None,
-    slo: Annotated[str, typer.Option(help="The latency to keep, such as p95=60s,p50=20s.")] = SLO,
+    slo: Annotated[str | None, typer.Option(help=SLO_HELP)] = None,
     times: Annotated[Path, typer.Option(help="The times of the stages: a YAML file.")] = TIMES,
     pools: Annotated[Path, typer.Option(help="The hardware and its prices: a YAML file.")] = POOLS,
     config: Config = CONFIG,
     output: Output = None,
     as_json: AsJson = False,
 ) -> None:
-    """Lay models out on cards. For pools that name their stages, show the fewest replicas that keep a latency.
+    """Lay models out on cards, and show throughput, price and latency. For pools that name their stages, find the fewest replicas.
 
-    Exit code 1: no number does.
+    Exit code 1: nothing keeps the latency of --slo.
     """
     if context.invoked_subcommand is not None:
         return
     from aiprod_capacity.pools import Pools, parse_gpus
+    from aiprod_capacity.slo import parse_slo
     from aiprod_components.written_values import read_model
 
     if output is not None:
@@ -67,14 +69,14 @@ def plan(
     where = read_model(pools, Pools) if gpus is None else Pools(pools=parse_gpus(gpus))
     if any(pool.stages for pool in where.pools):
         _refuse("needs cards, such as --gpus H100:8", model=model, arg=arg, request=request, server=server)
-        _simulate(traffic, slo, where, times=times, config=config, output=output, as_json=as_json)
+        _simulate(traffic, SLO if slo is None else slo, where, times=times, config=config, output=output, as_json=as_json)
         return
-    _refuse("needs --pools that name their stages; a layout makes the most videos", slo=slo != SLO)
+    goal = None if slo is None else parse_slo(slo)
     _refuse("needs --model; a config has the args of its own models", arg=arg and not model)
     with err.status("rehearsing without weights"):
-        from aiprod_capacity.layouts.planner import plan_layout
+        from aiprod_capacity.layouts.report import check_goal
         from aiprod_capacity.serve_config import read_served
-        from aiprod_cli.sizing.layouts import find_costs
+        from aiprod_cli.sizing.layouts import find_costs, plan_cluster
         from deployments.config.serve_config import served_args
 
         served = read_served(config)
@@ -87,11 +89,14 @@ def plan(
             traffic=traffic,
             server=server,
             times=None if times == TIMES else times,
+            with_ranks=goal is not None,
         )
-        choice = plan_layout(costs, where.pools, form="pools")
+    with err.status("simulating"):
+        choice = plan_cluster(costs, where.pools, goal=goal, traffic=traffic, knows_nodes=gpus is None)
     if output is not None:
         _write_layout(choice, served, output, keeps_stages=not named)
     _show_layout(choice, output=output, as_json=as_json)
+    check_goal(choice)
 
 
 def _refuse(reason: str, **options: object) -> None:
@@ -113,7 +118,8 @@ def _write_layout(choice: "Choice", served: "Served", output: Path, *, keeps_sta
     if keeps_stages:
         keep_user_configs(served.config["applications"], applications)
     planned = with_models(served.config, applications, layout.families, slots=layout.slots)
-    title = f"Written by `aiprod capacity`, for nodes with one GPU and their pool as the label {LABEL}."
+    nodes = "one GPU or one group of ranks," if layout.has_groups else "one GPU"
+    title = f"Written by `aiprod capacity`, for nodes with {nodes} and their pool as the label {LABEL}."
     write_config(planned, output, comment="\n".join([title, *lines_of(choice)]))
     read_config(output, elsewhere=served.absent)
 

@@ -1,15 +1,20 @@
-"""a command's models and its source of traffic -> the costs that a layout is planned from"""
+"""a command's models and its source of traffic -> the costs that a layout is planned from, and a cluster's layout"""
 
 from collections.abc import Mapping, Sequence
 from itertools import islice
 from pathlib import Path
 from typing import Any
 
+from aiprod_capacity.exchanges import MOST_RANKS
 from aiprod_capacity.layouts import workload
 from aiprod_capacity.layouts.costs import Costs, computed_from
+from aiprod_capacity.layouts.latency import plan_for_goal, with_latencies
+from aiprod_capacity.layouts.layout import Choice
+from aiprod_capacity.layouts.planner import plan_layout
 from aiprod_capacity.layouts.rehearsed import rehearse_work
 from aiprod_capacity.layouts.variants import costs_of, make_family_for_layout
 from aiprod_capacity.pools import Pool, with_gpus
+from aiprod_capacity.slo import Slo
 from aiprod_capacity.times import Times
 from aiprod_capacity.traffic import Traffic
 from aiprod_cli.serving.made_config import check_bfloat16
@@ -29,6 +34,7 @@ def find_costs(
     traffic: Path | None = None,
     server: str | None = None,
     times: Path | None = None,
+    with_ranks: bool = False,
 ) -> Costs:
     """Rehearse the models, which are made from their args unless `families` has them.
 
@@ -53,13 +59,27 @@ def find_costs(
         requests = workload.requests_of_jobs(jobs)
         measured = workload.seconds_of_jobs(jobs)
         source = f"the receipts of {len(jobs)} videos, taken to be from {card.name}"
-    if times is not None:
-        known = read_model(times, Times)
+    known = None if times is None else read_model(times, Times)
+    if known is not None:
         measured = workload.seconds_of_times(known, requests, families)
         source = f"{known.source}, taken to be from {card.name}" if measured else source
-    works = rehearse_work(models, families, pools, requests)
+    works = rehearse_work(models, families, pools, requests, with_ranks=with_ranks)
     works = [workload.with_measured(each, measured, card) for each in works]
-    return costs_of(works, source=source, is_measured=bool(measured))
+    if known is None or not measured:
+        return costs_of(works, source=source, is_measured=bool(measured))
+    works = [workload.with_times(each, known, card) for each in works]
+    return costs_of(works, source=source, is_measured=True).model_copy(update={"overhead": known.overhead})
+
+
+def plan_cluster(costs: Costs, pools: Sequence[Pool], *, goal: Slo | None, traffic: Path | None, knows_nodes: bool) -> Choice:
+    """Plan a deployment for each stage, and simulate it. Unless it `knows_nodes`, a machine is taken to have eight cards.
+
+    Raises AiprodError.
+    """
+    arrivals = None if traffic is None else read_model(traffic, Traffic)
+    if goal is None:
+        return with_latencies(plan_layout(costs, pools, form="pools"), costs, arrivals)
+    return plan_for_goal(costs, pools, goal, traffic=arrivals, form="pools", node_cards=None if knows_nodes else MOST_RANKS)
 
 
 def _refuse_both(**options: object) -> None:

@@ -7,9 +7,10 @@ from typing import Any
 
 from aiprod_capacity.graph import graphs_of
 from aiprod_capacity.layouts.applications import NO_DELAYS, cluster_applications
+from aiprod_capacity.layouts.calls import ENCODING_CORES
 from aiprod_capacity.layouts.costs import StageCost
 from aiprod_capacity.layouts.layout import Deployment, Form, Layout, Place
-from aiprod_capacity.layouts.planner import plan_layout
+from aiprod_capacity.layouts.planner import plan_groups, plan_layout
 from aiprod_components.stage_table import STAGES
 from benchmarks.layouts.seats import Seat, Timing
 from benchmarks.layouts.workloads import Workload
@@ -20,7 +21,6 @@ from deployments.config.settings import FamilyArgs
 # Assumed: to start a process, and to load its weights.
 PROCESS_SECONDS = 12.0
 BYTES_A_SECOND = 1e9
-ENCODING_CORES = 2  # assumed for each file
 
 Options = dict[str, Any]
 
@@ -63,15 +63,25 @@ class Case:
             timings[str(place)] = Timing(
                 card=scale * way.seconds[workload.card],
                 host=scale * cost.host_seconds / ENCODING_CORES,
+                on_ranks=self._on_ranks(place),
             )
         networks = {name: size for cost in costs.values() for name, size in cost.networks.items()}
         pools = [pool for pool in self.layout.pools if pool.name in deployment.replicas]
+        places = [(pool, number) for pool in pools for number in range(pool.cards)]
         return Seat(
             name="-".join(deployment.replicas) if deployment.gpus > 0.5 else deployment.name,
-            cards=[f"{pool.name}-{number}" for pool in pools for number in range(pool.cards)],
+            cards=[
+                f"{pool.name}-{number}" for pool, number in places if not deployment.positions or number % pool.gpus in deployment.positions
+            ],
             start=(PROCESS_SECONDS + sum(networks.values()) / BYTES_A_SECOND) / workload.faster,
             timings=timings,
+            ranks=deployment.ranks,
         )
+
+    def _on_ranks(self, place: Place) -> Mapping[int, float]:
+        (model,) = [each for each in self.workload.costs().models if each.name == place.family]
+        call = next(call for request in model.requests for call in request.calls if call.stage == place.stage)
+        return call.on_ranks.get(self.workload.card, {})
 
     def _cost_of(self, place: Place) -> StageCost:
         model = next(each for each in self.workload.costs().models if each.name == place.family)
@@ -132,5 +142,13 @@ def scaled(workload: Workload) -> Case:
     return replace(case, is_divided=False)
 
 
-FORMS: Mapping[str, Callable[[Workload], Case]] = {"whole": whole, "scaled": scaled, "pools": pools}
-CASES = ("fastwan-whole", "fastwan-pools", "wans-whole", "wans-scaled", "wans-pools")
+def groups(workload: Workload) -> Case:
+    """Serve the largest groups of ranks that the planner has for a latency goal."""
+    layout = replace(plan_groups(workload.costs(), workload.pools(), node_cards=workload.count)[0], is_fixed=True)
+    return Case(workload, layout, cluster_applications(layout))
+
+
+FORMS: Mapping[str, Callable[[Workload], Case]] = {"whole": whole, "scaled": scaled, "pools": pools, "groups": groups}
+THROUGHPUT_CASES = ("fastwan-whole", "fastwan-pools", "wans-whole", "wans-scaled", "wans-pools")
+LATENCY_CASES = ("light-whole", "light-groups", "heavy-whole", "heavy-groups")
+CASES = (*THROUGHPUT_CASES, *LATENCY_CASES)

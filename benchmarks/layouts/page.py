@@ -4,13 +4,13 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from benchmarks.layouts.cases import CASES
+from benchmarks.layouts.cases import LATENCY_CASES, THROUGHPUT_CASES
 from benchmarks.layouts.workloads import WORKLOADS
 from benchmarks.measuring import ROOT, measured, table
 
 PAGE = ROOT / "docs/capacity-benchmarks.md"
 SECTION = re.compile(r"(?<=<!-- benchmarks.layouts -->\n).*?(?=<!-- end -->)", re.DOTALL)
-TITLES = {"whole": "whole replicas", "scaled": "whole replicas that autoscale", "pools": "pools"}
+TITLES = {"whole": "whole replicas", "scaled": "whole replicas that autoscale", "pools": "pools", "groups": "a group of ranks"}
 HEADS = (
     "workload",
     "form",
@@ -22,12 +22,36 @@ HEADS = (
     "traffic",
     "machine busy",
 )
+LATENCY_HEADS = ("workload", "load", "form", "videos an hour", "p50", "planned", "p95", "planned", "traffic", "machine busy")
 
 
 def describe(results: Mapping[str, Any]) -> str:
-    rows = [_row(name, results) for name in CASES if name in results]
+    rows = [_row(name, results) for name in THROUGHPUT_CASES if name in results]
     latest = max(results.values(), key=lambda result: result["date"])
-    return f"{measured(latest)} One run of each.\n\n{table(HEADS, rows)}"
+    latencies = [_latency_row(name, results[name]) for name in LATENCY_CASES if name in results]
+    tables = [table(heads, own) for heads, own in ((HEADS, rows), (LATENCY_HEADS, latencies)) if own]
+    return f"{measured(latest)} One run of each.\n\n" + "\n".join(tables)
+
+
+def _latency_row(name: str, result: Mapping[str, Any]) -> tuple[str, ...]:
+    key, form = name.split("-")
+    workload = WORKLOADS[key]
+
+    def beside_plan(quantile: str) -> tuple[str, str]:
+        seconds = result[quantile]
+        planned = result[f"planned_{quantile}"]
+        return f"{seconds:,.0f} s", f"{planned:,.0f} s ({planned / seconds - 1:+.0%})"
+
+    return (
+        f"{workload.title} on {workload.count} {workload.card}",
+        f"{workload.load:.0%}",
+        TITLES[form],
+        f"{result['videos_an_hour']['measured']:,.0f}",
+        *beside_plan("p50"),
+        *beside_plan("p95"),
+        f"{result['minutes']:g} min, {result['faster']:g} times as fast",
+        f"{result['machine_busy']:.0%}",
+    )
 
 
 def _row(name: str, results: Mapping[str, Any]) -> tuple[str, ...]:

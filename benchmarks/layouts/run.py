@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
+from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -10,6 +11,7 @@ import numpy as np
 import psutil
 import yaml
 
+from aiprod_capacity.layouts.latency import simulate_traffic
 from aiprod_capacity.traffic import Traffic
 from benchmarks.layouts.cases import Case, whole
 from benchmarks.layouts.server import simulated_server
@@ -24,14 +26,22 @@ def measure(case: Case) -> dict[str, Any]:
     workload = case.workload
     layout = case.layout
     rate = whole(workload).layout.videos_per_hour  # so that all forms get the same traffic
-    arrivals = workload.shifting(rate) if workload.shifts else workload.saturating(rate, slots=layout.slots)
+    if workload.load is not None:
+        arrivals = workload.random(workload.load * rate)
+    else:
+        arrivals = workload.shifting(rate) if workload.shifts else workload.saturating(rate, slots=layout.slots)
     seats = {name: seat for name, seat in case.seats().items() if seat.timings}
     with simulated_server(case) as url:
         # Handles connect, and the dispatcher learns the speed of each model.
         _send(url, workload.traffic({name: [0.0, 0.0] for name in workload.families}))
         rows, watched = _send_and_watch(url, workload.traffic(arrivals), list(seats))
     ends = sorted(workload.faster * (row["at"] + row["latency"]) for row in rows)
-    if workload.shifts:
+    planned: dict[str, float] = {}
+    if workload.load is not None:
+        seconds = simulate_traffic(workload.costs(), layout, replace(workload, faster=1).traffic(arrivals)).seconds
+        planned = {"planned_p50": seconds[0.5], "planned_p95": seconds[0.95]}
+        figures = {"measured": 3600 * len(ends) / ends[-1]}
+    elif workload.shifts:
         figures = _shifting_figures(case, arrivals, ends)
     else:
         figures = {"measured": _steady_rate(ends, layout.slots), "planned": layout.videos_per_hour}
@@ -44,6 +54,7 @@ def measure(case: Case) -> dict[str, Any]:
         "p50": workload.faster * latency_at(rows, 0.5),
         "p95": workload.faster * latency_at(rows, 0.95),
         "start_seconds": {name: round(workload.faster * seat.start) for name, seat in seats.items()},
+        **planned,
         **watched,
     }
 

@@ -9,19 +9,22 @@ CARDS = "SIMULATED_CARDS"  # the variable with the folder of the cards
 
 
 class Timing(Strict):
-    """The seconds of a call on the card, and those that follow on the host."""
+    """The seconds of a call on the card, and those that follow on the host. `on_ranks` has the share of the first on so many."""
 
     card: float
     host: float
+    on_ranks: Mapping[int, float] = {}
 
 
 class Seat(Strict):
     """A replica's place on one of some `cards`, each of which has one seat of this `name`.
 
     The replica takes `start` seconds to start. `timings` are by FAMILY.STAGE.
+    One with several `ranks` takes as many cards in a row.
     """
 
     name: str
     cards: list[str]
     start: float
     timings: Mapping[str, Timing]
+    ranks: int = 1

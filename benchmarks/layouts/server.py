@@ -87,7 +87,10 @@ def _seat_deployment(deployment: Options, seat: Seat | None) -> None:
         deployment.pop("num_replicas", None)
         deployment["autoscaling_config"] = dict(UNUSED)
         return
-    deployment["user_config"] = {"threads": 1, "batch": 1}  # videos that fill a card gain nothing
+    deployment["user_config"] |= {"threads": 1, "batch": 1}  # videos that fill a card gain nothing
+    if seat.ranks > 1:
+        deployment["placement_group_bundles"] = [{seat.name: 1} for _ in range(seat.ranks)]
+        del deployment["placement_group_bundle_label_selector"]
     deployment["ray_actor_options"] |= {
         "resources": {seat.name: 1},
         "runtime_env": {"env_vars": {ADDED: RECORD, SEAT: seat.model_dump_json()}},

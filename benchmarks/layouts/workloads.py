@@ -1,7 +1,7 @@
 """The models, cards and traffic of each comparison. Their files are written once to build/layouts."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -23,6 +23,7 @@ class Workload:
     """One request to `families`, which are fine-tunes of a published `model`.
 
     Its traffic lasts for so many `minutes` of the cards, which pass so many times `faster`.
+    With a `load`, requests arrive at random at that share of the throughput.
     """
 
     title: str
@@ -33,6 +34,7 @@ class Workload:
     request: Mapping[str, Any]
     minutes: float
     faster: float
+    load: float | None = None
 
     @property
     def shifts(self) -> bool:
@@ -46,13 +48,13 @@ class Workload:
 
     def costs(self) -> Costs:
         """Return the computed costs of its stages."""
-        file = FILES / f"{self.model}.json"
+        file = FILES / f"{'-'.join(self.families)}.json"
         if not file.exists():
             from aiprod_capacity.layouts.rehearsed import rehearse_models
 
             models = [{"name": name, "weights": str(self._folder(name))} for name in self.families]
             requests = [(self.body(name), 1.0) for name in self.families]
-            file.write_text(rehearse_models(models, self.pools(), requests).model_dump_json())
+            file.write_text(rehearse_models(models, self.pools(), requests, with_ranks=self.load is not None).model_dump_json())
         return Costs.model_validate_json(file.read_text())
 
     def _folder(self, family: str) -> Path:
@@ -89,6 +91,11 @@ class Workload:
         later = np.arange(0, 60 * self.minutes, 3600 / per_hour / OVERLOAD).tolist()
         return {self.families[0]: [0.0] * (3 * slots // 2) + later}
 
+    def random(self, per_hour: float) -> dict[str, list[float]]:
+        """Return arrivals at random times."""
+        count = round(per_hour * self.minutes / 60)
+        return {self.families[0]: (60 * self.minutes * np.sort(np.random.default_rng(1).random(count))).tolist()}
+
     def shifting(self, per_hour: float) -> dict[str, list[float]]:
         """Return arrivals at random times, of which each family in turn gets the most."""
         rng = np.random.default_rng(1)
@@ -102,7 +109,20 @@ class Workload:
         return arrivals
 
 
+LIGHT = Workload(
+    title="Wan 14B",
+    model="wan2.1-14b",
+    families=("wan",),
+    card="H100",
+    count=8,
+    request={"size": "832x480", "num_frames": 81, "num_inference_steps": 40},
+    minutes=60,
+    faster=4,
+    load=0.3,
+)
 WORKLOADS = {
+    "light": LIGHT,
+    "heavy": replace(LIGHT, load=0.9),
     "fastwan": Workload(
         title="FastWan 5B",
         model="fastwan2.2-5b",

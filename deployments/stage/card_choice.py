@@ -2,7 +2,8 @@
 
 Ray counts all GPUs of a node as equal, and puts a fraction on the fullest one that has room. So two
 decoders may end up on one card and two denoisers on another. A deployment can therefore name its
-cards. Each replica locks one of them for as long as its process lives.
+cards. Each replica locks one of them for as long as its process lives. It needs no
+`num_gpus` then, and so can stay beside a rank, to which Ray has given the whole card.
 """
 
 import math

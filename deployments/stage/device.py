@@ -26,7 +26,7 @@ INDUCTOR, TRITON = "TORCHINDUCTOR_CACHE_DIR", "TRITON_CACHE_DIR"
 
 
 def granted_device() -> torch.device:
-    """Return the GPU that Ray has given this actor, or the CPU where it has given none. Call it before anything uses a GPU.
+    """Return the GPU that this actor's deployment names or Ray has given it, or else the CPU. Call it before anything uses a GPU.
 
     Outside an actor nothing is granted, and the best device is taken. Raises ConfigError for a GPU that cannot be used,
     or that is not the given one.
@@ -34,7 +34,7 @@ def granted_device() -> torch.device:
     if not ray.is_initialized() or ray.get_runtime_context().get_actor_id() is None:
         return best_device()
     gpus = [str(each) for each in ray.get_gpu_ids()]
-    if gpus and (card := take_card()) is not None:
+    if (card := take_card()) is not None:
         gpus = [card]
     if not gpus and has_gpu():
         log.warning("this replica computes on the CPU: its node has a GPU, but its ray_actor_options have no num_gpus")

@@ -10,11 +10,13 @@ import yaml
 from typer.testing import CliRunner
 
 from aiprod_capacity.cards import CardKind
+from aiprod_capacity.placed_stages import find_placed_stages
 from aiprod_cli import main
 from aiprod_cli.serving import made_config, planned_start, rehearsing
 from aiprod_cli.serving.server_setup import CONFIG, ServerError
 from aiprod_client.client import Client
-from deployments.config.serve_config import check_config
+from deployments.config.serve_config import check_config, read_config
+from tests.support.capacity.slow_cards import take_100_seconds_to_sample
 from tests.support.tiny_models import write_model
 from tests.support.wording import mentions
 
@@ -40,7 +42,7 @@ def waited(monkeypatch):
 
     def asking(subject, question, *, is_urgent):
         waits.append(is_urgent)
-        found = rehearsing.answer(json.loads(json.dumps({"subject": subject, **question, "request": SMALL})))
+        found = rehearsing.answer(json.loads(json.dumps({"subject": subject, **question, "request": question["request"] or SMALL})))
         return nullcontext(lambda: json.loads(json.dumps(found)))
 
     def refuse(*_, **__):
@@ -116,6 +118,28 @@ def test_a_servers_receipts_replace_the_computed_seconds(monkeypatch, tmp_path):
     (tmp_path / "pools.yaml").write_text("pools: [{name: cpu, api: true}, {name: big, accelerator: H100, gpus: 1, max: 4}]")
     report = capacity("--pools", tmp_path / "pools.yaml", "--server", "http://127.0.0.1:1")
     assert report["videos_per_hour"] == pytest.approx(4 * 3600 / 20, rel=0.01)
+    assert report["latencies"][0]["latency_seconds"]["p50"] == pytest.approx(20, rel=0.02)
+
+
+@pytest.mark.parametrize("command", ["capacity", "serve"])
+def test_a_latency_goal_writes_a_config_with_a_group_of_ranks(command, waited, monkeypatch, tmp_path):
+    take_100_seconds_to_sample(monkeypatch)
+    monkeypatch.setattr(made_config, "find_cards", lambda: [H100] * 4)
+    folder, file = write_model("wan-2.1", tmp_path / "wan"), tmp_path / "made.yaml"
+    asked = ["--model", folder, "--request", "size=32x32", "--request", "num_frames=1", "--slo", "p50=40s"]
+    ended = aiprod(command, *asked, *(["--save", file] if command == "serve" else ["--gpus", "H100:4", "-o", file]))
+    # Two ranks divide the two heads, and two such pairs the passes of guidance.
+    assert mentions(" ".join(ended.output.split()), "4 ranks each ... 144 videos an hour ... p50=40s holds up to ... p50 100 s")
+    config, families = read_config(file)
+    (denoiser,) = [each for each in config["applications"][0]["deployments"] if each["name"] == "denoiser"]
+    assert (len(denoiser["placement_group_bundles"]), denoiser["user_config"]["min_ranks"]) == (4, 1)
+    assert {"text_encoder", "vae_decoder"} < {each.stage for each in find_placed_stages(config, families)}
+
+
+def test_a_goal_that_the_cards_miss_ends_with_1_after_the_figures():
+    ended = aiprod("capacity", "--gpus", "H100", *ASKED, "--slo", "p95=1ms", "--json")
+    assert (ended.exit_code, json.loads(ended.stdout)["holds"]) == (1, False)
+    assert mentions(" ".join(ended.stderr.split()), "p95=0.001s does not hold ... more time")
 
 
 @pytest.mark.slow
@@ -129,7 +153,8 @@ def test_a_file_of_times_replaces_the_computed_seconds(tmp_path):
     ("words", "said"),
     [
         ("capacity --model miniature", "--model ... --gpus"),
-        ("capacity --gpus H100 --slo p95=5s", "--slo"),
+        ("capacity --gpus H100 --slo soon", "soon ... p95=60s"),
+        ("serve --slo p95=5s", "--slo ... --model"),
         ("capacity --gpus H100 --request steps", "FIELD=VALUE"),
         ("capacity --gpus H100 --request size=large", "size"),
         ("capacity --gpus H100 --request seed=1 --traffic t.yaml", "--request ... --traffic"),

@@ -16,6 +16,7 @@ from typer.testing import CliRunner
 from aiprod_capacity import meter
 from aiprod_capacity.cards import find_card
 from aiprod_capacity.computed_times import completed
+from aiprod_capacity.exchanges import sharing_of
 from aiprod_capacity.main_memory import offloaded_bytes
 from aiprod_capacity.meter import Meter
 from aiprod_capacity.placed_stages import divides_tokens
@@ -116,6 +117,16 @@ def test_published_work_computes_to_the_seconds_that_the_docs_state(name: str, t
     published = PUBLISHED[name]
     seconds = published.compute(published.rehearse(true_folder))
     assert seconds == pytest.approx(COMPUTED[name], rel=0.02), "run python -m benchmarks.true_size published --write"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("card", "seconds"), [("H100", 0.75), ("RTX 4090", 4.75)])
+def test_a_step_on_eight_cards_computes_to_about_the_seconds_in_lightx2vs_readme(card: str, seconds: float, true_folder: FolderOf):
+    published = PUBLISHED["lightx2v-step"]
+    rehearsal, family = true_size.rehearse_workload(true_size.Workload("", published.model, published.fields), true_folder)
+    (step,) = [each for each in rehearsal.plan.steps if each.name == published.step]
+    computed = sharing_of(family).seconds(step.call, rehearsal.plan.work_of(step), rehearsal.steps[step.name], find_card(card), ranks=8)
+    assert seconds / (published.share * computed) == pytest.approx(1, abs=0.25)
 
 
 @pytest.mark.parametrize("group", ["fitted", "held out"])

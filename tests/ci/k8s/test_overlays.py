@@ -16,6 +16,7 @@ from aiprod_cli.k8s.site import Site, ports_of
 from aiprod_cli.main import app
 from aiprod_components.errors import ConfigError, InvalidRequestError
 from deployments.storage.admin import open_admin
+from tests.support.capacity.slow_cards import take_100_seconds_to_sample
 from tests.support.graph import ROOT
 from tests.support.hub import running_hub
 from tests.support.k8s.manifests import (
@@ -304,6 +305,17 @@ def test_a_wrong_option_is_named_and_a_password_is_not_repeated(options):
     with pytest.raises(InvalidRequestError) as refused:
         Site(**options)
     assert refused.value.field == next(iter(options)) and "hunter2" not in refused.value.message
+
+
+def test_a_latency_goal_gives_a_pod_the_cards_of_a_group_of_ranks(hub, tmp_path, monkeypatch):
+    take_100_seconds_to_sample(monkeypatch)
+    small = ("--request=size=64x64", "--request=num_frames=1")
+    result = k8s("init", "wan2.1-1.3b", "--gpus", "H100:4", "--slo", "p50=40s", "--trial-stores", *small, "-o", tmp_path)
+    assert result.exit_code == 0, result.output
+    group = groups(read(tmp_path / "rayservice.yaml"))["h100-x4"]
+    assert (group["minReplicas"], group["template"]["spec"]["containers"][0]["resources"]["limits"]["nvidia.com/gpu"]) == (1, "4")
+    denoiser = deployment(read(tmp_path / "serve_config.yaml")[0], "denoiser")
+    assert (denoiser["num_replicas"], denoiser["placement_group_bundle_label_selector"]) == (1, [{"aiprod-pool": "h100-x4"}])
 
 
 def test_init_keeps_an_overlay_and_refuses_weights_that_pods_lack(written, tiny, tmp_path):

@@ -3,7 +3,7 @@
 from collections import defaultdict
 
 from aiprod_capacity.cards import CARDS, find_card
-from aiprod_capacity.layouts.costs import Costs, ModelCost, StageCost, Variant, Way
+from aiprod_capacity.layouts.costs import CallCost, Costs, ModelCost, RequestCost, StageCost, Variant, Way
 from aiprod_capacity.layouts.variants import estimate_costs
 from aiprod_capacity.pools import LABEL
 from aiprod_cli.serving.made_config import make_config
@@ -21,6 +21,18 @@ def costs_by_hand(**stages):
 
     variant = Variant(options={}, stages={stage: cost(stage, *each) for stage, each in stages.items()})
     return Costs(models=[ModelCost(args={"name": "it"}, variants=[variant])], source="by hand")
+
+
+def with_requests(costs, *, steps=1, on_ranks=None):
+    """Give a model one request, which calls its stages in order. `on_ranks` has the share of a sampling's seconds on so many."""
+    (model,) = costs.models
+    calls = []
+    for stage, cost in model.variants[0].stages.items():
+        seconds = cost.ways[0].seconds
+        sampling = {"steps": steps, "on_ranks": dict.fromkeys(seconds, on_ranks or {})} if stage in SAMPLING else {}
+        calls.append(CallCost(stage=stage, inputs=[len(calls) - 1] if calls else [], seconds=seconds, **sampling))
+    changes = {"requests": (RequestCost(calls=calls),), "ranks": tuple(on_ranks or ())}
+    return costs.model_copy(update={"models": (model.model_copy(update=changes),)})
 
 
 def with_fewer_steps(costs, share):

@@ -52,10 +52,11 @@ def _look(gpus: float, environment: dict[str, str], is_simulated: bool, bundle: 
     return seen
 
 
-def _look_in_replicas(cards, count):
+def _look_in_replicas(cards, count, is_beside_ranks=False):
     """Return the cards that so many replicas of one deployment see. All would fit on one."""
+    group = placement_group([{"GPU": 1}] * 2, strategy="STRICT_PACK") if is_beside_ranks else None
     variables = {CARDS: cards, KEEP_VISIBLE: "1"}
-    actor = {"num_cpus": 0, "num_gpus": 0.1, "runtime_env": {"env_vars": variables}}
+    actor = {"num_cpus": 0, "num_gpus": 0 if is_beside_ranks else 0.1, "runtime_env": {"env_vars": variables}}
     deployment = serve.deployment(Replica).options(num_replicas=count, ray_actor_options=actor)
     serve.start(proxy_location="Disabled")
     handle = serve.run(deployment.bind(), name="cards", route_prefix=None)
@@ -63,6 +64,8 @@ def _look_in_replicas(cards, count):
         seen = handle.broadcast("look", {}, is_simulated=True).results()
     finally:
         serve.delete("cards")
+        if group is not None:
+            remove_placement_group(group)
     return sorted(each["CUDA_VISIBLE_DEVICES"] for each in seen)
 
 
@@ -98,6 +101,9 @@ class TestOnACluster:
 
     def test_replicas_spread_over_the_cards_that_their_deployment_names(self, ask):
         assert ask("look_in_replicas", "0,1", 2) == ["4", "6"]
+
+    def test_a_stage_takes_its_named_card_although_ranks_have_all_gpus(self, ask):
+        assert ask("look_in_replicas", "1", 1, True) == ["6"]
 
     def test_a_rank_has_the_gpu_of_its_bundle(self, ask: Ask) -> None:
         seen = ask("look", 1, {}, True, 1)

@@ -1,0 +1,93 @@
+"""a sampling on one card -> its seconds on several ranks, with what they exchange
+
+Ranks that divide the tokens exchange queries, keys and values before each self-attention, and its result after it.
+docs/capacity-benchmarks.md, "Several cards for one video", has the sources of the constants.
+"""
+
+import math
+from dataclasses import dataclass
+from typing import Any
+
+from aiprod_capacity.cards import CardKind
+from aiprod_capacity.graph import sampling_of
+from aiprod_capacity.placed_stages import divides_tokens
+from aiprod_capacity.rehearsal import StageNeeds, outlined
+from aiprod_components.calls import Sample
+from aiprod_components.families.base import Family
+from aiprod_components.plan import Call, Work
+
+STAGE = "denoiser"  # whose transformer stands for those of all samplers
+MOST_RANKS = 8  # the cards of a usual machine
+TENSORS = 4  # that a self-attention exchanges
+EXCHANGES = 2  # in which it does so
+MOVES = 4  # of each exchanged byte in the card's own memory: it is read and written to join it, and again to order it
+OF_LINK = 0.8  # of NVLink's bandwidth, which collectives reach
+VOTE_SECONDS = 300e-6  # of the hosts before each exchange; assumed
+ORDER_SECONDS = 5e-3  # to send the ranks a step and to collect it; assumed
+
+
+@dataclass(frozen=True)
+class Transformer:
+    """A transformer whose tokens ranks can divide: its blocks and heads, and the bytes of a token."""
+
+    blocks: int
+    heads: int
+    token_bytes: int
+
+
+@dataclass(frozen=True)
+class Sharing:
+    """What the ranks of a family's samplers can divide: the tokens of a `transformer`, and the two `passes` of guidance."""
+
+    transformer: Transformer | None = None
+    passes: bool = False
+
+    @property
+    def sizes(self) -> tuple[int, ...]:
+        """The numbers of ranks that a group can have."""
+        return tuple(count for count in range(2, MOST_RANKS + 1) if self._shares_tokens(count) or self._has_halves(count))
+
+    def seconds(self, call: Call[Any], work: Work, needs: StageNeeds, card: CardKind, *, ranks: int) -> float:
+        """Return how long a sampling takes on so many ranks, which divide it as `parallel: auto` does."""
+        steps = sampling_of(call)[0]
+        tokens, passes = (ranks, 1.0) if self._shares_tokens(ranks) else (ranks // 2, _passes_at_once(call, work))
+        on_card = needs.card_seconds(card) / (passes * tokens)
+        on_host = needs.launch_seconds(card) / passes  # a share of the tokens takes as many kernels as all
+        if self.transformer is not None and tokens > 1:
+            attentions = self.transformer.blocks * work.network_calls / passes
+            own = attentions * TENSORS * self.transformer.token_bytes * work.tokens / tokens
+            on_card += _sending_seconds(own * (1 - 1 / tokens), card) + card.seconds(flops=0, moved=MOVES * own)
+            on_host += attentions * EXCHANGES * VOTE_SECONDS
+        return max(on_card, on_host) + steps * ORDER_SECONDS
+
+    def _shares_tokens(self, count: int) -> bool:
+        return count == 1 or (self.transformer is not None and self.transformer.heads % count == 0)
+
+    def _has_halves(self, count: int) -> bool:
+        return self.passes and count % 2 == 0 and self._shares_tokens(count // 2)
+
+
+def sharing_of(family: Family) -> Sharing:
+    """Return what the ranks of a family can divide; nothing if it takes none."""
+    if family.sharing_fault(STAGE) is not None:
+        return Sharing()
+    passes = hasattr(family, "parallel")
+    if not divides_tokens(family, STAGE, ranks=1):
+        return Sharing(passes=passes)
+    network: Any = outlined(family).load(family.networks_of(STAGE)[0])
+    config = network.config
+    heads = math.gcd(config.num_attention_heads, config.get("audio_num_attention_heads", 0))
+    number_bytes = 4 if family.options.dtype_name == "float32" else 2
+    return Sharing(Transformer(config.num_layers, heads, config.num_attention_heads * config.attention_head_dim * number_bytes), passes)
+
+
+def _passes_at_once(call: Call[Any], work: Work) -> float:
+    """Return how many passes an average step gives to the two halves of the ranks."""
+    assert isinstance(call, Sample), "only diffusers' models divide their passes"
+    passes = call.passes if call.schedule.partial_guidance is None else work.network_calls / max(call.steps, 1)
+    return min(max(passes, 1), 2)
+
+
+def _sending_seconds(size: float, card: CardKind) -> float:
+    """Without NVLink, bytes go to main memory and from there to the other card."""
+    return size / (OF_LINK * card.nvlink * 1e9) if card.nvlink else 2 * card.copy_seconds(size)

@@ -1,0 +1,178 @@
+"""The simulator takes the planner's layouts, and a latency goal chooses groups of ranks. Costs are written by hand."""
+
+from dataclasses import replace
+
+import pytest
+
+from aiprod_capacity.layouts import latency
+from aiprod_capacity.layouts.applications import cluster_applications, machine_applications
+from aiprod_capacity.layouts.latency import plan_for_goal, with_latencies
+from aiprod_capacity.layouts.layout import Machine
+from aiprod_capacity.layouts.planner import plan_groups, plan_layout
+from aiprod_capacity.layouts.queues import model_of
+from aiprod_capacity.layouts.report import check_goal, describe_choice, lines_of
+from aiprod_capacity.model import Line, Model, Seat, Visit
+from aiprod_capacity.pools import Pool, parse_gpus
+from aiprod_capacity.simulate import simulate
+from aiprod_capacity.slo import parse_slo
+from aiprod_components.errors import AiprodError, InvalidRequestError
+from deployments.config.placement import placement_faults
+from tests.support.capacity.layouts import costs_by_hand, with_requests
+from tests.support.capacity.lines import arrivals
+from tests.support.capacity.settings import traffic
+from tests.support.wording import mentions
+
+EVEN = {2: 1 / 2, 4: 1 / 4, 8: 1 / 8}
+# LightX2V's published step of Wan 14B takes 5.18 s on one H100 and 0.75 s on eight. Two and four lie between.
+PUBLISHED = {2: 2.72 / 5.18, 4: 1.43 / 5.18, 8: 0.75 / 5.18}
+WAN = with_requests(costs_by_hand(text_encoder=(11, 0.1), denoiser=(33, 207.2), vae_decoder=(5, 2)), steps=40, on_ranks=PUBLISHED)
+TWO_STAGES = costs_by_hand(text_encoder=(45, 0.1), denoiser=(41, 20), refiner=(41, 40), vae_decoder=(9, 1))
+EIGHT = parse_gpus("H100:8")
+
+
+@pytest.fixture(autouse=True)
+def few_arrivals(monkeypatch):
+    monkeypatch.setattr(latency, "ARRIVALS", 100)
+    monkeypatch.setattr(latency, "ARRIVALS_A_CARD", 1)
+
+
+def ends(model, at, **more):
+    return simulate(model, arrivals(at, **more)).done.tolist()
+
+
+def group(min_ranks=1):
+    line = Line("group", 1, accepts=20, seats=(Seat(tuple(range(8))),), min_ranks=min_ranks)
+    return Model((line,), ((Visit(0, 80, steps=10, on_ranks={1: 1, **EVEN}),),), (0,))
+
+
+def stages_of(applications):
+    return {each["name"]: each for each in applications[0]["deployments"]}
+
+
+@pytest.mark.parametrize(("card", "expected"), [(0, [14, 10]), (1, [10, 6])])
+def test_stages_on_one_card_get_equal_slices_of_it(card, expected):
+    lines = (Line("long", 1, seats=(Seat((0,)),)), Line("short", 1, seats=(Seat((card,)),)))
+    model = Model(lines, ((Visit(0, 10),), (Visit(1, 4),)), (0, 0))
+    assert ends(model, [0, 2], kind=[0, 1]) == pytest.approx(expected)
+
+
+@pytest.mark.parametrize(
+    ("at", "expected"),
+    [
+        pytest.param([0], [10], id="a lone video has all ranks"),
+        pytest.param([0, 4.5], [15, 20], id="two have a half each from the next step on"),
+    ],
+)
+def test_a_group_divides_among_its_videos(at, expected):
+    assert ends(group(), at) == pytest.approx(expected)
+
+
+def test_a_fixed_group_takes_one_video_after_the_other():
+    assert ends(group(min_ranks=8), [0, 4.5]) == pytest.approx([10, 20])
+
+
+def test_a_cancelled_video_leaves_its_ranks_to_the_other():
+    # The first takes one step on all ranks, two on a half, and seven on all.
+    assert ends(group(), [0, 0.5], cancelled_at={1: 4})[0] == pytest.approx(1 + 2 * 2 + 7)
+
+
+def test_a_neighbour_on_one_card_slows_the_whole_step():
+    alone = group()
+    beside = Line("decoder", 1, seats=(Seat((3,)),))
+    model = replace(alone, lines=(*alone.lines, beside), jobs=(*alone.jobs, (Visit(1, 2),)), family=(0, 0))
+    assert ends(model, [0, 1], kind=[0, 1]) == pytest.approx([12, 5])
+
+
+def test_a_lone_video_in_a_shared_process_waits_for_the_weights_that_move():
+    costs = with_requests(costs_by_hand(denoiser=(40, 2), refiner=(40, 3)))
+    model = model_of(costs, plan_layout(costs, parse_gpus("H100"), form="shared").layout)
+    assert ends(model, [0, 100]) == pytest.approx([13, 113])  # 80 GB at 10 GB/s
+
+
+def test_a_slower_card_takes_longer():
+    costs = with_requests(costs_by_hand(text_encoder=(15, 0.1), denoiser=(70, 40)))
+    model = model_of(costs, plan_layout(costs, parse_gpus("H100:4,L4:1")).layout)
+    assert ends(model, [0]) == pytest.approx([0.1 * 989 / 121 + 40])
+
+
+def test_one_card_has_the_waits_of_queueing_theory(monkeypatch):
+    monkeypatch.setattr(latency, "ARRIVALS", 3000)
+    costs = with_requests(costs_by_hand(denoiser=(10, 10)))
+    light, medium, _ = with_latencies(plan_layout(costs, parse_gpus("H100")), costs).latencies
+    # Erlang's M/D/1 at the load r: a wait of at most t < 10 s has the chance (1 - r) exp(r t / 10).
+    assert (light.videos_per_hour, light.seconds[0.5]) == pytest.approx((108, 10))
+    assert medium.seconds[0.5] == pytest.approx(13.72, rel=0.08)
+
+
+def test_a_tight_goal_gives_a_video_all_cards_and_keeps_the_throughput():
+    choice = plan_for_goal(WAN, EIGHT, parse_slo("p95=100s"), node_cards=8)
+    report = describe_choice(choice)
+    light, beside = (each["latencies"][0]["latency_seconds"]["p50"] for each in (report, report["alternative"]))
+    assert report["holds"] and [each["ranks"] for each in report["deployments"]] == [1, 8, 1]
+    assert 30 + 2.1 - 0.01 <= light < 0.25 * beside and beside == pytest.approx(209.3, rel=0.01)
+    assert report["videos_per_hour"] == pytest.approx(8 * 3600 / 209.3, rel=0.01)
+    assert mentions(
+        " ".join(lines_of(choice)), "8 ranks each ... videos an hour ... 30% load ... p95 ... p95=100s holds up to ... not chosen"
+    )
+
+
+def test_a_loose_goal_needs_no_ranks():
+    choice = plan_for_goal(WAN, EIGHT, parse_slo("p95=1h"), node_cards=8)
+    assert not choice.layout.has_groups and choice.goal.up_to == pytest.approx(0.95 * choice.layout.videos_per_hour)
+
+
+def test_a_goal_that_nothing_keeps_is_named_with_the_best_latency():
+    choice = plan_for_goal(WAN, EIGHT, parse_slo("p50=20s"), node_cards=8)
+    with pytest.raises(AiprodError, match=r"p50 is 32\.1 s, above 20 s.*groups of ranks.*more time"):
+        check_goal(choice)
+
+
+@pytest.mark.parametrize(("limit", "per_second", "ranks", "holds"), [(300, 0.001, 1, True), (70, 0.001, 4, True), (9999, 0.05, 1, False)])
+def test_a_traffic_gets_the_smallest_groups_that_keep_the_goal(limit, per_second, ranks, holds):
+    asked = traffic(arrival={"kind": "bursts", "every": 1 / per_second, "size": 1}, seconds=2000, request={})
+    choice = plan_for_goal(WAN, EIGHT, parse_slo(f"p95={limit}s"), traffic=asked, node_cards=8)
+    assert (max(each.ranks for each in choice.layout.deployments), not choice.goal.faults) == (ranks, holds)
+
+
+@pytest.mark.parametrize(("gpus", "slo"), [("A10G 48GB:8", "p95=60s"), ("H100:8", "errors=1%")])
+def test_a_goal_that_cannot_be_simulated_is_refused(gpus, slo):
+    with pytest.raises(InvalidRequestError) as refused:
+        plan_for_goal(WAN, parse_gpus(gpus), parse_slo(slo))
+    assert refused.value.field == "slo"
+
+
+def test_groups_are_no_larger_than_the_nodes_of_a_pool():
+    pools = [Pool(name="big", accelerator="H100", gpus=4, max=2)]
+    assert [(each.pools[0].gpus, each.pools[0].max) for each in plan_groups(WAN, pools)] == [(4, 2), (2, 4)]
+
+
+def test_a_node_has_the_main_memory_of_all_its_ranks():
+    (pool,) = plan_groups(WAN, EIGHT, node_cards=8)[0].pools
+    assert 8 * 33e9 + 16e9 < int(pool.memory.removesuffix("Gi")) * 2**30 < 8 * 45e9
+
+
+def test_stages_beside_ranks_name_their_cards_and_ask_ray_for_none():
+    on_machine = machine_applications(plan_groups(WAN, EIGHT, machine=Machine())[0], range(8), threads=1)
+    in_cluster = cluster_applications(plan_groups(WAN, EIGHT, node_cards=8)[0], scales=False)
+    for stages in map(stages_of, (on_machine, in_cluster)):
+        denoiser = stages["denoiser"]
+        assert len(denoiser["placement_group_bundles"]) == 8 and not list(placement_faults(denoiser, at="it"))
+        assert denoiser["user_config"]["min_ranks"] == 1 and "runtime_env" not in denoiser["ray_actor_options"]
+        options = stages["vae_decoder"]["ray_actor_options"]
+        assert not options["num_gpus"] and options["runtime_env"]["env_vars"]["AIPROD_CARDS"]
+
+
+@pytest.mark.parametrize("count", [3, 5, 8, 16])
+@pytest.mark.parametrize("machine", [None, Machine()])
+@pytest.mark.parametrize("costs", [WAN, TWO_STAGES])
+def test_groups_take_each_card_once_and_no_card_gets_more_than_it_holds(costs, machine, count):
+    costs = with_requests(costs, steps=4, on_ranks=PUBLISHED)
+    stages = costs.models[0].variants[0].stages
+    for layout in plan_groups(costs, parse_gpus(f"H100:{count}"), machine=machine, node_cards=8):
+        assert sum(pool.cards for pool in layout.pools) <= count
+        assert all(len(set(each.cards)) == each.count * each.ranks > 0 for each in layout.deployments)
+        for card in range(count):
+            here = [each for each in layout.deployments if card in each.cards]
+            assert sum(stages[each.places[0].stage].weights for each in here) < 80e9
+            assert sum(each.gpus for each in here) <= 1
+        assert layout.videos_per_hour <= 1.001 * count * 3600 / sum(each.ways[0].seconds["H100"] for each in stages.values())
