@@ -1,4 +1,4 @@
-"""First-block caching (`stages/block_cache.py`) for LTX-2's transformer.
+"""First-block caching (`stages/block_cache.py`) and skipped passes (`calls/skips.py`) for LTX-2's transformer.
 
 diffusers' own cache hooks do not fit: they never forget a request, and they know one stream of tokens where LTX-2's blocks return two.
 """
@@ -12,6 +12,7 @@ from typing import Any
 from torch import Tensor, nn
 
 from aiprod_components.architectures.hf.routed_blocks import RoutedBlocks
+from aiprod_components.architectures.hf.token_shares import Shares
 from aiprod_components.calls import Pass
 from aiprod_components.stages.block_cache import Computed, Streams, add_known, may_skip, row_differences
 
@@ -21,16 +22,13 @@ Asked = tuple[int, Tensor, Tensor, Tensor]  # the step in which a pass was asked
 
 @dataclass(frozen=True)
 class BlockCache:
-    """What a request remembers of each kind of pass. It is dropped when pickled: computing it again is cheaper than sending it.
+    """What a request remembers of each kind of pass.
 
     `asked` has what each was computed from, which is small enough to be kept.
     """
 
     passes: Mapping[Pass, Computed] = field(default_factory=dict[Pass, Computed])
     asked: Mapping[Pass, Asked] = field(default_factory=dict[Pass, Asked])
-
-    def __reduce__(self) -> tuple[type["BlockCache"], tuple[()]]:
-        return BlockCache, ()
 
 
 class CachedPass:
@@ -59,6 +57,37 @@ class CachedPass:
         return known if len(known) == len(changed) and bool(may_skip(changed, known, threshold=threshold).cpu().all()) else []
 
 
+class PlannedPass(CachedPass):
+    """A batch that skips all blocks if its rows remember what these add. Otherwise its rows remember that afterwards.
+
+    They remember all video tokens, also where ranks have `shares` of them.
+    """
+
+    def __init__(self, computed: Sequence[Computed | None], shares: Shares | None) -> None:
+        super().__init__(computed)
+        self._shares = shares
+
+    def route(self, blocks: Iterable[Block]) -> Iterator[Block]:
+        if known := [row for row in self.computed if row is not None]:
+            yield lambda **given: add_known(_streams(given), [self._own_share(row) for row in known])
+            return
+        first, *others = blocks
+        opening = last = _Recorder(first)
+        yield opening
+        for block in others:
+            last = _Recorder(block)
+            yield last
+        self.computed = [Computed((), self._gathered(added)) for added in row_differences(last.made, opening.taken)]
+
+    def _own_share(self, row: Computed) -> Computed:
+        video, audio = row.added
+        return row if self._shares is None else Computed((), (self._shares.of(video, dim=1), audio))
+
+    def _gathered(self, added: Streams) -> Streams:
+        video, audio = added
+        return added if self._shares is None else (self._shares.all_tokens(video), audio)
+
+
 class CachedBlocks(RoutedBlocks):
     """A transformer's blocks, of which a cached pass can skip all but the first."""
 
@@ -76,6 +105,14 @@ def cached_pass(transformer: Any, computed: Sequence[Computed | None]) -> Iterat
         return
     with blocks.routed(partial(cached.through, threshold=blocks.threshold)):
         yield cached
+
+
+@contextmanager
+def planned_pass(transformer: Any, computed: Sequence[Computed | None], shares: Shares | None) -> Iterator[CachedPass]:
+    """Skip or remember the pass made inside. Either all of its rows have `computed`, or none."""
+    planned = PlannedPass(computed, shares)
+    with transformer.transformer_blocks.routed(planned.route):
+        yield planned
 
 
 def cache_blocks(transformer: Any, *, threshold: float) -> None:

@@ -27,6 +27,7 @@ from aiprod_components.architectures.ltx2.state import (
     start_sound,
 )
 from aiprod_components.calls import ChooseDraft, Denoise, DenoiseSound, Pass, Pause, Refine, Sampling
+from aiprod_components.calls.skips import Skips
 from aiprod_components.diffusion.guiders import combine
 from aiprod_components.diffusion.samplers import Point, Query
 from aiprod_components.errors import NumericalError
@@ -47,10 +48,11 @@ class _SteppingNetwork(JointNetwork):
 
     def step(self, states: Sequence[JointState]) -> list[JointState]:
         self.load_loras(tuple(use for state in states for use in state.loras))
-        return take_steps([_RunningStep(state) for state in states], partial(self.predict, video=states[0].video))
+        steps = [_RunningStep(state, is_cached=bool(self._family.options.cache)) for state in states]
+        return take_steps(steps, partial(self.predict, video=states[0].video))
 
     def lighten(self, state: JointState) -> JointState:
-        return state
+        return replace(state, block_cache=replace(state.block_cache, passes={})) if state.block_cache.passes else state
 
 
 class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
@@ -102,7 +104,8 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
         if len({self.kind(state) for state in states}) != 1:
             raise ValueError("states of one step must have one video shape, as many guide tokens, and if compiled the same LoRAs")
         self._call_ranks("load_loras", tuple(use for state in states for use in state.loras))
-        return take_steps([_RunningStep(state) for state in states], partial(self._call_ranks, "predict", video=states[0].video))
+        steps = [_RunningStep(state, is_cached=bool(self._family.options.cache)) for state in states]
+        return take_steps(steps, partial(self._call_ranks, "predict", video=states[0].video))
 
     @torch.inference_mode()
     def finish(self, state: JointState) -> Latents | AudioLatents:
@@ -126,13 +129,15 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
 
     @torch.inference_mode()
     def resume(self, state: JointState, kept: TensorTree) -> JointState:
-        """Return the kept state. With `cache` this computes each kind of pass once, as the cache remembered it."""
+        """Return the kept state. With `cache` or before a skipped pass this computes each kind of pass once, as it was remembered."""
         resumed, more = resume(state, kept, device=self._device)
         asked: dict[Pass, Asked] = more.get("asked", {})
         passes: dict[Pass, Computed] = {}
         for step in {each[0] for each in asked.values()}:  # in the batches of then, on which the last bits depend
             rows = [_row(state, kind, *given) for kind, (then, *given) in asked.items() if then == step]
-            predicted = zip(rows, self._network.predict(rows, video=state.video), strict=True)
+            rows = [replace(row, remembers=state.sampling.skips is not None) for row in rows]
+            self._call_ranks("load_loras", state.loras)
+            predicted = zip(rows, self._call_ranks("predict", rows, video=state.video), strict=True)
             passes |= {row.kind: each.computed for row, each in predicted if each.computed is not None}
         return replace(resumed, noise_state=more["noise"].cpu(), block_cache=BlockCache(passes, asked))
 
@@ -185,8 +190,11 @@ def _row(state: JointState, kind: Pass, pictures: Tensor, sound: Tensor, sigma: 
 class _RunningStep:
     """A sampler step of one state, for video and audio at once: they have the same sampler and noise levels, so they ask together."""
 
-    def __init__(self, state: JointState) -> None:
+    def __init__(self, state: JointState, *, is_cached: bool) -> None:
+        """`is_cached`: the family has the option `cache`, which remembers every pass."""
         self._state = state
+        self._is_cached = is_cached
+        self._skips = state.sampling.skips or Skips()
         self._generator = state.generator
         sampling: Sampling = state.sampling
         streams = ((state.pictures, state.pinned), (state.sound, state.pinned_sound))
@@ -204,8 +212,14 @@ class _RunningStep:
 
     def rows(self) -> list[Row]:
         """Return one row for each pass that the samplers' question needs."""
+        return [self._row(kind) for kind in self.passes]
+
+    def _row(self, kind: Pass) -> Row:
         pictures, sound = self._queries
-        return [_row(self._state, kind, pictures.x, sound.x, pictures.sigma, computed=self._computed.get(kind)) for kind in self.passes]
+        step = self._state.done
+        computed = self._computed.get(kind) if self._is_cached or self._skips.has(step, kind) else None
+        row = _row(self._state, kind, pictures.x, sound.x, pictures.sigma, computed=computed)
+        return replace(row, remembers=self._skips.remembers(step, kind))
 
     def answer(self, predicted: dict[Pass, Predicted]) -> None:
         """Take a prediction for each pass, and continue to the next question or the end of the step."""
@@ -213,6 +227,10 @@ class _RunningStep:
         for kind, each in predicted.items():
             if each.computed is not None and each.computed is not self._computed.get(kind):
                 self._computed[kind], self._asked[kind] = each.computed, (self._state.done, pictures.x, sound.x, pictures.sigma)
+        if not self._is_cached:
+            needed: list[Pass] = [kind for kind in predicted if self._skips.remembers(self._state.done, kind)]
+            self._computed = {kind: self._computed[kind] for kind in needed}
+            self._asked = {kind: self._asked[kind] for kind in needed}
         velocities = [self._guided(predicted, part) for part in (0, 1)]
         self._heading = pictures.x - pictures.sigma * velocities[0]
         queries: list[Query] = []

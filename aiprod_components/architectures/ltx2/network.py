@@ -13,8 +13,10 @@ from torch import Tensor
 from torch.distributed import ProcessGroup
 
 from aiprod_components.architectures.hf.fuser import make_fuser
+from aiprod_components.architectures.hf.routed_blocks import RoutedBlocks
+from aiprod_components.architectures.hf.token_shares import Shares
 from aiprod_components.architectures.ltx2.blocks import fuse_blocks
-from aiprod_components.architectures.ltx2.cache import cached_pass
+from aiprod_components.architectures.ltx2.cache import cached_pass, planned_pass
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.loading import load_transformer
 from aiprod_components.architectures.ltx2.parallel import share_tokens
@@ -64,6 +66,7 @@ class Row:
     loras: tuple[LoraUse, ...]
     isolated: str = "both"
     request: int = 0  # the same for the rows of one state
+    remembers: bool = False  # whether the next step skips this kind of pass
 
 
 # Passes that share a batch, in the order of diffusers' pipelines: another size or order of the batch changes the last bits of results.
@@ -81,7 +84,9 @@ class _Loaded:
 def _load(family: LTX2Family, name: str, device: torch.device, *, fused: str | None) -> _Loaded:
     transformer, is_fused = load_transformer(family, name, lora=fused, device=device)
     fit_rotations(transformer, device)
-    if not family.options.reference:
+    if family.options.reference:
+        transformer.transformer_blocks = RoutedBlocks(transformer.transformer_blocks)
+    else:
         fuse_blocks(transformer)
     prepare_transformer(transformer, family.options, device=device)
     always = () if fused is None or is_fused else (LoraUse(fused, 1.0),)
@@ -99,6 +104,7 @@ class JointNetwork:
         self._loaded = load_once(source, partial(_load, family, transformer, device, fused=fused), device=device)
         self._transformer = self._loaded.fuser.model
         self._always = self._loaded.always
+        self._shares: Shares | None = None
         self.token_bytes = count_token_bytes([self._transformer])
         self.loras = StageLoras(family, self._loaded.fuser)
         self.load_loras(())
@@ -108,7 +114,7 @@ class JointNetwork:
 
         Raises ConfigError when the attention heads cannot be divided among them.
         """
-        share_tokens(self._transformer, group)
+        self._shares = share_tokens(self._transformer, group)
 
     def positions(self, video: VideoShape) -> tuple[Float[Tensor, "1 3 S 2"], Float[Tensor, "1 1 L 2"]]:
         """Return the start and end of each video and audio token in seconds and pixels."""
@@ -125,11 +131,15 @@ class JointNetwork:
         shared = SharedBlocks({row.request: min(row.skipped_blocks) for row in rows if row.skipped_blocks})
         for kinds in BATCHES:
             chosen = [number for kind in kinds for number, row in enumerate(rows) if row.kind == kind]
-            skips = {number: (rows[number].skipped_blocks, rows[number].isolated) for number in chosen}
+            skips = {number: (rows[number].skipped_blocks, rows[number].isolated, self._is_skipped(rows[number])) for number in chosen}
             for skipped in dict.fromkeys(skips.values()):  # the transformer skips for a whole batch
                 numbers = [number for number in chosen if skips[number] == skipped]
                 found |= zip(numbers, self._forward([rows[number] for number in numbers], shared, video=video), strict=True)
         return [found[number] for number in range(len(rows))]
+
+    def _is_skipped(self, row: Row) -> bool:
+        """Return whether the plan skips a pass. The option `cache` decides later, by the first block."""
+        return row.computed is not None and not self._family.options.cache
 
     def _forward(self, rows: list[Row], shared: SharedBlocks, *, video: VideoShape) -> list[Predicted]:
         kind, (_, frames, height, width) = rows[0].kind, self._family.grid.shape_of(video)
@@ -162,12 +172,14 @@ class JointNetwork:
             use_cross_timestep=self._family.version.cross_timestep,
             return_dict=False,
         )
+        computed = [row.computed for row in rows]
+        is_planned = any(row.remembers or self._is_skipped(row) for row in rows)
         with (
             self.loras.beside([(*self._always, *row.loras) for row in rows]),
             self._keeping(KEPT.get(rows[0].isolated)),
-            self._sharing(rows, shared),
+            nullcontext() if is_planned else self._sharing(rows, shared),
             plain_forms(self._family.options.reference),
-            cached_pass(self._transformer, [row.computed for row in rows]) as cached,
+            planned_pass(self._transformer, computed, self._shares) if is_planned else cached_pass(self._transformer, computed) as cached,
         ):
             pictures, sound = self._transformer(**arguments)
         velocities = zip(pictures.float().split(1), sound.float().split(1), strict=True)

@@ -38,7 +38,7 @@ class SharedAttention(LTX2Attention):
         return self._shares.by_tokens(super().attend(query, key, value, mask))
 
 
-def share_tokens(transformer: nn.Module, group: dist.ProcessGroup) -> None:
+def share_tokens(transformer: nn.Module, group: dist.ProcessGroup) -> Shares:
     """Let the ranks of a group share the transformer's work.
 
     From now on every rank must call it with the same keyword arguments, `video_coords` among them, and gets the whole result. Raises
@@ -57,6 +57,7 @@ def share_tokens(transformer: nn.Module, group: dist.ProcessGroup) -> None:
         lambda _module, args, kwargs: (args, _own_arguments(shares, kwargs)), with_kwargs=True, prepend=True
     )
     transformer.register_forward_hook(lambda _module, _args, out: (shares.all_tokens(out[0]), *out[1:]))
+    return shares
 
 
 def _own_arguments(shares: Shares, arguments: dict[str, Any]) -> dict[str, Any]:

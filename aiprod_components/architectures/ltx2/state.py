@@ -15,7 +15,7 @@ from torch import Tensor
 
 from aiprod_components.architectures.ltx2.cache import BlockCache
 from aiprod_components.architectures.ltx2.latents import Normalization, audio_tokens_of, tokens_of
-from aiprod_components.calls import Denoise, DenoiseSound, Guide, LoraUse, Refine, Sampling, SoundPin
+from aiprod_components.calls import Denoise, DenoiseSound, Guide, LoraUse, Pass, Refine, Sampling, SoundPin
 from aiprod_components.diffusion.samplers import SAMPLERS, STOCHASTIC, Memory, Query, Step, advance
 from aiprod_components.tensors import AudioLatents, Latents, PromptEmbeds
 from aiprod_components.values import LatentGrid, VideoShape
@@ -102,6 +102,11 @@ class JointState:
     @property
     def rows(self) -> int:
         return len(self.sampling.passes_at(self.sigma))
+
+    @property
+    def remembered(self) -> dict[Pass, Tensor]:
+        """What the blocks have added to the video's tokens in the passes that are remembered for skipping."""
+        return {kind: each.added[0] for kind, each in self.block_cache.passes.items()}
 
     @property
     def generator(self) -> torch.Generator:

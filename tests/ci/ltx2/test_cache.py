@@ -1,6 +1,5 @@
 """First-block caching: when blocks are skipped, what is remembered, and how close results stay."""
 
-import pickle
 import weakref
 from collections import Counter
 from collections.abc import Callable
@@ -171,12 +170,10 @@ def test_what_was_remembered_ends_with_its_request(last: int, cached: Cached):
     assert len(kept) == 4 * min(last, STEPS) and not any(reference() for reference in kept)
 
 
-def test_a_state_goes_elsewhere_without_its_memory_and_goes_on_cold(cached: Cached):
+def test_a_state_without_its_memory_goes_on_cold(cached: Cached):
     here, plain = cached(ALL), cached(0)
     (state,) = here.step(here.start())
-    sent = pickle.dumps(state)
-    assert state.block_cache.passes and len(sent) == len(pickle.dumps(replace(state, block_cache=BlockCache())))
-    arrived = pickle.loads(sent)
+    arrived = replace(state, block_cache=BlockCache())
     ((restored,), (computed,)) = cached(ALL).step(arrived), plain.step(arrived)
     assert torch.equal(restored.pictures.x, computed.pictures.x) and torch.equal(restored.sound.x, computed.sound.x)
     (warm,) = here.step(state)
