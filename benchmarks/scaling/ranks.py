@@ -5,6 +5,7 @@ python -m benchmarks.scaling.ranks [--seconds 120 --faster 20 --loads 0.3,0.9,1.
 Ingress, dispatcher, replicas and the ranks' processes are the real ones. Eight cards denoise, and wait as long as an H100 computes
 for Wan 14B at 480p (`simulated_cards.py`). The other stages have cards of their own. Both forms get the same random arrivals.
 A load is a share of what the eight cards can do one by one. The results are in the cards' time, so the server's own counts `faster` times.
+The capacity planner's simulator gets the same arrivals and seconds, and nothing is fitted.
 """
 
 import os
@@ -19,14 +20,20 @@ from typing import Any
 from uuid import uuid4
 
 import httpx2
+import numpy as np
 
 from aiprod_capacity.calibrate import write_times
+from aiprod_capacity.model import Line, Model, Seat, Visit
+from aiprod_capacity.simulate import simulate
 from aiprod_capacity.times import StageTime, Times
+from aiprod_capacity.traffic import Columns
 from aiprod_cli.serving.local_server import free_port, running_server
 from aiprod_components.architectures import ADDED
+from aiprod_components.stage_table import STAGES
+from aiprod_components.stages.subgroup_sizes import subgroup_sizes
 from benchmarks.measuring import read_options, save, table
 from benchmarks.scaling.batches import write_config
-from benchmarks.scaling.simulated_cards import NAME, ONE_CARD_STEP, RECORD, TIMES
+from benchmarks.scaling.simulated_cards import NAME, ONE_CARD_STEP, RECORD, TIMES, UNSHARED
 from deployments.config.placement import ONE_NODE
 
 CARDS, STEPS, SLOTS = 8, 40, 32
@@ -58,6 +65,12 @@ def main() -> None:
         for figure in FIGURES
     ]
     sys.stdout.write(table(("load", "", ONE_EACH, BY_STEP, "ratio"), rows))
+    planned = [
+        (load, form, f"{own['p95 s']:.1f}", f"{own['planned p95 s']:.1f}", f"{own['planned p95 s'] / own['p95 s'] - 1:+.0%}")
+        for form, loads in forms.items()
+        for load, own in loads.items()
+    ]
+    sys.stdout.write("\n" + table(("load", "form", "p95 s", "planned", "error"), planned))
     save("ranks", {**vars(options), "forms": forms}, packages=("ray",))
 
 
@@ -72,10 +85,9 @@ def _serve_and_measure(denoiser: dict[str, Any], options: Any) -> dict[str, dict
             httpx2.Client(base_url=server.url, timeout=120, trust_env=False) as http,
         ):
             measure(http, [0.0] * CARDS, faster=options.faster)  # in which handles and subgroups connect
-            return {
-                load: measure(http, draw_arrivals(float(load), seconds=options.seconds, faster=options.faster), faster=options.faster)
-                for load in options.loads.split(",")
-            }
+            faster = options.faster
+            drawn = {load: draw_arrivals(float(load), seconds=options.seconds, faster=faster) for load in options.loads.split(",")}
+            return {load: measure(http, each, faster=faster) | plan(denoiser, each, faster=faster) for load, each in drawn.items()}
 
 
 def write_stage_times(folder: Path, *, faster: float) -> None:
@@ -91,6 +103,27 @@ def draw_arrivals(load: float, *, seconds: float, faster: float) -> list[float]:
     draw = random.Random(0)
     count = round(load * CARDS * seconds * faster / SECONDS["denoiser"])
     return sorted(draw.uniform(0, seconds) for _ in range(count))
+
+
+def plan(denoiser: dict[str, Any], arrivals: list[float], *, faster: float) -> dict[str, float]:
+    """Return the latencies that the planner's simulator gives for these options of the denoiser."""
+    on_ranks = {ranks: UNSHARED + (1 - UNSHARED) / ranks for ranks in subgroup_sizes(CARDS)}
+    lines: list[Line] = []
+    visits: list[Visit] = []
+    for number, (stage, seconds) in enumerate(SECONDS.items()):
+        inputs = (number - 1,) if number else ()
+        if stage != "denoiser":
+            lines.append(Line(stage, 1, accepts=STAGES[stage].ongoing))
+            visits.append(Visit(number, seconds, inputs=inputs))
+            continue
+        min_ranks = denoiser.get("user_config", {}).get("min_ranks")
+        seats = (Seat(tuple(range(CARDS))),) if min_ranks else ()
+        accepts = denoiser["max_ongoing_requests"]
+        lines.append(Line(stage, denoiser.get("num_replicas", 1), accepts=accepts, seats=seats, min_ranks=min_ranks))
+        visits.append(Visit(number, seconds, inputs=inputs, steps=STEPS, on_ranks=on_ranks))
+    columns = Columns(faster * np.array(arrivals), np.zeros(len(arrivals), dtype=np.int64), np.full(len(arrivals), np.inf))
+    outcome = simulate(Model(tuple(lines), (tuple(visits),), (0,), slots=SLOTS), columns)
+    return {"planned p50 s": outcome.quantile(0.5), "planned p95 s": outcome.quantile(0.95)}
 
 
 def measure(http: httpx2.Client, arrivals: list[float], *, faster: float) -> dict[str, float]:
