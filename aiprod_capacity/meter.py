@@ -20,7 +20,17 @@ from torch.nn.modules.module import register_module_module_registration_hook
 from torch.utils._python_dispatch import TorchDispatchMode  # the only way to see every operation
 
 from aiprod_capacity import onednn
-from aiprod_capacity.operations import ATTENTION, Operation, backend_of, count_bytes, count_flops, is_one_kernel, name_of, numbers_of
+from aiprod_capacity.operations import (
+    ATTENTION,
+    Operation,
+    backend_of,
+    count_bytes,
+    count_flops,
+    fuse_operations,
+    is_one_kernel,
+    name_of,
+    numbers_of,
+)
 from aiprod_components.kernels.fused import count_as_one
 
 shapes.meta_nonzero_assume_all_nonzero = True  # a mask keeps all that it may keep
@@ -112,17 +122,27 @@ class Meter(TorchDispatchMode):
             return self._make(counted.left[0])
 
     def _count_as_one(self, plain: partial[Any]) -> Any:
-        """Count a fused function as one kernel, which reads its arguments and writes its results."""
+        """Count a fused function as one kernel. The plain form of an attention has thousands of operations, so it runs only once."""
+        if (counted := self._counted.get(key := (plain.func, _key_of((plain.args, plain.keywords))))) is not None:
+            with self._repeating(counted):
+                return self._make(counted.left)
+        made, counted = self._count(partial(self._run_as_one, plain))
+        if any(each.flops for each in counted.operations):
+            self._counted[key] = counted
+        return made
+
+    def _run_as_one(self, plain: partial[Any]) -> Any:
+        """The kernel reads its arguments, writes its results, and has the arithmetic of the attention in its plain form."""
         peak = self.peak
         operations = self.operations
-        self.operations = Counter()
+        self.operations = inside = Counter[Operation]()
         try:
             made = plain()
         finally:
             self.operations = operations
             self.peak = max(peak, self._now)
         read = set(_on_device((plain.args, plain.keywords)))
-        operations[Operation(0, count_bytes([*read, *_on_device(made)]), plain.func.__name__, is_fused=True)] += 1
+        operations[fuse_operations(inside, plain.func.__name__, moved=count_bytes([*read, *_on_device(made)]))] += 1
         return made
 
     def _count(self, work: Callable[[], Any]) -> tuple[Any, Counted]:

@@ -10,7 +10,7 @@ from torch.utils.flop_counter import flop_registry
 
 from aiprod_capacity.cards import CardKind
 from aiprod_capacity.measured_card import Numbers
-from aiprod_capacity.speeds import DEFAULT, MASKED, Kind
+from aiprod_capacity.speeds import DEFAULT, IN_TRITON, MASKED, Kind
 
 ATTENTION = "scaled_dot_product_attention"
 
@@ -32,7 +32,7 @@ class Operation(NamedTuple):
     def kind(self) -> Kind:
         if not self.flops:
             return "memory"
-        if self.name == ATTENTION:
+        if self.name == ATTENTION or self.backend != DEFAULT:
             return "attention"
         return "convolution" if "conv" in self.name else "product"
 
@@ -45,6 +45,15 @@ class Operation(NamedTuple):
     def launch_seconds(self, card: CardKind) -> float:
         """Return how long the card's host takes to launch it."""
         return math.nan if card.speeds is None else card.speeds.on_host(is_fused=self.is_fused)
+
+
+def fuse_operations(plain: Mapping[Operation, int], name: str, *, moved: int) -> Operation:
+    """Return the kernel in Triton whose plain form has these operations."""
+    attentions = {each: count for each, count in plain.items() if each.kind == "attention"}
+    if not attentions:
+        return Operation(0, moved, name, is_fused=True)
+    flops = sum(each.flops * count for each, count in attentions.items())
+    return Operation(flops, moved, name, next(iter(attentions)).numbers, IN_TRITON, is_fused=True)
 
 
 def _attention_flops(args: Sequence[Any], made: Tensor) -> int:

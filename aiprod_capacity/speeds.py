@@ -14,6 +14,7 @@ Generation = Literal["Ampere", "Ada", "Hopper", "Blackwell"]
 Kind = Literal["product", "attention", "convolution", "memory"]  # of a kernel; the last one has no products
 DEFAULT = "default"  # the backend of attention that torch chooses
 MASKED = "masked"  # the one that it chooses for a call with a mask
+IN_TRITON = "flash"  # the backend that our block-sparse kernel is assumed to be as fast as: FlashAttention 2, whose method it has
 
 # Fitted to published times, with Blackwell's default attention: the shares of a lone kernel's speed that those of a network reach.
 OF_ARITHMETIC = 0.85

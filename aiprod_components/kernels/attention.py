@@ -62,9 +62,8 @@ def attends(attend: Attend, device: torch.device, *, dtype: torch.dtype) -> bool
     try:
         with torch.inference_mode():
             attended = attend(q, k, v)
-    # ValueError, TypeError, AssertionError: it does not support these tensors. OSError: it cannot load its libraries. For a package that
-    # is missing, diffusers calls None.
-    except (RuntimeError, ImportError, OSError, ValueError, TypeError, AssertionError, AttributeError):
+    # Packages and their compilers raise whatever they like. For a package that is missing, diffusers calls None.
+    except Exception:  # noqa: BLE001
         return False
     return torch.allclose(attended, _own_attention(q, k, v), rtol=0.05, atol=0.05)
 

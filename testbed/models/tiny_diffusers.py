@@ -36,6 +36,8 @@ from transformers import (
 )
 from transformers.convert_slow_tokenizer import bytes_to_unicode
 
+from testbed.models.sparse_wans import SPARSE
+
 LETTERS = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ,."
 WIDTH = 32  # of text encoders
 CHAT_MARKS = ("<|im_start|>", "<|im_end|>")
@@ -409,6 +411,10 @@ VARIANTS: dict[str, Callable[[], Any]] = {
 
 def write_model(name: str, folder: Path) -> Path:
     """Write a model's folder; the same name always gives the same weights."""
+    if (sparse := SPARSE.get(name)) is not None:
+        sparse.write_weights(write_model(sparse.dense, folder))
+        sparse.write_configs(folder)
+        return folder
     with torch.random.fork_rng(devices=[]):
         torch.manual_seed(0)
         (MODELS | VARIANTS)[name]().save_pretrained(folder)

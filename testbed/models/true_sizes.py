@@ -16,6 +16,7 @@ from aiprod_components.architectures.hf.folder import stem_of
 from aiprod_components.architectures.hf.outline import build_network
 from aiprod_components.architectures.ltx2 import outline
 from aiprod_components.models.configs import shapes_in
+from testbed.models.sparse_wans import SPARSE, SparseWan
 from testbed.models.tiny_ltx2 import make_folder
 
 Sizes = Mapping[str, Any]  # where a config differs from the defaults of its class
@@ -84,6 +85,11 @@ NAMED: Mapping[str, tuple[str, Sizes]] = {
     "wan2.1-vace-1.3b": ("wan-vace", WAN_SMALL | {"vace_layers": list(range(0, 30, 2))}),
     "wan2.1-vace-14b": ("wan-vace", {}),
     "fastwan2.2-5b": ("wan-2.2-5b", {}),
+    "fastwan2.1-t2v-1.3b": ("wan-vsa", WAN_SMALL),
+    "fastwan2.1-t2v-14b": ("wan-vsa", {}),
+    "turbowan2.1-t2v-1.3b": ("wan-sla", WAN_SMALL),
+    "turbowan2.1-t2v-14b": ("wan-sla", {}),
+    "turbowan2.2-i2v-a14b": ("wan-2.2-a14b-i2v-sla", {}),
     "hunyuan1.5-480p": ("hunyuan-video-1.5", {}),
     "hunyuan1.5-720p": ("hunyuan-video-1.5", {"target_size": 960}),
     "ltx-video": ("ltx-video-0.9.0", {}),
@@ -121,7 +127,9 @@ def write_true_model(name: str, folder: Path, *, tiny: Callable[[str], Path], **
     index = json.loads((folder / "model_index.json").read_text())
     for part in (config.parent for config in folder.glob("*/config.json")):
         sizes = {**_parts_of(model).get(part.name, {}), **(changed if part.name == "transformer" else {})}
-        _write_part(_build(index[part.name], sizes), part)
+        _write_part(_build(index[part.name], sizes), part, SPARSE.get(model) if part.name.startswith("transformer") else None)
+    if model in SPARSE:
+        SPARSE[model].write_configs(folder)
     if name.startswith("fastwan"):
         (folder / "model_index.json").write_text(json.dumps(index | {"_class_name": "WanDMDPipeline"}))
     for config in folder.glob("*/preprocessor_config.json"):
@@ -166,12 +174,12 @@ def _build(kind: tuple[str, str], sizes: Sizes) -> nn.Module:
         return build_network(*kind, sizes=sizes, dtype=torch.bfloat16)
 
 
-def _write_part(network: Any, part: Path) -> None:
+def _write_part(network: Any, part: Path, sparse: SparseWan | None = None) -> None:
     """Write a network's config, and the header of its weights before a hole, which takes no room on the disk."""
     (network.save_config if hasattr(network, "save_config") else network.config.save_pretrained)(part)
     tied = dict(network.named_parameters(remove_duplicate=False)).keys() - dict(network.named_parameters()).keys()
     shapes = {key: tensor.shape for key, tensor in network.state_dict().items() if key not in tied}
-    write_header(part / f"{stem_of(part)}.safetensors", shapes)
+    write_header(part / f"{stem_of(part)}.safetensors", shapes | (sparse.added_shapes(network.config) if sparse else {}))
 
 
 def write_header(path: Path, shapes: Mapping[str, Sequence[int]]) -> None:

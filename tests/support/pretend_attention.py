@@ -1,5 +1,6 @@
 """Stand-ins for the packages behind diffusers' attention backends, which need a GPU. diffusers' own code calls them, and refuses masks."""
 
+import sys
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -14,7 +15,7 @@ from torch import Tensor
 from aiprod_components.architectures.hf import attention
 from aiprod_components.kernels import attention as kernel
 
-EQUAL = {"native": 1.0, "flash3": 1.0, "flash": 1.0, "xformers": 1.0, "sage": 1.0}
+EQUAL = {"native": 1.0, "flash3": 1.0, "flash4": 1.0, "flash": 1.0, "xformers": 1.0, "sage": 1.0}
 
 
 @contextmanager
@@ -30,7 +31,12 @@ def pretend_backends(seconds: Mapping[str, float] = EQUAL) -> Iterator[Counter[s
         assert mask is None, "diffusers expands it to tokens x tokens"
         return attend("xformers", q, k, v)
 
+    def flash4(q: Tensor, k: Tensor, v: Tensor, *, softmax_scale: float | None) -> tuple[Tensor, None]:
+        assert softmax_scale is None
+        return attend("flash4", q, k, v), None
+
     with pytest.MonkeyPatch.context() as patch:
+        patch.setitem(sys.modules, "flash_attn.cute", SimpleNamespace(flash_attn_func=flash4))
         patch.setattr(attention_dispatch, "flash_attn_func", lambda q, k, v, **_: attend("flash", q, k, v))
         patch.setattr(attention_dispatch, "_wrapped_flash_attn_3", lambda q, k, v, **_: (attend("flash3", q, k, v), None))
         patch.setattr(attention_dispatch, "sageattn", lambda q, k, v, **_: attend("sage", q, k, v))

@@ -18,6 +18,11 @@ def _half_of_vae(half: str, family: Any) -> str | None:
     return half if is_wan and not family.options.reference else None
 
 
+def _attention_of(family: Any) -> str | None:
+    """Name the sparse attention that a denoiser builds into its transformers."""
+    return family.sparse and f"{family.sparse.method.title} {family.sparse.sparsity}"
+
+
 # A stage loads every part whose name begins as one of its networks does.
 ARCHITECTURE = Architecture[Family](
     name="diffusers",
@@ -33,9 +38,14 @@ ARCHITECTURE = Architecture[Family](
             exists=lambda family: family.kind.with_picture is not None,
             form=partial(_half_of_vae, "encoder"),
         ),
-        "denoiser": StageCode(f"{__name__}.denoiser:DiffusersDenoiser", ("transformer",), batches=True, shards=True),
+        "denoiser": StageCode(f"{__name__}.denoiser:DiffusersDenoiser", ("transformer",), batches=True, shards=True, form=_attention_of),
         "denoiser_2": StageCode(
-            f"{__name__}.denoiser:SecondDenoiser", ("transformer_2",), exists=lambda family: family.options.split, batches=True, shards=True
+            f"{__name__}.denoiser:SecondDenoiser",
+            ("transformer_2",),
+            exists=lambda family: family.options.split,
+            batches=True,
+            shards=True,
+            form=_attention_of,
         ),
         "vae_decoder": StageCode(
             f"{__name__}.vae_decoder:DiffusersVAEDecoder", ("vae",), shards=True, form=partial(_half_of_vae, "decoder")

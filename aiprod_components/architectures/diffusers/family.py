@@ -1,7 +1,8 @@
 """A family from the folder of a model of diffusers: which model it is, and its parts."""
 
 import math
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
@@ -9,21 +10,44 @@ from typing import TYPE_CHECKING, Any
 
 from aiprod_components.architectures.diffusers import ARCHITECTURE
 from aiprod_components.architectures.diffusers.builds import BUILDS, Build
-from aiprod_components.architectures.diffusers.kinds import EDITING, KINDS, PARTIAL_GUIDANCE, RARE_FIELDS, WAN_VACE, Kind, find_kind
+from aiprod_components.architectures.diffusers.kinds import (
+    EDITING,
+    KINDS,
+    PARTIAL_GUIDANCE,
+    RARE_FIELDS,
+    WAN,
+    WAN_PICTURE,
+    WAN_VACE,
+    Kind,
+    find_kind,
+)
 from aiprod_components.architectures.diffusers.loras import LoraReader
 from aiprod_components.architectures.diffusers.options import GUIDANCE, SEQUENCE, DiffusersOptions
 from aiprod_components.architectures.diffusers.schedule import noise_levels
+from aiprod_components.architectures.diffusers.sparsity import VSA, Sparse
 from aiprod_components.architectures.diffusers.wan_magnitudes import published_tables
 from aiprod_components.architectures.hf.family import FolderFamily, check_packages, check_single_files
-from aiprod_components.architectures.hf.folder import GGUF, UNKNOWN_LICENCE, Config, check_weights, config_of, licence_of, read_json
+from aiprod_components.architectures.hf.folder import (
+    GGUF,
+    UNKNOWN_LICENCE,
+    Config,
+    check_weights,
+    config_of,
+    licence_of,
+    open_weights,
+    read_json,
+    shapes_of,
+)
 from aiprod_components.architectures.hf.hub_folder import INDEX, open_folder, title_of
 from aiprod_components.calls import Denoise, Guidance, Sample, SampleRest, Schedule
 from aiprod_components.calls.partial_guidance import PASSES, PartialGuidance
 from aiprod_components.errors import CheckpointError, ConfigError, checkpoint_errors
 from aiprod_components.families.base import Family, Limits, SamplingDefaults
+from aiprod_components.families.components import Description
 from aiprod_components.families.loras import LoraFile
 from aiprod_components.families.magnitudes import Magnitudes
 from aiprod_components.families.options import AUTO
+from aiprod_components.hub import is_named
 from aiprod_components.models.lora_headers import Layout, Shapes
 from aiprod_components.models.tiny_decoder_file import TinyLatents
 from aiprod_components.models.token_counts import can_count
@@ -31,7 +55,9 @@ from aiprod_components.values import LatentGrid, VideoShape
 
 if TYPE_CHECKING:
     import torch
+    from torch import nn
 
+    from aiprod_components.architectures.diffusers.sparse_layers import SparseLayers
     from aiprod_components.models.lora import Lora
 
 LIBRARIES = ("diffusers", "transformers")
@@ -79,6 +105,7 @@ class DiffusersFamily(FolderFamily):
     boundary: float | None = None  # the noise level between two transformers, of which the folder may leave one out
     own_shift: float | None = None  # in the scheduler's config
     blocks: int = 0  # `num_layers` of the first transformer, which tells the sizes of Wan apart
+    sparse: Sparse | None = None  # the attention of those transformers whose weights have its layers
 
     @property
     def float8_shares(self) -> Mapping[str, float]:
@@ -221,7 +248,7 @@ class DiffusersFamily(FolderFamily):
 
     @cached_property
     def _lora_reader(self) -> LoraReader:
-        shapes = self.shapes(self.networks_of("denoiser")[0])
+        shapes = self._with_added_names(self.shapes(self.networks_of("denoiser")[0]))
         known = {key.removesuffix(".weight"): shape for key, shape in shapes.items() if not key.endswith(".bias")}
         return LoraReader(known, self.kind.pipeline.lora_loader)
 
@@ -257,6 +284,34 @@ class DiffusersFamily(FolderFamily):
 
     def class_of(self, name: str) -> Part:
         return self.parts[name]
+
+    def extension_of(self, name: str) -> "SparseLayers | None":
+        if self.sparse is None or name not in NOISES:
+            return None
+        from aiprod_components.architectures.diffusers.sparse_layers import SparseLayers
+
+        return SparseLayers(self.sparse, str(self.single_file(name) or self.part(name)), required=bool(self.options.sparsity))
+
+    def outline(self, name: str) -> "nn.Module":
+        network = super().outline(name)
+        if (layers := self.extension_of(name)) is not None:
+            layers.outline(network, self._stored_names(name))
+        return network
+
+    def _stored_names(self, name: str) -> Collection[str] | None:
+        """Return the names of a part's tensors. None: its weights are not fetched yet, or are GGUF."""
+        if (file := self.single_file(name)) is not None:
+            return None if is_named(file) or self.is_quantized(name) else open_weights(Path(file)).entries
+        with suppress(CheckpointError):
+            return shapes_of(self.part(name))
+        return None
+
+    def describe(self, name: str, folder: Path | None) -> Description:
+        described = super().describe(name, folder)
+        return described._replace(shapes=described.shapes and self._with_added_names(described.shapes))
+
+    def _with_added_names(self, shapes: Shapes) -> Shapes:
+        return shapes if self.sparse is None else self.sparse.select(shapes)
 
     def dtype_of(self, name: str) -> "torch.dtype":
         """Return the dtype in which a part computes."""
@@ -361,7 +416,25 @@ def _with_configs(family: DiffusersFamily) -> DiffusersFamily:
         family = replace(family, largest_size=(VAE_SPACE * transformer["sample_width"], VAE_SPACE * transformer["sample_height"]))
     if configs.get("scheduler", {}).get("shift_terminal"):  # it stretches the levels between the first and the last
         family = replace(family, limits=replace(family.limits, min_steps=2))
+    family = replace(family, sparse=_sparse_attention(family, transformer))
     return replace(family, own_shift=configs.get("scheduler", {}).get("flow_shift"), blocks=transformer.get("num_layers", 0))
+
+
+def _sparse_attention(family: DiffusersFamily, transformer: Config) -> Sparse | None:
+    """Return the attention of a family with this transformer's config. Raises ConfigError and CheckpointError."""
+    published, chosen = family.kind.sparse, family.options.sparsity
+    if published is None:
+        if chosen and family.kind.pipeline not in (WAN, WAN_PICTURE):
+            raise ConfigError(f"sparsity is for Wans that are trained for it, and {family.name} is {family.kind.title}; leave it out")
+        return Sparse(VSA, chosen) if chosen else None  # nothing in the configs of such a model tells of its gates
+    if chosen is not None:
+        return replace(published, sparsity=chosen)
+    if (kept := transformer.get("sla_topk")) is None:
+        return published
+    if type(kept) not in (int, float) or not 0 < kept < 1:
+        file = config_of(family.folder / TRANSFORMER)
+        raise CheckpointError(f"{file} has sla_topk {str(kept)[:80]}, which is no share between 0 and 1; fetch it again, or set sparsity")
+    return replace(published, sparsity=1 - kept)
 
 
 def describe_model(

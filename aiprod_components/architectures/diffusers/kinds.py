@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Literal
 
+from aiprod_components.architectures.diffusers.sparsity import SLA, VSA, Sparse
 from aiprod_components.architectures.hf.folder import Config, config_of, read_json
 from aiprod_components.values import LatentGrid
 
@@ -64,6 +65,7 @@ class Kind:
     tokenizer: str = "tokenizer"  # the part that reads the longest prompts
     is_flow: bool = True  # whether its noise levels fall from 1 to 0, as in flow matching
     latents: str = "b c t h w"  # the order of dimensions in the denoising loop, where latents are neither pictures nor tokens
+    sparse: Sparse | None = None  # the attention that it is published with; a config's `sla_topk` replaces the sparsity
 
     def fits(self, folder: Path, index: Config) -> bool:
         """Return whether this row describes a folder with this model_index.json."""
@@ -160,6 +162,15 @@ FAST_WAN: Values = {
     "source": "fastvideo/configs/pipelines/wan.py of hao-ai-lab/FastVideo",
     "settings": {"num_inference_steps": 3, "guidance_scale": 1.0, "sampler": "lcm", "sigmas": (1.0, 0.757, 0.522, 0.0)},
 }
+FAST_WAN_21 = replace(WAN_21, title="FastWan 2.1", shifts=(8.0, 8.0, 3.0), sparse=Sparse(VSA, 0.8), **FAST_WAN)
+# Distilled with rCM, and laid out as SGLang serves it. The levels are tan / (1 + tan) of the authors' angles 1.5, 1.4 and 1.
+TURBO_WAN: Values = {
+    "source": "turbodiffusion/inference of thu-ml/TurboDiffusion",
+    "settings": {"num_inference_steps": 4, "guidance_scale": 1.0, "sampler": "lcm", "sigmas": (1.0, 0.93378, 0.8529, 0.60898, 0.0)},
+    "shifts": (8.0, 8.0, 3.0),
+    "where": {"transformer.sla_topk": SET},
+    "sparse": Sparse(SLA, 0.9),
+}
 STILL_2: Values = {
     "grid": LatentGrid(time=1, space=16, channels=128),
     "most_pixels": 2 * TWO_MEGAPIXELS,
@@ -182,7 +193,9 @@ FROM_TEXT: tuple[Kind, ...] = (
     ),
     WAN_21,
     replace(WAN_5B, title="FastWan 2.2 5B", **FAST_WAN),
-    replace(WAN_21, title="FastWan 2.1", shifts=(8.0, 8.0, 3.0), **FAST_WAN),
+    replace(FAST_WAN_21, title="TurboWan 2.1", **TURBO_WAN),
+    replace(FAST_WAN_21, sparse=Sparse(VSA, 0.9), where={"transformer.num_layers": 40}),  # 14B
+    FAST_WAN_21,
     replace(
         WAN_21,
         pipeline=WAN_VACE,
@@ -383,6 +396,13 @@ KINDS = (
         settings=WAN_21.settings,
         shifts=(5.0, 5.0, 3.0),
         **TO_LAST,
+    ),
+    replace(
+        _from_pictures("Wan 2.2 A14B", WAN_PICTURE, **TO_LAST),
+        title="TurboWan 2.2 A14B, from pictures",
+        class_name="WanImageToVideoDmdPipeline",
+        defaults={"height": 720, "width": 1280},
+        **TURBO_WAN,
     ),
     replace(
         _from_pictures("Wan 2.1", WAN_PICTURE, **TO_LAST),

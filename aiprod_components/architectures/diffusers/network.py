@@ -17,6 +17,7 @@ from aiprod_components.architectures.diffusers.family import DiffusersFamily
 from aiprod_components.architectures.diffusers.options import BOTH, GUIDANCE
 from aiprod_components.architectures.diffusers.parts import load_part
 from aiprod_components.architectures.diffusers.sequence import share_tokens
+from aiprod_components.architectures.diffusers.sparse_attention import attend_sparsely
 from aiprod_components.architectures.diffusers.wan_blocks import fuse_blocks, project_padding_once, sharing_first_attention
 from aiprod_components.architectures.hf.fuser import make_fuser
 from aiprod_components.architectures.hf.prepare import prepare_transformer
@@ -80,6 +81,8 @@ class Transformers:
     def _load(self, name: str, device: torch.device) -> LoraFuser:
         options = self._family.options
         transformer = load_part(self._family, name)
+        if self._family.sparse is not None:
+            attend_sparsely(transformer, self._family.sparse)
         if self._is_fused:
             fuse_blocks(transformer)
             if not options.compile:  # a prompt of another length would be compiled anew

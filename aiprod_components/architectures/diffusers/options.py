@@ -1,16 +1,18 @@
 """The options of diffusers' models."""
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Annotated, ClassVar
 
 from pydantic import Field
 
 from aiprod_components.architectures.hf.options import ComputeOptions
+from aiprod_components.errors import ConfigError
 from aiprod_components.families.options import AUTO, Saving
 
 SEQUENCE, GUIDANCE, BOTH = "sequence", "guidance", "both"
 PARALLEL = "What the ranks of a denoiser divide: sequence (the tokens), guidance (its two passes), both, or auto: the first that works."
 SPLIT = "Serve the low-noise transformer of Wan 2.2 as the stage denoiser_2, so that each pool holds half of the weights."
+SPARSITY = "For a Wan that is trained for sparse attention: the share of keys that it skips, instead of the published one. 0 is dense."
 
 
 @dataclass(frozen=True)
@@ -19,6 +21,12 @@ class DiffusersOptions(ComputeOptions):
 
     parallel: Annotated[str, Field(description=PARALLEL)] = AUTO
     split: Annotated[bool, Field(description=SPLIT)] = False
+    sparsity: Annotated[float | None, Field(description=SPARSITY)] = field(default=None, kw_only=True)
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        if self.sparsity is not None and not 0 <= self.sparsity < 1:
+            raise ConfigError(f"sparsity {self.sparsity!r} is no share of keys to skip; take one from 0 to below 1, such as 0.85")
 
     def savings(self) -> list[Saving]:
         """Offer `tiling` only for the decoder: the encoders of these models do not tile."""

@@ -3,6 +3,7 @@
 diffusers' own `enable_parallelism` does not start without a GPU, so nothing could test it, and it has no plan for VACE or SkyReels.
 """
 
+from collections.abc import Callable
 from typing import Any
 
 import torch
@@ -22,11 +23,10 @@ class SharedAttention(WanAttention):
         super().__init__(backend=backend)
         self._shares = shares
 
-    def attend(self, query: Tensor, key: Tensor, value: Tensor, mask: Tensor | None) -> Tensor:
+    def over_all_tokens(self, attend: Callable[..., Tensor], *parts: Tensor) -> Tensor:
         if self._shares.ranks == 1:
-            return super().attend(query, key, value, mask)
-        query, key, value = self._shares.by_heads(torch.cat([query, key, value])).chunk(3)
-        return self._shares.by_tokens(super().attend(query, key, value, mask))
+            return attend(*parts)
+        return self._shares.by_tokens(attend(*self._shares.by_heads(torch.cat(parts)).chunk(len(parts))))
 
 
 def share_tokens(transformer: Any, group: dist.ProcessGroup) -> Shares:

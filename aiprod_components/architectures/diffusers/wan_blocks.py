@@ -1,7 +1,8 @@
 """Compute the blocks of Wan, VACE and SkyReels with fused kernels, on diffusers' own layers."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import Any
 
 import torch
@@ -120,7 +121,9 @@ class WanAttention:
         def attend_to(source: Tensor, to_key: nn.Module, norm: nn.Module, to_value: nn.Module, *, repeats: int) -> Tensor:
             key = normalized_heads(to_key(source), norm, angles, heads=attn.heads)
             value = to_value(source).unflatten(2, (attn.heads, -1))
-            return self.attend(query, _repeat_last(key, repeats), _repeat_last(value, repeats), mask)
+            if (sparse := getattr(attn, "sparse", None)) is not None:  # from `attend_sparsely`
+                return self.over_all_tokens(partial(sparse.attend, attn), query, key, value, *sparse.project(attn, tokens))
+            return self.over_all_tokens(partial(self._attend, mask), query, _repeat_last(key, repeats), _repeat_last(value, repeats))
 
         if attn.add_k_proj is None:
             return attend_to(seen, attn.to_k, attn.norm_k, attn.to_v, repeats=self.repeats)
@@ -128,7 +131,11 @@ class WanAttention:
         of_picture = attend_to(picture, attn.add_k_proj, attn.norm_added_k, attn.add_v_proj, repeats=0)
         return of_picture + attend_to(text, attn.to_k, attn.norm_k, attn.to_v, repeats=self.repeats)
 
-    def attend(self, query: Float[Tensor, "B N H D"], key: Tensor, value: Tensor, mask: Tensor | None) -> Float[Tensor, "B N H D"]:
+    def over_all_tokens(self, attend: Callable[..., Tensor], *parts: Tensor) -> Tensor:
+        """Call an attention with queries, keys, values and what else it takes by token and head. Ranks exchange these first."""
+        return attend(*parts)
+
+    def _attend(self, mask: Tensor | None, query: Float[Tensor, "B N H D"], key: Tensor, value: Tensor) -> Float[Tensor, "B N H D"]:
         return dispatch_attention_fn(query, key, value, attn_mask=mask, backend=self._attention_backend).to(query.dtype)
 
 

@@ -12,7 +12,8 @@ from diffusers.models.attention import AttentionModuleMixin
 from diffusers.models.attention_dispatch import AttentionBackendName, dispatch_attention_fn
 from torch import Tensor, nn
 
-from aiprod_components.architectures.hf.options import ATTENTIONS, NATIVE
+from aiprod_components.architectures.hf.flash4 import attend_flash4, use_flash4
+from aiprod_components.architectures.hf.options import ATTENTIONS, FLASH4, NATIVE
 from aiprod_components.architectures.hf.processors import own_processor
 from aiprod_components.errors import ConfigError, UnsupportedOptionError
 from aiprod_components.families.options import AUTO
@@ -27,7 +28,7 @@ def choose_attention(option: str, device: torch.device, *, dtype: torch.dtype) -
         return _fastest(device, dtype)
     if option != NATIVE and not attends(partial(attend, option), device, dtype=dtype):
         backend = ATTENTIONS[option]
-        if find_spec(backend.module) is None:
+        if find_spec(backend.module.partition(".")[0]) is None or find_spec(backend.module) is None:
             raise UnsupportedOptionError(f"attention {option} is not installed; install {backend.package}, or leave attention out")
         way_out = f"install a build of {backend.package} for this GPU and torch {torch.__version__}, or leave attention out"
         raise ConfigError(f"attention {option} is installed, but does not work on {device}; {way_out}")
@@ -41,6 +42,8 @@ def _fastest(device: torch.device, dtype: torch.dtype) -> str:
 
 def attend(name: str, q: Tensor, k: Tensor, v: Tensor) -> Tensor:
     """Compute attention over B x tokens x heads x width with a backend of `ATTENTIONS`."""
+    if name == FLASH4:
+        return attend_flash4(q, k, v)
     return dispatch_attention_fn(q, k, v, backend=AttentionBackendName(ATTENTIONS[name].name))
 
 
@@ -48,6 +51,8 @@ def use_attention(transformer: nn.Module, name: str, *, device: torch.device) ->
     """Use a backend of `ATTENTIONS`, and PyTorch's own in calls with a mask or with gradients."""
     layers: list[Any] = [layer for layer in transformer.modules() if hasattr(layer, "processor")]
     for layer in layers:
+        if name == FLASH4:
+            use_flash4(layer)
         if (processor := own_processor(layer.processor, name, device=device)) is not None:
             layer.processor = processor  # Mochi's layer has no `set_processor`
             continue

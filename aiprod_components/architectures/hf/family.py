@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from torch import Tensor, nn
 
     from aiprod_components.architectures.hf.conversion import Conversion
+    from aiprod_components.architectures.hf.unread import Extension
 
 PACKAGES = ("diffusers", "transformers", "accelerate")  # of the extra, without which no model loads
 
@@ -68,6 +69,10 @@ class FolderFamily(Family):
     def dtype_of(self, name: str) -> "torch.dtype":
         """Return the dtype in which a part computes."""
         raise NotImplementedError
+
+    def extension_of(self, name: str) -> "Extension | None":
+        """Return the layers that a part may have beyond those of its class."""
+        return None
 
     def hub_of(self, network: str) -> HubName | None:
         return super().hub_of(network) if network in self.replaced else self.hub
@@ -154,9 +159,10 @@ class FolderFamily(Family):
 
         kind = self.class_of(name)
         dtype = self.dtype_of(name)
+        extension = self.extension_of(name)
         single = _fetch_file(file) if (file := self.single_file(name)) else None
         if single is not None and single.suffix == GGUF:
-            return load_gguf(single, self.part(name), kind, dtype=dtype)
+            return load_gguf(single, self.part(name), kind, dtype=dtype, extension=extension)
         seen = SeenFiles([single] if single else weight_files(self._with_weights(name)))
 
         def origin() -> str:
@@ -165,9 +171,9 @@ class FolderFamily(Family):
 
         with seen.reading():
             if single is None:
-                unread = open_network(self.part(name), kind, dtype=dtype, used=used)
+                unread = open_network(self.part(name), kind, dtype=dtype, used=used, extension=extension)
             else:
-                unread = open_single_file(single, self.part(name), kind, dtype=dtype, used=used)
+                unread = open_single_file(single, self.part(name), kind, dtype=dtype, used=used, extension=extension)
             return seed_noise(read_weights(unread, conversion, origin=origin))
 
     def origin_of(self, name: str) -> str:

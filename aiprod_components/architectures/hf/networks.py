@@ -19,7 +19,7 @@ from aiprod_components.errors import CheckpointError
 
 # PyTorch's own: a config can name an implementation that transformers would download and run.
 ATTENTION = "sdpa"
-UNUSED = re.compile(r"\.to_gate_compress\.")  # of FastWan's sparse attention; with full attention FastVideo leaves it out too
+UNUSED = re.compile(r"\.to_gate_compress\.")  # the gates of VSA, in a model that is served with dense attention
 # What a library only reports after loading -> the error that we make of it.
 FAULTS = {
     "missing_keys": "lacks {name}, which would be random numbers",

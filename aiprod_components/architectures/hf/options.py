@@ -30,7 +30,7 @@ PRECISION = (
 FILE = "A single file in the place of this part's weights, here or as ORG/NAME/FILE: safetensors in the original names, or scaled float8."
 REPLACEABLE = ("transformer", "transformer_2", "text_encoder", "vae")
 OFFLOAD = "none; group keeps the transformer and the text encoder in main memory, and moves each block to the GPU when it is needed."
-ATTENTION = "native (PyTorch's), flash3, flash, xformers, sage (rounds to 8 bits), or auto, which times all but sage at start."
+ATTENTION = "native (PyTorch's), flash3, flash4, flash, xformers, sage (rounds to 8 bits), or auto, which times all but sage at start."
 REFERENCE = "Compute with diffusers' plain networks, to get its frames bit for bit: no fused kernels, no shared work, fixed VAE tiles."
 
 
@@ -45,11 +45,12 @@ class Backend:
     lossy: bool = False
 
 
-NATIVE = "native"
+NATIVE, FLASH4 = "native", "flash4"
 # Of those that are about equally fast, auto takes the first.
 ATTENTIONS = {
     NATIVE: Backend("native", "torch", "torch", float32=True),
     "flash3": Backend("_flash_3", "flash-attn-3", "flash_attn_interface"),
+    FLASH4: Backend("native", "flash-attn-4", "flash_attn.cute"),  # `flash4.py` answers its calls
     "flash": Backend("flash", "flash-attn", "flash_attn"),
     "xformers": Backend("xformers", "xformers", "xformers", float32=True),
     "sage": Backend("sage", "sageattention 2.1.1 or later", "sageattention", lossy=True),

@@ -16,7 +16,7 @@ from torch import Tensor, nn
 from aiprod_components.architectures.hf.folder import GGUF, open_weights, read_json
 from aiprod_components.architectures.hf.gguf_file import read_gguf
 from aiprod_components.architectures.hf.networks import UNUSED, network_class
-from aiprod_components.architectures.hf.unread import Unread, build_empty, open_encoder
+from aiprod_components.architectures.hf.unread import Extension, Unread, build_empty, open_encoder
 from aiprod_components.errors import CheckpointError
 from aiprod_components.models.lazy_tensors import LazyTensor, open_lazily
 
@@ -39,30 +39,53 @@ ADDED = {r"prompt_adaln_single\.": "prompt_adaln.", r"up_blocks\.7\.": "up_block
 T = TypeVar("T", bound=Tensor)
 
 
-def open_single_file(file: Path, part: Path, kind: tuple[str, str], *, dtype: torch.dtype, used: str | None = None) -> Unread:
+def open_single_file(
+    file: Path, part: Path, kind: tuple[str, str], *, dtype: torch.dtype, used: str | None = None, extension: Extension | None = None
+) -> Unread:
     """Open a safetensors file, as `open_network` does a folder. Raises CheckpointError unless it fits the config in `part`."""
     tensors = _open_scaled(file, WHOLE_VAE if part.name == "vae" else WHOLE, dtype=dtype)
     if kind[0] != "transformers":
         network = build_empty(part, kind, dtype=dtype)
-        return Unread(network, _fitted(tensors, network, file, part))
+        return Unread(network, _fitted(tensors, network, file, part, extension))
     return open_encoder(tensors, part, kind, path=file, dtype=dtype, used=used)
 
 
-def load_gguf(file: Path, part: Path, kind: tuple[str, str], *, dtype: torch.dtype) -> nn.Module:
+def load_gguf(file: Path, part: Path, kind: tuple[str, str], *, dtype: torch.dtype, extension: Extension | None = None) -> nn.Module:
     """Load a transformer for inference, which stays quantized. Raises CheckpointError unless the file fits the config in `part`."""
     from diffusers.quantizers.quantization_config import GGUFQuantizationConfig
 
     stored = {key.removeprefix(WHOLE): tensor for key, tensor in read_gguf(file).items()}
-    tensors = _fitted(stored, build_empty(part, kind, dtype=dtype), file, part)
+    empty = build_empty(part, kind, dtype=dtype)
+    known = set(empty.state_dict())
+    tensors = _fitted(stored, empty, file, part, extension)
+    added = {key: tensors.pop(key) for key in tensors.keys() - known}
     options = {"quantization_config": GGUFQuantizationConfig(compute_dtype=dtype), "dtype": dtype, "local_files_only": True}
-    return network_class(*kind).from_single_file(tensors, config=str(part), **options).eval().requires_grad_(False)
+    network = network_class(*kind).from_single_file(tensors, config=str(part), **options)
+    for path in sorted({key.rpartition(".")[0] for key in added}):
+        network.set_submodule(path, _linear_of_gguf(added[f"{path}.weight"], added[f"{path}.bias"], dtype=dtype))
+    return network.eval().requires_grad_(False)
 
 
-def _fitted(tensors: dict[str, T], network: nn.Module, file: Path, part: Path) -> dict[str, T]:
+def _linear_of_gguf(weight: Any, bias: Tensor, *, dtype: torch.dtype) -> nn.Linear:
+    from diffusers.quantizers.gguf.utils import GGUFLinear, dequantize_gguf_tensor
+
+    if hasattr(weight, "quant_shape"):
+        layer = GGUFLinear(*reversed(weight.quant_shape), compute_dtype=dtype, device="meta")
+        layer.weight = weight
+    else:
+        layer = nn.Linear(weight.shape[1], weight.shape[0], device="meta")
+        layer.weight = nn.Parameter(weight.to(dtype))
+    layer.bias = nn.Parameter(dequantize_gguf_tensor(bias).to(dtype))
+    return layer
+
+
+def _fitted(tensors: dict[str, T], network: nn.Module, file: Path, part: Path, extension: Extension | None) -> dict[str, T]:
     """Return a file's tensors under the network's names. Raises CheckpointError unless they are its weights."""
+    named = _translate(tensors, file, part, type(network).__name__, known=network.state_dict())
+    if extension is not None:
+        named = extension.fit(network, named)
     expected = network.state_dict()
-    named = _translate(tensors, file, part, type(network).__name__, known=expected)
-    tensors = {key: tensor for key, tensor in named.items() if not UNUSED.search(key)}
+    tensors = {key: tensor for key, tensor in named.items() if key in expected or not UNUSED.search(key)}
     if fault := _misfit({key: tuple(getattr(each, "quant_shape", each.shape)) for key, each in tensors.items()}, expected):
         raise CheckpointError(
             f"{file} {fault}; name a file of this model's {part.name}, in bfloat16, float16, float8, scaled float8 or GGUF"

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol, TypeVar
 
 import torch
 from torch import Tensor, nn
@@ -21,6 +21,16 @@ from aiprod_components.models.lazy_tensors import LazyTensor, as_lazy, open_lazi
 
 IN_A_BLOCK = re.compile(r"\.\d+\.")
 
+T = TypeVar("T", bound=Tensor)
+
+
+class Extension(Protocol):
+    """Linear layers of a checkpoint that the class of its network lacks."""
+
+    def fit(self, network: nn.Module, stored: Mapping[str, T]) -> dict[str, T]:
+        """Add them to a network without weights, and return the tensors to load under its names. Raises CheckpointError."""
+        ...
+
 
 @dataclass(frozen=True)
 class Unread:
@@ -30,12 +40,17 @@ class Unread:
     tensors: Mapping[str, LazyTensor]
 
 
-def open_network(part: Path, kind: tuple[str, str], *, dtype: torch.dtype, used: str | None = None) -> Unread:
+def open_network(
+    part: Path, kind: tuple[str, str], *, dtype: torch.dtype, used: str | None = None, extension: Extension | None = None
+) -> Unread:
     """Open the network in a part's folder; the arguments are those of `load_network`. Raises CheckpointError."""
     tensors = {key: tensor for file in weight_files(part) for key, tensor in open_lazily(open_weights(file)).items()}
     if kind[0] == "transformers":
         return open_encoder(tensors, part, kind, path=part, dtype=dtype, used=used)
-    return _match_by_names(tensors, part, kind, dtype=dtype) or as_unread(load_network(part, kind, dtype=dtype, used=used))
+    network = build_empty(part, kind, dtype=dtype)
+    if extension is not None:
+        tensors = extension.fit(network, tensors)
+    return _match_by_names(tensors, network, dtype=dtype) or as_unread(load_network(part, kind, dtype=dtype, used=used))
 
 
 def as_unread(network: nn.Module) -> Unread:
@@ -97,9 +112,8 @@ def _identity(tensor: Tensor) -> object:
     return tensor.data_ptr(), tensor.shape, tensor.stride()
 
 
-def _match_by_names(tensors: Mapping[str, LazyTensor], part: Path, kind: tuple[str, str], *, dtype: torch.dtype) -> Unread | None:
+def _match_by_names(tensors: Mapping[str, LazyTensor], network: Any, *, dtype: torch.dtype) -> Unread | None:
     """Pair a network of diffusers with its tensors. None: they have other names or shapes."""
-    network = build_empty(part, kind, dtype=dtype)
     expected = network.state_dict(keep_vars=True)
     ignored = (UNUSED, *(network._keys_to_ignore_on_load_unexpected or ()))  # the declarations have no public names
     if any(key not in tensors or tensors[key].shape != weight.shape for key, weight in expected.items()):

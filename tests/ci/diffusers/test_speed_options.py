@@ -76,6 +76,15 @@ def test_every_transformer_attends_with_a_backend_that_takes_no_masks(name: str,
     assert apart(made, expected) < ROUNDING
 
 
+@pytest.mark.parametrize("name", one_of_each_class("ltx-video-0.9.0", turn=0, of=EVERY))
+def test_flash4_answers_every_transformer_s_calls_without_a_mask(name: str, folder_of: FolderOf) -> None:
+    expected = Drafts(folder_of(name), attention="native")()
+    with pretend_backends() as calls:
+        made = Drafts(folder_of(name), attention="flash4")()
+    assert calls["flash4"] > 1, "once for the probe"
+    assert apart(made, expected) < ROUNDING
+
+
 @pytest.mark.parametrize("name", slow_but(["cogvideox", "cogvideox-1.5", "mochi", "hunyuan-video-1.5-i2v"], "cogvideox-1.5"))
 def test_our_own_processors_compute_what_those_of_diffusers_do(name: str, folder_of: FolderOf) -> None:
     with pretend_backends():
@@ -97,7 +106,7 @@ def test_a_layer_that_has_a_mask_only_for_some_prompts_takes_the_backend_for_the
 
 def test_a_model_s_backend_reaches_no_other_model_of_the_process(folder_of: FolderOf) -> None:
     with pretend_backends() as calls:
-        drafts = {name: Drafts(folder_of("wan-2.1"), attention=name) for name in ("native", "flash3", "flash")}
+        drafts = {name: Drafts(folder_of("wan-2.1"), attention=name) for name in ("native", "flash3", "flash4", "flash")}
         for draft in drafts.values():
             draft()
         for name, draft in drafts.items():
@@ -109,7 +118,9 @@ def test_a_model_s_backend_reaches_no_other_model_of_the_process(folder_of: Fold
     assert not calls
 
 
-@pytest.mark.parametrize(("seconds", "chosen"), [({"sage": 0.1}, "native"), ({"flash3": 0.7, "xformers": 0.5}, "xformers")])
+@pytest.mark.parametrize(
+    ("seconds", "chosen"), [({"sage": 0.1}, "native"), ({"flash3": 0.7, "xformers": 0.5}, "xformers"), ({"flash4": 0.7}, "flash4")]
+)
 def test_auto_is_the_fastest_backend_that_loses_nothing(seconds: dict[str, float], chosen: str) -> None:
     with pretend_backends(EQUAL | seconds):
         assert choose_attention("auto", CPU, dtype=torch.bfloat16) == chosen

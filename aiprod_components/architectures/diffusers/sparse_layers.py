@@ -1,0 +1,68 @@
+"""Give diffusers' Wan the layers that sparse attention is trained with. Its own class has no place for them."""
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+from typing import Any, TypeVar
+
+import torch
+from torch import Tensor, nn
+
+from aiprod_components.architectures.diffusers.sparsity import VSA, Sparse
+from aiprod_components.errors import CheckpointError
+
+T = TypeVar("T", bound=Tensor)
+
+
+class WideLinear(nn.Linear):
+    """A layer that float8 leaves as it is, since only plain `nn.Linear` is narrowed."""
+
+
+@dataclass(frozen=True)
+class SparseLayers:
+    """Extends a transformer by the layers that its checkpoint has. `source` names that in errors.
+
+    Unless they are `required`, a checkpoint without them is one that was trained with dense attention.
+    """
+
+    sparse: Sparse
+    source: str
+    required: bool
+
+    def outline(self, network: nn.Module, keys: Collection[str] | None) -> None:
+        """Add the layers that a checkpoint with these tensors has; if they are unknown, as it is published. Raises CheckpointError."""
+        if self.sparse.sparsity and (keys is None or self._are_among(keys)):
+            self._add_to(network)
+
+    def fit(self, network: nn.Module, stored: Mapping[str, T]) -> dict[str, T]:
+        """Add the layers that are among the tensors, and return those to load under the network's names. Raises CheckpointError."""
+        tensors = self.sparse.select(stored)
+        added = self._add_to(network) if self._are_among(tensors) else {}
+        for key, shape in added.items():
+            if key not in tensors or tuple(getattr(tensors[key], "quant_shape", tensors[key].shape)) != tuple(shape):
+                raise CheckpointError(
+                    f"{self.source} has layers of {self.sparse.method.title}, but no {key} of {'x'.join(map(str, shape))}; "
+                    "fetch it again, or set sparsity: 0 to do without them"
+                )
+        return tensors
+
+    def _are_among(self, keys: Collection[str]) -> bool:
+        method = self.sparse.method
+        found = any(map(method.is_own, keys))
+        if self.required and not found:
+            raise CheckpointError(
+                f"sparsity {self.sparse.sparsity:g} needs weights that are trained for {method.title}, and {self.source} has no "
+                f"{method.layer}; leave sparsity out"
+            )
+        return found
+
+    def _add_to(self, network: Any) -> dict[str, torch.Size]:
+        """Add the layers on the meta device, and return the shapes of their weights."""
+        method, shapes = self.sparse.method, dict[str, torch.Size]()
+        for number, block in enumerate(network.blocks):
+            attn = block.attn1
+            # The authors of SLA do not quantize its small layer either.
+            kind, width = (nn.Linear, attn.inner_dim) if method == VSA else (WideLinear, attn.inner_dim // attn.heads)
+            layer = kind(width, width, device="meta", dtype=attn.norm_q.weight.dtype).eval().requires_grad_(False)
+            attn.add_module(method.layer, layer)
+            shapes |= {key: weight.shape for key, weight in layer.named_parameters(f"blocks.{number}.attn1.{method.layer}")}
+        return shapes

@@ -1,0 +1,50 @@
+"""Compute the attention of some layers with FlashAttention 4, from the package `flash-attn-4`.
+
+diffusers has it only as code from the hub, and PyTorch only for a whole process. So these layers keep PyTorch's backend, and its calls
+are answered here while they run.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from importlib import import_module
+from typing import Any
+
+import torch
+import torch.nn.functional as F
+from torch import Tensor, nn
+from torch.overrides import TorchFunctionMode
+
+MODULE = "flash_attn.cute"
+
+
+def use_flash4(layer: nn.Module) -> None:
+    forward = layer.forward
+
+    def with_flash4(*args: Any, **kwargs: Any) -> Any:
+        with _Flash4():
+            return forward(*args, **kwargs)
+
+    layer.forward = with_flash4
+
+
+@torch.compiler.disable  # it has a compiler of its own
+def attend_flash4(q: Tensor, k: Tensor, v: Tensor, *, scale: float | None = None) -> Tensor:
+    """Compute attention over B x tokens x heads x width. Raises ImportError where the package is missing."""
+    made = import_module(MODULE).flash_attn_func(q, k, v, softmax_scale=scale)
+    return made[0] if isinstance(made, tuple) else made
+
+
+class _Flash4(TorchFunctionMode):
+    def __torch_function__(
+        self, func: Callable[..., Any], types: Any, args: Sequence[Any] = (), kwargs: Mapping[str, Any] | None = None
+    ) -> Any:
+        return (_attend if func is F.scaled_dot_product_attention else func)(*args, **(kwargs or {}))
+
+
+def _attend(
+    query: Tensor, key: Tensor, value: Tensor, attn_mask: Tensor | None = None, dropout_p: float = 0.0, is_causal: bool = False, **more: Any
+) -> Tensor:
+    """Answer a call of PyTorch's attention. Those with a mask or with gradients stay PyTorch's."""
+    if attn_mask is not None or dropout_p or is_causal or torch.is_grad_enabled():
+        return F.scaled_dot_product_attention(query, key, value, attn_mask, dropout_p, is_causal, **more)
+    q, k, v = (each.transpose(1, 2).contiguous() for each in (query, key, value))
+    return attend_flash4(q, k, v, scale=more.get("scale")).transpose(1, 2)

@@ -1,0 +1,56 @@
+"""Block-sparse attention: each block of queries attends to some blocks of keys, which differ by head.
+
+PyTorch's FlexAttention can do this only when it is compiled, which takes a request's time. Uncompiled, it ignores the choice of blocks.
+"""
+
+from typing import Any
+
+import torch
+import torch.nn.functional as F
+from einops import rearrange
+from jaxtyping import Float, Int
+from torch import Tensor
+
+from aiprod_components.kernels.fused import Noise, fused
+
+Heads = Float[Tensor, "B N H D"]
+
+KEYS = 64  # places in a block of keys
+HEAD = 128  # width in trials, as in Wan
+
+
+# Trials have a row for each of their `tokens`: checks compare samples of these, and only rows are independent of each other.
+def _padded_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
+    q, k, v = (noise(tokens, 3 * KEYS, 1, HEAD) for _ in range(3))
+    return q, k, v, noise(tokens, 1, 3, 3).topk(2).indices, torch.tensor([KEYS, 4, 48], device=q.device), KEYS
+
+
+def _cut_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
+    q, k, v = (noise(tokens, 2 * KEYS + 9, 2, HEAD) for _ in range(3))
+    return q, k, v, noise(tokens, 2, 2, 3).topk(2).indices, torch.tensor([KEYS, KEYS, 9], device=q.device), 2 * KEYS
+
+
+@fused("triton_block_attention", _padded_trial, _cut_trial)
+def attend_blocks(q: Heads, k: Heads, v: Heads, chosen: Int[Tensor, "B H M C"], sizes: Int[Tensor, " K"], queries: int) -> Heads:
+    """Attend from each run of `queries` tokens to its `chosen` blocks of keys.
+
+    A block's keys are in its first places, and `sizes` says how many: at least one. The last run and the last block may be cut short.
+    """
+    rows, tokens, heads, _ = q.shape
+    q, k, v = _as_blocks(q, queries), _as_blocks(k, KEYS), _as_blocks(v, KEYS)
+    is_key = torch.arange(KEYS, device=q.device) < sizes[:, None]
+    row = torch.arange(rows, device=q.device)[:, None, None, None]
+    head = torch.arange(heads, device=q.device)[:, None, None]
+
+    def attend(own: Tensor, blocks: Tensor) -> Tensor:
+        keys, values = (each[row, head, blocks].flatten(3, 4).flatten(1, 2) for each in (k, v))
+        mask = is_key[blocks].flatten(3).flatten(1, 2)[:, :, None]
+        return F.scaled_dot_product_attention(own.flatten(1, 2), keys, values, attn_mask=mask).unflatten(1, (heads, -1))
+
+    at_once = len(sizes) // chosen.shape[3]  # so that the copies of chosen keys are no larger than all keys
+    parts = [attend(*each) for each in zip(q.split(at_once, dim=2), chosen.split(at_once, dim=2), strict=True)]
+    return rearrange(torch.cat(parts, dim=2), "b h m n d -> b (m n) h d")[:, :tokens]
+
+
+def _as_blocks(x: Heads, size: int) -> Float[Tensor, "B H _ _ D"]:
+    return rearrange(F.pad(x, (0, 0, 0, 0, 0, -x.shape[1] % size)), "b (m n) h d -> b h m n d", n=size)

@@ -1,0 +1,90 @@
+"""Triton's kernel for `block_attention`. One program computes a block of queries of one head, with a running softmax in float32."""
+# Triton gives the parameters their types.
+# pyright: reportMissingParameterType=false, reportUnknownParameterType=false, reportUntypedFunctionDecorator=false
+# ruff: noqa: N803
+
+import math
+from typing import Any
+
+import torch
+import triton  # pyright: ignore[reportMissingImports]  # optional
+import triton.language as tl  # pyright: ignore[reportMissingImports]
+from torch import Tensor
+
+from aiprod_components.kernels.block_attention import KEYS
+
+LEAST_WIDTH = 16  # of Triton's matrix products
+QUERIES_OF_A_WARP = 16
+
+
+@triton.jit(do_not_specialize=["tokens", "heads", "blocks", "count"])
+def _attend_blocks(
+    q,
+    k,
+    v,
+    out,
+    chosen,
+    sizes,
+    tokens,
+    heads,
+    blocks,
+    count,
+    scale,
+    WIDTH: tl.constexpr,
+    PADDED: tl.constexpr,
+    QUERIES: tl.constexpr,
+    KEYS: tl.constexpr,
+    PRECISION: tl.constexpr,
+):
+    program = tl.program_id(0).to(tl.int64)  # counts as `chosen` does: row, head, block
+    first_query = program % blocks * QUERIES
+    head = program // blocks % heads
+    start = (program // blocks // heads * tokens * heads + head) * WIDTH
+    stride = heads * WIDTH
+    at = tl.arange(0, PADDED)[None, :]
+    query = tl.arange(0, QUERIES)[:, None]
+    key = tl.arange(0, KEYS)
+
+    own = start + first_query * stride + (query * stride + at)
+    is_own = (first_query + query < tokens) & (at < WIDTH)
+    queries = tl.load(q + own, mask=is_own, other=0.0)
+    highest = tl.full([QUERIES], float("-inf"), tl.float32)
+    total = tl.zeros([QUERIES], tl.float32)
+    attended = tl.zeros([QUERIES, PADDED], tl.float32)
+    for turn in range(count):
+        block = tl.load(chosen + program * count + turn)
+        is_key = key < tl.load(sizes + block)
+        seen = start + block * KEYS * stride + (key[:, None] * stride + at)
+        is_seen = is_key[:, None] & (at < WIDTH)
+        keys = tl.load(k + seen, mask=is_seen, other=0.0)
+        scores = tl.dot(queries, tl.trans(keys), input_precision=PRECISION) * scale
+        scores = tl.where(is_key[None, :], scores, float("-inf"))
+        raised = tl.maximum(highest, tl.max(scores, axis=1))
+        weights = tl.exp2(scores - raised[:, None])
+        fading = tl.exp2(highest - raised)
+        values = tl.load(v + seen, mask=is_seen, other=0.0)
+        attended = tl.dot(weights.to(values.dtype), values, attended * fading[:, None], input_precision=PRECISION)
+        total = total * fading + tl.sum(weights, axis=1)
+        highest = raised
+    tl.store(out + own, attended / total[:, None], mask=is_own)
+
+
+def attend_blocks(q: Tensor, k: Tensor, v: Tensor, chosen: Tensor, sizes: Tensor, queries: int) -> Tensor:
+    rows, tokens, heads, width = q.shape
+    blocks, count = chosen.shape[2:]
+    out = q.new_empty(q.shape)
+    is_wide = q.dtype == torch.float32
+    launch: Any = _attend_blocks[(rows * heads * blocks,)]
+    launch(
+        *(each.contiguous() for each in (q, k, v, out, chosen, sizes)),
+        *(tokens, heads, blocks, count),
+        math.log2(math.e) / math.sqrt(width),
+        WIDTH=width,
+        PADDED=max(triton.next_power_of_2(width), LEAST_WIDTH),
+        QUERIES=queries,
+        KEYS=KEYS,
+        PRECISION="tf32x3" if is_wide else None,  # plain TF32 keeps only 10 bits
+        num_warps=queries // QUERIES_OF_A_WARP,
+        num_stages=1 if is_wide else 3,  # each holds keys and values in shared memory
+    )
+    return out
