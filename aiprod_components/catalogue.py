@@ -34,6 +34,12 @@ CATALOGUE = {
     "wan2.1-vace-1.3b": Published("Wan-AI/Wan2.1-VACE-1.3B-diffusers", 16, APACHE),
     "wan2.1-vace-14b": Published("Wan-AI/Wan2.1-VACE-14B-diffusers", 47, APACHE),
     "fastwan2.2-5b": Published("FastVideo/FastWan2.2-TI2V-5B-FullAttn-Diffusers", 24, APACHE),
+    # Named as `aiprod serve ORG/NAME` names them. TurboWan's authors publish only pickles; these are the conversions that SGLang serves.
+    "fastwan2.1-t2v-1.3b": Published("FastVideo/FastWan2.1-T2V-1.3B-Diffusers", 15, APACHE),
+    "fastwan2.1-t2v-14b": Published("FastVideo/FastWan2.1-T2V-14B-Diffusers", 43, APACHE),
+    "turbowan2.1-t2v-1.3b": Published("IPostYellow/TurboWan2.1-T2V-1.3B-Diffusers", 15, APACHE),
+    "turbowan2.1-t2v-14b": Published("IPostYellow/TurboWan2.1-T2V-14B-Diffusers", 41, APACHE),
+    "turbowan2.2-i2v-a14b": Published("IPostYellow/TurboWan2.2-I2V-A14B-Diffusers", 69, APACHE),
     "ltx2.0": Published("Lightricks/LTX-2", 68, LTX_2, "ltx2", {"distilled_lora": DISTILLED_20}),
     "ltx2.3": Published("diffusers/LTX-2.3-Diffusers", 71, LTX_2, "ltx2", {"upsampler": UPSAMPLER_23, "distilled_lora": DISTILLED_23}),
     "ltx2.3-distilled": Published("diffusers/LTX-2.3-Distilled-Diffusers", 71, LTX_2, "ltx2", {"upsampler": UPSAMPLER_23}),

@@ -25,6 +25,8 @@ CASES = {
     "a14b-24gb": ("wan2.2-i2v", "4090", SPLIT | FLOAT8, [LIGHTNING]),
     "a14b-48gb-mig": ("wan2.2-i2v", "L40S", SPLIT, [LIGHTNING, LIGHTNING | {"size": "1280x720"}]),
     "a14b-16gb-offloaded": ("wan2.2-i2v", "4080", OFFLOAD, [LIGHTNING]),
+    "fastwan-vsa-80gb": ("fastwan2.1-t2v-14b", "H100", {}, [{"size": "1280x720"}, {}]),
+    "turbowan-sla-24gb-offloaded": ("turbowan2.1-t2v-14b", "4090", OFFLOAD, [{}, {"loras": [{"name": LORA}]}]),
     "ltx-80gb-mig": ("ltx2.3", "H100", {}, [FEW, FEW | PICTURE | {"size": "1280x704"}]),
     "ltx-24gb-offloaded": ("ltx2.3", "4090", OFFLOAD, [FEW]),
     "ltx-distilled-24gb": ("ltx2.3-distilled", "4090", FLOAT8, [{}]),

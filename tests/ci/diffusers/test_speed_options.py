@@ -210,12 +210,15 @@ def test_compiled_blocks_hear_the_differences_of_a_lora_to_norms_and_tables(fold
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("captured")
-@pytest.mark.parametrize("name", ["wan-2.1", "ltx-video-0.9.1", "hunyuan-video-1.5", "cogvideox"])
-def test_compiled_blocks_use_another_backend_too(name: str, folder_of: FolderOf) -> None:
+@pytest.mark.parametrize(
+    ("name", "backend"),
+    [*((name, "flash") for name in ("wan-2.1", "ltx-video-0.9.1", "hunyuan-video-1.5", "cogvideox")), ("wan-2.1", "flash4")],
+)
+def test_compiled_blocks_use_another_backend_too(name: str, backend: str, folder_of: FolderOf) -> None:
     with pretend_backends() as calls:
-        plain, compiled = (Drafts(folder_of(name), attention="flash", compile=each) for each in (False, True))
-        expected, count = plain(), calls.pop("flash")
-        assert apart(compiled(), expected) == 0 and calls["flash"] == count
+        plain, compiled = (Drafts(folder_of(name), attention=backend, compile=each) for each in (False, True))
+        expected, count = plain(), calls.pop(backend)
+        assert apart(compiled(), expected) == 0 and calls[backend] == count
 
 
 @pytest.mark.slow

@@ -112,6 +112,13 @@ def test_the_stated_seconds_meet_their_goal(name: str):
     assert stated["default"]["card_seconds"] <= GOALS[name] * stated["reference"]["card_seconds"]
 
 
+@pytest.mark.slow
+def test_fastwan_14b_denoises_720p_in_half_the_seconds_of_dense_attention(true_folder: FolderOf):
+    workload = true_size.Workload("", "fastwan2.1-t2v-14b", {"width": 1280, "height": 720, "num_frames": 81})
+    sparse, dense = (true_size.count(workload, true_folder, **options)["draft"] for options in ({}, {"sparsity": 0}))
+    assert sparse.seconds(true_size.CARD) <= 0.505 * dense.seconds(true_size.CARD)
+
+
 @pytest.mark.parametrize("name", slow_but(PUBLISHED, "fastwan-1.3b", "fastwan-b200"))
 def test_published_work_computes_to_the_seconds_that_the_docs_state(name: str, true_folder: FolderOf):
     published = PUBLISHED[name]

@@ -35,6 +35,7 @@ def test_our_own_backbone_on_interpreted_kernels_computes_what_its_plain_form_do
     [
         (89, torch.bfloat16),
         (90, torch.bfloat16),
+        pytest.param(100, torch.bfloat16, marks=pytest.mark.slow),
         pytest.param(89, torch.float16, marks=pytest.mark.slow),
         pytest.param(90, torch.float32, marks=pytest.mark.slow),
     ],
