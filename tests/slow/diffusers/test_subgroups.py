@@ -69,12 +69,14 @@ def with_skips(call, *steps):
     return replace(call, schedule=replace(call.schedule, skips=Skips(steps, steps[1:])))
 
 
-class TestOnFourRanks:
-    @pytest.fixture(scope="class")
-    def shared(self, served):
-        with on_ranks(served.family, 4) as stage:
-            yield stage
+@pytest.fixture(scope="class")
+def shared(served):
+    """Four ranks for one class of tests, since a process can be in only one group at a time."""
+    with on_ranks(served.family, 4) as stage:
+        yield stage
 
+
+class TestOnFourRanks:
     def test_halves_divide_the_passes_and_their_ranks_the_tokens(self, served, shared):
         tokens = []
         odd = 3 * served.family.grid.space
