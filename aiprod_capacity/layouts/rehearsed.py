@@ -1,6 +1,6 @@
 """models and their typical requests -> a rehearsal of each request -> the costs of their stages"""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import chain, repeat
 from typing import Any
@@ -13,6 +13,7 @@ from aiprod_capacity.layouts.variants import ModelWork, StageWork, costs_of, mak
 from aiprod_capacity.layouts.workload import Typical, plan_requests
 from aiprod_capacity.pools import Pool, with_gpus
 from aiprod_capacity.rehearsal import Rehearsal
+from aiprod_components.calls import DecodeTiny, DecodeVideo
 from aiprod_components.families.base import Family
 from aiprod_components.families.weight_sizes import stored_shares
 from aiprod_components.models.tile_choice import WORKSPACE
@@ -80,11 +81,12 @@ def work_of(
 ) -> ModelWork:
     """Add up a model's requests: seconds by their shares, and the memory of the largest."""
     stages: dict[str, StageWork] = {}
+    decoded = [*requests, *_with_vae(family, requests, cards)]
     for stage in requests[0].rehearsal.stages:
         needs = [(each.rehearsal.stages[stage], each.share) for each in requests]
         stages[stage] = StageWork(
             weights=max(each.weights for each, _ in needs) / stored_shares(family).get(stage, 1),
-            ways=_ways(family, stage, requests, cards),
+            ways=_ways(family, stage, decoded if stage == DecodeVideo.stage else requests, cards),
             host_seconds=sum(share * each.host_cpu_seconds for each, share in needs),
             passes=sum(each.share * each.rehearsal.passes_of(stage) for each in requests),
         )
@@ -99,6 +101,16 @@ def work_of(
     timed = [card for card in _timed(cards) if any(card.sheet == each.sheet for each in cards)]
     costs = [RequestCost(body=each.body, share=each.share, calls=calls_of(family, each.rehearsal, timed, sharing)) for each in requests]
     return ModelWork(args, family, stages, _second_share(family, requests), video, tuple(costs), sharing.sizes)
+
+
+def _with_vae(family: Family, requests: Sequence[Rehearsed], cards: Sequence[CardKind]) -> Iterator[Rehearsed]:
+    """Yield each request for the tiny decoder with the VAE instead, and no share of the traffic: any client may ask for an exact video."""
+    for each in requests if family.tiny_decoder is not None else ():
+        plan = each.request.plan(family)
+        *earlier, last = plan.steps
+        if isinstance(last.call, DecodeTiny):
+            exact = replace(plan, steps=(*earlier, replace(last, call=DecodeVideo(**vars(last.call)))))
+            yield Rehearsed(each.request, Rehearsal(family, exact, max(cards, key=lambda card: card.memory_gb)), share=0.0)
 
 
 def _timed(cards: Sequence[CardKind]) -> list[CardKind]:

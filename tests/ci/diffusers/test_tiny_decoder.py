@@ -3,7 +3,9 @@
 import pytest
 import torch
 
-from aiprod_capacity.rehearsal import outlined, rehearse
+from aiprod_capacity.cards import find_card
+from aiprod_capacity.layouts.rehearsed import Rehearsed, work_of
+from aiprod_capacity.rehearsal import Rehearsal, outlined, rehearse
 from aiprod_components.calls import DecodeTiny
 from aiprod_components.errors import CheckpointError, ConfigError
 from aiprod_components.local import NoProgress
@@ -66,6 +68,19 @@ def test_a_file_for_other_latents_and_a_model_without_any_are_refused(folder_of,
         Served(folder_of("wan-2.1"), tiny_decoder=str(file))
     with pytest.raises(ConfigError, match="tiny_decoder is for Wan"):
         Served(folder_of("flux-schnell"), tiny_decoder=str(file))
+
+
+@pytest.mark.slow
+def test_a_layout_for_accelerated_traffic_has_the_tiny_decoders_seconds_and_room_for_the_vae(folder_of, tmp_path):
+    served = Served(folder_of("wan-2.1"), tiny_decoder=write_taehv(tmp_path, "taew2_1", widths=(2, 2, 2, 2)))
+    card, ways = find_card("H100"), []
+    for acceleration in ("none", "regular"):
+        asked = served.read(acceleration=acceleration, num_inference_steps=2)
+        typical = Rehearsed(asked.request, Rehearsal(served.family, asked.plan, card))
+        ways.append(work_of({}, served.family, [typical], [card]).stages["vae_decoder"].ways[0])
+    exact, fast = ways
+    assert fast.working == exact.working > typical.rehearsal.steps["video"].working
+    assert fast.seconds[card.sheet] == pytest.approx(typical.rehearsal.steps["video"].seconds(card))
 
 
 @pytest.mark.slow
