@@ -1,9 +1,9 @@
 """a serve config -> its stages on GPUs, with the weights that the headers of their files tell -> those that share a card"""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from itertools import product
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from aiprod_capacity.cards import CardKind
 from aiprod_capacity.layouts.costs import Way, stage_cost
@@ -12,10 +12,7 @@ from aiprod_capacity.layouts.processes import Process
 from aiprod_components.families.base import Family
 from aiprod_components.families.weight_sizes import added_shares, resident_shares, stored_shares, weight_bytes
 from aiprod_components.stages import stages_of
-from deployments.config.defaults import FAMILY_BUILDER, SHARED_BUILDER
-from deployments.config.resources import first_replicas
-from deployments.config.serve_config import applications_of
-from deployments.config.settings import SharedArgs
+from deployments.config.view import Deployment, ServeConfig
 from deployments.stage.card_choice import CARDS, ROOM, read_room
 
 
@@ -71,35 +68,29 @@ def describe_group(group: Group) -> str:
     return ", ".join(each.name for each in group) + (" together" if len(group) > 1 else "")
 
 
-def find_placed_stages(config: Mapping[str, Any], families: Sequence[Family]) -> list[PlacedStage]:
+def find_placed_stages(config: ServeConfig, families: Sequence[Family]) -> list[PlacedStage]:
     """Return the stages of a checked config that ask for a GPU or name one, and have weights."""
     by_name = {family.name: family for family in families}
     placed: list[PlacedStage] = []
-    for application in applications_of(FAMILY_BUILDER, config):
-        for deployment in application.get("deployments") or ():
-            placed += _place(by_name[application["args"]["name"]], [deployment["name"]], deployment)
-    for application in applications_of(SHARED_BUILDER, config):
-        args = SharedArgs.model_validate(application["args"])
+    for pools in config.pools:
+        for deployment in pools.deployments:
+            placed += _place(by_name[pools.args.name], [deployment.name], deployment)
+    for shared in config.shared:
         process: list[PlacedStage] = []
-        for deployment, family in product(application.get("deployments") or (), (by_name[each.name] for each in args.families)):
-            process += _place(family, args.stages_of(family), deployment, shared=application["name"])
+        for deployment, family in product(shared.deployments, (by_name[each.name] for each in shared.args.families)):
+            process += _place(family, shared.args.stages_of(family), deployment, shared=shared.name)
         shares = added_shares([(by_name[each.family], each.stage) for each in process])
         placed += [replace(each, added=added) for each, added in zip(process, shares, strict=True)]
     return placed
 
 
-def variables_of(deployment: Mapping[str, Any]) -> dict[str, str]:
-    """Return the environment variables that a deployment sets."""
-    environment = (deployment.get("ray_actor_options") or {}).get("runtime_env") or {}
-    return environment.get("env_vars") or {}
-
-
-def _place(family: Family, stages: Sequence[str], deployment: Mapping[str, Any], *, shared: str | None = None) -> list[PlacedStage]:
-    gpus = float((deployment.get("ray_actor_options") or {}).get("num_gpus") or 0)
-    is_scaled = deployment.get("num_replicas") == "auto" or bool(deployment.get("autoscaling_config"))
-    shares, offloaded, ranks = stored_shares(family), resident_shares(family), len(deployment.get("placement_group_bundles") or ()) or 1
-    cards = variables_of(deployment).get(CARDS, "")
-    room = read_room(variables_of(deployment).get(ROOM))
+def _place(family: Family, stages: Sequence[str], deployment: Deployment, *, shared: str | None = None) -> list[PlacedStage]:
+    gpus = deployment.ray_actor_options.num_gpus
+    ranks = deployment.ranks
+    shares = stored_shares(family)
+    offloaded = resident_shares(family)
+    cards = deployment.variables.get(CARDS, "")
+    room = read_room(deployment.variables.get(ROOM))
     return [
         PlacedStage(
             family.name,
@@ -107,13 +98,13 @@ def _place(family: Family, stages: Sequence[str], deployment: Mapping[str, Any],
             weights=weight_bytes(family, stage) * shares.get(stage, 1),
             resident=offloaded.get(stage, 1),
             gpus=gpus,
-            replicas=1 if is_scaled or cards else max(min(deployment.get("num_replicas") or 1, int(1 / gpus)), 1),
+            replicas=1 if deployment.is_autoscaled or cards else max(min(deployment.first_replicas, int(1 / gpus)), 1),
             ranks=ranks if divides_tokens(family, stage, ranks=ranks) else 1,
-            is_certain=not is_scaled and not offloaded,
+            is_certain=not deployment.is_autoscaled and not offloaded,
             shared=shared,
             cards=cards,
             room=room and room.planned,
-            processes=first_replicas(deployment) * ranks,
+            processes=deployment.first_replicas * ranks,
         )
         for stage in stages
         if (gpus or cards) and stage in stages_of(family) and stage not in family.missing_weights

@@ -10,16 +10,16 @@ from typing import Any
 import yaml
 
 from aiprod_capacity.model import UNLIMITED
-from aiprod_capacity.placed_stages import variables_of
 from aiprod_capacity.pools import LABEL, Pools
 from aiprod_capacity.scenario import Deployment, ReplicaLimits
 from aiprod_components.architectures import family_without_weights
 from aiprod_components.errors import CheckpointError, ConfigError, InvalidRequestError, UnknownModelError
 from aiprod_components.families.base import RANDOM, Family
 from aiprod_components.hub import is_named
-from deployments.config.defaults import DISPATCHER, SHARED_BUILDER, with_defaults
-from deployments.config.serve_config import API_BUILDER, FAMILY_BUILDER, applications_of, load_config, served_args, total_slots
+from deployments.config.defaults import DISPATCHER, with_defaults
+from deployments.config.serve_config import API_BUILDER, FAMILY_BUILDER, applications_of, load_config
 from deployments.config.settings import FamilyArgs
+from deployments.config.view import ServeConfig
 from deployments.stage import card_choice
 
 MOST_SLOTS = 1000  # per dispatcher
@@ -33,7 +33,7 @@ class Served:
     `slots` is the number of jobs of a family in progress on all dispatchers; UNLIMITED when the number of dispatchers is automatic.
     """
 
-    config: Mapping[str, Any]
+    config: ServeConfig
     families: Mapping[str, Family]
     absent: Mapping[str, str]
     slots: int
@@ -42,17 +42,15 @@ class Served:
     def limits(self) -> dict[Deployment, ReplicaLimits]:
         """What the config says of the calls in each stage's replicas."""
         return {
-            (application["args"]["name"], each["name"]): ReplicaLimits(
-                each.get("max_ongoing_requests"), (each.get("user_config") or {}).get("batch")
-            )
-            for application in applications_of(FAMILY_BUILDER, self.config)
-            for each in application.get("deployments") or []
+            (application.args.name, each.name): ReplicaLimits(each.max_ongoing_requests, each.stage_config.batch)
+            for application in self.config.pools
+            for each in application.deployments
         }
 
     @property
     def shared(self) -> set[str]:
         """The families whose stages are in shared processes."""
-        return {args["name"] for each in applications_of(SHARED_BUILDER, self.config) for args in each["args"]["families"]}
+        return {args.name for each in self.config.shared for args in each.args.families}
 
 
 @dataclass(frozen=True)
@@ -72,11 +70,11 @@ def read_served(path: Path) -> Served:
     config = load_config(path)
     families: dict[str, Family] = {}
     absent: dict[str, str] = {}
-    for args in map(FamilyArgs.model_validate, served_args(config)):
+    for args in config.families.values():
         families[args.name], note = _family_of(args)
         if note is not None:
             absent[args.name] = note
-    slots = total_slots(config)
+    slots = config.total_slots
     return Served(config, families, absent, UNLIMITED if math.isinf(slots) else int(slots))
 
 
@@ -103,7 +101,7 @@ def with_sizes(served: Served, sizes: Sizes, pools: Pools) -> dict[str, Any]:
             "from a config with pools, as `aiprod fit --pools --save` writes it",
             field="config",
         )
-    config = json.loads(json.dumps(served.config))  # in which no two deployments share a part
+    config = json.loads(json.dumps(served.config.content))  # in which no two deployments share a part
     keeps_slots = any(pool.cores for pool in pools.pools) and served.slots < UNLIMITED
     slots = served.slots if keeps_slots else max(math.ceil(sizes.at_once * ROOM), 2)
     for application in applications_of(FAMILY_BUILDER, config):
@@ -162,8 +160,9 @@ def _size_stage(deployment: dict[str, Any], replicas: int, stage: str, pools: Po
     deployment["user_config"] = {**(deployment.get("user_config") or {}), "threads": share.threads}
     deployment.pop("max_replicas_per_node", None)
     options: dict[str, Any] = {**(deployment.get("ray_actor_options") or {}), "num_cpus": share.cpus}
+    variables = (options.get("runtime_env") or {}).get("env_vars") or {}
     for name in (card_choice.CARDS, card_choice.KEEP_VISIBLE, card_choice.ROOM):  # of a layout, which these pools replace
-        variables_of(deployment).pop(name, None)
+        variables.pop(name, None)
     if share.gpus:
         # The pool's label implies the kind of GPU.
         options.pop("accelerator_type", None)

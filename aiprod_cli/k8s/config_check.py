@@ -82,7 +82,7 @@ def check_service(service: Object, *, warn: Warn) -> None:
 
 def check_on_pools(path: Path, worker_groups: Sequence[Object], *, warn: Warn) -> None:
     """Check a Serve config, and compare it with the pods. Raises ConfigError."""
-    config = ServeConfig(load_config(path, in_cluster=True))
+    config = load_config(path, in_cluster=True)
     groups = [_read_group(group) for group in worker_groups]
     demands = list(_demands(config, groups))
     faults = [*_proxy_faults(config, groups), *_api_faults(config, groups)]

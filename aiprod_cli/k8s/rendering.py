@@ -27,7 +27,6 @@ from aiprod_components.errors import ConfigError, InvalidRequestError
 from aiprod_components.text_files import FAST_LOADER, read_text, read_yaml
 from aiprod_components.written_values import read_model
 from deployments.config.serve_config import load_config
-from deployments.config.view import ServeConfig
 
 SHIPPED = Path(__file__).parent / "shipped"  # in a checkout, links to the folders of k8s/
 CONFIG = "serve_config.yaml"
@@ -150,7 +149,7 @@ def _read_pods(overlay: Path) -> Pods:
         if pool.cpus is None or pool.memory is None:
             way_out = "set both, as in cpus: 8, memory: 64Gi"
             raise ConfigError(f"{at} lacks cpus or memory for its pods; {way_out}", field="pools")
-    return Pods(_read_template(overlay), pools, ServeConfig(load_config(overlay / CONFIG, in_cluster=True)))
+    return Pods(_read_template(overlay), pools, load_config(overlay / CONFIG, in_cluster=True))
 
 
 def _read_template(overlay: Path) -> Object:

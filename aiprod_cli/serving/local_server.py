@@ -191,17 +191,18 @@ def _checking_memory(
     settings: "ServeConfig", families: "tuple[Family, ...]", warn: Callable[[str], None] | None
 ) -> AbstractContextManager[None]:
     """Raise ServerError where no video fits on the GPUs, and return the block beside which the default videos are rehearsed."""
+    from aiprod_capacity.placed_stages import find_placed_stages
     from aiprod_cli.serving.unused_gpu import unused_gpu_warnings
 
     if warn is not None:
-        for line in unused_gpu_warnings(settings.content, families):
+        for line in unused_gpu_warnings(settings, families):
             warn(line)
-    if not any(each.ray_actor_options.num_gpus for each in settings.deployments):
+    if not find_placed_stages(settings, families):
         return nullcontext()
     from aiprod_cli.serving.memory_check import check_memory, warning_of_memory  # imports the planner, which takes seconds
 
-    card = check_memory(settings.content, families)
-    return nullcontext() if card is None or warn is None else warning_of_memory(settings.content, families, card, warn)
+    card = check_memory(settings, families)
+    return nullcontext() if card is None or warn is None else warning_of_memory(settings, families, card, warn)
 
 
 def _describe(family: "Family") -> Iterator[str]:

@@ -4,7 +4,7 @@ Rehearsing a large model takes up to half a minute. So the start waits for a reh
 """
 
 import threading
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict
 from typing import Any
@@ -24,12 +24,12 @@ from aiprod_cli.serving.rehearsing import REFUSALS, WARNINGS, asking
 from aiprod_cli.serving.server_setup import ServerError
 from aiprod_components.families.base import Family
 from aiprod_components.stage_table import SAMPLING
-from deployments.config.serve_config import served_args
+from deployments.config.view import ServeConfig
 
 ROOM = 4e9  # bytes beside the weights that are enough for a smallest video: twice what that of LTX-2 takes
 
 
-def check_memory(config: Mapping[str, Any], families: Sequence[Family]) -> CardKind | None:
+def check_memory(config: ServeConfig, families: Sequence[Family]) -> CardKind | None:
     """Return the largest GPU of this machine, or None where the config uses none. Raises ServerError where no video can fit on it.
 
     That is certain for a stage that exceeds the largest card, and on a single card for all of its processes together. Offloaded weights
@@ -63,7 +63,7 @@ def check_memory(config: Mapping[str, Any], families: Sequence[Family]) -> CardK
 
 
 @contextmanager
-def warning_of_memory(config: Mapping[str, Any], families: Sequence[Family], card: CardKind, warn: Callable[[str], None]) -> Iterator[None]:
+def warning_of_memory(config: ServeConfig, families: Sequence[Family], card: CardKind, warn: Callable[[str], None]) -> Iterator[None]:
     """Rehearse each family's default video beside the block, and call `warn` from a thread for each card that it does not fit on."""
     placed = find_placed_stages(config, families)
     _, waiting, loading = main_memory_of(placed, card)
@@ -106,6 +106,6 @@ def _most_weights(group: Group, families: Sequence[Family]) -> float:
     return sum(each.weights * (2 if each.family in wide else 1) for each in group)
 
 
-def _question(config: Mapping[str, Any], groups: Sequence[Group], card: CardKind) -> dict[str, Any]:
+def _question(config: ServeConfig, groups: Sequence[Group], card: CardKind) -> dict[str, Any]:
     placed = [[asdict(each) for each in group] for group in groups]
-    return {"families": served_args(config), "groups": placed, "card": asdict(card)}
+    return {"families": list(config.served_args.values()), "groups": placed, "card": asdict(card)}

@@ -1,16 +1,16 @@
 """a serve config on a machine with a GPU -> a warning for the stages that it leaves on the CPU"""
 
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
+from collections.abc import Iterator, Sequence
 
 from aiprod_capacity.placed_stages import find_placed_stages
 from aiprod_components.families.base import Family
 from aiprod_components.stage_table import STAGES
 from aiprod_components.stages import stages_of
+from deployments.config.view import ServeConfig
 from deployments.machine import has_gpu
 
 
-def unused_gpu_warnings(config: Mapping[str, Any], families: Sequence[Family]) -> Iterator[str]:
+def unused_gpu_warnings(config: ServeConfig, families: Sequence[Family]) -> Iterator[str]:
     """Yield a line for each family. Light stages are meant to do without a GPU, and models on other servers need none."""
     if not has_gpu():
         return

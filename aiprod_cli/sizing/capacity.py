@@ -77,12 +77,11 @@ def plan(
         from aiprod_capacity.layouts.report import check_goal
         from aiprod_capacity.serve_config import read_served
         from aiprod_cli.sizing.layouts import find_costs, plan_cluster
-        from deployments.config.serve_config import served_args
 
         served = read_served(config)
         named = [family_args(each, None, arg or ()) for each in model or ()]
         costs = find_costs(
-            named or served_args(served.config),
+            named or list(served.config.served_args.values()),
             where.pools,
             families=[checked(args).make() for args in named] or list(served.families.values()),
             request=typical_request(request),
@@ -116,8 +115,8 @@ def _write_layout(choice: "Choice", served: "Served", output: Path, *, keeps_sta
     layout = choice.layout
     applications = cluster_applications(layout)
     if keeps_stages:
-        keep_user_configs(served.config["applications"], applications)
-    planned = with_models(served.config, applications, layout.families, slots=layout.slots)
+        keep_user_configs(served.config.content["applications"], applications)
+    planned = with_models(served.config.content, applications, layout.families, slots=layout.slots)
     nodes = "one GPU or one group of ranks," if layout.has_groups else "one GPU"
     title = f"Written by `aiprod capacity`, for nodes with {nodes} and their pool as the label {LABEL}."
     write_config(planned, output, comment="\n".join([title, *lines_of(choice)]))

@@ -31,6 +31,7 @@ from aiprod_capacity.traffic import Traffic
 from aiprod_cli.serving.local_server import free_port, running_server
 from aiprod_components.written_values import read_model
 from benchmarks.measuring import RESULTS, ROOT, circumstances
+from deployments.config.view import ServeConfig
 from loadtests.result import latency_at
 
 RESULT = RESULTS / "capacity.json"
@@ -130,7 +131,7 @@ def monolith() -> dict[str, Any]:
             traffic = traffic.model_copy(update={"classes": guided})
         setting = _ltx2(kind, traffic)
         for slo in ("p95=1min", "p95=2min") if kind == "distilled" else ("p95=2min", "p95=5min"):
-            report = report_of(make_plan(setting, parse_slo(slo)), Served({}, {}, {}, 0))
+            report = report_of(make_plan(setting, parse_slo(slo)), Served(ServeConfig({"applications": []}), {}, {}, 0))
             kept = ("slo", "holds", "latency_seconds", "stages", "pools", "cost_per_1000_videos", "breaks_first", "monolith")
             compared.append({"variant": kind, **{name: report[name] for name in kept}})
     return {"source": "examples/capacity/ltx2: computed stage times and prices of an example", "compared": compared}

@@ -4,11 +4,11 @@ Serve puts the replica into the first bundle with the resources of its `ray_acto
 whole bundle.
 """
 
-from collections.abc import Iterator, Mapping
-from typing import Any
+from collections.abc import Iterator
 
 from aiprod_components.stage_table import SAMPLING
 from aiprod_components.stages.subgroup_sizes import subgroup_sizes
+from deployments.config.view import ActorOptions, Deployment
 
 ONE_NODE = "STRICT_PACK"
 # Ray takes other spellings for custom resources, and waits for them forever.
@@ -16,24 +16,24 @@ SPELLINGS = {"cpu": "CPU", "num_cpus": "CPU", "gpu": "GPU", "num_gpus": "GPU"}
 Bundle = dict[str, float]
 
 
-def placement_faults(deployment: Mapping[str, Any], *, at: str) -> Iterator[str]:
-    """Find what would put ranks on several nodes, or leave one without a GPU; `at` is the deployment's place in the config."""
-    bundles = [{name: float(amount) for name, amount in bundle.items()} for bundle in deployment.get("placement_group_bundles") or []]
-    strategy = deployment.get("placement_group_strategy")
+def placement_faults(deployment: Deployment) -> Iterator[str]:
+    """Find what would put ranks on several nodes, or leave one without a GPU."""
+    at = deployment.place
+    bundles = deployment.placement_group_bundles
+    strategy = deployment.placement_group_strategy
     if not bundles and strategy is not None:
         yield f"{at}.placement_group_strategy is {strategy}, but there are no placement_group_bundles; add them, or remove it"
     if misspelt := [name for bundle in bundles for name in bundle if name in SPELLINGS]:
         yield f"{at}.placement_group_bundles asks for {misspelt[0]}; Ray calls it {SPELLINGS[misspelt[0]]}"
     elif bundles:
-        yield from _replica_faults(bundles[0], deployment.get("ray_actor_options") or {}, at=at)
+        yield from _replica_faults(bundles[0], deployment.ray_actor_options, at=at)
     if len(bundles) > 1:
         yield from _rank_faults(bundles, at=at)
         if strategy != ONE_NODE:
             value = "missing, which means PACK" if strategy is None else strategy
             yield f"{at}.placement_group_strategy is {value}, but ranks must be on one node; set {ONE_NODE}"
-    config = deployment.get("user_config")
-    min_ranks = config.get("min_ranks") if isinstance(config, Mapping) else None
-    if isinstance(min_ranks, int) and (fault := min_ranks_fault(min_ranks, stage=deployment["name"], ranks=len(bundles) or 1)):
+    min_ranks = deployment.user_config.get("min_ranks")  # whose type is checked elsewhere
+    if isinstance(min_ranks, int) and (fault := min_ranks_fault(min_ranks, stage=deployment.name, ranks=deployment.ranks)):
         yield f"{at}.user_config.{fault}"
 
 
@@ -51,9 +51,10 @@ def min_ranks_fault(min_ranks: int | None, *, stage: str, ranks: int) -> str | N
     return None
 
 
-def _replica_faults(bundle: Bundle, options: Mapping[str, Any], *, at: str) -> Iterator[str]:
+def _replica_faults(bundle: Bundle, options: ActorOptions, *, at: str) -> Iterator[str]:
     """Compare the replica's resources with the first bundle."""
-    cpus, gpus = float(options.get("num_cpus", 1)), float(options.get("num_gpus", 0))
+    cpus = options.num_cpus
+    gpus = options.num_gpus
     first = f"the replica's bundle (the first of placement_group_bundles) has {_text(bundle)}"
     if gpus != (has := bundle.get("GPU", 0)):
         yield f"{at}.ray_actor_options.num_gpus is {gpus:g}, but {first}; set num_gpus: {has:g}"

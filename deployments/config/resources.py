@@ -4,9 +4,8 @@ Ray would wait for it without end, as it does for a node that an autoscaler migh
 """
 
 from collections.abc import Iterator, Mapping
-from typing import Any
 
-from deployments.config.view import Deployment, ServeConfig
+from deployments.config.view import ServeConfig
 
 NOUNS = {"CPU": "CPUs", "GPU": "GPUs"}
 
@@ -24,8 +23,3 @@ def lacking_resources(config: ServeConfig, available: Mapping[str, float]) -> It
             most = [f"{name} {amount:g}" for name, amount in sorted(users.items(), key=lambda user: -user[1])]
             shown = ", ".join([*most[:3], *["…"] * (len(most) > 3)])
             yield f"the config asks for {needed:g} {NOUNS.get(resource, resource)} ({shown}), and there are {there:g}"
-
-
-def first_replicas(options: Mapping[str, Any]) -> int:
-    """Return how many replicas the deployment starts with."""
-    return Deployment.of(options).first_replicas

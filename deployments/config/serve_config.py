@@ -73,9 +73,9 @@ def read_config(
     return config, tuple(family for family in built.values() if isinstance(family, Family))
 
 
-def load_config(path: str | Path, *, in_cluster: bool = False) -> dict[str, Any]:
+def load_config(path: str | Path, *, in_cluster: bool = False) -> ServeConfig:
     """Return the config with its options checked, but not the folders that it names. Raises ConfigError like `check_config`."""
-    return _read(path, in_cluster=in_cluster)[0].content
+    return _read(path, in_cluster=in_cluster)[1]
 
 
 def _is_foreign(application: Mapping[str, Any]) -> bool:
@@ -111,17 +111,8 @@ def _refuse(file: YamlFile, faults: Sequence[str]) -> None:
 
 
 def applications_of(builder: str, config: Mapping[str, Any]) -> list[dict[str, Any]]:
+    """Return the applications of a builder as they are written, for a caller that changes them."""
     return [application for application in config["applications"] if application["import_path"] == builder]
-
-
-def served_args(config: Mapping[str, Any]) -> list[dict[str, Any]]:
-    """Return the args of each family that the config serves, in pools or in shared processes."""
-    return [dict(args) for args in ServeConfig(config).served_args.values()]
-
-
-def total_slots(config: Mapping[str, Any]) -> float:
-    """Return how many jobs of one family all dispatchers run at once; infinity if dispatchers are scaled automatically."""
-    return ServeConfig(config).total_slots
 
 
 def with_api_args(config: Mapping[str, Any], args: Mapping[str, Any]) -> dict[str, Any]:
@@ -173,7 +164,7 @@ def _application_faults(application: dict[str, Any]) -> Iterator[str]:
             is_readable = False
             yield from (describe(deployment, fault, Deployment, at=at)[1] for fault in faults)
         else:
-            yield from placement_faults(deployment, at=at)
+            yield from placement_faults(Deployment.of(deployment, application=name))
     if is_readable:
         yield from policy_faults(application, at=name, stages=(*STAGES, SHARED))
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, Generic, Literal, Self, TypeVar
 
-from pydantic import BaseModel, ConfigDict, NonNegativeFloat, NonNegativeInt, PositiveInt, model_validator
+from pydantic import BaseModel, ConfigDict, Field, NonNegativeFloat, NonNegativeInt, PositiveInt, model_validator
 
 from aiprod_components.stage_table import STAGES
 from deployments.config.autoscaling import PolicyArgs, is_ours
@@ -29,7 +29,7 @@ Args = TypeVar("Args", bound=BaseModel)
 class _Options(BaseModel):
     """Those of Serve's options that AIPROD reads, with Serve's defaults. One without a value counts as left out."""
 
-    model_config = ConfigDict(extra="ignore", frozen=True)
+    model_config = ConfigDict(extra="ignore", frozen=True, defer_build=True)  # replicas import these, and use none
 
     @model_validator(mode="before")
     @classmethod
@@ -48,8 +48,8 @@ class GrpcOptions(_Options):
 
 class Proxies(_Options):
     proxy_location: str = "EveryNode"
-    http_options: HttpOptions = HttpOptions()
-    grpc_options: GrpcOptions = GrpcOptions()
+    http_options: HttpOptions = Field(default_factory=HttpOptions)
+    grpc_options: GrpcOptions = Field(default_factory=GrpcOptions)
 
 
 class Policy(_Options):
@@ -64,7 +64,7 @@ class Autoscaling(_Options):
     upscale_delay_s: NonNegativeFloat = 30.0
     downscale_delay_s: NonNegativeFloat = 600.0
     downscale_to_zero_delay_s: NonNegativeFloat | None = None
-    policy: Policy = Policy()
+    policy: Policy = Field(default_factory=Policy)
 
 
 class RuntimeEnv(_Options):
@@ -77,7 +77,7 @@ class ActorOptions(_Options):
     resources: dict[str, float] = {}
     accelerator_type: str | None = None
     label_selector: dict[str, str] = {}
-    runtime_env: RuntimeEnv = RuntimeEnv()
+    runtime_env: RuntimeEnv = Field(default_factory=RuntimeEnv)
 
 
 class Deployment(_Options):
@@ -89,7 +89,7 @@ class Deployment(_Options):
     autoscaling_config: Autoscaling | None = None
     max_replicas_per_node: int | None = None
     max_ongoing_requests: int = 5
-    ray_actor_options: ActorOptions = ActorOptions()
+    ray_actor_options: ActorOptions = Field(default_factory=ActorOptions)
     placement_group_bundles: list[dict[str, float]] = []
     placement_group_strategy: str | None = None
     placement_group_bundle_label_selector: list[dict[str, str]] = []

@@ -17,7 +17,7 @@ from aiprod_cli.serving.server_setup import ServerError
 from aiprod_components.architectures import make_family
 from aiprod_components.families.base import Family
 from aiprod_components.stages.vae_room import room_of_replica
-from deployments.config.serve_config import served_args
+from deployments.config.view import ServeConfig
 from testbed.models.true_sizes import NAMED, NAMED_LTX2
 
 CARDS = [CardKind(f"{size} GB", size) for size in (24, 48, 80, 141)]
@@ -52,8 +52,8 @@ def row_of(folder: Path) -> str:
 def _cell(plain: Family, rehearsal: Rehearsal, costs: Costs, card: CardKind) -> str:
     """Return the args that serve chooses, the gigabytes on the card with them, and those in main memory."""
     weights = str(plain.weights)
-    config = make_config(costs, [card]).config
-    (args,) = served_args(config)
+    config = ServeConfig(make_config(costs, [card]).config)
+    (args,) = config.served_args.values()
     options = {name: value for name, value in args.items() if name not in ("name", "weights")}
     family = make_family(plain.name, weights=weights, **options)
     peak, rehearsed = 0.0, outlined(family)

@@ -131,7 +131,7 @@ def test_a_latency_goal_writes_a_config_with_a_group_of_ranks(command, waited, m
     # Two ranks divide the two heads, and two such pairs the passes of guidance.
     assert mentions(" ".join(ended.output.split()), "4 ranks each ... 144 videos an hour ... p50=40s holds up to ... p50 100 s")
     config, families = read_config(file)
-    (denoiser,) = [each for each in config["applications"][0]["deployments"] if each["name"] == "denoiser"]
+    (denoiser,) = [each for each in config.content["applications"][0]["deployments"] if each["name"] == "denoiser"]
     assert (len(denoiser["placement_group_bundles"]), denoiser["user_config"]["min_ranks"]) == (4, 1)
     assert {"text_encoder", "vae_decoder"} < {each.stage for each in find_placed_stages(config, families)}
 

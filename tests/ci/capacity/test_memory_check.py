@@ -20,6 +20,7 @@ from aiprod_components.architectures import make_family
 from aiprod_components.families.base import Family
 from aiprod_components.stages import stages_of
 from deployments.config.defaults import SHARED, SHARED_BUILDER
+from deployments.config.view import ServeConfig
 from tests.support.capacity.layouts import made_for
 from tests.support.tiny_models import make_folder, write_model
 from tests.support.wording import mentions
@@ -52,7 +53,7 @@ def holding(megabytes: float) -> CardKind:
 def test_weights_that_the_only_card_cannot_hold_are_refused(cards: Cards):
     cards(0.01)
     with pytest.raises(ServerError, match=r"together: 0 GB.*T4 with 0 GB.*`aiprod fit`"):
-        check_memory(config_for(), [MINIATURE])
+        check_memory(ServeConfig(config_for()), [MINIATURE])
 
 
 @pytest.mark.parametrize("sizes", [(), (85,), (1, 85)])
@@ -61,7 +62,7 @@ def test_the_start_waits_for_no_rehearsal_where_the_weights_leave_room(
 ):
     cards(*sizes)
     monkeypatch.setattr(subprocess, "Popen", lambda *_, **__: pytest.fail("a rehearsal was started"))
-    assert check_memory(config_for(), [MINIATURE]) == (CardKind("T4", 85) if sizes else None)
+    assert check_memory(ServeConfig(config_for()), [MINIATURE]) == (CardKind("T4", 85) if sizes else None)
 
 
 def test_a_card_without_room_for_the_smallest_video_is_refused_before_anything_starts(cards: Cards, tmp_path: Path):
@@ -76,16 +77,16 @@ def test_a_card_without_room_for_the_smallest_video_is_refused_before_anything_s
 def test_a_card_for_small_videos_alone_is_served_with_a_warning(cards: Cards):
     cards(0.3)
     config, warnings = config_for(), queue.Queue[str]()
-    card = check_memory(config, [MINIATURE])
+    card = check_memory(ServeConfig(config), [MINIATURE])
     assert card is not None
-    with warning_of_memory(config, [MINIATURE], card, warnings.put):
+    with warning_of_memory(ServeConfig(config), [MINIATURE], card, warnings.put):
         assert mentions(warnings.get(timeout=500), "miniature (128x128, 33 frames) ... T4 with 300 MB")
 
 
 def test_a_rehearsal_that_fails_refuses_nothing(cards: Cards, monkeypatch: pytest.MonkeyPatch):
     cards(TIGHT)
     monkeypatch.setattr("sys.executable", "false")
-    assert check_memory(config_for(), [MINIATURE]) is not None
+    assert check_memory(ServeConfig(config_for()), [MINIATURE]) is not None
 
 
 def test_a_refusal_counts_what_a_video_takes_beside_the_weights():
@@ -106,12 +107,12 @@ def test_replicas_on_one_card_are_added_up():
 
 
 def test_stages_that_name_a_card_share_it_with_one_replica_each():
-    fullest = max(likely_groups(find_placed_stages(config_for(3), [MINIATURE])), key=len)
+    fullest = max(likely_groups(find_placed_stages(ServeConfig(config_for(3)), [MINIATURE])), key=len)
     assert {"denoiser", "refiner"} < {each.stage for each in fullest} and {each.replicas for each in fullest} == {1}
 
 
 def test_fractions_of_a_gpu_share_one_of_several_cards():
-    placed = find_placed_stages(config_for(), [MINIATURE])
+    placed = find_placed_stages(ServeConfig(config_for()), [MINIATURE])
     shared, *own = likely_groups([replace(each, gpus=1) if each.stage in ("denoiser", "refiner") else each for each in placed])
     assert len(shared) > 1 and [[each.stage for each in group] for group in own] == [["denoiser"], ["refiner"]]
 
@@ -138,16 +139,16 @@ def test_a_shared_process_needs_room_for_its_largest_stage_alone(cards: Cards, m
     monkeypatch.setattr("sys.executable", "false")  # by the weights alone
     config, largest = sharing({"name": "miniature"}), max(weight_bytes(MINIATURE, stage) for stage in stages_of(MINIATURE))
     cards(1.01 * largest / 1e9)
-    assert check_memory(config, [MINIATURE]) is not None
+    assert check_memory(ServeConfig(config), [MINIATURE]) is not None
     cards(0.99 * largest / 1e9)
     with pytest.raises(ServerError, match=r"^miniature\.\w+: 0 GB.*not fit"):
-        check_memory(config, [MINIATURE])
+        check_memory(ServeConfig(config), [MINIATURE])
 
 
 def test_two_shared_processes_on_a_card_have_one_stage_each_there():
     halves = [sharing({"name": "miniature"}, gpus=0.5, name=name)["applications"][0] for name in ("one", "other")]
     halves[0]["args"]["stages"], halves[1]["args"]["stages"] = ["denoiser"], ["text_encoder", "vae_decoder"]
-    placed = find_placed_stages({"applications": halves}, [MINIATURE])
+    placed = find_placed_stages(ServeConfig({"applications": halves}), [MINIATURE])
     for groups in (likely_groups(placed), certain_groups(placed, cards=1)):
         assert [[each.stage for each in group] for group in groups] == [["denoiser", "text_encoder"], ["denoiser", "vae_decoder"]]
 
@@ -160,10 +161,10 @@ def test_offloaded_weights_need_main_memory(cards: Cards, monkeypatch: pytest.Mo
     monkeypatch.setattr("sys.executable", "false")
     monkeypatch.setattr(main_memory, "total_bytes", lambda: 0.99 * weights)
     with pytest.raises(ServerError, match=r"main memory.*precision: float8.*wan"):
-        check_memory(config, [family])
+        check_memory(ServeConfig(config), [family])
     for share, count in ((100, 0), (1.01, 1)):  # no room for pinned blocks
         monkeypatch.setattr(main_memory, "total_bytes", lambda share=share: share * weights)
-        with warning_of_memory(config, [family], check_memory(config, [family]) or H100, warnings.append):
+        with warning_of_memory(ServeConfig(config), [family], check_memory(ServeConfig(config), [family]) or H100, warnings.append):
             assert len(warnings) == count and all("of main memory" in each for each in warnings)
 
 
@@ -175,5 +176,5 @@ def test_each_replica_reads_its_own_weights_while_it_loads(replicas: int, warns:
     monkeypatch.setattr("sys.executable", "false")
     monkeypatch.setattr(main_memory, "total_bytes", lambda: 3 * largest)
     warnings = list[str]()
-    with warning_of_memory(config, [MINIATURE], H100, warnings.append):
+    with warning_of_memory(ServeConfig(config), [MINIATURE], H100, warnings.append):
         assert [mentions(each, "load together ... main memory") for each in warnings] == [True] * warns

@@ -10,7 +10,8 @@ from aiprod_capacity.cards import CardKind
 from aiprod_capacity.layouts.variants import estimate_costs
 from aiprod_cli.serving.made_config import make_config
 from aiprod_components.errors import ConfigError
-from deployments.config.serve_config import check_config, served_args
+from deployments.config.serve_config import check_config
+from deployments.config.view import ServeConfig
 from tests.support.capacity.layouts import made_for
 
 SMALL = [CardKind("L4", 24)]
@@ -40,14 +41,17 @@ def test_several_cards_keep_the_precision_that_one_keeps(main_memory, form, fold
     costs = estimate_costs(args, cards[0], {"text_encoder": 11.4e9, "denoiser": 57.2e9})
     made = make_config(costs, cards, main_memory=main_memory)
     made.write(tmp_path / "made.yaml")
-    assert served_args(check_config(tmp_path / "made.yaml")) == [args | {"split": True}]
+    assert list(ServeConfig(check_config(tmp_path / "made.yaml")).served_args.values()) == [args | {"split": True}]
     assert made.choice.layout.form == form
 
 
 @pytest.mark.parametrize("more", [{}, {"cache": 0.1}], ids=["pools would offload", "pools do not fit"])
 def test_two_small_cards_serve_with_the_args_of_one(more, folder_of):
     sizes, weights = {"text_encoder": 11.4e9, "denoiser": 57.2e9, "vae_decoder": 0.5e9}, str(folder_of("wan-2.2-a14b"))
-    one, two = (served_args(made_for(SMALL * count, "wan", weights=weights, sizes=sizes, **more).config) for count in (1, 2))
+    one, two = (
+        list(ServeConfig(made_for(SMALL * count, "wan", weights=weights, sizes=sizes, **more).config).served_args.values())
+        for count in (1, 2)
+    )
     assert one == two == [{"name": "wan", "weights": weights, "precision": "float8", "split": True, **more}]
 
 

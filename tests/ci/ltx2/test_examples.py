@@ -17,7 +17,7 @@ from aiprod_components.room import room_in_pool
 from aiprod_components.stage_table import STAGES
 from aiprod_components.stages import stages_of
 from deployments.config.defaults import MOST_TOGETHER, with_defaults
-from deployments.config.serve_config import total_slots
+from deployments.config.view import ServeConfig
 from deployments.graph import check_config
 from tests.support.graph import ROOT
 from tests.support.ltx2.examples import EXAMPLES, packed, with_weights
@@ -86,7 +86,7 @@ def test_an_examples_stages_fit_the_cards_that_it_is_for_in_whatever_order_they_
 def test_a_single_replica_with_room_on_its_card_can_fill_a_batch(example: str, stage: str) -> None:
     config = yaml.safe_load(EXAMPLES[example].read_text())
     (single,) = [with_defaults(each) for each in stages_in(config) if each["name"] == stage]
-    assert single["max_ongoing_requests"] == total_slots(config) >= MOST_TOGETHER
+    assert single["max_ongoing_requests"] == ServeConfig(config).total_slots >= MOST_TOGETHER
 
 
 @pytest.mark.slow

@@ -30,8 +30,9 @@ from aiprod_components.models.networks import random_network
 from aiprod_components.stages import stages_of
 from aiprod_components.stages.rank_group import Ranks
 from deployments.config.defaults import API_BUILDER, FAMILY_BUILDER
-from deployments.config.serve_config import applications_of, check_config, load_config, served_args
+from deployments.config.serve_config import applications_of, check_config, load_config
 from deployments.config.settings import FamilyArgs, StageConfig
+from deployments.config.view import ServeConfig
 from deployments.stage.weight_swap import SwappableStage
 from testbed.models.tiny_diffusers import MODELS
 from testbed.models.tiny_ltx2 import make_lora
@@ -160,7 +161,7 @@ def assert_videos_are_made(config: Path) -> None:
     """Each family of the config makes a video, near the one that its weights make without any option."""
     checked = check_config(config)
     pools = {application["name"]: replicas_of(application) for application in applications_of(FAMILY_BUILDER, checked)}
-    for args in map(FamilyArgs.model_validate, served_args(checked)):
+    for args in map(FamilyArgs.model_validate, list(ServeConfig(checked).served_args.values())):
         made = make_video(args.make(), pools.get(args.name, {}))
         *_, video = made.values()
         frames, shape = decode_video(video.data), video.shape
@@ -177,10 +178,10 @@ def test_configs_are_found_in_every_place() -> None:
 
 @pytest.mark.parametrize("path", slow_but(SHIPPED, *(path for path in SHIPPED if not path.endswith("pairs.yaml"))))
 def test_a_shipped_config_makes_videos(path: str, folder_of: FolderOf, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    config = load_config(ROOT / path)
+    config = load_config(ROOT / path).content
     (api,) = applications_of(API_BUILDER, config)
     with ExitStack() as servers:
-        for args in served_args(config):
+        for args in list(ServeConfig(config).served_args.values()):
             here = dict[str, Any]()
             if "weights" in args:
                 assert args["weights"] in TINY, "say in TINY which tiny model stands for this folder"
@@ -228,4 +229,4 @@ def test_the_configs_that_are_made_for_24_48_and_80_gb_make_videos(model: str, f
 def test_options_are_chosen_by_the_true_size_and_not_the_tiny_one(model: str, memory: int, options: Any, folder_of: FolderOf) -> None:
     args = {"name": model, "weights": str(folder_of(model))}
     made = made_for([CARDS[memory]], **args, sizes=true_bytes(model, make_family(**args)))
-    assert served_args(made.config) == [args | options]
+    assert list(ServeConfig(made.config).served_args.values()) == [args | options]

@@ -17,13 +17,14 @@ from aiprod_capacity.times import Contention, Hop, Overhead, StageTime
 from aiprod_capacity.traffic import Traffic
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
+from deployments.config.view import ServeConfig
 from deployments.jobs.work import graph_of
 from deployments.service.reading.body import Body
 from deployments.service.reading.request_reader import RequestReader
 from tests.support.capacity.settings import DRAFT, STAGES, cpu_pools, gpu_pools, setting, times
 
 FAMILY = make_family("miniature").without_sound()
-SERVED = Served({"applications": []}, {"miniature": FAMILY}, {}, 2)
+SERVED = Served(ServeConfig({"applications": []}), {"miniature": FAMILY}, {}, 2)
 # First requests that run alone, then a crowd.
 TIMES = [*range(0, 400, 40), *(400 + 3.1 * number for number in range(40))]
 ROW = {"class": "small", "at": 0, "latency": 1, "status": "completed"}

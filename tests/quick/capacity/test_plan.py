@@ -21,13 +21,14 @@ from aiprod_capacity.traffic import Columns, Traffic
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.ltx2.family import ltx2_without_weights
 from aiprod_components.errors import InvalidRequestError
+from deployments.config.view import ServeConfig
 from tests.support.capacity.lines import arrivals, tandem
 from tests.support.capacity.settings import DRAFT, SECONDS, STAGES, cpu_pools, gpu_pools, setting, times, traffic
 from tests.support.wording import mentions
 
 MONOLITH = {"accelerator": "H200", "price_per_hour": 6.0, "memory_gb": 141}
 ONE_CALL = {("miniature", stage): ReplicaLimits(accepts=1) for stage in STAGES}
-NOBODY = Served({"applications": []}, {}, {}, 2)
+NOBODY = Served(ServeConfig({"applications": []}), {}, {}, 2)
 
 
 def planned(slo: str = "p95=12s", **options: Any) -> Plan:

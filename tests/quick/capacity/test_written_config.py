@@ -15,6 +15,7 @@ from aiprod_capacity.slo import parse_slo
 from aiprod_components.errors import ConfigError, InvalidRequestError
 from deployments.config.defaults import with_defaults
 from deployments.config.serve_config import check_config, load_config
+from deployments.config.view import ServeConfig
 from tests.support.capacity.settings import STAGES, cpu_pools, gpu_pools, setting, traffic
 from tests.support.graph import ROOT
 
@@ -67,7 +68,7 @@ def test_the_written_config_is_valid_and_has_the_planned_replicas(config: dict[s
 
 def test_the_calls_and_the_batch_of_a_replica_are_read_from_the_config() -> None:
     assert read_served(ROOT / "examples/ltx2/l4-h100.yaml").limits["ltx2", "denoiser"] == ReplicaLimits(accepts=10)
-    assert read_served(ROOT / "examples/ltx2/one-80gb.yaml").limits["ltx2", "denoiser"] == ReplicaLimits(batch=1)
+    assert read_served(ROOT / "examples/ltx2/one-80gb.yaml").limits["ltx2", "denoiser"].batch == 1
 
 
 def test_everything_else_stays(config: dict[str, Any]) -> None:
@@ -92,7 +93,7 @@ def test_autoscaling_is_replaced_by_the_planned_replicas(tmp_path: Path, plan: P
     base, path = tmp_path / "scaled.yaml", tmp_path / "config.yaml"
     base.write_text(yaml.dump(scaled))
     write_config(with_sizes(read_served(base), sizes_of(plan), gpu_pools()), path, comment="Written.")
-    config = load_config(path)
+    config = load_config(path).content
     for name, application in (("denoiser", "miniature"), ("dispatcher", "api")):
         assert "autoscaling_config" not in deployment(config, application, name)
     assert deployment(config, "miniature", "vae_encoder")["autoscaling_config"]
@@ -130,7 +131,7 @@ def test_missing_stages_are_added_and_autoscaling_is_removed() -> None:
     family["deployments"] = [
         {"name": "denoiser", "autoscaling_config": {"min_replicas": 1, "max_replicas": 4}, "ray_actor_options": {"accelerator_type": "L4"}}
     ]
-    config = with_sizes(Served(base, {}, {}, 2), sizes(3), gpu_pools())
+    config = with_sizes(Served(ServeConfig(base), {}, {}, 2), sizes(3), gpu_pools())
     denoiser = deployment(config, "miniature", "denoiser")
     assert denoiser["num_replicas"] == 3 and "autoscaling_config" not in denoiser
     assert "accelerator_type" not in denoiser["ray_actor_options"]
@@ -142,7 +143,7 @@ def test_families_that_share_their_deployments_are_sized_apart() -> None:
     base = yaml.safe_load(BASE.read_text())
     miniature, api = base["applications"]
     base["applications"] = [miniature, {**miniature, "name": "aiprod", "args": {"name": "aiprod", "weights": "random"}}, api]
-    config = with_sizes(Served(base, {}, {}, 2), sizes(3), gpu_pools())
+    config = with_sizes(Served(ServeConfig(base), {}, {}, 2), sizes(3), gpu_pools())
     assert deployment(config, "miniature", "denoiser")["num_replicas"] == 3
     assert deployment(config, "aiprod", "denoiser") == deployment(base, "aiprod", "denoiser")
 
@@ -168,7 +169,7 @@ def test_a_stage_with_several_gpus_per_replica_is_refused() -> None:
     base = yaml.safe_load(BASE.read_text())
     deployment(base, "miniature", "denoiser")["placement_group_bundles"] = [{"CPU": 1, "GPU": 1}] * 2
     with pytest.raises(InvalidRequestError, match=r"^config: miniature\.denoiser has placement_group_bundles.*leave --output out"):
-        with_sizes(Served(base, {}, {}, 2), sizes(), gpu_pools())
+        with_sizes(Served(ServeConfig(base), {}, {}, 2), sizes(), gpu_pools())
 
 
 @pytest.mark.parametrize(

@@ -6,14 +6,13 @@ import pytest
 import yaml
 
 from aiprod_capacity.cards import CardKind
-from aiprod_capacity.placed_stages import variables_of
 from aiprod_cli.serving.local_server import ServerError
 from aiprod_cli.serving.made_config import make_config, make_cpu_config
 from aiprod_cli.serving.planned_start import needs_rehearsal
 from deployments.config.defaults import MOST_TOGETHER, with_defaults
 from deployments.config.resources import lacking_resources
-from deployments.config.serve_config import check_config, served_args, total_slots
-from deployments.config.view import ServeConfig
+from deployments.config.serve_config import check_config
+from deployments.config.view import Deployment, ServeConfig
 from deployments.stage.card_choice import CARDS
 from testbed.instruments.stage_costs import recorded
 from tests.support.capacity.layouts import costs_by_hand, made_for
@@ -47,14 +46,14 @@ def test_a_made_config_is_valid_and_asks_for_what_there_is(count: int, pools: bo
     assert check_config(tmp_path / "made.yaml") == made.config
     assert list(lacking_resources(ServeConfig(made.config), {"CPU": 2.0, "GPU": float(count)})) == []
     stages = [each for name, each in deployments_of(made).items() if name != "family"]
-    assert served_args(made.config) == [{"name": "miniature"}] and (len(stages) > 1) is pools
+    assert list(ServeConfig(made.config).served_args.values()) == [{"name": "miniature"}] and (len(stages) > 1) is pools
     assert all(each["ray_actor_options"].get("num_gpus") for each in stages) is bool(count)
 
 
 def test_each_stage_names_the_cards_of_its_kind():
     made = make_config(costs_by_hand(text_encoder=(15, 0.1), denoiser=(70, 40)), [H100, L4, H100], pools=True)
     found = deployments_of(made)
-    assert [variables_of(found[stage])[CARDS] for stage in ("text_encoder", "denoiser")] == ["1", "0,2"]
+    assert [Deployment.of(found[stage]).variables[CARDS] for stage in ("text_encoder", "denoiser")] == ["1", "0,2"]
 
 
 @pytest.mark.parametrize(("gigabytes", "batch"), [(141, MOST_TOGETHER), (36, 1)])
@@ -62,7 +61,7 @@ def test_a_batch_leaves_the_other_stages_on_its_card_their_memory(gigabytes, bat
     made = make_config(recorded("fastwan2.2-5b"), [CardKind("H100", gigabytes)], pools=True)
     denoiser = deployments_of(made)["denoiser"]
     assert denoiser["user_config"].get("batch", MOST_TOGETHER) == batch
-    assert denoiser["max_ongoing_requests"] >= total_slots(made.config) > MOST_TOGETHER
+    assert denoiser["max_ongoing_requests"] >= ServeConfig(made.config).total_slots > MOST_TOGETHER
 
 
 @pytest.mark.parametrize(
@@ -82,7 +81,7 @@ def test_the_start_waits_for_a_rehearsal_only_where_the_layout_depends_on_it(nam
 def test_on_a_single_card_every_job_in_a_slot_can_overtake() -> None:
     config = made_for([H100]).config
     (process,) = map(with_defaults, config["applications"][0]["deployments"])
-    assert process["max_ongoing_requests"] >= total_slots(config) > MOST_TOGETHER
+    assert process["max_ongoing_requests"] >= ServeConfig(config).total_slots > MOST_TOGETHER
 
 
 def test_the_file_says_how_it_was_made_and_how_it_is_used(tmp_path: Path) -> None:

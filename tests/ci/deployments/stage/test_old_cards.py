@@ -20,7 +20,7 @@ from aiprod_components.architectures.aiprod.options import BackboneOptions
 from aiprod_components.architectures.hf.options import PRECISIONS, ComputeOptions
 from aiprod_components.errors import ConfigError
 from aiprod_components.stages.card_check import check_card
-from deployments.config.serve_config import served_args
+from deployments.config.view import ServeConfig
 from deployments.stage import card_identity, device
 from deployments.stage.card_choice import CARDS
 from deployments.stage.out_of_memory import call_error
@@ -95,7 +95,7 @@ def test_serve_chooses_float32_where_no_card_has_bfloat16(cards, precision, tmp_
     monkeypatch.setattr("sys.executable", "false")  # a rehearsal takes seconds, and the weights alone decide then
     file = tmp_path / "made.yaml"
     with planned_start.planned_config({"name": "aiprod", "weights": "random"}, file, request={}, pools=False, api_args={}, say=print):
-        (args,) = served_args(yaml.safe_load(file.read_text()))
+        (args,) = ServeConfig(yaml.safe_load(file.read_text())).served_args.values()
     assert args.get("precision") == precision
 
 
@@ -115,7 +115,7 @@ def test_a_config_in_bfloat16_is_refused_before_the_start(monkeypatch):
     monkeypatch.setattr(made_config, "find_cards", lambda: [T4])
     config = made_config.make_config(estimate_costs({"name": "miniature", "precision": "bfloat16"}, L4), [L4]).config
     with pytest.raises(ConfigError, match=REFUSAL):
-        check_memory(config, [in_bfloat16()])
+        check_memory(ServeConfig(config), [in_bfloat16()])
 
 
 @pytest.mark.parametrize(("own", "named"), [("a", "a"), ("a", None), (None, "b")])

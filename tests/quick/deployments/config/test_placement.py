@@ -4,6 +4,7 @@ import pytest
 import yaml
 
 from deployments.config.placement import placement_faults
+from deployments.config.view import Deployment
 from tests.support.graph import CONFIG
 from tests.support.wording import mentions
 
@@ -13,7 +14,7 @@ ONE_OF_EACH = {"num_cpus": 1, "num_gpus": 1}
 
 def faults(bundles, *, strategy="STRICT_PACK", options=ONE_OF_EACH):
     said = {"placement_group_bundles": bundles, "placement_group_strategy": strategy, "ray_actor_options": options}
-    return "; ".join(placement_faults({key: value for key, value in said.items() if value is not None}, at="ltx2.denoiser"))
+    return "; ".join(placement_faults(Deployment.of({"name": "denoiser", **said}, application="ltx2")))
 
 
 @pytest.mark.parametrize(
