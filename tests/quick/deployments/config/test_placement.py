@@ -44,8 +44,8 @@ def test_equal_ranks_on_one_node_and_replicas_that_work_alone_are_accepted(said)
 )
 def test_min_ranks_must_be_a_subgroup_of_a_sampling_stage(stage, ranks, min_ranks, said):
     group = {"placement_group_bundles": [CARD] * ranks, "placement_group_strategy": "STRICT_PACK", "ray_actor_options": ONE_OF_EACH}
-    found = "; ".join(placement_faults({"name": stage, "user_config": {"min_ranks": min_ranks}, **group}, at="it"))
-    assert mentions(found, f"it.user_config.min_ranks is {min_ranks} ... {said}") if said else not found
+    found = "; ".join(placement_faults(Deployment.of({"name": stage, "user_config": {"min_ranks": min_ranks}, **group}, application="it")))
+    assert mentions(found, f"it.{stage}.user_config.min_ranks is {min_ranks} ... {said}") if said else not found
 
 
 WRONG = {
