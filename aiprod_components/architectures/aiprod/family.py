@@ -8,13 +8,16 @@ from typing import TYPE_CHECKING
 
 from aiprod_components.architectures.aiprod import ARCHITECTURE
 from aiprod_components.architectures.aiprod.options import BackboneOptions
+from aiprod_components.calls import Denoise, Sample
 from aiprod_components.errors import CheckpointError
 from aiprod_components.families.base import Family
 from aiprod_components.families.components import Component, Description
 from aiprod_components.families.fingerprint import files_below, files_in, fingerprint_of
 from aiprod_components.families.loras import Shapes, layers_in
+from aiprod_components.families.magnitudes import Magnitudes, shipped_tables
 from aiprod_components.families.outlined import OutlinedLoras
 from aiprod_components.hub import fetch_folder
+from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.models.configs import shapes_in
 from aiprod_components.models.tiny_decoder_file import TinyLatents
 from aiprod_components.models.token_counts import locate_tokenizer
@@ -46,6 +49,9 @@ class AiprodFamily(Family):
     @property
     def tiny_latents(self) -> TinyLatents:
         return TinyLatents(self.grid)
+
+    def shipped_magnitudes(self, call: Denoise | Sample) -> tuple[Magnitudes, ...]:
+        return shipped_tables(SHIPPED_WEIGHTS.with_name("magnitudes.json")) if self.weights == SHIPPED_WEIGHTS else ()
 
     def without_reward(self) -> Family:
         return replace(self, reward=None, components={name: part for name, part in self.components.items() if name != "reward"})
