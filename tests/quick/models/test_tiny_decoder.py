@@ -53,7 +53,7 @@ def plan_of(family, **fields):
     return parse_request({"prompt": "a red ball", "seed": 1, "height": 64, "width": 64, **fields}, family=family).plan(family)
 
 
-@pytest.mark.parametrize(("name", "ending"), zip(AUTHORS, (".pth", ".safetensors") * 3, strict=False))
+@pytest.mark.parametrize(("name", "ending"), [*zip(AUTHORS, (".pth", ".safetensors") * 3, strict=False)])
 def test_the_frames_are_those_of_the_authors_code(name, ending, tmp_path):
     grid = (latents := latents_of(name)).grid
     network = read_tiny_decoder(Path(write_taehv(tmp_path, name, ending=ending)), latents)
