@@ -245,7 +245,7 @@ class Turn:
 
     def _note(self, before: Any, state: Any, together: int) -> Any:
         self.state = state
-        self.progress.watch(partial(self.stage.preview, before, state), together=together)
+        self.progress.watch(partial(self._preview, before), together=together)
         self.progress.advance(state.done, self.steps)
         if state.done < self.steps:
             must_leave = self._must_leave
@@ -254,6 +254,9 @@ class Turn:
             if must_leave:
                 raise NotReadyError(GAVE_WAY)
         return self._finish_if_done(before)
+
+    def _preview(self, before: Any) -> Any:
+        return self.stage.preview(before, self.state if self._parked is None else self._parked.restore())
 
     @property
     def _must_leave(self) -> bool:

@@ -176,6 +176,8 @@ def test_a_rank_that_hangs_alone_breaks_the_replica(served):
         while not second.answer.done() and time.monotonic() < until:
             time.sleep(0.1)
             thread.look_for_hang()
+        started[0].end()
+        thread.subgroups.wait()  # so that this process can leave the group
         assert thread.health.state is State.BROKEN
         with pytest.raises(UnavailableError, match=r"on rank 1, .*hung_seconds"):
             second.answer.result(0)
@@ -220,6 +222,7 @@ def test_jobs_survive_a_lost_rank(served, tmp_path, monkeypatch):
         while any(server.api.storage.jobs.get(each).completed_at is None for each in ids) and time.monotonic() < until:
             time.sleep(0.1)
             if not denoiser.check_health():
+                denoiser.instance._thread.subgroups.wait()
                 denoiser.instance._stages[0].close()  # as the end of its process would
                 denoiser.stop()
                 denoiser = new_denoiser()
