@@ -12,7 +12,7 @@ from aiprod_capacity.cards import CardKind
 from aiprod_capacity.graph import sampling_of
 from aiprod_capacity.placed_stages import divides_tokens
 from aiprod_capacity.rehearsal import StageNeeds, outlined
-from aiprod_components.calls import Sample
+from aiprod_components.calls import Pause, Sample
 from aiprod_components.families.base import Family
 from aiprod_components.plan import Call, Work
 
@@ -83,9 +83,10 @@ def sharing_of(family: Family) -> Sharing:
 
 def _passes_at_once(call: Call[Any], work: Work) -> float:
     """Return how many passes an average step gives to the two halves of the ranks."""
-    assert isinstance(call, Sample), "only diffusers' models divide their passes"
-    passes = call.passes if call.schedule.partial_guidance is None else work.network_calls / max(call.steps, 1)
-    return min(max(passes, 1), 2)
+    whole = call.call if isinstance(call, Pause) else call
+    if isinstance(whole, Sample) and whole.schedule.partial_guidance is None:
+        return min(whole.passes, 2)
+    return min(max(work.network_calls / max(sampling_of(call)[0], 1), 1), 2)
 
 
 def _sending_seconds(size: float, card: CardKind) -> float:

@@ -9,6 +9,8 @@ from aiprod_capacity.replicas import NO_HISTORY, ONE_TENANT, Call, Replica, Repl
 from deployments.scheduling.ranks import assign_ranks, divide_ranks
 from deployments.scheduling.standing import Standing
 
+ROUNDING = 1e-6  # seconds
+
 
 @dataclass(slots=True, eq=False)
 class Ranked:
@@ -66,12 +68,12 @@ class RankGroups(Replicas):
             call = each.call
             each.ranks = ranks
             each.turn = self._begin(replica, [call], call.left, call.step_seconds * call.visit.on_ranks[len(ranks)], now, ranks)
-        shares = dict(divide_ranks(calls, NO_HISTORY, count=count, now=now))
+        shares = dict(divide_ranks(calls, NO_HISTORY, count=count, now=now)) if len(calls) > 1 else {calls[0]: count}
         turns = {each: each.turn for each in calls if each.turn is not None}
         is_settled = shares == {each: len(each.ranks) for each in turns}
         if not is_settled or _may_overtake(calls):
             for turn in turns.values():
-                self._shorten(turn, now)
+                self._shorten(turn, now - ROUNDING)  # videos in step with each other end their steps together
 
     def _is_under_way(self, turn: Turn) -> bool:
         ranked = self._ranked.get(turn.calls[0])

@@ -8,10 +8,13 @@ import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
+from aiprod_capacity.cards import CardKind
 from aiprod_capacity.layouts.arranging import apportion, arrangements, pack
 from aiprod_capacity.layouts.costs import ModelCost
 from aiprod_capacity.layouts.processes import Process, fit_together
 from aiprod_capacity.layouts.throughput import LEAST_SECONDS, Load, Supply
+
+WORTH = 0.9  # of a call's seconds on one card; ranks that need more are not planned
 
 
 def group_arrangements(
@@ -29,7 +32,8 @@ def group_arrangements(
     if not samplers or not all(fastest.card.fits(each.least) for each in samplers):
         return
     by_name = {model.name: model for model in models}
-    sizes = {each: [size for size in _sizes_of(each, by_name) if is_one_machine or node_cards % size == 0] for each in samplers}
+    possible = {size for size in range(2, fastest.count + 1) if is_one_machine or node_cards % size == 0}
+    sizes = {each: sorted(possible.intersection(_sizes_of(each, by_name, fastest.card))) for each in samplers}
     share = sum(each.work for each in others) / max(sum(each.work for each in processes), LEAST_SECONDS)
     needed = math.ceil(share * fastest.count)
     for most in sorted({size for own in sizes.values() for size in own}):
@@ -48,11 +52,19 @@ def group_arrangements(
                     yield [*sampling, *loads]
 
 
-def _sizes_of(sampler: Process, models: Mapping[str, ModelCost]) -> tuple[int, ...]:
-    """Return the sizes of its groups. A pool that models share has none, and each rank would wait for all offloaded weights."""
+def _sizes_of(sampler: Process, models: Mapping[str, ModelCost], card: CardKind) -> list[int]:
+    """Return the sizes of groups that speed it up.
+
+    A pool that models share can have none, and each rank would wait for all offloaded weights.
+    """
     if len(sampler.stages) > 1 or sampler.offloaded:
-        return ()
-    return models[next(iter(sampler.stages)).family].ranks
+        return []
+    (place,) = sampler.stages
+    model = models[place.family]
+    # With `split`, the calls of both halves are those of the denoiser.
+    stages = {place.stage, place.stage.removesuffix("_2")}
+    calls = [call for request in model.requests for call in request.calls if call.stage in stages]
+    return [size for size in model.ranks if any(call.on_ranks[card.sheet][size] <= WORTH for call in calls)]
 
 
 def _choose_ranks(sizes: Mapping[Process, Sequence[int]], supply: Supply, *, cards: int, most: int) -> dict[Process, int]:

@@ -31,14 +31,13 @@ def with_latencies(choice: Choice, costs: Costs, traffic: Traffic | None = None)
     slo = None if choice.goal is None else choice.goal.slo
     rates = [load * choice.layout.videos_per_hour for load in SHOWN_LOADS]
 
-    def latencies(layout: Layout | str) -> tuple[Latency, ...]:
-        if isinstance(layout, str):
-            return ()
+    def latencies(layout: Layout) -> tuple[Latency, ...]:
         if traffic is not None:
             return (simulate_traffic(costs, layout, traffic, slo),)
         return tuple(simulate_rate(costs, layout, rate, slo) for rate in rates)
 
-    return replace(choice, latencies=latencies(choice.layout), other_latencies=latencies(choice.other))
+    other = () if slo is None or isinstance(choice.other, str) else latencies(choice.other)
+    return replace(choice, latencies=latencies(choice.layout), other_latencies=other)
 
 
 def plan_for_goal(

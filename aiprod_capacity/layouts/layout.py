@@ -141,7 +141,7 @@ class Choice:
 
     Beside a layout with groups of ranks, the `other` is the best without.
     `source` says where the seconds come from. Without one, only their proportions mean something.
-    `latencies` and `other_latencies` are for the same arrivals.
+    With a `goal`, the `other_latencies` are for the same arrivals as the `latencies`.
     """
 
     layout: Layout

@@ -126,8 +126,7 @@ def figures_of(choice: Choice) -> list[str]:
         lines.append(f"not possible: {TITLES[_other_form(choice)]}, since {choice.other}")
     else:
         lines.append(f"not chosen: {summary_of(choice.other)}; {_yield_of(choice.other)}")
-        if layout.has_groups:
-            lines += [f"  {_line_of_latency(each, choice.other)}" for each in choice.other_latencies]
+        lines += [f"  {_line_of_latency(each, choice.other)}" for each in choice.other_latencies]
     return [*lines, f"times: {choice.source}"]
 
 

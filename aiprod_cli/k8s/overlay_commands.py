@@ -84,6 +84,7 @@ def init(
     if not force and output.exists() and any(output.iterdir()):
         way_out = "name another --output, or replace its files with --force"
         raise InvalidRequestError(f"{output} is not empty; {way_out}", field="output")
+    from aiprod_capacity.layouts.planner import plan_layout
     from aiprod_capacity.layouts.report import check_goal, lines_of
     from aiprod_capacity.slo import parse_slo
     from aiprod_cli.k8s import rendering
@@ -111,7 +112,10 @@ def init(
 
         typical = typical_request(request)
         costs = find_costs(families, given.pools, request=typical, traffic=traffic, server=server, with_ranks=goal is not None)
-        choice = plan_cluster(costs, given.pools, goal=goal, traffic=traffic, knows_nodes=gpus is None)
+        if goal is None:
+            choice = plan_layout(costs, given.pools, form="pools")
+        else:
+            choice = plan_cluster(costs, given.pools, goal=goal, traffic=traffic, knows_nodes=gpus is None)
     check_goal(choice)
     files = overlay_files(choice, site, given, claimed=claimed_gigabytes(output))
     rendering.check_files(files)

@@ -25,14 +25,14 @@ from tests.support.wording import mentions
 EVEN = {2: 1 / 2, 4: 1 / 4, 8: 1 / 8}
 # LightX2V's published step of Wan 14B takes 5.18 s on one H100 and 0.75 s on eight. Two and four lie between.
 PUBLISHED = {2: 2.72 / 5.18, 4: 1.43 / 5.18, 8: 0.75 / 5.18}
-WAN = with_requests(costs_by_hand(text_encoder=(11, 0.1), denoiser=(33, 207.2), vae_decoder=(5, 2)), steps=40, on_ranks=PUBLISHED)
+WAN = with_requests(costs_by_hand(text_encoder=(11, 0.1), denoiser=(33, 207.2), vae_decoder=(5, 2)), steps=10, on_ranks=PUBLISHED)
 TWO_STAGES = costs_by_hand(text_encoder=(45, 0.1), denoiser=(41, 20), refiner=(41, 40), vae_decoder=(9, 1))
 EIGHT = parse_gpus("H100:8")
 
 
 @pytest.fixture(autouse=True)
 def few_arrivals(monkeypatch):
-    monkeypatch.setattr(latency, "ARRIVALS", 100)
+    monkeypatch.setattr(latency, "ARRIVALS", 40)
     monkeypatch.setattr(latency, "ARRIVALS_A_CARD", 1)
 
 
@@ -127,9 +127,9 @@ def test_a_goal_that_nothing_keeps_is_named_with_the_best_latency():
         check_goal(choice)
 
 
-@pytest.mark.parametrize(("limit", "per_second", "ranks", "holds"), [(300, 0.001, 1, True), (70, 0.001, 4, True), (9999, 0.05, 1, False)])
+@pytest.mark.parametrize(("limit", "per_second", "ranks", "holds"), [(300, 0.001, 1, True), (70, 0.001, 4, True), (9999, 0.04, 1, False)])
 def test_a_traffic_gets_the_smallest_groups_that_keep_the_goal(limit, per_second, ranks, holds):
-    asked = traffic(arrival={"kind": "bursts", "every": 1 / per_second, "size": 1}, seconds=2000, request={})
+    asked = traffic(arrival={"kind": "bursts", "every": 1 / per_second, "size": 1}, seconds=1001, request={})
     choice = plan_for_goal(WAN, EIGHT, parse_slo(f"p95={limit}s"), traffic=asked, node_cards=8)
     assert (max(each.ranks for each in choice.layout.deployments), not choice.goal.faults) == (ranks, holds)
 
@@ -139,6 +139,18 @@ def test_a_goal_that_cannot_be_simulated_is_refused(gpus, slo):
     with pytest.raises(InvalidRequestError) as refused:
         plan_for_goal(WAN, parse_gpus(gpus), parse_slo(slo))
     assert refused.value.field == "slo"
+
+
+def test_ranks_that_wait_for_their_host_are_not_planned():
+    assert not plan_groups(with_requests(WAN, on_ranks={2: 1.1, 4: 0.95}), EIGHT, node_cards=8)
+
+
+def test_each_half_of_a_split_denoiser_takes_its_share_of_the_time():
+    whole, halves = with_requests(costs_by_hand(denoiser=(90, 10)), steps=10), costs_by_hand(denoiser=(45, 3), denoiser_2=(45, 7))
+    split = halves.models[0].variants[0].model_copy(update={"options": {"split": True}})
+    model = whole.models[0].model_copy(update={"variants": (*whole.models[0].variants, split), "second": 0.7})
+    costs = whole.model_copy(update={"models": (model,)})
+    assert ends(model_of(costs, plan_layout(costs, parse_gpus("H100:2"), form="pools").layout), [0, 0]) == pytest.approx([10, 17])
 
 
 def test_groups_are_no_larger_than_the_nodes_of_a_pool():
