@@ -17,6 +17,7 @@ from aiprod_capacity.simulate import simulate
 from aiprod_capacity.slo import parse_slo
 from aiprod_components.errors import AiprodError, InvalidRequestError
 from deployments.config.placement import placement_faults
+from deployments.config.view import Deployment
 from tests.support.capacity.layouts import costs_by_hand, with_requests
 from tests.support.capacity.lines import arrivals
 from tests.support.capacity.settings import traffic
@@ -168,7 +169,7 @@ def test_stages_beside_ranks_name_their_cards_and_ask_ray_for_none():
     in_cluster = cluster_applications(plan_groups(WAN, EIGHT, node_cards=8)[0], scales=False)
     for stages in map(stages_of, (on_machine, in_cluster)):
         denoiser = stages["denoiser"]
-        assert len(denoiser["placement_group_bundles"]) == 8 and not list(placement_faults(denoiser, at="it"))
+        assert len(denoiser["placement_group_bundles"]) == 8 and not list(placement_faults(Deployment.of(denoiser)))
         assert denoiser["user_config"]["min_ranks"] == 1 and "runtime_env" not in denoiser["ray_actor_options"]
         options = stages["vae_decoder"]["ray_actor_options"]
         assert not options["num_gpus"] and options["runtime_env"]["env_vars"]["AIPROD_CARDS"]

@@ -34,7 +34,7 @@ def test_a_config_that_is_named_expires_videos_as_on_a_cluster(options, hours, m
     served = {}
 
     def start_nothing(settings, families, warn):
-        served.update(settings["applications"][-1]["args"])
+        served.update(settings.api.written_args)
         raise SystemExit
 
     monkeypatch.setattr("aiprod_cli.serving.local_server._checking_memory", start_nothing)
