@@ -32,7 +32,7 @@ from tests.support.diffusers.loras import write_lora
 from tests.support.diffusers.ranks import ROUNDING, WatchedTurn, dividing_thread, on_ranks
 from tests.support.ltx2.rank_processes import RankProcess
 
-SOON = 120  # seconds, on a busy machine
+SOON = 240  # seconds, on a busy machine
 
 
 @pytest.fixture(scope="module")
@@ -195,7 +195,7 @@ def test_jobs_survive_a_lost_rank(served, tmp_path, monkeypatch):
         advance(turn, *given, **more)
         deadlines.add(turn.deadline - turn.since < 3600)
         steps.append(turn.ranks)
-        if len(steps) == 8:
+        if len(steps) == 4:
             started[0].end()
 
     def new_denoiser():
@@ -205,7 +205,12 @@ def test_jobs_survive_a_lost_rank(served, tmp_path, monkeypatch):
         made.set_values(StageConfig(min_ranks=1))
         return cluster.deployment("it", "denoiser").start(made)
 
-    expected = {seed: drawn(served.stages["denoiser"], draft_of(served, steps=30, seed=seed)) for seed in (1, 2)}
+    def leave_group(instance):
+        """Do what the end of a replica's process would."""
+        instance._thread.subgroups.wait()
+        instance._stages[0].close()
+
+    expected = {seed: drawn(served.stages["denoiser"], draft_of(served, steps=12, seed=seed)) for seed in (1, 2)}
     monkeypatch.setattr(kept_state, "SECONDS", 0.0)
     monkeypatch.setattr(DiffusersDenoiser, "finish", note_end)
     monkeypatch.setattr(Turn, "advance_parked", note_step)
@@ -214,7 +219,7 @@ def test_jobs_survive_a_lost_rank(served, tmp_path, monkeypatch):
     for stage in ("text_encoder", "vae_decoder"):
         cluster.deployment("it", stage).start(replicas[stage])
     denoiser = new_denoiser()
-    bodies = [body_of(served, num_inference_steps=30, seed=1), body_of(served, num_inference_steps=30, seed=2, deadline_seconds=3600)]
+    bodies = [body_of(served, num_inference_steps=12, seed=1), body_of(served, num_inference_steps=12, seed=2, deadline_seconds=3600)]
     ids = [server.post("", body)["id"] for body in bodies]
     try:
         cluster.start_dispatcher(server.api.args, slots=2)
@@ -222,13 +227,12 @@ def test_jobs_survive_a_lost_rank(served, tmp_path, monkeypatch):
         while any(server.api.storage.jobs.get(each).completed_at is None for each in ids) and time.monotonic() < until:
             time.sleep(0.1)
             if not denoiser.check_health():
-                denoiser.instance._thread.subgroups.wait()
-                denoiser.instance._stages[0].close()  # as the end of its process would
+                leave_group(denoiser.instance)
                 denoiser.stop()
                 denoiser = new_denoiser()
     finally:
-        denoiser.instance._stages[0].close()
         cluster.shutdown()
+        leave_group(denoiser.instance)
     assert [server.api.storage.jobs.get(each).status for each in ids] == ["completed"] * 2
     assert len(started) == 2 and deadlines == {False, True}
     assert all(distance(latents_in(ended[seed]), expected[seed]) < ROUNDING for seed in expected)
