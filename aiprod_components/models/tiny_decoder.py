@@ -19,7 +19,7 @@ from aiprod_components.models.checkpoint import read_state_dict
 from aiprod_components.models.tensor_file import TensorFile
 from aiprod_components.models.tiny_decoder_file import BLOCKS, LEVELS, SAFETENSORS, Form, TinyDecoderConfig, TinyLatents, layer_names
 
-Planes = Float[Tensor, "N C H W"]
+Planes = Float[Tensor, "_frames _channels _height _width"]
 Past = dict[nn.Module, Tensor]  # the last frame that each block has read
 
 LATENT_LIMIT = 3.0  # to which the forms `base` and `wide` squash latents

@@ -53,7 +53,7 @@ class TinyDecoding:
                 progress.advance(done, total)
 
     @torch.inference_mode()
-    def preview(self, clip: Clip) -> UInt8[Tensor, "T h w 3"]:
+    def preview(self, clip: Clip) -> UInt8[Tensor, "t Y X 3"]:
         """Return small frames, evenly spaced from the first to the last."""
         count = clip.shape[2]
         chosen = torch.linspace(0, count - 1, min(count, PREVIEW_FRAMES)).round().long().tolist()

@@ -45,7 +45,7 @@ from aiprod_components.values import VideoShape
 
 aten = torch.ops.aten
 SMALL = 2**12  # numbers; of larger weights the host gets no real copies, which would take 13 GB at the specified size
-NARROWED = ("linear", "matmul", "conv1d", "conv3d", "conv_transpose1d")  # by CUDA's autocast
+NARROWED = ("linear", "matmul", "conv1d", "conv2d", "conv3d", "conv_transpose1d")  # by CUDA's autocast
 WIDENED = ("layer_norm", "group_norm", "l1_loss")
 ACROSS_DEVICES = {"copy_", "index", "index_put", "index_put_", "_index_put_impl_"}
 LOADING = ("base", "backbones", "flow", "preview", "sound", "sound_stream", "tiny_decoder")  # the objectives' modules that read weights

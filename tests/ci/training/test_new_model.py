@@ -139,6 +139,7 @@ def test_a_killed_run_goes_on_to_the_same_weights(parts, made, footage, t5, tmp_
     assert resumed.items() <= weights_in(made.model).items()
 
 
+@pytest.mark.slow
 def test_a_finished_model_gets_a_tiny_decoder_only_when_it_is_named_and_then_serves_it(copied):
     recipe = yaml.safe_load((copied.run / "recipe.yaml").read_text())
     del recipe["parts"]["tiny_decoder"]
