@@ -165,7 +165,7 @@ def test_compiled_blocks_attend_sparsely(name, folder_of):
 def test_a_rehearsal_counts_only_the_chosen_blocks():
     q = torch.empty(1, 20 * 64, 3, 128, device="meta", dtype=torch.bfloat16)
     chosen, sizes = torch.empty(1, 3, 20, 4, device="meta", dtype=torch.long), torch.empty(20, device="meta", dtype=torch.long)
-    with torch.no_grad(), Meter() as meter:
+    with torch.inference_mode(), Meter() as meter:
         for _ in range(2):
             attend_blocks(q, q, q, chosen, sizes, 64)
     ((operation, count),) = meter.operations.items()
