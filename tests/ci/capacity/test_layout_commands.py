@@ -147,6 +147,7 @@ def test_a_file_of_times_replaces_the_computed_seconds(tmp_path):
     (tmp_path / "times.yaml").write_text("{source: a test, stages: {miniature: {denoiser: {seconds_per_call: 60}}}}")
     report = capacity("--model", "miniature", "--gpus", "L4:2", *ASKED, "--times", tmp_path / "times.yaml")
     assert report["videos_per_hour"] == pytest.approx(120, rel=0.01)
+    assert report["latencies"][0]["latency_seconds"]["p50"] == pytest.approx(60, rel=0.01)
 
 
 @pytest.mark.parametrize(
