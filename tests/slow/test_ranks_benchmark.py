@@ -2,10 +2,12 @@
 
 from functools import partial
 
+import pytest
+
 from aiprod_components.architectures import ADDED, make_family
 from aiprod_components.stages.rank_group import Ranks
 from benchmarks.scaling import ranks
-from benchmarks.scaling.simulated_cards import NAME, RECORD
+from benchmarks.scaling.simulated_cards import NAME, RECORD, take_waits
 from deployments.config.settings import StageConfig
 from deployments.service.reading.request_reader import RequestReader
 from deployments.stage import replica
@@ -39,8 +41,9 @@ def measure_on_stand_in(folder, monkeypatch, form, arrivals, *, faster):
         denoisers[0].__del__()
 
 
-def test_videos_are_there_sooner_with_ranks(tmp_path, monkeypatch):
-    one_each, by_step = (
-        measure_on_stand_in(tmp_path / form, monkeypatch, form, [[0.0, 1.0]], faster=20)[0] for form in (ranks.ONE_EACH, ranks.BY_STEP)
-    )
-    assert by_step["p50 s"] < 40 * 5.18 < one_each["p50 s"]
+@pytest.mark.parametrize(("form", "step"), [(ranks.ONE_EACH, 5.18), (ranks.BY_STEP, 0.75)])
+def test_a_lone_video_takes_the_published_steps_of_its_cards(form, step, tmp_path, monkeypatch):
+    (figures,) = measure_on_stand_in(tmp_path / "model", monkeypatch, form, [[0.0, 0.1]], faster=100)
+    shortest = min(wait.seconds for wait in take_waits(tmp_path / "model") if wait.stage == "denoiser")
+    assert 100 * shortest == pytest.approx(step)
+    assert figures["videos"] == 2 and figures["p50 s"] > 40 * step
