@@ -55,6 +55,7 @@ nav:
           - Other models of diffusers: models.md
           - other-engines.md
           - fitting.md
+          - acceleration.md
       - Train models:
           - training.md
           - own-model.md

@@ -20,7 +20,8 @@ def hub_names(args: Args) -> dict[str, str]:
 
 def paths(args: Args) -> dict[str, str]:
     """Return the args that name a file or a folder."""
-    return {arg: source for arg, source in _sources(args).items() if not _is_on_hub(source)}
+    tables = {"magnitudes": args["magnitudes"]} if args.get("magnitudes") else {}  # never on the hub
+    return {arg: source for arg, source in _sources(args).items() if not _is_on_hub(source)} | tables
 
 
 def catalogue_name(source: str) -> str | None:

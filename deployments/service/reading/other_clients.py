@@ -208,7 +208,7 @@ def _read_audio(name: str, value: Any, rest: Body, family: Family) -> Body:
 
 
 ENCODING = "the operator sets the encoding, by video_crf and video_preset; leave it out"
-CACHING = "the operator turns the block cache on, by the model's option cache; leave it out"
+CACHING = "send acceleration: regular instead, which skips passes"
 PROFILING = "each video has the seconds of its steps in `stages`; leave it out"
 
 # Rules apply in this order, so a field comes before those that it may turn into.

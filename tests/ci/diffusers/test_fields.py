@@ -37,6 +37,7 @@ ELSEWHERE = {
     "strict",
     "output_format",
     "enhance_prompt",
+    "acceleration",
     "first_frame_model",
     "camera",
     "fps",

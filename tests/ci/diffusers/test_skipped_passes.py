@@ -1,7 +1,5 @@
 """diffusers' models skip the passes that their plans say, alone, in batches, on ranks, offloaded and resumed."""
 
-from dataclasses import replace
-
 import pytest
 import torch
 
@@ -133,6 +131,7 @@ def test_a_finished_draft_is_the_video_made_at_once(wan, tmp_path):
     check_finishing(Replicas(wan.family), tmp_path, body_of(wan, num_inference_steps=5, acceleration="regular"))
 
 
+@pytest.mark.slow
 def test_a_job_costs_less_and_its_receipt_says_what_was_left_out(wan, tmp_path):
     server = OneProcess(tmp_path, Replicas(wan.family))
     exact = server.post("", body_of(wan, num_inference_steps=5))
@@ -149,6 +148,6 @@ def test_calibration_gives_the_mean_ratios_of_the_residuals_magnitudes(wan):
     ):
         drawn(wan.stages["denoiser"], draft_of(wan, steps=3))
     expected = [1, 1, *((now / then).mean().item() for now, then in zip(norms[2:], norms, strict=False))]
-    table = calibrate([wan.read(num_inference_steps=3).plan], replace(wan.family, magnitudes=()), device=CPU)
+    table = calibrate([wan.read(num_inference_steps=3).plan], wan.family, device=CPU)
     assert table.conditional == pytest.approx(expected[::2], abs=1e-5)  # five decimals are kept
     assert table.unconditional == pytest.approx(expected[1::2], abs=1e-5)

@@ -47,6 +47,7 @@ ONLY_PARSED = {
     "hosts": "several hosts; tests/cluster runs these commands in network namespaces",
     "batches": "a dispatcher; tests/quick/batches runs this page with one",
     "fitting": "published weights; tests/ci/capacity/test_fit.py runs `fit`, and tests/cuda serves with these options",
+    "acceleration": "published weights; test_skipped_passes.py of tests/ci/stages runs `calibrate`",
     "controls": "RAFT's published weights",
     "own-model": "an hour or more; tests/ci/training/test_new_model.py takes a few steps of each part",
     "training-cards": "mT5 of the Hub; tests/ci/training/test_card_plans.py makes these plans",

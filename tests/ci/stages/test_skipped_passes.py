@@ -46,6 +46,7 @@ def test_the_price_counts_the_computed_passes_also_where_guidance_begins_late(de
     assert call.work(FAMILY.grid).network_calls == 5
 
 
+@pytest.mark.slow
 def test_requests_with_sound_that_share_batches_and_resume_end_as_they_do_alone():
     denoiser = Denoiser(make_family("miniature"), device=torch.device("cpu"))
     calls = [with_skips((1, 3), (1, 2)), EXACT]

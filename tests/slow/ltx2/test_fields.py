@@ -41,6 +41,7 @@ ELSEWHERE = {
     "stream",
     "strict",
     "enhance_prompt",
+    "acceleration",
     "first_frame_model",
 }
 PIPELINES = [name for name in SAMPLED if name != "optical_flow"]
