@@ -11,6 +11,7 @@ from aiprod_components.architectures.diffusers.family import DiffusersFamily
 from aiprod_components.architectures.hf.conversion import Conversion
 from aiprod_components.architectures.hf.hub_folder import INDEX
 from aiprod_components.architectures.hf.networks import load_tokenizer
+from aiprod_components.architectures.hf.outline import build_from_config
 from aiprod_components.errors import CheckpointError
 from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.stages.shared_networks import load_once
@@ -63,7 +64,7 @@ def _outline(family: DiffusersFamily, name: str, device: torch.device) -> Any:
         return None
     kind, dtype = _class_of(family, name), family.dtype_of(name)
     with torch.device("meta"):
-        network: nn.Module = kind.from_config(kind.load_config(family.part(name), local_files_only=True))
+        network: nn.Module = build_from_config(kind, family.part(name))
     for module in network.modules():
         for key, weight in list(module.named_parameters(recurse=False)):
             number = torch.zeros((), dtype=dtype, device=device).expand(weight.shape)

@@ -11,6 +11,7 @@ from aiprod_components.architectures.hf.networks import ATTENTION, network_class
 
 Sizes = Mapping[str, Any]
 NOTHING: Sizes = {}
+OF_SLA = {"attention_type", "sla_topk"}
 WIDENING = 2  # copies of a weight that exist while GGUF is unpacked: one in float16, and one in the dtype of computation
 
 
@@ -24,7 +25,7 @@ def build_network(library: str, kind: str, *, folder: Path | None = None, sizes:
             kind_of_config, attention = network.config_class, {"attn_implementation": ATTENTION}
             made = network(kind_of_config(**sizes, **attention) if folder is None else kind_of_config.from_pretrained(folder, **attention))
         else:
-            made = network(**sizes) if folder is None else network.from_config(network.load_config(folder, local_files_only=True))
+            made = network(**sizes) if folder is None else build_from_config(network, folder)
     finally:
         torch.set_default_dtype(before)
     if library != "transformers":  # which keeps the layers that it declares in float32 only beside float16
@@ -35,6 +36,13 @@ def build_network(library: str, kind: str, *, folder: Path | None = None, sizes:
             if stored.dtype == torch.float64:  # CogVideoX computes its positions so, and loads them like weights
                 stored.data = stored.data.to(dtype)
     return made.eval().requires_grad_(False)
+
+
+def build_from_config(kind: Any, folder: Path) -> Any:
+    """Build a class of diffusers. It is not shown TurboWan's keys, which the family reads: it would warn that they are ignored."""
+    config = kind.load_config(folder, local_files_only=True)
+    own = OF_SLA if config.keys() >= OF_SLA else ()
+    return kind.from_config({key: value for key, value in config.items() if key not in own})
 
 
 def as_quantized(network: Any, size: int | None) -> nn.Module:

@@ -12,11 +12,14 @@ from aiprod_capacity.meter import Meter
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.diffusers.loras import wan_name
 from aiprod_components.architectures.diffusers.network import Transformers
+from aiprod_components.architectures.hf.placement import offload_blocks
 from aiprod_components.errors import CheckpointError, ConfigError
 from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.kernels.block_attention import attend_blocks
 from testbed.models import tiny_diffusers as models
 from testbed.models.sparse_wans import SPARSE
+from testbed.models.true_sizes import write_true_model
+from tests.support.commands import aiprod
 from tests.support.compiling import captured_only
 from tests.support.diffusers.apart import CPU
 from tests.support.diffusers.asking import Served
@@ -160,6 +163,23 @@ def test_two_ranks_draw_what_one_process_draws(name, folder_of):
 def test_compiled_blocks_attend_sparsely(name, folder_of):
     with captured_only():
         assert distance(latents_of(Served(folder_of(name), compile=True)), latents_of(Served(folder_of(name)))) < ROUNDING
+
+
+def test_offloaded_blocks_bring_their_added_layers(folder_of):
+    transformer = transformer_of(folder_of("wan-vsa"))
+    expected = predict(transformer)
+    offload_blocks(transformer, CPU, in_stream=False)
+    assert torch.equal(predict(transformer), expected)
+
+
+@pytest.mark.slow
+def test_fit_takes_the_sparsity_as_an_arg(folder_of, tmp_path):
+    def weights_gb(*words):
+        report = json.loads(aiprod("fit", "it", "--weights", str(true), "--card", "H100", "--frames", "5", "--json", *words).stdout)
+        return next(each["weights_gb"] for each in report["stages"] if each["stage"] == "denoiser")
+
+    true = write_true_model("fastwan2.1-t2v-14b", tmp_path / "model", tiny=folder_of, num_layers=4)
+    assert weights_gb() - weights_gb("--arg", "sparsity=0") == pytest.approx(4 * 2 * 5120**2 / 1e9, abs=0.1)
 
 
 def test_a_rehearsal_counts_only_the_chosen_blocks():
