@@ -52,12 +52,12 @@ class RecordedPass:
     added: Tensor
 
     def __init__(self, *, blocks: int, stream: int) -> None:
-        self._left, self._stream = blocks, stream
-        self._entered: Tensor | None = None
+        self._left = self._blocks = blocks
+        self._stream = stream
 
     def through(self, block: nn.Module, *args: Any, **kwargs: Any) -> Any:
-        if self._entered is None:
-            self._entered = args[0] if args else kwargs["hidden_states"]
+        if self._left == self._blocks:
+            self._entered: Tensor = args[0] if args else kwargs["hidden_states"]
         made = block(*args, **kwargs)
         self._left -= 1
         if not self._left:

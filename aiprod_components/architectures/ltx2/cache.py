@@ -35,7 +35,7 @@ class CachedPass:
     """A batch's pass through the blocks. `computed` is what each row remembers: before the pass of the last one, afterwards of this one."""
 
     def __init__(self, computed: Sequence[Computed | None]) -> None:
-        self.computed = computed
+        self.computed: Sequence[Computed | None] = computed
 
     def through(self, blocks: Iterable[Block], *, threshold: float) -> Iterator[Block]:
         """Yield what the transformer calls as its blocks: all of them, or the first and one that adds what the others added before."""
@@ -62,6 +62,8 @@ class PlannedPass(CachedPass):
 
     They remember all video tokens, also where ranks have `shares` of them.
     """
+
+    computed: Sequence[Computed | None]
 
     def __init__(self, computed: Sequence[Computed | None], shares: Shares | None) -> None:
         super().__init__(computed)

@@ -204,7 +204,8 @@ class _RunningStep:
         self._points: list[Point] = []
         self._heading: Tensor | None = None
         self._momenta = [state.pictures.momentum, state.sound.momentum]
-        self._computed, self._asked = dict(state.block_cache.passes), dict(state.block_cache.asked)
+        self._computed: dict[Pass, Computed] = dict(state.block_cache.passes)
+        self._asked: dict[Pass, Asked] = dict(state.block_cache.asked)
 
     @property
     def is_waiting(self) -> bool:

@@ -85,7 +85,7 @@ def _load(family: LTX2Family, name: str, device: torch.device, *, fused: str | N
     transformer, is_fused = load_transformer(family, name, lora=fused, device=device)
     fit_rotations(transformer, device)
     if family.options.reference:
-        transformer.transformer_blocks = RoutedBlocks(transformer.transformer_blocks)
+        transformer.transformer_blocks = RoutedBlocks(transformer.get_submodule("transformer_blocks").children())
     else:
         fuse_blocks(transformer)
     prepare_transformer(transformer, family.options, device=device)
