@@ -52,7 +52,9 @@ def api(args: ApiArgs) -> serve.Application:
 
 
 def _deployment(name: str, replica_class: str) -> serve.Deployment:
-    return serve.deployment(name=name, **DEFAULTS[name])(f"{replica_classes.__name__}.{replica_class}")
+    # `Deployment.func_or_class` may be an import path, though the decorator's annotation names only callables.
+    path: Any = f"{replica_classes.__name__}.{replica_class}"
+    return serve.deployment(name=name, **DEFAULTS[name])(path)
 
 
 def __getattr__(name: str) -> Any:
