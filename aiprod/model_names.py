@@ -83,7 +83,8 @@ def resolve_args(
         given = f"{spell('loras')}={options['loras']}"
         raise InvalidRequestError(f"{given} is not a folder; name the one that has the files", field="loras")
     args = pin_names(model, {"weights": weights, **options})
-    paths = {key: str(Path(args[key]).absolute()) for key in ON_THE_HUB if key in args and Path(args[key]).exists()}
+    files = (*ON_THE_HUB, "magnitudes")
+    paths = {key: str(Path(args[key]).absolute()) for key in files if isinstance(args.get(key), str) and Path(args[key]).exists()}
     return {"name": model or name_family(args["weights"])} | args | paths
 
 
