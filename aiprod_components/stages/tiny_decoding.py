@@ -36,7 +36,8 @@ class TinyDecoding:
         assert family.tiny_latents is not None, "other families refuse the arg"
         network = read_tiny_decoder(family.fetch_tiny_decoder(), family.tiny_latents)
         self._dtype = torch.float32 if device.type == "cpu" else torch.float16
-        self._network = network.to(device, self._dtype, memory_format=torch.channels_last)  # pyright: ignore[reportCallIssue]  # missing in torch's stubs
+        self._network = network.to(device, self._dtype)
+        self._network.to(memory_format=torch.channels_last)  # pyright: ignore[reportCallIssue]  # missing in torch's stubs
 
     @torch.inference_mode()
     def frames(self, clips: Sequence[Clip], progress: Progress, *, overlap: int) -> Iterator[Pixels]:
