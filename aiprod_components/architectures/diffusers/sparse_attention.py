@@ -53,8 +53,8 @@ class TiledAttention:
         means = [_average_blocks(x, KEYS, sizes) for x in (q, k, v)]
         chosen = _choose_blocks(*means[:2], count=math.ceil((1 - self._sparsity) * len(sizes)))
         exact = attend_blocks(q, k, v, chosen, sizes, KEYS)
-        del q, k, v  # 3 GB in Wan 14B at 720p
-        coarse = F.scaled_dot_product_attention(*(each.to(gate.dtype) for each in means)).transpose(1, 2)
+        q, k, v = (each.to(gate.dtype) for each in means)  # which frees the tiles: 3 GB in Wan 14B at 720p
+        coarse = F.scaled_dot_product_attention(q, k, v).transpose(1, 2)
         return exact.index_select(1, places).addcmul_(coarse.index_select(1, places // KEYS), gate)
 
 

@@ -26,7 +26,8 @@ def use_flash4(layer: nn.Module) -> None:
     layer.forward = with_flash4
 
 
-@torch.compiler.disable  # it has a compiler of its own
+# It has a compiler of its own.
+@torch.compiler.disable()  # pyright: ignore[reportUntypedFunctionDecorator]
 def attend_flash4(q: Tensor, k: Tensor, v: Tensor, *, scale: float | None = None) -> Tensor:
     """Compute attention over B x tokens x heads x width. Raises ImportError where the package is missing."""
     made = import_module(MODULE).flash_attn_func(q, k, v, softmax_scale=scale)

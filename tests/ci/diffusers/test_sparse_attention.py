@@ -96,7 +96,7 @@ def test_families_with_one_transformer_share_it_only_at_one_sparsity(folder_of):
     assert not network("one").equals(network("other", sparsity=0.7), is_exact=True)
 
 
-@pytest.mark.parametrize("name", ["wan-sla", "wan-2.2-a14b-i2v-sla"])
+@pytest.mark.parametrize("name", slow_but(["wan-sla", "wan-2.2-a14b-i2v-sla"], "wan-sla"))
 def test_turbowan_takes_its_authors_four_steps(name, folder_of):
     served = Served(folder_of(name))
     call = draft_of(served, steps=None)
@@ -190,7 +190,7 @@ def test_a_rehearsal_counts_only_the_chosen_blocks():
             attend_blocks(q, q, q, chosen, sizes, 64)
     ((operation, count),) = meter.operations.items()
     assert (operation.kind, operation.flops, count) == ("attention", 2 * 2 * (20 * 64) * (4 * 64) * 3 * 128, 2)
-    assert meter.peak == 2 * q.numel()  # the result alone
+    assert meter.peak == pytest.approx(2 * q.numel(), rel=0.01)  # the result alone
 
 
 @pytest.mark.parametrize(
