@@ -9,8 +9,8 @@
 
 `serve_config.yaml` names these builders and scales each deployment alone. A request's plan, not the graph, says which stage feeds which.
 
-Serve runs each builder in a process of its own before it starts any replica. So builders only name the replicas' classes
-(`replica_classes.py`): importing them would take seconds, for torch and the database.
+Serve runs each builder in a process of its own before it starts any replica. So a builder imports its deployments itself: otherwise the
+API would wait for torch too.
 """
 
 from typing import Any
@@ -18,7 +18,6 @@ from typing import Any
 from ray import serve
 
 from aiprod_components.stages import stages_of
-from deployments import replica_classes
 from deployments.config.defaults import DEFAULTS, DISPATCHER, FAMILY, INGRESS, MODERATOR, SHARED
 from deployments.config.serve_config import check_config
 from deployments.config.settings import ApiArgs, FamilyArgs, SharedArgs
@@ -29,32 +28,38 @@ __all__ = ["ApiArgs", "FamilyArgs", "SharedArgs", "api", "check_config", "family
 
 def family(args: FamilyArgs) -> serve.Application:
     """Build a family's application: each stage that it does not share is a deployment of the stage's name."""
+    from deployments.family_root import FamilyRoot
+    from deployments.stage.replica import StageReplica
+
     made = patiently(args.make)
     args = args.pinned()
     own = args.own_stages(made)
     others = [stage for stage in stages_of(made) if stage not in own]
-    stages = {stage: _deployment(stage, "StageReplica").bind(args, stage) for stage in own}
-    return _deployment(FAMILY, "FamilyRoot").bind(args.name, others, **stages)
+    stages = {stage: serve.deployment(name=stage, **DEFAULTS[stage])(StageReplica).bind(args, stage) for stage in own}
+    return serve.deployment(name=FAMILY, **DEFAULTS[FAMILY])(FamilyRoot).bind(args.name, others, **stages)
 
 
 def shared(args: SharedArgs) -> serve.Application:
     """Build an application whose one deployment serves several stages, of one or more families, in each of its processes."""
+    from deployments.stage.replica import SharedReplica
+
     args = args.model_copy(update={"families": [each.pinned() for each in args.families]})
-    return _deployment(SHARED, "SharedReplica").bind(args)
+    return serve.deployment(name=SHARED, **DEFAULTS[SHARED])(SharedReplica).bind(args)
 
 
 def api(args: ApiArgs) -> serve.Application:
     """Build the application that answers HTTP and gRPC, and runs the jobs."""
+    from deployments.api.ingress import Ingress
+    from deployments.dispatcher.dispatcher import Dispatcher
+
     args = args.model_copy(update={"families": [each.pinned() for each in args.families]})
-    moderator = None if args.moderation is None else _deployment(MODERATOR, "Moderator").bind(args)
-    dispatcher = _deployment(DISPATCHER, "Dispatcher").bind(args, moderator)
-    return _deployment(INGRESS, "Ingress").bind(args, dispatcher)
+    moderator = None
+    if args.moderation is not None:
+        from deployments.moderation.moderator import Moderator
 
-
-def _deployment(name: str, replica_class: str) -> serve.Deployment:
-    # `Deployment.func_or_class` may be an import path, though the decorator's annotation names only callables.
-    path: Any = f"{replica_classes.__name__}.{replica_class}"
-    return serve.deployment(name=name, **DEFAULTS[name])(path)
+        moderator = serve.deployment(name=MODERATOR, **DEFAULTS[MODERATOR])(Moderator).bind(args)
+    dispatcher = serve.deployment(name=DISPATCHER, **DEFAULTS[DISPATCHER])(Dispatcher).bind(args, moderator)
+    return serve.deployment(name=INGRESS, **DEFAULTS[INGRESS])(Ingress).bind(args, dispatcher)
 
 
 def __getattr__(name: str) -> Any:

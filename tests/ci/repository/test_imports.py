@@ -14,7 +14,7 @@ PLANNING = (
     *("errors", "values", "calls", "plan", "stages", "pipelines.storage", "media.uploads", "media.thumbnails"),
     *("architectures", "families.stage_weights"),
 )
-SERVING = ("deployments.api.ingress", "deployments.dispatcher.dispatcher", "deployments.family_root")
+SERVING = ("deployments.api.ingress", "deployments.dispatcher.dispatcher", "deployments.family_root", "deployments.graph")
 SCRIPT = """
 import importlib, json, sys
 from pathlib import Path
@@ -26,11 +26,6 @@ for name in planning.split():
 family = sys.modules["aiprod_components.architectures"].make_family("miniature")
 assert family.loras and family.fingerprint
 assert "torch" not in sys.modules, "a family is described"
-
-from deployments import graph
-
-assert graph.default_family and graph.default_api
-assert not {"torch", "sqlalchemy"} & sys.modules.keys(), "Serve builds the applications"
 for name in serving.split():
     importlib.import_module(name)
     assert "torch" not in sys.modules, name
@@ -46,9 +41,7 @@ assert "torch" not in sys.modules, "the API takes uploads and plans them"
 """
 REPLICA = """
 import sys
-from deployments import replica_classes
-
-assert replica_classes.StageReplica
+import deployments.stage.replica
 import torch
 from aiprod_components.architectures import make_family
 from aiprod_components.calls import EncodePrompt
