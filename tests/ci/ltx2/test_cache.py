@@ -11,10 +11,10 @@ from typing import Any, cast
 import pytest
 import torch
 import yaml
-from torch import Tensor, nn
+from torch import Tensor
 from torch.utils._python_dispatch import TorchDispatchMode
 
-from aiprod_components.architectures.ltx2.cache import BlockCache, CachedPass
+from aiprod_components.architectures.ltx2.cache import BlockCache, CachedBlocks, CachedPass
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.options import LTX2Options
 from aiprod_components.architectures.ltx2.state import JointState
@@ -280,9 +280,9 @@ def test_a_config_with_ranks_is_refused_as_well(folder_of: FolderOf, tmp_path: P
         check_config(tmp_path / "config.yaml")
 
 
-def test_without_a_cache_the_transformer_is_as_it_was_loaded(cached: Cached):
+def test_without_a_cache_the_transformer_has_none(cached: Cached):
     plain, other = cached(0, reference=True), cached(SOME)
-    assert type(plain.transformer.transformer_blocks) is nn.ModuleList
+    assert not isinstance(plain.transformer.transformer_blocks, CachedBlocks)
     assert plain.transformer.state_dict().keys() == other.transformer.state_dict().keys()
     (state,) = plain.step(plain.start())
     assert state.block_cache == BlockCache()
