@@ -28,7 +28,7 @@ from aiprod_components.errors import AiprodError, RankRefusalError, UnavailableE
 from aiprod_components.models.lora_placement import drop_loras
 from aiprod_components.stages.parked_state import ParkedState
 from aiprod_components.stages.rank_votes import RankMemoryError, agree, together
-from aiprod_components.stages.subgroup_steps import Stepped, SubgroupMember
+from aiprod_components.stages.subgroup_steps import Stepped, SubgroupMember, dump_message
 from aiprod_components.stages.subgroups import Subgroup, make_subgroups
 
 log = logging.getLogger(__name__)
@@ -155,7 +155,7 @@ class RankWorker:
     def take_part(self, method: str, arguments: bytes) -> bytes:
         """Call a method of its `SubgroupMember`, and return the pickled answer, or the error with which the subgroup has left it."""
         try:
-            return pickle.dumps(getattr(self._member, method)(*pickle.loads(arguments)), pickle.HIGHEST_PROTOCOL)
+            return dump_message(getattr(self._member, method)(*pickle.loads(arguments)))
         except RankMemoryError as error:
             failure = pickle.dumps(error)
             drop_loras()
@@ -269,7 +269,7 @@ class RankGroup:
         others = [self._others[rank - 1] for rank in ranks[1:]]
 
         def send() -> None:
-            arguments = pickle.dumps(of_others, pickle.HIGHEST_PROTOCOL) if others else b""
+            arguments = dump_message(of_others) if others else b""
             for rank_handle in others:
                 rank_handle.send("take_part", method, arguments)
 
@@ -280,7 +280,7 @@ class RankGroup:
     def _ask_rank(self, rank: int, method: str, *arguments: Any) -> Any:
         """Wait without limit, since a step may take long: the replica's watchdog ends a hang."""
         rank_handle = self._others[rank - 1]
-        self._reach(method, partial(rank_handle.send, "take_part", method, pickle.dumps(arguments, pickle.HIGHEST_PROTOCOL)))
+        self._reach(method, partial(rank_handle.send, "take_part", method, dump_message(arguments)))
         answer = pickle.loads(self._reach(method, partial(rank_handle.wait, None)))
         if isinstance(answer, Exception):
             raise answer

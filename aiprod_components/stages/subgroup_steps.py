@@ -4,7 +4,9 @@ Every rank of the subgroup runs the whole step, and they share its passes. So a 
 which may be computing for another video. States travel through main memory.
 """
 
+import io
 import logging
+import pickle
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -38,6 +40,25 @@ class Stepped:
 
     state: ParkedState
     is_whole: bool
+
+
+def dump_message(value: Any) -> bytes:
+    """Pickle what may hold a parked state. The cards wait for this, and PyTorch's own way copies each tensor several times."""
+    packed = io.BytesIO()
+    _HostPickler(packed, pickle.HIGHEST_PROTOCOL).dump(value)
+    return packed.getvalue()
+
+
+class _HostPickler(pickle.Pickler):
+    def reducer_override(self, obj: Any) -> Any:
+        # A single number that was expanded counts as contiguous, and still has no view as bytes.
+        if type(obj) is not torch.Tensor or not (obj.is_cpu and obj.is_contiguous() and obj.numel() > 1):
+            return NotImplemented
+        return _from_bytes, (obj.view(-1).view(torch.uint8).numpy(), obj.dtype, obj.shape)
+
+
+def _from_bytes(data: Any, dtype: torch.dtype, shape: torch.Size) -> torch.Tensor:
+    return torch.from_numpy(data).view(dtype).view(shape)
 
 
 class SubgroupMember:

@@ -1,6 +1,6 @@
 """Ranks chosen at each step beside one card for each video, on a real Serve cluster with simulated cards; writes results/ranks.json.
 
-python -m benchmarks.scaling.ranks [--seconds 120 --faster 20 --loads 0.3,0.9,1.2]      about 17 minutes
+python -m benchmarks.scaling.ranks [--seconds 240 --faster 4 --loads 0.3,0.9,1.2]      about 30 minutes, on two idle cores
 
 Ingress, dispatcher, replicas and the ranks' processes are the real ones. Eight cards denoise, and wait as long as an H100 computes
 for Wan 14B at 480p (`simulated_cards.py`). The other stages have cards of their own. Both forms get the same random arrivals.
@@ -56,7 +56,7 @@ FIGURES = ("p50 s", "p95 s", "videos an hour")
 
 
 def main() -> None:
-    options = read_options(__doc__, seconds=120.0, faster=20.0, loads="0.3,0.9,1.2")
+    options = read_options(__doc__, seconds=240.0, faster=4.0, loads="0.3,0.9,1.2")
     os.environ[ADDED] = RECORD
     forms = {form: _serve_and_measure(denoiser, options) for form, denoiser in DENOISERS.items()}
     rows = [
