@@ -53,7 +53,7 @@ docs: $(DEVELOPMENT)  ## build the manual as a site: build/site/index.html
 test: $(DEVELOPMENT)  ## the quick tests and the promises; no GPU needed
 	$(BIN)/pytest -n 2 tests/quick tests/promises
 
-test-ci: $(DEVELOPMENT)  ## every model, training, the browser, and faults and upgrades on Serve
+test-ci: $(DEVELOPMENT)  ## every class of model, training, the browser, and faults and upgrades on Serve
 	$(BIN)/pytest -n 3 tests/ci
 
 test-slow: $(DEVELOPMENT)  ## more versions, sizes and failures than these two try

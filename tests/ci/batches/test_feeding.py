@@ -22,7 +22,7 @@ from tests.support.batches.fixtures import SMALL, line, on_both_databases, pass_
 from tests.support.deployments.jobs.samples import delete
 
 
-@pytest.mark.parametrize("database", ["sqlite", "postgresql"], indirect=True)
+@pytest.mark.parametrize("database", ["postgresql", pytest.param("sqlite", marks=pytest.mark.slow)], indirect=True)
 def test_no_line_is_lost_or_doubled_by_two_feeders_that_break_off_and_restart(world, monkeypatch):
     calls = count(1)
 

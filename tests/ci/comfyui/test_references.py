@@ -18,6 +18,7 @@ from aiprod_components.media.footage import read_footage
 from aiprod_components.values import Footage, FootageShape
 from tests.support.comfyui.clips import CLIPS, COUNT, RATE, TRIMMED, TRIMS, Clip, assert_shows
 from tests.support.comfyui.loaded import PACK, load
+from tests.support.parameters import slow_but
 
 CLIP = CLIPS["h264.mp4"]
 
@@ -37,7 +38,7 @@ def from_images(pack: Any, frames: np.ndarray, rate: float = RATE) -> bytes:
     return pack.as_upload(pack.InputImpl.VideoFromComponents(components))[1]
 
 
-@pytest.mark.parametrize("name", CLIPS)
+@pytest.mark.parametrize("name", slow_but(CLIPS, "h264.mp4", "raw.h264", "odd.webm", "turned.mp4", "full-range.mkv", "variable-rate.mkv"))
 def test_a_loaded_file_arrives_as_players_show_it(name: str, pack: Any, tmp_path: Path) -> None:
     assert_shows(from_file(pack, CLIPS[name].write(tmp_path / name)), CLIPS[name].shown())
 
@@ -54,7 +55,7 @@ def test_writing_av1_leaves_later_tests_their_priority(tmp_path: Path) -> None:
     assert os.sched_getscheduler(0) != os.SCHED_FIFO
 
 
-@pytest.mark.parametrize("name", TRIMMED)
+@pytest.mark.parametrize("name", slow_but(TRIMMED, "b-frames.mkv"))
 def test_a_trimmed_file_arrives_trimmed(name: str, pack: Any, tmp_path: Path) -> None:
     path = CLIPS[name].write(tmp_path / name)
     for (start, duration), left in TRIMS.items():

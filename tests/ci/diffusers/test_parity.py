@@ -8,10 +8,13 @@ import pytest
 from testbed.models.tiny_diffusers import MODELS
 from tests.support.diffusers.apart import Apart, Request, serve_apart
 from tests.support.diffusers.fixtures import FolderOf
+from tests.support.parameters import slow_but
 
 SCALES = {"qwen-image": "true_cfg_scale"}
 MORE = {"ltx-video-0.9.1": {"decode_timestep": 0.05, "decode_noise_scale": 0.025}, "cogvideox-i2v": {"use_dynamic_cfg": True}}
 ONE_SIZE = ("hunyuan-video-1.5-i2v",)  # diffusers chooses the size by the picture
+# CI runs another model of their class.
+FURTHER = {"hunyuan-video-1.5", "flux-2-dev", "flux-2-klein-base", "ltx-video-0.9.0", "skyreels-v2", "cogvideox", "kandinsky-5"}
 
 
 def requests_for(apart: Apart, *, is_square: bool) -> Iterator[Request]:
@@ -24,7 +27,7 @@ def requests_for(apart: Apart, *, is_square: bool) -> Iterator[Request]:
     yield Request(side, wider, min(max(family.grid.frames_in(3), least), most), 8, 1.0, 2, with_picture=needs_picture, negative_prompt="")
 
 
-@pytest.mark.parametrize("name", MODELS)
+@pytest.mark.parametrize("name", slow_but(MODELS, *(MODELS.keys() - FURTHER)))
 def test_stages_apart_make_the_frames_of_the_whole_pipeline(name: str, folder_of: FolderOf, tmp_path: Path) -> None:
     apart = serve_apart(folder_of(name), tmp_path)
     for request in requests_for(apart, is_square=name in ONE_SIZE):

@@ -119,7 +119,7 @@ def test_fastwan_14b_denoises_720p_in_half_the_seconds_of_dense_attention(true_f
     assert sparse.seconds(true_size.CARD) <= 0.505 * dense.seconds(true_size.CARD)
 
 
-@pytest.mark.parametrize("name", slow_but(PUBLISHED, "fastwan-1.3b", "fastwan-b200"))
+@pytest.mark.parametrize("name", slow_but(PUBLISHED, "fastwan-1.3b"))
 def test_published_work_computes_to_the_seconds_that_the_docs_state(name: str, true_folder: FolderOf):
     published = PUBLISHED[name]
     seconds = published.compute(published.rehearse(true_folder))

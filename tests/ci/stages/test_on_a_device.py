@@ -67,7 +67,7 @@ def compare(process: ProcessPoolExecutor, tmp_path_factory: pytest.TempPathFacto
     return cache(lambda model: process.submit(_compared, model, (MODELS | OTHERS)[model], str(tmp_path_factory.mktemp("model"))).result())
 
 
-@pytest.mark.parametrize("model", slow_but(MODELS | OTHERS, "miniature", "ltx2-rewarded", "wan-2.1-i2v"))
+@pytest.mark.parametrize("model", slow_but(MODELS | OTHERS, "miniature", "wan-2.1-i2v"))
 def test_every_stage_gives_the_cpu_s_results_on_another_device(model: str, compare: Compare) -> None:
     assert compare(model)["differ"] == []
 

@@ -22,7 +22,7 @@ FULL = {"kind": "full", "learning_rate": 1e-4, "steps": 3, "save_every_seconds":
     "wishes",
     [
         pytest.param({"steps": 3}, id="lora"),
-        pytest.param({"sharded": True, "steps": 2}, id="lora-on-sharded-weights"),
+        pytest.param({"sharded": True, "steps": 2}, id="lora-on-sharded-weights", marks=pytest.mark.slow),
         pytest.param(FULL | {"sharded": True}, id="sharded-weights", marks=pytest.mark.slow),
         pytest.param({"steps": 50}, id="50-steps", marks=pytest.mark.slow),
     ],
