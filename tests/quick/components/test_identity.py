@@ -44,13 +44,15 @@ from aiprod_components.calls import (
     Upsample,
 )
 from aiprod_components.calls.partial_guidance import PartialGuidance
+from aiprod_components.calls.skips import Skips
 from aiprod_components.plan import Call, Plan, PlanBuilder, Ref, Step, Work, fill, identify, uses_uploads
 from aiprod_components.values import Footage, FootageShape, LatentGrid, Picture, Sound, Upload, VideoShape
 
 GRID = LatentGrid(time=4, space=16, channels=64)
 VIDEO = VideoShape(33, 128, 64, 16.0)
 GUIDANCE = Guidance(3.0, 0.5, 1.0, (1, 2), Projection(0.25, 1.5, -0.75), (0.1, 0.9), 2.5)
-SAMPLING = Sampling((1.0, 0.5, 0.0), GUIDANCE, 7, "heun", GUIDANCE)
+SKIPS = Skips((1,), (1,), is_measured=True)
+SAMPLING = Sampling((1.0, 0.5, 0.0), GUIDANCE, 7, "heun", GUIDANCE, SKIPS)
 GIVEN: dict[str, Any] = {
     "pins": (Pin(Ref("tail"), 4, 0.5, (1, 3)),),
     "guides": (Guide(Ref("picture"), VIDEO, 8, 0.75),),
@@ -58,7 +60,8 @@ GIVEN: dict[str, Any] = {
     "sound_pins": (SoundPin(Ref("tail"), 4, (1, 3), 0.5),),
 }
 # One of every kind, with something in every field; between them they refer to every step of `SOURCES`.
-SCHEDULE = calls.Schedule(5.0, "euler", (1.0, 0.0), 0.9, 3.0, PartialGuidance((0.2, 0.8), 0.5, (2, 1)))
+SCHEDULE = calls.Schedule(5.0, "euler", (1.0, 0.0), 0.9, 3.0, PartialGuidance((0.2, 0.8), 0.5, (2, 1)), SKIPS)
+DECODED = ((Ref("tail"), Ref("picture")), VIDEO, 9, "mp4", Ref("tail"), Ref("picture"), (Ref("tail"),), 0.5, (Ref("prompt"),), 9)
 SAMPLES: tuple[Call[Any], ...] = (
     EnhancePrompt("a ball", ("a cube", Ref("enhanced"))),
     EncodePrompt("a ball", "blur"),
@@ -83,7 +86,8 @@ SAMPLES: tuple[Call[Any], ...] = (
     Refine(Ref("prompt"), Ref("tail"), VIDEO, SAMPLING, **GIVEN),
     DecodeAudio((Ref("tail"), Ref("picture")), VIDEO, (0, 9)),
     DecodeSound(Ref("tail"), VIDEO, "wav"),
-    DecodeVideo((Ref("tail"), Ref("picture")), VIDEO, 9, "mp4", Ref("tail"), Ref("picture"), (Ref("tail"),), 0.5, (Ref("prompt"),), 9),
+    DecodeVideo(*DECODED),
+    calls.DecodeTiny(*DECODED),
     calls.DecodeClip(Ref("tail"), VIDEO, 9, 5),
     calls.EncodeDecodedTail(Ref("tail"), VIDEO),
     DenoiseAgain(Ref("prompt"), VIDEO, SAMPLING, **GIVEN, best=Ref("tail"), enough=0.5),
