@@ -55,14 +55,8 @@ from aiprod_components.tensors import Latents, PromptEmbeds, TensorTree, Wavefor
 from deployments.stage.device import set_up_torch
 from deployments.version import find_version
 
-KERNELS = (
-    "diffusers",
-    "triton",
-    "flash-attn",
-    "flash-attn-3",
-    "flash-attn-4",
-    "sageattention",
-)  # packages, beside those of `aiprod doctor`
+# Packages, beside those of `aiprod doctor`.
+KERNELS = ("diffusers", "triton", "flash-attn", "flash-attn-3", "flash-attn-4", "sageattention")
 VISIBLE = "CUDA_VISIBLE_DEVICES"
 VARIABLES = (VISIBLE, CHOICE, *ALLOCATOR)  # the only ones that the report has
 COMPILING = ("cpu", "cuda", "mps", "xpu")  # the types of devices that PyTorch compiles for

@@ -194,6 +194,7 @@ def test_each_video_that_is_made_is_a_line(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 def test_serve_prints_a_warning_of_the_gpus_memory_and_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("aiprod_capacity.placed_stages.find_placed_stages", lambda *_: ["a stage on a GPU"])
     monkeypatch.setattr(memory_check, "check_memory", lambda *_: "a card")
     monkeypatch.setattr(memory_check, "warning_of_memory", lambda *given: nullcontext(given[-1]("warning: no room")))
     monkeypatch.setattr("subprocess.Popen.wait", lambda *_: 3)

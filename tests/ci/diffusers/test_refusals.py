@@ -133,6 +133,7 @@ def test_a_model_lists_the_fields_that_it_has_and_no_others(reader: RequestReade
         "guidance_scale": 5.0,
         "negative_prompt": WAN_NEGATIVE,
         "flow_shift": 3.0,
+        "acceleration": "none",
     }
 
 
