@@ -167,6 +167,10 @@ class RankRefusalError(UnavailableError):
     """Another rank has refused a call. All ranks have left it, so they take the next."""
 
 
+class HalfRefusalError(RankRefusalError):
+    """A rank has refused the call, and only its half of the ranks knows it yet."""
+
+
 class WeightsChangedError(UnavailableError):
     """A stage has other weights or code than the job was planned for. The job must be planned again for `fingerprint`."""
 

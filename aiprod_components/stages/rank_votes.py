@@ -9,7 +9,7 @@ from typing import TypeVar
 import torch
 import torch.distributed as dist
 
-from aiprod_components.errors import AiprodError, RankRefusalError
+from aiprod_components.errors import AiprodError, HalfRefusalError, RankRefusalError
 from aiprod_components.full_memory import has_allocator_refused
 from aiprod_components.stages.subgroups import Subgroup, computing_subgroup, computing_with
 
@@ -20,10 +20,6 @@ WELL, REFUSES, FULL = range(3)  # votes, of which the highest counts
 
 class RankMemoryError(torch.OutOfMemoryError):
     """A rank has run out of device memory, and all ranks of the call know it."""
-
-
-class _HalfRefusalError(RankRefusalError):
-    """A rank has refused the call, and only its half of the ranks knows it yet."""
 
 
 def agree(group: dist.ProcessGroup | None = None) -> None:
@@ -67,7 +63,7 @@ def in_half(work: Callable[[], T]) -> T:
     except RankMemoryError as error:
         raise torch.OutOfMemoryError(str(error)) from None
     except RankRefusalError as error:
-        raise _HalfRefusalError(error.message) from None
+        raise HalfRefusalError(error.message) from None
 
 
 def _vote(group: dist.ProcessGroup | None, own: int) -> int:

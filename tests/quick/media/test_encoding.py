@@ -19,6 +19,7 @@ from aiprod_components.architectures import make_family
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.calls.stream import EncodePart
 from aiprod_components.errors import ConfigError, UnavailableError
+from aiprod_components.local import NoProgress
 from aiprod_components.media.codec_names import media_type_of
 from aiprod_components.media.decode import decode_video
 from aiprod_components.media.encoders import MOST_SESSIONS, Encoder
@@ -76,7 +77,7 @@ def test_each_choice_changes_the_file_and_the_fingerprint_but_not_the_frames():
 
     choices = [{}, {"video_codec": "h265"}, {"video_preset": "ultrafast"}, {"video_crf": 30}]
     families = [make_family("miniature", **args) for args in choices]
-    videos = [Decoder(family, device=torch.device("cpu")).run(call_for(moving()), None) for family in families]
+    videos = [Decoder(family, device=torch.device("cpu")).run(call_for(moving()), NoProgress()) for family in families]
     assert len({family.fingerprint for family in families}) == len({video.data for video in videos}) == len(choices)
     assert {video.frames_digest for video in videos} == {hashlib.sha256(moving().numpy().tobytes()).hexdigest()}
 
