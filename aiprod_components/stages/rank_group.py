@@ -227,8 +227,10 @@ class RankGroup:
         Other threads may do the same on other subgroups meanwhile.
         """
         arguments = (len(ranks), state, needs_values)
-        message = None if ranks == range(1) else dump_message(arguments)
-        sent = message if message is None or state is None else self._share(message)
+        if ranks == range(1):  # rank 0 alone needs no message
+            return self._call_subgroup(ranks, "step", arguments, to_first=None, to_others=None)
+        message = dump_message(arguments)
+        sent = message if state is None else self._share(message)
         return self._call_subgroup(ranks, "step", arguments, to_first=sent, to_others=sent)
 
     def activity_of(self, rank: int) -> Activity:
