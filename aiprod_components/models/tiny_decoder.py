@@ -123,6 +123,8 @@ def read_tiny_decoder(file: Path, latents: TinyLatents) -> TinyDecoder:
             found = "missing" if weight is None else tuple(weight.shape)
             problem = f"{names[own]} is {found}, and should be {tuple(blank.shape)}"
             raise CheckpointError(f"tiny_decoder {file} does not fit this model: {problem}; {latents.way_out}")
+        if not weight.isfinite().all():  # every frame would be black
+            raise CheckpointError(f"tiny_decoder {file} is damaged: {names[own]} has numbers that are not finite; {latents.way_out}")
         weights[own] = weight.float()
     network.load_state_dict(weights, assign=True)
     return network.eval().requires_grad_(False)

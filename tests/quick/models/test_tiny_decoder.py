@@ -87,6 +87,14 @@ def test_any_changed_shape_or_missing_tensor_is_refused(tmp_path):
             read_tiny_decoder(file, latents_of("taew2_1"))
 
 
+def test_weights_that_are_no_numbers_are_refused(tmp_path):
+    tensors = taehv_tensors("taew2_1", widths=(8, 8, 8, 8))
+    tensors["decoder.1.weight"][0] = torch.nan
+    save_file(tensors, file := tmp_path / "diverged.safetensors")
+    with pytest.raises(CheckpointError, match=r"decoder\.1\.weight has numbers that are not finite"):
+        read_tiny_decoder(file, latents_of("taew2_1"))
+
+
 @pytest.mark.parametrize("content", [b"", b"junk", b"<!DOCTYPE html>", b"version https://git-lfs", b"PK\x03\x04 cut", b"cos\ngetcwd\n(tR."])
 def test_a_pth_that_holds_no_weights_is_refused(content, tmp_path):
     (file := tmp_path / "taew2_1.pth").write_bytes(content)
