@@ -1,10 +1,10 @@
 """Ranks chosen at each step beside one card for each video, on a real Serve cluster with simulated cards; writes results/ranks.json.
 
-python -m benchmarks.scaling.ranks [--seconds 300 --loads 0.3,0.9,1.2]      about 45 minutes, on two idle cores
+python -m benchmarks.scaling.ranks [--seconds 900 --loads 0.3,0.9]      about 85 minutes
 
 Ingress, dispatcher, replicas and the ranks' processes are the real ones. Eight cards denoise, and wait as long as an H100 computes
 for Wan 14B at 480p (`simulated_cards.py`). The other stages have cards of their own. Both forms get the same random arrivals.
-A load is a share of what the eight cards can do one by one. A video has ten steps, so that a run holds enough of them in real time.
+A load is a share of what the eight cards can do one by one. A video has the 40 steps of the published times.
 The capacity planner's simulator gets the same arrivals and seconds, and nothing is fitted.
 """
 
@@ -36,7 +36,7 @@ from benchmarks.scaling.batches import write_config
 from benchmarks.scaling.simulated_cards import NAME, ONE_CARD_STEP, RECORD, TIMES, UNSHARED
 from deployments.config.placement import ONE_NODE
 
-CARDS, STEPS, SLOTS = 8, 10, 32
+CARDS, STEPS, SLOTS = 8, 40, 32
 VIDEO = {"pipeline": "ti2vid_one_stage", "size": "768x512", "num_frames": 81, "num_inference_steps": STEPS}
 SECONDS = {"text_encoder": 0.1, "denoiser": STEPS * ONE_CARD_STEP, "audio_decoder": 0.001, "vae_decoder": 2.0}  # the others' are assumed
 SHARE = 0.01  # of a CPU, since a bundle must ask for something
@@ -56,7 +56,7 @@ FIGURES = ("p50 s", "p95 s", "videos an hour")
 
 
 def main() -> None:
-    options = read_options(__doc__, seconds=300.0, loads="0.3,0.9,1.2")
+    options = read_options(__doc__, seconds=900.0, loads="0.3,0.9")
     os.environ[ADDED] = RECORD
     forms = {form: _serve_and_measure(denoiser, options) for form, denoiser in DENOISERS.items()}
     save("ranks", {**vars(options), "forms": forms}, packages=("ray",))
