@@ -9,8 +9,7 @@
 
 `serve_config.yaml` names these builders and scales each deployment alone. A request's plan, not the graph, says which stage feeds which.
 
-Serve runs each builder in a process of its own before it starts any replica. So a builder imports its deployments itself: otherwise the
-API would wait for torch too.
+Serve runs each builder in a process of its own before it starts any replica. So a builder imports only its own deployments.
 """
 
 from typing import Any
@@ -29,22 +28,22 @@ __all__ = ["ApiArgs", "FamilyArgs", "SharedArgs", "api", "check_config", "family
 def family(args: FamilyArgs) -> serve.Application:
     """Build a family's application: each stage that it does not share is a deployment of the stage's name."""
     from deployments.family_root import FamilyRoot
-    from deployments.stage.replica import StageReplica
+    from deployments.stage.deployed import DeployedStage
 
     made = patiently(args.make)
     args = args.pinned()
     own = args.own_stages(made)
     others = [stage for stage in stages_of(made) if stage not in own]
-    stages = {stage: serve.deployment(name=stage, **DEFAULTS[stage])(StageReplica).bind(args, stage) for stage in own}
+    stages = {stage: serve.deployment(name=stage, **DEFAULTS[stage])(DeployedStage).bind(args, stage) for stage in own}
     return serve.deployment(name=FAMILY, **DEFAULTS[FAMILY])(FamilyRoot).bind(args.name, others, **stages)
 
 
 def shared(args: SharedArgs) -> serve.Application:
     """Build an application whose one deployment serves several stages, of one or more families, in each of its processes."""
-    from deployments.stage.replica import SharedReplica
+    from deployments.stage.deployed import DeployedSharedProcess
 
     args = args.model_copy(update={"families": [each.pinned() for each in args.families]})
-    return serve.deployment(name=SHARED, **DEFAULTS[SHARED])(SharedReplica).bind(args)
+    return serve.deployment(name=SHARED, **DEFAULTS[SHARED])(DeployedSharedProcess).bind(args)
 
 
 def api(args: ApiArgs) -> serve.Application:

@@ -29,6 +29,10 @@ assert "torch" not in sys.modules, "a family is described"
 for name in serving.split():
     importlib.import_module(name)
     assert "torch" not in sys.modules, name
+graph = sys.modules["deployments.graph"]
+graph.family(graph.FamilyArgs(name="miniature"))
+graph.shared(graph.SharedArgs(families=[graph.FamilyArgs(name="miniature")]))
+assert "torch" not in sys.modules, "the applications are built"
 
 from testbed.servers.api import make_api
 
