@@ -61,6 +61,11 @@ ENVIRONMENT = {
     # From how many log files on Ray looks for new ones twice a second, instead of ten times.
     "RAY_LOG_MONITOR_MANY_FILES_THRESHOLD": "0",
 }
+# Every process of Ray records these and sends them on, though only the dashboard gives access to them.
+WITHOUT_DASHBOARD = {
+    "RAY_enable_metrics_collection": "0",
+    "RAY_task_events_report_interval_ms": "0",
+}
 SHORT_TEMP, LONGEST_TEMP = "/tmp", 35  # a folder whose name is short, and the most characters that leave room for Ray's own
 ANSWER_SECONDS = 10.0  # for the graph to say what is not ready
 # The signals that stop the graph, each with the seconds it then has to end; on the first one Serve drains its replicas.
@@ -129,6 +134,8 @@ def running_server(
         progress = Path(folder) / "progress"
         progress.touch()
         environment = _spinning(settings) | _cache_reserve(settings) | temp | {PROGRESS_FILE: str(progress)}
+        if not dashboard:
+            environment |= {name: os.environ.get(name, value) for name, value in WITHOUT_DASHBOARD.items()}
         if data is not None:
             environment["AIPROD_DATA"] = str(data)
         with starting():
