@@ -13,6 +13,8 @@ from einops import einsum, rearrange
 from jaxtyping import Float
 from torch import Tensor, nn
 
+from aiprod_components.kernels.int8 import Int8Linear
+
 Place = Callable[[Tensor], Tensor]  # moves a tensor to where a layer computes, in its dtype
 
 
@@ -143,6 +145,8 @@ def _like(layer: Any, x: Tensor, weight: Tensor) -> Tensor:
 
 def _dense_weight(layer: Any) -> Tensor:
     """Return the weight of a linear layer in float32, however it is stored."""
+    if isinstance(layer, Int8Linear):
+        return layer.widen(torch.float32)
     if hasattr(layer.weight, "quant_type"):
         from diffusers.quantizers.gguf.utils import dequantize_gguf_tensor
 
