@@ -1,7 +1,7 @@
 """What the fused blocks of Wan and LTX-2 are made of.
 
 A fused block takes the place of one of diffusers', with its layers under their names. It calls each linear layer as a module, so LoRAs,
-float8, GGUF and offloading work as they do without it.
+float8, int8, GGUF and offloading work as they do without it.
 """
 
 from typing import Any

@@ -11,6 +11,7 @@ from aiprod_components.devices import check_float8
 from aiprod_components.errors import UnsupportedOptionError
 from aiprod_components.families.options import FLOAT8, GROUP, PRODUCTS
 from aiprod_components.kernels.float8 import MULTIPLE, Float8Linear, WidenedLinear, multiplies
+from aiprod_components.kernels.int8 import Int8Linear
 
 
 def check_device(options: ComputeOptions, device: torch.device) -> None:
@@ -35,9 +36,8 @@ def place_transformer(transformer: Any, options: ComputeOptions, *, device: torc
     check_device(options, device)
     if device.type == "mps":
         _narrow_buffers(transformer)
-    if getattr(transformer, "hf_quantizer", None) is None:  # GGUF is narrow already
-        # Before the transformer moves to the GPU, which may have no room for the original precision.
-        narrow_layers(transformer, options.precision)
+    # Before the transformer moves to the GPU, which may have no room for the original precision.
+    narrow_layers(transformer, options.precision)
     if options.offload == GROUP:
         offload_blocks(transformer, device, in_stream=True)
     else:
@@ -68,11 +68,19 @@ def narrow_layers(network: nn.Module, precision: str | None) -> None:
 
 def layers_to_narrow(network: nn.Module, precision: str | None) -> dict[str, type[Float8Linear]]:
     """Return the paths of the linear layers that a precision has yet to narrow, each with its new class."""
+    if _is_quantized(network):
+        return {}
     if precision == PRODUCTS and not is_encoder(network):
         return dict.fromkeys(_multiplied_layers(network), Float8Linear)
     if precision in (FLOAT8, PRODUCTS):
         return dict.fromkeys(_widened_layers(network), WidenedLinear)
     return {}
+
+
+def _is_quantized(network: nn.Module) -> bool:
+    """Return whether a network is in GGUF or int8. Its file has chosen which layers stay wide."""
+    has_quantizer = getattr(network, "hf_quantizer", None) is not None
+    return has_quantizer or any(isinstance(layer, Int8Linear) for layer in network.modules())
 
 
 def _multiplied_layers(transformer: nn.Module) -> list[str]:

@@ -1,7 +1,7 @@
 """a single file of weights, and the config of a part -> that part's network
 
-The file may be in the original names or in diffusers', and in scaled float8 or GGUF. It must hold the network's weights and no others:
-diffusers' own loader passes over what it does not know, such as scales, and the network then computes nonsense.
+The file may be in the original names or in diffusers', and in scaled float8, int8 or GGUF. It must hold the network's weights and
+no others: diffusers' own loader passes over what it does not know, such as scales, and the network then computes nonsense.
 """
 
 import re
@@ -15,16 +15,15 @@ from torch import Tensor, nn
 
 from aiprod_components.architectures.hf.folder import GGUF, open_weights, read_json
 from aiprod_components.architectures.hf.gguf_file import read_gguf
+from aiprod_components.architectures.hf.int8_weights import Int8Reader
 from aiprod_components.architectures.hf.networks import UNUSED, network_class
+from aiprod_components.architectures.hf.single_header import WHOLE, find_kept_int8, select_keys
 from aiprod_components.architectures.hf.unread import Extension, Unread, build_empty, open_encoder
 from aiprod_components.errors import CheckpointError
 from aiprod_components.models.lazy_tensors import LazyTensor, open_lazily
 
-# What stands before a network's names in a whole checkpoint, which has other networks too.
-WHOLE, WHOLE_VAE = "model.diffusion_model.", "vae."
 SCALES = ("scale_weight", "weight_scale")
-# Marks of the format, scales of activations, which stay wide here, and a tokenizer, which the folder has too.
-NO_WEIGHTS = re.compile(r"(^|\.)(scaled_fp8|comfy_quant|scale_input|input_scale|spiece_model|tekken_model)$")
+LANGUAGE_MODEL = ("model.embed_tokens.", "model.layers.", "model.norm.")  # in ComfyUI's names
 NAMED_LIKE = {"AutoencoderKLQwenImage": "AutoencoderKLWan"}  # classes without a table of names in diffusers
 # What diffusers' tables lack: the blocks of Wan 2.2's VAE, which are renamed before a table is applied,
 NESTED = {
@@ -43,11 +42,19 @@ def open_single_file(
     file: Path, part: Path, kind: tuple[str, str], *, dtype: torch.dtype, used: str | None = None, extension: Extension | None = None
 ) -> Unread:
     """Open a safetensors file, as `open_network` does a folder. Raises CheckpointError unless it fits the config in `part`."""
-    tensors = _open_scaled(file, WHOLE_VAE if part.name == "vae" else WHOLE, dtype=dtype)
+    tensors = _open_scaled(file, part.name, dtype=dtype)
     if kind[0] != "transformers":
         network = build_empty(part, kind, dtype=dtype)
         return Unread(network, _fitted(tensors, network, file, part, extension))
-    return open_encoder(tensors, part, kind, path=file, dtype=dtype, used=used)
+    return open_encoder(_nest_language_model(tensors, used), part, kind, path=file, dtype=dtype, used=used)
+
+
+def _nest_language_model(tensors: dict[str, T], used: str | None) -> dict[str, T]:
+    """Return a language model in ComfyUI's names as the module `used` of a multimodal one, and other tensors as they are."""
+    own = [key for key in tensors if key.startswith(LANGUAGE_MODEL)]
+    if used is None or not own:
+        return tensors
+    return {f"model.{used}.{key.removeprefix('model.')}": tensors[key] for key in own}
 
 
 def load_gguf(file: Path, part: Path, kind: tuple[str, str], *, dtype: torch.dtype, extension: Extension | None = None) -> nn.Module:
@@ -88,7 +95,7 @@ def _fitted(tensors: dict[str, T], network: nn.Module, file: Path, part: Path, e
     tensors = {key: tensor for key, tensor in named.items() if key in expected or not UNUSED.search(key)}
     if fault := _misfit({key: tuple(getattr(each, "quant_shape", each.shape)) for key, each in tensors.items()}, expected):
         raise CheckpointError(
-            f"{file} {fault}; name a file of this model's {part.name}, in bfloat16, float16, float8, scaled float8 or GGUF"
+            f"{file} {fault}; name a file of this model's {part.name}, in bfloat16, float16, float8, scaled float8, int8 or GGUF"
         )
     return tensors
 
@@ -101,15 +108,20 @@ def read_directly(file: Path, keys: Collection[str]) -> dict[str, Tensor] | None
     return {key: stored.read(key) for key in keys} if stored.entries.keys() >= set(keys) else None
 
 
-def _open_scaled(file: Path, prefix: str, *, dtype: torch.dtype) -> dict[str, LazyTensor]:
+def _open_scaled(file: Path, part: str, *, dtype: torch.dtype) -> dict[str, LazyTensor]:
     """Open the weights, each multiplied by its scale if it has one. A scale that is not used so stays, and is refused as unknown."""
-    stored = open_lazily(open_weights(file))
-    keys = [key for key in sorted(stored) if not NO_WEIGHTS.search(key)]
-    tensors: dict[str, Any] = {key.removeprefix(prefix): stored[key] for key in [key for key in keys if key.startswith(prefix)] or keys}
+    opened = open_weights(file)
+    stored = open_lazily(opened)
+    keys = select_keys(opened, part)
+    kept = find_kept_int8(opened, part)
+    integers = Int8Reader(opened, dtype=dtype)
+    tensors: dict[str, Any] = {name: stored[key] for name, key in keys.items()}
     for key in [key for key in tensors if key.endswith(".weight")]:
         weight = tensors[key]
         if not weight.is_floating_point():
-            raise CheckpointError(f"{file} holds integers or four bits ({key}); name a file in bfloat16, float8, scaled float8 or GGUF")
+            weight = integers.open(keys[key], weight, tensors.pop(f"{key}_scale", None))
+            tensors[key] = weight if keys[key] in kept else weight.to(dtype)  # which drops the integers
+            continue
         for name in (key.removesuffix("weight") + ending for ending in SCALES):
             if name in tensors and tensors[name].numel() in (1, len(weight)):
                 weight = (weight.float() * tensors.pop(name).float().reshape(-1, *[1] * (weight.ndim - 1))).to(dtype)

@@ -4,6 +4,7 @@ The libraries' own loaders convert all weights at once. They remain for the file
 than new names, and say what is wrong with those that do not fit.
 """
 
+import logging
 import re
 from collections import Counter
 from collections.abc import Mapping
@@ -15,9 +16,12 @@ import torch
 from torch import Tensor, nn
 
 from aiprod_components.architectures.hf.folder import open_weights, weight_files
+from aiprod_components.architectures.hf.int8_weights import Int8Weight
 from aiprod_components.architectures.hf.networks import UNUSED, load_errors, load_network, network_class
 from aiprod_components.architectures.hf.outline import build_network
 from aiprod_components.models.lazy_tensors import LazyTensor, as_lazy, open_lazily
+
+logger = logging.getLogger(__name__)
 
 IN_A_BLOCK = re.compile(r"\.\d+\.")
 
@@ -73,6 +77,8 @@ def open_encoder(
     """Open a network of transformers with the config in `part`. `path` is named in errors. Raises CheckpointError."""
     if unread := _match_encoder(tensors, part, kind, path=path, dtype=dtype, used=used):
         return unread
+    if any(isinstance(tensor, Int8Weight) for tensor in tensors.values()):
+        logger.warning("%s does not stay in int8: transformers skips or rearranges some of its tensors", path)
     made = network_class(*kind)
     wide = [*(made._keep_in_fp32_modules or ()), *(made._keep_in_fp32_modules_strict or ())]  # the declarations have no public names
     whole: dict[str, Tensor] = {}
