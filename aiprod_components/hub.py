@@ -177,6 +177,21 @@ def fetch_headers(name: HubName) -> tuple[Path, dict[Path, HubName]]:
     return folder, {folder / file: each for file, each in named.items()}
 
 
+def fetch_header(name: HubName) -> Path:
+    """Return a safetensors file if it is here, and otherwise a file with its header alone."""
+    from huggingface_hub import cached_assets_path, constants
+
+    if name.place.is_file():
+        return name.place
+    with _errors(name.repository):
+        # Apart from the headers of LoRAs, whose folders are listed.
+        assets = cached_assets_path("aiprod", name.repository, f"{name.commit}-weights", assets_dir=constants.HF_ASSETS_CACHE)
+        if not (file := assets / name.path).is_file():
+            file.parent.mkdir(parents=True, exist_ok=True)
+            _write_header(name, file)
+    return file
+
+
 def _list_files(name: HubName, patterns: Collection[str]) -> tuple[HubName, list[str]]:
     """Return a folder with its files that match, or the folder of a file with that file and its config."""
     if "" in name.sizes:

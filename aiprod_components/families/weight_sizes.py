@@ -42,6 +42,8 @@ class StageNetwork:
         return self.family.quantized_bytes(self.name) or BYTES * self.family.count_weights(self.name)
 
     def resident_bytes(self) -> float:
+        if (quantized := self.family.quantized_bytes(self.name)) is not None:  # in any precision
+            return quantized * resident_shares(self.family).get(self.stage, 1)
         return self.weight_bytes() * _resident_factor(self.family, self.stage)
 
 
@@ -111,7 +113,8 @@ def resident_bytes(family: Family, stage: str) -> float:
     """Return about how many bytes of weights a stage has on its card, with the family's options."""
     if stage in family.missing_weights or stage not in family.architecture.stages:
         return 0.0
-    return weight_bytes(family, stage) * _resident_factor(family, stage)
+    names = filter(family.has, family.networks_of(stage))
+    return sum(StageNetwork(family, stage, name).resident_bytes() for name in names)
 
 
 def arriving_bytes(family: Family, stage: str) -> float:

@@ -114,7 +114,8 @@ class DiffusersFamily(FolderFamily):
     @property
     def float8_shares(self) -> Mapping[str, float]:
         wide = [stage for stage, name in POOLS.items() if not self.is_quantized(name) and (self.options.split or name == TRANSFORMER)]
-        return {"text_encoder": self.kind.in_float8[0]} | dict.fromkeys(wide, self.kind.in_float8[1])
+        encoder = {} if self.is_quantized("text_encoder") else {"text_encoder": self.kind.in_float8[0]}
+        return encoder | dict.fromkeys(wide, self.kind.in_float8[1])
 
     @property
     def offload_shares(self) -> Mapping[str, float]:
@@ -308,7 +309,7 @@ class DiffusersFamily(FolderFamily):
     def _stored_names(self, name: str) -> Collection[str] | None:
         """Return the names of a part's tensors. None: its weights are not fetched yet, or are GGUF."""
         if (file := self.single_file(name)) is not None:
-            return None if is_named(file) or self.is_quantized(name) else open_weights(Path(file)).entries
+            return None if is_named(file) or self.is_gguf(name) else open_weights(Path(file)).entries
         with suppress(CheckpointError):
             return shapes_of(self.part(name))
         return None

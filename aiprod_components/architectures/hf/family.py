@@ -1,8 +1,10 @@
 """A family whose weights are a folder in the layout of diffusers. The libraries are imported only when a stage loads a part."""
 
+import logging
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field
+from functools import cached_property
 from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -19,6 +21,7 @@ from aiprod_components.architectures.hf.folder import (
 )
 from aiprod_components.architectures.hf.hub_folder import fetch_weights
 from aiprod_components.architectures.hf.options import ComputeOptions
+from aiprod_components.architectures.hf.single_header import find_kept_int8
 from aiprod_components.errors import CheckpointError, checkpoint_errors
 from aiprod_components.extras import install_command
 from aiprod_components.families.base import Family
@@ -26,7 +29,7 @@ from aiprod_components.families.components import Component, Description
 from aiprod_components.families.content import Content
 from aiprod_components.families.fingerprint import Files, fingerprint_of, sample_of_file, stamp_of_file
 from aiprod_components.file_changes import SeenFiles
-from aiprod_components.hub import HubName, find_name, is_named
+from aiprod_components.hub import HubName, fetch_header, find_name, is_named
 from aiprod_components.models.configs import RAFTConfig
 
 if TYPE_CHECKING:
@@ -36,6 +39,9 @@ if TYPE_CHECKING:
     from aiprod_components.architectures.hf.conversion import Conversion
     from aiprod_components.architectures.hf.unread import Extension
 
+logger = logging.getLogger(__name__)
+
+SCALE_BYTES = 4  # of a row in int8
 PACKAGES = ("diffusers", "transformers", "accelerate")  # of the extra, without which no model loads
 
 
@@ -90,8 +96,24 @@ class FolderFamily(Family):
         """Return whether a part's folder need not have its weights before a stage loads them."""
         return self.hub_of(name) is not None or self.single_file(name) is not None
 
-    def is_quantized(self, name: str) -> bool:
+    def is_gguf(self, name: str) -> bool:
         return (self.single_file(name) or "").partition("@")[0].endswith(GGUF)
+
+    def is_quantized(self, name: str) -> bool:
+        """Return whether a part stays in its file's GGUF or int8, whatever the precision."""
+        return self.is_gguf(name) or bool(self._int8_shapes(name))
+
+    def _int8_shapes(self, name: str) -> list[tuple[int, ...]]:
+        """Return the shapes of a part's weights that stay in int8. Its header is read once, since the file may be overwritten."""
+        if (file := self.single_file(name)) is None or self.is_gguf(name):
+            return []
+        if name not in self._known_int8:
+            self._known_int8[name] = _read_int8_shapes(file, name)
+        return self._known_int8[name]
+
+    @cached_property
+    def _known_int8(self) -> dict[str, list[tuple[int, ...]]]:
+        return {}
 
     def count_weights(self, name: str) -> int:
         """Count weights that are fetched by their config, whether they are here yet or not: the VAE's tiles depend on the count."""
@@ -111,7 +133,12 @@ class FolderFamily(Family):
         return Content(kind, tuple(weight_files(self.part(name))))
 
     def quantized_bytes(self, name: str) -> int | None:
-        if (file := self.single_file(name)) is None or not self.is_quantized(name):
+        if shapes := self._int8_shapes(name):  # not the file's size: it may hold other networks too
+            whole = sum(weight.nbytes for weight in self.outline(name).parameters())
+            integers = sum(rows * columns for rows, columns in shapes)
+            wide = max(whole - integers * self.dtype_of(name).itemsize, 0)  # a larger model's file is refused only by `load`
+            return wide + integers + SCALE_BYTES * sum(rows for rows, _ in shapes)
+        if (file := self.single_file(name)) is None or not self.is_gguf(name):
             return None
         return Path(file).stat().st_size if (named := find_name(file)) is None else named.sizes[""]
 
@@ -239,6 +266,15 @@ def _fetch_file(file: str) -> Path:
     return Path(file) if (named := find_name(file)) is None else named.fetch([""])
 
 
+def _read_int8_shapes(file: str, part: str) -> list[tuple[int, ...]]:
+    try:
+        header = Path(file) if (named := find_name(file)) is None else fetch_header(named)
+        return list(find_kept_int8(open_weights(header), part).values())
+    except CheckpointError as error:  # an offline node needs only the files of its own stages
+        logger.warning("%s is counted as not quantized: %s", part, error)
+        return []
+
+
 def check_single_files(family: FolderFamily) -> None:
     """Raise CheckpointError for a single file that is not there, or cannot be its part's. Its tensors are checked when it is loaded."""
     for part, file in family.options.files.items():
@@ -247,11 +283,11 @@ def check_single_files(family: FolderFamily) -> None:
         named = find_name(file)
         if not (Path(file).is_file() if named is None else "" in named.sizes):
             raise CheckpointError(f"{part} {file} is no file; name a .safetensors or {GGUF} file, here or as ORG/NAME/FILE")
-        if family.is_quantized(part) and not part.startswith("transformer"):
+        if family.is_gguf(part) and not part.startswith("transformer"):
             raise CheckpointError(
                 f"{part} {file} is GGUF, which is read for transformers alone; name its .safetensors, such as a scaled fp8"
             )
-        if family.is_quantized(part):
+        if family.is_gguf(part):
             check_packages(f"{part} {file}", ("gguf",))
         elif named is None:
             open_weights(Path(file))

@@ -8,11 +8,12 @@ import torch
 from torch import nn
 
 from aiprod_components.architectures.hf.networks import ATTENTION, network_class
+from aiprod_components.architectures.hf.placement import is_encoder
 
 Sizes = Mapping[str, Any]
 NOTHING: Sizes = {}
 OF_SLA = {"attention_type", "sla_topk"}
-WIDENING = 2  # copies of a weight that exist while GGUF is unpacked: one in float16, and one in the dtype of computation
+WIDENING = 2  # copies of a weight that exist while GGUF is unpacked, or int8 is rotated back
 
 
 def build_network(library: str, kind: str, *, folder: Path | None = None, sizes: Sizes = NOTHING, dtype: torch.dtype) -> nn.Module:
@@ -46,18 +47,19 @@ def build_from_config(kind: Any, folder: Path) -> Any:
 
 
 def as_quantized(network: Any, size: int | None) -> nn.Module:
-    """Let a network take the bytes of its GGUF file, if it has one, and each layer those of its unpacked weight while it computes."""
+    """Let a quantized network take `size` bytes, and each layer those of its unpacked weight while it computes."""
     if size is None:
         return network
 
     def widen(layer: Any, *_: Any) -> None:
         layer.weight.new_empty(WIDENING * layer.weight.numel())
 
+    head = network.get_output_embeddings() if is_encoder(network) else None  # which stays wide
     for layer in network.modules():
         for key, weight in list(layer.named_parameters(recurse=False)):
             layer.register_parameter(key, nn.Parameter(weight.new_empty(()).expand(weight.shape), requires_grad=False))
-        if isinstance(layer, nn.Linear):
+        if isinstance(layer, nn.Linear) and layer is not head:
             layer.register_forward_hook(widen)
-    network.register_buffer("gguf", torch.empty(size, dtype=torch.uint8, device="meta"))
-    network.hf_quantizer = "gguf"  # by which placement knows that float8 does not apply
+    network.register_buffer("quantized", torch.empty(size, dtype=torch.uint8, device="meta"))
+    network.hf_quantizer = "outlined"  # by which placement knows that float8 does not apply
     return network
