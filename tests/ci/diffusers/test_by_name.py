@@ -28,7 +28,7 @@ from tests.support.commands import aiprod, weights_in
 from tests.support.diffusers.asking import Served
 from tests.support.diffusers.loras import write_lora
 from tests.support.hub import TOKEN, running_hub
-from tests.support.single_files import write_scaled
+from tests.support.single_files import write_int8, write_scaled
 
 WAN, SHORT = "Wan-AI/Wan2.1-T2V-1.3B-Diffusers", "wan2.1-1.3b"
 TRANSFORMER, VAE = (f"{part}/diffusion_pytorch_model.safetensors" for part in ("transformer", "vae"))
@@ -114,6 +114,14 @@ def test_loras_and_single_files_have_names_too(hub, folder_of, tmp_path):
     assert weights_in(hub.sent) == ["other/fp8.safetensors", "styles/noir.safetensors", "text_encoder/model.safetensors", VAE]
     with pytest.raises(CheckpointError, match="such as some/files/other"):
         Served(WAN, loras="some/files")
+
+
+def test_an_int8_file_is_counted_by_its_header(hub, folder_of, tmp_path):
+    file, _ = write_int8(tmp_path / "more", load_file(folder_of("wan-2.1") / TRANSFORMER))
+    hub.publish("some/int8", tmp_path / "more")
+    named, here = (Served(WAN, transformer=each).family for each in ("some/int8/int8.safetensors", file))
+    assert named.quantized_bytes("transformer") == here.quantized_bytes("transformer") > 0
+    assert weights_in(hub.sent) == []
 
 
 def test_loras_are_fetched_by_the_denoiser_alone_and_planned_alike_everywhere(hub, folder_of, tmp_path):

@@ -11,6 +11,7 @@ from safetensors.torch import load_file, save_file
 
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.hf import preview
+from aiprod_components.architectures.hf.conversion import Conversion
 from aiprod_components.architectures.ltx2.latents import Normalization
 from aiprod_components.architectures.ltx2.network import JointNetwork
 from aiprod_components.calls import LoraUse
@@ -19,7 +20,7 @@ from aiprod_components.local import LocalStages
 from testbed.models.tiny_ltx2 import make_lora
 from tests.support.ltx2.counting import Counting
 from tests.support.ltx2.passes import answers
-from tests.support.single_files import is_large, write_gguf, write_scaled
+from tests.support.single_files import is_large, write_gguf, write_int8, write_scaled
 from tests.support.small_videos import CPU, plan_small_video, run_steps
 
 # diffusers' names -> LTX-2's own, as its conversion script has them.
@@ -126,3 +127,33 @@ def test_a_narrow_file_in_the_original_names_is_near_the_folder_also_with_a_lora
         with one.loras.beside([loras]), other.loras.beside([loras]):
             made, expected = (answers(each._transformer, dtype=torch.float32)[0] for each in (one, other))
         assert 0 < (made - expected).norm() / expected.norm() < near
+
+
+@pytest.mark.parametrize("reference", [False, pytest.param(True, marks=pytest.mark.slow)])
+def test_a_refiner_in_int8_stays_so_beside_its_distilled_lora(reference, folder_of, tmp_path):
+    def write(folder, weights):
+        connector = "model.diffusion_model.video_embeddings_connector.transformer_1d_blocks.0.attn1.to_q.weight"
+        return write_int8(folder, weights | {connector: torch.ones(64, 64)})
+
+    folder = folder_of("2.3")
+    make_lora(tmp_path / "loras/distilled.safetensors", folder)
+    files = write_own_names(folder, write, tmp_path)
+    families = [family_of(folder, loras=str(tmp_path / "loras"), transformer=file, reference=reference) for file in files]
+    narrow, wide = (JointNetwork(family, "transformer", device=CPU, fused="distilled") for family in families)
+    with narrow.loras.beside([narrow._always]):
+        made, expected = (answers(each._transformer, dtype=torch.float32)[0] for each in (narrow, wide))
+    assert (made - expected).norm() / expected.norm() < 1e-4  # a fused LoRA rounds float32 in other places
+    assert sum(each.nbytes for each in narrow._transformer.state_dict().values()) == families[0].quantized_bytes("transformer")
+
+
+@pytest.mark.parametrize("version", ["2.5", pytest.param("2.3", marks=pytest.mark.slow)])
+def test_gemma_is_read_in_int8_under_the_names_of_comfyui(version, folder_of, tmp_path):
+    whole = family_of(folder_of(version)).load("text_encoder")
+    weights = whole.model.language_model.state_dict(prefix="model.")
+    others = ("text_embedding_projection.video_aggregate_embed.weight", "multi_modal_projector.embedding_projection.weight")
+    weights |= {key: torch.ones(4, 16) for key in others} | {"tokenizer_json": torch.zeros(9, dtype=torch.uint8)}
+    file, wide = write_int8(tmp_path, weights)
+    whole.model.language_model.load_state_dict({key.removeprefix("model."): each for key, each in load_file(wide).items()}, strict=False)
+    narrow = family_of(folder_of(version), text_encoder=file).load("text_encoder", conversion=Conversion())
+    assert narrow.model.language_model.layers[0].mlp.up_proj.weight.dtype == torch.int8
+    torch.testing.assert_close(*(each(torch.arange(9)[None], output_hidden_states=True).hidden_states for each in (narrow, whole)))
