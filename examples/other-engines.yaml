@@ -14,6 +14,7 @@ grpc_options:
     - grpc_health.v1.health_pb2_grpc.add_HealthServicer_to_server
 
 applications:
+  # H3's licence excludes the EU, the UK, South Korea and the USA; the page above has its other limits.
   - name: h3
     route_prefix: null
     import_path: deployments.graph:family
@@ -24,6 +25,10 @@ applications:
       model: MiniMaxAI/MiniMax-H3
       key_variable: H3_KEY
       defaults: {size: 1344x768, num_frames: 124, fps: 24}
+      size_multiple: 32
+      dialect:
+        add: {aspect_ratio: $aspect_ratio}
+        omit: [negative_prompt, guidance_scale]
     deployments: &waiting
       - name: engine
         num_replicas: 1  # enough for 64 videos at a time; fastvideo takes no more

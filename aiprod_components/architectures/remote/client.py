@@ -11,6 +11,7 @@ from typing import Any, cast
 import httpx2
 from PIL import Image
 
+from aiprod_components.architectures.remote.dialect import write_form, write_json
 from aiprod_components.architectures.remote.family import RemoteFamily
 from aiprod_components.calls import RequestVideo
 from aiprod_components.errors import ConfigError, EngineError
@@ -108,11 +109,11 @@ class EngineClient:
 
         `is_free` has the last word, once the request is ready to be sent.
         """
-        name, form = self._family.name, self._form(call)
+        name, body = self._family.name, self._body(call)
         if not is_free():
             return None
         try:
-            answer = self._requests.post(f"{server}/videos", files=form)
+            answer = self._requests.post(f"{server}/videos", **body)
         except (httpx2.ConnectError, httpx2.ConnectTimeout):
             return None
         except httpx2.RequestError as error:
@@ -199,24 +200,12 @@ class EngineClient:
         self._pauses.note(server, answer)
         return answer
 
-    def _form(self, call: RequestVideo) -> dict[str, Any]:
-        video = call.video
-        fields = {
-            "prompt": cast(str, call.prompt),
-            "model": self._family.options.model,
-            "size": f"{video.width}x{video.height}",
-            "num_frames": video.num_frames,
-            "fps": f"{video.frame_rate:g}",
-            "seed": call.seed,
-            "negative_prompt": call.negative_prompt,
-            "num_inference_steps": call.num_inference_steps,
-            "guidance_scale": call.guidance_scale,
-            **self._family.engine.always,
-        }
-        form: dict[str, Any] = {name: (None, str(value)) for name, value in fields.items() if value is not None}
-        if call.picture is not None:
-            form[self._family.engine.picture] = ("picture.png", _as_png(as_picture(call.picture), video), "image/png")
-        return form
+    def _body(self, call: RequestVideo) -> dict[str, Any]:
+        """Return a request's body, as the argument of `post` for its encoding."""
+        family = self._family
+        png = None if call.picture is None else _as_png(as_picture(call.picture), call.video)
+        argument, write = ("json", write_json) if family.dialect.body == "json" else ("files", write_form)
+        return {argument: write(call, png, model=family.options.model, dialect=family.dialect, engine=family.engine)}
 
     def _check(self, answer: httpx2.Response) -> None:
         """Raise EngineError for a response other than 2xx."""

@@ -6,8 +6,9 @@ from dataclasses import dataclass
 from functools import cached_property
 
 from aiprod_components.architectures.remote import ARCHITECTURE
+from aiprod_components.architectures.remote.dialect import PICTURE, check_dialect, is_sent
 from aiprod_components.architectures.remote.engines import ENGINES, Engine
-from aiprod_components.architectures.remote.options import RemoteOptions, VideoDefaults
+from aiprod_components.architectures.remote.options import Dialect, RemoteOptions, VideoDefaults
 from aiprod_components.calls import USUAL_STEPS, Guidance
 from aiprod_components.errors import ConfigError, shown
 from aiprod_components.families.base import Family, Limits, SamplingDefaults
@@ -19,6 +20,14 @@ VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 USUAL = VideoShape(81, 480, 832, 16.0)  # of requests, where the config has no `defaults`
 # What no server is asked for, so that a slip costs no hours. What its model cannot make, each refuses by itself.
 LIMITS = Limits(max_frames=3600, min_side=64, max_side=4096, max_pixels=4096 * 2304, max_steps=200, max_prompt_bytes=20_000)
+# A request's field -> the field in which the server gets it. If a dialect omits that, the request is refused instead of half obeyed.
+SENT_IN = {
+    "negative_prompt": "negative_prompt",
+    "num_inference_steps": "num_inference_steps",
+    "guidance_scale": "guidance_scale",
+    "image": PICTURE,
+    "first_frame_model": PICTURE,
+}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -30,6 +39,7 @@ class RemoteFamily(Family):
     options: RemoteOptions
     servers: tuple[str, ...]
     engine: Engine
+    dialect: Dialect
 
     @property
     def hub_name(self) -> str | None:
@@ -42,7 +52,12 @@ class RemoteFamily(Family):
 
     @property
     def absent_fields(self) -> Mapping[str, str]:
-        return {
+        omitted = {
+            field: f"{self.name}'s server takes no {sent}; leave it out"
+            for field, sent in SENT_IN.items()
+            if not is_sent(sent, self.dialect)
+        }
+        return omitted | {
             "loras": f"{self.name} is on another server, which AIPROD gives no LoRAs; leave them out",
             "image_strength": f"{self.name} decides itself how closely it follows the picture; leave it out",
         }
@@ -50,7 +65,9 @@ class RemoteFamily(Family):
     @cached_property
     def fingerprint(self) -> str:
         """Hash what the config says of the model. When its server gets other weights, nobody here learns of it."""
-        return fingerprint_of({"name": self.name, "engine": self.engine.title, "model": self.options.model, "servers": self.servers}, ())
+        model = {"name": self.name, "engine": self.engine.title, "model": self.options.model, "servers": self.servers}
+        rules = self.dialect.model_dump(exclude_defaults=True)  # without any, stored results keep their identities
+        return fingerprint_of(model | rules, ())
 
 
 def make(name: str, weights: None, options: RemoteOptions) -> Family:
@@ -65,6 +82,8 @@ def make(name: str, weights: None, options: RemoteOptions) -> Family:
         raise ConfigError(f"engine is {shown(engine)}; say what answers at {name}'s url: {', '.join(ENGINES)}")
     if key_variable is not None and not VARIABLE.fullmatch(key_variable):  # it may be the key itself, which no message may repeat
         raise ConfigError("key_variable must be the name of an environment variable that holds the API key, such as H3_KEY, not the key")
+    dialect = Dialect.model_validate(options.dialect or {})
+    check_dialect(dialect, ENGINES[engine])
     return RemoteFamily(
         name=name,
         title=f"{options.model or name} on {ENGINES[engine].title}",
@@ -76,6 +95,7 @@ def make(name: str, weights: None, options: RemoteOptions) -> Family:
         options=options,
         servers=servers,
         engine=ENGINES[engine],
+        dialect=dialect,
     )
 
 

@@ -1,11 +1,13 @@
 """The options of a model on other servers."""
 
 from dataclasses import dataclass
-from typing import Annotated
+from typing import Annotated, Literal
 
-from pydantic import BaseModel, ConfigDict, Field
+from pydantic import BaseModel, ConfigDict, Field, JsonValue
 
 from aiprod_components.families.options import Options
+
+FieldName = Annotated[str, Field(min_length=1)]
 
 
 class VideoDefaults(BaseModel):
@@ -16,6 +18,18 @@ class VideoDefaults(BaseModel):
     size: str = Field(pattern=r"^[1-9]\d{1,4}x[1-9]\d{1,4}$")
     num_frames: int = Field(ge=1)
     fps: float = Field(ge=1, le=120)
+
+
+class Dialect(BaseModel):
+    """How the requests for one model differ from those that its engine usually gets."""
+
+    model_config = ConfigDict(extra="forbid", frozen=True, allow_inf_nan=False)
+
+    add: dict[FieldName, JsonValue] = Field(default={}, description="More fields; a value `$NAME` is taken from the request.")
+    add_with_picture: dict[FieldName, JsonValue] = Field(default={}, description="More fields, for requests with a first picture.")
+    rename: dict[str, FieldName] = Field(default={}, description="The server's names for AIPROD's fields.")
+    omit: list[str] = Field(default=[], description="AIPROD's fields that are not sent.")
+    body: Literal["form", "json"] = Field(default="form", description="How the fields are encoded.")
 
 
 @dataclass(frozen=True)
@@ -30,3 +44,7 @@ class RemoteOptions(Options):
         Field(ge=8, le=128, description="Widths and heights are rounded to a multiple of it; 16 for sglang and fastvideo, else 8."),
     ] = None
     defaults: Annotated[VideoDefaults | None, Field(description="size, num_frames and fps of requests that name none.")] = None
+    dialect: Annotated[
+        Dialect | None,
+        Field(description="Fields to [add, rename or omit](other-engines.md#dialects) in the requests to its server."),
+    ] = None

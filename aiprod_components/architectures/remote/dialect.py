@@ -1,0 +1,144 @@
+"""a call, and the option `dialect` -> the fields that a server gets"""
+
+import base64
+import json
+import math
+from collections.abc import Callable, Iterator, Mapping
+from typing import cast
+
+from pydantic import JsonValue
+
+from aiprod_components.architectures.remote.engines import Engine
+from aiprod_components.architectures.remote.options import Dialect
+from aiprod_components.calls import RequestVideo
+from aiprod_components.errors import ConfigError, shown
+from aiprod_components.values import VideoShape
+
+Read = Callable[[RequestVideo], JsonValue]
+Form = dict[str, tuple[None, str] | tuple[str, bytes, str]]
+
+PICTURE = "input_reference"
+# Servers take ratios by name: 1344x768 is 7:4, and they know it as 16:9.
+RATIOS = ((21, 9), (16, 9), (4, 3), (1, 1), (3, 4), (9, 16))
+
+FROM_CALL: Mapping[str, Read] = {
+    "prompt": lambda call: cast(str, call.prompt),
+    "size": lambda call: f"{call.video.width}x{call.video.height}",
+    "num_frames": lambda call: call.video.num_frames,
+    "fps": lambda call: _rounded(call.video.frame_rate),
+    "seed": lambda call: call.seed,
+    "negative_prompt": lambda call: call.negative_prompt,
+    "num_inference_steps": lambda call: call.num_inference_steps,
+    "guidance_scale": lambda call: call.guidance_scale,
+}
+DERIVED: Mapping[str, Read] = {
+    "width": lambda call: call.video.width,
+    "height": lambda call: call.video.height,
+    "short_edge": lambda call: min(call.video.width, call.video.height),
+    "aspect_ratio": lambda call: _nearest_ratio(call.video),
+    "seconds": lambda call: _rounded(call.video.num_frames / call.video.frame_rate),
+}
+FIELDS = (*FROM_CALL, "model", PICTURE)  # those that are sent without a dialect
+VARIABLES = (*FIELDS, *DERIVED)
+
+
+def check_dialect(dialect: Dialect, engine: Engine) -> None:
+    """Raise ConfigError for unknown names, and for rules that contradict each other or the engine."""
+    if dialect.body == "json" and engine.needs_form:
+        raise ConfigError(f"dialect.body is 'json', and {engine.title} reads only forms; leave it out")
+    for key, fields in (("omit", dialect.omit), ("rename", dialect.rename)):
+        if unknown := [field for field in fields if field not in FIELDS]:
+            problem = f"dialect.{key} has {shown(unknown[0])}, which AIPROD does not send"
+            raise ConfigError(f"{problem}; name one of {', '.join(FIELDS)}")
+    sent = list(_sent_names(dialect, engine).values())
+    for field, name in dialect.rename.items():
+        if field in dialect.omit:
+            raise ConfigError(f"dialect.rename and dialect.omit both have {shown(field)}; remove one")
+        if sent.count(name) > 1:
+            problem = f"dialect.rename.{field} is {shown(name)}, which is another field's name"
+            raise ConfigError(f"{problem}; rename or omit that one")
+    for key, added in (("add", dialect.add), ("add_with_picture", dialect.add_with_picture)):
+        for name, value in added.items():
+            if name in sent:
+                problem = f"dialect.{key} has {shown(name)}, which AIPROD sends itself"
+                raise ConfigError(f"{problem}; to replace that field, list it in dialect.omit")
+            _check_variables(value, place=f"dialect.{key}.{name}")
+    if "prompt" in dialect.omit and "prompt" not in _variables_in(dialect.add):
+        raise ConfigError("dialect.omit has 'prompt', so the server gets none; keep it, or use $prompt in dialect.add")
+
+
+def is_sent(field: str, dialect: Dialect) -> bool:
+    """Return whether a field's value reaches the server, by itself or inside an added field."""
+    return field not in dialect.omit or field in _variables_in([dialect.add, dialect.add_with_picture])
+
+
+def write_json(call: RequestVideo, png: bytes | None, *, model: str | None, dialect: Dialect, engine: Engine) -> dict[str, JsonValue]:
+    """Return a request's fields, with its picture as a data URL. Fields without a value are left out."""
+    values = {name: read(call) for name, read in {**FROM_CALL, **DERIVED}.items()}
+    values["model"] = model
+    values[PICTURE] = None if png is None else f"data:image/png;base64,{base64.b64encode(png).decode()}"
+    own = {name: f"${field}" for field, name in _sent_names(dialect, engine).items()}
+    for_picture = {} if png is None else dialect.add_with_picture
+    return _fill_object({**engine.always, **own, **dialect.add, **for_picture}, values)
+
+
+def write_form(call: RequestVideo, png: bytes | None, *, model: str | None, dialect: Dialect, engine: Engine) -> Form:
+    """Return a request's fields, with its picture as a file. Values other than texts are written as JSON."""
+    fields = write_json(call, png, model=model, dialect=dialect, engine=engine)
+    form: Form = {name: (None, value if isinstance(value, str) else json.dumps(value)) for name, value in fields.items()}
+    if png is not None and (name := _sent_names(dialect, engine).get(PICTURE)):
+        form[name] = ("picture.png", png, "image/png")
+    return form
+
+
+def _sent_names(dialect: Dialect, engine: Engine) -> dict[str, str]:
+    """Return the server's name for each of AIPROD's fields that it gets."""
+    renamed = {PICTURE: engine.picture, **dialect.rename}
+    return {field: renamed.get(field, field) for field in FIELDS if field not in dialect.omit}
+
+
+def _fill_object(template: Mapping[str, JsonValue], values: Mapping[str, JsonValue]) -> dict[str, JsonValue]:
+    filled = {name: _fill(each, values) for name, each in template.items()}
+    return {name: value for name, value in filled.items() if value is not None}
+
+
+def _fill(template: JsonValue, values: Mapping[str, JsonValue]) -> JsonValue:
+    """Replace each `$NAME` by its value. What a client wrote is never searched for variables."""
+    if isinstance(template, dict):
+        return _fill_object(template, values)
+    if isinstance(template, list):
+        return [value for each in template if (value := _fill(each, values)) is not None]
+    if isinstance(template, str):
+        return values[template[1:]] if _is_variable(template) else template.removeprefix("$")
+    return template
+
+
+def _is_variable(text: str) -> bool:
+    return text.startswith("$") and not text.startswith("$$")
+
+
+def _variables_in(template: JsonValue) -> Iterator[str]:
+    if isinstance(template, dict | list):
+        for each in template.values() if isinstance(template, dict) else template:
+            yield from _variables_in(each)
+    elif isinstance(template, str) and _is_variable(template):
+        yield template[1:]
+
+
+def _check_variables(template: JsonValue, *, place: str) -> None:
+    if unknown := [f"${name}" for name in _variables_in(template) if name not in VARIABLES]:
+        known = ", ".join(f"${name}" for name in VARIABLES)
+        problem = f"{place} has {shown(unknown[0])}, which is no variable"
+        raise ConfigError(f"{problem}; write one of {known}, or begin with $$ for a dollar sign")
+
+
+def _rounded(number: float) -> int | float:
+    """Round to six digits. A whole number loses its point, since some servers want an integer."""
+    rounded = float(f"{number:g}")
+    return int(rounded) if rounded.is_integer() else rounded
+
+
+def _nearest_ratio(video: VideoShape) -> str:
+    aspect = video.width / video.height
+    width, height = min(RATIOS, key=lambda ratio: abs(math.log(ratio[0] / ratio[1] / aspect)))
+    return f"{width}:{height}"
