@@ -82,6 +82,7 @@ VARIABLES = {
         "AIPROD_TEST_COMFYUI": "The command that starts ComfyUI: its Python and its `main.py`.",
         "AIPROD_TEST_FASTVIDEO": "A Python that has FastVideo.",
         "AIPROD_TEST_SGLANG": "The program `sglang`.",
+        "AIPROD_TEST_VLLM_OMNI": "A Python that has vLLM-Omni.",
     },
 }
 MODELS: dict[str, type[BaseModel]] = {

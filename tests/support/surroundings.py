@@ -12,7 +12,7 @@ import time
 from contextlib import suppress
 from typing import Any
 
-PROGRAMS = ("AIPROD_TEST_CLIENTS", "AIPROD_TEST_COMFYUI", "AIPROD_TEST_FASTVIDEO", "AIPROD_TEST_SGLANG")
+PROGRAMS = ("AIPROD_TEST_CLIENTS", "AIPROD_TEST_COMFYUI", "AIPROD_TEST_FASTVIDEO", "AIPROD_TEST_SGLANG", "AIPROD_TEST_VLLM_OMNI")
 KEPT = ("AIPROD_TEST_PATIENCE", "AIPROD_CHROMIUM", "AIPROD_PLAYGROUND_URL", *PROGRAMS)  # which are for the tests
 RUN_FOLDER = "TEST_RUN_FOLDER"  # the variable that names a folder which all processes of a run share
 # What the product, Ray, rich, typer and HTTP clients read: a developer's server, key, proxy or terminal is not the tests' business.

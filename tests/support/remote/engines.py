@@ -31,6 +31,7 @@ class VllmOmni:
     """vLLM-Omni 0.30.0: answers about a failed job with the status of its error."""
 
     picture = "input_reference"
+    texts = TEXTS
     whole = WHOLE
     created_status, failed_status = 200, 500
     working: tuple[str, int | None] = "in_progress", 0  # status and progress
@@ -65,7 +66,7 @@ class VllmOmni:
                 continue
             elif name in self.whole:
                 fields[name] = int(value)
-            elif name in TEXTS:
+            elif name in self.texts:
                 fields[name] = value
             else:
                 assert name in (*REAL, "fps"), name

@@ -44,3 +44,13 @@ def fastvideo(python: str, model: Path, scratch: Path) -> Iterator[str]:
     command = [python, Path(__file__).with_name("fastvideo_on_cpu.py"), "serve", "--config", config]
     with programs.running_program(command, port=port, ready="/health", cwd=scratch, log=scratch / "log", variables=PLAIN) as (url, _):
         yield url
+
+
+@contextmanager
+def h3_checks(engine: str, program: str, scratch: Path) -> Iterator[str]:
+    """Give the URL of an engine's routes and checks for MiniMax-H3. `program` is any in that engine's environment."""
+    port = free_port()
+    command = [Path(program).with_name("python"), Path(__file__).with_name("h3_checks.py"), engine, port]
+    variables = {"VLLM_OMNI_SERVER_STORAGE__PATH": str(scratch / "videos"), "VLLM_NO_USAGE_STATS": "1", **PLAIN}
+    with programs.running_program(command, port=port, ready="/health", cwd=scratch, log=scratch / "log", variables=variables) as (url, _):
+        yield url
