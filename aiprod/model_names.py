@@ -14,6 +14,7 @@ if TYPE_CHECKING:
 DEFAULT_FAMILY = "miniature"
 # The files that mark a model's folder. Their own modules take too long to import for a command that only asks a server.
 INDEX = "model_index.json"
+MODULAR_INDEX = "modular_model_index.json"
 MODEL_FILE = "model.json"
 
 Spell = Callable[[str], str]  # the name of an arg -> how its user writes it, for errors
@@ -32,7 +33,7 @@ def split_model(model: str, weights: str | None = None) -> tuple[str, str]:
 
 def holds_model(folder: str) -> bool:
     """Return whether a folder has a model in diffusers' layout, or one that `aiprod train` made."""
-    return any((Path(folder) / file).is_file() for file in (INDEX, MODEL_FILE))
+    return any((Path(folder) / file).is_file() for file in (INDEX, MODULAR_INDEX, MODEL_FILE))
 
 
 def _is_trained_here(weights: str) -> bool:

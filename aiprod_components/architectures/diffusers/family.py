@@ -39,6 +39,7 @@ from aiprod_components.architectures.hf.folder import (
     shapes_of,
 )
 from aiprod_components.architectures.hf.hub_folder import INDEX, open_folder, title_of
+from aiprod_components.architectures.hf.unserved import unserved_error
 from aiprod_components.calls import Denoise, Guidance, Sample, SampleRest, Schedule
 from aiprod_components.calls.partial_guidance import PASSES, PartialGuidance
 from aiprod_components.errors import CheckpointError, ConfigError, checkpoint_errors
@@ -365,8 +366,8 @@ def _kind_of(index: Config, folder: Path) -> Kind:
     if forms := [kind.where for kind in KINDS if (kind.class_name or kind.pipeline.name) == name]:
         served = " or ".join(", ".join(f"{key}: {value}" for key, value in form.items()) for form in forms)
         raise CheckpointError(f"{folder / INDEX} is of a {name}, of which only those with {served} are served; fetch one of them")
-    known = ", ".join(dict.fromkeys(kind.class_name or kind.pipeline.name for kind in KINDS))
-    raise CheckpointError(f"{folder / INDEX} is of a {name[:80]}, which is not served; those that are: {known}")
+    known = dict.fromkeys(kind.class_name or kind.pipeline.name for kind in KINDS)
+    raise unserved_error(folder / INDEX, index, served=known)
 
 
 def _parts_of(index: Config, folder: Path) -> dict[str, Part]:

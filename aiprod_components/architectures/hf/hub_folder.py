@@ -3,9 +3,11 @@
 So each node gets what its stages need, and the API's nodes no weights at all.
 """
 
+import os
 from pathlib import Path
 
 from aiprod_components.architectures.hf.folder import LICENCES, check_weights, read_index, read_json, stem_of, weight_names
+from aiprod_components.architectures.hf.unserved import MODULAR_INDEX, modular_error
 from aiprod_components.errors import CheckpointError
 from aiprod_components.hub import COMMIT, HubName, find_name
 
@@ -18,8 +20,13 @@ VARIANTS = ("bf16", None, "fp16")  # the first that is published is fetched: a f
 def open_folder(weights: str) -> tuple[Path, HubName | None]:
     """Return the folder of a model, with its name if it comes from the hub. Raises CheckpointError."""
     if (name := find_name(weights)) is None:
-        return Path(weights), None
+        folder = Path(weights)
+        if os.path.lexists(folder / MODULAR_INDEX) and not os.path.lexists(folder / INDEX):
+            raise modular_error(folder, read_json(folder / MODULAR_INDEX))
+        return folder, None
     if INDEX not in name.sizes:
+        if MODULAR_INDEX in name.sizes:
+            raise modular_error(weights, read_json(name.fetch([MODULAR_INDEX]) / MODULAR_INDEX))
         twin = "" if name.repository.lower().endswith("diffusers") else f", often called {name.repository}-Diffusers"
         raise CheckpointError(
             f"{weights} has no {INDEX}; name the model in the layout of diffusers{twin}; `aiprod models` lists known ones"

@@ -1,0 +1,44 @@
+"""A pipeline that is not served is refused with its own name and the way to add it."""
+
+import json
+
+import pytest
+
+from aiprod_components.architectures import make_family
+from aiprod_components.errors import CheckpointError
+from tests.support.hub import running_hub
+
+MODULAR, STANDARD = "modular_model_index.json", "model_index.json"
+H3 = {"_class_name": "MiniMaxH3ModularPipeline", "_blocks_class_name": "MiniMaxH3Blocks"}
+SANA = {"_class_name": "SanaPipeline"}
+
+
+def write(folder, indexes):
+    folder.mkdir(exist_ok=True)
+    for file, index in indexes.items():
+        (folder / file).write_text(json.dumps(index))
+    return folder
+
+
+@pytest.mark.parametrize(
+    ("name", "indexes", "said"),
+    [
+        ("new", {MODULAR: H3}, "MiniMaxH3ModularPipeline.*other-engines.md.*an architecture"),
+        ("ltx2", {MODULAR: H3}, "MiniMaxH3ModularPipeline.*an architecture"),
+        ("new", {STANDARD: H3}, "MiniMaxH3ModularPipeline.*an architecture"),
+        ("new", {MODULAR: H3 | {"_class_name": "ModularPipeline"}}, "MiniMaxH3Blocks"),
+        ("new", {MODULAR: H3, STANDARD: SANA}, "SanaPipeline.*other-engines.md.*kinds.py.*WanPipeline"),
+        ("new", {MODULAR: []}, MODULAR),
+    ],
+)
+def test_a_folder_is_refused_with_the_name_of_its_pipeline(name, indexes, said, tmp_path):
+    with pytest.raises(CheckpointError, match=said):
+        make_family(name, weights=str(write(tmp_path, indexes)))
+
+
+def test_only_the_index_of_a_modular_model_is_fetched(tmp_path, monkeypatch):
+    with running_hub(tmp_path / "cache", monkeypatch) as hub:
+        hub.publish("someone/new", write(tmp_path / "model", {MODULAR: H3, "config.json": {}}))
+        with pytest.raises(CheckpointError, match=r"someone/new.*MiniMaxH3ModularPipeline"):
+            make_family("new", weights="someone/new")
+    assert hub.sent == [MODULAR]
