@@ -195,6 +195,9 @@ def models(server: OnlyServer = None, as_json: AsJson = False) -> None:
         Terminal().print(models_table(found))
         err.say("published models, for `aiprod serve NAME` (~ is an estimate):")
         err.print(catalogue_table(catalogue))
+        err.say("their licences, with the main limits; read the whole text before you use a model:")
+        for line in named_models.list_licences():
+            err.say(f" {line}")
         if (loras := loras_table(found)).row_count:
             err.say("LoRAs:")
             err.print(loras)

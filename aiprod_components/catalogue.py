@@ -4,7 +4,8 @@ import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-APACHE, TENCENT, LTX_2 = "Apache-2.0", "Tencent Hunyuan Community", "LTX-2 Community"
+from aiprod_components.licences import APACHE, COGVIDEOX, FLUX_1, FLUX_2, LTX_20, LTX_23, LTX_25, LTX_VIDEO, MIT, SKYWORK, TENCENT, Licence
+
 # What LTX-2 refines with, where its folders lack it.
 UPSAMPLER_23 = "dg845/LTX-2.3-Spatial-Upsampler-Diffusers"
 DISTILLED_20 = "Lightricks/LTX-2/ltx-2-19b-distilled-lora-384.safetensors"
@@ -17,7 +18,7 @@ class Published:
 
     repository: str
     gigabytes: int
-    licence: str
+    licence: Licence
     architecture: str | None = None  # that serves it, where that is not told by its args
     args: Mapping[str, str] = field(default_factory=dict[str, str])  # defaults of its family's, for parts that are published elsewhere
 
@@ -40,23 +41,23 @@ CATALOGUE = {
     "turbowan2.1-t2v-1.3b": Published("IPostYellow/TurboWan2.1-T2V-1.3B-Diffusers", 15, APACHE),
     "turbowan2.1-t2v-14b": Published("IPostYellow/TurboWan2.1-T2V-14B-Diffusers", 41, APACHE),
     "turbowan2.2-i2v-a14b": Published("IPostYellow/TurboWan2.2-I2V-A14B-Diffusers", 69, APACHE),
-    "ltx2.0": Published("Lightricks/LTX-2", 68, LTX_2, "ltx2", {"distilled_lora": DISTILLED_20}),
-    "ltx2.3": Published("diffusers/LTX-2.3-Diffusers", 71, LTX_2, "ltx2", {"upsampler": UPSAMPLER_23, "distilled_lora": DISTILLED_23}),
-    "ltx2.3-distilled": Published("diffusers/LTX-2.3-Distilled-Diffusers", 71, LTX_2, "ltx2", {"upsampler": UPSAMPLER_23}),
-    "ltx2.5": Published("Lightricks/LTX-2.5-Diffusers", 71, LTX_2, "ltx2"),
+    "ltx2.0": Published("Lightricks/LTX-2", 68, LTX_20, "ltx2", {"distilled_lora": DISTILLED_20}),
+    "ltx2.3": Published("diffusers/LTX-2.3-Diffusers", 71, LTX_23, "ltx2", {"upsampler": UPSAMPLER_23, "distilled_lora": DISTILLED_23}),
+    "ltx2.3-distilled": Published("diffusers/LTX-2.3-Distilled-Diffusers", 71, LTX_23, "ltx2", {"upsampler": UPSAMPLER_23}),
+    "ltx2.5": Published("Lightricks/LTX-2.5-Diffusers", 71, LTX_25, "ltx2"),
     "hunyuan1.5-480p": Published("hunyuanvideo-community/HunyuanVideo-1.5-Diffusers-480p_t2v", 34, TENCENT),
     "hunyuan1.5-720p": Published("hunyuanvideo-community/HunyuanVideo-1.5-Diffusers-720p_t2v", 34, TENCENT),
-    "ltx-video": Published("Lightricks/LTX-Video", 14, "LTX-Video Open Weights"),
-    "skyreels-v2": Published("Skywork/SkyReels-V2-T2V-14B-540P-Diffusers", 41, "Skywork Community"),
-    "cogvideox-5b": Published("zai-org/CogVideoX-5b", 21, "CogVideoX"),
+    "ltx-video": Published("Lightricks/LTX-Video", 14, LTX_VIDEO),
+    "skyreels-v2": Published("Skywork/SkyReels-V2-T2V-14B-540P-Diffusers", 41, SKYWORK),
+    "cogvideox-5b": Published("zai-org/CogVideoX-5b", 21, COGVIDEOX),
     "mochi": Published("genmo/mochi-1-preview", 31, APACHE),
-    "kandinsky5-lite": Published("kandinskylab/Kandinsky-5.0-T2V-Lite-sft-5s-Diffusers", 21, "MIT"),
+    "kandinsky5-lite": Published("kandinskylab/Kandinsky-5.0-T2V-Lite-sft-5s-Diffusers", 21, MIT),
     "qwen-image": Published("Qwen/Qwen-Image", 58, APACHE),
     "z-image-turbo": Published("Tongyi-MAI/Z-Image-Turbo", 21, APACHE),
     "flux.1-schnell": Published("black-forest-labs/FLUX.1-schnell", 34, APACHE),
-    "flux.1-dev": Published("black-forest-labs/FLUX.1-dev", 34, "FLUX non-commercial; gated"),
+    "flux.1-dev": Published("black-forest-labs/FLUX.1-dev", 34, FLUX_1),
     "flux.2-klein-4b": Published("black-forest-labs/FLUX.2-klein-4B", 16, APACHE),
-    "flux.2-dev": Published("black-forest-labs/FLUX.2-dev", 113, "FLUX non-commercial; gated"),
+    "flux.2-dev": Published("black-forest-labs/FLUX.2-dev", 113, FLUX_2),
 }
 
 # Gigabytes of the files that are fetched, added up from their published lists of tensors. Many are stored in float32.

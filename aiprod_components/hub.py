@@ -6,6 +6,7 @@ The library's token, mirror (HF_ENDPOINT) and offline mode apply. Only operators
 import errno
 import glob
 import json
+import logging
 import os
 import re
 import shutil
@@ -14,13 +15,15 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from difflib import get_close_matches
 from fnmatch import fnmatch
-from functools import cached_property
+from functools import cache, cached_property
 from pathlib import Path, PurePosixPath
 from uuid import uuid4
 
-from aiprod_components.catalogue import CATALOGUE
+from aiprod_components.catalogue import CATALOGUE, short_name
 from aiprod_components.errors import CheckpointError, HubAwayError
 from aiprod_components.hub_parts import clear_parts
+
+log = logging.getLogger(__name__)
 
 NAME = re.compile(r"(?P<repository>\w[\w.-]*/\w[\w.-]*)(/(?P<path>[^@]*))?(@(?P<revision>[\w./-]+))?", re.ASCII)
 COMMIT = re.compile(r"[0-9a-f]{40}")
@@ -94,6 +97,7 @@ class HubName:
         if missing := [file for file in files if not (self.place / file).is_file()]:
             from huggingface_hub import snapshot_download
 
+            _warn_of_licence(self.root)
             with _errors(self.repository):
                 under_way = clear_parts(cache_of(self.repository))  # which another process fetches for all
                 _check_room(self, sum(self.sizes.get(file, 0) for file in missing) - under_way)
@@ -225,6 +229,14 @@ def _write_whole(file: Path, begin: bytes, *, hole: int = 0) -> None:
     partial.write_bytes(begin)
     os.truncate(partial, len(begin) + hole)
     partial.replace(file)
+
+
+@cache
+def _warn_of_licence(snapshot: Path) -> None:
+    """Log the limits of a published model's licence; once in a process, since a model is fetched in many pieces."""
+    name = short_name(repository_of(snapshot) or "")
+    if name is not None and (licence := CATALOGUE[name].licence).limits:
+        log.warning("fetching %s; read its licence before you use it: %s", name, licence)
 
 
 def _check_room(name: HubName, needed: int) -> None:

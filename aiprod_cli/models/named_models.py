@@ -82,8 +82,25 @@ def list_catalogue() -> list[dict[str, Any]]:
         files = {file.resolve() for file in (cache_of(repository) / "snapshots").rglob("*") if file.is_file()}
         return round(sum(file.stat().st_size for file in files) / 1e9, 1)
 
-    facts = {name: {key: getattr(each, key) for key in ("repository", "gigabytes", "licence")} for name, each in CATALOGUE.items()}
     return [
-        {"name": name, **each, "download": asdict(download_of(name)), "here_gb": cached_gb(each["repository"])}
-        for name, each in facts.items()
+        {
+            "name": name,
+            "repository": each.repository,
+            "gigabytes": each.gigabytes,
+            "licence": each.licence.name,
+            "licence_limits": list(each.licence.limits),
+            "licence_url": each.licence.url,
+            "download": asdict(download_of(name)),
+            "here_gb": cached_gb(each.repository),
+        }
+        for name, each in CATALOGUE.items()
     ]
+
+
+def list_licences() -> list[str]:
+    """Return a line for each licence of the catalogue. One with limits begins with its models."""
+    lines: list[str] = []
+    for licence in dict.fromkeys(each.licence for each in CATALOGUE.values()):
+        names = ", ".join(name for name, each in CATALOGUE.items() if each.licence == licence)
+        lines.append(f"{names}: {licence}" if licence.limits else str(licence))
+    return lines
