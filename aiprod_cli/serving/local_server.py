@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from deployments.config.view import ServeConfig
 
 START_SECONDS = 600  # without progress
+READY_SECONDS = 1.0  # between two questions; for each, Serve describes all deployments, on the cores that start them
 LOOPBACK = "127.0.0.1"
 SHARING = ("keys", "database", "artifacts")  # args of a server for others
 NICENESS = "RAY_worker_niceness"
@@ -307,7 +308,7 @@ def _wait_until_ready(url: str, *, process: subprocess.Popen[bytes], patience: f
                 raise ServerError(f"application {', '.join(failed)} could not start")
             if process.poll() is not None:
                 raise ServerError("the server ended before it was ready")
-            time.sleep(0.25)
+            time.sleep(READY_SECONDS)
             if (latest := progress.stat().st_mtime_ns) != touched:
                 touched = latest
                 advanced = time.monotonic()
