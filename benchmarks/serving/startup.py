@@ -1,7 +1,7 @@
 """Measure how long `aiprod serve` takes to get ready, the CPU seconds until then, its processes and their idle memory.
 
 python -m benchmarks.startup                   # benchmarks/results/startup.json; on a quiet machine
-python -m benchmarks.startup --beside FOLDER   # in turns with the checkout in FOLDER; prints both and saves nothing
+python -m benchmarks.startup --beside FOLDER   # in turns with the checkout in FOLDER; prints their ratio too
 """
 
 import json
@@ -85,8 +85,10 @@ def main() -> None:
     rounds = [[measure_start(checkout) for checkout in checkouts] for _ in range(options.starts)]
     medians = [{key: statistics.median(start[key] for start in starts) for key in starts[0]} for starts in zip(*rounds, strict=True)]
     print(json.dumps(dict(zip(map(str, checkouts), medians, strict=True)), indent=2))
-    if not options.beside:
-        save("startup", {"starts": options.starts, **medians[0]}, packages=("ray", "torch"))
+    if options.beside:
+        ratios = [own["cpu_seconds"] / other["cpu_seconds"] for own, other in rounds]
+        print(f"CPU time: {statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f}) of {options.beside}")
+    save("startup", {"starts": options.starts, **medians[0]}, packages=("ray", "torch"))
 
 
 if __name__ == "__main__":
