@@ -165,7 +165,7 @@ class SubgroupTurns:
         self._held[turn] = _Held(turn.ranks, stepped.is_whole)
         self._order.note_step(turn, part)
         with self._order.charging([turn]):
-            turn.advance_parked(stepped.state, seconds=part)
+            turn.advance_parked(stepped.state, seconds=seconds, charged=part)
 
     def _release(self, turns: Collection[Turn]) -> None:
         """Take these turns' states from their subgroups, which are idle."""

@@ -123,6 +123,7 @@ class Turn:
         self._prepared: Any = None
         self._parked: ParkedState | None = None
         self._step_seconds = 0.0  # of its last step on a subgroup
+        self._uncharged_seconds = 0.0  # by which its steps on subgroups took longer than their part of the replica's time
         self._begin = begin
         self._kept = kept
         self._context = contextvars.copy_context()  # carries the log's fields into the thread
@@ -230,8 +231,13 @@ class Turn:
         """Whether the tensors of the state after its next step will be read: to answer, for a preview, or to keep that state."""
         last_read = 2 if isinstance(self.call, Pause) else 1  # a draft is foreseen from its last two states
         is_ending = self.state.done + last_read >= self.steps
-        will_keep = self._kept is not None and (self._must_leave or self._kept.is_due(self.seconds + self._step_seconds))
+        will_keep = self._kept is not None and (self._must_leave or self._kept.is_due(self._computed_seconds + self._step_seconds))
         return is_ending or self.progress.is_watched or will_keep
+
+    @property
+    def _computed_seconds(self) -> float:
+        """How long its work has taken, with each step on a subgroup in full."""
+        return self.seconds + self._uncharged_seconds
 
     @property
     def _has_values(self) -> bool:
@@ -258,12 +264,16 @@ class Turn:
         self.seconds += seconds
         self._work(partial(self._note, self.state, state, together))
 
-    def advance_parked(self, parked: ParkedState, *, seconds: float) -> None:
-        """Take the state after a subgroup's step. It stays in main memory, since the device may be computing for another call."""
+    def advance_parked(self, parked: ParkedState, *, seconds: float, charged: float) -> None:
+        """Take the state after a subgroup's step. It stays in main memory, since the device may be computing for another call.
+
+        The step took `seconds`, of which `charged` are this call's part of the replica's time.
+        """
         before = self.state if self._has_values else None
         self._parked = parked
         self._step_seconds = seconds
-        self.seconds += seconds
+        self.seconds += charged
+        self._uncharged_seconds += seconds - charged
         self._work(partial(self._note, before, parked.state, 1))
 
     def _note(self, before: Any, state: Any, together: int) -> Any:
@@ -275,8 +285,8 @@ class Turn:
             if self._kept is not None and not self._has_values:
                 return NO_ANSWER  # if it is to be kept or to leave, the next step brings the values
             must_leave = self._must_leave
-            if self._kept is not None and (must_leave or self._kept.is_due(self.seconds)):
-                self._kept.write(self.stage.keep(state), seconds=self.seconds)
+            if self._kept is not None and (must_leave or self._kept.is_due(self._computed_seconds)):
+                self._kept.write(self.stage.keep(state), seconds=self._computed_seconds)
             if must_leave:
                 raise NotReadyError(GAVE_WAY)
         return self._finish_if_done(before)

@@ -1,7 +1,10 @@
 """What a replica remembers of its subgroups' steps, with a stand-in for two ranks."""
 
+import threading
 import time
+from collections import defaultdict
 from dataclasses import replace
+from itertools import count
 from types import SimpleNamespace
 
 import torch
@@ -86,6 +89,15 @@ def test_a_state_that_falls_due_during_a_step_is_kept_after_the_next():
     kept = SimpleNamespace(found=None, is_due=lambda seconds: next(answers, False), write=lambda state, seconds: written.append(state))
     assert steps_with_values(kept=kept) == [2, 6]
     assert [state.open(torch.device("cpu")) for state in written] == [2]
+
+
+def test_a_state_falls_due_by_the_whole_time_of_its_steps_however_few_ranks_take_them(monkeypatch):
+    clocks = defaultdict(lambda: count(step=600))  # of each rank's thread, so that every step takes 600 s
+    clock = SimpleNamespace(monotonic=time.monotonic, perf_counter=lambda: next(clocks[threading.get_ident()]))
+    monkeypatch.setattr(subgroup_turns, "time", clock)
+    written = [0.0]
+    kept = SimpleNamespace(found=None, is_due=lambda now: now - written[-1] >= 1000, write=lambda state, seconds: written.append(seconds))
+    assert steps_with_values(kept=kept) == [2, 4, 6]
 
 
 def test_steps_note_their_ranks_in_a_fixed_group_and_none_in_a_lone_process():
