@@ -84,6 +84,13 @@ def granted_host_share(device: torch.device) -> float:
     return share / cards
 
 
+def has_neighbours() -> bool:
+    """Return whether other processes may use the GPU: Ray has given this one less than all of it, or was not asked."""
+    if not ray.is_initialized() or ray.get_runtime_context().get_actor_id() is None:
+        return True
+    return ray.get_runtime_context().get_assigned_resources().get("GPU", 0) < 1  # a stage beside ranks has none
+
+
 def _granted_cards() -> tuple[float, float]:
     """Return how many GPUs this process has, and how many its machine."""
     if not ray.is_initialized() or (context := ray.get_runtime_context()).get_actor_id() is None:

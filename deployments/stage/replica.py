@@ -10,7 +10,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import ray
 from ray.exceptions import RayError
 
 from aiprod_components.calls import EncodePrompt
@@ -32,7 +31,7 @@ from deployments.messages.weights import StageWeights
 from deployments.stage.call_run import CallRun, Inputs, Resources
 from deployments.stage.card import Card
 from deployments.stage.core_share import yield_to_later_stages
-from deployments.stage.device import granted_device, granted_host_share, granted_room
+from deployments.stage.device import granted_device, granted_host_share, granted_room, has_neighbours
 from deployments.stage.health import LOOK_SECONDS, State
 from deployments.stage.loading import load_stages
 from deployments.stage.lost_device import describe_loss, is_device_lost
@@ -69,7 +68,7 @@ class Replica:
         self._cluster = cluster
         self._name, self._replica = name, replica_id()
         device, ranks = granted_device(), ranks_here()
-        self._card = Card(device, has_neighbours=_has_neighbours(), host_share=granted_host_share(device))
+        self._card = Card(device, has_neighbours=has_neighbours(), host_share=granted_host_share(device))
         self._thread = StageThread(name, self._card, ranks=1 if ranks is None else ranks.count)
         self._gpus = 0 if device.type == "cpu" else 1 if ranks is None else ranks.count
         self._usual_batch = self._thread.sizes.most = MOST_TOGETHER if self._gpus == 1 else 1
@@ -251,13 +250,6 @@ class SharedReplica(Replica):
         assert isinstance(config, SharedConfig)
         self._thread.order.jobs_per_round = config.jobs_per_round
         super().set_values(config)
-
-
-def _has_neighbours() -> bool:
-    """Return whether other processes may use the GPU: Ray has given this one a part of it, or was not asked."""
-    if not ray.is_initialized() or ray.get_runtime_context().get_actor_id() is None:
-        return True
-    return ray.get_runtime_context().get_assigned_resources().get("GPU", 1) < 1
 
 
 def _read_user_config(kind: type[StageConfig]) -> StageConfig | None:

@@ -1,8 +1,11 @@
 """A deployment names its cards, and each replica takes another one."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from aiprod_components.errors import ConfigError
+from deployments.stage import device
 from deployments.stage.card_choice import CARDS, KEEP_VISIBLE, ROOM, lock_card, named_cards, read_room
 
 
@@ -14,6 +17,14 @@ def test_a_new_replica_takes_the_card_of_one_that_has_ended(tmp_path):
         lock_card(cards, tmp_path, patience=0)
     locks["2"].release()
     assert lock_card(cards, tmp_path, patience=0)[0] == "2"
+
+
+@pytest.mark.parametrize(("granted", "is_shared"), [({"GPU": 1.0}, False), ({"GPU": 0.5}, True), ({"CPU": 0.02}, True)])
+def test_a_replica_shares_its_card_unless_ray_has_granted_all_of_it(granted, is_shared, monkeypatch):
+    actor = SimpleNamespace(get_actor_id=lambda: "replica", get_assigned_resources=lambda: granted)
+    ray_stand_in = SimpleNamespace(is_initialized=lambda: True, get_runtime_context=lambda: actor)
+    monkeypatch.setattr(device, "ray", ray_stand_in)
+    assert device.has_neighbours() == is_shared
 
 
 @pytest.fixture
