@@ -20,7 +20,8 @@ from aiprod_client.video import GeneratedVideo, StageReceipt, StageTime, VideoJo
 # A job's fields that are shown as they are, and those that are times.
 PLAIN = (
     *("id", "status", "progress", "queue_position", "queue_hold", "model", "pipeline", "prompt", "size", "num_frames", "fps"),
-    *("seconds", "seed", "priority", "cost", "remixed_from_video_id", "finished_from_video_id", "media_type", "frames_sha256", "quality"),
+    *("seconds", "seed", "priority", "deadline_seconds", "cost"),
+    *("remixed_from_video_id", "finished_from_video_id", "media_type", "frames_sha256", "quality"),
 )
 TIMES = ("created_at", "completed_at", "expires_at")
 STAGE_STATE = re.compile(r"stage ([\w.-]+/\w+) is (loading|ready)")  # as deployments/stage/replica.py logs it

@@ -136,16 +136,23 @@ class GrpcClient:
         idempotency_key: str | None = None,
         user: str | None = None,
         metadata: Mapping[str, str] | None = None,
+        deadline_seconds: float | None = None,
     ) -> pb.Video:
         """Create a video job with the settings and the seed of another video and a new prompt."""
-        request = pb.RemixVideoRequest(id=video_id, prompt=prompt, settings=_job_options(user, metadata))
+        request = pb.RemixVideoRequest(id=video_id, prompt=prompt, settings=_job_options(user, metadata, deadline_seconds))
         return self._call("RemixVideo", request, idempotency_key).video
 
     def finish(
-        self, video_id: str, *, idempotency_key: str | None = None, user: str | None = None, metadata: Mapping[str, str] | None = None
+        self,
+        video_id: str,
+        *,
+        idempotency_key: str | None = None,
+        user: str | None = None,
+        metadata: Mapping[str, str] | None = None,
+        deadline_seconds: float | None = None,
     ) -> pb.Video:
         """Create the video job of a completed draft. It goes on where the draft stopped."""
-        request = pb.FinishVideoRequest(id=video_id, settings=_job_options(user, metadata))
+        request = pb.FinishVideoRequest(id=video_id, settings=_job_options(user, metadata, deadline_seconds))
         return self._call("FinishVideo", request, idempotency_key).video
 
     def edit(self, request: pb.EditVideoRequest, *, idempotency_key: str | None = None) -> pb.Video:
@@ -414,7 +421,7 @@ def _explained(error: Any, *, target: str) -> AiprodClientError:
         return AiprodClientError(f"{target} answered {code.name}: {details}", code=code.name.lower())
 
 
-def _job_options(user: str | None, metadata: Mapping[str, str] | None) -> dict[str, Any]:
-    """Return the `settings` of a job that is made from another, which has those that are left out."""
-    options = {"user": user, "metadata": metadata and dict(metadata)}
-    return {name: value for name, value in options.items() if value}
+def _job_options(user: str | None, metadata: Mapping[str, str] | None, deadline_seconds: float | None) -> dict[str, Any]:
+    """Return the `settings` of a job that is made from another. It inherits a user and metadata that are left out."""
+    options = {"user": user or None, "metadata": dict(metadata) if metadata else None, "deadline_seconds": deadline_seconds}
+    return {name: value for name, value in options.items() if value is not None}

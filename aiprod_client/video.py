@@ -101,7 +101,7 @@ class VideoJob:
     A `draft` can be finished; the new job names it in `finished_from_video_id`. An extension has `extended_from_video_id`.
     With `stream_broken`, the video's beginning was made anew, so `play` fails: download the finished video instead.
     `queue_hold` says why a queued job waits for an operator: `paused`, or `tenant_held`.
-    `metadata` are your own texts, from the request or the source video.
+    `metadata` are your own texts, from the request or the source video. `deadline_seconds` is the request's deadline.
     `record` is the server's whole answer, including fields that this version of the client does not know.
     """
 
@@ -139,6 +139,7 @@ class VideoJob:
     stream_broken: bool = False
     metadata: Mapping[str, str] = field(default_factory=dict[str, str], hash=False)
     queue_hold: str | None = None
+    deadline_seconds: float | None = None
 
     @property
     def is_final(self) -> bool:

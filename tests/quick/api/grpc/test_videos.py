@@ -14,6 +14,7 @@ from aiprod_client.settings import Keyframe, VideoSettings
 from aiprod_components.families.trained_loras import publish
 from deployments.api.proto.aiprod.v1.video_pb2 import CreateVideoRequest, DownloadVideoRequest, EditVideoRequest, ExtendVideoRequest, Video
 from deployments.api.proto.messages import read_body
+from deployments.service import answers
 from deployments.service.catalogue import describe_plan
 from deployments.service.reading.body import MAX_BYTES, MAX_VALUES
 from testbed.servers.api import FAMILY, FILES, VIDEO, Api, make_api
@@ -41,6 +42,14 @@ def test_a_video_says_all_that_http_says_of_it(client: GrpcClient, api: Api) -> 
     assert {name: int(said[name]) for name in whole} == {name: shown[name] for name in whole}
     assert {name: said[name] for name in others} == {name: shown[name] for name in others}
     assert shown["size"] == "128x64" and shown["seed"] == 2**63 - 1 and said["status"] == "COMPLETED"
+
+
+def test_a_video_also_has_the_fields_that_http_gives_only_some_videos() -> None:
+    assert answers.Video.__optional_keys__ <= set(Video.DESCRIPTOR.fields_by_name)
+
+
+def test_a_remix_takes_a_deadline_and_shows_it(client: GrpcClient, video_id: str) -> None:
+    assert client.remix(video_id, "a star", deadline_seconds=90).deadline_seconds == 90
 
 
 def test_a_request_becomes_the_body_that_http_would_have_read() -> None:

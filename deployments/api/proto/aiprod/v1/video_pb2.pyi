@@ -281,7 +281,7 @@ class Preview(_message.Message):
     def __init__(self, data: _Optional[bytes] = ..., media_type: _Optional[str] = ...) -> None: ...
 
 class Video(_message.Message):
-    __slots__ = ("id", "status", "model", "pipeline", "prompt", "progress", "created_at", "completed_at", "expires_at", "seconds", "size", "num_frames", "fps", "seed", "error", "remixed_from_video_id", "priority", "queue_position", "current", "stages", "cost", "media_type", "frames_sha256", "warnings", "findings", "quality", "draft", "finished_from_video_id", "extended_from_video_id", "stream_broken", "num_outputs", "stage_durations", "inference_time_s", "queue_hold", "metadata")
+    __slots__ = ("id", "status", "model", "pipeline", "prompt", "progress", "created_at", "completed_at", "expires_at", "seconds", "size", "num_frames", "fps", "seed", "error", "remixed_from_video_id", "priority", "queue_position", "current", "stages", "cost", "media_type", "frames_sha256", "warnings", "findings", "quality", "draft", "finished_from_video_id", "extended_from_video_id", "stream_broken", "num_outputs", "stage_durations", "inference_time_s", "queue_hold", "metadata", "deadline_seconds", "stream")
     class Status(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         STATUS_UNSPECIFIED: _ClassVar[Video.Status]
@@ -345,6 +345,8 @@ class Video(_message.Message):
     INFERENCE_TIME_S_FIELD_NUMBER: _ClassVar[int]
     QUEUE_HOLD_FIELD_NUMBER: _ClassVar[int]
     METADATA_FIELD_NUMBER: _ClassVar[int]
+    DEADLINE_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    STREAM_FIELD_NUMBER: _ClassVar[int]
     id: str
     status: Video.Status
     model: str
@@ -380,7 +382,9 @@ class Video(_message.Message):
     inference_time_s: float
     queue_hold: str
     metadata: _containers.ScalarMap[str, str]
-    def __init__(self, id: _Optional[str] = ..., status: _Optional[_Union[Video.Status, str]] = ..., model: _Optional[str] = ..., pipeline: _Optional[str] = ..., prompt: _Optional[str] = ..., progress: _Optional[int] = ..., created_at: _Optional[int] = ..., completed_at: _Optional[int] = ..., expires_at: _Optional[int] = ..., seconds: _Optional[str] = ..., size: _Optional[str] = ..., num_frames: _Optional[int] = ..., fps: _Optional[float] = ..., seed: _Optional[int] = ..., error: _Optional[_Union[VideoError, _Mapping]] = ..., remixed_from_video_id: _Optional[str] = ..., priority: _Optional[int] = ..., queue_position: _Optional[int] = ..., current: _Optional[_Union[CurrentStep, _Mapping]] = ..., stages: _Optional[_Iterable[_Union[StepReceipt, _Mapping]]] = ..., cost: _Optional[float] = ..., media_type: _Optional[str] = ..., frames_sha256: _Optional[str] = ..., warnings: _Optional[_Iterable[str]] = ..., findings: _Optional[_Iterable[_Union[Finding, _Mapping]]] = ..., quality: _Optional[float] = ..., draft: _Optional[bool] = ..., finished_from_video_id: _Optional[str] = ..., extended_from_video_id: _Optional[str] = ..., stream_broken: _Optional[bool] = ..., num_outputs: _Optional[int] = ..., stage_durations: _Optional[_Mapping[str, float]] = ..., inference_time_s: _Optional[float] = ..., queue_hold: _Optional[str] = ..., metadata: _Optional[_Mapping[str, str]] = ...) -> None: ...
+    deadline_seconds: float
+    stream: bool
+    def __init__(self, id: _Optional[str] = ..., status: _Optional[_Union[Video.Status, str]] = ..., model: _Optional[str] = ..., pipeline: _Optional[str] = ..., prompt: _Optional[str] = ..., progress: _Optional[int] = ..., created_at: _Optional[int] = ..., completed_at: _Optional[int] = ..., expires_at: _Optional[int] = ..., seconds: _Optional[str] = ..., size: _Optional[str] = ..., num_frames: _Optional[int] = ..., fps: _Optional[float] = ..., seed: _Optional[int] = ..., error: _Optional[_Union[VideoError, _Mapping]] = ..., remixed_from_video_id: _Optional[str] = ..., priority: _Optional[int] = ..., queue_position: _Optional[int] = ..., current: _Optional[_Union[CurrentStep, _Mapping]] = ..., stages: _Optional[_Iterable[_Union[StepReceipt, _Mapping]]] = ..., cost: _Optional[float] = ..., media_type: _Optional[str] = ..., frames_sha256: _Optional[str] = ..., warnings: _Optional[_Iterable[str]] = ..., findings: _Optional[_Iterable[_Union[Finding, _Mapping]]] = ..., quality: _Optional[float] = ..., draft: _Optional[bool] = ..., finished_from_video_id: _Optional[str] = ..., extended_from_video_id: _Optional[str] = ..., stream_broken: _Optional[bool] = ..., num_outputs: _Optional[int] = ..., stage_durations: _Optional[_Mapping[str, float]] = ..., inference_time_s: _Optional[float] = ..., queue_hold: _Optional[str] = ..., metadata: _Optional[_Mapping[str, str]] = ..., deadline_seconds: _Optional[float] = ..., stream: _Optional[bool] = ...) -> None: ...
 
 class Finding(_message.Message):
     __slots__ = ("kind", "at_seconds", "text")
