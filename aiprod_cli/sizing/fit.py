@@ -76,7 +76,7 @@ def fit(
         together = fit_together(rehearsal, family, kind)
         lacking = [each.stage for each in fits if not each.fits]
         lone = None if lacking or kind.speeds is None else time_lone_video(rehearsal, family, kind)
-    if acceleration is not None:
+    if acceleration is not None or "acceleration" in args:
         for warning in asked.warnings:
             err.say(warning)
     report: dict[str, Any] = {

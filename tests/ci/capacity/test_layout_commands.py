@@ -136,6 +136,13 @@ def test_a_latency_goal_writes_a_config_with_a_group_of_ranks(command, waited, m
     assert {"text_encoder", "vae_decoder"} < {each.stage for each in find_placed_stages(config, families)}
 
 
+@pytest.mark.slow
+def test_fit_says_when_a_model_s_default_acceleration_leaves_nothing_out():
+    small = ("--size", "32x32", "--frames", 1, "--steps", 1)
+    ended = aiprod("fit", "miniature/ti2vid_one_stage", *small, "--arg", "acceleration=regular")
+    assert mentions(" ".join(ended.stderr.split()), "changes nothing ... aiprod calibrate")
+
+
 def test_a_goal_that_the_cards_miss_ends_with_1_after_the_figures():
     ended = aiprod("capacity", "--gpus", "H100", *ASKED, "--slo", "p95=1ms", "--json")
     assert (ended.exit_code, json.loads(ended.stdout)["holds"]) == (1, False)
