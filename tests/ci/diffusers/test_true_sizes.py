@@ -89,10 +89,14 @@ def test_a_true_model_is_accepted_planned_priced_and_rehearsed(name: str, true_f
         least = 0.4 if stage.startswith("vae") else 0.99  # of Wan's VAE, each stage keeps only its half
         assert on_disk * least < each.weights < (2 if stage.startswith("vae") else 1.15) * on_disk + 0.3e9, stage  # some are in float32
     assert needs["vae_decoder"].working > 3 * 2 * family.video.pixels  # the frames themselves
-    stages = fitting_configs.default_costs(true_folder(name)).models[0].variants[0].stages
+    variants = fitting_configs.default_costs(true_folder(name)).models[0].variants
+    stages = variants[0].stages
     assert max(each.ways[-1].working for each in stages.values()) < AMPLE
     for stage, kept in recorded(name).models[0].variants[0].stages.items() if name in NAMED else ():
         now, then = ((each.least, each.ways[0].seconds["H100"]) for each in (stages[stage], kept))
+        assert now == pytest.approx(then, rel=0.05), f"run python -m benchmarks.stage_costs --models {name}"
+    if name in NAMED:
+        now, then = ([each.stages["denoiser"].weights for each in listed] for listed in (variants, recorded(name).models[0].variants))
         assert now == pytest.approx(then, rel=0.05), f"run python -m benchmarks.stage_costs --models {name}"
 
 
